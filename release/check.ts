@@ -2,13 +2,13 @@
 
 import { say } from "./progress.ts";
 import { runSuites } from "./runner.ts";
-import { runnable } from "./suites.ts";
+import { suites } from "./suites.ts";
 import { entry, findTools } from "./toolchain.ts";
 
 await entry(async () => {
   const tools = await findTools();
   const { passed, failed } = await runSuites(
-    runnable().filter(({ quick }) => quick),
+    suites.filter(({ quick }) => quick),
     tools,
   );
   say(`${passed} passed, ${failed} failed`);

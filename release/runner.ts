@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { type Counts, readCounts, sum } from "./counts.ts";
 import { buildLibrary } from "./library.ts";
 import { heartbeat, root, run, say, SetupError, seconds } from "./progress.ts";
-import { commandsOf, runnable, type Suite } from "./suites.ts";
+import { commandsOf, suites, type Suite } from "./suites.ts";
 import type { Toolchain } from "./toolchain.ts";
 
 const linesShown = 150;
@@ -126,7 +126,7 @@ export async function runSuites(chosen: readonly Suite[], tools: Toolchain): Pro
 
 /** The suites that `--only` names, in the order of the table; an unknown name is returned as text. */
 export function chosen(names: readonly string[]): readonly Suite[] | string {
-  const all = runnable();
+  const all = suites;
   const unknown = names.find((name) => all.every((suite) => suite.name !== name));
   if (unknown !== undefined) {
     return `there is no suite "${unknown}"; there are: ${all.map(({ name }) => name).join(" ")}`;

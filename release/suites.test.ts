@@ -1,7 +1,7 @@
 // The table of suites covers the tree: no test file is forgotten, none runs twice.
 
 import { expect, test } from "bun:test";
-import { commandsOf, filesOf, runnable, suites } from "./suites.ts";
+import { commandsOf, filesOf, suites } from "./suites.ts";
 
 const tools = { bun: "bun", zig: "zig" };
 
@@ -18,10 +18,14 @@ test("release: every test file belongs to exactly one suite", () => {
   expect(words).toEqual([]);
 });
 
+test("runner: a pattern that matches no file is an error", () => {
+  expect(() => filesOf(["test/*.test.ts", "test/moved/*.test.ts"])).toThrow("test/moved");
+});
+
 test("release: suites have names of their own and something to run", () => {
   const names = suites.map(({ name }) => name);
   expect(new Set(names).size).toBe(names.length);
-  for (const suite of runnable()) {
+  for (const suite of suites) {
     expect(commandsOf(suite, tools).flat().length).toBeGreaterThan(1);
   }
 });

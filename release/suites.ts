@@ -3,7 +3,7 @@
 
 import { Glob } from "bun";
 import type { Reader } from "./counts.ts";
-import { root } from "./progress.ts";
+import { root, SetupError } from "./progress.ts";
 import type { Toolchain } from "./toolchain.ts";
 
 /** `script` = Bun runs a file, `tests` = `bun test` over the files that the patterns name. */
@@ -142,9 +142,13 @@ export const suites: readonly Suite[] = [
 /** Timing decides no test: the limit is for one that hangs, on a machine that is busy. */
 const testLimit = "--timeout=120000";
 
-/** Test files, sorted so that a run is the same everywhere. */
+/** Returns the matching files, sorted. Throws if a pattern matches none, so a move cannot drop tests. */
 export function filesOf(patterns: readonly string[]): readonly string[] {
-  const found = patterns.flatMap((pattern) => [...new Glob(pattern).scanSync(root)]);
+  const found = patterns.flatMap((pattern) => {
+    const files = [...new Glob(pattern).scanSync(root)];
+    if (files.length === 0) throw new SetupError(`no test file matches ${pattern}`);
+    return files;
+  });
   return [...new Set(found)].sort();
 }
 
@@ -161,9 +165,4 @@ export function commandsOf(of: Suite, tools: Toolchain): readonly (readonly stri
       return groups.map((group) => [tools.bun, "test", testLimit, ...group]);
     }
   }
-}
-
-/** A folder without any test has nothing to run. */
-export function runnable(): readonly Suite[] {
-  return suites.filter(({ program, args }) => program !== "tests" || filesOf(args).length > 0);
 }

@@ -7,7 +7,7 @@
 
 import { say, SetupError, seconds } from "./progress.ts";
 import { chosen, runSuites } from "./runner.ts";
-import { runnable } from "./suites.ts";
+import { suites } from "./suites.ts";
 import { entry, findTools } from "./toolchain.ts";
 
 function closing(passed: number, failed: number): number {
@@ -30,15 +30,14 @@ function onlyOf(args: readonly string[]): readonly string[] {
 await entry(async () => {
   const args = process.argv.slice(2);
   if (args.includes("--list")) {
-    for (const suite of runnable())
-      process.stdout.write(`${suite.name.padEnd(12)} ${suite.what}\n`);
+    for (const suite of suites) process.stdout.write(`${suite.name.padEnd(12)} ${suite.what}\n`);
     return 0;
   }
   const startMs = performance.now();
-  const suites = chosen(onlyOf(args));
-  if (typeof suites === "string") throw new SetupError(suites);
+  const selected = chosen(onlyOf(args));
+  if (typeof selected === "string") throw new SetupError(selected);
   try {
-    const { passed, failed } = await runSuites(suites, await findTools());
+    const { passed, failed } = await runSuites(selected, await findTools());
     say(`all suites: ${seconds(startMs)}`);
     return closing(passed, failed);
   } catch (error) {
