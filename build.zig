@@ -116,7 +116,7 @@ fn add_library(
     target: std.Build.ResolvedTarget,
     optimize: std.lang.Optimize,
 ) *std.Build.Step.Compile {
-    const module = add_module(b, "zig/abi.zig", target, optimize);
+    const module = add_module(b, "zig/lib.zig", target, optimize);
     module.strip = optimize != .debug;
     return b.addLibrary(.{
         .name = "pyralog",

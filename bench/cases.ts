@@ -13,9 +13,9 @@ import { benchRecovery } from "./cases/recovery.ts";
 import { benchScale } from "./cases/scale.ts";
 import { benchStartup } from "./cases/startup.ts";
 import { benchSyscalls } from "./cases/syscalls.ts";
-import type { Defaults, Options } from "./options.ts";
-import type { SideName } from "./peers/peers.ts";
-import { type ShapeName, shapeNames } from "./shapes.ts";
+import type { Defaults, Options } from "./harness/options.ts";
+import type { SideName } from "./systems/systems.ts";
+import { type ShapeName, shapeNames } from "./harness/workloads.ts";
 
 export interface Case extends Defaults {
   readonly what: string;

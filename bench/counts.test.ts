@@ -1,7 +1,7 @@
 import { describe, expect, test } from "bun:test";
 import { callFigures } from "./cases/syscalls.ts";
 import { type Counts, deviations } from "./counts.ts";
-import { callsIn, groupsOf } from "./strace.ts";
+import { callsIn, groupsOf } from "./harness/strace.ts";
 
 const table = `% time     seconds  usecs/call     calls    errors syscall
 ------ ----------- ----------- --------- --------- ----------------

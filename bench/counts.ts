@@ -6,12 +6,12 @@
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { findZig } from "../release/toolchain.ts";
-import { output } from "./child.ts";
+import { findZig } from "../release/build/toolchain.ts";
+import { output } from "../test/harness/child.ts";
 import { KafkaClient, singleRecordBatch } from "./kafka_client.ts";
-import { start as startNode } from "./peers/pyralog.ts";
-import { type CallGroups, groupsOf, traceCalls } from "./strace.ts";
-import { needTool, root } from "./tools.ts";
+import { start as startNode } from "./systems/pyralog.ts";
+import { type CallGroups, groupsOf, traceCalls } from "./harness/strace.ts";
+import { needTool, root } from "../test/harness/tools.ts";
 
 const file = join(import.meta.dir, "counts.json");
 /** Either way: fewer instructions are good news, and the figure then has to follow. */

@@ -2,11 +2,11 @@
 // run of our node is also kept in bench/results/<case>.jsonl; `page` turns what is kept into a page.
 
 import { type Case, cases } from "./cases.ts";
-import { exitOnSignals } from "./child.ts";
+import { exitOnSignals } from "../test/harness/child.ts";
 import { benchCounts } from "./counts.ts";
-import { type Options, optionsUsage, parseOptions } from "./options.ts";
-import { writePage } from "./page.ts";
-import { UsageError } from "./usage_error.ts";
+import { type Options, optionsUsage, parseOptions } from "./harness/options.ts";
+import { writePage } from "./report/page.ts";
+import { UsageError } from "./harness/usage_error.ts";
 
 function usage(): string {
   const rows = Object.entries(cases).map(([name, { what }]) => `  ${name.padEnd(12)} ${what}`);

@@ -9,7 +9,7 @@ import type {
   PartitionIndex,
   ProducerId,
   TopicId,
-} from "../src/core/base/ids.ts";
+} from "../src/base/ids.ts";
 import type { ProduceRequest, ProduceResponse } from "./kafka/00_produce.ts";
 import type { FetchRequest, FetchResponse } from "./kafka/01_fetch.ts";
 import type { MetadataRequest } from "./kafka/03_metadata.ts";

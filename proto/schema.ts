@@ -9,7 +9,7 @@ import type {
   PartitionIndex,
   ProducerId,
   TopicId,
-} from "../src/core/base/ids.ts";
+} from "../src/base/ids.ts";
 
 export type Kind =
   | "bool"

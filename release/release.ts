@@ -4,9 +4,9 @@
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { checked, root, run, SetupError, say } from "./progress.ts";
-import { targets } from "./targets.ts";
-import { entry, findTools } from "./toolchain.ts";
+import { checked, root, run, SetupError, say } from "./build/progress.ts";
+import { targets } from "./archive/targets.ts";
+import { entry, findTools } from "./build/toolchain.ts";
 
 function sums(checkout: string): string {
   return readFileSync(join(checkout, "dist", "release", "SHA256SUMS"), "utf8");
@@ -40,7 +40,7 @@ await entry(async () => {
   }
   const { zig } = await findTools();
   const chosen = names.length === 0 ? targets.map(({ name }) => name) : names;
-  const command = [process.execPath, "release/archives.ts", zig, ...chosen];
+  const command = [process.execPath, "release/archive/archives.ts", zig, ...chosen];
   const { exitCode } = await run(command, { onText: (text) => void process.stderr.write(text) });
   if (exitCode !== 0) return 1;
   if (words.includes("--again")) await again(names, zig);

@@ -3,7 +3,7 @@
 
 import { readFileSync } from "node:fs";
 import { constants } from "node:os";
-import { entry, setUp } from "./toolchain.ts";
+import { entry, setUp } from "./build/toolchain.ts";
 
 const forwarded = ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2"] as const;
 const launcherPollMs = 500;

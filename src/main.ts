@@ -7,11 +7,11 @@ import { run } from "./cli/cli.ts";
 process.exitCode = await run(process.argv.slice(2), {
   version,
   serve: async (options) => {
-    const { start } = await import("./server/start.ts");
+    const { start } = await import("./server/lifecycle/start.ts");
     // Explicit: the stopped control Worker may not be terminated, and would keep the loop alive.
     process.exit(await start({ ...options, version }));
   },
   // The first argument behind Bun is our own file; inside the executable it is no path of the disk.
   command: Bun.main.startsWith("/$bunfs/") ? [process.execPath] : [process.execPath, Bun.main],
-  configuration: () => import("./server/config_report.ts"),
+  configuration: () => import("./server/config/config_report.ts"),
 });

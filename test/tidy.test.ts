@@ -11,13 +11,13 @@ import {
   problemsPath,
   supportTable,
   tableIn,
-} from "../release/documents.ts";
+} from "../release/codegen/documents.ts";
 import { bugs as controlBugs } from "./sim/control/bugs.ts";
 import { bugs as raftBugs } from "./sim/raft/bugs.ts";
 import { bugs as replicationBugs } from "./sim/replication/bugs.ts";
 import { documentLaws } from "./tidy/documents.ts";
 import { unusedLaws } from "./tidy/names.ts";
-import { roomLaws, rooms } from "./tidy/rooms.ts";
+import { roomLaws, rooms } from "./tidy/modules.ts";
 import { codeLawsOf, nameLawsOf, wordLawsOf } from "./tidy/text.ts";
 import { trapLaws } from "./tidy/traps.ts";
 import { files, typescript } from "./tidy/tree.ts";
@@ -77,7 +77,7 @@ test("tidy: what holds a trap exists", () => {
 test("tidy: every Kafka table has an API file, a place in the registry and a range", () => {
   const tables = files.list.filter((path) => /^proto\/kafka\/[0-9]/.test(path));
   const without = tables.filter(
-    (path) => !files.paths.has(path.replace("proto/kafka/", "src/core/broker/")),
+    (path) => !files.paths.has(path.replace("proto/kafka/", "src/core/broker/api/")),
   );
   expect(without).toEqual([]);
   const registered = entries.map(({ name }): string => name).sort();
@@ -98,7 +98,8 @@ test("tidy: what documents say about the code is fresh (bun run docs)", () => {
 
 test("tidy: the pinned versions are the same wherever they stand", () => {
   const { bun } = JSON.parse(files.read("package.json")).engines;
-  const zig = /zigVersion = "([^"]+)"/.exec(files.read("release/toolchain.ts"))?.[1] ?? "none";
+  const zig =
+    /zigVersion = "([^"]+)"/.exec(files.read("release/build/toolchain.ts"))?.[1] ?? "none";
   expect(files.read("package.json")).toContain(`"packageManager": "bun@${bun}"`);
   expect(files.read("package.json")).toContain(`"bun": "${bun}"`);
   expect(files.read(".ci/run")).toContain(`bun=${bun}\n`);

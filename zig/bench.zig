@@ -3,7 +3,7 @@
 
 const std = @import("std");
 const instructions = @import("bench/instructions.zig");
-const Io = @import("io.zig").Real;
+const Io = @import("os/io.zig").Real;
 
 const benches = .{
     .{ "crc", @import("bench/crc.zig") },

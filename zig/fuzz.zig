@@ -2,7 +2,7 @@
 //! found something, so a gate looks for a FUZZING REPORT and for .zig-cache/f/crash.
 
 test {
-    _ = @import("batch_fuzz.zig");
-    _ = @import("lz4_fuzz.zig");
-    _ = @import("snappy_fuzz.zig");
+    _ = @import("codec/batch_fuzz.zig");
+    _ = @import("codec/lz4_fuzz.zig");
+    _ = @import("codec/snappy_fuzz.zig");
 }

@@ -3,50 +3,50 @@
 
 test {
     _ = @import("abi_gen.zig");
-    _ = @import("abi_test.zig");
-    _ = @import("arrival.zig");
-    _ = @import("batch.zig");
-    _ = @import("batch_fuzz.zig");
-    _ = @import("bell.zig");
-    _ = @import("crc32c.zig");
-    _ = @import("copies_test.zig");
-    _ = @import("cuts.zig");
-    _ = @import("damage.zig");
-    _ = @import("edges.zig");
-    _ = @import("fault_test.zig");
-    _ = @import("format_test.zig");
-    _ = @import("frame.zig");
+    _ = @import("abi/abi_test.zig");
+    _ = @import("store/index/active.zig");
+    _ = @import("codec/batch.zig");
+    _ = @import("codec/batch_fuzz.zig");
+    _ = @import("os/wakeup.zig");
+    _ = @import("codec/crc32c.zig");
+    _ = @import("store/tests/replica_test.zig");
+    _ = @import("store/index/truncations.zig");
+    _ = @import("store/recovery/corruption.zig");
+    _ = @import("store/write/alignment.zig");
+    _ = @import("store/tests/fault_test.zig");
+    _ = @import("store/tests/format_test.zig");
+    _ = @import("store/format/frame.zig");
     _ = @import("fuzz.zig");
-    _ = @import("golden_test.zig");
-    _ = @import("io.zig");
-    _ = @import("io_test.zig");
-    _ = @import("json.zig");
-    _ = @import("json_records.zig");
-    _ = @import("lz4.zig");
-    _ = @import("lz4_fuzz.zig");
-    _ = @import("matches.zig");
-    _ = @import("memory.zig");
-    _ = @import("model_test.zig");
-    _ = @import("murmur2.zig");
-    _ = @import("rot_test.zig");
-    _ = @import("scrub_test.zig");
-    _ = @import("segments.zig");
-    _ = @import("sidecar_test.zig");
-    _ = @import("slots.zig");
-    _ = @import("snappy.zig");
-    _ = @import("snappy_fuzz.zig");
-    _ = @import("stdx.zig");
-    _ = @import("sockets.zig");
-    _ = @import("space_test.zig");
-    _ = @import("store_test.zig");
-    _ = @import("streams.zig");
-    _ = @import("stress_test.zig");
-    _ = @import("wall_clock.zig");
+    _ = @import("store/tests/golden_test.zig");
+    _ = @import("os/io.zig");
+    _ = @import("os/io_test.zig");
+    _ = @import("codec/json.zig");
+    _ = @import("codec/json_records.zig");
+    _ = @import("codec/lz4.zig");
+    _ = @import("codec/lz4_fuzz.zig");
+    _ = @import("codec/matches.zig");
+    _ = @import("os/memory.zig");
+    _ = @import("store/tests/model_test.zig");
+    _ = @import("codec/murmur2.zig");
+    _ = @import("store/tests/bit_rot_test.zig");
+    _ = @import("store/tests/scrub_test.zig");
+    _ = @import("store/segments.zig");
+    _ = @import("store/tests/producer_snapshot_test.zig");
+    _ = @import("store/format/segment_file.zig");
+    _ = @import("codec/snappy.zig");
+    _ = @import("codec/snappy_fuzz.zig");
+    _ = @import("os/stdx.zig");
+    _ = @import("os/sockets.zig");
+    _ = @import("store/tests/space_test.zig");
+    _ = @import("store/tests/store_test.zig");
+    _ = @import("store/streams.zig");
+    _ = @import("store/tests/stress_test.zig");
+    _ = @import("os/wall_clock.zig");
     _ = @import("testing/io_test.zig");
 }
 
 const std = @import("std");
-const Io = @import("io.zig").Real;
+const Io = @import("os/io.zig").Real;
 
 const Listing = struct {
     io: *Io,
@@ -89,10 +89,14 @@ const Listing = struct {
 test "zig: every file with tests is in this list" {
     var io: Io = .{};
     var found: u32 = 0;
-    const places = .{ .{ "zig", "" }, .{ "zig/testing", "testing/" }, .{ "zig/bench", "bench/" } };
+    const places = .{
+        "",            "abi/",            "bench/",            "codec/",        "os/",
+        "testing/",    "store/",          "store/background/", "store/format/", "store/index/",
+        "store/read/", "store/recovery/", "store/tests/",      "store/write/",
+    };
     inline for (places) |place| {
-        var listing: Listing = .{ .io = &io, .directory = place[1] };
-        try io.list(place[0], &listing, Listing.see);
+        var listing: Listing = .{ .io = &io, .directory = place };
+        try io.list("zig/" ++ place, &listing, Listing.see);
         try std.testing.expectEqual(0, listing.missing);
         found += listing.found;
     }

@@ -6,16 +6,16 @@
 
 import { consume, produce } from "../load/rdkafka.ts";
 import { KafkaClient } from "../kafka_client.ts";
-import type { Options } from "../options.ts";
-import type { Strategy } from "../peers/peers.ts";
-import { readMetrics } from "../metrics.ts";
-import type { Member } from "../peers/peer.ts";
-import { deviceWrittenBytes } from "../proc.ts";
-import { publish, type SideReport } from "../report.ts";
-import { type Figures, runRounds, type Side } from "../rounds.ts";
-import { leaderOf, type Server, withServers } from "../servers.ts";
+import type { Options } from "../harness/options.ts";
+import type { Strategy } from "../systems/systems.ts";
+import { readMetrics } from "../harness/metrics.ts";
+import type { Member } from "../systems/system.ts";
+import { deviceWrittenBytes } from "../../test/harness/proc.ts";
+import { publish, type SideReport } from "../report/report.ts";
+import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
+import { leaderOf, type Server, withServers } from "../harness/servers.ts";
 import { loadOf } from "./produce.ts";
-import { type Shape, shapeFields, shapeOf } from "../shapes.ts";
+import { type Shape, shapeFields, shapeOf } from "../harness/workloads.ts";
 
 const subject: Strategy = "per_record_coordinator";
 const others: readonly Strategy[] = ["per_record_hybrid", "per_partition"];

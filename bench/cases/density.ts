@@ -3,18 +3,18 @@
 // a restart takes. Topics are added one after the other, so that the cost of a partition is a slope over
 // ten points and no difference of two.
 
-import { removeScratchDir } from "../child.ts";
-import { startUntilAcknowledged } from "../first_ack.ts";
+import { removeScratchDir } from "../../test/harness/child.ts";
+import { startUntilAcknowledged } from "../harness/first_ack.ts";
 import { KafkaClient, singleRecordBatch } from "../kafka_client.ts";
 import { latencyFigures, measureLatency } from "../load/open_loop.ts";
-import type { Options } from "../options.ts";
-import type { Prepared } from "../peers/peer.ts";
-import { preparePeer, startPeer } from "../peers/peers.ts";
-import { descriptorCount, treeRssBytes } from "../proc.ts";
-import { publish, type SideReport, sideReport } from "../report.ts";
-import { runRounds, type Side } from "../rounds.ts";
-import { rounded, slope } from "../stats.ts";
-import { UsageError } from "../usage_error.ts";
+import type { Options } from "../harness/options.ts";
+import type { Prepared } from "../systems/system.ts";
+import { preparePeer, startPeer } from "../systems/systems.ts";
+import { descriptorCount, treeRssBytes } from "../../test/harness/proc.ts";
+import { publish, type SideReport, sideReport } from "../report/report.ts";
+import { runRounds, type Side } from "../harness/rounds.ts";
+import { rounded, slope } from "../harness/stats.ts";
+import { UsageError } from "../harness/usage_error.ts";
 import { benchCarried } from "./carried.ts";
 
 const topicPrefix = "density-";

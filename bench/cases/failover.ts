@@ -11,17 +11,17 @@
 // so F3 and F4 are measured at the servers: until a write over a new connection is acknowledged.
 
 import { tmpdir } from "node:os";
-import { FreshClusters } from "../fresh_clusters.ts";
+import { FreshClusters } from "../harness/fresh_clusters.ts";
 import { KafkaClient, singleRecordBatch } from "../kafka_client.ts";
 import { freshStream } from "../load/nats_client.ts";
 import { type Steady, steadyEtcd, steadyNats, steadyProducer, steadyRate } from "../load/steady.ts";
-import type { Options } from "../options.ts";
-import type { Member, Peer } from "../peers/peer.ts";
-import { type PeerName, startPeer } from "../peers/peers.ts";
-import { publish } from "../report.ts";
-import { runRounds, type Side } from "../rounds.ts";
-import { leaderOf, metadataLeader } from "../servers.ts";
-import { almostAllOf, median, rounded } from "../stats.ts";
+import type { Options } from "../harness/options.ts";
+import type { Member, Peer } from "../systems/system.ts";
+import { type PeerName, startPeer } from "../systems/systems.ts";
+import { publish } from "../report/report.ts";
+import { runRounds, type Side } from "../harness/rounds.ts";
+import { leaderOf, metadataLeader } from "../harness/servers.ts";
+import { almostAllOf, median, rounded } from "../harness/stats.ts";
 import { falseAlarms } from "./false_alarms.ts";
 
 const topic = "failover";

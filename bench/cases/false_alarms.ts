@@ -4,14 +4,14 @@
 
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
-import { Child, removeScratchDir, scratchDir } from "../child.ts";
-import type { Fresh } from "../fresh_clusters.ts";
+import { Child, removeScratchDir, scratchDir } from "../../test/harness/child.ts";
+import type { Fresh } from "../harness/fresh_clusters.ts";
 import { KafkaClient } from "../kafka_client.ts";
 import { backgroundProducer } from "../load/rdkafka.ts";
-import type { Options } from "../options.ts";
-import type { Peer } from "../peers/peer.ts";
+import type { Options } from "../harness/options.ts";
+import type { Peer } from "../systems/system.ts";
 import { steadyRate } from "../load/steady.ts";
-import type { Figures } from "../rounds.ts";
+import type { Figures } from "../harness/rounds.ts";
 
 const topic = "load";
 /** The cluster comes to rest before it is watched. */

@@ -6,19 +6,19 @@
 // member of a group after the page cache was dropped (as root).
 
 import { writeFileSync } from "node:fs";
-import { removeScratchDir, scratchDir, waitUntil } from "../child.ts";
-import { floorSide, limitReports } from "../limits.ts";
+import { removeScratchDir, scratchDir, waitUntil } from "../../test/harness/child.ts";
+import { floorSide, limitReports } from "../harness/limits.ts";
 import { freshStream } from "../load/nats_client.ts";
 import { consume, Member, produceTogether } from "../load/rdkafka.ts";
-import { metricsPort, readMetrics } from "../metrics.ts";
-import type { Options } from "../options.ts";
-import { natsConsume, natsFill } from "../peers/nats.ts";
-import { startPeer } from "../peers/peers.ts";
-import { publish, sideReport } from "../report.ts";
-import { type Figures, runRounds, type Side } from "../rounds.ts";
-import { freshTopic, type Server, withServers } from "../servers.ts";
-import { type Shape, shapeFields, shapeOf } from "../shapes.ts";
-import { UsageError } from "../usage_error.ts";
+import { metricsPort, readMetrics } from "../harness/metrics.ts";
+import type { Options } from "../harness/options.ts";
+import { natsConsume, natsFill } from "../systems/nats.ts";
+import { startPeer } from "../systems/systems.ts";
+import { publish, sideReport } from "../report/report.ts";
+import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
+import { freshTopic, type Server, withServers } from "../harness/servers.ts";
+import { type Shape, shapeFields, shapeOf } from "../harness/workloads.ts";
+import { UsageError } from "../harness/usage_error.ts";
 import { loadOf } from "./produce.ts";
 
 const topic = "fetch";

@@ -3,14 +3,20 @@
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { freePort, output, removeScratchDir, scratchDir, waitUntil } from "../child.ts";
-import type { Options } from "../options.ts";
-import { publish, sideReport } from "../report.ts";
-import type { Figures, Side } from "../rounds.ts";
-import { runRounds } from "../rounds.ts";
-import { freshTopic, type Server, withServers } from "../servers.ts";
-import { needTool } from "../tools.ts";
-import { UsageError } from "../usage_error.ts";
+import {
+  freePort,
+  output,
+  removeScratchDir,
+  scratchDir,
+  waitUntil,
+} from "../../test/harness/child.ts";
+import type { Options } from "../harness/options.ts";
+import { publish, sideReport } from "../report/report.ts";
+import type { Figures, Side } from "../harness/rounds.ts";
+import { runRounds } from "../harness/rounds.ts";
+import { freshTopic, type Server, withServers } from "../harness/servers.ts";
+import { needTool } from "../../test/harness/tools.ts";
+import { UsageError } from "../harness/usage_error.ts";
 
 const inFlight = 128;
 const topic = "http";

@@ -2,10 +2,10 @@
 // bytes that it sends to the disk.
 
 import { KafkaClient, singleRecordBatch } from "../kafka_client.ts";
-import type { Options } from "../options.ts";
-import { publish, sideReport } from "../report.ts";
-import { type Figures, runRounds, type Side } from "../rounds.ts";
-import { type Server, withServers } from "../servers.ts";
+import type { Options } from "../harness/options.ts";
+import { publish, sideReport } from "../report/report.ts";
+import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
+import { type Server, withServers } from "../harness/servers.ts";
 
 const topic = "idle";
 const partitionsDefault = 10_000;

@@ -1,6 +1,6 @@
 // Latency of single-record Produce requests at a fixed rate, open loop, one connection.
 
-import { fdatasyncSide, limitReports } from "../limits.ts";
+import { fdatasyncSide, limitReports } from "../harness/limits.ts";
 import {
   type Latency,
   latencyFigures,
@@ -8,11 +8,11 @@ import {
   mergedPercentileMicros,
 } from "../load/open_loop.ts";
 import { freshStream } from "../load/nats_client.ts";
-import type { Options } from "../options.ts";
-import { publish, sideReport } from "../report.ts";
-import { runRounds, type Side } from "../rounds.ts";
-import { freshTopic, leaderOf, type Server, withServers } from "../servers.ts";
-import { rounded } from "../stats.ts";
+import type { Options } from "../harness/options.ts";
+import { publish, sideReport } from "../report/report.ts";
+import { runRounds, type Side } from "../harness/rounds.ts";
+import { freshTopic, leaderOf, type Server, withServers } from "../harness/servers.ts";
+import { rounded } from "../harness/stats.ts";
 
 const topic = "latency";
 const sizeDefaultBytes = 100;

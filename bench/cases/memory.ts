@@ -1,17 +1,17 @@
 // Resident bytes of a fresh server that has acknowledged one record and waits, and their peak while it
 // takes the shape's load. A fresh process in each round: memory that a load left behind is not idle.
 
-import { removeScratchDir } from "../child.ts";
-import { startUntilAcknowledged } from "../first_ack.ts";
+import { removeScratchDir } from "../../test/harness/child.ts";
+import { startUntilAcknowledged } from "../harness/first_ack.ts";
 import { KafkaClient } from "../kafka_client.ts";
 import { produceTogether } from "../load/rdkafka.ts";
-import type { Options } from "../options.ts";
-import type { Prepared } from "../peers/peer.ts";
-import { type PeerName, preparePeer } from "../peers/peers.ts";
-import { treeRssBytes } from "../proc.ts";
-import { publish, sideReport } from "../report.ts";
-import { type Figures, runRounds, type Side } from "../rounds.ts";
-import { type Shape, shapeFields, shapeOf } from "../shapes.ts";
+import type { Options } from "../harness/options.ts";
+import type { Prepared } from "../systems/system.ts";
+import { type PeerName, preparePeer } from "../systems/systems.ts";
+import { treeRssBytes } from "../../test/harness/proc.ts";
+import { publish, sideReport } from "../report/report.ts";
+import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
+import { type Shape, shapeFields, shapeOf } from "../harness/workloads.ts";
 import { loadOf } from "./produce.ts";
 
 const topic = "memory";

@@ -1,16 +1,16 @@
 // How many records per second native producers get acknowledged, and what they cost the server.
 
-import { removeScratchDir, scratchDir, waitUntil } from "../child.ts";
-import { fioSide, floorSide, limitReports } from "../limits.ts";
+import { removeScratchDir, scratchDir, waitUntil } from "../../test/harness/child.ts";
+import { fioSide, floorSide, limitReports } from "../harness/limits.ts";
 import { Member, type ProduceLoad, produceTogether } from "../load/rdkafka.ts";
 import { freshStream } from "../load/nats_client.ts";
-import type { Options } from "../options.ts";
-import { natsFill } from "../peers/nats.ts";
-import { publish, sideReport } from "../report.ts";
-import { type Figures, runRounds, type Side } from "../rounds.ts";
-import { freshTopic, type Server, withServers } from "../servers.ts";
-import { type Shape, shapeFields, shapeOf } from "../shapes.ts";
-import { UsageError } from "../usage_error.ts";
+import type { Options } from "../harness/options.ts";
+import { natsFill } from "../systems/nats.ts";
+import { publish, sideReport } from "../report/report.ts";
+import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
+import { freshTopic, type Server, withServers } from "../harness/servers.ts";
+import { type Shape, shapeFields, shapeOf } from "../harness/workloads.ts";
+import { UsageError } from "../harness/usage_error.ts";
 
 const consumersDeadlineMs = 60_000;
 

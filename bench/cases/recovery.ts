@@ -3,19 +3,19 @@
 // takes root, and the line says how many runs were cold.
 
 import { writeFileSync } from "node:fs";
-import type { Child } from "../child.ts";
-import { removeScratchDir, waitUntil } from "../child.ts";
-import { startUntilAcknowledged } from "../first_ack.ts";
+import type { Child } from "../../test/harness/child.ts";
+import { removeScratchDir, waitUntil } from "../../test/harness/child.ts";
+import { startUntilAcknowledged } from "../harness/first_ack.ts";
 import { KafkaClient, latestTimestamp } from "../kafka_client.ts";
 import { backgroundProducer, produce } from "../load/rdkafka.ts";
-import { freeBytes } from "../machine.ts";
-import type { Options } from "../options.ts";
-import type { Prepared } from "../peers/peer.ts";
-import { preparePeer } from "../peers/peers.ts";
-import { publish, sideReport } from "../report.ts";
-import { type Figures, type Run, runRounds, type Side } from "../rounds.ts";
-import { median, rounded } from "../stats.ts";
-import { UsageError } from "../usage_error.ts";
+import { freeBytes } from "../harness/machine.ts";
+import type { Options } from "../harness/options.ts";
+import type { Prepared } from "../systems/system.ts";
+import { preparePeer } from "../systems/systems.ts";
+import { publish, sideReport } from "../report/report.ts";
+import { type Figures, type Run, runRounds, type Side } from "../harness/rounds.ts";
+import { median, rounded } from "../harness/stats.ts";
+import { UsageError } from "../harness/usage_error.ts";
 
 const topic = "recovery";
 const gib = 2 ** 30;

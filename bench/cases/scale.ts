@@ -5,14 +5,14 @@
 // Each cluster takes the same load once before, so that what is counted is not the compiler's work.
 
 import { tmpdir } from "node:os";
-import { FreshClusters } from "../fresh_clusters.ts";
+import { FreshClusters } from "../harness/fresh_clusters.ts";
 import { produceTogether } from "../load/rdkafka.ts";
-import type { Options } from "../options.ts";
-import { type ClusterSize, clusterSizes, startPeer } from "../peers/peers.ts";
-import { publish } from "../report.ts";
-import { runRounds, type Side } from "../rounds.ts";
-import { freshTopic } from "../servers.ts";
-import { shapeFields, shapeOf } from "../shapes.ts";
+import type { Options } from "../harness/options.ts";
+import { type ClusterSize, clusterSizes, startPeer } from "../systems/systems.ts";
+import { publish } from "../report/report.ts";
+import { runRounds, type Side } from "../harness/rounds.ts";
+import { freshTopic } from "../harness/servers.ts";
+import { shapeFields, shapeOf } from "../harness/workloads.ts";
 import { loadOf } from "./produce.ts";
 
 const topic = "scale";

@@ -1,14 +1,14 @@
 // From exec to the first acknowledged Produce, on an empty directory and on the one it leaves behind.
 // One process measures: it starts the server, tries to connect, makes a topic, sends one record.
 
-import { removeScratchDir } from "../child.ts";
-import { startUntilAcknowledged } from "../first_ack.ts";
-import type { Options } from "../options.ts";
-import type { Prepared } from "../peers/peer.ts";
-import { type PeerName, preparePeer } from "../peers/peers.ts";
-import { treeRssBytes } from "../proc.ts";
-import { publish, sideReport } from "../report.ts";
-import { type Figures, runRounds, type Side } from "../rounds.ts";
+import { removeScratchDir } from "../../test/harness/child.ts";
+import { startUntilAcknowledged } from "../harness/first_ack.ts";
+import type { Options } from "../harness/options.ts";
+import type { Prepared } from "../systems/system.ts";
+import { type PeerName, preparePeer } from "../systems/systems.ts";
+import { treeRssBytes } from "../../test/harness/proc.ts";
+import { publish, sideReport } from "../report/report.ts";
+import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
 
 const stopDeadlineMs = 20_000;
 

@@ -3,14 +3,14 @@
 
 import { KafkaClient } from "../kafka_client.ts";
 import { produceTogether } from "../load/rdkafka.ts";
-import { metricsPort, readMetrics } from "../metrics.ts";
-import type { Options } from "../options.ts";
-import { publish, sideReport } from "../report.ts";
-import { type Figures, runRounds, type Side } from "../rounds.ts";
-import { freshTopic, type Server, withServers } from "../servers.ts";
-import { type Shape, shapeFields, shapeOf } from "../shapes.ts";
-import { rounded } from "../stats.ts";
-import { type Calls, groupsOf, traceCalls } from "../strace.ts";
+import { metricsPort, readMetrics } from "../harness/metrics.ts";
+import type { Options } from "../harness/options.ts";
+import { publish, sideReport } from "../report/report.ts";
+import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
+import { freshTopic, type Server, withServers } from "../harness/servers.ts";
+import { type Shape, shapeFields, shapeOf } from "../harness/workloads.ts";
+import { rounded } from "../harness/stats.ts";
+import { type Calls, groupsOf, traceCalls } from "../harness/strace.ts";
 import { loadOf } from "./produce.ts";
 
 /** strace makes every call some ten times as dear, so a run has fewer records. */

@@ -1,7 +1,7 @@
 // A NATS client with just what a bench needs before its load starts: is JetStream there, make a
 // stream. The load itself comes from native programs.
 
-import { waitUntil } from "../child.ts";
+import { waitUntil } from "../../test/harness/child.ts";
 import { parseAddress } from "../kafka_client.ts";
 
 const inbox = "_INBOX.bench";

@@ -4,8 +4,8 @@
 import { writeFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
-import { Child, output, removeScratchDir, scratchDir } from "../child.ts";
-import { cached, needTool, run } from "../tools.ts";
+import { Child, output, removeScratchDir, scratchDir } from "../../test/harness/child.ts";
+import { cached, needTool, run } from "../../test/harness/tools.ts";
 
 export const nodeRdkafkaVersion = "3.6.1";
 export const librdkafkaVersion = "2.12.0";

@@ -4,9 +4,9 @@
 // would have to find out first: the best that their users can see.
 
 import { join } from "node:path";
-import { Child, removeScratchDir, scratchDir, waitUntil } from "../child.ts";
+import { Child, removeScratchDir, scratchDir, waitUntil } from "../../test/harness/child.ts";
 import { parseAddress } from "../kafka_client.ts";
-import { cached, needTool, run } from "../tools.ts";
+import { cached, needTool, run } from "../../test/harness/tools.ts";
 
 export const steadyRate = 1000;
 const confluentVersion = "2.16.2";

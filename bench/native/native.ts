@@ -3,8 +3,8 @@
 
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { findZig } from "../../release/toolchain.ts";
-import { cacheDir, cached, run } from "../tools.ts";
+import { findZig } from "../../release/build/toolchain.ts";
+import { cacheDir, cached, run } from "../../test/harness/tools.ts";
 
 const folder = import.meta.dir;
 

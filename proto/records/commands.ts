@@ -1,8 +1,8 @@
 // Commands for the leader of the metadata, and their outcomes, as they travel from a node to it and
-// back. src/core/base/commands.ts says what they mean.
+// back. src/base/commands.ts says what they mean.
 
-import type { ConfigChange } from "../../src/core/base/commands.ts";
-import type { LeaderEpoch, MemberId, NodeId, Offset } from "../../src/core/base/ids.ts";
+import type { ConfigChange } from "../../src/base/commands.ts";
+import type { LeaderEpoch, MemberId, NodeId, Offset } from "../../src/base/ids.ts";
 import {
   type Fields,
   type Message,

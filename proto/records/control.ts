@@ -1,7 +1,7 @@
 // What control threads tell each other beside the messages of the metadata Raft. The transport has
 // made sure of the sender's node id and disk.
 
-import type { MemberId, NodeId } from "../../src/core/base/ids.ts";
+import type { MemberId, NodeId } from "../../src/base/ids.ts";
 import { type MessageOf, array, bytes, int32, int64, message, string } from "../schema.ts";
 import { ConfigurationField, raftTables } from "./raft.ts";
 

@@ -12,7 +12,7 @@
 // Where copies lie is said in full by every record that changes it, once for all partitions that it
 // names: the numbers that an image gives its placements differ from image to image.
 
-import type { LeaderEpoch, MemberId, NodeId, Offset, Ticket } from "../../src/core/base/ids.ts";
+import type { LeaderEpoch, MemberId, NodeId, Offset, Ticket } from "../../src/base/ids.ts";
 import {
   type Fields,
   type Message,

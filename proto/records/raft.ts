@@ -1,7 +1,7 @@
 // What the metadata Raft keeps on disk and what its members tell each other. src/core/raft says what
 // it means; ids and terms are bound to it there.
 
-import type { MemberId } from "../../src/core/base/ids.ts";
+import type { MemberId } from "../../src/base/ids.ts";
 import {
   type Fields,
   type Message,

@@ -4,7 +4,7 @@
 
 import { readFileSync } from "node:fs";
 import { Client, KafkaError } from "../client/client.ts";
-import { nearest } from "../core/base/suggestion.ts";
+import { nearest } from "../base/suggestion.ts";
 import type { NodeView } from "./dev_nodes.ts";
 import { clusterHere, devFolder } from "./dev_socket.ts";
 import { CommandError, CommandExit } from "./failure.ts";

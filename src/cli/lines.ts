@@ -4,7 +4,7 @@
 
 import { setImmediate } from "node:timers/promises";
 import type { Bytes, ConsumedRecord } from "../client/client.ts";
-import { JsonScan, known } from "../core/base/json_text.ts";
+import { JsonScan, known } from "../base/json_text.ts";
 import { CommandError, CommandExit } from "./failure.ts";
 
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });

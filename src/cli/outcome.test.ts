@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { KafkaError, Unreachable } from "../client/client.ts";
-import { ErrorCode } from "../core/base/error_code.ts";
+import { ErrorCode } from "../base/error_code.ts";
 import { failureOf } from "./outcome.ts";
 
 test("cli: a topic of the cluster is not told to have another name", () => {

@@ -2,7 +2,7 @@
 
 import { isatty } from "node:tty";
 import { type Command, CommanderError } from "commander";
-import { nearest } from "../core/base/suggestion.ts";
+import { nearest } from "../base/suggestion.ts";
 import { CommandError, CommandExit, usageError } from "./failure.ts";
 import { nodeProgramOf, type Ports, programOf } from "./program.ts";
 import { talk } from "./terminal.ts";

@@ -4,7 +4,7 @@
 import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { homedir } from "node:os";
 import { dirname, join, resolve } from "node:path";
-import { nearest } from "../core/base/suggestion.ts";
+import { nearest } from "../base/suggestion.ts";
 import { CommandError, CommandExit, usageError } from "./failure.ts";
 import { type Format, put, show, talk } from "./terminal.ts";
 

@@ -9,8 +9,8 @@ import {
   Time,
   type TopicMetadata,
 } from "../client/client.ts";
-import { idleSetting } from "../core/base/idle_settings.ts";
-import { nearest } from "../core/base/suggestion.ts";
+import { idleSetting } from "../base/ineffective_configs.ts";
+import { nearest } from "../base/suggestion.ts";
 import { type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./failure.ts";
 import { bytes, parseCount, parsePair } from "./format.ts";

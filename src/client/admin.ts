@@ -1,8 +1,8 @@
 // Administration: topics, their settings and partitions, nodes. What changes metadata goes to the
 // controller. Each call is about one thing and throws when that is refused.
 
-import { ErrorCode } from "../core/base/error_code.ts";
-import { none, offset as offsetId, partitionIndex } from "../core/base/ids.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import { none, offset as offsetId, partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
 import { check, lasting, only } from "./answers.ts";
 import { tablesOf } from "./copysets.ts";

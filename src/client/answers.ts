@@ -1,6 +1,6 @@
 // What every answer is asked first: was it refused, and is what was asked for in it.
 
-import { ErrorCode } from "../core/base/error_code.ts";
+import { ErrorCode } from "../base/error_code.ts";
 import { KafkaError } from "./failures.ts";
 
 export function check(code: number, subject: string, words: string | null = null): void {

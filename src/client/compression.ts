@@ -3,8 +3,8 @@
 // bounded size, whatever it claims.
 
 import { gunzipSync, gzipSync, zstdCompressSync, zstdDecompressSync } from "node:zlib";
-import { Codec } from "../core/base/facts.ts";
-import { inspectedBytesMax } from "../core/base/limits.ts";
+import { Codec } from "../base/batch_summary.ts";
+import { inspectedBytesMax } from "../base/limits.ts";
 import { batchHeaderBytes, withSection } from "../wire/batch.ts";
 
 export type Compression = "none" | "gzip" | "zstd";

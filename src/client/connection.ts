@@ -2,10 +2,10 @@
 // come back in the same order. The connection negotiates versions (ApiVersions) before it is handed
 // out. A late answer ends it, since no later one could come before that.
 
-import { assert } from "../core/base/assert.ts";
-import { ErrorCode } from "../core/base/error_code.ts";
-import { type None, none, type Offset } from "../core/base/ids.ts";
-import { responseBytesMax } from "../core/base/limits.ts";
+import { assert } from "../base/assert.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import { type None, none, type Offset } from "../base/ids.ts";
+import { responseBytesMax } from "../base/limits.ts";
 import type { Api, Fields, Struct } from "../../proto/schema.ts";
 import { type AnyApi, apis } from "../wire/apis.ts";
 import { decodeResponse } from "../wire/codec.ts";

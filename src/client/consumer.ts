@@ -5,15 +5,9 @@
 // A partition whose copies change along the log is read from the nodes that hold them, in lanes of
 // their own: it moves from node to node, and would wait there for the long polls of others.
 
-import { ErrorCode } from "../core/base/error_code.ts";
-import { Attribute } from "../core/base/facts.ts";
-import {
-  leaderEpoch,
-  noTopicId,
-  none,
-  offset as offsetId,
-  partitionIndex,
-} from "../core/base/ids.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import { Attribute } from "../base/batch_summary.ts";
+import { leaderEpoch, noTopicId, none, offset as offsetId, partitionIndex } from "../base/ids.ts";
 import type { ResponseOf } from "../../proto/schema.ts";
 import { apis } from "../wire/apis.ts";
 import {

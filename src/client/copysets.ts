@@ -5,16 +5,9 @@
 // node leads by now refuses. `forget` then asks again. A node that fails is left out for a while; where
 // none is left, or the cluster does not tell (Apache Kafka), the leader is asked.
 
-import {
-  blockOf,
-  memberAt,
-  type PlacedRows,
-  rowOf,
-  type Rows,
-  rowsOf,
-} from "../core/base/copyset.ts";
-import { ErrorCode } from "../core/base/error_code.ts";
-import { none } from "../core/base/ids.ts";
+import { blockOf, memberAt, type PlacedRows, rowOf, type Rows, rowsOf } from "../base/copyset.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import { none } from "../base/ids.ts";
 import type { ResponseOf } from "../../proto/schema.ts";
 import { apis } from "../wire/apis.ts";
 import type { Network, TopicMetadata } from "./network.ts";

@@ -2,7 +2,7 @@
 // reached (Unreachable), or what was asked for makes no sense (WrongUse). A caller that has to choose
 // what to do next reads the class and `retriable`, never the words.
 
-import { ErrorCode } from "../core/base/error_code.ts";
+import { ErrorCode } from "../base/error_code.ts";
 
 /** Codes after which the same request may succeed, as Kafka's own clients know them. */
 const retriableCodes: ReadonlySet<number> = new Set([

@@ -1,8 +1,8 @@
 // Consumer groups from outside: which there are, who is in them, how far they have read, and how far
 // that is from the end. Joining one is not part of this library.
 
-import { ErrorCode } from "../core/base/error_code.ts";
-import { noTopicId, none, offset as offsetId, partitionIndex } from "../core/base/ids.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import { noTopicId, none, offset as offsetId, partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
 import { assignmentOf } from "../wire/assignment.ts";
 import { check, only } from "./answers.ts";

@@ -1,8 +1,8 @@
 // Partitions that have fewer copies in sync than min.insync.replicas asks for, and so refuse what is
 // sent with acks=all.
 
-import { fewestOf } from "../core/base/copyset.ts";
-import { ErrorCode } from "../core/base/error_code.ts";
+import { fewestOf } from "../base/copyset.ts";
+import { ErrorCode } from "../base/error_code.ts";
 import { apis } from "../wire/apis.ts";
 import { tablesOf } from "./copysets.ts";
 import type { Network, TopicMetadata } from "./network.ts";

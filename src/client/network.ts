@@ -2,8 +2,8 @@
 // of their partitions, coordinators of groups. Everything here may be out of date: whoever is told so
 // by a node calls `forget` and asks again, within a bounded time.
 
-import { ErrorCode } from "../core/base/error_code.ts";
-import { noTopicId } from "../core/base/ids.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import { noTopicId } from "../base/ids.ts";
 import type { RequestOf, ResponseOf } from "../../proto/schema.ts";
 import { apis } from "../wire/apis.ts";
 import { Connection, type ConnectionOptions, parseAddress } from "./connection.ts";

@@ -1,7 +1,7 @@
 // Offsets by time, asked of the leaders: one request per leader, again where a leader has moved.
 
-import { ErrorCode } from "../core/base/error_code.ts";
-import { none, partitionIndex } from "../core/base/ids.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import { none, partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
 import { isStale, KafkaError, WrongUse } from "./failures.ts";
 import type { Network } from "./network.ts";

@@ -3,7 +3,7 @@
 // remembers as many, can tell a repeated batch from a new one. After a failure nothing new goes out
 // until every answer is in: what failed then goes first, in the order of its sequences.
 
-import { assert } from "../core/base/assert.ts";
+import { assert } from "../base/assert.ts";
 import { stampProducer } from "../wire/batch.ts";
 import { buildBatch, type NewRecord } from "../wire/records.ts";
 import { type Compression, compressBatch } from "./compression.ts";

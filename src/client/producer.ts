@@ -2,8 +2,8 @@
 // long enough; batches go to the leaders, those of several partitions in one request. One method,
 // `#pump`, decides what can be sent: it runs after everything that may change that.
 
-import { ErrorCode } from "../core/base/error_code.ts";
-import { noTopicId, none, partitionIndex } from "../core/base/ids.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import { noTopicId, none, partitionIndex } from "../base/ids.ts";
 import type { RequestOf, ResponseOf } from "../../proto/schema.ts";
 import { apis } from "../wire/apis.ts";
 import { partitionOfKey } from "../wire/murmur2.ts";

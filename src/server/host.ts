@@ -3,8 +3,8 @@
 // Effects run while the step runs and never call back into it: whatever they bring at once waits in
 // a queue and becomes the next input. Answers are encoded at once and leave when the event is over.
 
-import { assert } from "../core/base/assert.ts";
-import type { Command, Outcome } from "../core/base/commands.ts";
+import { assert } from "../base/assert.ts";
+import type { Command, Outcome } from "../base/commands.ts";
 import {
   type LeaderEpoch,
   type NodeId,
@@ -14,23 +14,23 @@ import {
   type Slot,
   type Ticket,
   type TopicId,
-} from "../core/base/ids.ts";
+} from "../base/ids.ts";
 import {
   connectionOutputBytesMax,
   outputBytesMax,
   readBytesMin,
   requestBytesMax,
-} from "../core/base/limits.ts";
-import type { Call, Effects, Input, ReadPart } from "../core/base/node_contract.ts";
+} from "../base/limits.ts";
+import type { Call, Effects, Input, ReadPart } from "../base/node_contract.ts";
 import { DataNode } from "../core/node/node.ts";
-import type { Settings } from "../core/base/settings.ts";
-import type { Copies } from "./disk/copies.ts";
-import { AnswerErrors } from "./answer_errors.ts";
+import type { Settings } from "../base/settings.ts";
+import type { Copies } from "./disk/replica_store.ts";
+import { AnswerErrors } from "./observability/response_errors.ts";
 import type { Disk } from "./disk/disk.ts";
-import { ExitCode } from "./exit.ts";
-import { Latencies } from "./latencies.ts";
-import type { Log } from "./log.ts";
-import type { Owed } from "./tcp/output.ts";
+import { ExitCode } from "./lifecycle/exit.ts";
+import { Latencies } from "./observability/latencies.ts";
+import type { Log } from "./observability/log.ts";
+import type { Owed } from "./kafka/output.ts";
 
 /** A request as it comes in from outside. */
 export interface ReceivedCall extends Call {

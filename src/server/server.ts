@@ -3,33 +3,33 @@
 
 import { closeSync, openSync, statfsSync } from "node:fs";
 import { resolve } from "node:path";
-import { nodeId, type NodeId, type Slot } from "../core/base/ids.ts";
-import { connectionsMax } from "../core/base/limits.ts";
-import { featureLevelMax } from "../core/cluster/cluster.ts";
+import { nodeId, type NodeId, type Slot } from "../base/ids.ts";
+import { connectionsMax } from "../base/limits.ts";
+import { featureLevelMax } from "../core/metadata/metadata.ts";
 import type { Completion, Directory } from "../storage/storage.ts";
 import {
   type Certificates,
   describeCertificate,
   type ServerTls,
   tlsOptions,
-} from "./certificates.ts";
-import { type Config, isLoopback, replicationAddress } from "./config.ts";
-import type { ControlThread } from "./control_thread.ts";
-import { DataPeers } from "./data_peers.ts";
-import { damageFields } from "./disk/damage.ts";
-import { connectionsWithin } from "./descriptors.ts";
+} from "./config/certificates.ts";
+import { type Config, isLoopback, replicationAddress } from "./config/config.ts";
+import type { ControlThread } from "./control/control_thread.ts";
+import { DataPeers } from "./peers/data_peers.ts";
+import { damageFields } from "./disk/corruption.ts";
+import { connectionsWithin } from "./lifecycle/fd_limit.ts";
 import { Disk } from "./disk/disk.ts";
-import { ExitCode, FatalError } from "./exit.ts";
-import { obeyHolder } from "./holder.ts";
-import { FullCollection } from "./full_collection.ts";
+import { ExitCode, FatalError } from "./lifecycle/exit.ts";
+import { obeyHolder } from "./lifecycle/supervisor.ts";
+import { FullCollection } from "./lifecycle/periodic_gc.ts";
 import { Host } from "./host.ts";
-import { createLog, type LevelledLog, type Log } from "./log.ts";
+import { createLog, type LevelledLog, type Log } from "./observability/log.ts";
 import type { HttpListener } from "./http/listener.ts";
 import type { GrpcListener } from "./rpc/grpc_listener.ts";
-import type { Watch, Watched } from "./http/watch.ts";
-import type { Metrics } from "./metrics.ts";
-import type { Opening } from "./opening.ts";
-import { Pace } from "./pace.ts";
+import type { Watch, Watched } from "./http/monitoring.ts";
+import type { Metrics } from "./observability/metrics.ts";
+import type { Opening } from "./lifecycle/startup.ts";
+import { Pace } from "./lifecycle/ticker.ts";
 import {
   bindFailure,
   grpcSetting,
@@ -38,10 +38,10 @@ import {
   metricsSetting,
   portOf,
   watchHost,
-} from "./ports.ts";
-import { Pulse } from "./pulse.ts";
-import { reloaded } from "./reload.ts";
-import { KafkaListener, type KafkaLimits } from "./tcp/listener.ts";
+} from "./lifecycle/ports.ts";
+import { Pulse } from "./observability/event_loop_monitor.ts";
+import { reloaded } from "./config/reload.ts";
+import { KafkaListener, type KafkaLimits } from "./kafka/listener.ts";
 
 /** Idle and slow connections are looked for this often. */
 const sweepMs = 1000;
@@ -159,7 +159,7 @@ class Node {
     if (server.http_addr !== null) this.#http = await this.#listenHttp(server.http_addr, watched);
     if (server.grpc_addr !== null) this.#grpc = await this.#listenGrpc(server.grpc_addr);
     if (observability.metrics_port === null) return;
-    const { startWatch } = await import("./http/watch.ts");
+    const { startWatch } = await import("./http/monitoring.ts");
     try {
       this.#watch = startWatch(watched, watchHost, observability.metrics_port);
     } catch (error) {
@@ -170,7 +170,7 @@ class Node {
   async #listenHttp(address: string, watched: Watched): Promise<HttpListener> {
     const [{ HttpListener }, { Bridge }] = await Promise.all([
       import("./http/listener.ts"),
-      import("./http/bridge.ts"),
+      import("./gateway/gateway.ts"),
     ]);
     const kafka = this.#listener?.told ?? { host: "", port: 0 };
     const { advertised_addr } = this.#config.server;
@@ -194,7 +194,7 @@ class Node {
   async #listenGrpc(address: string): Promise<GrpcListener> {
     const [{ GrpcListener }, { Bridge }] = await Promise.all([
       import("./rpc/grpc_listener.ts"),
-      import("./http/bridge.ts"),
+      import("./gateway/gateway.ts"),
     ]);
     const kafka = this.#listener?.told ?? { host: "", port: 0 };
     const tls = tlsOf(this.#config);
@@ -212,7 +212,7 @@ class Node {
   }
 
   async #gather(beats: Record<"data" | "control", Float64Array>): Promise<Metrics> {
-    const { Metrics } = await import("./metrics.ts");
+    const { Metrics } = await import("./observability/metrics.ts");
     return new Metrics({
       version: this.#version,
       host: this.#host,

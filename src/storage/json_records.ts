@@ -2,8 +2,8 @@
 // all records are and tells the rest, which somebody else has to read. The memory is shared by all
 // calls: what a call brought is used up before the next one.
 
-import { assert } from "../core/base/assert.ts";
-import { jsonBytesMax } from "../core/base/limits.ts";
+import { assert } from "../base/assert.ts";
+import { jsonBytesMax } from "../base/limits.ts";
 import { layouts, Status } from "./abi.gen.ts";
 import { library } from "./library.ts";
 

@@ -5,10 +5,10 @@
 // Calls never block on a disk, except opening and closing a directory. What a Zig thread reports is
 // fetched by `poll`, after one coalesced wake; Zig never calls back with bytes.
 
-import { assert } from "../core/base/assert.ts";
-import { factStride } from "../core/base/facts.ts";
-import type { LeaderEpoch, Offset, PartitionIndex, Ticket, TopicId } from "../core/base/ids.ts";
-import { partitionIndex, ticket, topicId } from "../core/base/ids.ts";
+import { assert } from "../base/assert.ts";
+import { factStride } from "../base/batch_summary.ts";
+import type { LeaderEpoch, Offset, PartitionIndex, Ticket, TopicId } from "../base/ids.ts";
+import { partitionIndex, ticket, topicId } from "../base/ids.ts";
 import { JSCallback, type Pointer, toArrayBuffer } from "bun:ffi";
 import { layouts, Status } from "./abi.gen.ts";
 import { type Library, library } from "./library.ts";

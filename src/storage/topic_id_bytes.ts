@@ -1,7 +1,7 @@
 // Topic ids as the 16 bytes that a store keeps, and back.
 
-import { assert } from "../core/base/assert.ts";
-import type { TopicId } from "../core/base/ids.ts";
+import { assert } from "../base/assert.ts";
+import type { TopicId } from "../base/ids.ts";
 
 export function bytesOfId(id: TopicId): Uint8Array {
   const bytes = Buffer.from(id, "base64url");

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { gzipSync, zstdCompressSync } from "node:zlib";
-import { Attribute, Codec, Fact, factStride, Flaw } from "../core/base/facts.ts";
+import { Attribute, Codec, Fact, factStride, Flaw } from "../base/batch_summary.ts";
 import {
   batchAttributes,
   batchBaseOffset,

@@ -14,8 +14,8 @@
 // The accessors take a position where a whole header lies. An int64 field that is not a safe integer
 // reads as NaN: `checkBatch` has refused such a batch before anybody asks.
 
-import { assert } from "../core/base/assert.ts";
-import { Attribute, Codec, Fact, Flaw, factStride } from "../core/base/facts.ts";
+import { assert } from "../base/assert.ts";
+import { Attribute, Codec, Fact, Flaw, factStride } from "../base/batch_summary.ts";
 import { crc32c } from "./crc32c.ts";
 import { Varints } from "./varints.ts";
 

@@ -1,9 +1,9 @@
 // The doors of the codec, case by case: what a version lacks, what is refused, what asserts.
 
 import { describe, expect, test } from "bun:test";
-import { AssertionError } from "../core/base/assert.ts";
-import { none, noTopicId } from "../core/base/ids.ts";
-import { requestElementsMax, stringBytesMax, taggedFieldsMax } from "../core/base/limits.ts";
+import { AssertionError } from "../base/assert.ts";
+import { none, noTopicId } from "../base/ids.ts";
+import { requestElementsMax, stringBytesMax, taggedFieldsMax } from "../base/limits.ts";
 import { array, int32, int8, message, string, versionMax } from "../../proto/schema.ts";
 import { OffsetCommitValue } from "../../proto/records/consumer_offsets.ts";
 import {

@@ -6,8 +6,8 @@
 // (`bytes`, `records`) point into the bytes that were decoded. Bytes behind the message are not
 // looked at, as in Kafka.
 
-import { assert, AssertionError } from "../core/base/assert.ts";
-import { noTopicId } from "../core/base/ids.ts";
+import { assert, AssertionError } from "../base/assert.ts";
+import { noTopicId } from "../base/ids.ts";
 import type { Api, Fields, Message, Struct } from "../../proto/schema.ts";
 import { decoderText } from "./compile_decode.ts";
 import { encoderText } from "./compile_encode.ts";

@@ -4,7 +4,7 @@
 // Names in the text: `bytes`, `view`, `p` (position), `end`, `left` (array elements still allowed),
 // `reader`, and what codec.ts binds: fail, readString, readUuid, noBytes, noTopicId.
 
-import { taggedFieldsMax } from "../core/base/limits.ts";
+import { taggedFieldsMax } from "../base/limits.ts";
 import type { FieldSpec } from "../../proto/schema.ts";
 import {
   defaultOf,

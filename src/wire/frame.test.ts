@@ -1,7 +1,7 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { offset } from "../core/base/ids.ts";
-import { messageBytesMax, requestBytesMax } from "../core/base/limits.ts";
+import { offset } from "../base/ids.ts";
+import { messageBytesMax, requestBytesMax } from "../base/limits.ts";
 import { type AnyApi, apis } from "./apis.ts";
 import {
   decodeRequestHeader,

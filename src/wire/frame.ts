@@ -5,9 +5,9 @@
 //
 // One tag of request header v2 is our own: nodes hand each other the condition of a Produce with it.
 
-import { assert } from "../core/base/assert.ts";
-import { type None, none, type Offset, offset } from "../core/base/ids.ts";
-import { messageBytesMax, taggedFieldsMax } from "../core/base/limits.ts";
+import { assert } from "../base/assert.ts";
+import { type None, none, type Offset, offset } from "../base/ids.ts";
+import { messageBytesMax, taggedFieldsMax } from "../base/limits.ts";
 import type { Api, Fields, Struct } from "../../proto/schema.ts";
 import { type AnyApi, apiOf } from "./apis.ts";
 import { encodeMessage } from "./codec.ts";

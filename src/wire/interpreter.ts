@@ -2,7 +2,7 @@
 // code with the compiled codec but the questions of layout.ts, and exists to be compared with it.
 // Decoding throws RangeError for every message that it refuses.
 
-import { taggedFieldsMax } from "../core/base/limits.ts";
+import { taggedFieldsMax } from "../base/limits.ts";
 import type { FieldSpec } from "../../proto/schema.ts";
 import {
   type AnyMessage,

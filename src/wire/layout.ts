@@ -1,8 +1,8 @@
 // What a table means in one version: questions that both the compiler and the interpreter ask.
 
-import { assert } from "../core/base/assert.ts";
-import { noTopicId } from "../core/base/ids.ts";
-import { nestingMax } from "../core/base/limits.ts";
+import { assert } from "../base/assert.ts";
+import { noTopicId } from "../base/ids.ts";
+import { nestingMax } from "../base/limits.ts";
 import { type FieldSpec, type Fields, type Message, versionMax } from "../../proto/schema.ts";
 
 export type AnyMessage = Message<Fields>;

@@ -8,7 +8,7 @@ import {
   partitionIndex,
   ticket,
   topicId,
-} from "../core/base/ids.ts";
+} from "../base/ids.ts";
 import {
   type MetadataKind,
   type MetadataRecord,

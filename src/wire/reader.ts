@@ -1,7 +1,7 @@
 // The bytes that one decode runs over. Compiled decoders keep the position in a local and call in
 // here for what is rare or long; every method is told where the message ends.
 
-import { requestElementsMax, taggedFieldsMax } from "../core/base/limits.ts";
+import { requestElementsMax, taggedFieldsMax } from "../base/limits.ts";
 import { fail } from "./refusal.ts";
 
 export class Reader {

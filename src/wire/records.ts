@@ -2,8 +2,8 @@
 // client) and for edges that show records to people. Batches of clients are only walked, without an
 // object per record: they may have millions. The path of produce and fetch never comes here.
 
-import { assert } from "../core/base/assert.ts";
-import { Attribute, Fact, factStride } from "../core/base/facts.ts";
+import { assert } from "../base/assert.ts";
+import { Attribute, Fact, factStride } from "../base/batch_summary.ts";
 import {
   batchAttributes,
   batchBaseOffset,

@@ -4,7 +4,7 @@
 //
 // A reader that meets a type or a version that it does not know refuses.
 
-import { assert } from "../core/base/assert.ts";
+import { assert } from "../base/assert.ts";
 import type { Fields, Message, Struct } from "../../proto/schema.ts";
 import { decodeMessage, encodeMessage } from "./codec.ts";
 import { hasVersion } from "./layout.ts";

@@ -2,8 +2,8 @@
 // arrive again and again: a small cache returns the string made before, which saves making it and
 // lets a Map find it by its remembered hash.
 
-import { assert } from "../core/base/assert.ts";
-import { stringBytesMax } from "../core/base/limits.ts";
+import { assert } from "../base/assert.ts";
+import { stringBytesMax } from "../base/limits.ts";
 import { fail } from "./refusal.ts";
 
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });

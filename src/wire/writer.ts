@@ -2,8 +2,8 @@
 // reallocation. Compiled encoders keep bytes, view and position in locals: a method that may grow
 // takes the position, returns the next one, and the caller reloads `bytes` and `view`.
 
-import { assert } from "../core/base/assert.ts";
-import { messageBytesMax, stringBytesMax } from "../core/base/limits.ts";
+import { assert } from "../base/assert.ts";
+import { messageBytesMax, stringBytesMax } from "../base/limits.ts";
 
 const encoder = new TextEncoder();
 /** Strings up to this length try the loop for ASCII; its length prefix is then one byte. */

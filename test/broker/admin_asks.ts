@@ -2,7 +2,7 @@
 
 import type { CreateTopicsResponse } from "../../proto/kafka/19_create_topics.ts";
 import type { MetadataResponse } from "../../proto/kafka/03_metadata.ts";
-import { noTopicId, type TopicId } from "../../src/core/base/ids.ts";
+import { noTopicId, type TopicId } from "../../src/base/ids.ts";
 import { type AnyApi, type ApiName, apis } from "../../src/wire/apis.ts";
 import {
   decodeRequest,

@@ -8,8 +8,8 @@ import type { DescribeLogDirsResponse } from "../../proto/kafka/35_describe_log_
 import type { FindCoordinatorResponse } from "../../proto/kafka/10_find_coordinator.ts";
 import type { MetadataResponse } from "../../proto/kafka/03_metadata.ts";
 import type { OffsetFetchResponse } from "../../proto/kafka/09_offset_fetch.ts";
-import { noTopicId } from "../../src/core/base/ids.ts";
-import { responseBytesMax, responseRowsMax } from "../../src/core/base/limits.ts";
+import { noTopicId } from "../../src/base/ids.ts";
+import { responseBytesMax, responseRowsMax } from "../../src/base/limits.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { encodeResponseFrame } from "../../src/wire/frame.ts";
 import { Writer } from "../../src/wire/writer.ts";

@@ -4,7 +4,7 @@ import { describe, expect, test } from "bun:test";
 import type { DescribeClusterResponse } from "../../proto/kafka/60_describe_cluster.ts";
 import type { DescribeLogDirsResponse } from "../../proto/kafka/35_describe_log_dirs.ts";
 import type { DescribeTopicPartitionsResponse } from "../../proto/kafka/75_describe_topic_partitions.ts";
-import { ErrorCode } from "../../src/core/base/error_code.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
 import type { OneNode } from "../sim/one_node.ts";
 import { ask, versionsOf, create, withTopics, produce } from "./admin_asks.ts";
 

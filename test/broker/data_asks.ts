@@ -3,7 +3,7 @@
 import type { FetchRequest, FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import type { ListOffsetsResponse } from "../../proto/kafka/02_list_offsets.ts";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
-import { noTopicId } from "../../src/core/base/ids.ts";
+import { noTopicId } from "../../src/base/ids.ts";
 import { batchBaseOffset, batchBytes } from "../../src/wire/batch.ts";
 import { type BatchOptions, buildBatch, type NewRecord } from "../../src/wire/records.ts";
 import type { DataSide } from "../sim/data_side.ts";

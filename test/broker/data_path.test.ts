@@ -3,7 +3,7 @@
 
 import { describe, expect, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
-import { ErrorCode } from "../../src/core/base/error_code.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
 import { stampCrc } from "../../src/wire/batch.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import {

@@ -2,15 +2,15 @@
 
 import { describe, expect, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
-import { ErrorCode } from "../../src/core/base/error_code.ts";
-import { noTopicId } from "../../src/core/base/ids.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { noTopicId } from "../../src/base/ids.ts";
 import {
   fetchSessionIdleMs,
   fetchSessionPartitionsMax,
   fetchSessionsPartitionsMax,
   fetchWaitMsMax,
   topicNameMax,
-} from "../../src/core/base/limits.ts";
+} from "../../src/base/limits.ts";
 import type { OneNode } from "../sim/one_node.ts";
 import {
   bases,

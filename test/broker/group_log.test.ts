@@ -5,8 +5,8 @@ import { describe, expect, test } from "bun:test";
 import type { JoinGroupResponse } from "../../proto/kafka/11_join_group.ts";
 import type { OffsetCommitResponse } from "../../proto/kafka/08_offset_commit.ts";
 import type { OffsetFetchResponse } from "../../proto/kafka/09_offset_fetch.ts";
-import { ErrorCode } from "../../src/core/base/error_code.ts";
-import { noTopicId } from "../../src/core/base/ids.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { noTopicId } from "../../src/base/ids.ts";
 import {
   groupAppendsMax,
   groupBatchBytes,
@@ -15,8 +15,8 @@ import {
   groupLogSegmentsMax,
   groupMetadataBytesMax,
   groupRequestsParkedMax,
-} from "../../src/core/base/limits.ts";
-import type { Call } from "../../src/core/base/node_contract.ts";
+} from "../../src/base/limits.ts";
+import type { Call } from "../../src/base/node_contract.ts";
 import { shardOf } from "../../src/core/coordinator/coordinator.ts";
 import { MemoryDisk } from "../sim/memory_disk.ts";
 import { OneNode } from "../sim/one_node.ts";

@@ -11,8 +11,8 @@ import type { OffsetCommitResponse } from "../../proto/kafka/08_offset_commit.ts
 import type { OffsetDeleteResponse } from "../../proto/kafka/47_offset_delete.ts";
 import type { OffsetFetchResponse } from "../../proto/kafka/09_offset_fetch.ts";
 import type { SyncGroupResponse } from "../../proto/kafka/14_sync_group.ts";
-import { ErrorCode } from "../../src/core/base/error_code.ts";
-import { noTopicId } from "../../src/core/base/ids.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { noTopicId } from "../../src/base/ids.ts";
 import { OneNode } from "../sim/one_node.ts";
 import {
   longMs,

@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import type { FieldSpec } from "../../proto/schema.ts";
-import { noTopicId } from "../../src/core/base/ids.ts";
+import { noTopicId } from "../../src/base/ids.ts";
 import { type AnyApi, type ApiName, apis } from "../../src/wire/apis.ts";
 import { decodeRequest, encodeRequest, encodeResponse } from "../../src/wire/codec.ts";
 import { isRefused } from "../../src/wire/refusal.ts";

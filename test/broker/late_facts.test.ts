@@ -3,9 +3,9 @@
 
 import { expect, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
-import { ErrorCode } from "../../src/core/base/error_code.ts";
-import { nodeId, noTopicId, offset, partitionIndex, type Slot } from "../../src/core/base/ids.ts";
-import { snapshotRecords } from "../../src/core/cluster/snapshot.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { nodeId, noTopicId, offset, partitionIndex, type Slot } from "../../src/base/ids.ts";
+import { snapshotRecords } from "../../src/core/metadata/image/snapshot.ts";
 import { encodeMetadata } from "../../src/wire/metadata_records.ts";
 import type { MetadataRecord } from "../../proto/records/metadata.ts";
 import { ManyNodes, type ManyNodesOptions, type OneOfMany } from "../sim/many_nodes.ts";

@@ -2,7 +2,7 @@
 
 import { describe, expect, test } from "bun:test";
 import type { ListOffsetsResponse } from "../../proto/kafka/02_list_offsets.ts";
-import { ErrorCode } from "../../src/core/base/error_code.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import type { OneNode } from "../sim/one_node.ts";
 import { listed, produced, record, withTopic } from "./data_asks.ts";

@@ -3,10 +3,10 @@
 import { describe, expect, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import type { DeleteRecordsResponse } from "../../proto/kafka/21_delete_records.ts";
-import { ErrorCode } from "../../src/core/base/error_code.ts";
-import { type CopysetStrategy, copysetStrategies } from "../../src/core/base/copyset.ts";
-import { nodeId, noTopicId, offset, partitionIndex, type Slot } from "../../src/core/base/ids.ts";
-import { lookupWaitMsMax } from "../../src/core/base/limits.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { type CopysetStrategy, copysetStrategies } from "../../src/base/copyset.ts";
+import { nodeId, noTopicId, offset, partitionIndex, type Slot } from "../../src/base/ids.ts";
+import { lookupWaitMsMax } from "../../src/base/limits.ts";
 import { ManyNodes, type OneOfMany } from "../sim/many_nodes.ts";
 import { MemoryDisk } from "../sim/memory_disk.ts";
 import {

@@ -1,7 +1,7 @@
 // Metadata through the shipping broker and control node, on disks in memory.
 
 import { describe, expect, test } from "bun:test";
-import { ErrorCode } from "../../src/core/base/error_code.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
 import {
   versionsOf,
   create,

@@ -3,9 +3,9 @@
 import { expect, test } from "bun:test";
 import type { OffsetFetchResponse } from "../../proto/kafka/09_offset_fetch.ts";
 import type { ListGroupsResponse } from "../../proto/kafka/16_list_groups.ts";
-import { ErrorCode } from "../../src/core/base/error_code.ts";
-import { noTopicId, partitionIndex } from "../../src/core/base/ids.ts";
-import { openWaitMsMax } from "../../src/core/base/limits.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { noTopicId, partitionIndex } from "../../src/base/ids.ts";
+import { openWaitMsMax } from "../../src/base/limits.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { ManyNodes, type OneOfMany } from "../sim/many_nodes.ts";
 import { createTopic } from "./data_asks.ts";

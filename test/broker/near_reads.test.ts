@@ -2,10 +2,10 @@
 
 import { describe, expect, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
-import { type CopysetStrategy, copysetStrategies } from "../../src/core/base/copyset.ts";
-import { ErrorCode } from "../../src/core/base/error_code.ts";
-import { leaderSilentMsMax } from "../../src/core/base/limits.ts";
-import type { Slot } from "../../src/core/base/ids.ts";
+import { type CopysetStrategy, copysetStrategies } from "../../src/base/copyset.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { leaderSilentMsMax } from "../../src/base/limits.ts";
+import type { Slot } from "../../src/base/ids.ts";
 import { ManyNodes, type OneOfMany } from "../sim/many_nodes.ts";
 import { bases, batchOf, createTopic, fetched, fetchRequest, produced } from "./data_asks.ts";
 

@@ -3,9 +3,9 @@
 
 import { beforeEach, describe, expect, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
-import { ErrorCode } from "../../src/core/base/error_code.ts";
-import { nodeId, partitionIndex } from "../../src/core/base/ids.ts";
-import { producerLoadsMax } from "../../src/core/base/limits.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { nodeId, partitionIndex } from "../../src/base/ids.ts";
+import { producerLoadsMax } from "../../src/base/limits.ts";
 import { ManyNodes } from "../sim/many_nodes.ts";
 import { batchOf, createTopic, produceRequest } from "./data_asks.ts";
 

@@ -3,9 +3,9 @@
 
 import { describe, expect, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
-import { ErrorCode } from "../../src/core/base/error_code.ts";
-import { noTopicId } from "../../src/core/base/ids.ts";
-import { producerLoadRetryMs, producerLoadsMax } from "../../src/core/base/limits.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { noTopicId } from "../../src/base/ids.ts";
+import { producerLoadRetryMs, producerLoadsMax } from "../../src/base/limits.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { OneNode } from "../sim/one_node.ts";
 

@@ -10,9 +10,9 @@ import type { DescribeQuorumResponse } from "../../proto/kafka/55_describe_quoru
 import type { DescribeClusterResponse } from "../../proto/kafka/60_describe_cluster.ts";
 import type { UnregisterBrokerResponse } from "../../proto/kafka/64_unregister_broker.ts";
 import type { DescribeTopicPartitionsResponse } from "../../proto/kafka/75_describe_topic_partitions.ts";
-import type { Command } from "../../src/core/base/commands.ts";
-import { ErrorCode } from "../../src/core/base/error_code.ts";
-import { nodeId, noTopicId } from "../../src/core/base/ids.ts";
+import type { Command } from "../../src/base/commands.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { nodeId, noTopicId } from "../../src/base/ids.ts";
 import { OneNode } from "../sim/one_node.ts";
 import { ask, create, metadata, versionsOf } from "./admin_asks.ts";
 

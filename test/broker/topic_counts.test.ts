@@ -1,7 +1,7 @@
 // What the metrics tell of single topics: which of them are named, and when their counts begin anew.
 
 import { describe, expect, test } from "bun:test";
-import { partitionsMeasuredMax, topicsMeasuredMax } from "../../src/core/base/limits.ts";
+import { partitionsMeasuredMax, topicsMeasuredMax } from "../../src/base/limits.ts";
 import type { OneNode } from "../sim/one_node.ts";
 import { batchOf, createTopic, fetched, produced, withTopic } from "./data_asks.ts";
 

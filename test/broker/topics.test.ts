@@ -3,9 +3,9 @@
 import { describe, expect, test } from "bun:test";
 import type { CreatePartitionsResponse } from "../../proto/kafka/37_create_partitions.ts";
 import type { DeleteTopicsResponse } from "../../proto/kafka/20_delete_topics.ts";
-import { ErrorCode } from "../../src/core/base/error_code.ts";
-import { noTopicId } from "../../src/core/base/ids.ts";
-import { ConfigSource, topicConfigs } from "../../src/core/cluster/cluster.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { noTopicId } from "../../src/base/ids.ts";
+import { ConfigSource, topicConfigs } from "../../src/core/metadata/metadata.ts";
 import { OneNode } from "../sim/one_node.ts";
 import {
   ask,

@@ -1,7 +1,7 @@
 // A short run of each disaster on real processes, as the long runs go.
 
 import { expect, test } from "bun:test";
-import { root } from "../../bench/tools.ts";
+import { root } from "../harness/tools.ts";
 import { faultNames } from "./cluster/faults.ts";
 
 /** Its exit code with what it said, and its summary. */

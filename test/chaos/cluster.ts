@@ -4,7 +4,7 @@
 // was broken.
 
 import { parseArgs } from "node:util";
-import { exitOnSignals } from "../../bench/child.ts";
+import { exitOnSignals } from "../harness/child.ts";
 import { until } from "../harness/until.ts";
 import { type FaultName, faultNames, Faults, faultWords } from "./cluster/faults.ts";
 import { ClusterLoad } from "./cluster/load.ts";

@@ -1,7 +1,7 @@
 // The disasters that one machine can stage: the power goes, the process is killed, the disk is full.
 
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../../bench/child.ts";
+import { removeScratchDir, scratchDir } from "../harness/child.ts";
 import { code, createTopic, deleteTopic, produce } from "../harness/apis.ts";
 import { cli } from "../harness/cli.ts";
 import { encodeBatch } from "../harness/batch.ts";

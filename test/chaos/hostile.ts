@@ -10,14 +10,14 @@
 
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { Child, exitOnSignals, waitUntil } from "../../bench/child.ts";
+import { Child, exitOnSignals, waitUntil } from "../harness/child.ts";
 import { KafkaClient } from "../../bench/kafka_client.ts";
 import { consume, produce, rdkafkaPerformance } from "../../bench/load/rdkafka.ts";
-import { describeMachine } from "../../bench/machine.ts";
-import type { Peer } from "../../bench/peers/peer.ts";
-import { start as startNode } from "../../bench/peers/pyralog.ts";
-import { socketCount } from "../../bench/proc.ts";
-import { median, rounded } from "../../bench/stats.ts";
+import { describeMachine } from "../../bench/harness/machine.ts";
+import type { Peer } from "../../bench/systems/system.ts";
+import { start as startNode } from "../../bench/systems/pyralog.ts";
+import { socketCount } from "../harness/proc.ts";
+import { median, rounded } from "../../bench/harness/stats.ts";
 import { until } from "../harness/until.ts";
 import type { Hostility } from "./hostile_clients.ts";
 

@@ -1,5 +1,5 @@
 // A data directory as bytes, and what each of them means: the format is read here by itself, so that
-// a judge cannot share a mistake with the engine. Layouts: zig/frame.zig, zig/blocks.zig.
+// a judge cannot share a mistake with the engine. Layouts: zig/store/format/frame.zig, zig/store/format/blocks.zig.
 
 import {
   closeSync,

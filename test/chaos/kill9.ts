@@ -2,7 +2,7 @@
 // exit code 1 when a promise was broken.
 
 import { parseArgs } from "node:util";
-import { exitOnSignals } from "../../bench/child.ts";
+import { exitOnSignals } from "../harness/child.ts";
 import { kills } from "./disasters.ts";
 import { isClean } from "./rounds.ts";
 

@@ -2,7 +2,7 @@
 // load. Needs root. One line of JSON on stdout; exit code 1 when a promise was broken.
 
 import { parseArgs } from "node:util";
-import { exitOnSignals } from "../../bench/child.ts";
+import { exitOnSignals } from "../harness/child.ts";
 import { powercut } from "./disasters.ts";
 import { isClean } from "./rounds.ts";
 

@@ -1,6 +1,6 @@
 // A store filled by the shipping library, and a reader of everything that it still has.
 
-import { leaderEpoch, offset, partitionIndex, type TopicId } from "../../src/core/base/ids.ts";
+import { leaderEpoch, offset, partitionIndex, type TopicId } from "../../src/base/ids.ts";
 import {
   type Completion,
   CompletionKind,

@@ -14,16 +14,16 @@
 
 import { readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { Child, exitOnSignals } from "../../bench/child.ts";
+import { Child, exitOnSignals } from "../harness/child.ts";
 import { earliestTimestamp, KafkaClient, latestTimestamp } from "../../bench/kafka_client.ts";
 import { produceArguments, rdkafkaPerformance } from "../../bench/load/rdkafka.ts";
-import { describeMachine } from "../../bench/machine.ts";
-import { start as startKafka } from "../../bench/peers/kafka.ts";
-import type { Peer } from "../../bench/peers/peer.ts";
-import { start as startNode } from "../../bench/peers/pyralog.ts";
-import { descriptorCount } from "../../bench/proc.ts";
-import { keep } from "../../bench/report.ts";
-import { median, rounded, slope } from "../../bench/stats.ts";
+import { describeMachine } from "../../bench/harness/machine.ts";
+import { start as startKafka } from "../../bench/systems/kafka.ts";
+import type { Peer } from "../../bench/systems/system.ts";
+import { start as startNode } from "../../bench/systems/pyralog.ts";
+import { descriptorCount } from "../harness/proc.ts";
+import { keep } from "../../bench/report/report.ts";
+import { median, rounded, slope } from "../../bench/harness/stats.ts";
 
 const partitions = 6;
 const sampleSeconds = 5;

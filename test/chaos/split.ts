@@ -3,7 +3,7 @@
 // more; once they hear each other again all agree, and every acknowledged record is there once. Needs
 // root. One line of JSON on stdout; exit code 1 when a promise was broken.
 
-import { exitOnSignals } from "../../bench/child.ts";
+import { exitOnSignals } from "../harness/child.ts";
 import { createTopic, metadata, produce } from "../harness/apis.ts";
 import { encodeBatch } from "../harness/batch.ts";
 import { Connection } from "../harness/connection.ts";

@@ -13,7 +13,7 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { needTool, run } from "../../bench/tools.ts";
+import { needTool, run } from "../harness/tools.ts";
 import { until } from "../harness/until.ts";
 
 export type FileSystem = "ext4" | "xfs";

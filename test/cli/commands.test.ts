@@ -3,7 +3,7 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../../bench/child.ts";
+import { removeScratchDir, scratchDir } from "../harness/child.ts";
 import { Client } from "../../src/client/client.ts";
 import { type CliOptions, cli, type CliRun } from "../harness/cli.ts";
 import { kcat, kcatCommand } from "../harness/kcat.ts";

@@ -4,8 +4,8 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { chmodSync, existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../../bench/child.ts";
-import { needTool, run } from "../../bench/tools.ts";
+import { removeScratchDir, scratchDir } from "../harness/child.ts";
+import { needTool, run } from "../harness/tools.ts";
 import { cli } from "../harness/cli.ts";
 import { nodeCommand } from "../harness/node.ts";
 import { Screen } from "../harness/screen.ts";

@@ -3,7 +3,7 @@
 
 import { afterAll, expect, test } from "bun:test";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../../bench/child.ts";
+import { removeScratchDir, scratchDir } from "../harness/child.ts";
 import { type CliOptions, cli } from "../harness/cli.ts";
 
 const folder = scratchDir("cli-config");

@@ -3,7 +3,7 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../../bench/child.ts";
+import { removeScratchDir, scratchDir } from "../harness/child.ts";
 import { cli } from "../harness/cli.ts";
 import { nodeCommand } from "../harness/node.ts";
 import { Screen } from "../harness/screen.ts";

@@ -4,7 +4,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../../bench/child.ts";
+import { removeScratchDir, scratchDir } from "../harness/child.ts";
 import { Client } from "../../src/client/client.ts";
 import { cli } from "../harness/cli.ts";
 import { Server } from "../harness/server.ts";

@@ -4,8 +4,8 @@
 
 import { describe, expect, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
-import { Codec } from "../../src/core/base/facts.ts";
-import { Random } from "../../src/core/base/random.ts";
+import { Codec } from "../../src/base/batch_summary.ts";
+import { Random } from "../../src/base/random.ts";
 import { withSection } from "../../src/wire/batch.ts";
 import { DecodeRefusal } from "../../src/wire/refusal.ts";
 import { readBatch } from "../../src/wire/records.ts";

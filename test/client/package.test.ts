@@ -4,8 +4,8 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { output, removeScratchDir, scratchDir } from "../../bench/child.ts";
-import { root } from "../../bench/tools.ts";
+import { output, removeScratchDir, scratchDir } from "../harness/child.ts";
+import { root } from "../harness/tools.ts";
 import { Server } from "../harness/server.ts";
 
 const folder = scratchDir("client-package");
@@ -15,7 +15,7 @@ let server: Server;
 
 beforeAll(async () => {
   server = await Server.start();
-  await output([process.execPath, join(root, "release/client_package.ts")], { cwd: root });
+  await output([process.execPath, join(root, "release/archive/client_package.ts")], { cwd: root });
   writeFileSync(join(folder, "package.json"), '{ "name": "stranger", "type": "module" }\n');
   await output([process.execPath, "add", tarball], { cwd: folder });
 }, 120_000);

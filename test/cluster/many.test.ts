@@ -4,7 +4,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
 import { Connection } from "../../src/client/connection.ts";
-import type { PartitionIndex } from "../../src/core/base/ids.ts";
+import type { PartitionIndex } from "../../src/base/ids.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { Cluster } from "../harness/cluster.ts";
 

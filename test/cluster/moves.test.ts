@@ -3,8 +3,8 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Connection } from "../../src/client/connection.ts";
-import { copysetStrategies } from "../../src/core/base/copyset.ts";
-import type { PartitionIndex } from "../../src/core/base/ids.ts";
+import { copysetStrategies } from "../../src/base/copyset.ts";
+import type { PartitionIndex } from "../../src/base/ids.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { until } from "../harness/until.ts";
 import { valueOf, WatchedCluster } from "../harness/watched_cluster.ts";

@@ -2,7 +2,7 @@
 // and lose nothing when that node or the leader dies.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { copysetStrategies } from "../../src/core/base/copyset.ts";
+import { copysetStrategies } from "../../src/base/copyset.ts";
 import { Client } from "../../src/client/client.ts";
 import { javaSession } from "../conformance/clients/java_driver.ts";
 import { Cluster } from "../harness/cluster.ts";

@@ -1,7 +1,7 @@
 // Records on three real processes: copies, failover in mid-stream, and a node that comes back.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { copysetStrategies } from "../../src/core/base/copyset.ts";
+import { copysetStrategies } from "../../src/base/copyset.ts";
 import { Client } from "../../src/client/client.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { until } from "../harness/until.ts";

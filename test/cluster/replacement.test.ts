@@ -2,7 +2,7 @@
 // same node on an empty disk or a new one.
 
 import { afterEach, beforeEach, test } from "bun:test";
-import { copysetStrategies } from "../../src/core/base/copyset.ts";
+import { copysetStrategies } from "../../src/base/copyset.ts";
 import { until } from "../harness/until.ts";
 import { valueOf, WatchedCluster } from "../harness/watched_cluster.ts";
 

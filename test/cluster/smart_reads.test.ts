@@ -2,7 +2,7 @@
 // and the leader has nothing to fetch for it.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { type CopysetStrategy, copysetStrategies } from "../../src/core/base/copyset.ts";
+import { type CopysetStrategy, copysetStrategies } from "../../src/base/copyset.ts";
 import { Client } from "../../src/client/client.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { kcat } from "../harness/kcat.ts";

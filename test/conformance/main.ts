@@ -11,8 +11,8 @@
 import { appendFileSync } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { exitOnSignals } from "../../bench/child.ts";
-import { cacheDir } from "../../bench/tools.ts";
+import { exitOnSignals } from "../harness/child.ts";
+import { cacheDir } from "../harness/tools.ts";
 import { testsKafka } from "../harness/server.ts";
 import {
   allowListPath,

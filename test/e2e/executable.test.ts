@@ -4,8 +4,8 @@
 import { afterAll, expect, test } from "bun:test";
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../../bench/child.ts";
-import { root } from "../../bench/tools.ts";
+import { removeScratchDir, scratchDir } from "../harness/child.ts";
+import { root } from "../harness/tools.ts";
 import { kcat } from "../harness/kcat.ts";
 import { nodeCommand } from "../harness/node.ts";
 

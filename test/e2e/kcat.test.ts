@@ -2,7 +2,7 @@
 // and again after the server was killed. PYRALOG_E2E_MB sets the size of the file.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { removeScratchDir, scratchDir } from "../../bench/child.ts";
+import { removeScratchDir, scratchDir } from "../harness/child.ts";
 import { createTopic, latest, listOffset } from "../harness/apis.ts";
 import { codecs, type Codec } from "../harness/batch.ts";
 import { Connection } from "../harness/connection.ts";

@@ -4,7 +4,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { needTool, root } from "../../bench/tools.ts";
+import { needTool, root } from "../harness/tools.ts";
 import { Server } from "../harness/server.ts";
 
 const readme = readFileSync(join(root, "README.md"), "utf8");

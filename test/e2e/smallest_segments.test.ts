@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
-import { batchBytesMax, requestBytesMax, segmentBytesMin } from "../../src/core/base/limits.ts";
+import { batchBytesMax, requestBytesMax, segmentBytesMin } from "../../src/base/limits.ts";
 import { Server } from "../harness/server.ts";
 
 let server: Server;

@@ -4,9 +4,9 @@
 import { afterAll, expect, test } from "bun:test";
 import { cpSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../../bench/child.ts";
-import { root } from "../../bench/tools.ts";
-import { findZig } from "../../release/toolchain.ts";
+import { removeScratchDir, scratchDir } from "../harness/child.ts";
+import { root } from "../harness/tools.ts";
+import { findZig } from "../../release/build/toolchain.ts";
 
 interface Planted {
   readonly name: string;
@@ -20,7 +20,7 @@ interface Planted {
 const bugs: readonly Planted[] = [
   {
     name: "calls a group durable before its sync",
-    file: "zig/writer.zig",
+    file: "zig/store/write/writer.zig",
     right: "try store.io.sync_data(store.writer.file);",
     wrong:
       "store.raise_durable(store.writer.first_position + store.writer.offset);\n" +
@@ -28,38 +28,38 @@ const bugs: readonly Planted[] = [
   },
   {
     name: "takes the sync of one group for that of all before it",
-    file: "zig/writer.zig",
+    file: "zig/store/write/writer.zig",
     right: "writer.file_synced and store.durable.load(.monotonic) == start;",
     wrong: "writer.file_synced and store.durable.load(.monotonic) <= start;",
   },
   {
     name: "leaves a segment for the next before it is synced",
-    file: "zig/writer.zig",
+    file: "zig/store/write/writer.zig",
     right: "if (store.durable.load(.seq_cst) < end) try sync(store);",
     wrong: "_ = end;",
   },
   {
     name: "closes the file of a segment while the flusher syncs it",
-    file: "zig/settler.zig",
+    file: "zig/store/background/maintenance.zig",
     right: "if (flushing) return false;",
     wrong: "if (flushing and store.failed()) return false;",
     firstSeed: 360,
   },
   {
     name: "recycles a segment while a reader is in it",
-    file: "zig/recycle.zig",
+    file: "zig/store/background/recycle.zig",
     right: "if (segment.pins > 1) {",
     wrong: "if (segment.pins > 1 and store.failed()) {",
   },
   {
     name: "writes to a new segment whose name is not synced",
-    file: "zig/slots.zig",
+    file: "zig/store/format/segment_file.zig",
     right: "if (size == 0) {",
     wrong: "if (size == 0 and store.failed()) {",
   },
   {
     name: "frees the ring before the bytes are written",
-    file: "zig/writer.zig",
+    file: "zig/store/write/writer.zig",
     right: "try write(store, bytes, reach);",
     wrong:
       "store.ring.written.store(writer.ring_cursor + writer.offset + closed.bytes, .release);\n" +

@@ -2,24 +2,17 @@
 // check in Zig, host, data node and control node are the shipping ones; the disks lie in memory and
 // the socket is an object. Everything happens in the call that causes it, so a run can be repeated.
 
-import type { Command } from "../../src/core/base/commands.ts";
-import type { LeaderEpoch, PartitionIndex, Slot, TopicId } from "../../src/core/base/ids.ts";
-import { requestBytesMax } from "../../src/core/base/limits.ts";
-import {
-  memberId,
-  nodeId,
-  noTopicId,
-  offset,
-  type Offset,
-  ticket,
-} from "../../src/core/base/ids.ts";
-import type { ReadPart } from "../../src/core/base/node_contract.ts";
-import type { Settings } from "../../src/core/base/settings.ts";
+import type { Command } from "../../src/base/commands.ts";
+import type { LeaderEpoch, PartitionIndex, Slot, TopicId } from "../../src/base/ids.ts";
+import { requestBytesMax } from "../../src/base/limits.ts";
+import { memberId, nodeId, noTopicId, offset, type Offset, ticket } from "../../src/base/ids.ts";
+import type { ReadPart } from "../../src/base/node_contract.ts";
+import type { Settings } from "../../src/base/settings.ts";
 import { type ControlEffects, controlLimits, ControlNode } from "../../src/core/node/node.ts";
-import { openBatch } from "../../src/server/disk/open_batch.ts";
+import { openBatch } from "../../src/server/validation/decompress.ts";
 import { type ControlPort, Host, type HostDisk } from "../../src/server/host.ts";
-import { KafkaConnection, type KafkaSocket } from "../../src/server/tcp/connection.ts";
-import { AssemblyPool } from "../../src/server/tcp/frame_cutter.ts";
+import { KafkaConnection, type KafkaSocket } from "../../src/server/kafka/connection.ts";
+import { AssemblyPool } from "../../src/server/kafka/frame_decoder.ts";
 import { library } from "../../src/storage/library.ts";
 import { resolveLibrary } from "../../src/storage/storage.ts";
 import { MemoryDisk } from "../sim/memory_disk.ts";

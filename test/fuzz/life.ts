@@ -1,6 +1,6 @@
 // One life of a node under fuzz: steps of bytes on a few connections, each judged when it is over.
 
-import type { KafkaConnection } from "../../src/server/tcp/connection.ts";
+import type { KafkaConnection } from "../../src/server/kafka/connection.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { encodeRequestFrame } from "../../src/wire/frame.ts";
 import { Writer } from "../../src/wire/writer.ts";

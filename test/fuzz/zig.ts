@@ -8,8 +8,8 @@
 
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { root } from "../../bench/tools.ts";
-import { findZig } from "../../release/toolchain.ts";
+import { root } from "../harness/tools.ts";
+import { findZig } from "../../release/build/toolchain.ts";
 
 const crashPath = join(root, ".zig-cache", "f", "crash");
 

@@ -3,10 +3,10 @@
 
 import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { freePort } from "../../bench/child.ts";
+import { freePort } from "./child.ts";
 import { answers } from "../../bench/kafka_client.ts";
-import { kafkaLibs } from "../../bench/peers/kafka.ts";
-import { needJava, run } from "../../bench/tools.ts";
+import { kafkaLibs } from "../../bench/systems/kafka.ts";
+import { needJava, run } from "./tools.ts";
 import type { Prepared, ServerKind, ServerOptions } from "./server.ts";
 
 /** Any 16 bytes in base64url will do as a cluster id; a fixed one saves starting a JVM for it. */

@@ -1,7 +1,7 @@
 // Certificates of a test's own, made by openssl: an authority for itself, or one that signs others.
 
 import { join } from "node:path";
-import { needTool, run } from "../../bench/tools.ts";
+import { needTool, run } from "./tools.ts";
 
 export interface Pair {
   /** Paths of PEM files. */

@@ -3,7 +3,7 @@
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { freePort, freePorts } from "../../bench/child.ts";
+import { freePort, freePorts } from "./child.ts";
 import { node } from "./node.ts";
 import { Server } from "./server.ts";
 

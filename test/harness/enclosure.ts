@@ -1,7 +1,7 @@
 // A place with one folder that can be written and a loopback network of its own: a program that works
 // here needs nothing else, and may take the ports that it has by default.
 
-import { needTool } from "../../bench/tools.ts";
+import { needTool } from "./tools.ts";
 import { cleanEnvironment } from "./cli.ts";
 
 /** $1 is the folder. A mount that cannot be made read-only ends it. */

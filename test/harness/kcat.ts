@@ -1,6 +1,6 @@
 // kcat as a child process: one invocation with its input, or one that runs until it is stopped.
 
-import { needTool } from "../../bench/tools.ts";
+import { needTool } from "./tools.ts";
 
 const kcatMsMax = 600_000;
 

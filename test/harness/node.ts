@@ -3,7 +3,7 @@
 
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { root } from "../../bench/tools.ts";
+import { root } from "./tools.ts";
 import type { Prepared, ServerKind, ServerOptions } from "./server.ts";
 
 /** Command line of the node without arguments. */

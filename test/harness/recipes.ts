@@ -3,7 +3,7 @@
 
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { cached, needTool, run } from "../../bench/tools.ts";
+import { cached, needTool, run } from "./tools.ts";
 
 const confluentVersion = "1.10.1";
 const nodeGypVersion = "11.5.0";

@@ -3,7 +3,7 @@
 
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
-import { needTool, run } from "../../bench/tools.ts";
+import { needTool, run } from "./tools.ts";
 import { cleanEnvironment } from "./cli.ts";
 import { until } from "./until.ts";
 

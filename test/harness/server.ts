@@ -3,7 +3,7 @@
 
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
-import { Child, removeScratchDir, scratchDir } from "../../bench/child.ts";
+import { Child, removeScratchDir, scratchDir } from "./child.ts";
 import { broker } from "./broker.ts";
 import { node } from "./node.ts";
 

@@ -2,7 +2,7 @@
 // before or after they append, and answer with errors, as a seed says. It judges what arrives as a
 // leader does: a batch of a producer must have the next sequence, or be one of the last five.
 
-import { ErrorCode } from "../../src/core/base/error_code.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
 import {
   leaderEpoch,
   nodeId,
@@ -14,7 +14,7 @@ import {
   type PartitionIndex,
   partitionIndex,
   producerId,
-} from "../../src/core/base/ids.ts";
+} from "../../src/base/ids.ts";
 import type { Api, Fields, ResponseOf, Struct } from "../../proto/schema.ts";
 import { apis } from "../../src/wire/apis.ts";
 import {

@@ -1,7 +1,7 @@
 // Consume and browse over HTTP, written by a Kafka client.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { httpPartitionsMax } from "../../src/core/base/limits.ts";
+import { httpPartitionsMax } from "../../src/base/limits.ts";
 import { kcat } from "../harness/kcat.ts";
 import { curl, get, type HttpServer, send, slugOf, startHttp } from "./http.ts";
 

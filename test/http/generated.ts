@@ -5,8 +5,8 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { exitOnSignals } from "../../bench/child.ts";
-import { cached, needTool, root, run } from "../../bench/tools.ts";
+import { exitOnSignals } from "../harness/child.ts";
+import { cached, needTool, root, run } from "../harness/tools.ts";
 import { kcat } from "../harness/kcat.ts";
 import { send, startHttp } from "./http.ts";
 

@@ -6,9 +6,9 @@
 import { openSync, readFileSync, readSync } from "node:fs";
 import { join } from "node:path";
 import { version } from "../../package.json" with { type: "json" };
-import { Child, output, removeScratchDir, scratchDir, waitUntil } from "../../bench/child.ts";
-import { needTool, root, run } from "../../bench/tools.ts";
-import { type Target, targets } from "../../release/targets.ts";
+import { Child, output, removeScratchDir, scratchDir, waitUntil } from "../harness/child.ts";
+import { needTool, root, run } from "../harness/tools.ts";
+import { type Target, targets } from "../../release/archive/targets.ts";
 
 const startMsMax = 120_000;
 /** Where Debian keeps the C library of arm64 on another machine. */

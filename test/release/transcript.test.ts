@@ -6,8 +6,8 @@ import { copyFileSync, readFileSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { version } from "../../package.json" with { type: "json" };
-import { removeScratchDir, scratchDir } from "../../bench/child.ts";
-import { needTool, root } from "../../bench/tools.ts";
+import { removeScratchDir, scratchDir } from "../harness/child.ts";
+import { needTool, root } from "../harness/tools.ts";
 import { Enclosure, type Enclosed } from "../harness/enclosure.ts";
 import { until } from "../harness/until.ts";
 

@@ -4,9 +4,9 @@
 import { afterAll, expect, test } from "bun:test";
 import { chmodSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { Child, removeScratchDir, scratchDir, waitUntil } from "../../bench/child.ts";
-import { needTool } from "../../bench/tools.ts";
-import { ExitCode } from "../../src/server/exit.ts";
+import { Child, removeScratchDir, scratchDir, waitUntil } from "../harness/child.ts";
+import { needTool } from "../harness/tools.ts";
+import { ExitCode } from "../../src/server/lifecycle/exit.ts";
 import { crc32c } from "../../src/wire/crc32c.ts";
 import { createTopic, fetchPartition, produce } from "../harness/apis.ts";
 import { encodeBatch } from "../harness/batch.ts";

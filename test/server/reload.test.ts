@@ -2,7 +2,7 @@
 
 import { afterAll, expect, test } from "bun:test";
 import { join } from "node:path";
-import { Child, removeScratchDir, scratchDir } from "../../bench/child.ts";
+import { Child, removeScratchDir, scratchDir } from "../harness/child.ts";
 import { cli } from "../harness/cli.ts";
 import { Connection } from "../harness/connection.ts";
 import { nodeCommand } from "../harness/node.ts";

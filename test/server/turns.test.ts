@@ -2,7 +2,7 @@
 // between, and one per millisecond where it does not stop.
 
 import { expect, test } from "bun:test";
-import { connectionTurnsMax } from "../../src/core/base/limits.ts";
+import { connectionTurnsMax } from "../../src/base/limits.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { encodeRequestFrame } from "../../src/wire/frame.ts";
 import { Writer } from "../../src/wire/writer.ts";

@@ -8,10 +8,10 @@ import type { DeleteRecordsResponse } from "../../proto/kafka/21_delete_records.
 import type { OffsetCommitResponse } from "../../proto/kafka/08_offset_commit.ts";
 import type { OffsetFetchResponse } from "../../proto/kafka/09_offset_fetch.ts";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
-import { ErrorCode } from "../../src/core/base/error_code.ts";
-import { noTopicId } from "../../src/core/base/ids.ts";
-import type { Call } from "../../src/core/base/node_contract.ts";
-import type { Random } from "../../src/core/base/random.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { noTopicId } from "../../src/base/ids.ts";
+import type { Call } from "../../src/base/node_contract.ts";
+import type { Random } from "../../src/base/random.ts";
 import { isRefused } from "../../src/wire/refusal.ts";
 import { batchBytes } from "../../src/wire/batch.ts";
 import { buildBatch, readBatch, type StoredRecord } from "../../src/wire/records.ts";

@@ -6,10 +6,10 @@
 // First everything fails, then nothing does: every batch is acknowledged in the end, and the log of
 // each partition is what the truth says. What was deleted is on no disk.
 
-import type { PartitionName } from "../../src/core/base/commands.ts";
-import { type NodeId, nodeId, partitionIndex, topicId } from "../../src/core/base/ids.ts";
-import type { Call } from "../../src/core/base/node_contract.ts";
-import { Random } from "../../src/core/base/random.ts";
+import type { PartitionName } from "../../src/base/commands.ts";
+import { type NodeId, nodeId, partitionIndex, topicId } from "../../src/base/ids.ts";
+import type { Call } from "../../src/base/node_contract.ts";
+import { Random } from "../../src/base/random.ts";
 import {
   type Client,
   Committer,

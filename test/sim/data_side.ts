@@ -1,8 +1,8 @@
 // The data side of a simulated node: the shipping data node, its disk in memory, and what its clients
 // sent and were told. Who carries it brings metadata, other nodes and time.
 
-import type { Command } from "../../src/core/base/commands.ts";
-import { factStride } from "../../src/core/base/facts.ts";
+import type { Command } from "../../src/base/commands.ts";
+import { factStride } from "../../src/base/batch_summary.ts";
 import {
   type LeaderEpoch,
   type NodeId,
@@ -13,15 +13,9 @@ import {
   type Ticket,
   type TopicId,
   topicId,
-} from "../../src/core/base/ids.ts";
-import type {
-  Call,
-  Effects,
-  Input,
-  ReadOutcome,
-  ReadPart,
-} from "../../src/core/base/node_contract.ts";
-import type { Settings } from "../../src/core/base/settings.ts";
+} from "../../src/base/ids.ts";
+import type { Call, Effects, Input, ReadOutcome, ReadPart } from "../../src/base/node_contract.ts";
+import type { Settings } from "../../src/base/settings.ts";
 import { DataNode } from "../../src/core/node/node.ts";
 import { type AnyApi, type ApiName, apis } from "../../src/wire/apis.ts";
 import { checkBatch } from "../../src/wire/batch.ts";

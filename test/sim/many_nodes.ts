@@ -3,11 +3,11 @@
 // once, so a test says what it does and looks at the end; a simulation sets `autoSettle` to false and
 // a schedule of its own, and decides itself what happens when.
 
-import type { Command, Outcome, PlannedCommand } from "../../src/core/base/commands.ts";
-import { type NodeId, nodeId } from "../../src/core/base/ids.ts";
-import { Random } from "../../src/core/base/random.ts";
-import type { Settings } from "../../src/core/base/settings.ts";
-import { ClusterImage, plan } from "../../src/core/cluster/cluster.ts";
+import type { Command, Outcome, PlannedCommand } from "../../src/base/commands.ts";
+import { type NodeId, nodeId } from "../../src/base/ids.ts";
+import { Random } from "../../src/base/random.ts";
+import type { Settings } from "../../src/base/settings.ts";
+import { ClusterImage, plan } from "../../src/core/metadata/metadata.ts";
 import { encodeMetadata, readMetadata } from "../../src/wire/metadata_records.ts";
 import { DataSide } from "./data_side.ts";
 import { MemoryDisk } from "./memory_disk.ts";

@@ -1,8 +1,8 @@
 // A disk in memory with the behaviour that the data node relies on: it stamps copies, hands out
 // tickets, and becomes durable only when it is told to. `crash` keeps what was durable.
 
-import { assert } from "../../src/core/base/assert.ts";
-import type { CopyOutcome } from "../../src/core/base/copies.ts";
+import { assert } from "../../src/base/assert.ts";
+import type { CopyOutcome } from "../../src/base/replica_batch.ts";
 import {
   type LeaderEpoch,
   offset,
@@ -10,7 +10,7 @@ import {
   type Slot,
   type Ticket,
   ticket,
-} from "../../src/core/base/ids.ts";
+} from "../../src/base/ids.ts";
 import type {
   HeadersOutcome,
   OpenedPartition,
@@ -19,8 +19,8 @@ import type {
   ReadStatus,
   SidecarOutcome,
   SurveyOutcome,
-} from "../../src/core/base/node_contract.ts";
-import { Attribute } from "../../src/core/base/facts.ts";
+} from "../../src/base/node_contract.ts";
+import { Attribute } from "../../src/base/batch_summary.ts";
 import {
   batchAttributes,
   batchBaseOffset,

@@ -1,7 +1,7 @@
 // One node without sockets, threads or files: the shipping data node and control node on disks in
 // memory. Time moves and disks sync only when the test says so.
 
-import type { Command, Outcome } from "../../src/core/base/commands.ts";
+import type { Command, Outcome } from "../../src/base/commands.ts";
 import {
   type LeaderEpoch,
   memberId,
@@ -10,8 +10,8 @@ import {
   offset,
   type Slot,
   type Ticket,
-} from "../../src/core/base/ids.ts";
-import type { Settings } from "../../src/core/base/settings.ts";
+} from "../../src/base/ids.ts";
+import type { Settings } from "../../src/base/settings.ts";
 import { type ControlEffects, controlLimits, ControlNode } from "../../src/core/node/node.ts";
 import { DataSide } from "./data_side.ts";
 import type { Fingerprint } from "./fingerprint.ts";

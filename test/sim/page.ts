@@ -9,7 +9,7 @@ import { writeFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { describeMachine } from "../../bench/machine.ts";
+import { describeMachine } from "../../bench/harness/machine.ts";
 import { strategies } from "./replication/simulation.ts";
 
 const root = join(import.meta.dir, "../..");

@@ -1,8 +1,8 @@
 // Topics that are created, used, deleted and created again while nodes fail. Each life of a name has
 // clients and a truth of its own: what the topic was promised holds until it is deleted.
 
-import type { TopicId } from "../../src/core/base/ids.ts";
-import type { Random } from "../../src/core/base/random.ts";
+import type { TopicId } from "../../src/base/ids.ts";
+import type { Random } from "../../src/base/random.ts";
 import { type Client, partitions, Producer, Reader, type Servers } from "./clients.ts";
 import type { ManyNodes } from "./many_nodes.ts";
 import { Truth } from "./truth.ts";

@@ -4,8 +4,8 @@
 import { afterAll, expect, test } from "bun:test";
 import { cpSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../../bench/child.ts";
-import { root } from "../../bench/tools.ts";
+import { removeScratchDir, scratchDir } from "../harness/child.ts";
+import { root } from "../harness/tools.ts";
 
 interface Planted {
   readonly of: "node" | "cluster";
@@ -49,7 +49,7 @@ const bugs: readonly Planted[] = [
   {
     of: "node",
     name: "remembers one batch of a producer where five may be in flight",
-    file: "src/core/base/limits.ts",
+    file: "src/base/limits.ts",
     right: "producerBatchesKept = 5",
     wrong: "producerBatchesKept = 1",
     found: /comes next is out of order/,
@@ -57,7 +57,7 @@ const bugs: readonly Planted[] = [
   {
     of: "node",
     name: "reads beyond the high watermark",
-    file: "src/core/broker/fetches.ts",
+    file: "src/core/broker/fetch/fetches.ts",
     right: "limit: offset(part.highWatermark)",
     wrong: "limit: broker.partitions.endOf(part.slot as Slot)",
     found: /above the high watermark/,
@@ -65,7 +65,7 @@ const bugs: readonly Planted[] = [
   {
     of: "node",
     name: "keeps what a read brought beyond its step",
-    file: "src/core/broker/fetches.ts",
+    file: "src/core/broker/fetch/fetches.ts",
     right: "for (const part of job.parts) part.records = null;",
     wrong: "",
     also: [
@@ -85,7 +85,7 @@ const bugs: readonly Planted[] = [
   {
     of: "node",
     name: "tells a fetch session of records only when the high watermark moves",
-    file: "src/core/broker/fetches.ts",
+    file: "src/core/broker/fetch/fetches.ts",
     right: "(part.records !== null && part.records.byteLength > 0) ||",
     wrong: "",
     found: /is not told of all records/,
@@ -101,7 +101,7 @@ const bugs: readonly Planted[] = [
   {
     of: "cluster",
     name: "lets a batch go before one that was refused while another node led",
-    file: "src/core/broker/00_produce.ts",
+    file: "src/core/broker/api/00_produce.ts",
     right: "return keepPlaceOf(broker, known, facts, at);",
     wrong: "return;",
     found: /comes after|comes next is out of order/,
@@ -127,7 +127,7 @@ const bugs: readonly Planted[] = [
   {
     of: "cluster",
     name: "calls a batch out of order after another node led the partition",
-    file: "src/core/broker/00_produce.ts",
+    file: "src/core/broker/api/00_produce.ts",
     right: "if (broker.replicas === null) return refuse(result, code, words);",
     wrong: "return refuse(result, code, words);",
     found: /comes next is out of order/,

@@ -1,7 +1,7 @@
 // In which order a node steps what has come in: as it came, or as a seed says.
 
-import type { Input } from "../../src/core/base/node_contract.ts";
-import type { Random } from "../../src/core/base/random.ts";
+import type { Input } from "../../src/base/node_contract.ts";
+import type { Random } from "../../src/base/random.ts";
 
 /**
  * Where an input comes from; each peer has a connection of its own. Within one origin the order is

@@ -2,8 +2,8 @@
 // got further, and is told only what has changed. Whatever it is not told, it does not read.
 
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
-import { ErrorCode } from "../../src/core/base/error_code.ts";
-import { noTopicId } from "../../src/core/base/ids.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { noTopicId } from "../../src/base/ids.ts";
 import {
   Client,
   expectRetriable,

@@ -5,8 +5,8 @@
 // power cut; the high watermark never falls; an idempotent producer's records lie there once and in
 // order; the log start moves only where somebody asked; a committed offset is the last committed one.
 
-import type { Settings } from "../../src/core/base/settings.ts";
-import { Random } from "../../src/core/base/random.ts";
+import type { Settings } from "../../src/base/settings.ts";
+import { Random } from "../../src/base/random.ts";
 import {
   type Client,
   Committer,

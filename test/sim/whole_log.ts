@@ -3,7 +3,7 @@
 
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import type { ListOffsetsResponse } from "../../proto/kafka/02_list_offsets.ts";
-import { noTopicId } from "../../src/core/base/ids.ts";
+import { noTopicId } from "../../src/base/ids.ts";
 import { recordsOf } from "./clients.ts";
 import type { DataSide } from "./data_side.ts";
 import { type Truth, Violation } from "./truth.ts";

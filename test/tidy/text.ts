@@ -113,7 +113,7 @@ export function codeOf(text: string): string {
 }
 
 /** Files whose purpose is the cast: brands, the vocabulary of messages, codecs, the door to Zig. */
-const castFiles = /^(src\/core\/base\/ids\.ts$|proto\/schema\.ts$|src\/(wire|storage)\/)/;
+const castFiles = /^(src\/base\/ids\.ts$|proto\/schema\.ts$|src\/(wire|storage)\/)/;
 /** A wrong cast in a test makes a test fail; in these folders it makes a node lie. */
 const ships = /^(src|proto|release|bench)\//;
 const cast = /(?<![.\w*])as\s+(?!const\b)[\w"'{[(]/g;

@@ -1,11 +1,11 @@
-// The library is compiled by a direct call with flags of its own (release/library.ts), for a quick
+// The library is compiled by a direct call with flags of its own (release/build/library.ts), for a quick
 // first start. They must be the flags of build.zig.
 
 import { expect, test } from "bun:test";
 import { join } from "node:path";
-import { libraryFlags } from "../../release/library.ts";
-import { root } from "../../release/progress.ts";
-import { findZig } from "../../release/toolchain.ts";
+import { libraryFlags } from "../../release/build/library.ts";
+import { root } from "../../release/build/progress.ts";
+import { findZig } from "../../release/build/toolchain.ts";
 
 /** What `zig build` adds for itself: where it stands, where it caches, how it talks to the compiler. */
 const own = /^--(cache-dir|global-cache-dir|build-root|zig-lib-dir)$/;

@@ -4,7 +4,7 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import embedded from "#native" with { type: "file" };
-import { Attribute, Fact, Flaw, factStride } from "../../src/core/base/facts.ts";
+import { Attribute, Fact, Flaw, factStride } from "../../src/base/batch_summary.ts";
 import { library } from "../../src/storage/library.ts";
 import { batchBytes, batchHeaderBytes, checkBatch, stampCrc } from "../../src/wire/batch.ts";
 import { crc32c } from "../../src/wire/crc32c.ts";

@@ -4,9 +4,9 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import embedded from "#native" with { type: "file" };
-import { jsonBytesMax } from "../../src/core/base/limits.ts";
-import { Problem } from "../../src/server/http/problems.ts";
-import { RecordReader, type SentRecord } from "../../src/server/http/record_text.ts";
+import { jsonBytesMax } from "../../src/base/limits.ts";
+import { Problem } from "../../src/server/gateway/problems.ts";
+import { RecordReader, type SentRecord } from "../../src/server/http/ingest/record_json.ts";
 import { library } from "../../src/storage/library.ts";
 import { JsonRecords, JsonTexts, placeBlank, placeOther } from "../../src/storage/storage.ts";
 import { partitionOfKey } from "../../src/wire/murmur2.ts";

@@ -1,10 +1,10 @@
 //! The rate of the batch check over uncompressed batches of records of several sizes.
 
 const std = @import("std");
-const batch = @import("../batch.zig");
+const batch = @import("../codec/batch.zig");
 const batches = @import("batches.zig");
 const cpu_ns = @import("clock.zig").cpu_ns;
-const Io = @import("../io.zig").Real;
+const Io = @import("../os/io.zig").Real;
 
 const batch_size_max = 1 << 20;
 const ns_min = 200 * std.time.ns_per_ms;

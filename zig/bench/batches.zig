@@ -1,8 +1,8 @@
 //! Record batches for benches, right in everything that the batch check looks at.
 
 const std = @import("std");
-const batch = @import("../batch.zig");
-const crc32c = @import("../crc32c.zig").crc32c;
+const batch = @import("../codec/batch.zig");
+const crc32c = @import("../codec/crc32c.zig").crc32c;
 
 /// A batch of `count` records without key whose value has `value_size` bytes.
 pub fn build(buffer: []u8, value_size: u32, count: u32) []u8 {

@@ -1,11 +1,11 @@
 //! A store in a folder of its own, over the real file system, for benches of the engine.
 
 const std = @import("std");
-const abi = @import("../abi_types.zig");
-const data_dir = @import("../data_dir.zig");
-const io_zig = @import("../io.zig");
-const memory = @import("../memory.zig");
-const Place = @import("../store_test.zig").Place;
+const abi = @import("../abi/abi_types.zig");
+const data_dir = @import("../store/data_dir.zig");
+const io_zig = @import("../os/io.zig");
+const memory = @import("../os/memory.zig");
+const Place = @import("../store/tests/store_test.zig").Place;
 
 const DataDir = data_dir.DataDirType(io_zig.Real);
 pub const Store = DataDir.Store;

@@ -3,11 +3,11 @@
 const std = @import("std");
 const content = @import("../testing/content.zig");
 const cpu_ns = @import("clock.zig").cpu_ns;
-const Io = @import("../io.zig").Real;
+const Io = @import("../os/io.zig").Real;
 
 const codecs = .{
-    .{ "lz4", @import("../lz4.zig") },
-    .{ "snappy", @import("../snappy.zig") },
+    .{ "lz4", @import("../codec/lz4.zig") },
+    .{ "snappy", @import("../codec/snappy.zig") },
 };
 const size = 1 << 20;
 const ns_min = 200 * std.time.ns_per_ms;

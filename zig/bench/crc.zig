@@ -1,9 +1,9 @@
 //! The rate of CRC-32C over sizes that batches and blocks have.
 
 const std = @import("std");
-const crc32c = @import("../crc32c.zig").crc32c;
+const crc32c = @import("../codec/crc32c.zig").crc32c;
 const cpu_ns = @import("clock.zig").cpu_ns;
-const Io = @import("../io.zig").Real;
+const Io = @import("../os/io.zig").Real;
 
 const size_max = 1 << 20;
 const ns_min = 200 * std.time.ns_per_ms;

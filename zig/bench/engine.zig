@@ -5,12 +5,12 @@
 //! thread had a processor; waiting for room in the ring counts in `append_N_wall_records_per_s`.
 
 const std = @import("std");
-const abi = @import("../abi_types.zig");
-const batch = @import("../batch.zig");
+const abi = @import("../abi/abi_types.zig");
+const batch = @import("../codec/batch.zig");
 const batches = @import("batches.zig");
 const Bed = @import("bed.zig").Bed;
 const cpu_ns = @import("clock.zig").cpu_ns;
-const Io = @import("../io.zig").Real;
+const Io = @import("../os/io.zig").Real;
 const Store = @import("bed.zig").Store;
 
 const value_size = 100;
@@ -144,7 +144,7 @@ fn map_rate(io: *Io, allocator: std.mem.Allocator, bytes: []const u8) !Rate {
 
 /// A file that is gone when it is closed.
 const Scratch = struct {
-    file: @import("../io.zig").File,
+    file: @import("../os/io.zig").File,
     size: usize,
 
     fn init(io: *Io, size: usize) !Scratch {

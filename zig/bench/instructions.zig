@@ -4,11 +4,11 @@
 
 const std = @import("std");
 const builtin = @import("builtin");
-const batch = @import("../batch.zig");
+const batch = @import("../codec/batch.zig");
 const batches = @import("batches.zig");
 const Bed = @import("bed.zig").Bed;
-const crc32c = @import("../crc32c.zig").crc32c;
-const frame = @import("../frame.zig");
+const crc32c = @import("../codec/crc32c.zig").crc32c;
+const frame = @import("../store/format/frame.zig");
 
 const Piece = struct {
     name: [:0]const u8,

@@ -2,7 +2,7 @@
 //! that no one decodes.
 
 const std = @import("std");
-const crc32c = @import("../crc32c.zig").crc32c;
+const crc32c = @import("../codec/crc32c.zig").crc32c;
 
 pub const Shape = struct {
     count: u32 = 1,

@@ -4,12 +4,12 @@
 
 const std = @import("std");
 const testing = std.testing;
-const abi = @import("../abi_types.zig");
+const abi = @import("../abi/abi_types.zig");
 const batches = @import("batches.zig");
 const model_zig = @import("model.zig");
 const Model = model_zig.Model;
 const Op = model_zig.Op;
-const Status = @import("../status.zig").Status;
+const Status = @import("../abi/status.zig").Status;
 const Store = model_zig.Store;
 
 const epochs_max = 64;

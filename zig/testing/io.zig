@@ -12,9 +12,9 @@
 
 const std = @import("std");
 const assert = std.debug.assert;
-const layer = @import("../io.zig");
+const layer = @import("../os/io.zig");
 const model = @import("disk.zig");
-const stdx = @import("../stdx.zig");
+const stdx = @import("../os/stdx.zig");
 const Allocator = std.mem.Allocator;
 const Error = layer.Error;
 const File = layer.File;

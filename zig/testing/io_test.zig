@@ -2,7 +2,7 @@
 
 const std = @import("std");
 const faulty = @import("io.zig");
-const layer = @import("../io.zig");
+const layer = @import("../os/io.zig");
 const model = @import("disk.zig");
 const Disk = faulty.Disk;
 const Faulty = faulty.Faulty;

@@ -10,13 +10,13 @@
 const std = @import("std");
 const assert = std.debug.assert;
 const testing = std.testing;
-const abi = @import("../abi_types.zig");
+const abi = @import("../abi/abi_types.zig");
 const batches = @import("batches.zig");
 const Copies = @import("copies.zig").Copies;
-const data_dir = @import("../data_dir.zig");
+const data_dir = @import("../store/data_dir.zig");
 const faulty = @import("io.zig");
-const memory = @import("../memory.zig");
-const Status = @import("../status.zig").Status;
+const memory = @import("../os/memory.zig");
+const Status = @import("../abi/status.zig").Status;
 
 const DataDir = data_dir.DataDirType(faulty.Faulty);
 pub const Store = DataDir.Store;
@@ -840,7 +840,7 @@ pub const Model = struct {
         const random = model.prng.random();
         const store = model.log();
         var result: abi.ReadResult = undefined;
-        const want: @import("../tail.zig").Want = .{
+        const want: @import("../store/read/tail.zig").Want = .{
             .stream = stream.id,
             .offset = offset,
             .limit = stream.end,
@@ -865,9 +865,9 @@ pub const Model = struct {
 
     pub fn later(
         model: *Model,
-        kind: @import("../reader.zig").Kind,
-        want: @import("../tail.zig").Want,
-        by: @import("../reader.zig").By,
+        kind: @import("../store/read/reader.zig").Kind,
+        want: @import("../store/read/tail.zig").Want,
+        by: @import("../store/read/reader.zig").By,
         value: i64,
         bytes: []u8,
     ) !abi.Completion {
@@ -992,7 +992,7 @@ pub const Model = struct {
             var buffer: [16 << 10]u8 = undefined;
             try testing.expectEqualSlices(u8, bytes_of(want.?, &buffer), bytes[0..answer.bytes]);
         } else {
-            const found = @import("../frame.zig").Batch.max_timestamp(bytes[0..answer.bytes]);
+            const found = @import("../store/format/frame.zig").Batch.max_timestamp(bytes[0..answer.bytes]);
             try testing.expectEqual(want.?.op.timestamp, found);
         }
     }

@@ -3,14 +3,14 @@
 //! written, synced or read but within a call.
 
 const std = @import("std");
-const abi = @import("../abi_types.zig");
+const abi = @import("../abi/abi_types.zig");
 const batches = @import("batches.zig");
-const data_dir = @import("../data_dir.zig");
+const data_dir = @import("../store/data_dir.zig");
 const faulty = @import("io.zig");
-const memory = @import("../memory.zig");
-const frame = @import("../frame.zig");
-const Status = @import("../status.zig").Status;
-const Want = @import("../tail.zig").Want;
+const memory = @import("../os/memory.zig");
+const frame = @import("../store/format/frame.zig");
+const Status = @import("../abi/status.zig").Status;
+const Want = @import("../store/read/tail.zig").Want;
 
 const DataDir = data_dir.DataDirType(faulty.Faulty);
 const Store = DataDir.Store;

@@ -5,10 +5,10 @@
 // Continuations are closures, one per administrative request or partition open. The paths of produce
 // and fetch wait on objects of their own (Waiting, parked fetches) and allocate none.
 
-import { assert } from "../base/assert.ts";
-import type { Command, Outcome, OutcomeOf } from "../base/commands.ts";
-import { ErrorCode } from "../base/error_code.ts";
-import { frameOverheadBytes, openWaitMsMax, sidecarOverheadBytes } from "../base/limits.ts";
+import { assert } from "../../base/assert.ts";
+import type { Command, Outcome, OutcomeOf } from "../../base/commands.ts";
+import { ErrorCode } from "../../base/error_code.ts";
+import { frameOverheadBytes, openWaitMsMax, sidecarOverheadBytes } from "../../base/limits.ts";
 import {
   type NodeId,
   none,
@@ -19,7 +19,7 @@ import {
   type Slot,
   type Ticket,
   type TopicId,
-} from "../base/ids.ts";
+} from "../../base/ids.ts";
 import type {
   Call,
   Effects,
@@ -28,19 +28,19 @@ import type {
   OpenedPartition,
   ReadOutcome,
   ReadPart,
-} from "../base/node_contract.ts";
-import { Random } from "../base/random.ts";
-import type { Settings } from "../base/settings.ts";
+} from "../../base/node_contract.ts";
+import { Random } from "../../base/random.ts";
+import type { Settings } from "../../base/settings.ts";
 import type { ApiName } from "../../wire/apis.ts";
-import { ClusterImage, type MetadataChange } from "../cluster/cluster.ts";
+import { ClusterImage, type MetadataChange } from "../metadata/metadata.ts";
 import {
   CommitQueue,
   Partitions,
   PartitionState,
   type Waiting,
 } from "../replication/replication.ts";
-import { type PartitionCounts, partitionCounts } from "./admin.ts";
-import { Fetches } from "./fetches.ts";
+import { type PartitionCounts, partitionCounts } from "./api/admin.ts";
+import { Fetches } from "./fetch/fetches.ts";
 import { Groups } from "./groups.ts";
 import { ProducerStates } from "./producer_state.ts";
 import { LostLeaders } from "./lost_leaders.ts";

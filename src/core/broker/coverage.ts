@@ -2,10 +2,10 @@
 // copies in its row, so while fewer than W members of each table are silent, nobody can be the only
 // one that knows of it.
 
-import { nodesetOf } from "../base/copyset.ts";
-import { type EpochRecord, ownerOf } from "../base/epochs.ts";
-import type { NodeId, Slot } from "../base/ids.ts";
-import type { ClusterImage } from "../cluster/cluster.ts";
+import { nodesetOf } from "../../base/copyset.ts";
+import { type EpochRecord, ownerOf } from "../../base/epochs.ts";
+import type { NodeId, Slot } from "../../base/ids.ts";
+import type { ClusterImage } from "../metadata/metadata.ts";
 import { batchBaseOffset, batchLeaderEpoch } from "../../wire/batch.ts";
 
 /** Epochs that own offsets with from <= offset < to. */

@@ -10,9 +10,15 @@
 import { buildBatch, type NewRecord, readBatch } from "../../wire/records.ts";
 import { batchBytes } from "../../wire/batch.ts";
 import { isRefused } from "../../wire/refusal.ts";
-import { assert } from "../base/assert.ts";
-import { ErrorCode } from "../base/error_code.ts";
-import { type Offset, offset, type PartitionIndex, type Slot, type TopicId } from "../base/ids.ts";
+import { assert } from "../../base/assert.ts";
+import { ErrorCode } from "../../base/error_code.ts";
+import {
+  type Offset,
+  offset,
+  type PartitionIndex,
+  type Slot,
+  type TopicId,
+} from "../../base/ids.ts";
 import {
   groupAppendsMax,
   groupBatchBytes,
@@ -20,9 +26,9 @@ import {
   groupLogGrowthMax,
   groupLogSegmentsMax,
   groupRequestsParkedMax,
-} from "../base/limits.ts";
-import type { ReadOutcome } from "../base/node_contract.ts";
-import type { Random } from "../base/random.ts";
+} from "../../base/limits.ts";
+import type { ReadOutcome } from "../../base/node_contract.ts";
+import type { Random } from "../../base/random.ts";
 import {
   type GroupRecord,
   type GroupSettings,

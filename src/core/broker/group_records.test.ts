@@ -9,7 +9,7 @@ import {
   offset,
   partitionIndex,
   topicId,
-} from "../base/ids.ts";
+} from "../../base/ids.ts";
 import type { GroupRecord } from "../coordinator/coordinator.ts";
 import type { StoredRecord } from "../../wire/records.ts";
 import { isRefused } from "../../wire/refusal.ts";

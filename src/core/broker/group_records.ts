@@ -11,7 +11,7 @@ import { ConsumerProtocolSubscription } from "../../../proto/records/consumer_pr
 import { decodeMessage, decodeVersioned, encodeVersioned, versionOf } from "../../wire/codec.ts";
 import type { NewRecord, StoredRecord } from "../../wire/records.ts";
 import { type DecodeRefusal, isRefused, refuse } from "../../wire/refusal.ts";
-import { assertNever } from "../base/assert.ts";
+import { assertNever } from "../../base/assert.ts";
 import type { CommittedOffset, GroupMetadata, GroupRecord } from "../coordinator/coordinator.ts";
 
 const offsetKeyVersion = 1;

@@ -5,12 +5,12 @@
 // they are touched, and one after the other in the background, so that members and offsets expire
 // after a restart although nobody asks for their group.
 
-import { assert } from "../base/assert.ts";
-import { ErrorCode } from "../base/error_code.ts";
-import { type PartitionIndex, partitionIndex, type Slot } from "../base/ids.ts";
-import { groupMetadataBytesMax, groupRequestsParkedMax } from "../base/limits.ts";
-import { Random } from "../base/random.ts";
-import type { Topic } from "../cluster/cluster.ts";
+import { assert } from "../../base/assert.ts";
+import { ErrorCode } from "../../base/error_code.ts";
+import { type PartitionIndex, partitionIndex, type Slot } from "../../base/ids.ts";
+import { groupMetadataBytesMax, groupRequestsParkedMax } from "../../base/limits.ts";
+import { Random } from "../../base/random.ts";
+import type { Topic } from "../metadata/metadata.ts";
 import {
   type GroupSettings,
   type Settled,

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
-import { type NodeId, nodeId, type Slot } from "../base/ids.ts";
-import { fencedNodeNamedMs, leaderWordMsMax } from "../base/limits.ts";
+import { type NodeId, nodeId, type Slot } from "../../base/ids.ts";
+import { fencedNodeNamedMs, leaderWordMsMax } from "../../base/limits.ts";
 import { LostLeaders } from "./lost_leaders.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];

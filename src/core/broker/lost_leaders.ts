@@ -10,8 +10,8 @@
 //
 // Who does not answer in time is not waited for until it is heard again.
 
-import type { NodeId, Slot } from "../base/ids.ts";
-import { fencedNodeNamedMs, leaderWordMsMax } from "../base/limits.ts";
+import type { NodeId, Slot } from "../../base/ids.ts";
+import { fencedNodeNamedMs, leaderWordMsMax } from "../../base/limits.ts";
 
 interface Question {
   /** Leaders that the answer would name now, each with a partition that it leads. */

@@ -1,8 +1,8 @@
 // Partitions in messages between nodes: slots are numbers of one process, so the wire names the topic
 // by its id.
 
-import { type Slot, topicId } from "../base/ids.ts";
-import type { ClusterImage } from "../cluster/cluster.ts";
+import { type Slot, topicId } from "../../base/ids.ts";
+import type { ClusterImage } from "../metadata/metadata.ts";
 import { messageNameAt, messageNameBytes } from "../replication/replication.ts";
 import { readUuid, writeUuid } from "../../wire/text.ts";
 

@@ -1,9 +1,9 @@
 // Producer ids: unique in the cluster and never given twice, because a node takes them from the
 // metadata in blocks and a block that was not used up is lost with the process.
 
-import type { ProducerId } from "../base/ids.ts";
-import { producerId } from "../base/ids.ts";
-import { producerIdBlock } from "../base/limits.ts";
+import type { ProducerId } from "../../base/ids.ts";
+import { producerId } from "../../base/ids.ts";
+import { producerIdBlock } from "../../base/limits.ts";
 import type { Broker } from "./broker.ts";
 
 /** Null: the cluster gave no block. */

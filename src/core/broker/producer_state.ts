@@ -14,16 +14,16 @@
 // when it has opened, in the same order and within one step. When the load is done all that wait
 // are let go in one step, and only then the load is forgotten: no batch overtakes another.
 
-import { ErrorCode } from "../base/error_code.ts";
-import { Attribute } from "../base/facts.ts";
-import { offset, type Slot } from "../base/ids.ts";
+import { ErrorCode } from "../../base/error_code.ts";
+import { Attribute } from "../../base/batch_summary.ts";
+import { offset, type Slot } from "../../base/ids.ts";
 import {
   producerLoadRetryMs,
   producerLoadsMax,
   sidecarEveryBytes,
   sidecarEveryTimes,
-} from "../base/limits.ts";
-import type { HeadersOutcome, SidecarOutcome } from "../base/node_contract.ts";
+} from "../../base/limits.ts";
+import type { HeadersOutcome, SidecarOutcome } from "../../base/node_contract.ts";
 import { ProducerTable } from "../replication/replication.ts";
 import {
   batchAttributes,

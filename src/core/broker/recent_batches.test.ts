@@ -1,7 +1,7 @@
 import { heapStats } from "bun:jsc";
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import type { Slot } from "../base/ids.ts";
+import type { Slot } from "../../base/ids.ts";
 import { RecentBatches } from "./recent_batches.ts";
 
 const bytesMax = 100;

@@ -4,8 +4,8 @@
 // Batches leave in the order in which they came, whatever their partition, when they take more than
 // the limit.
 
-import { assert } from "../base/assert.ts";
-import type { Slot } from "../base/ids.ts";
+import { assert } from "../../base/assert.ts";
+import type { Slot } from "../../base/ids.ts";
 
 /** Batches of one partition that follow each other, the oldest at `head`. */
 interface Tail {

@@ -2,9 +2,9 @@
 // it holds; the first of their batches is the answer, or for the newest record the one with the
 // highest timestamp.
 
-import type { NodeId, Offset, Slot } from "../base/ids.ts";
-import { askAgainMs, lookupWaitMsMax } from "../base/limits.ts";
-import type { LookupBy, ReadOutcome } from "../base/node_contract.ts";
+import type { NodeId, Offset, Slot } from "../../base/ids.ts";
+import { askAgainMs, lookupWaitMsMax } from "../../base/limits.ts";
+import type { LookupBy, ReadOutcome } from "../../base/node_contract.ts";
 import type { LookupMessage } from "../replication/replication.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../wire/batch.ts";
 import type { Broker } from "./broker.ts";

@@ -7,9 +7,9 @@
 //
 // A sidecar counts only up to where its epoch ended: behind that it speaks of batches that nobody kept.
 
-import { assert } from "../base/assert.ts";
-import { memberAt, rowOf } from "../base/copyset.ts";
-import type { EpochRecord } from "../base/epochs.ts";
+import { assert } from "../../base/assert.ts";
+import { memberAt, rowOf } from "../../base/copyset.ts";
+import type { EpochRecord } from "../../base/epochs.ts";
 import {
   leaderEpoch,
   type LeaderEpoch,
@@ -17,9 +17,9 @@ import {
   type Offset,
   offset,
   type Slot,
-} from "../base/ids.ts";
-import { askAgainMs } from "../base/limits.ts";
-import type { HeadersOutcome, SidecarOutcome } from "../base/node_contract.ts";
+} from "../../base/ids.ts";
+import { askAgainMs } from "../../base/limits.ts";
+import type { HeadersOutcome, SidecarOutcome } from "../../base/node_contract.ts";
 import type { ProducerMessage } from "../replication/replication.ts";
 import { batchBaseOffset, batchHeaderBytes } from "../../wire/batch.ts";
 import type { Broker } from "./broker.ts";

@@ -6,12 +6,12 @@
 // begins in the middle of a batch may ask about the row of the next block, so the other nodes of the
 // table follow. Silence and "unknown" say nothing: only when all deny it is the answer "absent".
 
-import { assert } from "../base/assert.ts";
-import { memberAt, nodesetOf, rowOf } from "../base/copyset.ts";
-import { ownerOf } from "../base/epochs.ts";
-import { type LeaderEpoch, type NodeId, offset, type Slot } from "../base/ids.ts";
-import { askAgainMs } from "../base/limits.ts";
-import type { ReadOutcome, ReadPart } from "../base/node_contract.ts";
+import { assert } from "../../base/assert.ts";
+import { memberAt, nodesetOf, rowOf } from "../../base/copyset.ts";
+import { ownerOf } from "../../base/epochs.ts";
+import { type LeaderEpoch, type NodeId, offset, type Slot } from "../../base/ids.ts";
+import { askAgainMs } from "../../base/limits.ts";
+import type { ReadOutcome, ReadPart } from "../../base/node_contract.ts";
 import type { PeerMessage, ReadAnswer } from "../replication/replication.ts";
 import type { Broker } from "./broker.ts";
 

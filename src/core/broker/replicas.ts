@@ -10,11 +10,11 @@
 // Messages of this node to itself wait for the end of the step, as proposals do: many partitions
 // that fail over together take one command.
 
-import type { BatchCopy, CopyOutcome } from "../base/copies.ts";
-import { assert } from "../base/assert.ts";
-import { hasMember, nodesetOf } from "../base/copyset.ts";
-import { concerns, type PartitionEpochs } from "../base/epochs.ts";
-import { ErrorCode } from "../base/error_code.ts";
+import type { BatchCopy, CopyOutcome } from "../../base/replica_batch.ts";
+import { assert } from "../../base/assert.ts";
+import { hasMember, nodesetOf } from "../../base/copyset.ts";
+import { concerns, type PartitionEpochs } from "../../base/epochs.ts";
+import { ErrorCode } from "../../base/error_code.ts";
 import {
   type LeaderEpoch,
   type NodeId,
@@ -24,8 +24,8 @@ import {
   offset,
   type Slot,
   type Ticket,
-} from "../base/ids.ts";
-import { recentBytesMax, sealsPerCommandMax } from "../base/limits.ts";
+} from "../../base/ids.ts";
+import { recentBytesMax, sealsPerCommandMax } from "../../base/limits.ts";
 import type {
   HeadersOutcome,
   OpenedPartition,
@@ -33,7 +33,7 @@ import type {
   ReadPart,
   SidecarOutcome,
   SurveyOutcome,
-} from "../base/node_contract.ts";
+} from "../../base/node_contract.ts";
 import {
   type AnyMessage,
   decodeMessage,
@@ -56,7 +56,7 @@ import {
   stampBatch,
 } from "../../wire/batch.ts";
 import type { Broker } from "./broker.ts";
-import { NearReads } from "./near_reads.ts";
+import { NearReads } from "./fetch/follower_fetch.ts";
 import { partitionOfMessage, stampName } from "./partition_names.ts";
 import { RecentBatches } from "./recent_batches.ts";
 import { RemoteLookups } from "./remote_lookups.ts";

@@ -1,9 +1,9 @@
 // What is written to each topic and read from it at this node, and what it takes of the disk: for the
 // metrics. Internal topics count as any other, as in Kafka.
 
-import type { Slot } from "../base/ids.ts";
-import { partitionsMeasuredMax, topicsMeasuredMax } from "../base/limits.ts";
-import type { Topic } from "../cluster/cluster.ts";
+import type { Slot } from "../../base/ids.ts";
+import { partitionsMeasuredMax, topicsMeasuredMax } from "../../base/limits.ts";
+import type { Topic } from "../metadata/metadata.ts";
 import type { Broker } from "./broker.ts";
 
 interface Counts {

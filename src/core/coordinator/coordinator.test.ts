@@ -1,10 +1,10 @@
 import { expect, test } from "bun:test";
-import { Random } from "../base/random.ts";
-import { none, noTopicId, offset, partitionIndex } from "../base/ids.ts";
-import { groupsPerShardMax, pendingMembersPerGroupMax } from "../base/limits.ts";
-import { ErrorCode } from "../base/error_code.ts";
+import { Random } from "../../base/random.ts";
+import { none, noTopicId, offset, partitionIndex } from "../../base/ids.ts";
+import { groupsPerShardMax, pendingMembersPerGroupMax } from "../../base/limits.ts";
+import { ErrorCode } from "../../base/error_code.ts";
 import { type GroupRecord, Shard, shardOf } from "./coordinator.ts";
-import { textOf, Trial, trialSettings } from "./trial.ts";
+import { textOf, Trial, trialSettings } from "./group/fixture.ts";
 
 /** Beside busy neighbours; timing decides nothing here. */
 const longMs = 120_000;

@@ -15,12 +15,12 @@
 // part of a shard equals that of the shard that wrote it; a group that has nothing durable, no member
 // and no member id given out is forgotten.
 
-import { assert, assertNever } from "../base/assert.ts";
-import type { PartitionIndex, TopicId } from "../base/ids.ts";
-import { retentionOffsetsPerTick } from "../base/limits.ts";
-import type { Random } from "../base/random.ts";
-import { Alarms } from "./alarms.ts";
-import { type AlarmOwner, Group, type JoinAnswer, Member, type SyncAnswer } from "./group.ts";
+import { assert, assertNever } from "../../base/assert.ts";
+import type { PartitionIndex, TopicId } from "../../base/ids.ts";
+import { retentionOffsetsPerTick } from "../../base/limits.ts";
+import type { Random } from "../../base/random.ts";
+import { Alarms } from "./group/alarms.ts";
+import { type AlarmOwner, Group, type JoinAnswer, Member, type SyncAnswer } from "./group/group.ts";
 import {
   type DescribedGroup,
   describeGroup,
@@ -28,8 +28,8 @@ import {
   listGroups,
   planDelete,
   removeGroup,
-} from "./inspection.ts";
-import { type JoinRequest, planJoin } from "./join.ts";
+} from "./group/inspection.ts";
+import { type JoinRequest, planJoin } from "./group/join.ts";
 import {
   type HeartbeatRequest,
   type LeaveAnswer,
@@ -38,7 +38,7 @@ import {
   planLeave,
   planSync,
   type SyncRequest,
-} from "./membership.ts";
+} from "./group/membership.ts";
 import {
   type CommitRequest,
   committedOf,
@@ -48,38 +48,43 @@ import {
   type OffsetDeleteRequest,
   planCommit,
   planOffsetDelete,
-} from "./offsets.ts";
-import { alarmRang, startRebalance, subscribedTopicsOf, touch } from "./rebalance.ts";
-import type { CommittedOffset, GroupMetadata, GroupRecord } from "./records.ts";
+} from "./group/offsets.ts";
+import { alarmRang, startRebalance, subscribedTopicsOf, touch } from "./group/rebalance.ts";
+import type { CommittedOffset, GroupMetadata, GroupRecord } from "./group/records.ts";
 import {
   forgetVoid,
   type GroupSettings,
   note,
   type ShardState,
   type SubscribedTopics,
-} from "./state.ts";
-import type { Turn, Waiter } from "./turn.ts";
+} from "./group/state.ts";
+import type { Turn, Waiter } from "./group/turn.ts";
 
-export type { GroupState, JoinAnswer, JoinedMember, Protocol, SyncAnswer } from "./group.ts";
-export type { DescribedGroup, DescribedMember, ListedGroup } from "./inspection.ts";
-export type { JoinRequest } from "./join.ts";
+export type { GroupState, JoinAnswer, JoinedMember, Protocol, SyncAnswer } from "./group/group.ts";
+export type { DescribedGroup, DescribedMember, ListedGroup } from "./group/inspection.ts";
+export type { JoinRequest } from "./group/join.ts";
 export type {
   HeartbeatRequest,
   LeaveAnswer,
   LeaveRequest,
   LeavingMember,
   SyncRequest,
-} from "./membership.ts";
+} from "./group/membership.ts";
 export type {
   CommitPartition,
   CommitRequest,
   CommitTopic,
   OffsetDeleteAnswer,
   OffsetDeleteRequest,
-} from "./offsets.ts";
-export type { CommittedOffset, GroupMetadata, GroupRecord, MemberMetadata } from "./records.ts";
-export type { GroupSettings, SubscribedTopics } from "./state.ts";
-export { type Note, type Settled, Turn, Waiter } from "./turn.ts";
+} from "./group/offsets.ts";
+export type {
+  CommittedOffset,
+  GroupMetadata,
+  GroupRecord,
+  MemberMetadata,
+} from "./group/records.ts";
+export type { GroupSettings, SubscribedTopics } from "./group/state.ts";
+export { type Note, type Settled, Turn, Waiter } from "./group/turn.ts";
 
 /** Partition of `__consumer_offsets` that keeps a group: Java's String.hashCode, made positive. */
 export function shardOf(groupId: string, partitions: number): number {

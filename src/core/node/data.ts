@@ -1,9 +1,9 @@
 // The data thread's node: one step takes one input, and everything that it wants done goes into the
 // effects. The server and the simulator run exactly this.
 
-import { assert } from "../base/assert.ts";
-import type { Effects, Input } from "../base/node_contract.ts";
-import type { Settings } from "../base/settings.ts";
+import { assert } from "../../base/assert.ts";
+import type { Effects, Input } from "../../base/node_contract.ts";
+import type { Settings } from "../../base/settings.ts";
 import { Broker } from "../broker/broker.ts";
 import { entryByKey, ranges } from "../broker/apis.ts";
 

@@ -12,5 +12,5 @@ export {
   ControlNode,
   type KnownNode,
   type Seat,
-} from "./control.ts";
+} from "../controller/controller.ts";
 export { DataNode } from "./data.ts";

@@ -1,7 +1,7 @@
 // What goes into the metadata Raft and what comes out: entries, messages, writes, inputs, effects.
 // All of it is plain and flat. An entry of a term at an index is the same entry wherever it is.
 
-import type { MemberId, Ticket } from "../base/ids.ts";
+import type { MemberId, Ticket } from "../../base/ids.ts";
 
 /** >= 0; 0 = before the first election. */
 export type Term = number;

@@ -5,8 +5,8 @@
 // within an election timeout grants nothing and takes no higher term from a candidate (Raft thesis,
 // 4.2.3 and 9.6), unless the leader itself asked for the election.
 
-import { assert } from "../base/assert.ts";
-import type { MemberId } from "../base/ids.ts";
+import { assert } from "../../base/assert.ts";
+import type { MemberId } from "../../base/ids.ts";
 import type { Message, TimeoutNow, VoteReply, VoteRequest } from "./contract.ts";
 import type { Machine } from "./machine.ts";
 import { isVoter, votersOf } from "./quorum.ts";

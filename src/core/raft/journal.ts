@@ -4,8 +4,8 @@
 // Invariants: `stable` never exceeds what is durable; messages that are held are of the present
 // term; a write that is not durable yet is in `pending`.
 
-import { assert } from "../base/assert.ts";
-import type { Ticket } from "../base/ids.ts";
+import { assert } from "../../base/assert.ts";
+import type { Ticket } from "../../base/ids.ts";
 import type { Entry, Index, Message, RaftEffects, Term, Write } from "./contract.ts";
 
 interface Pending {

@@ -1,7 +1,7 @@
 // Every limit of the Raft is hit once.
 
 import { expect, test } from "bun:test";
-import { memberId } from "../base/ids.ts";
+import { memberId } from "../../base/ids.ts";
 import { a, b, c, command, d, e, founded, OneMember } from "../../../test/sim/raft/one_member.ts";
 import type { RaftLimits } from "./raft.ts";
 

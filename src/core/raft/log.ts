@@ -3,7 +3,7 @@
 // Invariants: entries are contiguous from base + 1 on; known terms never fall; the first
 // configuration of the list stands at or below `base`; base <= snapshot.index <= last.
 
-import { assert } from "../base/assert.ts";
+import { assert } from "../../base/assert.ts";
 import {
   type Configuration,
   type Entry,

@@ -3,9 +3,9 @@
 //
 // Invariants: see `invariants`.
 
-import { assert } from "../base/assert.ts";
-import type { MemberId } from "../base/ids.ts";
-import { Random } from "../base/random.ts";
+import { assert } from "../../base/assert.ts";
+import type { MemberId } from "../../base/ids.ts";
+import { Random } from "../../base/random.ts";
 import {
   type Entry,
   type Index,

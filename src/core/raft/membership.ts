@@ -4,7 +4,7 @@
 // a campaign, and a change that is cut from the log takes its configuration with it. A leader
 // proposes no change before an entry of its own term is committed (Ongaro, raft-dev, 2015).
 
-import type { MemberId } from "../base/ids.ts";
+import type { MemberId } from "../../base/ids.ts";
 import type { Configuration, Index, Refusal } from "./contract.ts";
 import { type Leading, type Machine, waitingOf } from "./machine.ts";
 import { isJoint, membersOf } from "./quorum.ts";

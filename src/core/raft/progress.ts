@@ -6,7 +6,7 @@
 //
 // Invariants: match < next; match never falls; the window is empty unless in replicate.
 
-import { assert } from "../base/assert.ts";
+import { assert } from "../../base/assert.ts";
 import type { Index } from "./contract.ts";
 
 interface InFlight {

@@ -1,6 +1,6 @@
 // Majorities of a configuration, joint or not.
 
-import type { MemberId } from "../base/ids.ts";
+import type { MemberId } from "../../base/ids.ts";
 import type { Configuration } from "./contract.ts";
 
 export const nobody: Configuration = { voters: [], outgoing: [], learners: [], removed: [] };

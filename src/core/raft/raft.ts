@@ -18,8 +18,8 @@
 // The carrier keeps writes in order, tells when they are durable, and starts every process with
 // what the disk holds (`Stored`). Members are named by random ids; addresses are the carrier's.
 
-import { assert } from "../base/assert.ts";
-import type { MemberId } from "../base/ids.ts";
+import { assert } from "../../base/assert.ts";
+import type { MemberId } from "../../base/ids.ts";
 import {
   proposalsMax,
   raftAppendBytes,
@@ -34,7 +34,7 @@ import {
   raftRemovedMax,
   raftUncommittedBytesMax,
   raftVotersMax,
-} from "../base/limits.ts";
+} from "../../base/limits.ts";
 import type {
   Configuration,
   Entry,

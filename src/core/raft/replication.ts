@@ -4,8 +4,8 @@
 // A leader counts what a member says is durable there, its own disk included, and commits by
 // counting entries of its own term only (Raft, figure 8).
 
-import { assert } from "../base/assert.ts";
-import type { MemberId } from "../base/ids.ts";
+import { assert } from "../../base/assert.ts";
+import type { MemberId } from "../../base/ids.ts";
 import {
   type Append,
   type AppendReply,

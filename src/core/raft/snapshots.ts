@@ -4,8 +4,8 @@
 // A snapshot is durable before the log forgets what it holds, and a received one before the log is
 // emptied for it; a start between the two finds the snapshot and judges the log by it.
 
-import { assert } from "../base/assert.ts";
-import type { MemberId } from "../base/ids.ts";
+import { assert } from "../../base/assert.ts";
+import type { MemberId } from "../../base/ids.ts";
 import {
   type Index,
   type SnapshotChunk,

@@ -2,7 +2,7 @@
 // everything, and tells it to campaign. Should nothing come of it within an election timeout, the
 // leader goes on.
 
-import type { MemberId } from "../base/ids.ts";
+import type { MemberId } from "../../base/ids.ts";
 import type { Leading, Machine } from "./machine.ts";
 
 export function transfer(raft: Machine, to: MemberId): void {

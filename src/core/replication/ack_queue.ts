@@ -1,8 +1,8 @@
 // Answers that wait for a ticket, in ticket order: a ring of typed arrays, so that a stored batch
 // costs a member no object. The disk reports one number, and everything up to it leaves.
 
-import { assert } from "../base/assert.ts";
-import type { LeaderEpoch, NodeId, Offset, Slot, Ticket } from "../base/ids.ts";
+import { assert } from "../../base/assert.ts";
+import type { LeaderEpoch, NodeId, Offset, Slot, Ticket } from "../../base/ids.ts";
 
 const kinds = ["stored", "backfilled", "recovery-stored"] as const;
 

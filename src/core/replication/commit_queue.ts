@@ -1,8 +1,8 @@
 // Batches that are staged and not yet committed, in ticket order: a ring of typed arrays, so that a
 // staged batch costs no object. The disk reports one number, and everything up to it leaves.
 
-import { assert } from "../base/assert.ts";
-import type { Offset, Slot, Ticket } from "../base/ids.ts";
+import { assert } from "../../base/assert.ts";
+import type { Offset, Slot, Ticket } from "../../base/ids.ts";
 
 /** What is told when a batch is committed. One object a request, shared by its batches. */
 export interface Waiting {

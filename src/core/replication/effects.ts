@@ -1,8 +1,8 @@
 // What the replication of one node asks of its host, and what it proposes to the metadata log. The
 // host performs or queues these calls and never calls back before the step has returned.
 
-import type { BatchCopy } from "../base/copies.ts";
-import type { LeaderEpoch, NodeId, Offset, Slot, Ticket } from "../base/ids.ts";
+import type { BatchCopy } from "../../base/replica_batch.ts";
+import type { LeaderEpoch, NodeId, Offset, Slot, Ticket } from "../../base/ids.ts";
 import type { PeerMessage } from "./messages.ts";
 
 /** What is told when a produced batch is committed, or never will be by this node. Exactly once. */

@@ -4,10 +4,10 @@
 //
 // Invariants: base offsets rise; a batch is committed only when all before it are.
 
-import type { BatchCopy } from "../base/copies.ts";
-import { assert } from "../base/assert.ts";
-import type { Placement } from "../base/copyset.ts";
-import { type Offset, offset } from "../base/ids.ts";
+import type { BatchCopy } from "../../base/replica_batch.ts";
+import { assert } from "../../base/assert.ts";
+import type { Placement } from "../../base/copyset.ts";
+import { type Offset, offset } from "../../base/ids.ts";
 import type { Producing } from "./effects.ts";
 
 const capacityAtStart = 4;

@@ -10,11 +10,18 @@
 //
 // Fields are `private` and not `#`: the explorer copies and compares whole machines.
 
-import { assert } from "../base/assert.ts";
-import { blockOf, memberAt, nodesetOf, positionOf, rowOf, samePlacement } from "../base/copyset.ts";
-import type { Placement } from "../base/copyset.ts";
-import { type EpochRecord, epochRecord, type PartitionEpochs } from "../base/epochs.ts";
-import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../base/ids.ts";
+import { assert } from "../../base/assert.ts";
+import {
+  blockOf,
+  memberAt,
+  nodesetOf,
+  positionOf,
+  rowOf,
+  samePlacement,
+} from "../../base/copyset.ts";
+import type { Placement } from "../../base/copyset.ts";
+import { type EpochRecord, epochRecord, type PartitionEpochs } from "../../base/epochs.ts";
+import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import type { Producing, ReplicationEffects } from "./effects.ts";
 import { Flight } from "./flight.ts";
 import type { PeerMessage } from "./messages.ts";

@@ -2,8 +2,8 @@
 // are gone.
 
 import { expect, test } from "bun:test";
-import type { Placement } from "../base/copyset.ts";
-import type { PartitionEpochs } from "../base/epochs.ts";
+import type { Placement } from "../../base/copyset.ts";
+import type { PartitionEpochs } from "../../base/epochs.ts";
 import {
   leaderEpoch,
   nodeId,
@@ -11,7 +11,7 @@ import {
   type Slot,
   slot as slotOf,
   type Ticket,
-} from "../base/ids.ts";
+} from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import { Member } from "./member.ts";
 import { replicationLimits } from "./settings.ts";

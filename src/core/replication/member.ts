@@ -7,12 +7,12 @@
 //
 // Fields are `private` and not `#`: the explorer copies and compares whole machines.
 
-import type { CopyOutcome } from "../base/copies.ts";
-import { assert } from "../base/assert.ts";
-import { positionOf, rowOf } from "../base/copyset.ts";
-import { epochRecord, ownerOf, type PartitionEpochs, unsealedEpoch } from "../base/epochs.ts";
-import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../base/ids.ts";
-import type { Ticket } from "../base/ids.ts";
+import type { CopyOutcome } from "../../base/replica_batch.ts";
+import { assert } from "../../base/assert.ts";
+import { positionOf, rowOf } from "../../base/copyset.ts";
+import { epochRecord, ownerOf, type PartitionEpochs, unsealedEpoch } from "../../base/epochs.ts";
+import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
+import type { Ticket } from "../../base/ids.ts";
 import { type Ack, AckQueue } from "./ack_queue.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import { type PeerMessage, type ReadAnswer, type StoreMessage } from "./messages.ts";

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { leaderEpoch, offset, type Slot } from "../base/ids.ts";
+import { leaderEpoch, offset, type Slot } from "../../base/ids.ts";
 import { decodeMessage, encodeMessage, messageHeadBytes } from "./message_bytes.ts";
 import type { AnyMessage } from "./messages.ts";
 

@@ -9,9 +9,9 @@
 // `other` the one that ends. `mark` is an incarnation or the number of a request. Who decodes knows
 // the topic by its id and hands in the slot.
 
-import type { BatchCopy } from "../base/copies.ts";
-import { assert } from "../base/assert.ts";
-import type { LeaderEpoch, Offset, Slot } from "../base/ids.ts";
+import type { BatchCopy } from "../../base/replica_batch.ts";
+import { assert } from "../../base/assert.ts";
+import type { LeaderEpoch, Offset, Slot } from "../../base/ids.ts";
 import { digestStride, noDigest, type ReadAnswer, type AnyMessage } from "./messages.ts";
 
 export const messageHeadBytes = 64;

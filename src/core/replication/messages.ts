@@ -3,9 +3,9 @@
 //
 // `slot` is the partition's number in this process: the wire names topic id and index.
 
-import type { BatchCopy } from "../base/copies.ts";
-import type { LeaderEpoch, Offset, Slot } from "../base/ids.ts";
-import type { LookupBy } from "../base/node_contract.ts";
+import type { BatchCopy } from "../../base/replica_batch.ts";
+import type { LeaderEpoch, Offset, Slot } from "../../base/ids.ts";
+import type { LookupBy } from "../../base/node_contract.ts";
 
 /** Numbers per batch in a digest: base offset, count, checksum. */
 export const digestStride = 3;

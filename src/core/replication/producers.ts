@@ -21,15 +21,15 @@
 //
 // Whatever else stands there, or another version, is no state: then the batches say it all.
 
-import { assert } from "../base/assert.ts";
-import { keyedProducerIdMin } from "../base/ids.ts";
+import { assert } from "../../base/assert.ts";
+import { keyedProducerIdMin } from "../../base/ids.ts";
 import {
   batchBytesMax,
   keyedProducersPerPartitionMax,
   producerBatchesKept,
   producersPerPartitionMax,
   refusedProducersMax,
-} from "../base/limits.ts";
+} from "../../base/limits.ts";
 
 export type SequenceVerdict =
   | { readonly kind: "append" }

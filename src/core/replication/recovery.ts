@@ -12,11 +12,11 @@
 //
 // Fields are `private` and not `#`: the explorer copies and compares whole machines.
 
-import type { BatchCopy } from "../base/copies.ts";
-import { assert } from "../base/assert.ts";
-import { memberAt, negativeQuorum, nodesetOf, positionOf, rowOf } from "../base/copyset.ts";
-import { type Durability, type EpochRecord, type PartitionEpochs } from "../base/epochs.ts";
-import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../base/ids.ts";
+import type { BatchCopy } from "../../base/replica_batch.ts";
+import { assert } from "../../base/assert.ts";
+import { memberAt, negativeQuorum, nodesetOf, positionOf, rowOf } from "../../base/copyset.ts";
+import { type Durability, type EpochRecord, type PartitionEpochs } from "../../base/epochs.ts";
+import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import { digestStride, type PeerMessage } from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";

@@ -1,9 +1,9 @@
 // What a member pulls of a sealed epoch, message by message.
 
 import { expect, test } from "bun:test";
-import type { Placement } from "../base/copyset.ts";
-import type { EpochRecord, PartitionEpochs } from "../base/epochs.ts";
-import { leaderEpoch, nodeId, offset, slot as slotOf } from "../base/ids.ts";
+import type { Placement } from "../../base/copyset.ts";
+import type { EpochRecord, PartitionEpochs } from "../../base/epochs.ts";
+import { leaderEpoch, nodeId, offset, slot as slotOf } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import { Member } from "./member.ts";
 import type { PeerMessage } from "./messages.ts";

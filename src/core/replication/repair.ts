@@ -18,10 +18,10 @@ import {
   rowOf,
   rowsOf,
   samePlacement,
-} from "../base/copyset.ts";
-import { epochRecord, type PartitionEpochs } from "../base/epochs.ts";
-import { leaderEpoch, type LeaderEpoch, type NodeId, offset, type Slot } from "../base/ids.ts";
-import type { Ticket } from "../base/ids.ts";
+} from "../../base/copyset.ts";
+import { epochRecord, type PartitionEpochs } from "../../base/epochs.ts";
+import { leaderEpoch, type LeaderEpoch, type NodeId, offset, type Slot } from "../../base/ids.ts";
+import type { Ticket } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import type { Member } from "./member.ts";
 import { digestStride, type PeerMessage } from "./messages.ts";

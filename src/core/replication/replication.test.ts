@@ -1,14 +1,14 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { AssertionError } from "../base/assert.ts";
-import { keyedProducerIdMin, leaderEpoch, offset, slot, ticket } from "../base/ids.ts";
+import { AssertionError } from "../../base/assert.ts";
+import { keyedProducerIdMin, leaderEpoch, offset, slot, ticket } from "../../base/ids.ts";
 import {
   batchBytesMax,
   keyedProducersPerPartitionMax,
   producerBatchesKept,
   producersPerPartitionMax,
   refusedProducersMax,
-} from "../base/limits.ts";
+} from "../../base/limits.ts";
 import {
   CommitQueue,
   judgeSequence,

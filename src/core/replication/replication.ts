@@ -10,8 +10,8 @@
 // Invariants: logStart <= highWatermark <= end; end and highWatermark never fall while the partition
 // is open; offsets handed out are dense; nothing is appended unless the partition is open.
 
-import { assert } from "../base/assert.ts";
-import { type LeaderEpoch, leaderEpoch, type Offset, offset, type Slot } from "../base/ids.ts";
+import { assert } from "../../base/assert.ts";
+import { type LeaderEpoch, leaderEpoch, type Offset, offset, type Slot } from "../../base/ids.ts";
 import { ProducerTable } from "./producers.ts";
 
 export { CommitQueue, type Waiting } from "./commit_queue.ts";

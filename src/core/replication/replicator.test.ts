@@ -2,8 +2,8 @@
 
 import { describe, expect, test } from "bun:test";
 import { Copies } from "../../../test/sim/replication/copies.ts";
-import type { CopysetTable, Placement } from "../base/copyset.ts";
-import type { EpochRecord, PartitionEpochs } from "../base/epochs.ts";
+import type { CopysetTable, Placement } from "../../base/copyset.ts";
+import type { EpochRecord, PartitionEpochs } from "../../base/epochs.ts";
 import {
   leaderEpoch,
   metadataIndex,
@@ -13,7 +13,7 @@ import {
   offset,
   slot as slotOf,
   ticket,
-} from "../base/ids.ts";
+} from "../../base/ids.ts";
 import type { Proposal, ReplicationEffects } from "./effects.ts";
 import type { PeerMessage } from "./messages.ts";
 import { Replicator } from "./replicator.ts";

@@ -8,13 +8,13 @@
 //
 // Fields are `private` and not `#`: the explorer copies and compares whole machines.
 
-import type { CopyOutcome } from "../base/copies.ts";
-import { assert } from "../base/assert.ts";
-import { isAway, type NodeState } from "../base/commands.ts";
-import { hasMember, samePlacement } from "../base/copyset.ts";
-import { epochRecord, type PartitionEpochs, unsealedEpoch } from "../base/epochs.ts";
-import { leaderEpoch, type NodeId, type Slot, type Ticket } from "../base/ids.ts";
-import { tickLateMsMax } from "../base/limits.ts";
+import type { CopyOutcome } from "../../base/replica_batch.ts";
+import { assert } from "../../base/assert.ts";
+import { isAway, type NodeState } from "../../base/commands.ts";
+import { hasMember, samePlacement } from "../../base/copyset.ts";
+import { epochRecord, type PartitionEpochs, unsealedEpoch } from "../../base/epochs.ts";
+import { leaderEpoch, type NodeId, type Slot, type Ticket } from "../../base/ids.ts";
+import { tickLateMsMax } from "../../base/limits.ts";
 import type { Producing, ReplicationEffects } from "./effects.ts";
 import { Leader } from "./leader.ts";
 import { Member, type StoredStream } from "./member.ts";

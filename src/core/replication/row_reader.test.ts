@@ -1,9 +1,9 @@
 // How many members of a row have to answer a read.
 
 import { expect, test } from "bun:test";
-import type { Placement } from "../base/copyset.ts";
-import type { EpochRecord } from "../base/epochs.ts";
-import { leaderEpoch, nodeId, offset } from "../base/ids.ts";
+import type { Placement } from "../../base/copyset.ts";
+import type { EpochRecord } from "../../base/epochs.ts";
+import { leaderEpoch, nodeId, offset } from "../../base/ids.ts";
 import type { ReadAnswer } from "./messages.ts";
 import { RowReader } from "./row_reader.ts";
 

@@ -5,11 +5,11 @@
 // one that answers "unknown" say nothing; only when every member of the row denies it are there no
 // copies, and that is an error to be told, never an end of the log.
 
-import type { BatchCopy } from "../base/copies.ts";
-import { assert } from "../base/assert.ts";
-import { memberAt, rowOf } from "../base/copyset.ts";
-import { type EpochRecord, ownerOf, type PartitionEpochs } from "../base/epochs.ts";
-import type { NodeId, Offset } from "../base/ids.ts";
+import type { BatchCopy } from "../../base/replica_batch.ts";
+import { assert } from "../../base/assert.ts";
+import { memberAt, rowOf } from "../../base/copyset.ts";
+import { type EpochRecord, ownerOf, type PartitionEpochs } from "../../base/epochs.ts";
+import type { NodeId, Offset } from "../../base/ids.ts";
 import type { ReadAnswer } from "./messages.ts";
 
 export type ReadVerdict =

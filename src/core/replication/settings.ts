@@ -1,7 +1,7 @@
 // The bounds and intervals of replication, as one value: the server takes them as they are named in
 // `base/limits.ts`, the simulator makes them tiny.
 
-import * as limits from "../base/limits.ts";
+import * as limits from "../../base/limits.ts";
 
 export interface ReplicationLimits {
   readonly blocksInFlightMax: number;

@@ -5,16 +5,16 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { gzipSync } from "node:zlib";
-import { Codec } from "../../core/base/facts.ts";
+import { Codec } from "../../base/batch_summary.ts";
 import {
   leaderEpoch,
   offset,
   type PartitionIndex,
   type Slot,
   type TopicId,
-} from "../../core/base/ids.ts";
-import { diskRequestsQueuedMax } from "../../core/base/limits.ts";
-import type { Input } from "../../core/base/node_contract.ts";
+} from "../../base/ids.ts";
+import { diskRequestsQueuedMax } from "../../base/limits.ts";
+import type { Input } from "../../base/node_contract.ts";
 import { Directory, resolveLibrary } from "../../storage/storage.ts";
 import { stampCrc } from "../../wire/batch.ts";
 import { buildBatch, findRecord } from "../../wire/records.ts";

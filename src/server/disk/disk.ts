@@ -3,7 +3,7 @@
 // threads and comes back through a poll. A batch that was looked up may be small and open to many
 // megabytes: one is answered per turn of the event loop, so that everybody else has turns between.
 
-import { assert } from "../../core/base/assert.ts";
+import { assert } from "../../base/assert.ts";
 import {
   type LeaderEpoch,
   offset,
@@ -12,9 +12,9 @@ import {
   type Slot,
   type Ticket,
   type TopicId,
-} from "../../core/base/ids.ts";
-import { diskRequestsQueuedMax, lookupsAtOnceMax } from "../../core/base/limits.ts";
-import type { Input, ReadOutcome, ReadPart, ReadStatus } from "../../core/base/node_contract.ts";
+} from "../../base/ids.ts";
+import { diskRequestsQueuedMax, lookupsAtOnceMax } from "../../base/limits.ts";
+import type { Input, ReadOutcome, ReadPart, ReadStatus } from "../../base/node_contract.ts";
 import {
   type Completion,
   CompletionKind,
@@ -22,8 +22,8 @@ import {
   Status,
   type Store,
 } from "../../storage/storage.ts";
-import { Copies } from "./copies.ts";
-import { openBatch } from "./open_batch.ts";
+import { Copies } from "./replica_store.ts";
+import { openBatch } from "../validation/decompress.ts";
 import { Streams } from "./streams.ts";
 
 const noBytes = new Uint8Array(0);

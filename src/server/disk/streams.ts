@@ -1,8 +1,8 @@
 // Which stream of the store a partition is, by its slot, and back. Everything that works on the data
 // thread's store shares one of these.
 
-import { assert } from "../../core/base/assert.ts";
-import type { Slot } from "../../core/base/ids.ts";
+import { assert } from "../../base/assert.ts";
+import type { Slot } from "../../base/ids.ts";
 
 const none = 0xffffffff;
 const slotsAtStart = 64;

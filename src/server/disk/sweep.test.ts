@@ -12,8 +12,8 @@ import {
   slot,
   type TopicId,
   topicId,
-} from "../../core/base/ids.ts";
-import type { Input } from "../../core/base/node_contract.ts";
+} from "../../base/ids.ts";
+import type { Input } from "../../base/node_contract.ts";
 import { Directory, resolveLibrary } from "../../storage/storage.ts";
 import { buildBatch } from "../../wire/records.ts";
 import { Disk } from "./disk.ts";

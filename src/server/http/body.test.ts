@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
-import { frameMsMax, httpBodiesBytesMax, jsonDepthMax } from "../../core/base/limits.ts";
+import { frameMsMax, httpBodiesBytesMax, jsonDepthMax } from "../../base/limits.ts";
 import { Bodies, parseJson, withBody } from "./body.ts";
-import { Problem } from "./problems.ts";
+import { Problem } from "../gateway/problems.ts";
 
 function post(body: ReadableStream | string, headers: Record<string, string> = {}): Request {
   return new Request("http://localhost/", { method: "POST", body, headers });

@@ -7,9 +7,9 @@ import {
   httpBodiesBytesMax,
   jsonBytesMax,
   jsonDepthMax,
-} from "../../core/base/limits.ts";
-import { JsonScan } from "../../core/base/json_text.ts";
-import { busy, Problem } from "./problems.ts";
+} from "../../base/limits.ts";
+import { JsonScan } from "../../base/json_text.ts";
+import { busy, Problem } from "../gateway/problems.ts";
 
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 const none = new Uint8Array(0);

@@ -2,23 +2,23 @@
 // route takes is judged here, and every no becomes a problem document.
 
 import { Elysia } from "elysia";
-import type { ServerTls } from "../certificates.ts";
-import type { Bridge } from "./bridge.ts";
-import { clusterRoutes } from "./cluster.ts";
-import { consumeRoutes } from "./consume.ts";
-import { Gate } from "./gate.ts";
-import { groupRoutes } from "./groups.ts";
-import { pageRoutes } from "./pages.ts";
-import { Problem, stopped } from "./problems.ts";
-import { produceRoutes } from "./produce.ts";
-import { proxyRoutes } from "./rest_proxy.ts";
+import type { ServerTls } from "../config/certificates.ts";
+import type { Bridge } from "../gateway/gateway.ts";
+import { clusterRoutes } from "./routes/cluster.ts";
+import { consumeRoutes } from "./routes/consume.ts";
+import { Gate } from "./origin_check.ts";
+import { groupRoutes } from "./routes/groups.ts";
+import { pageRoutes } from "./openapi/pages.ts";
+import { Problem, stopped } from "../gateway/problems.ts";
+import { produceRoutes } from "./routes/produce.ts";
+import { proxyRoutes } from "./routes/rest_proxy.ts";
 import type { Exchange, Route, SocketHandlers } from "./routes.ts";
-import { rpcRoutes } from "./rpc_routes.ts";
+import { rpcRoutes } from "./routes/rpc.ts";
 import { queryOf } from "./shape.ts";
-import { socketRoutes } from "./socket.ts";
-import { topicRoutes } from "./topics.ts";
-import type { Watched } from "./watch.ts";
-import { watchRoutes } from "./watch_routes.ts";
+import { socketRoutes } from "./routes/websocket.ts";
+import { topicRoutes } from "./routes/topics.ts";
+import type { Watched } from "./monitoring.ts";
+import { watchRoutes } from "./routes/monitoring.ts";
 
 export interface HttpListenerOptions {
   readonly hostname: string;

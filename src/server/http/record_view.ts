@@ -3,11 +3,11 @@
 // is the same record, but for space around JSON and line breaks in it; the format `text` keeps those.
 
 import { Type } from "@sinclair/typebox";
-import { jsonDepthMax } from "../../core/base/limits.ts";
+import { jsonDepthMax } from "../../base/limits.ts";
 import type { StoredRecord } from "../../wire/records.ts";
-import { JsonScan } from "../../core/base/json_text.ts";
-import { headerSchema } from "./record_text.ts";
-import { isoTime, offsetSchema, partitionSchema, timeSchema } from "./schemas.ts";
+import { JsonScan } from "../../base/json_text.ts";
+import { headerSchema } from "./ingest/record_json.ts";
+import { isoTime, offsetSchema, partitionSchema, timeSchema } from "./routes/schemas.ts";
 
 export const formatSchema = Type.Union(
   [Type.Literal("auto"), Type.Literal("text"), Type.Literal("base64")],

@@ -1,7 +1,7 @@
 // A route: what it takes and gives, for the OpenAPI document, and the function that answers it.
 
 import type { Static, TSchema } from "@sinclair/typebox";
-import { Problem } from "./problems.ts";
+import { Problem } from "../gateway/problems.ts";
 import { Shape } from "./shape.ts";
 import { Type } from "@sinclair/typebox";
 

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { Type } from "@sinclair/typebox";
-import { Problem } from "./problems.ts";
+import { Problem } from "../gateway/problems.ts";
 import { Shape } from "./shape.ts";
 
 test("shape: of what is wrong everywhere only the beginning is looked at", () => {

@@ -3,8 +3,8 @@
 
 import type { Static, TSchema } from "@sinclair/typebox";
 import { type TypeCheck, TypeCompiler, type ValueError } from "@sinclair/typebox/compiler";
-import { nearest } from "../../core/base/suggestion.ts";
-import { Problem } from "./problems.ts";
+import { nearest } from "../../base/suggestion.ts";
+import { Problem } from "../gateway/problems.ts";
 
 /** Among so many a name that nothing is called is looked for; it explains the others. */
 const errorsLookedAtMax = 100;

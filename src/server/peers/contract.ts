@@ -1,8 +1,8 @@
 // What the connections between nodes need, tell and share.
 
-import type { NodeId } from "../../core/base/ids.ts";
-import type { Log } from "../log.ts";
-import type { AssemblyPool } from "../tcp/frame_cutter.ts";
+import type { NodeId } from "../../base/ids.ts";
+import type { Log } from "../observability/log.ts";
+import type { AssemblyPool } from "../kafka/frame_decoder.ts";
 import type { Channel, Identity } from "./handshake.ts";
 
 export interface PeerAddress {

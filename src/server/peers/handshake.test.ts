@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { nodeId } from "../../core/base/ids.ts";
-import { peerHelloBytesMax } from "../../core/base/limits.ts";
+import { nodeId } from "../../base/ids.ts";
+import { peerHelloBytesMax } from "../../base/limits.ts";
 import { Accepting, Dialling, type Identity, type Step } from "./handshake.ts";
 
 const cluster = "cluster-of-the-tests-1";

@@ -10,7 +10,7 @@
 // a secret the proofs are made with an empty one, and both ends have to be on loopback.
 
 import { createHmac, timingSafeEqual } from "node:crypto";
-import { type NodeId, nodeId } from "../../core/base/ids.ts";
+import { type NodeId, nodeId } from "../../base/ids.ts";
 
 export type Channel = "control" | "data";
 

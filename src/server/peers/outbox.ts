@@ -3,10 +3,10 @@
 // to the socket at once from where it lies; only what that does not take is copied.
 
 import type { Socket } from "bun";
-import { assert } from "../../core/base/assert.ts";
-import { peerBacklogBytesMax, peerFrameBytesMax } from "../../core/base/limits.ts";
+import { assert } from "../../base/assert.ts";
+import { peerBacklogBytesMax, peerFrameBytesMax } from "../../base/limits.ts";
 import { sendTo } from "../../storage/storage.ts";
-import { descriptorOf } from "../tcp/descriptor.ts";
+import { descriptorOf } from "../kafka/descriptor.ts";
 
 const bytesMin = 16 * 1024;
 /** A larger buffer is given to the collector when it is empty. */

@@ -1,10 +1,10 @@
 import { afterEach, expect, spyOn, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { until } from "../../../test/harness/until.ts";
-import { nodeId, type NodeId } from "../../core/base/ids.ts";
-import { peerFrameBytesMax, peerHandshakeMs, peerStrangersMax } from "../../core/base/limits.ts";
+import { nodeId, type NodeId } from "../../base/ids.ts";
+import { peerFrameBytesMax, peerHandshakeMs, peerStrangersMax } from "../../base/limits.ts";
 import { resolveLibrary, Store } from "../../storage/storage.ts";
-import type { Log } from "../log.ts";
+import type { Log } from "../observability/log.ts";
 import { Accepting, type Channel } from "./handshake.ts";
 import { type PeerAddress, Peers, type PeerSelf, type PeerSink } from "./peers.ts";
 

@@ -7,14 +7,14 @@
 // one that is has a limit.
 
 import type { TCPSocketListener } from "bun";
-import type { NodeId } from "../../core/base/ids.ts";
-import { peerStrangersMax } from "../../core/base/limits.ts";
-import type { Log } from "../log.ts";
-import { AssemblyPool } from "../tcp/frame_cutter.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { peerStrangersMax } from "../../base/limits.ts";
+import type { Log } from "../observability/log.ts";
+import { AssemblyPool } from "../kafka/frame_decoder.ts";
 import type { Loss, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
-import { Guest, type GuestOwner, type GuestSocket } from "./guest.ts";
+import { Guest, type GuestOwner, type GuestSocket } from "./inbound.ts";
 import type { Channel, Identity } from "./handshake.ts";
-import { Link, type LinkOwner } from "./link.ts";
+import { Link, type LinkOwner } from "./outbound.ts";
 
 export type { Loss, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
 

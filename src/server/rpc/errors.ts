@@ -2,7 +2,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { Problem } from "../http/problems.ts";
+import { Problem } from "../gateway/problems.ts";
 import { type Problem as ProblemMessage, ProblemSchema } from "./pyralog.gen.ts";
 
 const codeByStatus: ReadonlyMap<number, Code> = new Map([

@@ -15,9 +15,9 @@ import {
   universalRequestFromNodeRequest,
   universalResponseToNodeResponse,
 } from "@connectrpc/connect-node";
-import { frameMsMax, grpcCallsMax, grpcConnectionsMax } from "../../core/base/limits.ts";
-import type { ServerTls } from "../certificates.ts";
-import type { Bridge } from "../http/bridge.ts";
+import { frameMsMax, grpcCallsMax, grpcConnectionsMax } from "../../base/limits.ts";
+import type { ServerTls } from "../config/certificates.ts";
+import type { Bridge } from "../gateway/gateway.ts";
 import { Rpc } from "./rpc.ts";
 
 export interface GrpcListenerOptions {

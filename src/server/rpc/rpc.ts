@@ -10,10 +10,10 @@ import {
   universalServerRequestFromFetch,
   universalServerResponseToFetch,
 } from "@connectrpc/connect/protocol";
-import { frameMsMax, jsonDepthMax, rpcBytesMax, rpcElementsMax } from "../../core/base/limits.ts";
+import { frameMsMax, jsonDepthMax, rpcBytesMax, rpcElementsMax } from "../../base/limits.ts";
 import type { Bodies } from "../http/body.ts";
-import type { Bridge } from "../http/bridge.ts";
-import { JsonScan } from "../../core/base/json_text.ts";
+import type { Bridge } from "../gateway/gateway.ts";
+import { JsonScan } from "../../base/json_text.ts";
 import { errorOf } from "./errors.ts";
 import { PyralogService } from "./pyralog.gen.ts";
 import { patience, serviceOf } from "./service.ts";

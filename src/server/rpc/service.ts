@@ -4,16 +4,16 @@
 import { create, toBinary } from "@bufbuild/protobuf";
 import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import { createContextKey, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
-import { noTopicId } from "../../core/base/ids.ts";
-import { eventPingMs, httpRecordsMax, httpStreamsMax } from "../../core/base/limits.ts";
+import { noTopicId } from "../../base/ids.ts";
+import { eventPingMs, httpRecordsMax, httpStreamsMax } from "../../base/limits.ts";
 import type { NewRecord, StoredRecord } from "../../wire/records.ts";
-import type { Bridge } from "../http/bridge.ts";
-import { conditionsOf } from "../http/conditions.ts";
-import { followTopic } from "../http/events.ts";
-import { Poll, textOfPositions } from "../http/poll.ts";
-import { positionsFrom } from "../http/positions.ts";
-import { busy, Problem, problemOf } from "../http/problems.ts";
-import { Outcomes, Spread } from "../http/spread.ts";
+import type { Bridge } from "../gateway/gateway.ts";
+import { conditionsOf } from "../http/ingest/conditions.ts";
+import { followTopic } from "../http/routes/events.ts";
+import { Poll, textOfPositions } from "../gateway/poll.ts";
+import { positionsFrom } from "../gateway/positions.ts";
+import { busy, Problem, problemOf } from "../gateway/problems.ts";
+import { Outcomes, Spread } from "../gateway/record_batcher.ts";
 import { errorOf, messageOf } from "./errors.ts";
 import {
   Acks,

@@ -4,8 +4,8 @@
 import { chmodSync, chownSync, copyFileSync, existsSync, openSync, readSync } from "node:fs";
 import { closeSync, fstatSync, mkdirSync, readdirSync, writeFileSync, writeSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { removeScratchDir, scratchDir } from "../../../bench/child.ts";
-import { root } from "../../../bench/tools.ts";
+import { removeScratchDir, scratchDir } from "../../harness/child.ts";
+import { root } from "../../harness/tools.ts";
 import { node } from "../../harness/node.ts";
 import { Server, type ServerKind } from "../../harness/server.ts";
 import type { Random } from "../payload.ts";

@@ -2,7 +2,7 @@
 // on an address of its own, so a rule of the packet filter can name who sends and to whom. It all
 // happens in a network namespace that ends with the process.
 
-import { needTool, run } from "../../../bench/tools.ts";
+import { needTool, run } from "../../harness/tools.ts";
 
 const table = "chaos";
 

@@ -2,7 +2,7 @@
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { cached, needTool } from "../../../bench/tools.ts";
+import { cached, needTool } from "../../harness/tools.ts";
 import { confluentPackage } from "../../harness/recipes.ts";
 import { lineSession } from "./line_driver.ts";
 import { roundTrips, type PartitionRecord } from "./scenario.ts";

@@ -1,8 +1,8 @@
 // Java kafka-clients of the Kafka release that the wire promises, as a child process.
 
 import { join } from "node:path";
-import { kafkaLibs } from "../../../bench/peers/kafka.ts";
-import { cached, needJava, needTool, run } from "../../../bench/tools.ts";
+import { kafkaLibs } from "../../../bench/systems/kafka.ts";
+import { cached, needJava, needTool, run } from "../../harness/tools.ts";
 import { lineSession } from "./line_driver.ts";
 import type { Session } from "./scenario.ts";
 

@@ -3,7 +3,7 @@
 
 import { beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
-import { cacheDir } from "../../../bench/tools.ts";
+import { cacheDir } from "../../harness/tools.ts";
 import { testsKafka } from "../../harness/server.ts";
 import {
   loadAllowList,

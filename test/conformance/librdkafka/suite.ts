@@ -12,9 +12,9 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
-import { kafkaLibs, kafkaVersion } from "../../../bench/peers/kafka.ts";
-import { removeScratchDir, scratchDir } from "../../../bench/child.ts";
-import { cached, needJava, needTool, run } from "../../../bench/tools.ts";
+import { kafkaLibs, kafkaVersion } from "../../../bench/systems/kafka.ts";
+import { removeScratchDir, scratchDir } from "../../harness/child.ts";
+import { cached, needJava, needTool, run } from "../../harness/tools.ts";
 import { confluentPackage } from "../../harness/recipes.ts";
 import { Server } from "../../harness/server.ts";
 

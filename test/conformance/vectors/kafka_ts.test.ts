@@ -9,7 +9,7 @@ import {
   ConsumerProtocolAssignment,
   ConsumerProtocolSubscription,
 } from "../../../proto/records/consumer_protocol.ts";
-import { partitionIndex } from "../../../src/core/base/ids.ts";
+import { partitionIndex } from "../../../src/base/ids.ts";
 import { encodeVersioned } from "../../../src/wire/codec.ts";
 import {
   encoded,

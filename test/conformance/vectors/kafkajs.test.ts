@@ -6,7 +6,7 @@ import { existsSync } from "node:fs";
 import { createRequire } from "node:module";
 import { dirname, join } from "node:path";
 import { buildBatch } from "../../../src/wire/records.ts";
-import { noTopicId } from "../../../src/core/base/ids.ts";
+import { noTopicId } from "../../../src/base/ids.ts";
 import {
   expectRead,
   type Forms,

@@ -4,7 +4,7 @@
 
 import { describe, expect, test } from "bun:test";
 import * as platformatic from "@platformatic/kafka";
-import { noTopicId } from "../../../src/core/base/ids.ts";
+import { noTopicId } from "../../../src/base/ids.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
 import {
   encoded,

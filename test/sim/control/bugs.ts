@@ -15,7 +15,7 @@ export interface ControlBug {
 export const bugs: readonly ControlBug[] = [
   {
     name: "keeps_what_another_leader_replaced",
-    file: "metadata_copy.ts",
+    file: "metadata_replica.ts",
     right: "if (wrong) this.#rebuild(raft, index - 1);",
     wrong: "",
     found: /metadata-gap|images differ|restores another|snapshot holds/,
@@ -23,7 +23,7 @@ export const bugs: readonly ControlBug[] = [
   },
   {
     name: "plans_without_the_log_that_it_found",
-    file: "metadata_copy.ts",
+    file: "metadata_replica.ts",
     right: "for (let index = from + 1; index <= raft.last; index += 1) {",
     wrong: "for (let index = from + 1; index < 0; index += 1) {",
     found: /gap|misses|two logs|whoever is first|twice/,
@@ -47,7 +47,7 @@ export const bugs: readonly ControlBug[] = [
   },
   {
     name: "the_old_disk_keeps_its_vote",
-    file: "control.ts",
+    file: "controller.ts",
     right: "if (this.#leavesFirst(raft, proposal)) early.push(proposal);\n      else if",
     wrong: "if",
     found: /no rest: \d vote|a disk that is lost votes/,
@@ -55,7 +55,7 @@ export const bugs: readonly ControlBug[] = [
   },
   {
     name: "a_stranger_is_told_nothing",
-    file: "control.ts",
+    file: "controller.ts",
     right: "if (this.#leads === 0 && !isFounder) return this.#refer(from);",
     wrong: "if (this.#leads === 0 && !isFounder) return;",
     found: /no rest: node \d is not ready/,
@@ -63,7 +63,7 @@ export const bugs: readonly ControlBug[] = [
   },
   {
     name: "a_fenced_node_stays_fenced",
-    file: "watch.ts",
+    file: "failure_detector.ts",
     right: 'now - steadyAt >= rejoinHoldMs ? "unfence" : null',
     wrong: 'now - steadyAt < 0 ? "unfence" : null',
     found: /no rest: node \d is fenced/,
@@ -71,7 +71,7 @@ export const bugs: readonly ControlBug[] = [
   },
   {
     name: "who_comes_and_goes_stays_away",
-    file: "watch.ts",
+    file: "failure_detector.ts",
     right: 'return lives && now - steadyAt >= rejoinHoldMs ? "unfence"',
     wrong: 'return this.isSteady(node, now) ? "unfence"',
     found: /no rest: node \d is fenced/,
@@ -79,7 +79,7 @@ export const bugs: readonly ControlBug[] = [
   },
   {
     name: "a_snapshot_holds_what_is_not_committed",
-    file: "control.ts",
+    file: "controller.ts",
     right: "if (!this.#copy.isSettled || !this.#snapshots.isDue",
     wrong: "if (!this.#snapshots.isDue",
     found: /holds what is committed/,

@@ -2,7 +2,7 @@
 // find. `bun test/sim/control/run.ts --seed N` tries others.
 
 import { afterAll, expect, test } from "bun:test";
-import { removeScratchDir, scratchDir } from "../../../bench/child.ts";
+import { removeScratchDir, scratchDir } from "../../harness/child.ts";
 import { copySources, huntEdit } from "../raft/bugs.ts";
 import { bugs } from "./bugs.ts";
 import { simulateControl } from "./run.ts";
@@ -13,7 +13,7 @@ const testMsMax = 120_000;
 const seedsMax = 10;
 
 const folder = scratchDir("control-planted");
-copySources(folder, ["src/core"]);
+copySources(folder, ["src/base", "src/core"]);
 afterAll(() => removeScratchDir(folder));
 
 test(
@@ -38,7 +38,7 @@ for (const { file, found, seeds, ...bug } of bugs.filter((each) => each.seeds <=
   test(
     `sim: finds control threads with ${bug.name}`,
     async () => {
-      const edit = { ...bug, file: `src/core/node/${file}` };
+      const edit = { ...bug, file: `src/core/controller/${file}` };
       const command = ["test/sim/control/run.ts", "--seeds", String(seeds)];
       expect(await huntEdit(edit, folder, command)).toMatch(found);
     },

@@ -1,9 +1,9 @@
 // What the metadata of a cluster may never do, whoever dies: there is one log, every data thread
 // follows it, and what was said to a client holds.
 
-import { assert } from "../../../src/core/base/assert.ts";
-import type { Settings } from "../../../src/core/base/settings.ts";
-import { ClusterImage, snapshotRecords } from "../../../src/core/cluster/cluster.ts";
+import { assert } from "../../../src/base/assert.ts";
+import type { Settings } from "../../../src/base/settings.ts";
+import { ClusterImage, snapshotRecords } from "../../../src/core/metadata/metadata.ts";
 import { readMetadata } from "../../../src/wire/metadata_records.ts";
 import { Violation } from "../truth.ts";
 

@@ -2,7 +2,7 @@
 // whole and in order while it lasts. A process that dies is noticed at once; a cut holds frames back
 // until it heals, or the connection is given up.
 
-import type { Random } from "../../../src/core/base/random.ts";
+import type { Random } from "../../../src/base/random.ts";
 import type { Agenda } from "../replication/agenda.ts";
 
 export interface Station {

@@ -1,11 +1,11 @@
-// One node in the simulation: a process with the shipping control node, what src/server/control.ts
+// One node in the simulation: a process with the shipping control node, what src/server/workers/control.ts
 // does around it, the image of its data thread, and a disk.
 
-import type { Command, Outcome } from "../../../src/core/base/commands.ts";
-import { memberId, nodeId, type Ticket, ticket } from "../../../src/core/base/ids.ts";
-import type { Random } from "../../../src/core/base/random.ts";
-import type { Settings } from "../../../src/core/base/settings.ts";
-import { ClusterImage } from "../../../src/core/cluster/cluster.ts";
+import type { Command, Outcome } from "../../../src/base/commands.ts";
+import { memberId, nodeId, type Ticket, ticket } from "../../../src/base/ids.ts";
+import type { Random } from "../../../src/base/random.ts";
+import type { Settings } from "../../../src/base/settings.ts";
+import { ClusterImage } from "../../../src/core/metadata/metadata.ts";
 import {
   type ControlEffects,
   type ControlInput,

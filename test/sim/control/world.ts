@@ -2,9 +2,9 @@
 // go on, disks that are lost, connections that are cut, reset or slow; and clients that never rest.
 // Then the faults end, and everything has to come to rest.
 
-import { noTopicId, nodeId, offset, partitionIndex } from "../../../src/core/base/ids.ts";
-import { Random } from "../../../src/core/base/random.ts";
-import type { Settings } from "../../../src/core/base/settings.ts";
+import { noTopicId, nodeId, offset, partitionIndex } from "../../../src/base/ids.ts";
+import { Random } from "../../../src/base/random.ts";
+import type { Settings } from "../../../src/base/settings.ts";
 import { controlLimits } from "../../../src/core/node/node.ts";
 import { Agenda } from "../replication/agenda.ts";
 import { Violation } from "../truth.ts";

@@ -3,7 +3,7 @@
 
 import { cpSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { root } from "../../../bench/tools.ts";
+import { root } from "../../harness/tools.ts";
 import type { Knobs } from "./world.ts";
 
 export interface RaftBug {
@@ -308,10 +308,15 @@ export const bugs: readonly RaftBug[] = [
 ];
 
 /** Copies what a simulation runs into `folder`. */
-export function copySources(folder: string, core = ["src/core/base", "src/core/raft"]): void {
+export function copySources(folder: string, core = ["src/base", "src/core/raft"]): void {
   for (const part of [...core, "src/wire", "proto", "test/sim"])
     cpSync(join(root, part), join(folder, part), { recursive: true });
-  for (const part of ["bench/tools.ts", "bench/child.ts", "package.json", "tsconfig.json"])
+  for (const part of [
+    "test/harness/tools.ts",
+    "test/harness/child.ts",
+    "package.json",
+    "tsconfig.json",
+  ])
     cpSync(join(root, part), join(folder, part));
   symlinkSync(join(root, "node_modules"), join(folder, "node_modules"));
 }

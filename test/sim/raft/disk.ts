@@ -13,7 +13,7 @@ import {
   type Write,
 } from "../../../src/core/raft/raft.ts";
 import type { Configuration } from "../../../src/core/raft/raft.ts";
-import type { MemberId } from "../../../src/core/base/ids.ts";
+import type { MemberId } from "../../../src/base/ids.ts";
 import { Violation } from "../truth.ts";
 
 export interface SavedSnapshot {

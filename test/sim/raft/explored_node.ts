@@ -4,7 +4,7 @@
 // Time is what may happen: an election timeout fires, or a leader was not heard for long. Heartbeats
 // are never delivered. A sync makes the oldest write durable, a crash loses all others.
 
-import { memberId, type MemberId, ticket } from "../../../src/core/base/ids.ts";
+import { memberId, type MemberId, ticket } from "../../../src/base/ids.ts";
 import {
   type Entry,
   type Message,

@@ -1,8 +1,8 @@
 // One member in the simulation: a process with the shipping Raft, its disk, its state machine and
 // its clients. It performs effects and hands everything to the judge.
 
-import { type MemberId, ticket, type Ticket } from "../../../src/core/base/ids.ts";
-import type { Random } from "../../../src/core/base/random.ts";
+import { type MemberId, ticket, type Ticket } from "../../../src/base/ids.ts";
+import type { Random } from "../../../src/base/random.ts";
 import {
   type Entry,
   type Index,

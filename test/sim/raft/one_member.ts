@@ -1,6 +1,6 @@
 // One member under a test's hand: what comes in is said by the test, what goes out is kept.
 
-import { memberId, type MemberId, ticket, type Ticket } from "../../../src/core/base/ids.ts";
+import { memberId, type MemberId, ticket, type Ticket } from "../../../src/base/ids.ts";
 import {
   type Entry,
   type Index,

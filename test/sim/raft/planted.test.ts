@@ -2,7 +2,7 @@
 // of the sources. `bun test/sim/raft/run.ts --bug all` hunts the rest as well.
 
 import { afterAll, expect, test } from "bun:test";
-import { removeScratchDir, scratchDir } from "../../../bench/child.ts";
+import { removeScratchDir, scratchDir } from "../../harness/child.ts";
 import { bugs, copySources, hunt, huntByExplorer } from "./bugs.ts";
 
 const testMsMax = 120_000;

@@ -6,7 +6,7 @@
 // `--bug` plants one of bugs.ts, or one after the other, in a copy of the sources, and says which
 // seed finds it. Exit code 0 = no violation, or every bug found; 1 = the contrary.
 
-import { removeScratchDir, scratchDir } from "../../../bench/child.ts";
+import { removeScratchDir, scratchDir } from "../../harness/child.ts";
 import { bugs, copySources, hunt } from "./bugs.ts";
 import { type Knobs, type RaftRun, World } from "./world.ts";
 

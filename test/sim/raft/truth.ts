@@ -1,7 +1,7 @@
 // What a Raft group may never do: the judge of a simulation. It sees every step, write, message and
 // answer, draws no randomness, and throws at the first contradiction.
 
-import type { MemberId } from "../../../src/core/base/ids.ts";
+import type { MemberId } from "../../../src/base/ids.ts";
 import type {
   Configuration,
   Entry,

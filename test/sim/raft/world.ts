@@ -3,8 +3,8 @@
 // of members, transfers. First faults go on and nothing may be contradicted; then they stop, and the
 // group has to come to rest within a time.
 
-import { type MemberId, memberId } from "../../../src/core/base/ids.ts";
-import { Random } from "../../../src/core/base/random.ts";
+import { type MemberId, memberId } from "../../../src/base/ids.ts";
+import { Random } from "../../../src/base/random.ts";
 import {
   type Entry,
   type Configuration,

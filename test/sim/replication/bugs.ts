@@ -2,7 +2,7 @@
 // lines of the sources. The simulator has to find every one: that is its measure.
 
 const core = "src/core/replication";
-const cluster = "src/core/cluster";
+const cluster = "src/core/metadata";
 /** What knows the rules beside the sources is planted as well. */
 export const sim = "test/sim/replication";
 
@@ -84,7 +84,7 @@ export const bugs: readonly Planted[] = [
     /I1|I2|I7|never falls|leave no hole/,
     25,
     [
-      `${cluster}/image.ts`,
+      `${cluster}/image/image.ts`,
       "if (this.#partitions.leaderAt(slot) !== node) continue;",
       "if (this.#partitions.leaderAt(slot) !== -2) continue;",
     ],
@@ -260,7 +260,7 @@ export const bugs: readonly Planted[] = [
     /set once|I2|I3|I5|never goes back|I6|I7/,
     200,
     [
-      `${cluster}/partition_table.ts`,
+      `${cluster}/image/partition_table.ts`,
       "if (by !== this.#epoch[at] || target !== this.#target[at] || this.isOpen(at)) return false;",
       "if (target < 0 || by < 0) return false;",
     ],
@@ -425,7 +425,7 @@ export const bugs: readonly Planted[] = [
     /I2|I6|I13|I17|I20|never goes back|hole/,
     25,
     [
-      "src/core/cluster/partition_epochs.ts",
+      "src/core/metadata/image/partition_epochs.ts",
       "offset(place.logStart - place.intoBatch)",
       "offset(place.logStart)",
     ],
@@ -645,7 +645,7 @@ export const bugs: readonly Planted[] = [
     /I14|I2|I20/,
     300,
     [
-      `${cluster}/gatherings.ts`,
+      `${cluster}/image/reassignments.ts`,
       "if (this.#under.has(slot)) this.#under.set(slot, { since: index, held: nobody });",
       "void index;",
     ],

@@ -1,8 +1,8 @@
 // Clients of the simulated cluster: they write to whoever leads and read from members of the rows, and
 // tell the judge what they were told.
 
-import type { PartitionEpochs } from "../../../src/core/base/epochs.ts";
-import type { NodeId, Offset, Slot } from "../../../src/core/base/ids.ts";
+import type { PartitionEpochs } from "../../../src/base/epochs.ts";
+import type { NodeId, Offset, Slot } from "../../../src/base/ids.ts";
 import type { PeerMessage } from "../../../src/core/replication/messages.ts";
 import { rowReader, type RowReader } from "../../../src/core/replication/row_reader.ts";
 import type { Host } from "./host.ts";

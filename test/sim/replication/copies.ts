@@ -2,10 +2,10 @@
 // A process that dies loses what is staged; a power cut loses any part of what is not synced; a disk
 // that is replaced loses all. Fields are `private` and not `#`: the explorer copies whole disks.
 
-import type { BatchCopy, CopyOutcome } from "../../../src/core/base/copies.ts";
-import type { Random } from "../../../src/core/base/random.ts";
-import type { Durability } from "../../../src/core/base/epochs.ts";
-import type { Slot, Ticket } from "../../../src/core/base/ids.ts";
+import type { BatchCopy, CopyOutcome } from "../../../src/base/replica_batch.ts";
+import type { Random } from "../../../src/base/random.ts";
+import type { Durability } from "../../../src/base/epochs.ts";
+import type { Slot, Ticket } from "../../../src/base/ids.ts";
 import type { StoredStream } from "../../../src/core/replication/member.ts";
 import { digestStride } from "../../../src/core/replication/messages.ts";
 

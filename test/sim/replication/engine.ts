@@ -3,14 +3,14 @@
 // the engine answers is compared with it.
 
 import { dlopen } from "bun:ffi";
-import type { BatchCopy, CopyOutcome } from "../../../src/core/base/copies.ts";
-import type { Durability } from "../../../src/core/base/epochs.ts";
-import { type NodeId, offset, type Slot, type Ticket } from "../../../src/core/base/ids.ts";
-import type { Random } from "../../../src/core/base/random.ts";
+import type { BatchCopy, CopyOutcome } from "../../../src/base/replica_batch.ts";
+import type { Durability } from "../../../src/base/epochs.ts";
+import { type NodeId, offset, type Slot, type Ticket } from "../../../src/base/ids.ts";
+import type { Random } from "../../../src/base/random.ts";
 import type { StoredStream } from "../../../src/core/replication/member.ts";
 import { digestStride } from "../../../src/core/replication/messages.ts";
-import { buildLibrary, libraryFlags } from "../../../release/library.ts";
-import { findZig } from "../../../release/toolchain.ts";
+import { buildLibrary, libraryFlags } from "../../../release/build/library.ts";
+import { findZig } from "../../../release/build/toolchain.ts";
 import { Status } from "../../../src/storage/abi.gen.ts";
 import { Copies, digestOf, type Fence, type StoredCopy } from "./copies.ts";
 

@@ -7,17 +7,17 @@
 // path. A step of a machine depends on its state and its input alone, so each pair is computed once,
 // and a state of the cluster is a few small numbers.
 
-import type { BatchCopy } from "../../../src/core/base/copies.ts";
+import type { BatchCopy } from "../../../src/base/replica_batch.ts";
 import { parseArgs } from "node:util";
-import { memberAt, type Placement, rowOf } from "../../../src/core/base/copyset.ts";
+import { memberAt, type Placement, rowOf } from "../../../src/base/copyset.ts";
 import {
   type EpochRecord,
   epochRecord,
   ownerOf,
   type PartitionEpochs,
-} from "../../../src/core/base/epochs.ts";
-import type { LeaderEpoch, NodeId, Offset, Slot } from "../../../src/core/base/ids.ts";
-import { Random } from "../../../src/core/base/random.ts";
+} from "../../../src/base/epochs.ts";
+import type { LeaderEpoch, NodeId, Offset, Slot } from "../../../src/base/ids.ts";
+import { Random } from "../../../src/base/random.ts";
 import { AckQueue } from "../../../src/core/replication/ack_queue.ts";
 import type { Proposal } from "../../../src/core/replication/effects.ts";
 import type { PeerMessage } from "../../../src/core/replication/messages.ts";

@@ -1,9 +1,9 @@
 // One simulated node: the replicator that ships, on a disk that loses, behind a network that harms. A
 // life of its process ends with a crash; the next one begins when its registration is applied.
 
-import type { BatchCopy, CopyOutcome } from "../../../src/core/base/copies.ts";
-import { concerns, type PartitionEpochs } from "../../../src/core/base/epochs.ts";
-import type { LeaderEpoch, NodeId, Offset, Slot, Ticket } from "../../../src/core/base/ids.ts";
+import type { BatchCopy, CopyOutcome } from "../../../src/base/replica_batch.ts";
+import { concerns, type PartitionEpochs } from "../../../src/base/epochs.ts";
+import type { LeaderEpoch, NodeId, Offset, Slot, Ticket } from "../../../src/base/ids.ts";
 import type { Proposal, ReplicationEffects } from "../../../src/core/replication/effects.ts";
 import type { StoredStream } from "../../../src/core/replication/member.ts";
 import type { PeerMessage } from "../../../src/core/replication/messages.ts";

@@ -1,10 +1,10 @@
 // The simulator's own record of what was promised, and the invariants over it. It sees every effect of
 // every node; it draws no random number, so that it changes no run.
 
-import { memberAt, positionOf, rowOf } from "../../../src/core/base/copyset.ts";
-import { type EpochRecord, ownerOf } from "../../../src/core/base/epochs.ts";
-import type { PartitionEpochs } from "../../../src/core/base/epochs.ts";
-import type { NodeId, Slot } from "../../../src/core/base/ids.ts";
+import { memberAt, positionOf, rowOf } from "../../../src/base/copyset.ts";
+import { type EpochRecord, ownerOf } from "../../../src/base/epochs.ts";
+import type { PartitionEpochs } from "../../../src/base/epochs.ts";
+import type { NodeId, Slot } from "../../../src/base/ids.ts";
 import type { PeerMessage, ReadAnswer } from "../../../src/core/replication/messages.ts";
 import type { Metadata } from "./metadata.ts";
 import { type Copies, keyOf, type StoredCopy } from "./copies.ts";

@@ -1,8 +1,8 @@
 // One node as the explorer steps it: the machine that ships, a disk that answers at once, and what it
 // says as numbers.
 
-import type { BatchCopy, CopyOutcome } from "../../../src/core/base/copies.ts";
-import type { LeaderEpoch, NodeId, Offset, Slot, Ticket } from "../../../src/core/base/ids.ts";
+import type { BatchCopy, CopyOutcome } from "../../../src/base/replica_batch.ts";
+import type { LeaderEpoch, NodeId, Offset, Slot, Ticket } from "../../../src/base/ids.ts";
 import type { Proposal, ReplicationEffects } from "../../../src/core/replication/effects.ts";
 import type { PeerMessage } from "../../../src/core/replication/messages.ts";
 import type { Replicator } from "../../../src/core/replication/replicator.ts";

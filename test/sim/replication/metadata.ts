@@ -1,23 +1,23 @@
 // The metadata log as one linearizable object, in place of the Raft group: the commands, guards and
 // image that ship, and what they changed as a log that nodes learn in order and late.
 
-import type { PartitionName, PlannedCommand } from "../../../src/core/base/commands.ts";
+import type { PartitionName, PlannedCommand } from "../../../src/base/commands.ts";
 import {
   type CopysetStrategy,
   nodesetOf,
   type Placement,
   samePlacement,
-} from "../../../src/core/base/copyset.ts";
+} from "../../../src/base/copyset.ts";
 import {
   type Durability,
   type EpochRecord,
   epochRecord,
   type PartitionEpochs,
   unsealedEpoch,
-} from "../../../src/core/base/epochs.ts";
-import { type NodeId, type Offset, partitionIndex, type Slot } from "../../../src/core/base/ids.ts";
-import type { Random } from "../../../src/core/base/random.ts";
-import { ClusterImage, type MetadataChange, plan } from "../../../src/core/cluster/cluster.ts";
+} from "../../../src/base/epochs.ts";
+import { type NodeId, type Offset, partitionIndex, type Slot } from "../../../src/base/ids.ts";
+import type { Random } from "../../../src/base/random.ts";
+import { ClusterImage, type MetadataChange, plan } from "../../../src/core/metadata/metadata.ts";
 import type { Proposal } from "../../../src/core/replication/effects.ts";
 import type { NodeRecord } from "../../../src/core/replication/replicator.ts";
 import type { MetadataRecord } from "../../../proto/records/metadata.ts";

@@ -12,7 +12,7 @@
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import type { CopysetStrategy } from "../../../src/core/base/copyset.ts";
+import type { CopysetStrategy } from "../../../src/base/copyset.ts";
 import { buildEngine, type Engine, EngineDisks } from "./engine.ts";
 import { type KeptRun, shrink } from "./shrink.ts";
 import { type Options, type Outcome, Simulation, strategies } from "./simulation.ts";

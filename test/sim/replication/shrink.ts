@@ -1,7 +1,7 @@
 // A run that breaks a promise, as a file tells it, and how to make it small: fewer strikes, a kinder
 // network, an earlier end, as long as the same promise breaks.
 
-import type { CopysetStrategy } from "../../../src/core/base/copyset.ts";
+import type { CopysetStrategy } from "../../../src/base/copyset.ts";
 import type { Strike } from "./strikes.ts";
 
 export interface KeptRun {

@@ -5,10 +5,10 @@
 // The same seed gives the same run, step by step. Each seed draws its own rates of faults, many of
 // them zero, so that seeds differ in kind.
 
-import { isAway } from "../../../src/core/base/commands.ts";
-import { type CopysetStrategy } from "../../../src/core/base/copyset.ts";
-import type { Durability } from "../../../src/core/base/epochs.ts";
-import { type NodeId, offset, type Slot } from "../../../src/core/base/ids.ts";
+import { isAway } from "../../../src/base/commands.ts";
+import { type CopysetStrategy } from "../../../src/base/copyset.ts";
+import type { Durability } from "../../../src/base/epochs.ts";
+import { type NodeId, offset, type Slot } from "../../../src/base/ids.ts";
 import type { Proposal } from "../../../src/core/replication/effects.ts";
 import type { PeerMessage } from "../../../src/core/replication/messages.ts";
 import { Agenda } from "./agenda.ts";

@@ -1,7 +1,7 @@
 // What goes wrong in one run, and what operators ask for meanwhile: each with its time and its own
 // dice. The rates of a seed draw them, or a file names them, so that a run can be repeated with fewer.
 
-import { Random } from "../../../src/core/base/random.ts";
+import { Random } from "../../../src/base/random.ts";
 import type { Rates } from "./rates.ts";
 
 export class Dice extends Random {

@@ -1,0 +1,27 @@
+// Bare routes as a peer of `bun run bench http`.
+
+import { join } from "node:path";
+import { freePort, scratchDir } from "../../test/harness/child.ts";
+import type { Prepared } from "./system.ts";
+
+export function prepare(): Prepared {
+  const port = freePort();
+  return {
+    name: "bare",
+    version: `Bun ${Bun.version}`,
+    config: "Elysia, the same schema, no log",
+    topicConfigs: {},
+    dataDir: "",
+    command: [process.execPath, join(import.meta.dir, "bare_server.ts"), String(port)],
+    folder: scratchDir("bare"),
+    address: `127.0.0.1:${port}`,
+    ready: async (address) => {
+      try {
+        await fetch(`http://${address}/`);
+        return true;
+      } catch {
+        return undefined; // refused: the caller has a deadline
+      }
+    },
+  };
+}

@@ -1,0 +1,68 @@
+// The HTTP routes without a log: what Elysia and the machine allow. A record is validated by the same
+// schema, lines go through the same code, and nobody keeps them.
+
+import { Elysia } from "elysia";
+import embedded from "#native" with { type: "file" };
+import { noTopicId, offset, partitionIndex } from "../../src/base/ids.ts";
+import type { Topic } from "../../src/core/metadata/metadata.ts";
+import type { Bridge, Produced } from "../../src/server/gateway/gateway.ts";
+import { produceLines } from "../../src/server/http/ingest/ndjson.ts";
+import { produceQuery } from "../../src/server/http/ingest/produce_target.ts";
+import { recordSchema } from "../../src/server/http/ingest/record_json.ts";
+import { library } from "../../src/storage/library.ts";
+
+library(embedded);
+
+const topic = {
+  id: noTopicId,
+  name: "bare",
+  slots: new Int32Array(1),
+  maxMessageBytes: 1024 * 1024,
+} as Partial<Topic> as Topic; // proof: what lines look at
+
+/** Takes every batch at once. */
+class NoLog implements Partial<Bridge> {
+  readonly streams = new Set<never>();
+  readonly host = { now: () => performance.now(), node: { broker: { wall: Date.now() } } } as never; // proof: what lines look at
+  #next = 0;
+  #end = 0;
+
+  turn(): number {
+    this.#next += 1;
+    return this.#next;
+  }
+
+  knownPartition = (): ReturnType<typeof partitionIndex> => partitionIndex(0);
+
+  produce(_id: unknown, _index: unknown, batch: Uint8Array): Promise<Produced> {
+    const baseOffset = offset(this.#end);
+    this.#end += new DataView(batch.buffer, batch.byteOffset).getInt32(57);
+    const produced = { errorCode: 0, baseOffset, logAppendTimeMs: -1 };
+    return Promise.resolve(produced as Partial<Produced> as Produced); // proof: what lines look at
+  }
+}
+
+const bridge = new NoLog() as unknown as Bridge; // proof: what lines look at
+let next = 0;
+
+const app = new Elysia({ normalize: false, serve: { http2: true } })
+  .post(
+    "/v1/topics/:topic/records",
+    () => {
+      next += 1;
+      return { offsets: [{ partition: 0, offset: next, timestamp: new Date().toISOString() }] };
+    },
+    { body: recordSchema, query: produceQuery.schema },
+  )
+  .post(
+    "/v1/topics/:topic/lines",
+    ({ request }) => {
+      const exchange = { request, params: {}, query: {}, patient() {}, upgrade: () => null };
+      return produceLines({ bridge, topic, query: {}, exchange, acks: -1 });
+    },
+    { parse: "none" },
+  )
+  .listen({ hostname: "127.0.0.1", port: Number(process.argv[2] ?? 0), reusePort: false });
+
+process.on("SIGTERM", () => process.exit(0));
+console.log(`listening 127.0.0.1:${app.server?.port}`);

@@ -1,0 +1,94 @@
+// What goes with the executable. The files of release/packaging are texts with names in double
+// braces; a name that nobody gives a value stops the release.
+
+import { cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { version } from "../../package.json" with { type: "json" };
+import { schema, template } from "../../src/server/config/config_report.ts";
+import { manual } from "../codegen/manual.ts";
+import { checked, root } from "../build/progress.ts";
+
+export type Values = ReadonlyMap<string, string>;
+
+/** Where the archives will be offered. */
+const site = "https://pyralog.dev";
+const always: Values = new Map([
+  ["version", version],
+  ["homepage", site],
+  ["url", `${site}/releases/v${version}`],
+]);
+
+export function render(file: string, values: Values = new Map()): string {
+  const text = readFileSync(join(root, "release", "packaging", file), "utf8");
+  return text.replace(/\{\{([^}]*)\}\}/g, (_, name: string) => {
+    const value = values.get(name) ?? always.get(name);
+    if (value === undefined) throw new Error(`release/packaging/${file}: nobody gives {{${name}}}`);
+    return value;
+  });
+}
+
+const editors = /^# For editors: .*\n#\s+(#:schema .*)\n/m;
+
+/** The file of `pyralog config init`, with its schema beside it instead of a word about it. */
+function nodeConfiguration(): string {
+  const text = template();
+  const line = editors.exec(text)?.[1];
+  if (line === undefined) throw new Error("the configuration's template no longer names a schema");
+  return `${line}\n${text.replace(editors, "")}`;
+}
+
+/** What a user of the executable needs; links between these lead somewhere. */
+const documents = [
+  ...["LICENSE", "CHANGELOG.md", "SECURITY.md"],
+  ...["docs/operating", "docs/http.md", "docs/http_api.png", "docs/rpc.md", "proto/pyralog"],
+];
+
+/** The README without the lines that lead to what only the sources have. */
+function readme(): string {
+  const text = readFileSync(join(root, "README.md"), "utf8");
+  const shipped = (line: string): boolean => {
+    const link = /^- \[[^\]]*\]\(([^)]*)\)/.exec(line)?.[1];
+    return link === undefined || documents.some((each) => link.startsWith(each));
+  };
+  return text.split("\n").filter(shipped).join("\n");
+}
+
+/** The nodes of etc/cluster-3; the list of peers in cluster.toml has the same ports. */
+function clusterConfiguration(node: number): string {
+  const ports = { kafka: 9091 + node, http: 8079 + node, peer: 7060 + 10 * node };
+  const values = Object.entries({ node, ...ports });
+  return render("cluster.toml", new Map(values.map(([name, value]) => [name, `${value}`])));
+}
+
+const completions = { bash: "pyralog.bash", zsh: "_pyralog", fish: "pyralog.fish" } as const;
+
+/** The chart for Helm. The braces in its templates are Helm's. */
+function chart(folder: string): void {
+  cpSync(join(root, "release", "packaging", "chart"), folder, { recursive: true });
+  writeFileSync(join(folder, "Chart.yaml"), render("chart/Chart.yaml"));
+}
+
+/** Fills the folder of an archive with everything but the executable. */
+export async function furnish(folder: string, notice: string, date: Date): Promise<void> {
+  const write = (path: string, text: string): void => {
+    mkdirSync(dirname(join(folder, path)), { recursive: true });
+    writeFileSync(join(folder, path), text);
+  };
+  for (const path of documents) {
+    if (!existsSync(join(root, path))) throw new Error(`${path} is missing`);
+    cpSync(join(root, path), join(folder, path), { recursive: true });
+  }
+  write("README.md", readme());
+  write("NOTICE", notice);
+  write("etc/node.toml", nodeConfiguration());
+  write("etc/node.schema.json", `${JSON.stringify(schema(), null, 2)}\n`);
+  for (const node of [1, 2, 3]) write(`etc/cluster-3/${node}.toml`, clusterConfiguration(node));
+  write("share/k8s/pyralog.yaml", render("pyralog.yaml"));
+  chart(join(folder, "share/helm/pyralog"));
+  write("share/systemd/pyralog.service", render("pyralog.service"));
+  write("share/man/man1/pyralog.1", manual(version, date));
+  for (const [shell, name] of Object.entries(completions)) {
+    const command = [process.execPath, "src/main.ts", "completion", shell];
+    write(`share/completions/${name}`, (await checked(command, `completion of ${shell}`)).text);
+  }
+}

@@ -1,0 +1,32 @@
+// Bun's executables for other machines, which a release puts its code behind. They are npm packages
+// that the lock file names; Bun's own client fetches them and compares their hashes.
+
+import { existsSync, mkdirSync } from "node:fs";
+import { join } from "node:path";
+import { lineOf } from "./lock.ts";
+import { checked, root, say, seconds } from "../build/progress.ts";
+import type { Target } from "./targets.ts";
+
+/** A project with this package alone, locked as it is here. */
+async function project(folder: string, name: string): Promise<void> {
+  const dependencies = { [name]: Bun.version };
+  const workspaces = JSON.stringify({ "": { name: "runtime", dependencies } });
+  const lock = `{"lockfileVersion":2,"configVersion":1,"workspaces":${workspaces},"packages":{${lineOf(name)}}}`;
+  mkdirSync(folder, { recursive: true });
+  await Bun.write(join(folder, "package.json"), JSON.stringify({ name: "runtime", dependencies }));
+  await Bun.write(join(folder, "bun.lock"), lock);
+}
+
+/** Path of Bun for the target. */
+export async function runtimeFor({ name, runtime }: Target): Promise<string> {
+  const folder = join(root, ".cache", `runtimes-${Bun.version}`, name);
+  const path = join(folder, "node_modules", "@oven", runtime, "bin", "bun");
+  if (existsSync(path)) return path;
+  const startMs = performance.now();
+  await project(folder, `@oven/${runtime}`);
+  const flags = ["--frozen-lockfile", "--ignore-scripts", "--no-progress", "--os=*", "--cpu=*"];
+  const install = [process.execPath, `--cwd=${folder}`, "install", ...flags];
+  await checked(install, `fetching Bun for ${name}`);
+  say(`Bun for ${name}: ready in ${seconds(startMs)}`);
+  return path;
+}

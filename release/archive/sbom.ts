@@ -1,0 +1,200 @@
+// What somebody else wrote and the executable contains: the packages that the bundler has put in, as
+// the lock file names them, Bun and Zig. NOTICE and the SBOM are printed from this list.
+
+import { existsSync, readdirSync, readFileSync, realpathSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { isData, type Locked, readLock } from "./lock.ts";
+import { root, SetupError } from "../build/progress.ts";
+import { zigVersion } from "../build/toolchain.ts";
+
+export interface Component {
+  readonly name: string;
+  readonly version: string;
+  /** Package URL, the name by which scanners know it. */
+  readonly purl: string;
+  /** SPDX expression. */
+  readonly license: string;
+  /** What the licence wants to be passed on, word for word. */
+  readonly text: string;
+  /** SHA-512 in hexadecimal, where there is one. */
+  readonly sha512: string | null;
+  /** Names of components that it uses. */
+  readonly needs: readonly string[];
+}
+
+const licenseFile = /^(licen[cs]e|copying|notice)/i;
+
+/** Texts for packages that name a licence and bring none. */
+const mit = `Permission is hereby granted, free of charge, to any person obtaining a copy of this software and
+associated documentation files (the "Software"), to deal in the Software without restriction,
+including without limitation the rights to use, copy, modify, merge, publish, distribute, sublicense,
+and/or sell copies of the Software, and to permit persons to whom the Software is furnished to do so,
+subject to the following conditions:
+
+The above copyright notice and this permission notice shall be included in all copies or substantial
+portions of the Software.
+
+THE SOFTWARE IS PROVIDED "AS IS", WITHOUT WARRANTY OF ANY KIND, EXPRESS OR IMPLIED, INCLUDING BUT NOT
+LIMITED TO THE WARRANTIES OF MERCHANTABILITY, FITNESS FOR A PARTICULAR PURPOSE AND NONINFRINGEMENT.
+IN NO EVENT SHALL THE AUTHORS OR COPYRIGHT HOLDERS BE LIABLE FOR ANY CLAIM, DAMAGES OR OTHER
+LIABILITY, WHETHER IN AN ACTION OF CONTRACT, TORT OR OTHERWISE, ARISING FROM, OUT OF OR IN CONNECTION
+WITH THE SOFTWARE OR THE USE OR OTHER DEALINGS IN THE SOFTWARE.`;
+const standard = new Map([
+  ["MIT", mit],
+  ["Apache-2.0", "Its terms are those of the file LICENSE."],
+]);
+
+function authorOf(manifest: Readonly<Record<string, unknown>>): string {
+  const author = manifest["author"];
+  const name = isData(author) ? author["name"] : author;
+  return typeof name === "string" ? name : "its authors";
+}
+
+/** Comments at the heads of files that say whose they are, each once. */
+function claims(files: readonly string[]): readonly string[] {
+  const comment = /^(?:\/\/.*\n)+|^\/\*[\s\S]*?\*\//;
+  const heads = files.map(
+    (file) => comment.exec(readFileSync(join(root, file), "utf8"))?.[0] ?? "",
+  );
+  const texts = heads.filter((head) => /copyright/i.test(head));
+  return [...new Set(texts.map((text) => text.replace(/^[/* ]+|\*\/$/gm, "").trim()))];
+}
+
+/** The licence in the package's own words; where it brings none, what its files say. */
+function textOf(folder: string, license: string, author: string, files: readonly string[]): string {
+  const names = readdirSync(join(root, folder)).filter((name) => licenseFile.test(name));
+  const texts = names.sort().map((name) => readFileSync(join(root, folder, name), "utf8").trim());
+  if (texts.length > 0) return texts.join("\n\n");
+  const own = claims(files);
+  if (own.length > 0) return own.join("\n\n");
+  const terms = standard.get(license);
+  if (terms === undefined) throw new SetupError(`${folder} brings no text of its licence`);
+  return `Copyright (c) ${author}\n\n${terms}`;
+}
+
+/** `files` are those that the bundler took. */
+function packageOf(folder: string, locked: Locked, files: readonly string[]): Component {
+  const manifest: unknown = JSON.parse(readFileSync(join(root, folder, "package.json"), "utf8"));
+  if (!isData(manifest) || typeof manifest["license"] !== "string") {
+    throw new SetupError(`${folder} does not say its licence`);
+  }
+  if (manifest["version"] !== locked.version) {
+    throw new SetupError(`${folder} is not the version of bun.lock; run: bun install`);
+  }
+  const license = manifest["license"];
+  return {
+    name: locked.name,
+    version: locked.version,
+    purl: `pkg:npm/${locked.name.replace("@", "%40")}@${locked.version}`,
+    license,
+    text: textOf(folder, license, authorOf(manifest), files),
+    sha512: Buffer.from(locked.integrity.replace("sha512-", ""), "base64").toString("hex"),
+    needs: locked.needs,
+  };
+}
+
+/** Packages of which the bundler took anything, from the metafile that it wrote. */
+function bundled(metafile: unknown): readonly Component[] {
+  const inputs = isData(metafile) ? metafile["inputs"] : undefined;
+  if (!isData(inputs)) throw new Error("the bundler's metafile names no inputs");
+  const lock = readLock();
+  const files = Map.groupBy(
+    Object.keys(inputs),
+    (path) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(path)?.[0] ?? "",
+  );
+  files.delete("");
+  return [...files].sort().map(([folder, taken]) => {
+    const locked = lock.get(folder.replaceAll("node_modules/", ""));
+    if (locked === undefined) throw new SetupError(`${folder} is not in bun.lock`);
+    return packageOf(folder, locked, taken);
+  });
+}
+
+/** Bun links libraries of many authors; its own page about them is part of its types. */
+function bun(): Component {
+  const page = join(root, "node_modules/bun-types/docs/project/license.mdx");
+  const about = readFileSync(page, "utf8").replace(/^---[\s\S]*?---\s*/, "");
+  const lesser = readFileSync(join(root, "release/licenses/LGPL-2.1.txt"), "utf8");
+  return {
+    name: "bun",
+    version: Bun.version,
+    purl: `pkg:npm/bun@${Bun.version}`,
+    license: "MIT AND LGPL-2.1-or-later",
+    text: `Copyright (c) Oven\n\n${mit}\n\n${about.trim()}\n\n${lesser.trim()}`,
+    sha512: null,
+    needs: [],
+  };
+}
+
+/** Parts of its standard library are in the storage library. */
+function zig(compiler: string): Component {
+  const license = join(dirname(realpathSync(compiler)), "LICENSE");
+  if (!existsSync(license)) {
+    throw new SetupError(
+      `there is no licence beside ${compiler}; unset PYRALOG_ZIG to use the compiler as released`,
+    );
+  }
+  return {
+    name: "zig",
+    version: zigVersion,
+    purl: `pkg:pypi/ziglang@${zigVersion}`,
+    license: "MIT",
+    text: readFileSync(license, "utf8").trim(),
+    sha512: null,
+    needs: [],
+  };
+}
+
+export function componentsOf(metafile: unknown, compiler: string): readonly Component[] {
+  return [bun(), zig(compiler), ...bundled(metafile)];
+}
+
+export function notice(components: readonly Component[]): string {
+  const line = "=".repeat(80);
+  const parts = components.map(
+    ({ name, version, license, text }) => `${line}\n${name} ${version} (${license})\n\n${text}\n`,
+  );
+  return `Pyralog contains the software named below, each under its own licence.\n\n${parts.join("\n")}`;
+}
+
+/** A bill of materials in CycloneDX 1.6. It has no serial number: equal releases have equal ones. */
+export function billOfMaterials(
+  components: readonly Component[],
+  version: string,
+  date: Date,
+): string {
+  const self = `pkg:generic/pyralog@${version}`;
+  const refs = new Map(components.map(({ name, purl }) => [name, purl]));
+  const dependsOn = (names: readonly string[]): readonly string[] =>
+    names.flatMap((name) => refs.get(name) ?? []).sort();
+  const document = {
+    $schema: "http://cyclonedx.org/schema/bom-1.6.schema.json",
+    bomFormat: "CycloneDX",
+    specVersion: "1.6",
+    version: 1,
+    metadata: {
+      timestamp: date.toISOString(),
+      component: {
+        type: "application",
+        "bom-ref": self,
+        name: "pyralog",
+        version,
+        licenses: [{ license: { id: "Apache-2.0" } }],
+      },
+    },
+    components: components.map(({ name, version: its, purl, license, sha512 }) => ({
+      type: name === "bun" ? "platform" : "library",
+      "bom-ref": purl,
+      name,
+      version: its,
+      ...(sha512 === null ? {} : { hashes: [{ alg: "SHA-512", content: sha512 }] }),
+      licenses: [{ expression: license }],
+      purl,
+    })),
+    dependencies: [
+      { ref: self, dependsOn: [...refs.values()].sort() },
+      ...components.map(({ purl, needs }) => ({ ref: purl, dependsOn: dependsOn(needs) })),
+    ],
+  };
+  return `${JSON.stringify(document, null, 2)}\n`;
+}

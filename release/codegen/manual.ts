@@ -1,0 +1,83 @@
+// The manual page, from the commands themselves and the table of exit codes.
+
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import type { Command } from "commander";
+import { programOf } from "../../src/cli/program.ts";
+import { root } from "../build/progress.ts";
+
+/** Text of a page: no line of it is a request, no character a sequence. */
+function plain(text: string): string {
+  return text
+    .replaceAll("\\", "\\e")
+    .replaceAll("-", "\\-")
+    .replace(/^(?=[.'])/gm, "\\&");
+}
+
+function literal(text: string): string {
+  return `.PP\n.nf\n${plain(text)}\n.fi\n`;
+}
+
+function definitions(terms: readonly (readonly [string, string])[]): string {
+  return terms.map(([term, text]) => `.TP\n${plain(term)}\n${plain(text)}\n`).join("");
+}
+
+/** What the help of a command says before its usage. */
+function examplesOf(command: Command): string {
+  let help = "";
+  command.configureOutput({ writeOut: (text) => void (help += text) }).outputHelp();
+  const examples = /^Examples:\n([\s\S]*?)\n*Usage:/.exec(help)?.[1] ?? "";
+  return examples === "" ? "" : literal(examples.replace(/^ {2}/gm, ""));
+}
+
+function optionsOf(command: Command): string {
+  const help = command.createHelp();
+  const options = help.visibleOptions(command).filter(({ long }) => long !== "--help");
+  return definitions(options.map((each) => [each.flags, help.optionDescription(each)]));
+}
+
+function sectionsOf(command: Command, path: string): string {
+  const help = command.createHelp();
+  const children = help.visibleCommands(command).filter((each) => each.name() !== "help");
+  if (children.length > 0) {
+    return children.map((each) => sectionsOf(each, `${path} ${each.name()}`)).join("");
+  }
+  const usage = [path, ...command.registeredArguments.map(argumentOf)].join(" ");
+  const description = plain(`${command.description()}.`);
+  return `.SS "${plain(usage)}"\n${description}\n${optionsOf(command)}${examplesOf(command)}`;
+}
+
+function argumentOf(argument: Command["registeredArguments"][number]): string {
+  const name = `${argument.name()}${argument.variadic ? "..." : ""}`;
+  return argument.required ? `<${name}>` : `[${name}]`;
+}
+
+/** A part for each table of the document: code and reason of every row. */
+function exitCodes(): string {
+  const text = readFileSync(join(root, "docs/operating/exit_codes.md"), "utf8");
+  const tables = text.split(/^## /m).slice(1);
+  return tables
+    .map((table) => {
+      const title = table.slice(0, table.indexOf("\n"));
+      const rows = [...table.matchAll(/^\| (\d+) \| ([^|]*) \|/gm)];
+      const codes = rows.map(([, code = "", reason = ""]) => [code, reason.trim()] as const);
+      return `.SS "${plain(title)}"\n${definitions(codes)}`;
+    })
+    .join("");
+}
+
+export function manual(version: string, date: Date): string {
+  const unused = () => Promise.reject(new Error("the manual starts nothing"));
+  const program = programOf({ version, serve: unused, configuration: unused, command: [] });
+  const day = date.toISOString().slice(0, 10);
+  return (
+    `.TH PYRALOG 1 "${day}" "pyralog ${version}" "User Commands"\n` +
+    `.SH NAME\npyralog \\- a distributed log in one executable\n` +
+    `.SH SYNOPSIS\n.B pyralog\n[command] [arguments]\n` +
+    `.SH DESCRIPTION\n${plain(program.description())}\n${examplesOf(program)}` +
+    `.SH OPTIONS\n${optionsOf(program)}` +
+    `.SH COMMANDS\n${sectionsOf(program, "pyralog")}` +
+    `.SH "EXIT STATUS"\n${exitCodes()}` +
+    `.SH "SEE ALSO"\nThe node serves the description of its HTTP API at /docs.\n`
+  );
+}

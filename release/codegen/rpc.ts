@@ -1,0 +1,44 @@
+// src/server/rpc/pyralog.gen.ts from proto/pyralog/v1/pyralog.proto: `bun run rpc` lints the messages
+// and writes it, `bun run rpc --check` fails where the checked-in one is stale.
+
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { checked, root, SetupError, say } from "../build/progress.ts";
+import { entry } from "../build/toolchain.ts";
+
+const kept = "src/server/rpc/pyralog.gen.ts";
+const buf = [process.execPath, join(root, "node_modules/@bufbuild/buf/bin/buf")];
+/** Each as a program of Bun: a machine may have no Node. */
+const plugin = [
+  process.execPath,
+  join(root, "node_modules/@bufbuild/protoc-gen-es/bin/protoc-gen-es"),
+];
+
+const opt = ["target=ts", "import_extension=ts", "erasable_syntax=true"];
+
+await entry(async () => {
+  const options = process.argv.slice(2);
+  if (options.some((option) => option !== "--check")) {
+    throw new SetupError("usage: bun run rpc [--check]");
+  }
+  const scratch = mkdtempSync(join(tmpdir(), "pyralog-rpc-"));
+  try {
+    await checked([...buf, "lint", "proto"], "linting the RPC messages");
+    const plugins = [{ local: plugin, out: ".", opt }];
+    const template = JSON.stringify({ version: "v2", plugins });
+    const command = [...buf, "generate", "proto", "--template", template, "-o", scratch];
+    await checked(command, "generating the RPC messages");
+    const fresh = await Bun.file(join(scratch, "pyralog/v1/pyralog_pb.ts")).text();
+    const file = Bun.file(join(root, kept));
+    if ((await file.exists()) && (await file.text()) === fresh) {
+      say("rpc: fresh");
+      return 0;
+    }
+    if (options.length === 0) await Bun.write(join(root, kept), fresh);
+    say(`rpc: ${kept} ${options.length === 0 ? "written" : "is stale; run: bun run rpc"}`);
+    return options.length;
+  } finally {
+    rmSync(scratch, { recursive: true, force: true });
+  }
+});

@@ -1,0 +1,71 @@
+// DescribeCopysets (1000), v0: where the copies of partitions lie. Any node answers from the metadata
+// that it has; a client that reads by an old answer is served all the same. What is named twice is
+// told once.
+//
+// Refusals: per topic 3; more ranges than an answer may have close the connection.
+
+import type {
+  DescribeCopysetsRequest,
+  DescribeCopysetsResponse,
+} from "../../../../proto/kafka/1000_describe_copysets.ts";
+import { type CopysetTable, samePlacement } from "../../../base/copyset.ts";
+import type { EpochRecord, PartitionEpochs } from "../../../base/epochs.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { type NodeId, offset, type Slot } from "../../../base/ids.ts";
+import { responseRowsMax } from "../../../base/limits.ts";
+import type { Call } from "../../../base/node_contract.ts";
+import { type Broker, entry } from "../broker.ts";
+
+type Topic = DescribeCopysetsResponse["topics"][number];
+type Range = Topic["partitions"][number]["ranges"][number];
+type NumberOf = (table: CopysetTable) => number;
+
+function plan(broker: Broker, call: Call<DescribeCopysetsRequest, DescribeCopysetsResponse>): void {
+  const { image } = broker;
+  const numbers = new Map<CopysetTable, number>();
+  const numberOf: NumberOf = (table) => {
+    const known = numbers.get(table) ?? numbers.size;
+    numbers.set(table, known);
+    return known;
+  };
+  const topics: Topic[] = [];
+  let rows = 0;
+  for (const name of new Set(call.request.topics)) {
+    const topic = image.topicByName(name);
+    const partitions: Topic["partitions"][number][] = [];
+    for (const slot of topic?.slots ?? []) {
+      const epochs = image.epochsOf(slot as Slot); // proof: a topic has slots of the image
+      const ranges = rangesOf(epochs, numberOf);
+      rows += 1 + ranges.length;
+      if (rows > responseRowsMax)
+        return broker.effects.close(call.connection, "answer larger than the limit");
+      partitions.push({ leaderEpoch: epochs.current, ranges });
+    }
+    const errorCode = topic === undefined ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION : ErrorCode.NONE;
+    topics.push({ name, errorCode, partitions });
+  }
+  const tables = [...numbers.keys()].map(({ width, members }) => ({
+    width,
+    members: [...members] as NodeId[], // proof: tables name nodes
+  }));
+  broker.reply(call, { tables, topics });
+}
+
+function rangesOf({ epochs }: PartitionEpochs, numberOf: NumberOf): readonly Range[] {
+  const ranges: Range[] = [];
+  let last: EpochRecord | undefined;
+  for (const each of epochs) {
+    // Of an epoch that recovers nobody knows yet where it starts.
+    if (each.start < 0) continue;
+    if (last !== undefined && samePlacement(last.placement, each.placement)) continue;
+    last = each;
+    const { table, salt, shift } = each.placement;
+    ranges.push({ startOffset: offset(each.start), table: numberOf(table), salt, shift });
+  }
+  return ranges;
+}
+
+export const describeCopysets = entry<DescribeCopysetsRequest, DescribeCopysetsResponse>(
+  "DescribeCopysets",
+  plan,
+);

@@ -1,0 +1,49 @@
+// ListPartitionReassignments (46), v0: partitions with epochs that are not yet where they are to lie,
+// also because a node is drained or lost. New records go there within milliseconds, older ones follow.
+
+import type {
+  ListPartitionReassignmentsRequest,
+  ListPartitionReassignmentsResponse,
+} from "../../../../proto/kafka/46_list_partition_reassignments.ts";
+import { nodesetOf } from "../../../base/copyset.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { Slot } from "../../../base/ids.ts";
+import type { Call } from "../../../base/node_contract.ts";
+import { type Broker, entry } from "../broker.ts";
+
+type ListCall = Call<ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse>;
+type Moving = ListPartitionReassignmentsResponse["topics"][number]["partitions"][number];
+
+function plan(broker: Broker, call: ListCall): void {
+  const { image } = broker;
+  const { topics: asked } = call.request;
+  const wanted =
+    asked?.map(({ name, partitionIndexes }) => ({
+      name,
+      slots: partitionIndexes.flatMap((each) => image.topicByName(name)?.slotOf(each) ?? []),
+    })) ?? [...image.topics()].map(({ name, slots }) => ({ name, slots: [...slots] as Slot[] })); // proof: slots of the image
+  const topics = wanted.map(({ name, slots }) => ({
+    name,
+    partitions: slots.filter((slot) => image.isMoving(slot)).map((slot) => moving(broker, slot)),
+  }));
+  broker.reply(call, {
+    throttleTimeMs: 0,
+    errorCode: ErrorCode.NONE,
+    errorMessage: null,
+    topics: topics.filter(({ partitions }) => partitions.length > 0),
+  });
+}
+
+function moving({ image }: Broker, slot: Slot): Moving {
+  const to = nodesetOf(image.placementOf(slot).table);
+  const from = nodesetOf(image.formerPlacementOf(slot).table);
+  const removingReplicas = from.filter((node) => !to.includes(node));
+  return {
+    partitionIndex: image.slotPartition(slot),
+    replicas: [...to, ...removingReplicas],
+    addingReplicas: to.filter((node) => !from.includes(node)),
+    removingReplicas,
+  };
+}
+
+export const listPartitionReassignments = entry("ListPartitionReassignments", plan);

@@ -1,0 +1,192 @@
+// What the administrative APIs share: bits of authorised operations, texts that go to a client, and
+// resource types.
+
+import { isAway, type Verdict } from "../../../base/commands.ts";
+import { fewestOf, nodesetOf, type Placement } from "../../../base/copyset.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { type NodeId, type None, none, type Slot } from "../../../base/ids.ts";
+import { idleSetting } from "../../../base/ineffective_configs.ts";
+import type { Call } from "../../../base/node_contract.ts";
+import type { ClusterImage, Node } from "../../metadata/metadata.ts";
+import type { Broker } from "../broker.ts";
+
+/** "Not asked for" in the fields of authorised operations. */
+export const operationsUnknown = -2147483648;
+
+// One bit per operation, by Kafka's number: read 3, write 4, create 5, delete 6, alter 7, describe
+// 8, cluster action 9, describe configs 10, alter configs 11, idempotent write 12. Without an
+// authorizer every operation that a resource knows is allowed.
+
+/** Create, alter, describe, cluster action, describe and alter configs, idempotent write. */
+export const clusterOperations = 0b1_1111_1010_0000;
+/** Read, write, create, delete, alter, describe, describe and alter configs. */
+export const topicOperations = 0b1101_1111_1000;
+
+/** A message may repeat what the client sent, and a string on the wire has a limit. */
+const messageCharsMax = 1000;
+
+export function clipped(message: string | null): string | null {
+  if (message === null || message.length <= messageCharsMax) return message;
+  return `${message.slice(0, messageCharsMax)}...`;
+}
+
+/** Resource types of the configuration APIs, by Kafka's numbers. */
+export const ResourceType = {
+  topic: 2,
+  broker: 4,
+  brokerLogger: 8,
+  clientMetrics: 16,
+  group: 32,
+} as const;
+
+export const changeResources: ReadonlyMap<number, "topic" | "broker" | "client-metrics" | "group"> =
+  new Map([
+    [ResourceType.topic, "topic"],
+    [ResourceType.broker, "broker"],
+    [ResourceType.clientMetrics, "client-metrics"],
+    [ResourceType.group, "group"],
+  ]);
+
+/** A setting that is kept and does nothing is not to be found out by a full disk. */
+export function tellOfSetting(
+  broker: Broker,
+  topic: string,
+  copies: number,
+  name: string,
+  value: string,
+): void {
+  const idle = idleSetting(name, value, upNodes(broker).length, copies);
+  if (idle !== null) broker.effects.log("warn", idle.event, { topic, because: idle.because });
+}
+
+export interface Address {
+  readonly host: string;
+  readonly port: number;
+  readonly rack: string | null;
+}
+
+/** This node is told where the client has found it; others are where they registered. */
+export function addressOf(broker: Broker, call: Call, node: Node): Address {
+  if (node.node !== broker.settings.nodeId)
+    return { host: node.host, port: node.port, rack: node.rack };
+  return { host: call.host, port: call.port, rack: broker.image.configs.brokerText("broker.rack") };
+}
+
+/** Nodes that a client can speak to. */
+export function upNodes({ image, settings }: Broker): readonly Node[] {
+  return [...image.nodes()].filter(({ node, state }) => !isAway(state) || node === settings.nodeId);
+}
+
+/** Where a partition lies, as clients are told. */
+export interface Row {
+  /** -1, and code 5, while nobody can lead. */
+  readonly leaderId: NodeId | None;
+  readonly errorCode: number;
+  /** The preferred leader first. Where copies are striped: all nodes that keep some. */
+  readonly replicaNodes: readonly NodeId[];
+  /** Those that work and have what they should. */
+  readonly isrNodes: readonly NodeId[];
+  readonly offlineReplicas: readonly NodeId[];
+}
+
+type Nodes = Pick<Row, "replicaNodes" | "isrNodes" | "offlineReplicas">;
+
+/** Rows of partitions, with lists that are shared: an answer may name 100,000 partitions. */
+export class Rows {
+  readonly #image: ClusterImage;
+  readonly #nodes = new Map<Placement, Nodes>();
+
+  constructor({ image }: Broker) {
+    this.#image = image;
+  }
+
+  of(slot: Slot): Row {
+    const leader = this.#image.leaderOf(slot);
+    const isLed = this.#isUp(leader);
+    return {
+      ...this.#nodesOf(this.#image.placementOf(slot)),
+      leaderId: isLed ? leader : none,
+      errorCode: isLed ? ErrorCode.NONE : ErrorCode.LEADER_NOT_AVAILABLE,
+    };
+  }
+
+  #isUp(node: NodeId): boolean {
+    return !isAway(this.#image.nodeOf(node)?.state ?? "fenced");
+  }
+
+  #nodesOf(placement: Placement): Nodes {
+    let nodes = this.#nodes.get(placement);
+    if (nodes === undefined) {
+      const replicaNodes = nodesetOf(placement.table);
+      const up = replicaNodes.filter((node) => this.#isUp(node));
+      nodes = {
+        replicaNodes,
+        isrNodes: up.filter((node) => this.#image.nodeOf(node)?.isLimbo === false),
+        offlineReplicas: replicaNodes.filter((node) => !up.includes(node)),
+      };
+      this.#nodes.set(placement, nodes);
+    }
+    return nodes;
+  }
+}
+
+export interface PartitionCounts {
+  readonly all: number;
+  /** Nobody leads them. */
+  readonly leaderless: number;
+  /** They lack a copy on a node that works. */
+  readonly under_replicated: number;
+  /** Some of their records would have fewer copies than min.insync.replicas asks for. */
+  readonly under_min_isr: number;
+}
+
+export function partitionCounts(broker: Broker): PartitionCounts {
+  const rows = new Rows(broker);
+  const counts = { all: 0, leaderless: 0, under_replicated: 0, under_min_isr: 0 };
+  const fewest = new Map<Placement, number>();
+  for (let at = 0; at < broker.image.slotCount; at += 1) {
+    const slot = at as Slot; // proof: below slotCount
+    const topic = broker.image.slotTopic(slot);
+    if (topic === undefined) continue;
+    const placement = broker.image.placementOf(slot);
+    const { leaderId, replicaNodes, isrNodes } = rows.of(slot);
+    counts.all += 1;
+    if (leaderId === none) counts.leaderless += 1;
+    if (isrNodes.length < replicaNodes.length) counts.under_replicated += 1;
+    let inSync = fewest.get(placement);
+    if (inSync === undefined) {
+      inSync = fewestOf(placement.table, isrNodes);
+      fewest.set(placement, inSync);
+    }
+    if (inSync < topic.minInsyncReplicas(placement.table.width)) counts.under_min_isr += 1;
+  }
+  return counts;
+}
+
+export const noNodes: readonly NodeId[] = [];
+
+/** Names that appear more than once. */
+export function duplicatesOf<T>(names: Iterable<T>): ReadonlySet<T> {
+  const seen = new Set<T>();
+  const twice = new Set<T>();
+  for (const name of names) {
+    if (seen.has(name)) twice.add(name);
+    seen.add(name);
+  }
+  return twice;
+}
+
+/**
+ * Puts the verdicts on the requests that were judged worth proposing back among all of them:
+ * `early[i]` is the verdict on request i, or null where the next of `later` belongs.
+ */
+export function merged(early: readonly (Verdict | null)[], later: readonly Verdict[]): Verdict[] {
+  const unanswered: Verdict = { code: -1, message: "the cluster gave no answer" };
+  let next = 0;
+  return early.map((verdict) => {
+    if (verdict !== null) return verdict;
+    const outcome = later[next] ?? unanswered;
+    next += 1;
+    return outcome;
+  });
+}

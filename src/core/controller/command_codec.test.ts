@@ -1,0 +1,159 @@
+import { expect, test } from "bun:test";
+import fc from "fast-check";
+import type { Command, Outcome } from "../../base/commands.ts";
+import { leaderEpoch, memberId, nodeId, offset, partitionIndex, topicId } from "../../base/ids.ts";
+import { decodeCommand, decodeOutcome, encodeCommand, encodeOutcome } from "./command_codec.ts";
+
+type ByKind<T extends { readonly kind: string }> = {
+  [K in T["kind"]]: Omit<Extract<T, { kind: K }>, "kind">;
+};
+
+const [node, epoch] = [nodeId(3), leaderEpoch(7)];
+const topic = topicId("AAAAAAAAAAAAAAAAAAAAAQ");
+const partition = { topic, partition: partitionIndex(5) };
+const life = { node, incarnation: 2 ** 40 };
+const verdict = { code: -1, message: "no" };
+const done = { code: 0, message: null };
+
+const commands: ByKind<Command> = {
+  register: {
+    ...{ node, host: "h", port: 9092, peerHost: "p", peerPort: 7070, dataPort: 7071, rack: null },
+    ...{
+      isLossy: true,
+      lostCache: false,
+      diskId: "d",
+      life: 2 ** 51,
+      starts: 3,
+      ticket: 2 ** 45,
+      clusterId: "c",
+    },
+  },
+  "create-topics": {
+    topics: [
+      {
+        ...{ name: "t", partitions: -1, replicationFactor: 3, internal: false },
+        assignments: [{ partition: 0, nodes: [1, 2] }],
+        configs: [{ name: "retention.ms", value: null }],
+      },
+    ],
+    validateOnly: true,
+  },
+  "delete-topics": { topics: [topic] },
+  "create-partitions": {
+    topics: [
+      { name: "t", count: 4, assignments: [[1], [2, 3]] },
+      { name: "u", count: 4, assignments: null },
+    ],
+    validateOnly: false,
+  },
+  "alter-configs": {
+    changes: [
+      {
+        ...{ resource: "broker", name: "1", replace: false },
+        operations: [{ name: "log.retention.ms", operation: "append", value: "1" }],
+      },
+    ],
+    validateOnly: false,
+  },
+  "allocate-producer-ids": { count: 1000 },
+  "commit-seals": {
+    seals: [{ ...partition, target: epoch, epoch, end: offset(2 ** 50), lossPossible: true }],
+  },
+  "soft-bumps": { bumps: [{ ...partition, epoch, incarnation: 9, end: offset(0) }] },
+  resigns: { resigns: [{ ...partition, epoch }] },
+  trim: { trims: [{ ...partition, offset: offset(17), intoBatch: 2 }] },
+  fence: life,
+  unfence: life,
+  "give-up": life,
+  repaired: life,
+  gathered: { ...life, partitions: [{ ...partition, since: 2 ** 40 }] },
+  drain: { node },
+  undrain: { node },
+  unregister: { node, force: true },
+  place: {
+    partitions: [
+      { ...partition, nodes: [1, 2, 3] },
+      { ...partition, nodes: null },
+    ],
+  },
+  transfer: {
+    partitions: [
+      { ...partition, leader: node },
+      { ...partition, leader: null },
+    ],
+  },
+  "describe-quorum": {},
+};
+
+const created = { name: "t", id: topic, partitions: 3, replicationFactor: 2 };
+const outcomes: ByKind<Outcome> = {
+  register: { verdict },
+  "create-topics": {
+    topics: [
+      { ...done, ...created },
+      { ...verdict, ...created, id: null },
+    ],
+  },
+  "delete-topics": { topics: [done, verdict] },
+  "create-partitions": { topics: [done] },
+  "alter-configs": { changes: [verdict] },
+  "allocate-producer-ids": { verdict: done, first: 2 ** 51, count: 1000 },
+  "commit-seals": {},
+  "soft-bumps": {},
+  resigns: {},
+  trim: {},
+  fence: {},
+  unfence: {},
+  "give-up": {},
+  repaired: {},
+  gathered: {},
+  drain: { verdict },
+  undrain: { verdict },
+  unregister: { verdict: done },
+  "describe-quorum": {
+    ...{ leader: node, term: 4, committed: 99, learners: [] },
+    voters: [{ member: memberId("m"), node: -1, end: 98 }],
+  },
+  place: { partitions: [done] },
+  transfer: { partitions: [verdict] },
+  refused: { verdict },
+};
+
+function listOf<T extends { readonly kind: string }>(byKind: ByKind<T>): readonly T[] {
+  return Object.entries(byKind).map(([kind, fields]) => ({ ...(fields as object), kind }) as T); // proof: the fields of its kind
+}
+
+for (const command of listOf<Command>(commands))
+  test(`node: a command is the same behind the wire (${command.kind})`, () => {
+    expect(decodeCommand(encodeCommand(command))).toEqual(command);
+  });
+
+for (const outcome of listOf<Outcome>(outcomes))
+  test(`node: an outcome is the same behind the wire (${outcome.kind})`, () => {
+    expect(decodeOutcome(encodeOutcome(outcome))).toEqual(outcome);
+  });
+
+test("node: no bytes make a command or an outcome do anything but read or refuse", () => {
+  const all = [
+    ...listOf<Command>(commands).map(encodeCommand),
+    ...listOf<Outcome>(outcomes).map(encodeOutcome),
+  ].map((each) => new Uint8Array(each));
+  expect(decodeCommand(new Uint8Array(0))).toMatchObject({ kind: "refused" });
+  expect(all.length).toBe(43);
+  fc.assert(
+    fc.property(
+      fc.constantFrom(...all),
+      fc.nat(),
+      fc.nat(255),
+      fc.nat(),
+      (whole, at, byte, cut) => {
+        const bent = new Uint8Array(whole);
+        bent[at % bent.byteLength] = byte;
+        const part = bent.subarray(0, 1 + (cut % bent.byteLength));
+        for (const read of [decodeCommand(part), decodeOutcome(part)])
+          expect(typeof read.kind).toBe("string");
+      },
+    ),
+    { numRuns: 5000 },
+  );
+});

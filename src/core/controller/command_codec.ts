@@ -1,0 +1,47 @@
+// Commands and outcomes as bytes, between a node and the leader of the metadata.
+
+import type { Command, Outcome } from "../../base/commands.ts";
+import { none, noTopicId } from "../../base/ids.ts";
+import {
+  type CommandFields,
+  commandTables,
+  type OutcomeFields,
+  outcomeTables,
+} from "../../../proto/records/commands.ts";
+import { type DecodeRefusal, isRefused } from "../../wire/refusal.ts";
+import { Tagged } from "../../wire/tagged.ts";
+
+const commands = new Tagged<CommandFields>(commandTables);
+const outcomes = new Tagged<OutcomeFields>(outcomeTables);
+
+export function encodeCommand(command: Command): Uint8Array {
+  if (command.kind !== "transfer") return commands.encode(command);
+  const partitions = command.partitions.map((each) => ({ ...each, leader: each.leader ?? none }));
+  return commands.encode({ ...command, partitions });
+}
+
+export function decodeCommand(bytes: Uint8Array): Command | DecodeRefusal {
+  const fields = commands.decode(bytes);
+  if (isRefused(fields) || fields.kind !== "transfer") return fields;
+  const partitions = fields.partitions.map((each) => ({
+    ...each,
+    leader: each.leader === none ? null : each.leader,
+  }));
+  return { ...fields, partitions };
+}
+
+export function encodeOutcome(outcome: Outcome): Uint8Array {
+  if (outcome.kind !== "create-topics") return outcomes.encode(outcome);
+  const topics = outcome.topics.map((each) => ({ ...each, id: each.id ?? noTopicId }));
+  return outcomes.encode({ ...outcome, topics });
+}
+
+export function decodeOutcome(bytes: Uint8Array): Outcome | DecodeRefusal {
+  const fields = outcomes.decode(bytes);
+  if (isRefused(fields) || fields.kind !== "create-topics") return fields;
+  const topics = fields.topics.map((each) => ({
+    ...each,
+    id: each.id === noTopicId ? null : each.id,
+  }));
+  return { ...fields, topics };
+}

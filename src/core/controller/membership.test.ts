@@ -1,0 +1,57 @@
+import { expect, test } from "bun:test";
+import type { PlannedCommand } from "../../base/commands.ts";
+import { nodeId } from "../../base/ids.ts";
+import { leadersBackMs } from "../../base/limits.ts";
+import { Random } from "../../base/random.ts";
+import type { Settings } from "../../base/settings.ts";
+import { ClusterImage, plan } from "../metadata/metadata.ts";
+import { Keeper } from "./membership.ts";
+
+const clusterId = "AAAAAAAAAAAAAAAAAAAAAQ";
+const settings: Settings = {
+  ...{ nodeId: nodeId(1), clusterId, version: "", life: 1, segmentBytes: 1, kafka: new Map() },
+  ...{ durability: "fsync", replicationFactor: 3, writeQuorum: 2, isClustered: true },
+  ...{ copysetStrategy: "per_partition", seed: [1, 2, 3, 4] },
+};
+
+test("node: who was away leads again after a while, once", () => {
+  const image = new ClusterImage(settings);
+  const random = new Random(settings.seed, 0);
+  const run = (command: PlannedCommand): void => {
+    for (const record of plan(image, command, random).records) image.apply(record, image.index + 1);
+  };
+  for (const id of [1, 2, 3]) {
+    const addresses = { host: "h", port: 1, peerHost: "h", peerPort: 1, dataPort: 1, rack: null };
+    const lost = { isLossy: false, lostCache: false };
+    const disk = { ...lost, diskId: `d${id}`, life: id, starts: 1, ticket: 0, clusterId };
+    run({ kind: "register", node: nodeId(id), ...addresses, ...disk });
+  }
+  const counts = { partitions: 3, replicationFactor: 3, assignments: [], configs: [] };
+  run({
+    kind: "create-topics",
+    topics: [{ name: "t", internal: false, ...counts }],
+    validateOnly: false,
+  });
+  const node = nodeId(2);
+  const incarnation = image.nodeOf(node)?.incarnation ?? 0;
+  run({ kind: "fence", node, incarnation });
+  run({ kind: "unfence", node, incarnation });
+
+  const keeper = new Keeper(nodeId(1), {
+    heartbeatMs: 50,
+    rebuildDelayMs: 600_000,
+    dataAgeMs: () => 0,
+  });
+  keeper.tick(1000);
+  expect(keeper.leadersBack(image)).toBeNull();
+  for (let now = 1000; now <= 1000 + leadersBackMs; now += 50) {
+    keeper.tick(now);
+    keeper.heard(node, 0);
+  }
+  const transfer = keeper.leadersBack(image);
+  expect(transfer?.partitions.length).toBe(1);
+  expect(keeper.leadersBack(image)).toBeNull();
+  if (transfer !== null) run(transfer);
+  keeper.tick(1000 + 2 * leadersBackMs);
+  expect(keeper.leadersBack(image)).toBeNull();
+});

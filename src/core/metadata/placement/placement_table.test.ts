@@ -1,0 +1,17 @@
+import { expect, test } from "bun:test";
+import { type CopysetTable, rowOf } from "../../../base/copyset.ts";
+import { blockShift } from "../../../base/limits.ts";
+import { placementOf } from "./placement_table.ts";
+
+function tableOf(members: readonly number[]): CopysetTable {
+  const strategy = "per_record_coordinator";
+  return { id: 0, strategy, width: 3, members: Int32Array.from(members) };
+}
+
+test("cluster: a partition that had one row for a while is spread again over several", () => {
+  const wide = placementOf(tableOf([1, 2, 3, 2, 3, 4]), 0, blockShift, 2);
+  const narrow = placementOf(tableOf([1, 2, 3]), wide.salt, wide.shift, 2);
+  expect(rowOf(narrow, 2 ** blockShift)).toBe(0);
+  const again = placementOf(tableOf([1, 2, 3, 2, 3, 4]), narrow.salt, narrow.shift, 2);
+  expect([0, 1, 2].map((block) => rowOf(again, block * 2 ** blockShift))).toEqual([0, 1, 0]);
+});

@@ -1,0 +1,90 @@
+// From a command to records: judges it against the image and decides, and mutates nothing. The
+// image holds everything that was appended before, so that commands planned one after the other
+// agree without waiting for the disk.
+
+import { assert, assertNever } from "../../../base/assert.ts";
+import type { OutcomeOf, PlannedCommand } from "../../../base/commands.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { keyedProducerIdMin } from "../../../base/ids.ts";
+import type { Random } from "../../../base/random.ts";
+import type { ClusterImage } from "../image/image.ts";
+import { planConfigs } from "./plan_configs.ts";
+import { planDrain, planLife, planRegister, planUnregister } from "./plan_nodes.ts";
+import {
+  planBumps,
+  planGathered,
+  planPlace,
+  planResigns,
+  planSeals,
+  planTransfer,
+  planTrims,
+} from "./plan_partitions.ts";
+import { planCreatePartitions, planCreateTopics, planDeleteTopics } from "./plan_topics.ts";
+import { done, type Plan } from "./plan_result.ts";
+
+export function plan(image: ClusterImage, command: PlannedCommand, random: Random): Plan {
+  switch (command.kind) {
+    case "register":
+      return planRegister(image, command, random);
+    case "fence":
+    case "unfence":
+    case "give-up":
+    case "repaired":
+      return planLife(image, command, random);
+    case "drain":
+    case "undrain":
+      return planDrain(image, command, random);
+    case "unregister":
+      return planUnregister(image, command, random);
+    case "create-topics":
+      return planCreateTopics(image, command, random);
+    case "delete-topics":
+      return planDeleteTopics(image, command);
+    case "create-partitions":
+      return planCreatePartitions(image, command, random);
+    case "alter-configs":
+      return planConfigs(image, command, random);
+    case "allocate-producer-ids":
+      return planProducerIds(image, command);
+    case "commit-seals":
+      return planSeals(command);
+    case "soft-bumps":
+      return planBumps(command);
+    case "resigns":
+      return planResigns(image, command, random);
+    case "transfer":
+      return planTransfer(image, command, random);
+    case "place":
+      return planPlace(image, command);
+    case "gathered":
+      return planGathered(image, command);
+    case "trim":
+      return planTrims(command);
+    default:
+      return assertNever(command);
+  }
+}
+
+type CommandOf<K extends PlannedCommand["kind"]> = Extract<PlannedCommand, { kind: K }>;
+
+function planProducerIds(
+  image: ClusterImage,
+  command: CommandOf<"allocate-producer-ids">,
+): Plan<OutcomeOf<CommandOf<"allocate-producer-ids">>> {
+  assert(command.count > 0, "a block of producer ids is not empty");
+  const first = image.nextProducerId;
+  if (first + command.count > keyedProducerIdMin) {
+    const verdict = {
+      code: ErrorCode.UNKNOWN_SERVER_ERROR,
+      message: "all producer ids have been handed out",
+    };
+    return {
+      records: [],
+      outcome: { kind: "allocate-producer-ids", verdict, first: -1, count: 0 },
+    };
+  }
+  return {
+    records: [{ kind: "producer-ids", first, count: command.count }],
+    outcome: { kind: "allocate-producer-ids", verdict: done, first, count: command.count },
+  };
+}

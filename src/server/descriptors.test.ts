@@ -1,9 +1,0 @@
-import { expect, test } from "bun:test";
-import { connectionsOf } from "./descriptors.ts";
-
-test("server: connections leave descriptors for the log", () => {
-  const line = "Max open files            1024                 524288               files     \n";
-  expect(connectionsOf(`Limit  Soft Limit  Hard Limit  Units\n${line}`)).toBe(768);
-  expect(connectionsOf(line.replace("1024", "64"))).toBe(1);
-  expect(connectionsOf("Max open files            unlimited            unlimited")).toBe(Infinity);
-});

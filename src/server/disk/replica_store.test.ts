@@ -1,0 +1,285 @@
+// Copies on a real store: what a member of a partition keeps, finds, lists and forgets, also over a
+// start.
+
+import { afterAll, afterEach, beforeEach, expect, test } from "bun:test";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import {
+  leaderEpoch,
+  type LeaderEpoch,
+  offset,
+  type Offset,
+  partitionIndex,
+  type Slot,
+  type Ticket,
+  type TopicId,
+} from "../../base/ids.ts";
+import { Directory, resolveLibrary } from "../../storage/storage.ts";
+import { buildBatch } from "../../wire/records.ts";
+import type { CopyOutcome } from "../../base/replica_batch.ts";
+import type { Copies } from "./replica_store.ts";
+import { Disk } from "./disk.ts";
+
+const folder = mkdtempSync(join(tmpdir(), "pyralog-copies-"));
+const slot = 0 as Slot; // proof: the test hands out the slots
+const topic = "AAAAAAAAAAAAAAAAAAAABQ" as TopicId; // proof: 22 characters of base64url
+const e1 = leaderEpoch(1);
+const e2 = leaderEpoch(2);
+const e3 = leaderEpoch(3);
+
+interface Surveyed {
+  readonly digest: readonly number[];
+  readonly isCertain: boolean;
+}
+
+let directory: Directory;
+let disk: Disk;
+let copies: Copies;
+let durable = 0;
+let harmed = 0;
+let lives = 0;
+const surveys = new Map<number, Surveyed>();
+const answers = new Map<number, CopyOutcome>();
+let progressed: () => void = () => {};
+let request = 0;
+
+function start(): void {
+  const library = resolveLibrary(folder);
+  if (library.kind !== "found") throw new Error(library.tried.join("\n"));
+  const opened = Directory.open(library.path, join(folder, `${lives}`), {
+    segmentBytes: 1024 * 1024,
+    ringBytes: 1024 * 1024,
+    indexInterval: 4096,
+    enableMmap: false,
+    direct: false,
+    flushIntervalMs: 10,
+    retentionCheckMs: 300_000,
+    scrubBytesPerSecond: 0,
+    scrubIntervalMs: 0,
+  });
+  if (!(opened instanceof Directory)) throw new Error(opened.words);
+  directory = opened;
+  disk = new Disk(directory.log);
+  ({ copies } = disk);
+  copies.attach({
+    surveyed: (id, digest, isCertain) => surveys.set(id, { digest: [...digest], isCertain }),
+    copyRead: (id, answer) => answers.set(id, answer),
+    harmed: () => {
+      harmed += 1;
+    },
+  });
+  disk.attach({
+    input: (input) => {
+      if (input.kind === "appended") ({ durable } = input);
+    },
+    space: () => {},
+    stepping: () => true,
+    progressed: () => progressed(),
+    failed: (number) => {
+      throw new Error(`the disk failed: ${number}`);
+    },
+    damaged: () => {
+      throw new Error("nothing is damaged");
+    },
+  });
+  disk.open(slot, topic, partitionIndex(0));
+}
+
+function restart(): void {
+  directory.close(false);
+  start();
+}
+
+beforeEach(() => {
+  lives += 1;
+  harmed = 0;
+  start();
+});
+
+afterEach(() => directory.close(true));
+afterAll(() => rmSync(folder, { recursive: true, force: true }));
+
+async function until(isTrue: () => boolean): Promise<void> {
+  await new Promise<void>((resolve) => {
+    progressed = () => {
+      if (isTrue()) resolve();
+    };
+    progressed();
+  });
+}
+
+function batchOf(text: string, count: number): Uint8Array {
+  const value = new TextEncoder().encode(text);
+  return buildBatch(Array.from({ length: count }, () => ({ key: null, value, timestamp: 5 })));
+}
+
+function checksumOf(batch: Uint8Array): number {
+  return new DataView(batch.buffer, batch.byteOffset).getUint32(17);
+}
+
+function store(
+  epoch: LeaderEpoch,
+  base: number,
+  count = 1,
+  batch = batchOf(`${base}`, count),
+): Ticket {
+  const at = offset(base);
+  const checksum = checksumOf(batch);
+  const ticket = copies.appendCopy(slot, epoch, at, count, offset(0), checksum, true, batch);
+  if (ticket === null) throw new Error("there is room");
+  return ticket;
+}
+
+async function survey(epoch: LeaderEpoch, from = 0, to = 1000): Promise<Surveyed> {
+  request += 1;
+  const id = request;
+  copies.survey(id, slot, epoch, offset(from), offset(to), "fsync");
+  await until(() => surveys.has(id));
+  return surveys.get(id) ?? { digest: [], isCertain: false };
+}
+
+async function basesOf(epoch: LeaderEpoch): Promise<readonly number[]> {
+  const { digest, isCertain } = await survey(epoch);
+  expect(isCertain).toBe(true);
+  return digest.filter((_, at) => at % 3 === 0);
+}
+
+async function answer(ask: (id: number) => void): Promise<CopyOutcome | undefined> {
+  request += 1;
+  const id = request;
+  ask(id);
+  expect(answers.has(id)).toBe(false); // never within the call
+  await until(() => answers.has(id));
+  return answers.get(id);
+}
+
+async function read(epoch: LeaderEpoch, at: number): Promise<string> {
+  const found = await answer((id) => copies.readCopy(id, slot, epoch, offset(at)));
+  return found?.kind === "ok" ? `${found.copy.base}+${found.copy.count}` : `${found?.kind}`;
+}
+
+test("copies: one that comes again is answered with the ticket of the first", () => {
+  const first = store(e1, 0);
+  const second = store(e1, 1);
+  expect(second).toBeGreaterThan(first);
+  expect(store(e1, 1)).toBe(second);
+  expect(store(e1, 0)).toBeLessThanOrEqual(second);
+  expect(store(e1, 2)).toBeGreaterThan(second);
+});
+
+test("copies: bytes that are not those of the checksum are not stored", async () => {
+  const batch = batchOf("harmed", 1);
+  const checksum = checksumOf(batch);
+  batch[70] = (batch[70] ?? 0) ^ 1;
+  expect(copies.appendCopy(slot, e1, offset(0), 1, offset(0), checksum, true, batch)).toBeNull();
+  expect(harmed).toBe(1);
+  expect(await basesOf(e1)).toEqual([]);
+});
+
+test("copies: late ones are found by epoch and offset, and a digest lists them in order", async () => {
+  store(e1, 0, 2);
+  store(e1, 6, 3);
+  const batch = batchOf("late", 2);
+  const ticket = store(e1, 2, 2, batch);
+  await until(() => durable >= ticket);
+  expect(await basesOf(e1)).toEqual([0, 2, 6]);
+  const { digest } = await survey(e1, 2, 6);
+  expect(digest).toEqual([2, 2, checksumOf(batch)]);
+  expect(await read(e1, 2)).toBe("2+2");
+  expect(await read(e1, 7)).toBe("6+3");
+  expect(await read(e1, 4)).toBe("absent");
+  expect(await read(e1, 9)).toBe("absent");
+  expect(await read(e2, 2)).toBe("absent");
+});
+
+test("copies: a run ends before a gap, and a read of the gap is absent", async () => {
+  for (const base of [0, 1, 2, 5, 6]) store(e1, base);
+  const run = (from: number) => (id: number) =>
+    copies.readRun(id, slot, offset(from), offset(100), 10_000);
+  const first = await answer(run(1));
+  expect(first).toMatchObject({ kind: "ok", copy: { base: 1, count: 2 } });
+  expect(await answer(run(3))).toEqual({ kind: "absent" });
+  expect(await answer(run(5))).toMatchObject({ kind: "ok", copy: { base: 5, count: 2 } });
+});
+
+test("copies: what is dropped is gone, also after a start, and a later epoch takes its place", async () => {
+  for (const base of [0, 1, 2, 3]) store(e1, base);
+  // Nothing was stored of the second epoch.
+  copies.drop(slot, e2, offset(2));
+  const ticket = store(e3, 2);
+  await until(() => durable >= ticket);
+  for (const life of [1, 2]) {
+    expect(await basesOf(e1)).toEqual([0, 1]);
+    expect(await basesOf(e3)).toEqual([2]);
+    expect(await read(e1, 2)).toBe("absent");
+    expect(await read(e3, 2)).toBe("2+1");
+    if (life === 1) restart();
+    // Whoever starts says again what is dropped.
+    copies.drop(slot, e2, offset(2));
+  }
+  const run = await answer((id) => copies.readRun(id, slot, offset(0), offset(100), 10_000));
+  expect(run).toMatchObject({ kind: "ok", copy: { base: 0, count: 3 } });
+});
+
+test("copies: a long batch that nobody kept is not shown behind the start of what took its place", async () => {
+  store(e1, 0, 10);
+  copies.drop(slot, e2, offset(5));
+  disk.trim(slot, offset(5));
+  const ticket = store(e3, 5, 2);
+  await until(() => durable >= ticket);
+  const run = (id: number): void => copies.readRun(id, slot, offset(5), offset(100), 1000);
+  for (const life of [1, 2]) {
+    expect(await answer(run)).toMatchObject({ kind: "ok", copy: { base: 5, count: 2 } });
+    if (life === 1) restart();
+    copies.drop(slot, e2, offset(5));
+  }
+});
+
+test("copies: while a drop finds no room its partition takes and shows nothing", async () => {
+  for (const base of [0, 1, 2]) store(e1, base);
+  const { log } = directory;
+  const drop = log.drop.bind(log);
+  log.drop = () => false;
+  copies.drop(slot, e1, offset(1));
+  const batch = batchOf("next", 1);
+  const append = (): Ticket | null =>
+    copies.appendCopy(slot, e2, offset(1), 1, offset(0), checksumOf(batch), true, batch);
+  const run = (id: number): void => copies.readRun(id, slot, offset(1), offset(9), 1000);
+  expect(append()).toBeNull();
+  expect(await answer(run)).toEqual({ kind: "failed" });
+  log.drop = drop;
+  disk.poll();
+  expect(append()).not.toBeNull();
+  expect(await answer(run)).toMatchObject({ kind: "ok", copy: { base: 1, count: 1 } });
+  expect(await read(e1, 1)).toBe("absent");
+});
+
+test("copies: a start knows the highest fence, epoch and high watermark", async () => {
+  const batch = batchOf("known", 1);
+  const checksum = checksumOf(batch);
+  copies.appendCopy(slot, e2, offset(7), 1, offset(5) as Offset, checksum, true, batch);
+  const ticket = copies.fence(slot, leaderEpoch(4));
+  expect(ticket).not.toBeNull();
+  await until(() => durable >= (ticket ?? 0));
+  restart();
+  const known = { slot, fence: 4, epoch: 2, highWatermark: 5, isDamaged: false };
+  expect(copies.stored(slot)).toEqual(known);
+});
+
+test("copies: a digest of more than one page is whole", async () => {
+  const count = 50_000;
+  const batch = batchOf("x", 1);
+  for (let base = 0; base < count; ) {
+    const at = offset(base);
+    const ticket = copies.appendCopy(slot, e1, at, 1, at, checksumOf(batch), true, batch);
+    if (ticket !== null) base += 1;
+    else await new Promise((resolve) => setImmediate(resolve));
+  }
+  const last = store(e1, count);
+  await until(() => durable >= last);
+  const { digest, isCertain } = await survey(e1, 0, count + 1);
+  expect(isCertain).toBe(true);
+  expect(digest.length).toBe((count + 1) * 3);
+  for (let at = 0; at <= count; at += 1) if (digest[at * 3] !== at) throw new Error(`${at}`);
+}, 60_000);

@@ -1,0 +1,18 @@
+import { expect, test } from "bun:test";
+import { FullCollection } from "./periodic_gc.ts";
+
+test("server: a heap is collected once a minute, a large one more often and beside its thread", () => {
+  let now = 0;
+  let heapBytes = 10e6;
+  const collections: string[] = [];
+  const collection = new FullCollection(
+    (atOnce) => void collections.push(`${now / 1000} s, ${atOnce ? "at once" : "beside"}`),
+    () => heapBytes,
+    () => now,
+  );
+  for (; now < 120_000; now += 1000) {
+    if (now === 100_000) heapBytes = 80e6;
+    collection.beat();
+  }
+  expect(collections).toEqual(["60 s, at once", "100 s, beside", "110 s, beside"]);
+});

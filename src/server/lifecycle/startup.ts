@@ -1,0 +1,183 @@
+// The first half of a start: reads the configuration, opens the data directory, and lets the control
+// thread read the metadata. It imports nothing else, because meanwhile the rest is loaded.
+
+import { mkdirSync, readFileSync } from "node:fs";
+import { resolve } from "node:path";
+import { nodeId } from "../../base/ids.ts";
+import type { Settings } from "../../base/settings.ts";
+import { Directory, type Opened, type OpenFailure, resolveLibrary } from "../../storage/storage.ts";
+import { type Config, ConfigError, loadConfig } from "../config/config.ts";
+import type { PeersStart } from "../control/control_messages.ts";
+import type { ControlThread } from "../control/control_thread.ts";
+import { ExitCode, FatalError } from "./exit.ts";
+import { hostOf, portOf, probePorts } from "./ports.ts";
+import { newBeats } from "../observability/event_loop_monitor.ts";
+
+export interface StartOptions {
+  readonly configFile: string | null;
+  readonly set: readonly string[];
+  readonly version: string;
+}
+
+/** What a node is made of. */
+export interface Opening {
+  readonly config: Config;
+  /** Reads the configuration again. */
+  readonly read: () => Config;
+  readonly directory: Directory;
+  readonly settings: Settings;
+  readonly control: ControlThread;
+  /** How the loops of both threads run; null = nobody will ask. */
+  readonly beats: Record<"data" | "control", Float64Array> | null;
+  /** Counted for the control thread, which cannot ask a thread that hangs. */
+  readonly ticks: Float64Array;
+}
+
+export function open({ configFile, set, version }: StartOptions, control: ControlThread): Opening {
+  const read = (): Config =>
+    loadConfig({
+      file: configFile,
+      set,
+      env: process.env,
+      readFile: (path) => readFileSync(path, "utf8"),
+      warn: (line) => process.stderr.write(`pyralog: warning: ${line}\n`),
+    });
+  const config = firstRead(read);
+  const libraryPath = loadLibrary(config);
+  probePorts(config);
+  const directory = openDirectory(config, libraryPath);
+  const settings = settingsOf(config, version, directory.opened);
+  const isWatched = config.observability.metrics_port !== null || config.server.http_addr !== null;
+  const beats = isWatched ? { data: newBeats(), control: newBeats() } : null;
+  const ticks = new Float64Array(new SharedArrayBuffer(8));
+  control.start({
+    kind: "start",
+    libraryPath,
+    store: directory.meta.handle,
+    diskId: directory.opened.diskId,
+    settings,
+    beats: beats?.control ?? null,
+    dataTicks: ticks,
+    peers: peersOf(config),
+    electionTimeoutMs: config.raft.election_timeout_ms,
+    heartbeatMs: config.raft.heartbeat_interval_ms,
+    rebuildDelayMs: config.replication.rebuild_delay_ms,
+  });
+  return { config, read, directory, settings, control, beats, ticks };
+}
+
+function firstRead(read: () => Config): Config {
+  try {
+    return read();
+  } catch (error) {
+    if (error instanceof ConfigError) throw new FatalError(ExitCode.usage, error.message);
+    throw error;
+  }
+}
+
+function loadLibrary(config: Config): string {
+  const resolved = resolveLibrary(config.server.data_dir);
+  if (resolved.kind === "found") return resolved.path;
+  throw new FatalError(
+    ExitCode.library,
+    `the storage library could not be loaded:\n${resolved.tried.map((line) => `  ${line}`).join("\n")}`,
+  );
+}
+
+function openDirectory(config: Config, libraryPath: string): Directory {
+  const { storage } = config;
+  makeDirectory(config.server.data_dir);
+  const opened = Directory.open(libraryPath, config.server.data_dir, {
+    segmentBytes: storage.segment_max_size,
+    ringBytes: storage.cache.max_size,
+    indexInterval: storage.index_interval,
+    enableMmap: storage.enable_mmap,
+    direct: storage.io === "direct",
+    flushIntervalMs: storage.cache.flush_interval_ms,
+    retentionCheckMs: Number(config.kafka.log_retention_check_interval_ms),
+    scrubBytesPerSecond: storage.scrub_rate,
+    scrubIntervalMs: storage.scrub_interval_ms,
+  });
+  if (opened instanceof Directory) return opened;
+  throw openFailure(config, opened);
+}
+
+function makeDirectory(path: string): void {
+  try {
+    mkdirSync(path, { recursive: true, mode: 0o750 });
+  } catch (error) {
+    const code = error instanceof Error && "code" in error ? error.code : "";
+    if (code === "EEXIST" || code === "ENOTDIR") {
+      const what = code === "EEXIST" ? "is a file" : "lies below a file";
+      throw new FatalError(
+        ExitCode.usage,
+        `server.data_dir ${path} ${what}. Name a directory, or a path where one can be made.`,
+      );
+    }
+    const words = error instanceof Error ? error.message : String(error);
+    throw new FatalError(
+      ExitCode.readOnly,
+      `data directory ${path} cannot be made: ${words}. Give the user of this process write permission, or set another server.data_dir.`,
+    );
+  }
+}
+
+function openFailure(config: Config, failure: OpenFailure): FatalError {
+  const path = config.server.data_dir;
+  switch (failure.status) {
+    case "locked":
+      return new FatalError(
+        ExitCode.locked,
+        `data directory ${path} is in use by process ${failure.lockPid}. Stop that process, or give this node another server.data_dir.`,
+      );
+    case "format":
+    case "damaged_directory":
+      return new FatalError(
+        ExitCode.format,
+        `data directory ${path} ${failure.words}. Nothing was changed. Start the version that wrote it, or give this node another server.data_dir.`,
+      );
+    case "read_only":
+    case "access":
+      return new FatalError(
+        ExitCode.readOnly,
+        `data directory ${path} cannot be written (${failure.words}). Mount it read-write and give the user of this process write permission.`,
+      );
+    case "disk_full":
+      return new FatalError(
+        ExitCode.diskFull,
+        `no room in ${path} for what a start has to write. Free space there; a first start needs room for two segments of storage.segment_max_size and two of 16 MiB.`,
+      );
+    default:
+      return new FatalError(
+        ExitCode.diskFailed,
+        `data directory ${path} could not be opened: ${failure.words}. Check the disk and its kernel log.`,
+      );
+  }
+}
+
+/** Null: the node has no door for others. */
+function peersOf(config: Config): PeersStart | null {
+  const { server, cluster, clusterSecret: secret } = config;
+  if (server.peer_addr === null) return null;
+  const at = (address: string) => ({ host: hostOf(address), port: portOf(address) });
+  return { ...at(server.peer_addr), secret, servers: cluster.bootstrap_servers.map(at) };
+}
+
+function settingsOf(config: Config, version: string, opened: Opened): Settings {
+  const [a = 0, b = 0, c = 0, d = 0] = crypto.getRandomValues(new Uint32Array(4));
+  return {
+    nodeId: nodeId(config.server.node_id),
+    clusterId: opened.clusterId,
+    version,
+    isClustered: config.server.peer_addr !== null,
+    life: a * 2 ** 20 + (b >>> 12),
+    segmentBytes: config.storage.segment_max_size,
+    durability: config.replication.durability,
+    replicationFactor: config.replication.replication_factor,
+    writeQuorum: config.replication.write_quorum,
+    copysetStrategy: config.replication.copyset_strategy,
+    // DescribeLogDirs names the directory by the absolute path that tools expect.
+    kafka: new Map([...config.kafkaSettings, ["log.dirs", resolve(config.server.data_dir)]]),
+    seed: [a, b, c, d],
+  };
+}

@@ -1,0 +1,97 @@
+// The data thread's connections to the other nodes: batches to their copies, acknowledgements back.
+// Who they are the metadata says.
+
+import type { CopyOutcome } from "../../base/replica_batch.ts";
+import type { LeaderEpoch, NodeId, Offset, Slot } from "../../base/ids.ts";
+import type { CopiesSink, Copies } from "../disk/replica_store.ts";
+import type { Company, Host } from "../host.ts";
+import type { Log } from "../observability/log.ts";
+import { Peers, type PeerSelf, type PeerSink } from "./peers.ts";
+
+export interface DataPeersOptions {
+  readonly self: PeerSelf;
+  readonly hostname: string;
+  /** 0 takes a free one. */
+  readonly port: number;
+  readonly host: Host;
+  readonly copies: Copies;
+  readonly log: Log;
+}
+
+export class DataPeers implements PeerSink, CopiesSink, Company {
+  readonly copies: Copies;
+  readonly #peers: Peers;
+  readonly #host: Host;
+  readonly #log: Log;
+
+  constructor({ self, hostname, port, host, copies, log }: DataPeersOptions) {
+    this.#host = host;
+    this.#log = log;
+    this.copies = copies;
+    copies.attach(this);
+    this.#peers = Peers.listen({ self, channel: "data", host: hostname, port, sink: this, log });
+    host.company = this;
+  }
+
+  get port(): number {
+    return this.#peers.port;
+  }
+
+  /** The metadata has changed: dials the nodes that it names now. */
+  refresh(): void {
+    const { image, settings } = this.#host.node.broker;
+    if (image.clusterId !== "") this.#peers.join(image.clusterId, image.featureLevel);
+    const others = [...image.nodes()].filter(({ node }) => node !== settings.nodeId);
+    this.#peers.know(
+      others.map(({ node, peerHost, dataPort }) => ({ node, host: peerHost, port: dataPort })),
+    );
+  }
+
+  cut(nodes: ReadonlySet<NodeId>): void {
+    this.#peers.cut(nodes);
+  }
+
+  send(to: NodeId, head: Uint8Array, payload: Uint8Array): void {
+    this.#peers.send(to, payload.byteLength === 0 ? [head] : [head, payload]);
+  }
+
+  flush(): void {
+    this.#peers.flush();
+  }
+
+  frame(from: NodeId, message: Uint8Array): void {
+    this.#host.input({ kind: "peer", from, message });
+  }
+
+  idle(): void {
+    this.#host.work();
+    this.#host.flush();
+  }
+
+  // What a lost connection lost is sent again by whoever misses an answer.
+  up(): void {}
+  down(): void {}
+
+  surveyed(request: number, digest: Float64Array, isCertain: boolean): void {
+    this.#host.input({ kind: "surveyed", request, outcome: { digest, isCertain } });
+  }
+
+  copyRead(request: number, outcome: CopyOutcome): void {
+    this.#host.input({ kind: "copy-read", request, outcome });
+  }
+
+  harmed(slot: Slot, epoch: LeaderEpoch, base: Offset): void {
+    const { image } = this.#host.node.broker;
+    this.#log.error("copy-harmed", {
+      topic: image.slotTopic(slot)?.name ?? "",
+      partition: image.slotPartition(slot),
+      epoch,
+      offset: base,
+      because: "a batch from another node is not what its checksum says",
+    });
+  }
+
+  close(): void {
+    this.#peers.close();
+  }
+}
