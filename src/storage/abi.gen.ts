@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** What `pyralog_abi_hash()` of a fitting library returns. */
-export const abiHash = 0x22b00e41;
+export const abiHash = 0x071ca6e9;
 
 export const Status = {
   ok: 0,

@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* What pyralog_abi_hash() of a fitting library returns. */
-#define PYRALOG_ABI_HASH 0x22b00e41u
+#define PYRALOG_ABI_HASH 0x071ca6e9u
 
 typedef int32_t pyralog_status;
 
