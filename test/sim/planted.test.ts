@@ -33,7 +33,7 @@ const bugs: readonly Planted[] = [
   {
     of: "node",
     name: "forgets idempotent producers at a restart",
-    file: "src/core/broker/producer_state.ts",
+    file: "src/core/partition/producer_state.ts",
     right: "rememberProducers(load.table, outcome.headers, this.#broker.wall);",
     wrong: "",
     found: /comes after|comes next is out of order/,
@@ -41,7 +41,7 @@ const bugs: readonly Planted[] = [
   {
     of: "node",
     name: "reads a sidecar and no header behind it",
-    file: "src/core/broker/producer_state.ts",
+    file: "src/core/partition/producer_state.ts",
     right: "load.next = outcome.at;",
     wrong: "load.next = load.limit;",
     found: /comes after|comes next is out of order/,
@@ -77,7 +77,7 @@ const bugs: readonly Planted[] = [
   {
     of: "node",
     name: "forgets which batch of an unknown producer it has refused",
-    file: "src/core/replication/producers.ts",
+    file: "src/core/partition/producers.ts",
     right: "if (row === undefined) return this.#judgeUnknown(producerId, epoch, firstSequence);",
     wrong: "if (row === undefined) return append;",
     found: /comes after|comes next is out of order/,
@@ -110,7 +110,7 @@ const bugs: readonly Planted[] = [
   {
     of: "cluster",
     name: "asks one copy for the producers of all",
-    file: "src/core/broker/remote_producers.ts",
+    file: "src/core/partition/producer_loader.ts",
     right: "if (isCovered(epochs, (node) => hasTold(node) && !load.unsure.has(node))) return true;",
     wrong: "if (load.reached.size > 0) return true;",
     found: /comes after|comes next is out of order/,
@@ -118,7 +118,7 @@ const bugs: readonly Planted[] = [
   {
     of: "cluster",
     name: "asks others for records of a topic that was deleted while its disk read",
-    file: "src/core/broker/remote_reads.ts",
+    file: "src/core/partition/remote_reads.ts",
     right:
       'if (image.slotTopic(part.slot) === undefined) return done({ ...own, status: "failed" });',
     wrong: "",

@@ -41,11 +41,11 @@ import {
 } from "../replication/replication.ts";
 import { type PartitionCounts, partitionCounts } from "./api/admin.ts";
 import { Fetches } from "./fetch/fetches.ts";
-import { Groups } from "./groups.ts";
-import { ProducerStates } from "./producer_state.ts";
+import { Groups } from "../coordinator/groups.ts";
+import { ProducerStates } from "../partition/producer_state.ts";
 import { LostLeaders } from "./lost_leaders.ts";
 import { MetadataNow } from "./metadata_now.ts";
-import { Replicas } from "./replicas.ts";
+import { Replicas } from "../partition/partitions.ts";
 import { TopicCounts } from "./topic_counts.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
 

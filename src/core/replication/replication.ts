@@ -12,7 +12,7 @@
 
 import { assert } from "../../base/assert.ts";
 import { type LeaderEpoch, leaderEpoch, type Offset, offset, type Slot } from "../../base/ids.ts";
-import { ProducerTable } from "./producers.ts";
+import { ProducerTable } from "../partition/producers.ts";
 
 export { CommitQueue, type Waiting } from "./commit_queue.ts";
 export type { Producing, Proposal, ReplicationEffects } from "./effects.ts";
@@ -33,7 +33,7 @@ export type {
 } from "./messages.ts";
 export { Replicator, type NodeRecord } from "./replicator.ts";
 export { replicationLimits } from "./settings.ts";
-export { judgeSequence, ProducerTable, type SequenceVerdict } from "./producers.ts";
+export { judgeSequence, ProducerTable, type SequenceVerdict } from "../partition/producers.ts";
 
 /** Life of a partition on this node; numbers because they live in a typed array. */
 export const PartitionState = { closed: 0, opening: 1, sealing: 2, open: 3, removed: 4 } as const;

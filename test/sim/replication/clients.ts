@@ -4,7 +4,7 @@
 import type { PartitionEpochs } from "../../../src/base/epochs.ts";
 import type { NodeId, Offset, Slot } from "../../../src/base/ids.ts";
 import type { PeerMessage } from "../../../src/core/replication/messages.ts";
-import { rowReader, type RowReader } from "../../../src/core/replication/row_reader.ts";
+import { rowReader, type RowReader } from "../../../src/core/replication/copyset_reader.ts";
 import type { Host } from "./host.ts";
 import { type Judge, Violation } from "./judge.ts";
 import type { Metadata } from "./metadata.ts";

@@ -16,7 +16,7 @@ import { none, noTopicId, type PartitionIndex, type TopicId } from "../../../bas
 import type { Call } from "../../../base/node_contract.ts";
 import type { CommittedOffset, Shard } from "../../coordinator/coordinator.ts";
 import { type Broker, entry } from "../broker.ts";
-import { countdown } from "../groups.ts";
+import { countdown } from "../../coordinator/groups.ts";
 import { PartitionSet } from "./partition_set.ts";
 
 /** Many groups in one request (KIP-709). */

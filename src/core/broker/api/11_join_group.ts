@@ -16,7 +16,7 @@ import {
   Waiter,
 } from "../../coordinator/coordinator.ts";
 import { type Broker, entry } from "../broker.ts";
-import { shownReason } from "../groups.ts";
+import { shownReason } from "../../coordinator/groups.ts";
 
 const rebalanceTimeoutSince = 1;
 const memberIdFirstSince = 4;

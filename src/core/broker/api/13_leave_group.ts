@@ -11,7 +11,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import type { LeavingMember } from "../../coordinator/coordinator.ts";
 import { type Broker, entry } from "../broker.ts";
-import { shownReason } from "../groups.ts";
+import { shownReason } from "../../coordinator/groups.ts";
 
 const manyMembersSince = 3;
 

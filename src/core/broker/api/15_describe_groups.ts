@@ -12,7 +12,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import type { DescribedGroup } from "../../coordinator/coordinator.ts";
 import { type Broker, entry } from "../broker.ts";
-import { countdown, shownGroupId } from "../groups.ts";
+import { countdown, shownGroupId } from "../../coordinator/groups.ts";
 
 const notFoundSince = 6;
 /** Without access control everything is allowed: read 3, delete 6, describe 8, describe and alter configs 10, 11. */

@@ -9,7 +9,7 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, entry } from "../broker.ts";
-import { countdown, shownGroupId } from "../groups.ts";
+import { countdown, shownGroupId } from "../../coordinator/groups.ts";
 
 type Result = DeleteGroupsResponse["results"][number];
 

@@ -14,7 +14,7 @@ import { type NodeId, none, type None, type Offset, type Slot } from "../../../b
 import { askAgainMs, leaderSilentMsMax, nearReadIdleMs } from "../../../base/limits.ts";
 import type { PeerMessage } from "../../replication/replication.ts";
 import type { Broker } from "../broker.ts";
-import type { Replicas } from "../replicas.ts";
+import type { Replicas } from "../../partition/partitions.ts";
 
 type Release = Extract<PeerMessage, { kind: "release" }>;
 

@@ -13,7 +13,7 @@ import { type LeaderEpoch, type NodeId, offset, type Slot } from "../../base/ids
 import { askAgainMs } from "../../base/limits.ts";
 import type { ReadOutcome, ReadPart } from "../../base/node_contract.ts";
 import type { PeerMessage, ReadAnswer } from "../replication/replication.ts";
-import type { Broker } from "./broker.ts";
+import type { Broker } from "../broker/broker.ts";
 
 interface Job {
   readonly part: ReadPart;

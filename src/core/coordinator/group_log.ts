@@ -29,14 +29,8 @@ import {
 } from "../../base/limits.ts";
 import type { ReadOutcome } from "../../base/node_contract.ts";
 import type { Random } from "../../base/random.ts";
-import {
-  type GroupRecord,
-  type GroupSettings,
-  type Settled,
-  Shard,
-  Turn,
-} from "../coordinator/coordinator.ts";
-import type { Broker } from "./broker.ts";
+import { type GroupRecord, type GroupSettings, type Settled, Shard, Turn } from "./coordinator.ts";
+import type { Broker } from "../broker/broker.ts";
 import { decodeGroupRecord, encodeGroupRecord, subscribedTopics } from "./group_records.ts";
 
 /** A batch on its way into the log, and whoever may be answered when it is committed. */

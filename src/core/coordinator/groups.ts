@@ -18,8 +18,8 @@ import {
   shardOf,
   type Turn,
   Waiter,
-} from "../coordinator/coordinator.ts";
-import type { Broker } from "./broker.ts";
+} from "./coordinator.ts";
+import type { Broker } from "../broker/broker.ts";
 import { GroupLog } from "./group_log.ts";
 
 export const groupsTopic = "__consumer_offsets";

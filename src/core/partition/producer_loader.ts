@@ -22,8 +22,8 @@ import { askAgainMs } from "../../base/limits.ts";
 import type { HeadersOutcome, SidecarOutcome } from "../../base/node_contract.ts";
 import type { ProducerMessage } from "../replication/replication.ts";
 import { batchBaseOffset, batchHeaderBytes } from "../../wire/batch.ts";
-import type { Broker } from "./broker.ts";
-import { epochsBetween, isCovered, isKept, membersOf } from "./coverage.ts";
+import type { Broker } from "../broker/broker.ts";
+import { epochsBetween, isCovered, isKept, membersOf } from "../broker/coverage.ts";
 
 type Ask = Extract<ProducerMessage, { kind: "sidecar-ask" | "headers-ask" }>;
 

@@ -5,7 +5,7 @@ import type { Placement } from "../../base/copyset.ts";
 import type { EpochRecord } from "../../base/epochs.ts";
 import { leaderEpoch, nodeId, offset } from "../../base/ids.ts";
 import type { ReadAnswer } from "./messages.ts";
-import { RowReader } from "./row_reader.ts";
+import { RowReader } from "./copyset_reader.ts";
 
 const members = Int32Array.from([4, 5, 6]);
 const table = { id: 1, strategy: "per_partition", width: 3, members } as const;

@@ -7,8 +7,8 @@ import { askAgainMs, lookupWaitMsMax } from "../../base/limits.ts";
 import type { LookupBy, ReadOutcome } from "../../base/node_contract.ts";
 import type { LookupMessage } from "../replication/replication.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../wire/batch.ts";
-import type { Broker } from "./broker.ts";
-import { epochsBetween, isCovered, isKept, membersOf } from "./coverage.ts";
+import type { Broker } from "../broker/broker.ts";
+import { epochsBetween, isCovered, isKept, membersOf } from "../broker/coverage.ts";
 
 type Ask = Extract<LookupMessage, { kind: "lookup-ask" }>;
 

@@ -10,7 +10,7 @@ import {
   partitionIndex,
   topicId,
 } from "../../base/ids.ts";
-import type { GroupRecord } from "../coordinator/coordinator.ts";
+import type { GroupRecord } from "./coordinator.ts";
 import type { StoredRecord } from "../../wire/records.ts";
 import { isRefused } from "../../wire/refusal.ts";
 import { decodeGroupRecord, encodeGroupRecord, subscribedTopics } from "./group_records.ts";

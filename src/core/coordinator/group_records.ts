@@ -12,7 +12,7 @@ import { decodeMessage, decodeVersioned, encodeVersioned, versionOf } from "../.
 import type { NewRecord, StoredRecord } from "../../wire/records.ts";
 import { type DecodeRefusal, isRefused, refuse } from "../../wire/refusal.ts";
 import { assertNever } from "../../base/assert.ts";
-import type { CommittedOffset, GroupMetadata, GroupRecord } from "../coordinator/coordinator.ts";
+import type { CommittedOffset, GroupMetadata, GroupRecord } from "./coordinator.ts";
 
 const offsetKeyVersion = 1;
 const groupKeyVersion = 2;

@@ -36,8 +36,8 @@ import {
   batchProducerEpoch,
   batchProducerId,
 } from "../../wire/batch.ts";
-import type { Broker } from "./broker.ts";
-import type { FoundSidecar } from "./remote_producers.ts";
+import type { Broker } from "../broker/broker.ts";
+import type { FoundSidecar } from "./producer_loader.ts";
 
 interface Waiter {
   readonly idempotent: boolean;

@@ -55,12 +55,12 @@ import {
   stampAppendTime,
   stampBatch,
 } from "../../wire/batch.ts";
-import type { Broker } from "./broker.ts";
-import { NearReads } from "./fetch/follower_fetch.ts";
-import { partitionOfMessage, stampName } from "./partition_names.ts";
+import type { Broker } from "../broker/broker.ts";
+import { NearReads } from "../broker/fetch/follower_fetch.ts";
+import { partitionOfMessage, stampName } from "../broker/partition_names.ts";
 import { RecentBatches } from "./recent_batches.ts";
-import { RemoteLookups } from "./remote_lookups.ts";
-import { RemoteProducers } from "./remote_producers.ts";
+import { RemoteLookups } from "./time_lookups.ts";
+import { RemoteProducers } from "./producer_loader.ts";
 import { RemoteReads } from "./remote_reads.ts";
 
 /** A batch of a client on its way to its copies. */
