@@ -26,8 +26,6 @@ const releases = [_]Release{
     .{ .name = "linux-arm64-musl", .triple = "aarch64-linux-musl", .cpu = "baseline" },
     .{ .name = "darwin-x64", .triple = "x86_64-macos.13.0", .cpu = "x86_64_v2" },
     .{ .name = "darwin-arm64", .triple = "aarch64-macos.13.0", .cpu = "baseline" },
-    .{ .name = "windows-x64", .triple = "x86_64-windows-gnu", .cpu = "x86_64_v2" },
-    .{ .name = "windows-arm64", .triple = "aarch64-windows-gnu", .cpu = "baseline" },
 };
 
 pub fn build(b: *std.Build) void {

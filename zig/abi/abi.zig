@@ -52,11 +52,9 @@ pub const panic = std.debug.FullPanic(panic_now);
 /// Bun's own report follows; ours has to say that the engine stopped the process.
 fn panic_now(message: []const u8, _: ?usize) noreturn {
     const prefix = "pyralog storage engine: ";
-    if (builtin.os.tag != .windows) {
-        _ = std.c.write(2, prefix, prefix.len);
-        _ = std.c.write(2, message.ptr, message.len);
-        _ = std.c.write(2, "\n", 1);
-    }
+    _ = std.c.write(2, prefix, prefix.len);
+    _ = std.c.write(2, message.ptr, message.len);
+    _ = std.c.write(2, "\n", 1);
     std.c.abort();
 }
 

@@ -63,11 +63,6 @@ fn detect() Path {
                 if (capabilities & (1 << 7) == 0) return .table;
                 return if (capabilities & (1 << 4) == 0) .one_stream else .three_streams;
             },
-            .windows => {
-                // PF_ARM_V8_CRC32_INSTRUCTIONS_AVAILABLE, PF_ARM_V8_CRYPTO_INSTRUCTIONS_AVAILABLE.
-                if (IsProcessorFeaturePresent(31) == 0) return .table;
-                return if (IsProcessorFeaturePresent(30) == 0) .one_stream else .three_streams;
-            },
             // Every Apple CPU of this kind has both.
             else => return if (builtin.os.tag.isDarwin()) .three_streams else .table,
         },
@@ -105,8 +100,6 @@ fn has_vectors(basic: Leaf) bool {
     const extended = cpuid(7);
     return extended.ebx & (1 << 5) != 0 and extended.ecx & (1 << 10) != 0;
 }
-
-extern "kernel32" fn IsProcessorFeaturePresent(feature: u32) callconv(.winapi) c_int;
 
 // Below, `state` is the inverted checksum, the register of the division.
 

@@ -22,7 +22,7 @@ pub const Error = error{
     NotDirectory,
 };
 
-/// An open file. On Windows a HANDLE, which fits in 32 bits by that system's own promise.
+/// An open file.
 pub const File = struct {
     fd: i32,
     /// One call writes and syncs. Some file systems ignore the wish and report success.
@@ -59,11 +59,6 @@ pub const Space = struct {
 
 pub const Mapping = []align(std.heap.page_size_min) const u8;
 
-pub const Real = if (builtin.os.tag == .windows)
-    @import("io_windows.zig").Real
-else
-    Posix;
-
 /// Stops the build where a file layer lacks a method of `Real`: generic code is only analysed
 /// where it is used, so a missing method would otherwise show up late.
 pub fn assert_surface(comptime IO: type) void {
@@ -87,12 +82,12 @@ const kinds_that_sync_writes = [_]u64{ 0xef53, 0x58465342, 0x9123683e };
 /// One read or write call moves at most this much: macOS refuses 2 GiB and more.
 const chunk_size_max: usize = 1 << 30;
 
-const Posix = struct {
+pub const Real = struct {
     /// The system's number of the last failure of any thread, for reports only: another thread
     /// may have failed since.
     errno_last: std.atomic.Value(i32) = .init(0),
 
-    pub fn open(io: *Posix, path: [:0]const u8, mode: Mode) Error!File {
+    pub fn open(io: *Real, path: [:0]const u8, mode: Mode) Error!File {
         var flags: c.O = .{ .ACCMODE = .RDWR, .CLOEXEC = true };
         switch (mode) {
             .read => flags.ACCMODE = .RDONLY,
@@ -136,13 +131,13 @@ const Posix = struct {
     }
 
     /// An error of close is no news: what matters was synced before.
-    pub fn close(_: *Posix, file: File) void {
+    pub fn close(_: *Real, file: File) void {
         assert(file.fd >= 0);
         _ = c.close(file.fd);
     }
 
     /// Fewer bytes than asked for only at the end of the file.
-    pub fn pread(io: *Posix, file: File, buffer: []u8, position: u64) Error!usize {
+    pub fn pread(io: *Real, file: File, buffer: []u8, position: u64) Error!usize {
         var done: usize = 0;
         while (done < buffer.len) {
             const rest = buffer[done..];
@@ -159,7 +154,7 @@ const Posix = struct {
     }
 
     /// After an error any part of the bytes may have been written.
-    pub fn pwrite(io: *Posix, file: File, bytes: []const u8, position: u64) Error!void {
+    pub fn pwrite(io: *Real, file: File, bytes: []const u8, position: u64) Error!void {
         var done: usize = 0;
         while (done < bytes.len) {
             const rest = bytes[done..];
@@ -178,7 +173,7 @@ const Posix = struct {
     /// What is written through `file` from now on goes past the page cache: positions, lengths and
     /// places in memory are multiples of `direct_bytes`. False: not here, and nothing has changed.
     /// `block` is as long and as aligned; its content is lost.
-    pub fn go_direct(io: *Posix, file: File, block: []u8) Error!bool {
+    pub fn go_direct(io: *Real, file: File, block: []u8) Error!bool {
         assert(block.len == direct_bytes and @intFromPtr(block.ptr) % direct_bytes == 0);
         if (builtin.os.tag != .linux) return false;
         const flags = c.fcntl(file.fd, c.F.GETFL, @as(c_int, 0));
@@ -197,7 +192,7 @@ const Posix = struct {
 
     /// The pieces one behind the other, as one write.
     pub fn pwrite_pieces(
-        io: *Posix,
+        io: *Real,
         file: File,
         pieces: []const []const u8,
         position: u64,
@@ -243,7 +238,7 @@ const Posix = struct {
     }
 
     /// Content, and the metadata needed to read it back, are on the medium.
-    pub fn sync_data(io: *Posix, file: File) Error!void {
+    pub fn sync_data(io: *Real, file: File) Error!void {
         if (builtin.os.tag.isDarwin()) return io.sync(file);
         while (true) {
             const rc = c.fdatasync(file.fd);
@@ -252,7 +247,7 @@ const Posix = struct {
         }
     }
 
-    pub fn sync(io: *Posix, file: File) Error!void {
+    pub fn sync(io: *Real, file: File) Error!void {
         while (true) {
             // fsync of macOS stops at the drive's cache; F_FULLFSYNC does not. Network file
             // systems lack it.
@@ -275,7 +270,7 @@ const Posix = struct {
 
     /// Reserves blocks up to `size_new` and extends the file to it; never shrinks it. Where the
     /// file system cannot reserve, the file only grows and a later write may find no space.
-    pub fn allocate(io: *Posix, file: File, size_new: u64) Error!void {
+    pub fn allocate(io: *Real, file: File, size_new: u64) Error!void {
         if (builtin.os.tag == .linux) {
             while (true) {
                 const rc = c.fallocate(file.fd, 0, 0, @intCast(size_new));
@@ -292,7 +287,7 @@ const Posix = struct {
         try io.truncate(file, size_new);
     }
 
-    pub fn size(io: *Posix, file: File) Error!u64 {
+    pub fn size(io: *Real, file: File) Error!u64 {
         // The position that this moves is never used: all access is positioned.
         const rc = c.lseek(file.fd, 0, c.SEEK.END);
         if (rc < 0) {
@@ -302,7 +297,7 @@ const Posix = struct {
         return @intCast(rc);
     }
 
-    pub fn truncate(io: *Posix, file: File, size_new: u64) Error!void {
+    pub fn truncate(io: *Real, file: File, size_new: u64) Error!void {
         while (true) {
             const rc = c.ftruncate(file.fd, @intCast(size_new));
             if (rc == 0) return;
@@ -311,7 +306,7 @@ const Posix = struct {
     }
 
     /// Replaces `to`. Durable only after `sync_dir` of the directory.
-    pub fn rename(io: *Posix, from: [:0]const u8, to: [:0]const u8) Error!void {
+    pub fn rename(io: *Real, from: [:0]const u8, to: [:0]const u8) Error!void {
         while (true) {
             const rc = c.rename(from, to);
             if (rc == 0) return;
@@ -321,7 +316,7 @@ const Posix = struct {
 
     /// Two files take each other's names, in one step. False: not here, or there is only one.
     /// Durable only after `sync_dir` of the directory.
-    pub fn exchange(io: *Posix, one: [:0]const u8, two: [:0]const u8) Error!bool {
+    pub fn exchange(io: *Real, one: [:0]const u8, two: [:0]const u8) Error!bool {
         if (builtin.os.tag != .linux) return false;
         const linux = std.os.linux;
         const here = linux.AT.FDCWD;
@@ -336,7 +331,7 @@ const Posix = struct {
         }
     }
 
-    pub fn unlink(io: *Posix, path: [:0]const u8) Error!void {
+    pub fn unlink(io: *Real, path: [:0]const u8) Error!void {
         while (true) {
             const rc = c.unlink(path);
             if (rc == 0) return;
@@ -344,7 +339,7 @@ const Posix = struct {
         }
     }
 
-    pub fn make_dir(io: *Posix, path: [:0]const u8) Error!void {
+    pub fn make_dir(io: *Real, path: [:0]const u8) Error!void {
         while (true) {
             const rc = c.mkdir(path, 0o750);
             if (rc == 0) return;
@@ -353,7 +348,7 @@ const Posix = struct {
     }
 
     /// Names created, renamed and removed in `path` are on the medium.
-    pub fn sync_dir(io: *Posix, path: [:0]const u8) Error!void {
+    pub fn sync_dir(io: *Real, path: [:0]const u8) Error!void {
         const flags: c.O = .{ .ACCMODE = .RDONLY, .DIRECTORY = true, .CLOEXEC = true };
         while (true) {
             const fd = c.open(path, flags);
@@ -369,7 +364,7 @@ const Posix = struct {
 
     /// One process per file, until it is closed or the process ends; `error.Locked` if another
     /// open file holds it.
-    pub fn lock(io: *Posix, file: File) Error!void {
+    pub fn lock(io: *Real, file: File) Error!void {
         while (true) {
             const rc = c.flock(file.fd, c.LOCK.EX | c.LOCK.NB);
             if (rc == 0) return;
@@ -382,7 +377,7 @@ const Posix = struct {
     /// order. The name lives as long as the call. Names that are created or removed meanwhile
     /// may or may not be seen, so the callback should only collect.
     pub fn list(
-        io: *Posix,
+        io: *Real,
         path: [:0]const u8,
         context: anytype,
         comptime callback: fn (@TypeOf(context), [:0]const u8) void,
@@ -406,7 +401,7 @@ const Posix = struct {
         }
     }
 
-    pub fn free_space(io: *Posix, path: [:0]const u8) Error!Space {
+    pub fn free_space(io: *Real, path: [:0]const u8) Error!Space {
         while (true) {
             var result: VolumeStatus = undefined;
             const rc = volume_status(path, &result);
@@ -420,7 +415,7 @@ const Posix = struct {
 
     /// A shared read-only view of the first `len` bytes. Only over files that are never truncated
     /// while it lives: a read behind the end of the file is a signal that ends the process.
-    pub fn map_read(io: *Posix, file: File, len: usize) Error!Mapping {
+    pub fn map_read(io: *Real, file: File, len: usize) Error!Mapping {
         assert(len > 0);
         const address = c.mmap(null, len, .{ .READ = true }, .{ .TYPE = .SHARED }, file.fd, 0);
         if (address == c.MAP_FAILED) {
@@ -431,14 +426,14 @@ const Posix = struct {
         return bytes[0..len];
     }
 
-    pub fn unmap(_: *Posix, mapping: Mapping) void {
+    pub fn unmap(_: *Real, mapping: Mapping) void {
         assert(mapping.len > 0);
         const rc = c.munmap(@ptrCast(@constCast(mapping.ptr)), mapping.len);
         assert(rc == 0);
     }
 
     /// Unpredictable bytes.
-    pub fn random(_: *Posix, buffer: []u8) void {
+    pub fn random(_: *Real, buffer: []u8) void {
         if (builtin.os.tag != .linux) return c.arc4random_buf(buffer.ptr, buffer.len);
         // By number: the name is younger than the oldest glibc that we support.
         const linux = std.os.linux;
@@ -454,7 +449,7 @@ const Posix = struct {
     }
 
     /// Since some moment before the start of the process; never falls.
-    pub fn now_ns(_: *Posix) u64 {
+    pub fn now_ns(_: *Real) u64 {
         var time: c.timespec = undefined;
         const rc = c.clock_gettime(.MONOTONIC, &time);
         assert(rc == 0);
@@ -463,7 +458,7 @@ const Posix = struct {
 
     /// Differs from one start of the operating system to the next; zeros where it has no such
     /// number.
-    pub fn boot_id(io: *Posix, out: *[16]u8) void {
+    pub fn boot_id(io: *Real, out: *[16]u8) void {
         var text: [64]u8 = @splat(0);
         var len: usize = 0;
         if (builtin.os.tag == .linux) {
@@ -480,7 +475,7 @@ const Posix = struct {
         uuid_bytes(text[0..len], out);
     }
 
-    fn preallocate(io: *Posix, file: File, size_more: u64) Error!void {
+    fn preallocate(io: *Real, file: File, size_more: u64) Error!void {
         // fstore_t of <sys/fcntl.h>: all of it or nothing, from the physical end of the file.
         var request: extern struct {
             flags: c_uint = 4,
@@ -500,13 +495,13 @@ const Posix = struct {
     }
 
     /// Returns where the call was interrupted and is to be repeated.
-    fn check(io: *Posix, rc: anytype) Error!void {
+    fn check(io: *Real, rc: anytype) Error!void {
         assert(rc == -1);
         const code = c.errno(rc);
         if (code != .INTR) return io.error_of(code);
     }
 
-    fn error_of(io: *Posix, code: c.E) Error {
+    fn error_of(io: *Real, code: c.E) Error {
         io.errno_last.store(@backingInt(code), .monotonic);
         return switch (code) {
             .NOENT => error.NotFound,
@@ -573,7 +568,7 @@ const libc = struct {
 const darwin_statfs = if (builtin.cpu.arch == .x86_64) libc.@"statfs$INODE64" else libc.statfs;
 
 comptime {
-    assert(@sizeOf(c_ulong) == 8 or builtin.os.tag == .windows);
+    assert(@sizeOf(c_ulong) == 8);
     assert(@sizeOf(Statvfs) >= 112); // both C libraries write 112 bytes
     assert(@sizeOf(DarwinStatfs) == 2168);
 }

@@ -6,19 +6,15 @@ const builtin = @import("builtin");
 const assert = std.debug.assert;
 const c = std.c;
 
-const windows = builtin.os.tag == .windows;
-
 /// Not recursive. Zero-initialised, never moved once used.
 pub const Mutex = struct {
-    raw: if (windows) WindowsLock else c.pthread_mutex_t = .{},
+    raw: c.pthread_mutex_t = .{},
 
     pub fn lock(mutex: *Mutex) void {
-        if (windows) return kernel32.AcquireSRWLockExclusive(&mutex.raw);
         assert(c.pthread_mutex_lock(&mutex.raw) == .SUCCESS);
     }
 
     pub fn unlock(mutex: *Mutex) void {
-        if (windows) return kernel32.ReleaseSRWLockExclusive(&mutex.raw);
         assert(c.pthread_mutex_unlock(&mutex.raw) == .SUCCESS);
     }
 };
@@ -26,7 +22,7 @@ pub const Mutex = struct {
 /// `init` before the first use: only there can the clock of `timedwait` be chosen. Wake-ups may
 /// be spurious, so every wait stands in a loop over its condition.
 pub const Condition = struct {
-    raw: if (windows) WindowsLock else c.pthread_cond_t = .{},
+    raw: c.pthread_cond_t = .{},
 
     pub fn init(condition: *Condition) void {
         condition.raw = .{};
@@ -40,33 +36,17 @@ pub const Condition = struct {
     }
 
     pub fn deinit(condition: *Condition) void {
-        if (!windows) assert(c.pthread_cond_destroy(&condition.raw) == .SUCCESS);
+        assert(c.pthread_cond_destroy(&condition.raw) == .SUCCESS);
         condition.* = undefined;
     }
 
     pub fn wait(condition: *Condition, mutex: *Mutex) void {
-        if (windows) {
-            const infinite = std.math.maxInt(u32);
-            const rc = kernel32.SleepConditionVariableSRW(
-                &condition.raw,
-                &mutex.raw,
-                infinite,
-                0,
-            );
-            return assert(rc != 0);
-        }
         assert(c.pthread_cond_wait(&condition.raw, &mutex.raw) == .SUCCESS);
     }
 
     /// Returns after a signal or after `timeout_ns`; which of the two, only the caller's own
     /// condition tells.
     pub fn timedwait(condition: *Condition, mutex: *Mutex, timeout_ns: u64) void {
-        if (windows) {
-            const timeout_ms = timeout_ns / std.time.ns_per_ms + 1;
-            const timeout: u32 = @intCast(@min(timeout_ms, std.math.maxInt(u32) - 1));
-            _ = kernel32.SleepConditionVariableSRW(&condition.raw, &mutex.raw, timeout, 0);
-            return;
-        }
         if (builtin.os.tag.isDarwin()) {
             const relative = timespec_of(timeout_ns);
             const rc = libc.pthread_cond_timedwait_relative_np(
@@ -86,12 +66,10 @@ pub const Condition = struct {
     }
 
     pub fn signal(condition: *Condition) void {
-        if (windows) return kernel32.WakeConditionVariable(&condition.raw);
         assert(c.pthread_cond_signal(&condition.raw) == .SUCCESS);
     }
 
     pub fn broadcast(condition: *Condition) void {
-        if (windows) return kernel32.WakeAllConditionVariable(&condition.raw);
         assert(c.pthread_cond_broadcast(&condition.raw) == .SUCCESS);
     }
 };
@@ -110,7 +88,6 @@ const thread_name_bytes_max = 15;
 /// tools and metrics tell threads apart by their names.
 pub fn thread_begin(comptime name: [:0]const u8) void {
     comptime assert(name.len <= thread_name_bytes_max);
-    if (windows) return;
     var all: c.sigset_t = undefined;
     var old: c.sigset_t = undefined;
     _ = c.sigfillset(&all);
@@ -128,25 +105,8 @@ pub fn thread_begin(comptime name: [:0]const u8) void {
 
 /// For a person who looks for the process that holds a file.
 pub fn process_id() u32 {
-    if (windows) return kernel32.GetCurrentProcessId();
     return @intCast(c.getpid());
 }
-
-const WindowsLock = extern struct { pointer: ?*anyopaque = null };
-
-const kernel32 = struct {
-    extern "kernel32" fn GetCurrentProcessId() callconv(.winapi) u32;
-    extern "kernel32" fn AcquireSRWLockExclusive(lock: *WindowsLock) callconv(.winapi) void;
-    extern "kernel32" fn ReleaseSRWLockExclusive(lock: *WindowsLock) callconv(.winapi) void;
-    extern "kernel32" fn WakeConditionVariable(variable: *WindowsLock) callconv(.winapi) void;
-    extern "kernel32" fn WakeAllConditionVariable(variable: *WindowsLock) callconv(.winapi) void;
-    extern "kernel32" fn SleepConditionVariableSRW(
-        variable: *WindowsLock,
-        lock: *WindowsLock,
-        timeout_ms: u32,
-        flags: u32,
-    ) callconv(.winapi) c_int;
-};
 
 const libc = struct {
     /// pthread_condattr_t: 4 bytes in glibc (8 on some targets) and in musl.
