@@ -41,6 +41,12 @@ export interface Call<Q = unknown, R = unknown> {
   readonly facts: Float64Array;
   /** Of a Produce: refused with code 1 unless the partition ends here. Absent or -1: anywhere. */
   readonly expectedEnd?: Offset | None;
+  /**
+   * Produce only. Kafka returns NOT_LEADER_OR_FOLLOWER even for a batch that was appended and may
+   * still commit. With this flag such a batch gets REQUEST_TIMED_OUT instead, so the caller can
+   * resend after NOT_LEADER_OR_FOLLOWER without creating duplicates.
+   */
+  readonly atMostOnce?: boolean;
   /** Never set; ties the call to the type of its response. */
   readonly response?: R;
 }

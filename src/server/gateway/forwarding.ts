@@ -79,7 +79,6 @@ const elsewhere: ReadonlySet<number> = new Set([
 
 interface Judged {
   readonly errorCode?: number;
-  readonly errorMessage?: string | null;
 }
 interface Answer {
   readonly topics?: readonly { readonly partitions: readonly Judged[] }[];
@@ -88,19 +87,15 @@ interface Answer {
   readonly results?: readonly Judged[];
 }
 
-/**
- * Whether a part of the answer is owed by a node that another one has followed, or will. A refusal
- * with words says that the records were taken and may be stored yet: it is final where they could be
- * stored twice.
- */
+/** Whether the request should be sent again, to the current leader. */
 export function isElsewhere(name: ApiName, answer: unknown, isRepeated: boolean): boolean {
   if (partitioned[name] === undefined && grouped[name] === undefined) return false;
   const { topics, responses, groups, results } = answer as Answer; // proof: an answer of one of these
   const judged =
     groups ?? results ?? (topics ?? responses ?? []).flatMap((each) => each.partitions);
   return judged.some(
-    ({ errorCode = 0, errorMessage = null }) =>
-      elsewhere.has(errorCode) && (isRepeated || errorMessage === null),
+    ({ errorCode = 0 }) =>
+      elsewhere.has(errorCode) || (isRepeated && errorCode === ErrorCode.REQUEST_TIMED_OUT),
   );
 }
 

@@ -284,6 +284,7 @@ export class Origin implements Door {
       request,
       facts: name === "Produce" ? this.#factsOf(request) : noFacts,
       expectedEnd,
+      atMostOnce: true,
       receivedMs: performance.now(),
     });
     host.flush();

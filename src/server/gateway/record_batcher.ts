@@ -245,10 +245,8 @@ export function problemOfProduced(
         "idempotency-reused",
         "the Idempotency-Key was used with another payload. Take a new key for each request.",
       );
-    case ErrorCode.NOT_LEADER_OR_FOLLOWER:
-      // Only a batch that was taken is refused with words, and its copies may yet make it a record.
-      if (errorMessage !== null) return unknownOutcome(errorMessage);
-      break;
+    case ErrorCode.REQUEST_TIMED_OUT:
+      return unknownOutcome(errorMessage ?? "the produce request timed out");
     case ErrorCode.NOT_ENOUGH_REPLICAS:
       if (topic.minInsyncReplicas(topic.replicationFactor) > topic.replicationFactor)
         return outOfReach(topic);

@@ -265,6 +265,7 @@ export class KafkaConnection implements FrameSink {
       correlationId: header.correlationId,
       clientId: header.clientId,
       expectedEnd: header.expectedEnd,
+      atMostOnce: header.clientId === "http",
       host: this.#advertised.host,
       port: this.#advertised.port,
       peer: this.#peer,

@@ -70,6 +70,11 @@ class PendingProduce implements Waiting, Expiring {
     return this.#call.expectedEnd ?? none;
   }
 
+  /** Error code for a batch that was appended and may still commit under another leader. */
+  get unknownOutcomeCode(): number {
+    return this.#call.atMostOnce ? ErrorCode.REQUEST_TIMED_OUT : ErrorCode.NOT_LEADER_OR_FOLLOWER;
+  }
+
   get isAnswered(): boolean {
     return this.#isAnswered;
   }
@@ -86,7 +91,7 @@ class PendingProduce implements Waiting, Expiring {
         if (result.errorCode !== ErrorCode.REQUEST_TIMED_OUT) continue;
         unplace(result);
         // Clients look for the leader again after this one.
-        if (isPatient) refuse(result, ErrorCode.NOT_LEADER_OR_FOLLOWER, tooFewCopies);
+        if (isPatient) refuse(result, this.unknownOutcomeCode, tooFewCopies);
       }
     this.#answer();
   }
@@ -168,7 +173,7 @@ class PendingBatch implements Waiting {
     if (this.#pending.isAnswered) return;
     unplace(this.#result);
     refuseLeader(this.#broker, this.#pending, slot, this.#result);
-    this.#result.errorMessage = leaderLost;
+    refuse(this.#result, this.#pending.unknownOutcomeCode, leaderLost);
     this.#pending.committed();
   }
 }
