@@ -32,12 +32,13 @@ describe("options", () => {
       ...["latency", "--shape", "B2,S2", "--size", "1024", "--partitions", "7", "--count", "11"],
       ...["--rate", "500", "--durability", "os", "--vs", "kafka,floor,null", "--pairs", "3"],
       ...["--set", "a.b=c", "--set", "d.e=f", "--gate", "2", "--idempotent", "--subject", "kafka"],
-      ...["--gib", "3", "--nodes", "5", "--rf", "2", "--minutes", "6"],
+      ...["--gib", "3", "--nodes", "5", "--rf", "2", "--minutes", "6", "--baseline", "/old/pyralog"],
     ]);
     expect(options).toEqual({
       caseName: "latency",
+baseline: "/old/pyralog",
       subject: "kafka",
-      peers: ["null", "kafka"],
+      peers: ["baseline", "null", "kafka"],
       limits: ["floor"],
       shape: "B2",
       shapes: ["B2", "S2"],

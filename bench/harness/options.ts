@@ -1,5 +1,6 @@
 // The command line of `bun run bench`.
 
+import { resolve } from "node:path";
 import type { Durability } from "../systems/system.ts";
 import { type LimitName, limitNames, type PeerName, peerNames } from "../systems/systems.ts";
 import { type ShapeName, shapeNames } from "./workloads.ts";
@@ -7,6 +8,8 @@ import { UsageError } from "./usage_error.ts";
 
 export interface Options {
   readonly caseName: string;
+  /** Absolute path of another Pyralog executable to compare with. */
+  readonly baseline: string | undefined;
   /** What is measured; normally our node. */
   readonly subject: PeerName;
   /** Servers beside it. */
@@ -69,6 +72,7 @@ export const optionsUsage = `  --shape A,B          shapes of produce, one line 
                        floor: receive, CRC and write, or send, without a broker (produce, fetch);
                        fdatasync: a sync per tick (latency); fio: synced writes of 1 MiB (produce);
                        bare: the HTTP routes without a log (http); none
+  --baseline PATH      compare with another Pyralog executable; the result is not saved
   --pairs N            interleaved rounds
   --idempotent         an idempotent producer
   --set KEY=VALUE      a setting of our node, may be repeated
@@ -79,7 +83,7 @@ export const optionsUsage = `  --shape A,B          shapes of produce, one line 
 const single = [
   ...["shape", "size", "partitions", "count", "rate", "gib", "durability", "vs", "pairs"],
   ...["nodes", "rf", "minutes"],
-  ...["subject", "gate"],
+  ...["subject", "gate", "baseline"],
 ];
 const pairsWhenQuick = 2;
 const copiesDefaultMax = 3;
@@ -134,10 +138,12 @@ export function parseOptions(
     return text === undefined ? undefined : number(text, `--${name}`);
   };
   const quick = flags.has("quick");
-  const sides = (values.get("vs") ?? defaults.vs)
+  const sides = (values.get("vs") ?? (values.has("baseline") ? "none" : defaults.vs))
     .split(",")
     .filter((each) => each !== "none")
     .map((each) => choice(each, "--vs", [...peerNames, ...limitNames]));
+  const baseline = values.get("baseline");
+  if (baseline !== undefined) sides.push("baseline");
   const named = values.get("shape")?.split(",");
   const shapes =
     named?.map((each) => choice(each, "--shape", shapeNames)) ?? defaults.defaultShapes;
@@ -145,6 +151,7 @@ export function parseOptions(
   const nodes = numeric("nodes") ?? defaults.nodes ?? 1;
   return {
     caseName,
+    baseline: baseline && resolve(baseline),
     subject: choice(values.get("subject") ?? "pyralog", "--subject", peerNames),
     peers: peerNames.filter((each) => sides.includes(each)),
     limits: limitNames.filter((each) => sides.includes(each)),

@@ -20,11 +20,10 @@ export async function withServers<T>(
   body: (ours: Server, others: readonly Server[]) => Promise<T>,
 ): Promise<T> {
   const started: Server[] = [];
-  const { durability, settings, nodes, copies } = options;
   try {
     for (const name of [options.subject, ...options.peers]) {
       console.error(`starting ${name} ...`);
-      started.push({ name, peer: await startPeer(name, { durability, settings, nodes, copies }) });
+      started.push({ name, peer: await startPeer(name, options) });
     }
     const [ours, ...others] = started;
     if (ours === undefined) throw new Error("no server was started");

@@ -103,9 +103,14 @@ function ioOf({ settings }: Options): "buffered" | "direct" {
 
 /** A quick run proves that the bench works, and a foreign subject says nothing about us: not kept. */
 export function publish(report: Report): void {
-  const { caseName, quick, subject } = report.options;
+  const { caseName, quick, subject, baseline } = report.options;
   const line = JSON.stringify(resultLine(report, describeMachine(report.folder)));
-  if (!quick && subject === "pyralog") keep(caseName, line);
+  if (!quick && subject === "pyralog" && baseline === undefined) keep(caseName, line);
+  for (const other of report.others) {
+    for (const [metric, { of, median, low, high }] of Object.entries(ratiosTo(report, other))) {
+      console.error(`${metric} ${of}: ${median} (95% interval ${low} to ${high})`);
+    }
+  }
   console.log(line);
 }
 

@@ -8,6 +8,8 @@ import { root } from "../../test/harness/tools.ts";
 import { type Durability, type Peer, type Prepared, type Seat, startPrepared } from "./system.ts";
 
 export interface PyralogOptions {
+  /** Path of another Pyralog build to run instead of this checkout. */
+  readonly executable?: string;
   /** Default: fsync, as in the node itself. */
   readonly durability?: Durability;
   /** 0 = the node chooses. */
@@ -52,7 +54,8 @@ function seatSettings({ id, peerPorts }: Seat): readonly string[] {
 }
 
 export function prepare(options: PyralogOptions = {}): Prepared {
-  const { command, version } = nodeCommand();
+  const { executable } = options;
+  const { command, version } = executable === undefined ? nodeCommand() : { command: [executable], version: executable };
   const folder = scratchDir("node");
   const dataDir = join(folder, "log");
   const port = options.port ?? 0;

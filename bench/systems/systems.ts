@@ -10,7 +10,7 @@ import { type Durability, type Peer, type Prepared, type Seat, startTogether } f
 import { prepare as prepareNode } from "./pyralog.ts";
 
 /** `os` is our own node with the other durability: the price of the sync. */
-export const peerNames = ["pyralog", "os", "null", "bare", "kafka", "nats", "etcd"] as const;
+export const peerNames = ["pyralog", "baseline", "os", "null", "bare", "kafka", "nats", "etcd"] as const;
 export type PeerName = (typeof peerNames)[number];
 
 /** Physical limits: programs without a server, see limits.ts. */
@@ -29,12 +29,14 @@ export type SideName = PeerName | LimitName | Strategy | ClusterSize | "one";
 
 /** Controls show what is possible and come as `ours / control`; the others are rivals. */
 export const controlNames: readonly SideName[] = [
-  ...(["null", "bare", "os", "one", "three", "five", "ten"] as const),
+  ...(["null", "bare", "baseline", "os", "one", "three", "five", "ten"] as const),
   ...strategies,
   ...limitNames,
 ];
 
 export interface PeerOptions {
+  /** The executable of the `baseline` system. */
+  readonly baseline?: string | undefined;
   readonly durability: Durability;
   /** `section.key=value` settings for our node. */
   readonly settings: readonly string[];
@@ -55,7 +57,7 @@ export function preparePeer(name: PeerName, options: PeerOptions, fixedPort = fa
 
 function prepareMember(
   name: PeerName,
-  { durability, settings }: PeerOptions,
+  { durability, settings, baseline }: PeerOptions,
   port: number,
   given?: Seat,
 ): Prepared {
@@ -63,6 +65,9 @@ function prepareMember(
   switch (name) {
     case "pyralog":
       return prepareNode({ durability, settings, port, ...seat });
+    case "baseline":
+      if (baseline === undefined) throw new Error("pass the executable with --baseline PATH");
+      return { ...prepareNode({ executable: baseline, durability, settings, port, ...seat }), name };
     case "os":
       return {
         ...prepareNode({ durability: "os", settings, port, ...seat }),
