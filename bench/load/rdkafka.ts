@@ -5,6 +5,7 @@ import { writeFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
 import { Child, output, removeScratchDir, scratchDir } from "../../test/harness/child.ts";
+import { needSystemTier } from "../../test/harness/tier.ts";
 import { cached, needTool, run } from "../../test/harness/tools.ts";
 
 export const nodeRdkafkaVersion = "3.6.1";
@@ -12,6 +13,7 @@ export const librdkafkaVersion = "2.12.0";
 
 /** Path of the program; builds it in about a minute when the cache has none. */
 export function rdkafkaPerformance(): string {
+  needSystemTier("a C compiler");
   return cached(`rdkafka_performance-${librdkafkaVersion}`, (scratch) => {
     needTool("gcc", "gcc libc6-dev");
     const make = needTool("make", "make");

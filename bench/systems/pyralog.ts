@@ -55,7 +55,8 @@ function seatSettings({ id, peerPorts }: Seat): readonly string[] {
 
 export function prepare(options: PyralogOptions = {}): Prepared {
   const { executable } = options;
-  const { command, version } = executable === undefined ? nodeCommand() : { command: [executable], version: executable };
+  const { command, version } =
+    executable === undefined ? nodeCommand() : { command: [executable], version: executable };
   const folder = scratchDir("node");
   const dataDir = join(folder, "log");
   const port = options.port ?? 0;

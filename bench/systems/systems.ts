@@ -10,7 +10,16 @@ import { type Durability, type Peer, type Prepared, type Seat, startTogether } f
 import { prepare as prepareNode } from "./pyralog.ts";
 
 /** `os` is our own node with the other durability: the price of the sync. */
-export const peerNames = ["pyralog", "baseline", "os", "null", "bare", "kafka", "nats", "etcd"] as const;
+export const peerNames = [
+  "pyralog",
+  "baseline",
+  "os",
+  "null",
+  "bare",
+  "kafka",
+  "nats",
+  "etcd",
+] as const;
 export type PeerName = (typeof peerNames)[number];
 
 /** Physical limits: programs without a server, see limits.ts. */
@@ -67,7 +76,10 @@ function prepareMember(
       return prepareNode({ durability, settings, port, ...seat });
     case "baseline":
       if (baseline === undefined) throw new Error("pass the executable with --baseline PATH");
-      return { ...prepareNode({ executable: baseline, durability, settings, port, ...seat }), name };
+      return {
+        ...prepareNode({ executable: baseline, durability, settings, port, ...seat }),
+        name,
+      };
     case "os":
       return {
         ...prepareNode({ durability: "os", settings, port, ...seat }),

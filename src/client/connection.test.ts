@@ -186,7 +186,7 @@ describe("client: a connection", () => {
     connection.close();
   });
 
-  test("client: TLS is spoken with a peer whose certificate is trusted, and with no other", async () => {
+  test("[system] client: TLS is spoken with a peer whose certificate is trusted, and with no other", async () => {
     const own = certificate();
     const answer: Answer = (id, key) => (key === 18 ? versions(id) : groups(id, "secret"));
     const address = peer(answer, own);

@@ -3,7 +3,7 @@
 
 import { FullDisks, type FullFigures, Kills, PowerCuts } from "./grounds.ts";
 import { runRounds, type Summary } from "./rounds.ts";
-import { needRoot, type Drop, type FileSystem } from "./volume.ts";
+import type { Drop, FileSystem } from "./volume.ts";
 
 const node = { "storage.segment_max_size": 16 * 1024 * 1024 };
 const kafka = { "group.initial.rebalance.delay.ms": 0 };
@@ -23,7 +23,6 @@ function alternating(): () => Drop {
 export type Io = "buffered" | "direct";
 
 export function powercut(fs: FileSystem, io: Io, rounds: number, seed: number): Promise<Summary> {
-  needRoot();
   const nextDrop = alternating();
   return runRounds({
     name: `powercut-${fs}-${io}`,
@@ -39,7 +38,6 @@ export function powercut(fs: FileSystem, io: Io, rounds: number, seed: number): 
  * nothing lost here would find nothing anywhere.
  */
 export function powercutUnsynced(rounds: number, seed: number, product: boolean): Promise<Summary> {
-  needRoot();
   return runRounds({
     name: "powercut-unsynced",
     rounds,
@@ -62,7 +60,6 @@ export function kills(rounds: number, seed: number): Promise<Summary> {
 
 /** Apache Kafka ends when its disk is full, so this is a promise of this product only. */
 export async function full(rounds: number, seed: number): Promise<Summary & FullFigures> {
-  needRoot();
   const figures: FullFigures = { refusedBatches: 0, fullStarts: 0, recoveryMsMax: 0 };
   const summary = await runRounds({
     name: "full",

@@ -13,6 +13,7 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { needRoot } from "../harness/tier.ts";
 import { needTool, run } from "../harness/tools.ts";
 import { until } from "../harness/until.ts";
 
@@ -38,13 +39,6 @@ process.on("exit", () => {
   for (const volume of mounted) volume.abandon();
 });
 
-/** Loop mounts and the ioctl are for root only. */
-export function needRoot(): void {
-  if (process.getuid?.() !== 0) {
-    throw new Error("disasters of the disk need root: they mount loop images");
-  }
-}
-
 export class Volume {
   readonly fileSystem: FileSystem;
   readonly #folder: string;
@@ -54,7 +48,7 @@ export class Volume {
   #isMounted = false;
 
   constructor(fileSystem: FileSystem, size = imageSize[fileSystem]) {
-    needRoot();
+    needRoot("mount loop devices");
     this.fileSystem = fileSystem;
     this.#folder = mkdtempSync(join(tmpdir(), "pyralog-volume-"));
     this.#image = join(this.#folder, "image");

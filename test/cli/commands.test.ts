@@ -36,7 +36,7 @@ async function good(args: readonly string[], options: CliOptions = {}): Promise<
   return run;
 }
 
-test("cli: a topic is made, filled from standard input, and read by kcat", async () => {
+test("[system] cli: a topic is made, filled from standard input, and read by kcat", async () => {
   const made = await good(["topic", "create", "orders", "-p", "3", "-c", "retention.ms=86400000"]);
   expect(made.out).toBe(
     "TOPIC   PARTITIONS  REPLICAS  STATUS\norders           3         1  created\n",
@@ -221,7 +221,7 @@ test("cli: a group without members is set back, after a look at what would chang
   expect((await reset(...one, "offset:3")).err).toBe("");
 });
 
-test("cli: a live member of a group is shown with what it reads, and no lag where it commits nothing", async () => {
+test("[system] cli: a live member of a group is shown with what it reads, and no lag where it commits nothing", async () => {
   await good(["topic", "create", "joined", "-p", "2"]);
   await good(["produce", "joined", "-p", "1", "x"]);
   const member = Bun.spawn(

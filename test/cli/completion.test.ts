@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { chmodSync, existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { removeScratchDir, scratchDir } from "../harness/child.ts";
-import { needTool, run } from "../harness/tools.ts";
+import { installPackages, needTool } from "../harness/tools.ts";
 import { cli } from "../harness/cli.ts";
 import { nodeCommand } from "../harness/node.ts";
 import { Screen } from "../harness/screen.ts";
@@ -72,14 +72,11 @@ const shells: readonly Shell[] = [
 /** A script that is sourced, so no program can be looked for. */
 function needBashCompletion(): void {
   if (existsSync(bashCompletion)) return;
-  const install = ["apt-get", "install", "-y", "--no-install-recommends", "bash-completion"];
-  console.error(`${bashCompletion} is missing: ${install.join(" ")}`);
-  run(["apt-get", "update", "-q"], "/");
-  run(install, "/");
+  installPackages(bashCompletion, "bash-completion");
 }
 
 for (const { name, debian, files, args } of shells) {
-  test(`cli: Tab completes commands, options and topics (${name})`, async () => {
+  test(`[system] cli: Tab completes commands, options and topics (${name})`, async () => {
     if (name === "bash") needBashCompletion();
     const home = join(folder, name);
     for (const [file, text] of Object.entries(files)) {

@@ -43,7 +43,7 @@ function isAlive(pid: number): boolean {
   return existsSync(`/proc/${pid}`);
 }
 
-test("cli: dev holds a node that another terminal kills, starts and pauses, and keeps its records", async () => {
+test("[system] cli: dev holds a node that another terminal kills, starts and pauses, and keeps its records", async () => {
   const dir = join(folder, "pyralog-dev");
   const screen = open("first", ["dev", "--dir", dir]);
   const greeting = await screen.shows("Ctrl-C stops it");
@@ -131,7 +131,7 @@ test("cli: dev says which folder it may not use, and what to do", async () => {
   }
 });
 
-test("cli: dev cuts one of three nodes off, and the others go on", async () => {
+test("[system] cli: dev cuts one of three nodes off, and the others go on", async () => {
   const dir = join(folder, "three");
   const screen = open("three-screen", ["dev", "--nodes", "3", "--dir", dir]);
   await screen.shows("Ctrl-C stops it");
@@ -220,7 +220,7 @@ test("cli: dev cuts one of three nodes off, and the others go on", async () => {
   await screen.shows("ended with 0");
 });
 
-test("cli: a node ends with its terminal, under dev and alone", async () => {
+test("[system] cli: a node ends with its terminal, under dev and alone", async () => {
   const held = open("held", ["dev", "--dir", join(folder, "pyralog-dev")]);
   await held.shows("Ctrl-C stops it");
   const { pid } = await only();
@@ -238,7 +238,7 @@ test("cli: a node ends with its terminal, under dev and alone", async () => {
   await until("the node ends", () => !isAlive(owner));
 });
 
-test("cli: dev goes on without a node that was removed, and says so", async () => {
+test("[system] cli: dev goes on without a node that was removed, and says so", async () => {
   const dir = join(folder, "four");
   const begin = ["dev", "--nodes", "4", "--dir", dir];
   const first = open("four-first", begin);

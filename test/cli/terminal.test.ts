@@ -28,7 +28,7 @@ function open(name: string, args: readonly string[]): Screen {
   return Screen.open({ folder: join(folder, name), command, columns: 110 });
 }
 
-test("cli: tail follows with a status line under the records, which goes when it ends", async () => {
+test("[system] cli: tail follows with a status line under the records, which goes when it ends", async () => {
   await cli(["topic", "create", "orders", "-p", "3", "-b", server.address]);
   const send = (key: string, value: string) =>
     cli(["produce", "orders", "-k", key, value, "-b", server.address]);
@@ -50,7 +50,7 @@ test("cli: tail follows with a status line under the records, which goes when it
   }
 });
 
-test("cli: bench draws a bar while it runs and latencies when it is done", async () => {
+test("[system] cli: bench draws a bar while it runs and latencies when it is done", async () => {
   const screen = open("bench", ["bench", "--size", "1KiB", "-d", "3s", "--rate", "1000"]);
   try {
     await screen.shows(
@@ -66,7 +66,7 @@ test("cli: bench draws a bar while it runs and latencies when it is done", async
   }
 });
 
-test("cli: a deletion asks at a terminal, and a no changes nothing", async () => {
+test("[system] cli: a deletion asks at a terminal, and a no changes nothing", async () => {
   await cli(["topic", "create", "kept", "-b", server.address]);
   const screen = open("confirm", ["topic", "delete", "kept"]);
   try {

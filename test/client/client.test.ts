@@ -73,7 +73,7 @@ test("client: a record comes back as it was sent, with key, headers and time", a
 });
 
 for (const compression of ["none", "gzip", "zstd"] as const) {
-  test(`client: kcat reads what it wrote (${compression})`, async () => {
+  test(`[system] client: kcat reads what it wrote (${compression})`, async () => {
     const topic = `kcat-${compression}`;
     await client.admin.createTopic({ name: topic, partitions: 4 });
     const producer = client.producer({ compression });
@@ -92,7 +92,7 @@ for (const compression of ["none", "gzip", "zstd"] as const) {
   });
 }
 
-test("client: a key lies where librdkafka puts it with Kafka's partitioner", async () => {
+test("[system] client: a key lies where librdkafka puts it with Kafka's partitioner", async () => {
   await client.admin.createTopic({ name: "keys", partitions: 7 });
   const keys = Array.from({ length: 200 }, (_, i) => `${"k".repeat(i % 9)}${i}`);
   const args = ["-t", "keys", "-P", "-K:", "-X", "topic.partitioner=murmur2_random"];
@@ -108,7 +108,7 @@ test("client: a key lies where librdkafka puts it with Kafka's partitioner", asy
 });
 
 for (const codec of ["snappy", "lz4", "gzip", "zstd"] as const) {
-  test(`client: reads what librdkafka compressed (${codec})`, async () => {
+  test(`[system] client: reads what librdkafka compressed (${codec})`, async () => {
     const topic = `from-kcat-${codec}`;
     await client.admin.createTopic({ name: topic, partitions: 1 });
     const lines = Array.from({ length: 3000 }, (_, i) => `line ${i} ${"ab".repeat(i % 40)}`);

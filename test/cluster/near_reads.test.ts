@@ -64,7 +64,7 @@ async function produce(topic: string, from: number, to: number): Promise<void> {
 const wanted = Array.from({ length: count }, (_, i) => value(i));
 
 test.each([...copysetStrategies])(
-  "cluster: kcat reads from the node in its rack (%s)",
+  "[system] cluster: kcat reads from the node in its rack (%s)",
   async (strategy) => {
     const topic = `near-${strategy}`;
     const configs = { "pyralog.copyset.strategy": strategy };
@@ -99,7 +99,7 @@ async function disturbed(topic: string, near: number, from = 0): Promise<void> {
   await produce(topic, (count / 4) * 3, count);
 }
 
-test("cluster: kcat has every record once while leader and follower die", async () => {
+test("[system] cluster: kcat has every record once while leader and follower die", async () => {
   const topic = "restless-kcat";
   await client.admin.createTopic({ name: topic, partitions: 1 });
   const leader = await leaderOf(topic);

@@ -71,7 +71,7 @@ async function counted(): Promise<readonly [given: number, proxied: number]> {
 
 const all = Array.from({ length: count }, (_, i) => i);
 
-test("cluster: a leader without copies has nothing to do for a consumer that knows the rows", async () => {
+test("[system] cluster: a leader without copies has nothing to do for a consumer that knows the rows", async () => {
   const topic = "spread";
   await create(topic, "per_record_coordinator");
   await produce(topic, 0, count);

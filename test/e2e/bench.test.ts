@@ -19,7 +19,7 @@ const twoFigures = [expect.any(Number), expect.any(Number)];
 
 describe("bench", () => {
   test(
-    "bench: produce delivers every record to our node and to the null broker",
+    "[system] bench: produce delivers every record to our node and to the null broker",
     () => {
       const line = quickBench("produce", "--count", "50000");
       expect(line).toMatchObject({
@@ -36,7 +36,7 @@ describe("bench", () => {
   );
 
   test(
-    "bench: http sends records one by one and as lines, to our node and to bare routes",
+    "[system] bench: http sends records one by one and as lines, to our node and to bare routes",
     () => {
       for (const shape of ["H2", "H3"]) {
         const line = quickBench("http", "--shape", shape, "--count", "20000");
@@ -51,7 +51,7 @@ describe("bench", () => {
   );
 
   test(
-    "bench: fetch reads every record back",
+    "[system] bench: fetch reads every record back",
     () => {
       const line = quickBench("fetch", "--count", "50000", "--vs", "null,floor");
       expect(line).toMatchObject({
@@ -63,7 +63,7 @@ describe("bench", () => {
   );
 
   test(
-    "bench: latency counts every request but those of the warm-up",
+    "[system] bench: latency counts every request but those of the warm-up",
     () => {
       const line = quickBench("latency", "--count", "500", "--vs", "null,fdatasync");
       expect(line).toMatchObject({
@@ -76,7 +76,7 @@ describe("bench", () => {
   );
 
   test(
-    "bench: startup sees an acknowledged record on an empty and on an existing directory",
+    "[system] bench: startup sees an acknowledged record on an empty and on an existing directory",
     () => {
       const line = quickBench("startup");
       expect(line).toMatchObject({

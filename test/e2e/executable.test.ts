@@ -77,7 +77,7 @@ async function roundTrip(address: string, topic: string): Promise<string> {
 }
 
 test(
-  "e2e: a configuration file names what differs, and a clean stop keeps the records",
+  "[system] e2e: a configuration file names what differs, and a clean stop keeps the records",
   async () => {
     const file = join(folder, "node.toml");
     const data = join(folder, "from-file");
@@ -97,7 +97,7 @@ test(
 );
 
 test(
-  "e2e: files of the working directory change nothing (.env, bunfig.toml), nor does a temporary directory that is not there",
+  "[system] e2e: files of the working directory change nothing (.env, bunfig.toml), nor does a temporary directory that is not there",
   async () => {
     const cwd = join(folder, "hostile");
     mkdirSync(cwd, { recursive: true });
@@ -166,7 +166,7 @@ test(
 );
 
 test(
-  "e2e: `bun run start` runs a node in the foreground and hands its signals on",
+  "[system] e2e: `bun run start` runs a node in the foreground and hands its signals on",
   async () => {
     const data = join(folder, "started");
     const node = await startNode(

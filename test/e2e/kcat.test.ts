@@ -53,7 +53,7 @@ async function expectWhole(topic: string): Promise<void> {
 
 for (const codec of codecs) {
   test(
-    `e2e: a file goes in and comes out (${codec}, ${mebibytes} MiB)`,
+    `[system] e2e: a file goes in and comes out (${codec}, ${mebibytes} MiB)`,
     async () => {
       const topic = `lines-${codec}`;
       await write(topic, codec, file);
@@ -160,7 +160,7 @@ async function expectShared(group: string, topic: string, lines: LineFile): Prom
 }
 
 test(
-  "e2e: two members of a group share a file, each line once",
+  "[system] e2e: two members of a group share a file, each line once",
   async () => {
     const connection = await Connection.open(server.address);
     const { error } = await createTopic(connection, "shared", { partitions });
@@ -172,7 +172,7 @@ test(
 );
 
 test(
-  "e2e: after kill -9 everything is still there, with every codec",
+  "[system] e2e: after kill -9 everything is still there, with every codec",
   async () => {
     await server.kill9();
     await server.start();
@@ -182,13 +182,13 @@ test(
 );
 
 test(
-  "e2e: after kill -9 the group goes on where it committed",
+  "[system] e2e: after kill -9 the group goes on where it committed",
   () => expectShared("readers", "shared", more),
   testMsMax,
 );
 
 test(
-  "e2e: a clean stop and start keeps everything",
+  "[system] e2e: a clean stop and start keeps everything",
   async () => {
     await server.stop();
     await server.start();

@@ -30,7 +30,7 @@ async function scrape(): Promise<ReadonlyMap<string, number>> {
   );
 }
 
-test("e2e: counters move with what they count, and the node is not stopped for it", async () => {
+test("[system] e2e: counters move with what they count, and the node is not stopped for it", async () => {
   const before = await scrape();
   await kcat(server.address, ["-P", "-t", "counted"], "one\ntwo\n");
   expect((await kcat(server.address, ["-C", "-t", "counted", "-e", "-q"])).toString()).toBe(
@@ -77,7 +77,7 @@ test("e2e: an error in an answer is counted by its API", async () => {
   expect((await scrape()).get(counted)).toBe(1);
 });
 
-test("e2e: the time of requests is a histogram by API, without fetches that waited for records", async () => {
+test("[system] e2e: the time of requests is a histogram by API, without fetches that waited for records", async () => {
   await kcat(server.address, ["-P", "-t", "timed"], "one\n");
   const connection = await Connection.open(server.address);
   const [count, sum] = ["count", "sum"].map((of) => `pyralog_request_seconds_${of}`);
@@ -101,7 +101,7 @@ test("e2e: the time of requests is a histogram by API, without fetches that wait
   ]);
 });
 
-test("e2e: a topic has its traffic and its bytes on disk, until it is deleted", async () => {
+test("[system] e2e: a topic has its traffic and its bytes on disk, until it is deleted", async () => {
   await kcat(server.address, ["-P", "-t", "busy"], "one\ntwo\nthree\n");
   await kcat(server.address, ["-C", "-t", "busy", "-e", "-q"]);
   const found = await scrape();

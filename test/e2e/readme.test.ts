@@ -52,7 +52,7 @@ async function shell(command: string, linesMax = Number.POSITIVE_INFINITY): Prom
 
 const numbers = Array.from({ length: records }, (_, i) => String(i + 1));
 
-test("e2e: the README has five commands", () => {
+test("[system] e2e: the README has five commands", () => {
   expect(commands).toHaveLength(5);
   expect(start).toBe("npx -y bun@1.4.5 start");
   expect(build).toBe("npx -y bun@1.4.5 run build");
@@ -60,7 +60,7 @@ test("e2e: the README has five commands", () => {
 });
 
 test(
-  "e2e: the README's records go in and come out, alone and in a group",
+  "[system] e2e: the README's records go in and come out, alone and in a group",
   async () => {
     expect(await shell(produce)).toEqual([]);
     expect(await shell(consume)).toEqual(numbers);

@@ -119,7 +119,7 @@ test(
 );
 
 test(
-  "groups: more members than partitions, and the idle one stays a member",
+  "[system] groups: more members than partitions, and the idle one stays a member",
   async () => {
     const name = await topic("narrow", 1);
     const group = await coordinator("crowd");

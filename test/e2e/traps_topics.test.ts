@@ -152,7 +152,7 @@ async function brokerId(): Promise<string> {
 }
 
 for (const codec of ["none", "gzip", "zstd"] as const) {
-  test(`fetch: an offset inside a batch brings the whole batch (${codec})`, async () => {
+  test(`[system] fetch: an offset inside a batch brings the whole batch (${codec})`, async () => {
     const name = await topic(`inside-${codec}`);
     const count = 10;
     for (const run of ["a", "b"]) {
@@ -224,7 +224,7 @@ test("produce: a record without a key does not enter a compacted topic", async (
   });
 });
 
-test("offsets: times are answered by the first record that is not older", async () => {
+test("[system] offsets: times are answered by the first record that is not older", async () => {
   const name = await topic("times");
   for (const start of [1000, 2000, 3000]) {
     const records = [0, 100, 200].map((step) => record(`at ${step}`, now - 10_000 + start + step));

@@ -156,7 +156,7 @@ const lowestPort = 20_000;
 const ephemeralPort = 32_768;
 
 /** Of the tests that run at the same time; each has ports of its own. */
-const lanes = 2;
+const lanes = Number(process.env["TEST_LANES"] ?? 1);
 
 /** What this process was given. A server that is not started yet would find its port taken. */
 const given = new Set<number>();

@@ -1,6 +1,7 @@
 // A place with one folder that can be written and a loopback network of its own: a program that works
 // here needs nothing else, and may take the ports that it has by default.
 
+import { needRoot } from "./tier.ts";
 import { needTool } from "./tools.ts";
 import { cleanEnvironment } from "./cli.ts";
 
@@ -77,12 +78,7 @@ export class Enclosure {
   }
 
   static async open(folder: string): Promise<Enclosure> {
-    if (process.getuid?.() !== 0) {
-      throw new Error(
-        "this test makes everything but one folder read-only, which only root may do; " +
-          "run it as root, or in a container that has CAP_SYS_ADMIN",
-      );
-    }
+    needRoot("create mount and network namespaces");
     needTool("ip", "iproute2");
     const command = ["unshare", "--mount", "--net", "sh", "-c", enclose, "enclose", folder];
     const holder = Bun.spawn(command, { stdin: "ignore", stdout: "pipe", stderr: "inherit" });

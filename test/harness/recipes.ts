@@ -3,7 +3,8 @@
 
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { cached, needTool, run } from "./tools.ts";
+import { needSystemTier } from "./tier.ts";
+import { cached, installPackages, needTool, run } from "./tools.ts";
 
 const confluentVersion = "1.10.1";
 const nodeGypVersion = "11.5.0";
@@ -19,6 +20,7 @@ export interface ConfluentPackage {
 
 /** About 350 MB and five minutes of one core, once. */
 export function confluentPackage(): ConfluentPackage {
+  needSystemTier("a C compiler");
   const home = cached(`confluent-kafka-javascript-${confluentVersion}`, (scratch) => {
     console.error(`building librdkafka's tests and the Node add-on ${confluentVersion}: minutes`);
     const npm = needTool("npm", "npm");
@@ -32,8 +34,8 @@ export function confluentPackage(): ConfluentPackage {
     // Nothing here waits for this library, and compiling it takes half the time.
     const without = ["curl", "gssapi", "optimization"].map((name) => `--disable-${name}`);
     run(["./configure", ...without], made.librdkafka);
-    run(["nice", "make", "-j2", "libs"], made.librdkafka);
-    run(["nice", "make", "-j2", "-C", "tests", "build"], made.librdkafka);
+    run(["make", "-j2", "libs"], made.librdkafka);
+    run(["make", "-j2", "-C", "tests", "build"], made.librdkafka);
     buildAddon(made);
     return scratch;
   });
@@ -63,16 +65,8 @@ function needCompiler(): void {
 function needHeader(header: string, debianPackage: string): void {
   const triplet = process.arch === "arm64" ? "aarch64-linux-gnu" : "x86_64-linux-gnu";
   const folders = ["/usr/include", `/usr/include/${triplet}`, "/usr/local/include"];
-  const present = (): boolean => folders.some((folder) => existsSync(join(folder, header)));
-  if (present()) return;
-  const install = `apt-get install -y --no-install-recommends ${debianPackage}`;
-  if (Bun.which("apt-get") === null || process.getuid?.() !== 0) {
-    throw new Error(`${header} is missing; get it with: ${install} (as root, on Debian)`);
-  }
-  console.error(`${header} is missing: ${install}`);
-  run(["apt-get", "update", "-q"], "/");
-  run(install.split(" "), "/");
-  if (!present()) throw new Error(`${header} is still missing after: ${install}`);
+  if (folders.some((folder) => existsSync(join(folder, header)))) return;
+  installPackages(header, debianPackage);
 }
 
 /** An npm folder of its own: nothing of these suites enters the product's lock file. */
@@ -123,7 +117,7 @@ function buildAddon(made: ConfluentPackage): void {
   ];
   const gyp = join(made.home, "node_modules/node-gyp/bin/node-gyp.js");
   run(
-    ["nice", "env", ...environment, "node", gyp, "rebuild", "-j", "2", ...headers],
+    ["env", ...environment, "node", gyp, "rebuild", "-j", "2", ...headers],
     join(made.home, "node_modules/@confluentinc/kafka-javascript"),
   );
 }

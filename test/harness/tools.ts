@@ -1,28 +1,35 @@
-// Programs from outside that a bench or a suite needs: found on PATH, installed from Debian where
-// that is possible, otherwise refused with the command that gets them.
+// External programs for tests and benchmarks. A missing program is installed with apt-get when the
+// process runs as root; otherwise the error gives the install command.
 
 import { existsSync, mkdirSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
+import { needSystemTier, plainPrograms } from "./tier.ts";
 
 /** Top of the checkout. */
 export const root = join(import.meta.dir, "../..");
 /** Downloads and builds that may be deleted at any time; never committed. */
 export const cacheDir = join(root, ".cache");
 
-/** Path of `program`; installs `debianPackage` when it is missing and this process may do so. */
-export function needTool(program: string, debianPackage: string): string {
-  const found = Bun.which(program);
-  if (found !== null) return found;
-  const command = `apt-get install -y --no-install-recommends ${debianPackage}`;
+/** Installs `debianPackages` (separated by spaces) to provide `requirement`, or throws. */
+export function installPackages(requirement: string, debianPackages: string): void {
+  needSystemTier(`installing ${requirement}`);
+  const command = `apt-get install -y --no-install-recommends ${debianPackages}`;
   if (Bun.which("apt-get") === null || process.getuid?.() !== 0) {
-    throw new Error(`${program} is missing; get it with: ${command} (as root, on Debian)`);
+    throw new Error(`${requirement} is missing; on Debian, run as root: ${command}`);
   }
-  console.error(`${program} is missing: ${command}`);
-  run(["apt-get", "update", "-q"], root);
-  run(command.split(" "), root);
-  const installed = Bun.which(program);
-  if (installed === null) throw new Error(`${program} is still missing after: ${command}`);
-  return installed;
+  console.error(`${requirement} is missing: ${command}`);
+  // Test files run in parallel, and apt-get fails if another instance holds its lock.
+  mkdirSync(cacheDir, { recursive: true });
+  run(["flock", "-o", join(cacheDir, "apt.lock"), "-c", `apt-get update -q && ${command}`], root);
+}
+
+/** Returns the path of `program`, installing it if necessary. Throws in the plain test tier. */
+export function needTool(program: string, debianPackages: string): string {
+  if (!plainPrograms.includes(program)) needSystemTier(program);
+  if (Bun.which(program) === null) installPackages(program, debianPackages);
+  const path = Bun.which(program);
+  if (path === null) throw new Error(`installing ${debianPackages} did not provide ${program}`);
+  return path;
 }
 
 /** Java of at least `major`, because Kafka 4 brokers do not start on an older one. */

@@ -41,7 +41,7 @@ async function values(name: string): Promise<readonly string[]> {
   return text === "" ? [] : text.trimEnd().split("\n");
 }
 
-test("http: a thousand keys sent twice, some at once, with kill -9 between, are stored once", async () => {
+test("[system] http: a thousand keys sent twice, some at once, with kill -9 between, are stored once", async () => {
   await topic("once", 3);
   const count = 1000;
   const one = (n: number) => produce("once", { value: n }, { "idempotency-key": `key-${n}` });
@@ -76,7 +76,7 @@ test("http: a thousand keys sent twice, some at once, with kill -9 between, are 
   expect(new Set(stored).size).toBe(count);
 });
 
-test("http: a key with another payload is 422, with another key the payload is another request", async () => {
+test("[system] http: a key with another payload is 422, with another key the payload is another request", async () => {
   await topic("reused");
   const key = { "idempotency-key": "k" };
   expect((await produce("reused", { value: 1 }, key))?.status).toBe(200);
@@ -86,7 +86,7 @@ test("http: a key with another payload is 422, with another key the payload is a
   expect(await values("reused")).toEqual(["1", "1"]);
 });
 
-test("http: many records under one key are stored once in every partition", async () => {
+test("[system] http: many records under one key are stored once in every partition", async () => {
   await topic("group", 4);
   const records = Array.from({ length: 100 }, (_, i) => ({ value: i, key: `k${i}` }));
   const key = { "idempotency-key": "all" };
@@ -96,7 +96,7 @@ test("http: many records under one key are stored once in every partition", asyn
   expect(await values("group")).toHaveLength(100);
 });
 
-test("http: of a hundred writers with one expected offset one wins", async () => {
+test("[system] http: of a hundred writers with one expected offset one wins", async () => {
   await topic("race");
   for (const offset of [0, 1, 2]) {
     const writers = Array.from({ length: 100 }, (_, i) =>
@@ -111,7 +111,7 @@ test("http: of a hundred writers with one expected offset one wins", async () =>
   expect(await values("race")).toHaveLength(3);
 });
 
-test("http: conditions that cannot be kept are refused (lines, several partitions, no offset, empty key)", async () => {
+test("[system] http: conditions that cannot be kept are refused (lines, several partitions, no offset, empty key)", async () => {
   await topic("unfit", 2);
   const records = [
     { value: 1, partition: 0 },

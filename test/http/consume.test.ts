@@ -27,7 +27,7 @@ interface Shown {
 }
 
 for (const codec of ["none", "gzip", "snappy", "lz4", "zstd"]) {
-  test(`http: batches of Kafka clients are read from any place in them (${codec})`, async () => {
+  test(`[system] http: batches of Kafka clients are read from any place in them (${codec})`, async () => {
     const url = await topic(`codec-${codec}`);
     const lines = Array.from({ length: 100 }, (_, i) => `{"n": ${i}}\n`).join("");
     const args = ["-P", "-t", `codec-${codec}`, "-z", codec, "-X", "linger.ms=200"];
@@ -45,7 +45,7 @@ for (const codec of ["none", "gzip", "snappy", "lz4", "zstd"]) {
   });
 }
 
-test("http: `next` leads through a topic record by record", async () => {
+test("[system] http: `next` leads through a topic record by record", async () => {
   const url = await topic("pages", 3);
   const args = ["-P", "-t", "pages", "-K", ":"];
   const lines = Array.from({ length: 200 }, (_, i) => `k${i}:v${i}\n`).join("");
@@ -62,7 +62,7 @@ test("http: `next` leads through a topic record by record", async () => {
   expect(new Set(seen).size).toBe(200);
 });
 
-test("http: records are produced and consumed alike by curl (HTTP/1.1 and HTTP/2)", async () => {
+test("[system] http: records are produced and consumed alike by curl (HTTP/1.1 and HTTP/2)", async () => {
   const url = await topic("curl");
   const sent = ["-H", "content-type: application/json", "-d"];
   for (const [i, version] of ["1.1", "2"].entries()) {
@@ -93,7 +93,7 @@ test("http: a long poll is answered by the next record, not by its deadline", as
   expect((await waiting).body.records[0].value).toBe("now");
 });
 
-test("http: an offset that is not there is 416 with the ends, or the nearest with clamp", async () => {
+test("[system] http: an offset that is not there is 416 with the ends, or the nearest with clamp", async () => {
   const url = await topic("ends");
   await kcat(node.server.address, ["-P", "-t", "ends"], "a\nb\n");
   const beyond = await get(`${url}?from=offset:9`);

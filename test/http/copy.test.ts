@@ -53,7 +53,7 @@ async function stored(topic: string): Promise<string> {
   return lines.toString("latin1").split("\n").sort().join("\n");
 }
 
-test("http: lines that were read can be sent to another topic, and nothing of a record changes", async () => {
+test("[system] http: lines that were read can be sent to another topic, and nothing of a record changes", async () => {
   const read = await fetch(`${base}/v1/topics/first/records`, { headers: linesType });
   const answer = await send(
     `${base}/v1/topics/second/records`,
@@ -67,7 +67,7 @@ test("http: lines that were read can be sent to another topic, and nothing of a 
   expect(await stored("second")).toBe(before);
 });
 
-test("http: lines of pyralog export are taken as they are", async () => {
+test("[system] http: lines of pyralog export are taken as they are", async () => {
   const command = [...nodeCommand(), "export", "first", "-b", node.server.address];
   const exported = Bun.spawnSync(command, { stderr: "pipe" });
   expect([exported.exitCode, exported.stdout.length > 0]).toEqual([0, true]);

@@ -18,7 +18,7 @@ afterAll(() => node.server.dispose());
 
 const json = ["-H", "content-type: application/json"];
 
-test("http: a page of another site can neither write, call a method nor open a socket", async () => {
+test("[system] http: a page of another site can neither write, call a method nor open a socket", async () => {
   const origins = ["http://evil.example", "null", "http://127.0.0.1:1", `${base}.evil.example`];
   for (const origin of origins) {
     const plain = { "content-type": "text/plain", origin };
@@ -43,7 +43,7 @@ test("http: a page of another site can neither write, call a method nor open a s
   expect(stored.headers.get("pyralog-offsets")).toBe("0:0-0");
 });
 
-test("http: a page of the node itself may write, by whatever name it was opened", async () => {
+test("[system] http: a page of the node itself may write, by whatever name it was opened", async () => {
   for (const name of ["127.0.0.1", "localhost", "node.localhost", "[::1]", "logs.example"]) {
     const host = `${name}:${new URL(base).port}`;
     const how = [...json, "-H", `host: ${host}`, "-H", `origin: http://${host}`];
@@ -52,7 +52,7 @@ test("http: a page of the node itself may write, by whatever name it was opened"
   }
 });
 
-test("http: a name that leads to loopback is no name of the node (HTTP/1.1 and HTTP/2)", async () => {
+test("[system] http: a name that leads to loopback is no name of the node (HTTP/1.1 and HTTP/2)", async () => {
   for (const version of ["--http1.1", "--http2-prior-knowledge"]) {
     for (const host of ["evil.example", "127.0.0.1.evil.example", "localhost.evil.example:80"]) {
       const [text = "", status] = await curl([version, "-H", `host: ${host}`, records]);

@@ -26,7 +26,7 @@ test("http: a group that there is not is 404 before anybody has used a group, an
   expect([answer.status, slugOf(answer)]).toEqual([404, "unknown-topic"]);
 });
 
-test("http: a group of a Kafka consumer is listed, described with its members, and measured", async () => {
+test("[system] http: a group of a Kafka consumer is listed, described with its members, and measured", async () => {
   await kcat(node.server.address, ["-P", "-t", "t", "-p", "1"], "a\nb\nc\n");
   const args = ["-u", "-G", "readers", "-X", "auto.offset.reset=earliest", "t"];
   const consumer = Bun.spawn(kcatCommand(node.server.address, args), {
@@ -74,7 +74,7 @@ test("http: a group of a Kafka consumer is listed, described with its members, a
   expect((await get(`${base}/v1/groups/readers`)).status).toBe(404);
 });
 
-test("http: the lag of a group is unknown where a member has committed nothing", async () => {
+test("[system] http: the lag of a group is unknown where a member has committed nothing", async () => {
   await send(`${base}/v1/topics`, "POST", { name: "quiet", partitions: 2 });
   await kcat(node.server.address, ["-P", "-t", "quiet", "-p", "1"], "a\nb\nc\n");
   // It commits what it has read: nothing, from the end on.

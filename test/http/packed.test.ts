@@ -19,7 +19,7 @@ beforeAll(async () => {
 
 afterAll(() => node.server.dispose());
 
-test("http: bytes in MessagePack are stored and given as they are", async () => {
+test("[system] http: bytes in MessagePack are stored and given as they are", async () => {
   // {"key": bin 00 ff, "value": bin fe 0a, "headers": [{"key": "h", "value": bin 80}], "timestamp": 2^40}
   const body = Buffer.from(
     "84" +

@@ -36,7 +36,7 @@ async function values(name: string, format = "%s\n"): Promise<string> {
   return (await kcat(node.server.address, args)).toString();
 }
 
-test("http: a JSON value is stored byte for byte, a string as its characters", async () => {
+test("[system] http: a JSON value is stored byte for byte, a string as its characters", async () => {
   const url = await topic("exact");
   const exact = '{"id":12345678901234567890,"x":1.0}';
   for (const text of [
@@ -53,7 +53,7 @@ test("http: a JSON value is stored byte for byte, a string as its characters", a
   expect(await (await fetch(`${url}?limit=1`)).text()).toContain(exact);
 });
 
-test("http: key, headers, partition and time arrive as Kafka has them", async () => {
+test("[system] http: key, headers, partition and time arrive as Kafka has them", async () => {
   const url = await topic("parts", {}, 4);
   const sent = await send(url, "POST", {
     records: [
@@ -83,7 +83,7 @@ test("http: key, headers, partition and time arrive as Kafka has them", async ()
   expect(shown).toContain("2  2 ");
 });
 
-test("http: bytes of a body are one value, with key and headers beside it (HTTP/2)", async () => {
+test("[system] http: bytes of a body are one value, with key and headers beside it (HTTP/2)", async () => {
   const url = await topic("bytes");
   const [, status, version] = await curl(
     [
@@ -97,7 +97,7 @@ test("http: bytes of a body are one value, with key and headers beside it (HTTP/
   expect(await values("bytes", "%k %s %h")).toBe('k 1 {"not":looked at trace=7');
 });
 
-test("http: a record batch is stored as it is, and judged like one of a Kafka client", async () => {
+test("[system] http: a record batch is stored as it is, and judged like one of a Kafka client", async () => {
   const url = await topic("batch");
   const media = { "content-type": "application/vnd.pyralog.batch" };
   const batch = buildBatch([
@@ -172,7 +172,7 @@ test("http: acks=none answers before anything is stored (202)", async () => {
   expect(next.body.offsets[0].offset).toBe(1);
 });
 
-test("http: lines are answered one by one while the request is open (each after the answer before)", async () => {
+test("[system] http: lines are answered one by one while the request is open (each after the answer before)", async () => {
   const url = new URL(await topic("dialogue"));
   const count = 50;
   const said: string[] = [];
@@ -226,7 +226,7 @@ test("http: a bad line is told, the lines around it are stored, blank ones count
   expect([summary.status, summary.body.failed, summary.body.problems[0].line]).toEqual([207, 2, 3]);
 });
 
-test("http: lines keep their order, whichever of them are plain records", async () => {
+test("[system] http: lines keep their order, whichever of them are plain records", async () => {
   const url = await topic("kinds");
   const odd = (i: number) => i % 7 === 0 || (i > 500 && i < 900) || (i > 1500 && i % 2 === 0);
   const count = 3000;
@@ -257,7 +257,7 @@ test("http: lines longer than a chunk and than the limit, in pieces of every siz
   expect(lines[2]).toEqual({ line: 3, partition: 0, offset: 1 });
 });
 
-test("http: a hundred thousand lines are answered in order and stored once (HTTP/1.1 and HTTP/2)", async () => {
+test("[system] http: a hundred thousand lines are answered in order and stored once (HTTP/1.1 and HTTP/2)", async () => {
   const url = await topic("many", {}, 6);
   const count = 100_000;
   const lines = Array.from({ length: count }, (_, i) => `{"value":${i},"key":"${i % 1000}"}\n`);
@@ -279,7 +279,7 @@ test("http: a hundred thousand lines are answered in order and stored once (HTTP
   expect(new Set(stored).size).toBe(count);
 });
 
-test("http: a stop answers what it took, and what was answered is there after the next start", async () => {
+test("[system] http: a stop answers what it took, and what was answered is there after the next start", async () => {
   const url = await topic("stopping");
   const answers = Array.from({ length: 50 }, (_, i) =>
     send(url, "POST", { value: i }, jsonType).catch(() => null),

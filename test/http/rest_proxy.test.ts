@@ -42,7 +42,7 @@ async function ask(
   return { status: response.status, media, text: await response.text() };
 }
 
-test("http: Confluent's quick start for v2 gets its answers (topics, one topic, produce)", async () => {
+test("[system] http: Confluent's quick start for v2 gets its answers (topics, one topic, produce)", async () => {
   expect(await ask("GET", "/topics")).toEqual({
     ...{ status: 200, media: control, text: '["jsontest","wide"]' },
   });
@@ -69,7 +69,7 @@ test("http: Confluent's quick start for v2 gets its answers (topics, one topic, 
   expect(ends.text).toBe('{"beginning_offset":0,"end_offset":1}');
 });
 
-test("http: Redpanda's proxy: base64 to three partitions, and back from one of them", async () => {
+test("[system] http: Redpanda's proxy: base64 to three partitions, and back from one of them", async () => {
   const records = ["YQ==", "Yg==", "Yw=="].map((value, partition) => ({ value, partition }));
   const headers = { accept: control, "content-type": binary };
   const produced = await ask("POST", "/topics/wide", headers, JSON.stringify({ records }));

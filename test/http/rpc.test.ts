@@ -62,7 +62,7 @@ async function talk(address: string, more: readonly string[] = []): Promise<unkn
 const grpcAddress = ({ server }: HttpServer) =>
   /gRPC\s+(\S+:\d+)/.exec(server.logTail())?.[1] ?? "";
 
-test("http: grpcio produces, consumes as records come, and is told what is wrong", async () => {
+test("[system] http: grpcio produces, consumes as records come, and is told what is wrong", async () => {
   expect(await talk(grpcAddress(node))).toEqual({
     partitions: [1, 1],
     offsets: [0, 1, 2, 3],
@@ -127,7 +127,7 @@ for (const [topic, transport] of Object.entries(transports)) {
   });
 }
 
-test("http: curl calls a method with JSON, and gRPC on this port is told where to go", async () => {
+test("[system] http: curl calls a method with JSON, and gRPC on this port is told where to go", async () => {
   const call = (method: string, body: string, media = "application/json") => {
     const url = `${node.base()}/pyralog.v1.PyralogService/${method}`;
     return curl(["-H", `content-type: ${media}`, "-d", body, url]);

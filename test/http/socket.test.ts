@@ -60,7 +60,7 @@ class Talk {
   }
 }
 
-test("http: records go both ways over one socket, stored byte for byte and in order", async () => {
+test("[system] http: records go both ways over one socket, stored byte for byte and in order", async () => {
   await send(`${base}/v1/topics`, "POST", { name: "talk", partitions: 1 });
   const talk = await Talk.open();
   talk.say({ op: "consume", id: 1, topic: "talk", from: "earliest" });
@@ -122,7 +122,7 @@ test("http: what is wrong with a message is told on the socket, which goes on", 
   talk.close();
 });
 
-test("http: a request that is no WebSocket is told so (HTTP/1.1 and HTTP/2)", async () => {
+test("[system] http: a request that is no WebSocket is told so (HTTP/1.1 and HTTP/2)", async () => {
   for (const version of ["--http1.1", "--http2-prior-knowledge"]) {
     const [text = "", status] = await curl([version, `${base}/v1/stream`]);
     expect([version, status, JSON.parse(text).status]).toEqual([version, "426", 426]);

@@ -14,7 +14,7 @@ beforeAll(async () => {
 
 afterAll(() => node.server.dispose());
 
-test("http: a topic is created, described, changed and deleted", async () => {
+test("[system] http: a topic is created, described, changed and deleted", async () => {
   const asked = { name: "orders", partitions: 3, config: { "retention.ms": 100_000 } };
   const dry = await send(`${base}/v1/topics?dryRun=true`, "POST", asked);
   expect([dry.status, dry.body.partitions]).toEqual([200, 3]);
@@ -69,7 +69,7 @@ test("http: lists come in pages, and the cursor leads through all of them", asyn
   expect(names).toEqual(["page-a", "page-b", "page-c"]);
 });
 
-test("http: the cluster and its nodes are described (HTTP/1.1 and HTTP/2)", async () => {
+test("[system] http: the cluster and its nodes are described (HTTP/1.1 and HTTP/2)", async () => {
   const cluster = await get(`${base}/v1/cluster`);
   expect(cluster.body.nodes).toBe(1);
   expect((await get(`${base}/v1/nodes/1`)).body.port).toBe(node.server.port);

@@ -31,7 +31,7 @@ test("http: a wrong partition is 404 and says which there are", async () => {
   expect(answer.body.detail).toContain("0 to 1");
 });
 
-test("http: a record above max.message.bytes is 413, and so is a body above the limit (HTTP/1.1 and HTTP/2)", async () => {
+test("[system] http: a record above max.message.bytes is 413, and so is a body above the limit (HTTP/1.1 and HTTP/2)", async () => {
   await send(`${base}/v1/topics`, "POST", { name: "small", config: { "max.message.bytes": 500 } });
   const large = { value: "x".repeat(600) };
   const record = await send(`${base}/v1/topics/small/records`, "POST", large);
@@ -68,7 +68,7 @@ test("http: deep JSON is 422 before it is parsed (33 and 200,000 levels, 32 pass
   expect((await send(records, "POST", many)).status).toBe(422);
 });
 
-test("http: a wrong or missing media type is 415 with the one that fits (curl -d)", async () => {
+test("[system] http: a wrong or missing media type is 415 with the one that fits (curl -d)", async () => {
   for (const headers of [{ "content-type": "image/png" }, { "content-type": "" }]) {
     const answer = await send(records, "POST", '{"value":1}', headers);
     expect([answer.status, slugOf(answer)]).toEqual([415, "unsupported-media-type"]);

@@ -1,87 +1,51 @@
-// How many tests of a suite passed and failed, read from what its program printed. A program that
-// ends badly without having counted counts as one failure.
+// Counts the passed and failed tests of a job. A process that exits abnormally, or without a report,
+// counts as at least one failure.
 
 import type { RunResult } from "../../release/build/progress.ts";
 
 export interface Counts {
   readonly passed: number;
   readonly failed: number;
-  /** What the counts do not say; null when there is nothing. */
-  readonly note: string | null;
+  /** The reason for a failure that no test accounts for. */
+  readonly note?: string;
 }
 
-/** `check` = one check by its exit code, `bun` = bun test, `zig` = zig build test --summary all. */
-export type Reader = "check" | "bun" | "zig";
-
-/** How the program ended, when it did not end by itself with 0; null when it did. */
-function badEnd(result: RunResult): string | null {
-  if (result.timedOut) return "ran longer than its limit and was stopped";
-  if (result.signal !== null) return `was ended by ${result.signal}`;
-  return result.exitCode === 0 ? null : `ended with code ${result.exitCode}`;
+function abnormalExit({ timedOut, signal, exitCode }: RunResult): string | null {
+  if (timedOut) return "timed out";
+  if (signal !== null) return `killed by ${signal}`;
+  return exitCode === 0 ? null : `exited with code ${exitCode}`;
 }
 
-function readCheck(result: RunResult): Counts {
-  const end = badEnd(result);
-  return end === null ? { passed: 1, failed: 0, note: null } : { passed: 0, failed: 1, note: end };
+function withExit(counts: Counts | null, result: RunResult): Counts {
+  const note = abnormalExit(result);
+  if (counts === null) return { passed: 0, failed: 1, note: note ?? "reported no tests" };
+  return note === null || counts.failed > 0 ? counts : { ...counts, failed: 1, note };
 }
 
-/** The last number before `word` that stands alone on a line: ` 12 pass`. */
-function lastCount(text: string, word: string): number | null {
-  const matches = [...text.matchAll(new RegExp(`^\\s*(\\d+) ${word}\\s*$`, "gm"))];
-  const last = matches.at(-1)?.[1];
-  return last === undefined ? null : Number(last);
+/** A command counts as one test. */
+export function commandCounts(result: RunResult): Counts {
+  return withExit({ passed: result.exitCode === 0 ? 1 : 0, failed: 0 }, result);
 }
 
-function readBun(result: RunResult): Counts {
-  const passed = lastCount(result.text, "pass");
-  // An error outside of any test is printed as an error and counted as a failure already.
-  const failed = lastCount(result.text, "fail");
-  const end = badEnd(result);
-  if (passed === null || failed === null) {
-    return {
-      passed: passed ?? 0,
-      failed: 1,
-      note: `${end ?? "ended with code 0"} without a count`,
-    };
-  }
-  if (end === null || failed > 0) return { passed, failed, note: result.timedOut ? end : null };
-  return { passed, failed: 1, note: `${end} though no test failed` };
+/** `report` is the JUnit XML of `bun test`, or null if it wrote none. */
+export function junitCounts(report: string | null, result: RunResult): Counts {
+  if (report === null) return withExit(null, result);
+  const { attributes } = Bun.XML.parse(report, { compact: false });
+  const [tests = 0, failed = 0, otherTiers = 0] = ["tests", "failures", "skipped"].map((name) =>
+    Number(attributes[name]),
+  );
+  return withExit(tests > 0 ? { passed: tests - failed - otherTiers, failed } : null, result);
 }
 
-function readZig(result: RunResult): Counts {
-  let passed = 0;
-  let failed = 0;
-  for (const line of result.text.matchAll(/Build Summary:.*?(\d+)\/(\d+) tests passed(.*)$/gm)) {
-    passed += Number(line[1]);
-    const skipped = Number(/(\d+) skipped/.exec(line[3] ?? "")?.[1] ?? 0);
-    failed += Number(line[2]) - Number(line[1]) - skipped;
-  }
-  const end = badEnd(result);
-  if (passed + failed === 0) {
-    return { passed, failed: 1, note: `${end ?? "ended with code 0"} without a count` };
-  }
-  // A leak or a crash fails the step without failing a test.
-  if (end !== null && failed === 0)
-    return { passed, failed: 1, note: `${end} though no test failed` };
-  return { passed, failed, note: result.timedOut ? end : null };
-}
-
-export function readCounts(reader: Reader, result: RunResult): Counts {
-  switch (reader) {
-    case "check":
-      return readCheck(result);
-    case "bun":
-      return readBun(result);
-    case "zig":
-      return readZig(result);
-  }
-}
-
-export function sum(all: readonly Counts[]): Counts {
-  const notes = all.flatMap(({ note }) => (note === null ? [] : [note]));
-  return {
-    passed: all.reduce((total, { passed }) => total + passed, 0),
-    failed: all.reduce((total, { failed }) => total + failed, 0),
-    note: notes.length === 0 ? null : notes.join("; "),
-  };
+/** `zig build test` has no structured reporter, so this reads its summary line. */
+export function zigCounts(result: RunResult): Counts {
+  const summary = /^Build Summary:.* (\d+)\/(\d+) tests passed(?: \((\d+) skipped)?/m.exec(
+    result.text,
+  );
+  if (summary === null) return withExit(null, result);
+  const passed = Number(summary[1]);
+  return withExit(
+    { passed, failed: Number(summary[2]) - passed - Number(summary[3] ?? 0) },
+    result,
+  );
 }

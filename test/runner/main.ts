@@ -1,48 +1,61 @@
-// `bun run test`: everything that a change has to pass.
-//
-//   --only NAME    only this suite; may be repeated
-//   --list         names the suites and runs nothing
-//
-// The last line is `N passed, N failed` over all suites, whatever happened before it.
+// The test runner behind `bun run test`, `test:system`, `test:long` and `check`. The last line of a
+// run is always `N passed, N failed`.
 
+import { availableParallelism } from "node:os";
+import { parseArgs } from "node:util";
 import { say, SetupError, seconds } from "../../release/build/progress.ts";
-import { chosen, runSuites } from "./runner.ts";
-import { suites } from "./suites.ts";
 import { entry, findTools } from "../../release/build/toolchain.ts";
+import { tiers } from "../harness/tier.ts";
+import type { Counts } from "./counts.ts";
+import { selectJobs } from "./jobs.ts";
+import { runJobs } from "./runner.ts";
+import { suites } from "./suites.ts";
 
-function closing(passed: number, failed: number): number {
-  process.stdout.write(`${passed} passed, ${failed} failed\n`);
-  return failed === 0 ? 0 : 1;
-}
+const usage = `usage: bun run test [options] [SUITE | FILE | FOLDER]...
+  --tier NAME  also run this tier: ${tiers.join(", ")}
+  --jobs N     parallel jobs in each of the two pools (default: CPU cores, at most 4)
+  --list       list the suites`;
 
-function onlyOf(args: readonly string[]): readonly string[] {
-  const names: string[] = [];
-  for (let i = 0; i < args.length; i += 2) {
-    const name = args[i + 1];
-    if (args[i] !== "--only" || name === undefined) {
-      throw new SetupError("usage: bun run test [--list] [--only NAME]...");
-    }
-    names.push(...name.split(","));
+function parseOptions() {
+  try {
+    const { values, positionals } = parseArgs({
+      allowPositionals: true,
+      options: {
+        tier: { type: "string", multiple: true, default: ["plain"] },
+        jobs: { type: "string", default: `${Math.min(4, availableParallelism())}` },
+        list: { type: "boolean" },
+        help: { type: "boolean" },
+      },
+    });
+    const unknown = values.tier.find((name) => tiers.every((tier) => tier !== name));
+    if (unknown !== undefined) throw new Error(`unknown tier "${unknown}"`);
+    if (!/^[1-9]\d*$/.test(values.jobs)) throw new Error("--jobs must be a positive integer");
+    return { ...values, filters: positionals };
+  } catch (error) {
+    throw new SetupError(
+      `${error instanceof Error ? error.message : "invalid arguments"}\n${usage}`,
+    );
   }
-  return names;
 }
 
 await entry(async () => {
-  const args = process.argv.slice(2);
-  if (args.includes("--list")) {
-    for (const suite of suites) process.stdout.write(`${suite.name.padEnd(12)} ${suite.what}\n`);
+  const options = parseOptions();
+  if (options.help || options.list) {
+    const lines = suites.map(
+      ({ name, tier, description }) => name.padEnd(20) + tier.padEnd(8) + description,
+    );
+    console.log(options.help ? usage : lines.join("\n"));
     return 0;
   }
   const startMs = performance.now();
-  const selected = chosen(onlyOf(args));
-  if (typeof selected === "string") throw new SetupError(selected);
+  let total: Counts = { passed: 0, failed: 1 };
   try {
-    const { passed, failed } = await runSuites(selected, await findTools());
-    say(`all suites: ${seconds(startMs)}`);
-    return closing(passed, failed);
+    const jobs = selectJobs(suites, options.tier, options.filters);
+    total = await runJobs(jobs, await findTools(), Number(options.jobs));
+    say(`finished in ${seconds(startMs)}`);
   } catch (error) {
-    if (!(error instanceof SetupError)) throw error;
-    say(`error: ${error.message}`);
-    return closing(0, 1);
+    console.error(error instanceof SetupError ? `error: ${error.message}` : error);
   }
+  console.log(`${total.passed} passed, ${total.failed} failed`);
+  return total.failed === 0 ? 0 : 1;
 });

@@ -1,135 +1,116 @@
-// Runs suites one after another and prints a line for each. Two cores are shared by the suite and
-// what it starts, so no second suite runs beside it. Of some suites two files run at a time,
-// each in a lane with ports of its own.
+// Executes jobs and prints one line for each. Full output goes to .cache/test/.
 
-import { mkdirSync } from "node:fs";
+import { existsSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { type Counts, readCounts, sum } from "./counts.ts";
-import { buildLibrary } from "../../release/build/library.ts";
-import { heartbeat, root, run, say, SetupError, seconds } from "../../release/build/progress.ts";
-import { commandsOf, suites, type Suite } from "./suites.ts";
+import { heartbeat, root, run, say, seconds } from "../../release/build/progress.ts";
 import type { Toolchain } from "../../release/build/toolchain.ts";
+import { plainPrograms } from "../harness/tier.ts";
+import { commandCounts, type Counts, junitCounts, zigCounts } from "./counts.ts";
+import { type Job, namePatternOf } from "./jobs.ts";
+import { schedule } from "./scheduler.ts";
 
-const linesShown = 150;
+const failureLinesMax = 150;
+const minuteMs = 60_000;
+/** The binary itself, because the package's wrapper script needs Node. */
+const tsgolint = `node_modules/@oxlint-tsgolint/${process.platform}-${process.arch}/tsgolint`;
 
-/** Without the wrapper script of its package, which needs Node. */
-function tsgolint(): string {
-  const platform = `${process.platform}-${process.arch}`;
-  return join(root, "node_modules", "@oxlint-tsgolint", platform, "tsgolint");
-}
-
-function line(mark: string, suite: Suite, counts: Counts, startMs: number): string {
-  const failed = counts.failed === 0 ? "" : `${counts.failed} failed`;
-  const passed = `${counts.passed} passed`;
-  const note = counts.note === null ? "" : `  (${counts.note})`;
-  return (
-    `${mark.padEnd(5)} ${suite.name.padEnd(11)} ${passed.padStart(12)} ${failed.padStart(10)} ` +
-    `${seconds(startMs).padStart(9)}${note}`
-  );
-}
-
-async function runSuite(suite: Suite, tools: Toolchain): Promise<Counts> {
-  const startMs = performance.now();
-  let passes = 0;
-  const stop = heartbeat(() => `${suite.name}${passes === 0 ? "" : `, ${passes} passed so far`}`);
-  const commands = [...commandsOf(suite, tools).entries()];
-  const logs: string[] = [];
-  const counts: Counts[] = [];
-  const work = async (lane: number): Promise<void> => {
-    for (let next = commands.shift(); next !== undefined; next = commands.shift())
-      await perform(next[0], next[1], lane);
-  };
-  const perform = async (
-    index: number,
-    command: readonly string[],
-    lane: number,
-  ): Promise<void> => {
-    const result = await run(command, {
-      env: {
-        OXLINT_TSGOLINT_PATH: tsgolint(),
-        PYRALOG_ZIG: tools.zig,
-        TEST_LANE: `${lane}`,
-      },
-      limitMs: suite.limitMinutes * 60_000,
-      onText: (text) => {
-        passes += text.split("(pass)").length - 1;
-      },
-    });
-    logs[index] = `$ ${command.join(" ")}\n${result.text.trimEnd()}\n`;
-    counts[index] = readCounts(suite.reader, result);
-  };
-  await Promise.all(suite.paired ? [work(0), work(1)] : [work(0)]);
-  stop();
-  const total = sum(counts);
-  const log = join(root, ".cache", "test", `${suite.name}.log`);
-  await Bun.write(log, logs.join("\n"));
-  if (total.failed > 0) {
-    const failing = logs.filter((_, index) => (counts[index]?.failed ?? 0) > 0).join("\n");
-    const lines = failing.split("\n").filter((each) => !/^\(pass\)|^\s*$/.test(each));
-    if (lines.length > linesShown) say(`(the last ${linesShown} of ${lines.length} lines)`);
-    say(lines.slice(-linesShown).join("\n"));
-    say(`(all of it: ${log.slice(root.length + 1)})`);
-  }
-  say(line(total.failed > 0 ? "FAIL" : "ok", suite, total, startMs));
-  return total;
-}
-
-/** Whether a suite can run; a library that does not compile fails the suites that load it. */
-async function ready(suite: Suite, tools: Toolchain): Promise<boolean> {
-  if (!suite.native) return true;
-  try {
-    await buildLibrary(tools.zig);
-    return true;
-  } catch (error) {
-    if (!(error instanceof SetupError)) throw error;
-    say(`error: ${error.message}`);
-    return false;
+/** Fills `folder`, the PATH of plain tests, with links to the programs they may use. */
+function linkPlainPrograms(folder: string): void {
+  for (const program of plainPrograms) {
+    let path = Bun.which(program);
+    if (path === null) continue;
+    if (program === "python3") {
+      // Version managers install a shim that needs the full PATH.
+      path = Bun.spawnSync([path, "-c", "import sys; print(sys.executable)"]).stdout.toString();
+    }
+    symlinkSync(path.trim(), join(folder, program));
   }
 }
 
-function callsZigBuild({ program, args }: Suite): boolean {
-  return program === "zig" && args[0] === "build";
+function labelOf({ suite, tier, target }: Job): string {
+  return tier === suite.tier ? target : `${target} [${tier}]`;
 }
 
-/**
- * Zig compiles its own build runner when it runs for the first time: minutes of one core. That goes
- * on behind the suites that come before. What goes wrong shows in the suite that needs it.
- */
-async function warmZigBuild(chosen: readonly Suite[], tools: Toolchain): Promise<void> {
-  if (!chosen.some(callsZigBuild)) return;
-  await run([tools.zig, "build", "--list-steps"]);
+function commandOf(job: Job, tools: Toolchain, reportPath: string): readonly string[] {
+  if (job.suite.kind === "command") {
+    const [program, ...args] = job.suite.command.split(" ");
+    return [program === "zig" ? tools.zig : tools.bun, ...args];
+  }
+  const pattern = namePatternOf(job);
+  return [
+    // The timeout only ends a hang. No test may depend on it.
+    ...[tools.bun, "test", `--timeout=${(job.suite.background ? 10 : 3) * minuteMs}`],
+    ...["--reporter=junit", `--reporter-outfile=${reportPath}`],
+    ...(pattern === null ? [] : ["--pass-with-no-tests", `--test-name-pattern=${pattern}`]),
+    `./${job.target}`,
+  ];
 }
 
-/** Runs them all, whatever fails, and returns what they count together. */
-export async function runSuites(chosen: readonly Suite[], tools: Toolchain): Promise<Counts> {
-  mkdirSync(join(root, ".cache", "test"), { recursive: true });
-  const warm = warmZigBuild(chosen, tools);
-  const counts: Counts[] = [];
-  for (const suite of chosen) {
+/** Runs one job. `lane` of `lanes` selects a port range that no concurrent job uses. */
+export async function runJob(
+  job: Job,
+  tools: Toolchain,
+  { lane, lanes, plainPath }: { lane: number; lanes: number; plainPath: string },
+): Promise<Counts & { readonly output: string }> {
+  const { suite, tier } = job;
+  const reportPath = join(tmpdir(), `pyralog-junit-${crypto.randomUUID()}.xml`);
+  const command = commandOf(job, tools, reportPath);
+  const result = await run(suite.background ? ["nice", "-n", "5", ...command] : command, {
+    env: {
+      OXLINT_TSGOLINT_PATH: join(root, tsgolint),
+      PYRALOG_ZIG: tools.zig,
+      TEST_TIER: tier,
+      TEST_LANE: `${lane}`,
+      TEST_LANES: `${lanes}`,
+      ...(tier === "plain" && suite.kind === "files" && { PATH: plainPath }),
+    },
+    limitMs: (tier === "long" ? 240 : 30) * minuteMs,
+  });
+  const output = `$ ${command.join(" ")}\n${result.text}`;
+  if (suite.kind === "command") {
+    const count = suite.command.startsWith("zig build test") ? zigCounts : commandCounts;
+    return { ...count(result), output };
+  }
+  const report = existsSync(reportPath) ? readFileSync(reportPath, "utf8") : null;
+  rmSync(reportPath, { force: true });
+  return { ...junitCounts(report, result), output };
+}
+
+/** Runs all jobs, continuing after failures, and returns the totals. */
+export async function runJobs(
+  jobs: readonly Job[],
+  tools: Toolchain,
+  width: number,
+): Promise<Counts> {
+  const plainPath = mkdtempSync(join(tmpdir(), "pyralog-path-"));
+  process.on("exit", () => rmSync(plainPath, { recursive: true }));
+  linkPlainPrograms(plainPath);
+  const total = { passed: 0, failed: 0 };
+  const failures = new Map<Job, string>();
+  const running = new Set<Job>();
+  const stopHeartbeat = heartbeat(() => `running ${[...running].map(labelOf).join(", ")}`);
+  await schedule(jobs, width, async (job, lane) => {
     const startMs = performance.now();
-    if (!(await ready(suite, tools))) {
-      const unbuilt = { passed: 0, failed: 1, note: "the storage library does not build" };
-      say(line("FAIL", suite, unbuilt, startMs));
-      counts.push(unbuilt);
-      continue;
-    }
-    if (callsZigBuild(suite)) {
-      const stop = heartbeat(() => "zig's own build runner");
-      await warm;
-      stop();
-    }
-    counts.push(await runSuite(suite, tools));
-  }
-  await warm;
-  return sum(counts);
-}
-
-/** The suites that `--only` names, in the order of the table; an unknown name is returned as text. */
-export function chosen(names: readonly string[]): readonly Suite[] | string {
-  const all = suites;
-  const unknown = names.find((name) => all.every((suite) => suite.name !== name));
-  if (unknown !== undefined) {
-    return `there is no suite "${unknown}"; there are: ${all.map(({ name }) => name).join(" ")}`;
-  }
-  return names.length === 0 ? all : all.filter(({ name }) => names.includes(name));
+    const blocker = [...failures.keys()].find(({ suite }) => job.suite.needs?.includes(suite.name));
+    running.add(job);
+    const { passed, failed, note, output } =
+      blocker === undefined
+        ? await runJob(job, tools, { lane, lanes: 2 * width, plainPath })
+        : { passed: 0, failed: 1, note: `not run because ${blocker.target} failed`, output: "" };
+    running.delete(job);
+    total.passed += passed;
+    total.failed += failed;
+    const log = `.cache/test/${job.tier}/${job.target}.log`;
+    await Bun.write(join(root, log), output);
+    const line = `${seconds(startMs).padStart(8)} ${`${passed}`.padStart(4)} passed  ${labelOf(job)}`;
+    if (failed === 0) return say(`ok   ${line}`);
+    const failure = `FAIL ${line}: ${note ?? `${failed} failed`} (${log})`;
+    failures.set(job, failure);
+    const details = output.split("\n").filter((text) => text !== "" && !text.startsWith("(pass)"));
+    say([...details.slice(-failureLinesMax), failure].join("\n"));
+  });
+  stopHeartbeat();
+  if (failures.size > 0) say(["", "Failures:", ...failures.values()].join("\n"));
+  return total;
 }

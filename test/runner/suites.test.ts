@@ -1,39 +1,56 @@
-// The table of suites covers the tree: no test file is forgotten, none runs twice.
-
 import { expect, test } from "bun:test";
-import { commandsOf, filesOf, suites } from "./suites.ts";
+import { existsSync } from "node:fs";
+import { scripts } from "../../package.json" with { type: "json" };
+import { tiers } from "../harness/tier.ts";
+import { filesOf, type Job, selectJobs } from "./jobs.ts";
+import { schedule } from "./scheduler.ts";
+import { suites } from "./suites.ts";
 
-const tools = { bun: "bun", zig: "zig" };
-
-test("release: every test file belongs to exactly one suite", () => {
-  const claims = new Map<string, string[]>();
-  for (const suite of suites.filter(({ program }) => program === "tests")) {
-    for (const file of filesOf(suite.args)) {
-      claims.set(file, [...(claims.get(file) ?? []), suite.name]);
-    }
-  }
-  const all = filesOf(["{src,proto,test,bench,release}/**/*.test.ts"]);
-  const wrong = all.filter((file) => claims.get(file)?.length !== 1);
-  const words = wrong.map((file) => `${file}: in ${claims.get(file)?.join(" and ") ?? "no suite"}`);
-  expect(words).toEqual([]);
+test("runner: every test file belongs to exactly one suite", () => {
+  const claimed = suites.flatMap((suite) =>
+    suite.kind === "files" ? filesOf(suite.patterns) : [],
+  );
+  expect(claimed.sort()).toEqual([...filesOf(["{src,proto,test,bench,release}/**/*.test.ts"])]);
 });
 
-test("runner: a pattern that matches no file is an error", () => {
+test("runner: a pattern or filter that matches nothing is an error", () => {
   expect(() => filesOf(["test/*.test.ts", "test/moved/*.test.ts"])).toThrow("test/moved");
+  expect(() => selectJobs(suites, ["plain"], ["chaos"])).toThrow("matches no plain test");
 });
 
-test("release: suites have names of their own and something to run", () => {
-  const names = suites.map(({ name }) => name);
-  expect(new Set(names).size).toBe(names.length);
+test("runner: suites have unique names, need only earlier suites, and run scripts that exist", () => {
+  const earlier: string[] = [];
   for (const suite of suites) {
-    expect(commandsOf(suite, tools).flat().length).toBeGreaterThan(1);
+    expect(earlier).not.toContain(suite.name);
+    for (const name of suite.needs ?? []) expect(earlier).toContain(name);
+    earlier.push(suite.name);
+    if (suite.kind !== "command") continue;
+    const [program, path = "", script = ""] = suite.command.split(" ");
+    if (path === "run") expect(Object.keys(scripts)).toContain(script);
+    else if (program === "bun") expect(path).toSatisfy(existsSync);
   }
 });
 
-test("release: files of native suites run in processes of their own", () => {
-  const native = suites.find(({ name }) => name === "native");
-  if (native === undefined) throw new Error("there is no suite of native tests");
-  const commands = commandsOf(native, tools);
-  expect(commands.length).toBe(filesOf(native.args).length);
-  expect(commands.every((command) => command.length === 4)).toBe(true);
+test("runner: selecting a file also selects the setup it needs, transitively", () => {
+  const jobs = selectJobs(suites, ["plain"], ["./bench/main.test.ts"]);
+  expect(jobs.map(({ target }) => target)).toEqual(["library", "build", "bench/main.test.ts"]);
+});
+
+test("runner: the scheduler fills both pools and honors needs, locks and lanes", async () => {
+  const jobs = selectJobs(suites, tiers, []);
+  const running = new Map<number, Job>();
+  const finished: string[] = [];
+  let runningMax = 0;
+  await schedule(jobs, 2, async (job, lane) => {
+    const { name, needs = [], lock } = job.suite;
+    expect(running.has(lane)).toBe(false);
+    for (const need of needs) expect(finished).toContain(need);
+    if (lock) expect([...running.values()].map(({ suite }) => suite.lock)).not.toContain(lock);
+    runningMax = Math.max(runningMax, running.set(lane, job).size);
+    await Bun.sleep(job.target.length % 3);
+    running.delete(lane);
+    finished.push(name);
+  });
+  expect(finished).toHaveLength(jobs.length);
+  expect(runningMax).toBe(4);
 });

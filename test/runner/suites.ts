@@ -1,168 +1,129 @@
-// Every suite of `bun run test`, once, in order of cost. What a suite needs beyond Bun and Zig, its
-// own recipe installs or names.
+// The table of test suites. Suites start in table order, so the slowest come first.
 
-import { Glob } from "bun";
-import type { Reader } from "./counts.ts";
-import { root, SetupError } from "../../release/build/progress.ts";
-import type { Toolchain } from "../../release/build/toolchain.ts";
+import type { Tier } from "../harness/tier.ts";
 
-/** `script` = Bun runs a file, `tests` = `bun test` over the files that the patterns name. */
-type Program = "script" | "zig" | "tests";
-
-export interface Suite {
+interface SuiteOptions {
   readonly name: string;
-  readonly what: string;
-  readonly program: Program;
-  readonly reader: Reader;
-  /** Arguments of the program; patterns of files for `tests`. */
-  readonly args: readonly string[];
-  /** A process for each file: a crash of native code ends its process without a count. */
-  readonly apart: boolean;
-  /** Its processes wait a lot, or use one core each: two run at a time. */
-  readonly paired: boolean;
-  /** Needs the storage library, which is built first where its sources have changed. */
-  readonly native: boolean;
-  /** Part of `bun run check`, the quick half that is run while writing. */
-  readonly quick: boolean;
-  /** Of one process. */
-  readonly limitMinutes: number;
+  readonly description: string;
+  /**
+   * `setup` steps run only when a selected suite needs them. A single test overrides the tier of
+   * its suite with `[system]` or `[long]` in its name.
+   */
+  readonly tier: Tier | "setup";
+  /** Earlier suites that must pass before this one starts. */
+  readonly needs?: readonly string[];
+  /** CPU-bound and independent of timing: runs at low priority while other tests wait on I/O. */
+  readonly background?: true;
+  /** Jobs that name the same lock never run at the same time. */
+  readonly lock?: "machine" | "cluster";
 }
 
-type Options = Partial<
-  Pick<Suite, "reader" | "apart" | "paired" | "native" | "quick" | "limitMinutes">
->;
+export type Suite = SuiteOptions &
+  (
+    | { readonly kind: "files"; readonly patterns: readonly string[] }
+    | { readonly kind: "command"; readonly command: string }
+  );
 
-function suite(
-  name: string,
-  what: string,
-  program: Program,
-  args: readonly string[],
-  options: Options = {},
-): Suite {
-  const reader = program === "tests" ? "bun" : "check";
-  const off = { apart: false, paired: false, native: false, quick: false } as const;
-  const defaults = { ...off, reader, limitMinutes: 10 } as const;
-  return { name, what, program, args, ...defaults, ...options };
+type Scheduling = Pick<SuiteOptions, "needs" | "background" | "lock">;
+
+function suitesOf(tier: Suite["tier"]) {
+  return {
+    /** Runs `bun test` on each test file in `paths` (folders or globs, separated by spaces). */
+    files: (name: string, description: string, paths: string, options?: Scheduling): Suite => {
+      const patterns = paths
+        .split(" ")
+        .map((path) => (path.endsWith(".ts") ? path : `${path}/**/*.test.ts`));
+      return { kind: "files", tier, name, description, patterns, ...options };
+    },
+    /** Runs one `bun` or `zig` command, split at spaces. */
+    command: (name: string, description: string, command: string, options?: Scheduling): Suite => {
+      return { kind: "command", tier, name, description, command, ...options };
+    },
+  };
 }
 
-const quick: Options = { quick: true };
-const native: Options = { native: true, apart: true };
-const paired: Options = { apart: true, paired: true };
-const pairedNative: Options = { ...native, ...paired };
-const biome = ["node_modules/@biomejs/biome/bin/biome", "format", "--reporter=summary"];
-const oxlint = ["node_modules/oxlint/bin/oxlint", "--type-aware", "--quiet"];
-const pure = ["src/base", "src/core", "src/wire", "src/cli", "src/client", "proto", "test/runner"];
-const impure = ["src/storage", "src/server"];
+const setup = suitesOf("setup");
+const plain = suitesOf("plain");
+const system = suitesOf("system");
+const long = suitesOf("long");
 
-function below(...folders: string[]): readonly string[] {
-  return folders.map((folder) => `${folder}/**/*.test.ts`);
-}
+const background = { background: true } as const;
+const library = { needs: ["library"] };
+const executable = { needs: ["build"] };
+const zigBuild = { needs: ["zig-build"], ...background };
+/** A new mount namespace copies the loop mounts of other tests and keeps them from unmounting. */
+const machine = { ...executable, lock: "machine" } as const;
+const prepare = "bun test/runner/prepare.ts";
 
 export const suites: readonly Suite[] = [
-  suite("format", "layout of the sources (biome)", "script", biome, quick),
-  suite("lint", "lint with types (oxlint)", "script", oxlint, quick),
-  suite("types", "types (tsc)", "script", ["node_modules/typescript/bin/tsc"], quick),
-  suite("zig-format", "layout of Zig", "zig", ["fmt", "--check", "zig", "build.zig"], quick),
-  suite(
-    "laws",
-    "house laws: rooms, purity, words",
-    "tests",
-    ["test/*.test.ts", "test/tidy/*.test.ts"],
-    quick,
+  setup.command("library", "the native library", `${prepare} library`),
+  setup.command("build", "dist/pyralog", "bun release/build/build.ts", library),
+  setup.command("zig-build", "Zig's build runner", "zig build --list-steps", background),
+  setup.command("kafka-jars", "Apache Kafka", `${prepare} kafka`),
+  setup.command("confluent", "librdkafka and its tests", `${prepare} confluent`, background),
+  setup.command(
+    "archive",
+    "the release archive",
+    `bun run release linux-${process.arch}`,
+    zigBuild,
   ),
-  suite("unit", "pure rooms and tools", "tests", below(...pure), quick),
-  suite("native", "rooms around the Zig library", "tests", below(...impure), {
-    ...native,
-    quick: true,
+
+  plain.command("format", "biome", "bun node_modules/@biomejs/biome/bin/biome format"),
+  plain.command("lint", "oxlint", "bun node_modules/oxlint/bin/oxlint --type-aware --quiet"),
+  plain.command("types", "tsc", "bun node_modules/typescript/bin/tsc"),
+  plain.command("zig-format", "zig fmt", "zig fmt --check zig build.zig"),
+  plain.files("tidy", "imports, purity and wording", "test/tidy.test.ts test/tidy"),
+  plain.command("rpc", "generated RPC code is current", "bun run rpc --check"),
+
+  plain.command("zig", "Zig unit tests", "zig build test --summary all", zigBuild),
+  plain.files("sim", "simulators", "test/sim", { ...library, ...background }),
+  plain.files("engine", "planted bugs, Zig against TypeScript", "test/engine test/zig", {
+    ...library,
+    ...background,
   }),
-  suite("wire", "codecs against their oracle", "tests", below("test/wire")),
-  suite("broker", "broker and control node on disks in memory", "tests", below("test/broker")),
-  suite("sim", "simulator", "tests", below("test/sim"), paired),
-  suite("order", "bugs of order, planted in the storage engine", "tests", below("test/engine"), {
-    limitMinutes: 30,
+  plain.files("broker", "broker on in-memory disks", "test/broker", { ...library, ...background }),
+  plain.files("wire", "protocol codecs", "test/wire", { ...library, ...background }),
+  plain.command("abi", "generated ABI files are current", "bun run abi --check", zigBuild),
+  plain.files("toolchain", "flags of build.zig", "test/toolchain", zigBuild),
+
+  system.files("chaos", "power loss, kill -9 and full disks", "test/chaos", machine),
+  system.files("conformance", "Apache Kafka and third-party clients", "test/conformance", {
+    needs: ["build", "kafka-jars", "confluent"],
   }),
-  suite("fuzz", "bad bytes at every door", "tests", below("test/fuzz"), native),
-  suite("bench", "arithmetic and harness of the benches", "tests", below("bench")),
-  suite("zig", "storage engine", "zig", ["build", "test", "--summary", "all"], {
-    reader: "zig",
-    quick: true,
-    limitMinutes: 20,
+  plain.files("cluster", "multi-node clusters", "test/cluster", { ...executable, lock: "cluster" }),
+  plain.files("bench", "benchmark harness", "bench", executable),
+  plain.files("e2e", "Kafka protocol against the executable", "test/e2e", executable),
+  plain.files("http", "HTTP and RPC APIs", "test/http", executable),
+  plain.files("cli", "command line", "test/cli", executable),
+  plain.files("client", "client library", "test/client", executable),
+  plain.files("fuzz", "malformed input", "test/fuzz", executable),
+  plain.files("server", "startup, shutdown, reload and TLS", "test/server", executable),
+  system.files("release", "archive and packaging", "test/release", {
+    ...machine,
+    needs: ["archive"],
   }),
-  suite(
-    "abi",
-    "generated faces of the ABI are fresh",
-    "script",
-    ["release/codegen/abi.ts", "--check"],
-    quick,
-  ),
-  suite(
-    "rpc",
-    "generated messages of the RPC service are fresh",
-    "script",
-    ["release/codegen/rpc.ts", "--check"],
-    quick,
-  ),
-  suite("toolchain", "flags of build.zig", "tests", below("test/toolchain")),
-  suite("engine", "Zig and TypeScript against each other", "tests", below("test/zig"), native),
-  suite("server", "server and store together", "tests", below("test/server"), native),
-  suite("build", "dist/pyralog, which the rest runs", "script", ["release/build/build.ts"], {
-    native: true,
+  system.command("counts", "instruction and system call counts", "bun run bench counts", {
+    needs: ["build", "zig-build"],
   }),
-  suite(
-    "counts",
-    "instructions and system calls against bench/counts.json",
-    "script",
-    ["bench/main.ts", "counts"],
-    { native: true },
-  ),
-  suite("client", "the client library and a node", "tests", below("test/client"), pairedNative),
-  suite("cli", "the command line and a node", "tests", below("test/cli"), pairedNative),
-  suite("vectors", "bytes of other encoders", "tests", below("test/conformance/vectors")),
-  suite("clients", "real clients", "tests", below("test/conformance/clients"), {
-    ...pairedNative,
-    limitMinutes: 20,
+  plain.files("unit", "tests next to the code", "src proto test/runner test/harness", library),
+
+  long.command("long-sim", "2,000 simulator seeds", "bun run sim --seeds 2000", {
+    ...library,
+    ...background,
   }),
-  suite("librdkafka", "librdkafka's suite", "tests", below("test/conformance/librdkafka"), {
-    limitMinutes: 20,
+  long.command("long-fuzz-zig", "Zig parsers", "bun test/fuzz/zig.ts", zigBuild),
+  long.command("long-fuzz-wire", "protocol codecs", "bun run fuzz", library),
+  long.command("long-fuzz-requests", "requests in process", "bun test/fuzz/requests.ts", library),
+  long.command("long-fuzz-live", "requests over sockets", "bun test/fuzz/live.ts", executable),
+  long.command("long-openapi", "generated HTTP requests", "bun run openapi", executable),
+  long.command("long-librdkafka", "all librdkafka test classes", "bun run conformance", {
+    needs: ["build", "kafka-jars", "confluent"],
   }),
-  suite("http", "HTTP API over real sockets", "tests", below("test/http"), pairedNative),
-  suite("e2e", "the executable as a user runs it", "tests", below("test/e2e"), pairedNative),
-  suite("cluster", "several nodes as real processes", "tests", below("test/cluster"), native),
-  suite("archive", "the archive for this machine", "script", [
-    "release/release.ts",
-    `linux-${process.arch}`,
-  ]),
-  suite("release", "the archive as a stranger uses it", "tests", below("test/release")),
-  suite("chaos", "power cuts, kills and full disks", "tests", below("test/chaos"), {
-    ...native,
-    limitMinutes: 15,
-  }),
+  long.command("long-flips", "2,000 bit flips", "bun test/chaos/flips.ts", library),
+  long.command("long-powercut", "40 power losses", "bun run powercut", machine),
+  long.command("long-kill", "50 kills", "bun test/chaos/kill9.ts", machine),
+  long.command("long-full-disk", "20 full disks", "bun test/chaos/full.ts", machine),
+  long.command("long-cluster", "cluster faults", "bun test/chaos/cluster.ts", machine),
+  long.command("long-soak", "15 minutes of steady load", "bun test/chaos/soak.ts", machine),
+  long.command("long-hostile", "10,000 hostile clients", "bun test/chaos/hostile.ts", machine),
 ];
-
-/** Timing decides no test: the limit is for one that hangs, on a machine that is busy. */
-const testLimit = "--timeout=120000";
-
-/** Returns the matching files, sorted. Throws if a pattern matches none, so a move cannot drop tests. */
-export function filesOf(patterns: readonly string[]): readonly string[] {
-  const found = patterns.flatMap((pattern) => {
-    const files = [...new Glob(pattern).scanSync(root)];
-    if (files.length === 0) throw new SetupError(`no test file matches ${pattern}`);
-    return files;
-  });
-  return [...new Set(found)].sort();
-}
-
-/** Each command is a process of its own; their counts add up. */
-export function commandsOf(of: Suite, tools: Toolchain): readonly (readonly string[])[] {
-  switch (of.program) {
-    case "script":
-      return [[tools.bun, ...of.args]];
-    case "zig":
-      return [[tools.zig, ...of.args]];
-    case "tests": {
-      const files = filesOf(of.args).map((file) => `./${file}`);
-      const groups = of.apart ? files.map((file) => [file]) : [files];
-      return groups.map((group) => [tools.bun, "test", testLimit, ...group]);
-    }
-  }
-}

@@ -88,7 +88,7 @@ test(
 );
 
 test(
-  "server: a directory that cannot be written is refused, and stays as it is",
+  "[system] server: a directory that cannot be written is refused, and stays as it is",
   async () => {
     const path = await made("readonly");
     let around: Around = {};
@@ -193,7 +193,7 @@ function record(text: string): Buffer {
 }
 
 test(
-  "server: a failed sync ends the process, acknowledges nothing more, and loses nothing before it",
+  "[system] server: a failed sync ends the process, acknowledges nothing more, and loses nothing before it",
   async () => {
     const path = join(folder, "failing");
     mkdirSync(path);

@@ -48,7 +48,7 @@ afterAll(async () => {
   removeScratchDir(folder);
 });
 
-test("server: kcat produces and consumes over SSL, and the command line with it", async () => {
+test("[system] server: kcat produces and consumes over SSL, and the command line with it", async () => {
   const { address } = node.server;
   await kcat(address, [...trusting(first), "-P", "-t", "t"], "hello\n");
   const read = await kcat(address, [...trusting(first), "-C", "-t", "t", "-e", "-q"]);
@@ -57,7 +57,7 @@ test("server: kcat produces and consumes over SSL, and the command line with it"
   expect(told).toMatchObject({ code: 0, out: "hello\n" });
 });
 
-test("server: the command line says how TLS is spoken with the node", async () => {
+test("[system] server: the command line says how TLS is spoken with the node", async () => {
   const list = ["topic", "list", "-b", node.server.address];
   const plain = await cli(list);
   expect([plain.code, plain.err]).toEqual([
@@ -75,7 +75,7 @@ test("server: the command line says how TLS is spoken with the node", async () =
   }
 });
 
-test("server: curl gets HTTP/2 and HTTP/1.1 by ALPN on the same port", async () => {
+test("[system] server: curl gets HTTP/2 and HTTP/1.1 by ALPN on the same port", async () => {
   const url = `${node.base()}/v1/cluster`;
   expect(url).toStartWith("https://");
   const h2 = await curl(["--cacert", first.cert, url]);
@@ -95,7 +95,7 @@ function handshake(args: readonly string[], address = node.server.address): numb
   return Bun.spawnSync([...command, ...at, ...args], { stdin: "ignore" }).exitCode;
 }
 
-test("server: who speaks no TLS, an old one or trusts another authority gets no answer", async () => {
+test("[system] server: who speaks no TLS, an old one or trusts another authority gets no answer", async () => {
   expect(handshake(["-tls1_2"])).toBe(0);
   expect(handshake(["-tls1_3"])).toBe(0);
   expect(handshake(["-tls1_1", "-cipher", "ALL:@SECLEVEL=0"])).not.toBe(0);
@@ -110,7 +110,7 @@ test("server: who speaks no TLS, an old one or trusts another authority gets no 
   expect((await rejectionOf(createTopic(plain, "plain"))).message).toContain("closed");
 });
 
-test("server: SIGHUP replaces the certificates, and nobody is cut off", async () => {
+test("[system] server: SIGHUP replaces the certificates, and nobody is cut off", async () => {
   const url = `${node.base()}/v1/topics/t/records`;
   const before = await Connection.open(node.server.address, readFileSync(first.cert, "utf8"));
   expect((await createTopic(before, "before")).error).toBe(0);
@@ -148,7 +148,7 @@ test("server: SIGHUP replaces the certificates, and nobody is cut off", async ()
   before.close();
 });
 
-test("server: a pair that does not fit is refused at SIGHUP, and the node goes on", async () => {
+test("[system] server: a pair that does not fit is refused at SIGHUP, and the node goes on", async () => {
   copyFileSync(first.key, shown.key);
   process.kill(node.server.pid, "SIGHUP");
   await until("the pair is refused", () => node.server.logTail().includes("reload-refused"));
@@ -157,7 +157,7 @@ test("server: a pair that does not fit is refused at SIGHUP, and the node goes o
   expect(status).toBe("200");
 });
 
-test("server: what is no pair is told apart, and beyond this machine a good one is enough", async () => {
+test("[system] server: what is no pair is told apart, and beyond this machine a good one is enough", async () => {
   const text = (path: string) => readFileSync(path, "utf8");
   const [cert, key, other] = [text(first.cert), text(first.key), text(second.key)];
   expect(certificatesProblem({ cert, key, clientCa: null })).toBeNull();
@@ -174,7 +174,7 @@ test("server: what is no pair is told apart, and beyond this machine a good one 
   expect(checked).toMatchObject({ code: 0, err: "the configuration is good\n" });
 });
 
-test("server: with client_ca only clients of that authority get in", async () => {
+test("[system] server: with client_ca only clients of that authority get in", async () => {
   const authority = makePair(folder, "authority");
   const friend = makePair(folder, "friend", authority);
   show(first);

@@ -2,6 +2,7 @@
 // on an address of its own, so a rule of the packet filter can name who sends and to whom. It all
 // happens in a network namespace that ends with the process.
 
+import { needRoot } from "../../harness/tier.ts";
 import { needTool, run } from "../../harness/tools.ts";
 
 const table = "chaos";
@@ -25,8 +26,7 @@ const verdicts: Readonly<Record<Harm, string>> = {
  * code. Returns there.
  */
 export async function enterNamespace(): Promise<void> {
-  if (process.getuid?.() !== 0)
-    throw new Error("faults of the network need root: they filter packets in a namespace");
+  needRoot("filter packets in a network namespace");
   needTool("nft", "nftables");
   if (process.env["CHAOS_NAMESPACE"] === "1") {
     run([needTool("ip", "iproute2"), "link", "set", "lo", "up"], ".");
