@@ -138,7 +138,7 @@ export const offsetOrAbsent = leaf<Offset | None | null>("int64", "null-at-max")
 export const leaderEpoch = int32.as<LeaderEpoch | None>();
 export const nodeId = int32.as<NodeId | None>();
 export const partitionIndex = int32.as<PartitionIndex>();
-export const producerId = int64.as<ProducerId | None>();
+export const producerId = int64Saturated.as<ProducerId | None>();
 
 export type Fields = Readonly<Record<string, Field<unknown>>>;
 export type Struct<F extends Fields> = { readonly [K in keyof F]: F[K]["type"] };

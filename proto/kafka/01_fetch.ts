@@ -9,7 +9,7 @@ import {
   array,
   int16,
   int32,
-  int64,
+  int64Saturated,
   int8,
   leaderEpoch,
   nodeId,
@@ -36,7 +36,7 @@ export const Fetch = api("Fetch", {
     replicaState: struct({
       /** -1: a consumer. */
       replicaId: nodeId.default(-1),
-      replicaEpoch: int64.default(-1),
+      replicaEpoch: int64Saturated.default(-1),
     })
       .since(15)
       .tag(1),
@@ -65,7 +65,7 @@ export const Fetch = api("Fetch", {
         /** Epoch of the last record that the client has, for truncation; -1 = none. */
         lastFetchedEpoch: leaderEpoch.since(12).default(-1),
         /** Log start of the replica that asks; -1 from a consumer. */
-        logStartOffset: offset.since(5).default(-1).ignorable(),
+        logStartOffset: offsetSaturated.since(5).default(-1).ignorable(),
         /** Limit for this partition; the first batch may exceed it (KIP-74). */
         partitionMaxBytes: int32,
         /** Directory of the replica that asks. */

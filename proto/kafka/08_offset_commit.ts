@@ -8,9 +8,9 @@ import {
   array,
   int16,
   int32,
-  int64,
+  int64Saturated,
   leaderEpoch,
-  offset,
+  offsetSaturated,
   partitionIndex,
   string,
   uuid,
@@ -28,14 +28,14 @@ export const OffsetCommit = api("OffsetCommit", {
     /** Null: not a static member. */
     groupInstanceId: string.since(7).nullable(7),
     /** How long to keep the offsets; -1 = the broker's setting. */
-    retentionTimeMs: int64.since(2).until(4).default(-1).ignorable(),
+    retentionTimeMs: int64Saturated.since(2).until(4).default(-1).ignorable(),
     topics: array({
       name: string.until(9).ignorable(),
       topicId: uuid.since(10).ignorable(),
       partitions: array({
         partitionIndex,
         /** The next offset that the group will read. */
-        committedOffset: offset,
+        committedOffset: offsetSaturated,
         /** Epoch of the last record read; -1 = unknown. */
         committedLeaderEpoch: leaderEpoch.since(6).default(-1).ignorable(),
         /** Free text of the client, at most 4096 bytes. */

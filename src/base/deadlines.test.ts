@@ -2,32 +2,47 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { Deadlines } from "./deadlines.ts";
 
-test("base: every deadline fires once, not before its time and not after the next tick behind it", () => {
+test("deadlines: an entry expires once, at its latest deadline, unless it is canceled", () => {
+  const operation = fc.record({
+    kind: fc.constantFrom("set", "cancel", "advance"),
+    entry: fc.nat(8),
+    ms: fc.oneof(fc.nat(40), fc.nat(20_000)),
+  });
   fc.assert(
-    fc.property(
-      fc.array(
-        fc.record({ deadline: fc.integer({ min: 0, max: 5000 }), cancelled: fc.boolean() }),
-        { maxLength: 200 },
-      ),
-      fc.array(fc.integer({ min: 1, max: 900 }), { minLength: 1, maxLength: 40 }),
-      (wanted, jumps) => {
-        const deadlines = new Deadlines<{ deadline: number; cancelled: boolean }>();
-        for (const timed of wanted) deadlines.add(timed.deadline, timed);
-        const fired = new Set<object>();
-        let now = 0;
-        for (const jump of [...jumps, 6000]) {
-          now += jump;
-          deadlines.advance(now, (timed) => {
-            expect(fired.has(timed)).toBe(false);
-            expect(timed.deadline).toBeLessThanOrEqual(now);
-            fired.add(timed);
+    fc.property(fc.array(operation, { maxLength: 200, size: "max" }), (operations) => {
+      const deadlines = new Deadlines<number>();
+      const model = new Map<number, number>();
+      let now = 0;
+      for (const { kind, entry, ms } of operations) {
+        if (kind === "set") {
+          deadlines.set(entry, now + ms);
+          model.set(entry, now + ms);
+        } else if (kind === "cancel") {
+          deadlines.cancel(entry);
+          model.delete(entry);
+        } else {
+          now += ms;
+          deadlines.advance(now, (expired) => {
+            expect(model.get(expired)).toBeLessThanOrEqual(now);
+            model.delete(expired);
           });
-          for (const timed of wanted) {
-            if (!timed.cancelled && timed.deadline <= now - 20) expect(fired.has(timed)).toBe(true);
-          }
+          for (const deadline of model.values()) expect(deadline).toBeGreaterThan(now - 10);
         }
-        for (const timed of wanted) expect(fired.has(timed)).toBe(!timed.cancelled);
-      },
-    ),
+        expect(deadlines.size).toBe(model.size);
+      }
+    }),
   );
+});
+
+test("deadlines: an expiring entry can set itself again and cancel another in its bucket", () => {
+  const deadlines = new Deadlines<string>();
+  const expired: string[] = [];
+  for (const entry of ["a", "b"]) deadlines.set(entry, 100);
+  for (const now of [100, 150, 200])
+    deadlines.advance(now, (entry) => {
+      expired.push(`${entry}@${now}`);
+      deadlines.cancel("b");
+      deadlines.set("a", now + 100);
+    });
+  expect(expired).toEqual(["a@100", "a@200"]);
 });

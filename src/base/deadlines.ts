@@ -1,49 +1,58 @@
-// Deadlines on a hashed wheel: adding and cancelling are O(1), and a tick touches only what is due.
+// A hashed timer wheel. Setting and canceling a deadline are O(1), a tick visits only what is due,
+// and the wheel keeps no reference to a canceled entry.
 
 import { assert } from "./assert.ts";
 
-/** Anything with a deadline. `cancelled` is set by its owner instead of a removal. */
-export interface Timed {
-  cancelled: boolean;
-}
-
-/** Width of one bucket in ms: the period of a tick. */
+/** Width of one bucket: the tick interval. */
 const bucketMs = 10;
 
-export class Deadlines<T extends Timed> {
-  readonly #buckets = new Map<number, T[]>();
-  #bucket = 0;
+export class Deadlines<T> {
+  readonly #buckets = new Map<number, Set<T>>();
+  readonly #bucketByEntry = new Map<T, number>();
+  /** The last bucket that expired. */
+  #current = 0;
 
-  /** `deadline` in the milliseconds of `advance`; one in the past is due at the next advance. */
-  add(deadline: number, timed: T): void {
-    assert(Number.isFinite(deadline), "a deadline is finite");
-    const bucket = Math.max(Math.ceil(deadline / bucketMs), this.#bucket + 1);
-    const list = this.#buckets.get(bucket);
-    if (list === undefined) this.#buckets.set(bucket, [timed]);
-    else list.push(timed);
+  get size(): number {
+    return this.#bucketByEntry.size;
   }
 
-  /** Calls `due` for everything whose deadline has passed and that is not cancelled. */
-  advance(now: number, due: (timed: T) => void): void {
+  /** Sets or moves a deadline, in monotonic ms. One in the past expires with the next bucket. */
+  set(entry: T, deadline: number): void {
+    assert(Number.isFinite(deadline), "deadline must be finite");
+    this.cancel(entry);
+    const bucket = Math.max(Math.ceil(deadline / bucketMs), this.#current + 1);
+    this.#bucketByEntry.set(entry, bucket);
+    this.#buckets.set(bucket, (this.#buckets.get(bucket) ?? new Set<T>()).add(entry));
+  }
+
+  cancel(entry: T): void {
+    const bucket = this.#bucketByEntry.get(entry);
+    if (bucket === undefined) return;
+    this.#bucketByEntry.delete(entry);
+    const entries = this.#buckets.get(bucket);
+    assert(entries?.delete(entry) === true, "entry must be in its bucket");
+    if (entries.size === 0) this.#buckets.delete(bucket);
+  }
+
+  /** Removes each entry that is due and passes it to `expire`, which may set and cancel deadlines. */
+  advance(now: number, expire: (entry: T) => void): void {
     const target = Math.floor(now / bucketMs);
-    if (target - this.#bucket > this.#buckets.size) {
-      // A long jump (the first tick, a stalled process): visit the buckets, not the milliseconds.
-      const late = [...this.#buckets.keys()].filter((bucket) => bucket <= target);
-      late.sort((a, b) => a - b);
-      this.#bucket = target;
-      for (const bucket of late) this.#fire(bucket, due);
-      return;
+    if (target - this.#current > this.#buckets.size) {
+      // After a long jump (the first tick, a stall), visit only the buckets that exist.
+      const due = [...this.#buckets.keys()].filter((bucket) => bucket <= target);
+      this.#current = target;
+      for (const bucket of due.sort((a, b) => a - b)) this.#expire(bucket, expire);
     }
-    while (this.#bucket < target) {
-      this.#bucket += 1;
-      this.#fire(this.#bucket, due);
+    while (this.#current < target) {
+      this.#current += 1;
+      this.#expire(this.#current, expire);
     }
   }
 
-  #fire(bucket: number, due: (timed: T) => void): void {
-    const list = this.#buckets.get(bucket);
-    if (list === undefined) return;
-    this.#buckets.delete(bucket);
-    for (const timed of list) if (!timed.cancelled) due(timed);
+  #expire(bucket: number, expire: (entry: T) => void): void {
+    for (const entry of this.#buckets.get(bucket) ?? []) {
+      this.cancel(entry);
+      expire(entry);
+    }
   }
 }

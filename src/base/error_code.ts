@@ -86,3 +86,11 @@ export const ErrorCode = {
 } as const;
 
 export type ErrorCode = (typeof ErrorCode)[keyof typeof ErrorCode];
+
+const messageCharsMax = 1000;
+
+/** Shortens an error message. Messages quote client input, and protocol strings are limited. */
+export function clipped(message: string | null): string | null {
+  if (message === null || message.length <= messageCharsMax) return message;
+  return `${message.slice(0, messageCharsMax)}...`;
+}

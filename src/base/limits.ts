@@ -24,8 +24,6 @@ export const nestingMax = 16;
 export const stringBytesMax = 32_767;
 /** Elements of all arrays of one request together; each becomes an object or a number. */
 export const requestElementsMax = 500_000;
-/** Partitions that one request may name. */
-export const requestPartitionsMax = 100_000;
 /** Largest answer to one Fetch, whatever the client asks for (Kafka: fetch.max.bytes). */
 export const fetchBytesMax = 57_671_680;
 export const topicNameMax = 249;
@@ -38,7 +36,6 @@ export const refusedProducersMax = 1000;
 
 assert(batchBytesMax < requestBytesMax, "a batch fits in a request");
 assert(batchBytesMax * 2 <= segmentBytesMin, "a batch fits in a segment");
-assert(requestPartitionsMax * 4 < requestElementsMax, "a request can name all its partitions");
 assert(requestBytesMax * 2 <= stagingBytes, "two requests fit in the staging ring");
 /** Longest long poll: whoever asks for more is answered then, and asks again. */
 export const fetchWaitMsMax = 300_000;
@@ -140,18 +137,12 @@ export const sidecarOverheadBytes = 16;
 export const messageBytesMax = 2 ** 31 - 1;
 /** One answer, whatever was asked; a connection that asks for more is closed. */
 export const responseBytesMax = 96 * 1024 * 1024;
-/** What a partition that is its topic's only one costs in the answer to a Fetch beside its records. */
-export const fetchPartitionBytes = topicNameMax + 100;
-assert(
-  fetchBytesMax + requestPartitionsMax * fetchPartitionBytes < responseBytesMax,
-  "the largest Fetch fits in an answer",
-);
+assert(Math.max(fetchBytesMax, batchBytesMax) < responseBytesMax, "a Fetch response must fit");
 assert(partitionsMax * 100 < responseBytesMax, "an answer can list the partitions of the cluster");
 /** Settings, and values behind them, in one answer: each is an object until it is encoded. */
 export const responseRowsMax = 500_000;
 /** Reads and look-ups that wait for a reader of the disk; more are answered "failed": retriable. */
 export const diskRequestsQueuedMax = 100_000;
-assert(requestPartitionsMax <= diskRequestsQueuedMax, "one request can ask for all its partitions");
 /**
  * Look-ups between their request to the disk and their answer, each with a batch in memory; the
  * others wait. A part of the disk's 64 reader slots, so that there are always some for reads.
@@ -370,3 +361,17 @@ export const peerRedialMsMax = 1000;
 assert(repairOffsetsMax * 24 < peerFrameBytesMax, "a list of copies fits in a frame");
 assert(batchBytesMax * 2 <= peerFrameBytesMax, "a batch and what is said of it fit in a frame");
 assert(peerFrameBytesMax * 2 <= peerBacklogBytesMax, "two frames can wait for a peer");
+
+/** Memory for requests on all Kafka connections, from first byte to response (request_budget.ts). */
+export const requestMemoryBytesMax = 256 * 1024 * 1024;
+/** A connection that holds no more than this is exempt from that budget. */
+export const smallRequestBytesMax = 16 * 1024;
+/** One encoded metadata command. */
+export const commandBytesMax = 8 * 1024 * 1024;
+
+/** Whether the UTF-8 encoding of `text` fits in a protocol string. */
+export function fitsInString(text: string): boolean {
+  return (
+    text.length * 3 <= stringBytesMax || new TextEncoder().encode(text).length <= stringBytesMax
+  );
+}

@@ -28,6 +28,8 @@ export function nearest(name: string, candidates: Iterable<string>): string | nu
   let best: string | null = null;
   let bestDistance = Math.max(2, Math.floor(name.length / 4)) + 1;
   for (const candidate of candidates) {
+    // The name may come from a client and be very long.
+    if (Math.abs(name.length - candidate.length) >= bestDistance) continue;
     const edits = distance(name, candidate);
     if (edits >= bestDistance) continue;
     best = candidate;

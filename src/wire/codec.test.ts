@@ -57,8 +57,7 @@ describe("wire: what is refused", () => {
     ["null string", 1, [2, 0, 0], "null"],
     ["null string, fixed", 0, [0, 0, 0, 1, 0xff, 0xff], "null"],
     ["string beyond the bytes", 1, [2, 9, 0x61, 0], "truncated"],
-    ["string that is no UTF-8", 1, [2, 3, 0xc3, 0x28, 0], "string"],
-    ["string with a lone surrogate", 1, [2, 4, 0xed, 0xa0, 0x80, 0], "string"],
+    ["string with a lone surrogate", 1, [2, 4, 0xed, 0xa0, 0x80, 0], null],
     ["varint of six bytes", 1, [0x80, 0x80, 0x80, 0x80, 0x80, 0x01], "varint"],
     ["varint beyond 32 bits", 1, [0xff, 0xff, 0xff, 0xff, 0x1f], "varint"],
     ["varint longer than its value needs", 1, [0x81, 0x00, 0], "varint"],
@@ -181,7 +180,7 @@ describe("wire: int64 at the doors", () => {
     expect(partitionOf(fetchFrom(123n, 77n))).toMatchObject({ highWatermark: 77 });
   });
 
-  test("wire: every other unsafe int64 is refused (OffsetCommit)", () => {
+  test("wire: an unsafe retention time saturates (OffsetCommit)", () => {
     const writer = new Writer();
     encodeRequest(apis.OffsetCommit, 2, writer, {
       groupId: "g",
@@ -195,7 +194,7 @@ describe("wire: int64 at the doors", () => {
     expect(isRefused(decodeRequest(apis.OffsetCommit, 2, bytes, 0, bytes.length))).toBe(false);
     new DataView(bytes.buffer).setBigInt64(bytes.length - 12, 2n ** 53n);
     const decoded = decodeRequest(apis.OffsetCommit, 2, bytes, 0, bytes.length);
-    expect(decoded).toMatchObject({ kind: "refused", refusal: "unsafe-int64" });
+    expect(decoded).toMatchObject({ retentionTimeMs: Number.MAX_SAFE_INTEGER });
   });
 });
 

@@ -117,7 +117,9 @@ class Decoding {
     const content = this.#bytes.subarray(this.#take(count), this.#at);
     if (field.kind !== "string") return content;
     if (count > 32767) no("a string that is too long");
-    return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(content);
+    const text = new TextDecoder("utf-8", { ignoreBOM: true }).decode(content);
+    if (new TextEncoder().encode(text).length > 32767) no("a string that is too long");
+    return text;
   }
 
   #int64(field: FieldSpec): number | null {

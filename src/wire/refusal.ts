@@ -10,7 +10,7 @@ export type DecodeFault =
   | "null"
   /** A varint that is longer than its value needs, or too large. */
   | "varint"
-  /** A string that is no UTF-8, or longer than Kafka allows. */
+  /** A string that is longer than Kafka allows. */
   | "string"
   /** Tagged fields that are too many, out of order, or of another size than they say. */
   | "tags"

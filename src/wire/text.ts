@@ -3,10 +3,10 @@
 // lets a Map find it by its remembered hash.
 
 import { assert } from "../base/assert.ts";
-import { stringBytesMax } from "../base/limits.ts";
+import { fitsInString, stringBytesMax } from "../base/limits.ts";
 import { fail } from "./refusal.ts";
 
-const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /** Longest string, in bytes, that the cache keeps. */
 const cachedBytesMax = 64;
@@ -43,11 +43,9 @@ export function readString(bytes: Uint8Array, start: number, length: number): st
 
 function decodeUtf8(bytes: Uint8Array, start: number, length: number): string {
   if (length > stringBytesMax) fail("string");
-  try {
-    return decoder.decode(bytes.subarray(start, start + length));
-  } catch {
-    return fail("string"); // TextDecoder throws for nothing but bytes that are no UTF-8
-  }
+  // As in Kafka, invalid UTF-8 becomes U+FFFD. That takes 3 bytes, and responses echo strings.
+  const text = decoder.decode(bytes.subarray(start, start + length));
+  return fitsInString(text) ? text : fail("string");
 }
 
 const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";

@@ -321,3 +321,72 @@ describe("broker: limits of fetch sessions", () => {
     expect(parts.map((part) => part.records)).toEqual([null]);
   });
 });
+
+describe("fetch: min_bytes", () => {
+  const batch = batchOf(["x".repeat(1000)]);
+  const size = batch.byteLength;
+
+  function poll(node: OneNode, minBytes: number, partitionMaxBytes: number) {
+    const request = fetchRequest(0, { minBytes, maxWaitMs: 60_000 });
+    for (const { partitions } of request.topics)
+      for (const partition of partitions) Object.assign(partition, { partitionMaxBytes });
+    const call = node.send("Fetch", 12, request);
+    node.settle();
+    return () => node.answerTo<FetchResponse>(call)?.responses[0]?.partitions[0];
+  }
+
+  test("a backlog satisfies it even when whole batches add up to less", () => {
+    const node = withTopic();
+    for (let i = 0; i < 5; i += 1) produced(node, batch);
+    expect(bases(poll(node, 2 * size + 1, 2 * size + 1)()?.records)).toEqual([0, 1]);
+  });
+
+  test("a parked fetch completes when a new batch crosses partition_max_bytes", () => {
+    const node = withTopic();
+    const response = poll(node, size + 1, size + 1);
+    produced(node, batch);
+    expect(response()).toBeUndefined();
+    produced(node, batch);
+    expect(bases(response()?.records)).toEqual([0]);
+  });
+
+  test("a partition counts for at most partition_max_bytes", () => {
+    const node = withTopic();
+    const response = poll(node, 3 * size, 2 * size);
+    for (let i = 0; i < 5; i += 1) produced(node, batch);
+    expect(response()).toBeUndefined();
+    node.tick(60_010);
+    expect(bases(response()?.records)).toEqual([0, 1]);
+  });
+
+  test("a batch that commits during the read counts", () => {
+    const node = withTopic();
+    produced(node, batch);
+    const read = node.read.bind(node);
+    const delayed: Parameters<typeof read>[] = [];
+    node.read = (...request) => void delayed.push(request);
+    const response = poll(node, 2 * size, 10 * size);
+    produced(node, batch);
+    node.read = read;
+    for (const request of delayed) read(...request);
+    node.settle();
+    expect(bases(response()?.records)).toEqual([0, 1]);
+  });
+
+  test("a fetch without partitions does not wait", () => {
+    const request = fetchRequest(0, { topics: [], maxWaitMs: 60_000 });
+    expect(withTopic().ask<FetchResponse>("Fetch", 12, request)?.responses).toEqual([]);
+  });
+});
+
+test("fetch: a fetch is released when it fails, completes or loses its connection", () => {
+  const node = withTopic();
+  const { fetches } = node.node.broker;
+  for (const [i, target] of [{ name: "unknown" }, { index: 0 }, { index: 1 }].entries())
+    node.send("Fetch", 12, fetchRequest(0, { ...target, maxWaitMs: 60_000 }), 10 + i);
+  node.settle();
+  expect(fetches.parkedCount).toBe(2);
+  produced(node, batchOf(["a"]));
+  node.disconnect(12);
+  expect([fetches.parkedCount, fetches.busyConnections]).toEqual([0, 0]);
+});

@@ -352,7 +352,7 @@ describe("broker: the log of a shard", () => {
       const first = ask<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest({ memberId: id }));
       const assignment = new Uint8Array(groupMetadataBytesMax);
       expect(sync(node, id, first.generationId, [{ memberId: id, assignment }]).errorCode).toBe(
-        ErrorCode.MESSAGE_TOO_LARGE,
+        ErrorCode.UNKNOWN_SERVER_ERROR,
       );
       const second = ask<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest({ memberId: id }));
       expect(

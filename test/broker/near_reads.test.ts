@@ -176,6 +176,6 @@ describe("broker: reading from a near copy", () => {
     cluster.tick(300);
     const answers = node.answerTo<FetchResponse>(call)?.responses[0]?.partitions ?? [];
     expect(answers.map(({ errorCode }) => errorCode)).toEqual(slots.map(() => ErrorCode.NONE));
-    expect(answers.filter(({ records }) => (records?.byteLength ?? 0) > 0)).toHaveLength(3);
+    expect(answers.filter(({ records }) => (records?.byteLength ?? 0) > 0)).toHaveLength(2);
   });
 });

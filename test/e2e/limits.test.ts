@@ -91,12 +91,12 @@ test("door: an answer beyond the limit closes its connection, one below it is gi
     offset: 1,
     metadata: "m".repeat(metadataBytesMax),
   }));
-  const groups = Array.from({ length: 8 }, (_, each) => `group-${each}`);
+  const groups = Array.from({ length: 11 }, (_, each) => `group-${each}`);
   for (const group of groups) {
-    const codes = await offsetCommit(own, alone(group), "wide", commits.slice(0, 200));
-    for (const [key, each] of await offsetCommit(own, alone(group), "wide", commits.slice(200)))
-      codes.set(key, each);
-    expect([...new Set(codes.values())]).toEqual([code.none]);
+    for (let from = 0; from < partitions; from += 40) {
+      const codes = await offsetCommit(own, alone(group), "wide", commits.slice(from, from + 40));
+      expect([...new Set(codes.values())]).toEqual([code.none]);
+    }
   }
   expect(await offsetsOf(own, groups.slice(0, 2))).toBeGreaterThan(
     2 * partitions * metadataBytesMax,

@@ -13,6 +13,7 @@ import { openBatch } from "../../src/server/validation/decompress.ts";
 import { type ControlPort, Host, type HostDisk } from "../../src/server/host.ts";
 import { KafkaConnection, type KafkaSocket } from "../../src/server/kafka/connection.ts";
 import { AssemblyPool } from "../../src/server/kafka/frame_decoder.ts";
+import { RequestBudget } from "../../src/server/kafka/request_budget.ts";
 import { library } from "../../src/storage/library.ts";
 import { resolveLibrary } from "../../src/storage/storage.ts";
 import { MemoryDisk } from "../sim/memory_disk.ts";
@@ -249,6 +250,7 @@ export class DoorNode implements ControlPort {
       this.#host,
       peer as unknown as KafkaSocket,
       this.pool,
+      new RequestBudget(),
       null,
       requestBytesMax,
       false,

@@ -1,6 +1,7 @@
 // Commands and outcomes as bytes, between a node and the leader of the metadata.
 
-import type { Command, Outcome } from "../../base/commands.ts";
+import type { Command, Outcome, Verdict } from "../../base/commands.ts";
+import { clipped } from "../../base/error_code.ts";
 import { none, noTopicId } from "../../base/ids.ts";
 import {
   type CommandFields,
@@ -31,9 +32,23 @@ export function decodeCommand(bytes: Uint8Array): Command | DecodeRefusal {
 }
 
 export function encodeOutcome(outcome: Outcome): Uint8Array {
-  if (outcome.kind !== "create-topics") return outcomes.encode(outcome);
-  const topics = outcome.topics.map((each) => ({ ...each, id: each.id ?? noTopicId }));
-  return outcomes.encode({ ...outcome, topics });
+  if (outcome.kind === "create-topics") {
+    const topics = outcome.topics.map((each) => ({ ...truncate(each), id: each.id ?? noTopicId }));
+    return outcomes.encode({ ...outcome, topics });
+  }
+  if ("topics" in outcome)
+    return outcomes.encode({ ...outcome, topics: outcome.topics.map(truncate) });
+  if ("changes" in outcome)
+    return outcomes.encode({ ...outcome, changes: outcome.changes.map(truncate) });
+  if ("partitions" in outcome)
+    return outcomes.encode({ ...outcome, partitions: outcome.partitions.map(truncate) });
+  return outcomes.encode(
+    "verdict" in outcome ? { ...outcome, verdict: truncate(outcome.verdict) } : outcome,
+  );
+}
+
+function truncate<T extends Verdict>(verdict: T): T {
+  return { ...verdict, message: clipped(verdict.message) };
 }
 
 export function decodeOutcome(bytes: Uint8Array): Outcome | DecodeRefusal {

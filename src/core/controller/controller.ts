@@ -14,7 +14,12 @@ import { assert } from "../../base/assert.ts";
 import type { Command, Outcome, QuorumMember } from "../../base/commands.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type MemberId, metadataIndex, type NodeId, none, type Ticket } from "../../base/ids.ts";
-import { greetEveryMs, leaderlessTimeoutsMax, metadataEntryBytesMax } from "../../base/limits.ts";
+import {
+  commandBytesMax,
+  greetEveryMs,
+  leaderlessTimeoutsMax,
+  metadataEntryBytesMax,
+} from "../../base/limits.ts";
 import { Random } from "../../base/random.ts";
 import type { Settings } from "../../base/settings.ts";
 import { type ClusterImage, type MetadataChange, plan, stillNeeded } from "../metadata/metadata.ts";
@@ -185,6 +190,9 @@ export class ControlNode {
         return this.#leave();
       case "propose": {
         const asker = { node: null, life: this.#settings.life, request: input.request };
+        // Bounds the planning work, and the messages to and from the active controller.
+        if (encodeCommand(input.command).byteLength > commandBytesMax)
+          return this.#tell(asker, tooLarge, 0);
         return this.#proposals.add(asker, input.command, this.#now);
       }
       case "appended": {

@@ -19,7 +19,7 @@ import { assert, assertNever } from "../../base/assert.ts";
 import type { PartitionIndex, TopicId } from "../../base/ids.ts";
 import { retentionOffsetsPerTick } from "../../base/limits.ts";
 import type { Random } from "../../base/random.ts";
-import { Alarms } from "./group/alarms.ts";
+import { Deadlines } from "../../base/deadlines.ts";
 import { type AlarmOwner, Group, type JoinAnswer, Member, type SyncAnswer } from "./group/group.ts";
 import {
   type DescribedGroup,
@@ -109,7 +109,7 @@ export class Shard {
       settings,
       random,
       subscribedTopics,
-      alarms: new Alarms<AlarmOwner>(),
+      alarms: new Deadlines<AlarmOwner>(),
       groups: new Map(),
     };
   }

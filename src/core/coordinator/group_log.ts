@@ -31,6 +31,7 @@ import type { ReadOutcome } from "../../base/node_contract.ts";
 import type { Random } from "../../base/random.ts";
 import { type GroupRecord, type GroupSettings, type Settled, Shard, Turn } from "./coordinator.ts";
 import type { Broker } from "../broker/broker.ts";
+import { recordBytes } from "./group/records.ts";
 import { decodeGroupRecord, encodeGroupRecord, subscribedTopics } from "./group_records.ts";
 
 /** A batch on its way into the log, and whoever may be answered when it is committed. */
@@ -451,13 +452,4 @@ export class GroupLog {
 
 function isOffset(record: GroupRecord): boolean {
   return record.kind === "offset-commit" || record.kind === "offset-tombstone";
-}
-
-/** About what a record takes in a batch. */
-function recordBytes(record: GroupRecord): number {
-  if (record.kind !== "group-metadata") return 128;
-  let bytes = 128;
-  for (const member of record.value.members)
-    bytes += 128 + member.subscription.byteLength + member.assignment.byteLength;
-  return bytes;
 }

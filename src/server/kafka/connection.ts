@@ -20,6 +20,7 @@ import {
   connectionTurnsMax,
   frameOverheadBytes,
   responseBytesMax,
+  smallRequestBytesMax,
 } from "../../base/limits.ts";
 import type { Call } from "../../base/node_contract.ts";
 import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
@@ -34,6 +35,7 @@ import { receiveFrom } from "../../storage/storage.ts";
 import { descriptorOf } from "./descriptor.ts";
 import { type AssemblyPool, FrameCutter, type FrameSink } from "./frame_decoder.ts";
 import { Output } from "./output.ts";
+import type { RequestBudget } from "./request_budget.ts";
 
 /** Carries its connection once that is made. */
 export type KafkaSocket = Socket<KafkaConnection | undefined>;
@@ -50,6 +52,7 @@ export class KafkaConnection implements FrameSink {
   readonly #socket: KafkaSocket;
   readonly #plain: boolean;
   readonly #cutter: FrameCutter;
+  readonly #budget: RequestBudget;
   readonly #output: Output;
   readonly #advertised: { readonly host: string; readonly port: number };
   readonly #peer: string;
@@ -73,9 +76,11 @@ export class KafkaConnection implements FrameSink {
   #paused = false;
   #closed = false;
   #finishing = false;
-  /** Monotonic ms of the last byte received, and of the first byte of a frame that is not whole. */
+  /** When the last byte arrived or the last response was encoded, in monotonic ms. */
   lastActive: number;
-  partialSince = -1;
+  isHandshaking = false;
+  /** Since when the connection has held budgeted memory without getting a response, or -1. */
+  holdingSince = -1;
   /** What the peer had taken when it was looked at last, and since when that has not changed. */
   #taken = 0;
   #takenAt: number;
@@ -84,6 +89,7 @@ export class KafkaConnection implements FrameSink {
     host: Host,
     socket: KafkaSocket,
     pool: AssemblyPool,
+    budget: RequestBudget,
     advertised: { host: string; port: number } | null,
     bytesMax: number,
     /** What goes over the socket is what is sent and received: no TLS. */
@@ -91,6 +97,7 @@ export class KafkaConnection implements FrameSink {
   ) {
     this.#host = host;
     this.#socket = socket;
+    this.#budget = budget;
     this.#plain = plain && descriptorOf(socket) >= 0;
     this.#cutter = new FrameCutter(this, pool, bytesMax);
     this.#output = new Output(socket, host.owed, this.#plain);
@@ -145,8 +152,9 @@ export class KafkaConnection implements FrameSink {
     this.#served = this.#yields;
     // Plain from here on: `slice` of a Buffer would not copy.
     this.#cutter.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength));
-    if (this.#plain && this.#cutter.partial && !this.#closed) this.#cutter.pull(this.#read);
-    this.#settle();
+    if (this.#plain && this.#cutter.partial && !this.#closed && !this.#budget.isExhausted)
+      this.#cutter.pull(this.#read);
+    this.updateReading();
   }
 
   /** The socket takes bytes again. */
@@ -157,9 +165,9 @@ export class KafkaConnection implements FrameSink {
 
   /** Goes on where the cutter stopped, if what stopped it is over. */
   resume(): void {
-    if (this.#closed || !this.#cutter.stopped) return;
-    this.#cutter.resume();
-    this.#settle();
+    if (this.#closed) return;
+    if (this.#cutter.stopped) this.#cutter.resume();
+    this.updateReading();
   }
 
   /** Lets everybody else have a turn first. */
@@ -185,6 +193,7 @@ export class KafkaConnection implements FrameSink {
     if (this.#closed) return;
     this.#closed = true;
     this.#cutter.release();
+    this.#budget.update(this, 0);
     this.#early.clear();
     this.#output.release();
     this.#host.removeConnection(this);
@@ -307,6 +316,8 @@ export class KafkaConnection implements FrameSink {
 
   #turn(order: number): void {
     this.#answered += 1;
+    this.lastActive = this.#host.now();
+    this.holdingSince = -1;
     this.#bytesInFlight -= this.#frameBytes.get(order) ?? 0;
     this.#frameBytes.delete(order);
   }
@@ -321,16 +332,16 @@ export class KafkaConnection implements FrameSink {
     }
   }
 
-  #settle(): void {
+  /** Pauses or resumes the socket. */
+  updateReading(): void {
     if (this.#closed) return;
-    this.partialSince =
-      this.#cutter.partial && !this.#cutter.stopped
-        ? this.partialSince < 0
-          ? this.lastActive
-          : this.partialSince
-        : -1;
-    if (this.#cutter.stopped === this.#paused) return;
-    this.#paused = this.#cutter.stopped;
+    const bytes = this.#cutter.bufferedBytes + this.#bytesInFlight;
+    if (bytes <= smallRequestBytesMax) this.holdingSince = -1;
+    else if (this.holdingSince < 0) this.holdingSince = this.#host.now();
+    this.#budget.update(this, bytes);
+    const mustPause = this.#cutter.stopped || !this.#budget.admit(this);
+    if (mustPause === this.#paused) return;
+    this.#paused = mustPause;
     if (this.#paused) this.#socket.pause();
     else this.#socket.resume();
   }

@@ -86,6 +86,11 @@ export class FrameCutter {
     return this.#assembly !== null;
   }
 
+  /** Received bytes of the frame that is being assembled, without its length prefix. */
+  get bufferedBytes(): number {
+    return Math.max(0, this.#filled - 4);
+  }
+
   /** The chunk, which is all that lies in its memory, is the cutter's from now on. */
   push(chunk: Uint8Array): void {
     if (this.#stopped) {

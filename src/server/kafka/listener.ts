@@ -6,6 +6,7 @@ import type { ServerTls } from "../config/certificates.ts";
 import type { Host } from "../host.ts";
 import { KafkaConnection, type KafkaSocket } from "./connection.ts";
 import { AssemblyPool } from "./frame_decoder.ts";
+import { RequestBudget } from "./request_budget.ts";
 
 /** They may change while the node runs; the last two hold for newcomers. */
 export interface KafkaLimits {
@@ -29,6 +30,7 @@ export class KafkaListener {
   readonly #host: Host;
   readonly #options: KafkaListenerOptions;
   readonly #pool = new AssemblyPool();
+  readonly #budget = new RequestBudget();
   readonly #connections = new Set<KafkaConnection>();
   limits: KafkaLimits;
   /** Connections refused since the last sweep: told once for all of them. */
@@ -89,14 +91,14 @@ export class KafkaListener {
             host,
             socket,
             this.#pool,
+            this.#budget,
             this.#options.advertised,
             bytesMax,
             tls === null,
           );
           socket.data = connection;
           this.#connections.add(connection);
-          // It owes its handshake as others owe the rest of a frame.
-          if (tls !== null) connection.partialSince = connection.lastActive;
+          connection.isHandshaking = tls !== null;
         },
         // With this handler a socket is known before its handshake, and counts.
         ...(tls !== null && {
@@ -104,7 +106,7 @@ export class KafkaListener {
             // The problem is that of the client's certificate, which not every node wants.
             const isIn = success && (problem === null || tls.requestCert !== true);
             if (!isIn) socket.data?.close("TLS handshake failed");
-            else if (socket.data !== undefined) socket.data.partialSince = -1;
+            else if (socket.data !== undefined) socket.data.isHandshaking = false;
           },
         }),
         data: (socket, chunk) => {
@@ -155,9 +157,13 @@ export class KafkaListener {
       this.#refused = 0;
     }
     for (const connection of this.#connections) {
-      if (connection.partialSince >= 0 && now - connection.partialSince > frameMsMax)
-        connection.close("request not whole in time");
-      else if (now - connection.lastActive > this.limits.idleMsMax) connection.close("idle");
+      const { isHandshaking, holdingSince, lastActive } = connection;
+      if (isHandshaking && now - lastActive > frameMsMax)
+        connection.close("TLS handshake timed out");
+      // Kafka has no time limit for receiving a request, so ours applies only when memory is short.
+      else if (this.#budget.isExhausted && holdingSince >= 0 && now - holdingSince > frameMsMax)
+        connection.close("request memory exhausted");
+      else if (now - lastActive > this.limits.idleMsMax) connection.close("idle");
       // A consumer may be slow for as long as there is memory for what it does not take.
       else if (connection.stalledMs(now) > outputStallMs && this.#host.owed.bytes > outputBytesMax)
         connection.close("answer not taken in time");

@@ -28,7 +28,9 @@ export class Outbox {
   put(parts: readonly Uint8Array[], socket: Socket<unknown> | null): boolean {
     let length = 0;
     for (const part of parts) length += part.byteLength;
-    assert(length > 0 && length <= peerFrameBytesMax, "the other side takes the frame");
+    assert(length > 0, "frame must not be empty");
+    // Forwarded requests and their responses have sizes that a client chooses.
+    if (length > peerFrameBytesMax) return false;
     if (this.pending + 4 + length > peerBacklogBytesMax) return false;
     this.#reserve(4);
     const bytes = this.#bytes;

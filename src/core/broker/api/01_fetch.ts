@@ -89,6 +89,7 @@ function update(session: FetchSession, call: FetchCall): boolean {
     }
   }
   for (const topic of call.request.forgottenTopicsData) {
+    if (topic.topic.length > topicNameMax) continue;
     const id = byId ? topic.topicId : noTopicId;
     for (const partition of topic.partitions)
       session.parts.delete(partKey(topic.topic, id, partition));

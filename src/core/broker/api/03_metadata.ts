@@ -99,7 +99,7 @@ function confirm(broker: Broker, call: MetadataCall, failed: ReadonlyMap<string,
 function leadersToTell(broker: Broker, call: MetadataCall): ReadonlyMap<NodeId, Slot> {
   const { image } = broker;
   const found = new Map<NodeId, Slot>();
-  for (const topic of asksForAll(call) ? image.topics() : topicsAsked(broker, call)) {
+  for (const topic of asksForAll(call) ? image.topics() : new Set(topicsAsked(broker, call))) {
     for (const each of topic.slots) {
       if (found.size === image.nodeCount - 1) return found;
       const slot = each as Slot; // proof: slots of the image

@@ -10,10 +10,10 @@ import type {
   CreateTopicsResponse,
 } from "../../../../proto/kafka/19_create_topics.ts";
 import type { CreatedTopic, TopicToCreate, Verdict } from "../../../base/commands.ts";
-import { ErrorCode } from "../../../base/error_code.ts";
+import { clipped, ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { clipped, duplicatesOf, tellOfSetting } from "./admin.ts";
+import { duplicatesOf, tellOfSetting } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 import { allEntries, topicEntries } from "./config_entries.ts";
 

@@ -10,10 +10,10 @@ import type {
   DeleteTopicsResponse,
 } from "../../../../proto/kafka/20_delete_topics.ts";
 import type { Verdict } from "../../../base/commands.ts";
-import { ErrorCode } from "../../../base/error_code.ts";
+import { clipped, ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, type TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { clipped, duplicatesOf, merged } from "./admin.ts";
+import { duplicatesOf, merged } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 
 type Answer = DeleteTopicsResponse["responses"][number];

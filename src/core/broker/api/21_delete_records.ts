@@ -37,20 +37,23 @@ interface Job {
 }
 
 function plan(broker: Broker, call: DeleteCall): void {
-  const jobs: Job[] = [];
+  // Each job may read a batch, so a repeated partition counts once. The last entry wins, as in Kafka.
+  const jobsBySlot = new Map<number, Job>();
   for (const [topic, { name, partitions }] of call.request.topics.entries()) {
     const known = broker.image.topicByName(name);
     for (const asked of partitions) {
-      jobs.push({
+      const slot = known?.slotOf(asked.partitionIndex) ?? -1;
+      jobsBySlot.set(slot < 0 ? -1 - jobsBySlot.size : slot, {
         topic,
         asked,
-        slot: known?.slotOf(asked.partitionIndex) ?? -1,
+        slot,
         code: ErrorCode.NONE,
         to: offset(0),
         intoBatch: 0,
       });
     }
   }
+  const jobs = [...jobsBySlot.values()];
   let open = 1;
   const opened = (): void => {
     open -= 1;

@@ -10,11 +10,11 @@ import type {
   DescribeConfigsResponse,
 } from "../../../../proto/kafka/32_describe_configs.ts";
 import type { Verdict } from "../../../base/commands.ts";
-import { ErrorCode } from "../../../base/error_code.ts";
+import { clipped, ErrorCode } from "../../../base/error_code.ts";
 import { responseRowsMax } from "../../../base/limits.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { ConfigResource, topicNameProblem } from "../../metadata/metadata.ts";
-import { clipped, ResourceType } from "./admin.ts";
+import { ResourceType } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 import {
   brokerEntries,

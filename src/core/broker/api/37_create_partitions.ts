@@ -9,9 +9,9 @@ import type {
   CreatePartitionsResponse,
 } from "../../../../proto/kafka/37_create_partitions.ts";
 import type { Verdict } from "../../../base/commands.ts";
-import { ErrorCode } from "../../../base/error_code.ts";
+import { clipped, ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { clipped, duplicatesOf, merged } from "./admin.ts";
+import { duplicatesOf, merged } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 
 const namedTwice: Verdict = {

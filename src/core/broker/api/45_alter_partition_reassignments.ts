@@ -8,9 +8,8 @@ import type {
   AlterPartitionReassignmentsRequest,
   AlterPartitionReassignmentsResponse,
 } from "../../../../proto/kafka/45_alter_partition_reassignments.ts";
-import { ErrorCode } from "../../../base/error_code.ts";
+import { clipped, ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { clipped } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 import { type AskedPartition, byTopic, proposeFor } from "./partition_commands.ts";
 

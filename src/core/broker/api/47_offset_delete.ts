@@ -11,6 +11,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, entry } from "../broker.ts";
+import { PartitionSet } from "./partition_set.ts";
 
 type DeleteCall = Call<OffsetDeleteRequest, OffsetDeleteResponse>;
 
@@ -18,11 +19,12 @@ function plan(broker: Broker, call: DeleteCall): void {
   const { groupId, topics } = call.request;
   const exists = (name: string, partition: PartitionIndex): boolean =>
     broker.image.topicByName(name)?.slotOf(partition) !== undefined;
+  const seen = new PartitionSet();
   const known = topics.map(({ name, partitions }) => ({
     name,
     partitions: partitions
       .map((each) => each.partitionIndex)
-      .filter((partition) => exists(name, partition)),
+      .filter((partition) => exists(name, partition) && seen.add(name, partition)),
   }));
   // Judged now: the topic may be gone when the answer comes.
   const unknown = topics.map(({ name, partitions }) =>

@@ -8,10 +8,9 @@ import type {
   DescribeQuorumResponse,
 } from "../../../../proto/kafka/55_describe_quorum.ts";
 import type { OutcomeOf, QuorumMember } from "../../../base/commands.ts";
-import { ErrorCode } from "../../../base/error_code.ts";
+import { clipped, ErrorCode } from "../../../base/error_code.ts";
 import { leaderEpoch, none, topicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { clipped } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 
 /** The name under which Kafka's tools know the log of the metadata. */
@@ -27,12 +26,13 @@ function plan(broker: Broker, call: Call<DescribeQuorumRequest, DescribeQuorumRe
       const refused = { errorCode: code, errorMessage: clipped(message), topics: [], nodes: [] };
       return broker.reply(call, refused);
     }
+    const quorum = described(outcome);
     const topics = call.request.topics.map(
       ({ topicName, partitions }): Topic => ({
         topicName,
         partitions: partitions.map(({ partitionIndex }) =>
           topicName === metadataTopic && partitionIndex === 0
-            ? { partitionIndex, ...described(outcome) }
+            ? { partitionIndex, ...quorum }
             : { partitionIndex, ...unknown },
         ),
       }),

@@ -22,14 +22,6 @@ export const clusterOperations = 0b1_1111_1010_0000;
 /** Read, write, create, delete, alter, describe, describe and alter configs. */
 export const topicOperations = 0b1101_1111_1000;
 
-/** A message may repeat what the client sent, and a string on the wire has a limit. */
-const messageCharsMax = 1000;
-
-export function clipped(message: string | null): string | null {
-  if (message === null || message.length <= messageCharsMax) return message;
-  return `${message.slice(0, messageCharsMax)}...`;
-}
-
 /** Resource types of the configuration APIs, by Kafka's numbers. */
 export const ResourceType = {
   topic: 2,

@@ -6,8 +6,8 @@
 // resource type or name, setting of a node that cannot change while it runs, 44 too many settings.
 
 import type { ConfigChange, Verdict } from "../../../base/commands.ts";
-import { ErrorCode } from "../../../base/error_code.ts";
-import { changeResources, clipped, duplicatesOf, merged, tellOfSetting } from "./admin.ts";
+import { clipped, ErrorCode } from "../../../base/error_code.ts";
+import { changeResources, duplicatesOf, merged, tellOfSetting } from "./admin.ts";
 import type { Broker } from "../broker.ts";
 
 export interface ResourceToAlter {

@@ -4,7 +4,7 @@
 import type { Command, PartitionName, Verdict } from "../../../base/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
-import { clipped, merged } from "./admin.ts";
+import { merged } from "./admin.ts";
 import type { Broker } from "../broker.ts";
 
 export interface AskedPartition {
@@ -25,8 +25,8 @@ export function proposeFor<T extends AskedPartition>(
   const early = asked.map((of): Verdict | null => {
     const topic = broker.image.topicByName(of.topic);
     if (topic?.slotOf(of.partition) === undefined) {
-      const message = `there is no partition ${of.partition} of topic ${of.topic}`;
-      return { code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, message: clipped(message) };
+      // Quoting the name would repeat up to 32 KB for each partition.
+      return { code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, message: "unknown topic or partition" };
     }
     known.push({ ...of, name: { topic: topic.id, partition: of.partition } });
     return null;

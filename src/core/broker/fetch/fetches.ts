@@ -6,7 +6,7 @@
 
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { Deadlines, type Timed } from "../../../base/deadlines.ts";
+import { Deadlines } from "../../../base/deadlines.ts";
 import {
   type NodeId,
   none,
@@ -28,7 +28,7 @@ export type FetchCall = Call<FetchRequest, FetchResponse>;
 type PartitionAnswer = FetchResponse["responses"][number]["partitions"][number];
 
 /** One Fetch request from its plan to its answer. */
-export class FetchJob implements Timed {
+export class FetchJob {
   cancelled = false;
   readonly call: FetchCall;
   readonly parts: readonly FetchPart[];
@@ -43,6 +43,7 @@ export class FetchJob implements Timed {
   arrived = 0;
   found = 0;
   parked = false;
+  isWatching = false;
   /** It was parked once. */
   waited = false;
   /** Partitions that their reader should ask another node for. */
@@ -70,7 +71,8 @@ const noRecords = new Uint8Array(0);
 export class Fetches {
   readonly #broker: Broker;
   readonly #deadlines = new Deadlines<FetchJob>();
-  readonly #waiters = new Map<Slot, FetchJob[]>();
+  /** The fetches that watch a partition, each with the bytes that it can still take from it. */
+  readonly #waiters = new Map<Slot, Map<FetchJob, number>>();
   readonly #byConnection = new Map<number, FetchJob[]>();
   readonly sessions: FetchSessions;
   /** Records that clients were given: of partitions that are led here, and of others. */
@@ -94,6 +96,11 @@ export class Fetches {
     return this.#byConnection.size;
   }
 
+  /** Long polls that are waiting for records. */
+  get parkedCount(): number {
+    return this.#deadlines.size;
+  }
+
   start(
     call: FetchCall,
     parts: readonly FetchPart[],
@@ -110,7 +117,6 @@ export class Fetches {
     const jobs = this.#byConnection.get(call.connection);
     if (jobs === undefined) this.#byConnection.set(call.connection, [job]);
     else jobs.push(job);
-    this.#deadlines.add(job.deadline, job);
     this.#whenAllOpen(job, () => this.#read(job));
   }
 
@@ -127,14 +133,11 @@ export class Fetches {
   wake(slot: Slot, bytes: number): void {
     const waiting = this.#waiters.get(slot);
     if (waiting === undefined) return;
-    // A woken fetch leaves the list, so the list is walked by its end.
-    for (let i = waiting.length - 1; i >= 0; i -= 1) {
-      const job = waiting[i];
-      if (job === undefined) continue;
-      job.arrived += bytes;
-      if (job.found + job.arrived < job.bytesMin) continue;
-      this.#unpark(job);
-      this.#read(job);
+    // A fetch that parks again adds itself to the map, so iterate over a copy.
+    for (const [job, capacity] of [...waiting]) {
+      job.arrived += bytes === Number.MAX_SAFE_INTEGER ? bytes : Math.min(bytes, capacity);
+      waiting.set(job, Math.max(0, capacity - bytes));
+      if (job.parked && job.found + job.arrived >= job.bytesMin) this.#read(job);
     }
   }
 
@@ -145,15 +148,11 @@ export class Fetches {
     for (const job of jobs) {
       job.cancelled = true;
       if (job.session !== null) job.session.busy = false;
-      if (job.parked) this.#unpark(job);
+      this.#unpark(job);
     }
   }
 
-  readonly #timeUp = (job: FetchJob): void => {
-    if (!job.parked) return;
-    this.#unpark(job);
-    this.#read(job);
-  };
+  readonly #timeUp = (job: FetchJob): void => this.#read(job);
 
   /**
    * Its epoch is not open: the end is looked for. Nobody says how long that takes, so a fetch waits for
@@ -198,6 +197,7 @@ export class Fetches {
   #read(job: FetchJob): void {
     if (job.cancelled) return;
     const broker = this.#broker;
+    this.#unpark(job);
     job.arrived = 0;
     job.found = 0;
     const wanted: FetchPart[] = [];
@@ -221,23 +221,25 @@ export class Fetches {
       });
     }
     if (reads.length === 0) return this.#settle(job, failed);
+    // The read may find too little, and batches that commit while it runs count toward min_bytes.
+    if (job.bytesMin > 1 && !failed) this.#watch(job);
     const found = (outcomes: readonly ReadOutcome[]): void => {
       // A session's parts may be those of another fetch by now.
       if (job.cancelled) return;
-      for (const [i, part] of wanted.entries())
-        failed = this.#found(job, part, outcomes[i]) || failed;
+      for (const [i, part] of wanted.entries()) failed = this.#found(part, outcomes[i]) || failed;
+      job.found = availableBytes(wanted, outcomes);
+      limitRecords(wanted, job.bytesMax);
       this.#settle(job, failed);
     };
     broker.read(reads, job.bytesMax, found, job.call.connection);
   }
 
   /** True when the partition ends in an error. */
-  #found(job: FetchJob, part: FetchPart, outcome: ReadOutcome | undefined): boolean {
+  #found(part: FetchPart, outcome: ReadOutcome | undefined): boolean {
     assert(outcome !== undefined, "a read brings an outcome for each part");
     switch (outcome.status) {
       case "ok":
         part.records = outcome.records;
-        job.found += outcome.records.byteLength;
         return false;
       case "out-of-range":
         part.code = ErrorCode.OFFSET_OUT_OF_RANGE;
@@ -363,25 +365,39 @@ export class Fetches {
     if (isLate)
       for (const part of job.parts)
         if (this.#isAhead(part)) part.code = ErrorCode.OFFSET_NOT_AVAILABLE;
-    if (failed || isLate || job.found >= job.bytesMin) this.#answer(job);
+    if (failed || isLate || job.found >= job.bytesMin || job.parts.length === 0) this.#answer(job);
     else this.#park(job);
     for (const part of job.parts) part.records = null;
+    if (job.parked && job.found + job.arrived >= job.bytesMin) this.#read(job);
   }
 
   #park(job: FetchJob): void {
     job.parked = true;
     job.waited = true;
+    this.#deadlines.set(job, job.deadline);
+    this.#watch(job);
+  }
+
+  #watch(job: FetchJob): void {
+    job.isWatching = true;
     for (const part of job.parts) {
-      const slot = part.slot as Slot; // proof: a fetch with an unknown partition is answered at once
-      const waiting = this.#waiters.get(slot);
-      if (waiting === undefined) this.#waiters.set(slot, [job]);
-      else waiting.push(job);
+      const slot = part.slot as Slot; // proof: a fetch of an unknown partition completes at once
+      const capacity = Math.max(0, Math.max(1, part.bytesMax) - (part.records?.byteLength ?? 0));
+      const waiting = this.#waiters.get(slot) ?? new Map<FetchJob, number>();
+      this.#waiters.set(slot, waiting.set(job, capacity));
     }
   }
 
   #unpark(job: FetchJob): void {
+    if (!job.isWatching) return;
     job.parked = false;
-    for (const part of job.parts) dropFrom(this.#waiters, part.slot as Slot, job); // proof: parked by it
+    job.isWatching = false;
+    this.#deadlines.cancel(job);
+    for (const part of job.parts) {
+      const slot = part.slot as Slot; // proof: watched above
+      const waiting = this.#waiters.get(slot);
+      if (waiting?.delete(job) === true && waiting.size === 0) this.#waiters.delete(slot);
+    }
   }
 
   #count({ slot, records }: FetchPart): void {
@@ -394,6 +410,7 @@ export class Fetches {
 
   #answer(job: FetchJob): void {
     job.cancelled = true;
+    this.#unpark(job);
     dropFrom(this.#byConnection, job.call.connection, job);
     const session = job.session;
     const responses: { topic: string; topicId: TopicId; partitions: PartitionAnswer[] }[] = [];
@@ -428,6 +445,29 @@ export class Fetches {
       nodeEndpoints: hints.length === 0 ? [] : endpointsOf(this.#broker, job.call, hints),
     };
     this.#broker.reply(job.call, answer, job.waited);
+  }
+}
+
+/**
+ * Bytes that count toward min_bytes: what each partition has, up to its partition_max_bytes (Kafka's
+ * DelayedFetch). A read that stops below the high watermark does not reveal how much is left, so its
+ * partition counts as full.
+ */
+function availableBytes(parts: readonly FetchPart[], outcomes: readonly ReadOutcome[]): number {
+  if (outcomes.every(({ records }) => records.byteLength === 0)) return 0;
+  return parts.reduce((sum, { records, highWatermark, bytesMax }, i) => {
+    const isComplete = outcomes[i]?.nextOffset === highWatermark;
+    return sum + Math.max(records?.byteLength ?? 0, isComplete ? 0 : bytesMax);
+  }, 0);
+}
+
+/** Each remote read returns at least one batch, but only the first may exceed max_bytes (KIP-74). */
+function limitRecords(parts: readonly FetchPart[], bytesMax: number): void {
+  let total = 0;
+  for (const part of parts) {
+    const bytes = part.records?.byteLength ?? 0;
+    if (total > 0 && total + bytes > bytesMax) part.records = null;
+    else total += bytes;
   }
 }
 

@@ -15,7 +15,7 @@
 
 import { assert } from "../../../base/assert.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
-import { Alarm, type Alarms } from "./alarms.ts";
+import type { Deadlines } from "../../../base/deadlines.ts";
 import type { CommittedOffset, GroupMetadata } from "./records.ts";
 import type { Waiter } from "./turn.ts";
 
@@ -96,7 +96,7 @@ export class Member {
   syncing: Waiter<SyncAnswer> | null = null;
   /** Has not seen its first answer: nothing that waits keeps it alive. */
   fresh = false;
-  readonly session: Alarm<AlarmOwner>;
+  readonly session: AlarmOwner;
 
   constructor(group: Group, of: MemberFields) {
     this.id = of.id;
@@ -108,7 +108,7 @@ export class Member {
     this.sessionTimeoutMs = of.sessionTimeoutMs;
     this.protocols = of.protocols;
     this.assignment = of.assignment;
-    this.session = new Alarm<AlarmOwner>({ kind: "session", group, member: this });
+    this.session = { kind: "session", group, member: this };
   }
 
   /** The same member under another id; nothing of the new one waits. */
@@ -170,7 +170,7 @@ export class Group {
   /** Instance id -> member id. */
   readonly statics = new Map<string, string>();
   /** Member ids given out by MEMBER_ID_REQUIRED and not used yet. */
-  readonly pending = new Map<string, Alarm<AlarmOwner>>();
+  readonly pending = new Map<string, AlarmOwner>();
   /** Members of this generation that have not asked for their assignment. */
   readonly unsynced = new Set<string>();
   readonly #support = new Map<string, number>();
@@ -181,8 +181,8 @@ export class Group {
   /** Initial delay: length of the wait under way, and how long it may still be extended. */
   delayMs = 0;
   delayLeftMs = 0;
-  readonly joinAlarm = new Alarm<AlarmOwner>({ kind: "join", group: this });
-  readonly syncAlarm = new Alarm<AlarmOwner>({ kind: "sync", group: this });
+  readonly joinAlarm: AlarmOwner = { kind: "join", group: this };
+  readonly syncAlarm: AlarmOwner = { kind: "sync", group: this };
 
   /** A metadata record is planned and not applied yet. */
   storing = false;
@@ -359,11 +359,11 @@ export class Group {
     };
   }
 
-  turnAlarmsOff(alarms: Alarms<AlarmOwner>): void {
-    alarms.off(this.joinAlarm);
-    alarms.off(this.syncAlarm);
-    for (const member of this.members.values()) alarms.off(member.session);
-    for (const pending of this.pending.values()) alarms.off(pending);
+  turnAlarmsOff(alarms: Deadlines<AlarmOwner>): void {
+    alarms.cancel(this.joinAlarm);
+    alarms.cancel(this.syncAlarm);
+    for (const member of this.members.values()) alarms.cancel(member.session);
+    for (const pending of this.pending.values()) alarms.cancel(pending);
   }
 
   invariants(): void {

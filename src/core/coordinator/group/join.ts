@@ -8,7 +8,6 @@ import {
   pendingMembersPerGroupMax,
 } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
-import { Alarm } from "./alarms.ts";
 import {
   type AlarmOwner,
   Group,
@@ -29,7 +28,7 @@ import {
   subscribedTopicsOf,
   touch,
 } from "./rebalance.ts";
-import { forgetVoid, type ShardState, store } from "./state.ts";
+import { fitsInRecord, forgetVoid, note, type ShardState, store } from "./state.ts";
 import type { Turn, Waiter } from "./turn.ts";
 
 export interface JoinRequest {
@@ -69,6 +68,18 @@ export function planJoin(
     request.sessionTimeoutMs > sessionTimeoutMsMax
   ) {
     return refuse(ErrorCode.INVALID_SESSION_TIMEOUT);
+  }
+  // Metadata that can never be stored must not take memory or disturb the current members.
+  const bytes = request.protocols.reduce((sum, { metadata }) => sum + metadata.byteLength, 0);
+  if (bytes > state.settings.recordBytesMax) {
+    const reason = `member metadata of ${bytes} bytes exceeds the limit of ${state.settings.recordBytesMax}`;
+    note(
+      turn,
+      "group-metadata-too-large",
+      state.groups.get(request.groupId) ?? new Group(request.groupId),
+      reason,
+    );
+    return refuse(ErrorCode.UNKNOWN_SERVER_ERROR);
   }
   let group = state.groups.get(request.groupId);
   if (group === undefined) {
@@ -118,7 +129,7 @@ function putOut(state: ShardState, turn: Turn, group: Group, memberId: string): 
 export function forgetPending(state: ShardState, group: Group, memberId: string): boolean {
   const alarm = group.pending.get(memberId);
   if (alarm === undefined) return false;
-  state.alarms.off(alarm);
+  state.alarms.cancel(alarm);
   return group.pending.delete(memberId);
 }
 
@@ -142,9 +153,9 @@ function joinAsNew(
   if (group.pending.size >= pendingMembersPerGroupMax) {
     return turn.reply(waiter, joinRefusal(ErrorCode.GROUP_MAX_SIZE_REACHED, ""));
   }
-  const alarm = new Alarm<AlarmOwner>({ kind: "pending", group, memberId });
+  const alarm: AlarmOwner = { kind: "pending", group, memberId };
   group.pending.set(memberId, alarm);
-  state.alarms.set(alarm, turn.now, turn.now + request.sessionTimeoutMs);
+  state.alarms.set(alarm, turn.now + request.sessionTimeoutMs);
   turn.reply(waiter, joinRefusal(ErrorCode.MEMBER_ID_REQUIRED, memberId));
 }
 
@@ -213,7 +224,7 @@ function addMember(
   member.fresh = true;
   if (group.state === "PreparingRebalance" && group.previous === "Empty") group.memberAdded = true;
   group.add(member, waiter);
-  state.alarms.set(member.session, turn.now, turn.now + newMemberJoinTimeoutMs);
+  state.alarms.set(member.session, turn.now + newMemberJoinTimeoutMs);
   rebalanceOrGoOn(state, turn, group, `new member ${id}; ${request.reason}`);
 }
 
@@ -259,7 +270,7 @@ function replaceStatic(
   const leaderBefore = group.leader ?? "";
   const member = old.successor(group, memberId);
   refuseWaiting(turn, group, old, ErrorCode.FENCED_INSTANCE_ID, old.id);
-  state.alarms.off(old.session);
+  state.alarms.cancel(old.session);
   group.replace(old, member);
   takeOver(turn, waiter, group, member, request);
   touch(state, turn, member);
@@ -273,9 +284,12 @@ function replaceStatic(
       return startRebalance(state, turn, group, why);
     case "Stable": {
       if (group.chooseProtocol() !== group.protocol) return startRebalance(state, turn, group, why);
+      const value = group.asMetadata(null);
+      // A new assignment may be smaller. If it is not, SyncGroup fails.
+      if (!fitsInRecord(state, turn, group, value)) return startRebalance(state, turn, group, why);
       group.subscribed = subscribedTopicsOf(state, group);
       group.setJoining(member, null);
-      store(turn, group, group.asMetadata(null));
+      store(turn, group, value);
       const answer = joinAnswer(group, memberId);
       const leads = group.leader === memberId;
       // An older client that leads must not assign anew: it is told that the old member id leads.

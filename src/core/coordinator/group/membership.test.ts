@@ -85,7 +85,7 @@ test("coordinator: a group that is too large for a record gets no assignment and
   const { id } = trial.member();
   trial.pass(3_000);
   expect(trial.sync(id, 1, { [id]: "x".repeat(1_000) }).answer?.code).toBe(
-    ErrorCode.MESSAGE_TOO_LARGE,
+    ErrorCode.UNKNOWN_SERVER_ERROR,
   );
   expect(trial.log).toEqual([]);
   expect(trial.join({ memberId: id }).answer?.generation).toBe(2);

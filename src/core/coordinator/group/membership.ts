@@ -4,7 +4,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { type Group, noBytes, type SyncAnswer } from "./group.ts";
 import { forgetPending, memberOf, memberRefusal } from "./join.ts";
 import { dropAssignments, joinedOrWait, removeMember, startRebalance, touch } from "./rebalance.ts";
-import { forgetVoid, note, type ShardState, store } from "./state.ts";
+import { fitsInRecord, forgetVoid, note, type ShardState, store } from "./state.ts";
 import type { Turn, Waiter } from "./turn.ts";
 
 export interface SyncRequest {
@@ -62,7 +62,7 @@ export function planSync(
   if (code !== ErrorCode.NONE) return refuse(code);
   const member = memberOf(group, request.memberId);
   group.unsynced.delete(member.id);
-  if (group.unsynced.size === 0) state.alarms.off(group.syncAlarm);
+  if (group.unsynced.size === 0) state.alarms.cancel(group.syncAlarm);
   if (group.state === "Stable") return turn.reply(waiter, syncAnswer(group, member.assignment));
   const older = member.syncing;
   if (older !== null) {
@@ -103,9 +103,9 @@ function assign(state: ShardState, turn: Turn, group: Group, request: SyncReques
   const assignments = new Map<string, Uint8Array>();
   for (const each of request.assignments) assignments.set(each.memberId, each.assignment);
   const value = group.asMetadata(assignments);
-  if (metadataBytes(value) > state.settings.recordBytesMax) {
+  if (!fitsInRecord(state, turn, group, value)) {
     // No record can hold the group: all who wait learn it, and may come back with less.
-    dropAssignments(state, turn, group, ErrorCode.MESSAGE_TOO_LARGE);
+    dropAssignments(state, turn, group, ErrorCode.UNKNOWN_SERVER_ERROR);
     return startRebalance(state, turn, group, "the metadata of the group is too large");
   }
   store(turn, group, value);
@@ -118,25 +118,6 @@ function assign(state: ShardState, turn: Turn, group: Group, request: SyncReques
     turn.reply(syncing, syncAnswer(group, member.assignment));
     touch(state, turn, member);
   }
-}
-
-/** An upper bound of the record's size: strings have at most 3 bytes for each UTF-16 unit. */
-function metadataBytes(value: ReturnType<Group["asMetadata"]>): number {
-  let bytes =
-    64 +
-    3 *
-      ((value.protocolType?.length ?? 0) +
-        (value.protocol?.length ?? 0) +
-        (value.leader?.length ?? 0));
-  for (const member of value.members) {
-    const text =
-      member.memberId.length +
-      member.clientId.length +
-      member.clientHost.length +
-      (member.instanceId?.length ?? 0);
-    bytes += 64 + 3 * text + member.subscription.byteLength + member.assignment.byteLength;
-  }
-  return bytes;
 }
 
 /** Kafka's code; 0 = go on. */

@@ -13,7 +13,7 @@ import {
 import { groupsPerShardMax } from "../../../base/limits.ts";
 import type { Group } from "./group.ts";
 import { memberOf, memberRefusal } from "./join.ts";
-import type { CommittedOffset, GroupRecord } from "./records.ts";
+import { type CommittedOffset, type GroupRecord, recordBytes } from "./records.ts";
 import { touch } from "./rebalance.ts";
 import type { ShardState } from "./state.ts";
 import type { Turn } from "./turn.ts";
@@ -56,13 +56,16 @@ export function planCommit(
   const code = commitRefusal(state, turn, request);
   const expireTimestamp =
     request.retentionMs === -1 ? -1 : Math.min(turn.wall + request.retentionMs, timeMax);
-  return request.topics.map((topic) =>
+  const records: GroupRecord[] = [];
+  const codes = request.topics.map((topic) =>
     topic.partitions.map((each) => {
       if (code !== ErrorCode.NONE) return code;
       const metadata = each.metadata ?? "";
       if (metadata.length > state.settings.offsetMetadataMax)
         return ErrorCode.OFFSET_METADATA_TOO_LARGE;
-      turn.records.push({
+      // The decoder saturates larger offsets, and storing that value would change the client's.
+      if (Math.abs(each.offset) === Number.MAX_SAFE_INTEGER) return ErrorCode.OFFSET_OUT_OF_RANGE;
+      records.push({
         kind: "offset-commit",
         group: request.groupId,
         topic: topic.name,
@@ -79,6 +82,12 @@ export function planCommit(
       return ErrorCode.NONE;
     }),
   );
+  // Each record repeats the group id, so the records can be far larger than the request.
+  const bytes = records.reduce((sum, record) => sum + recordBytes(record), 0);
+  if (bytes > state.settings.recordBytesMax)
+    return codes.map((partitions) => partitions.fill(ErrorCode.INVALID_COMMIT_OFFSET_SIZE));
+  for (const record of records) turn.records.push(record);
+  return codes;
 }
 
 /** Members commit in their generation; anybody may commit to a group that has no members. */

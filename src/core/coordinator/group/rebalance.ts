@@ -51,7 +51,7 @@ export function joinAnswer(group: Group, memberId: string): JoinAnswer {
 
 /** The member is alive: its next sign of life is due after its session timeout. */
 export function touch(state: ShardState, turn: Turn, member: Member): void {
-  state.alarms.set(member.session, turn.now, turn.now + member.sessionTimeoutMs);
+  state.alarms.set(member.session, turn.now + member.sessionTimeoutMs);
 }
 
 /** Answers whatever of the member waits, with `code`. */
@@ -77,7 +77,7 @@ export function refuseWaiting(
 /** Takes the member out; what it waits for is answered UNKNOWN_MEMBER_ID, so that it may come back. */
 export function removeMember(state: ShardState, turn: Turn, group: Group, member: Member): void {
   refuseWaiting(turn, group, member, ErrorCode.UNKNOWN_MEMBER_ID, "");
-  state.alarms.off(member.session);
+  state.alarms.cancel(member.session);
   group.remove(member);
 }
 
@@ -92,13 +92,13 @@ export function startRebalance(state: ShardState, turn: Turn, group: Group, reas
   if (group.state === "CompletingRebalance")
     dropAssignments(state, turn, group, ErrorCode.REBALANCE_IN_PROGRESS);
   group.unsynced.clear();
-  state.alarms.off(group.syncAlarm);
+  state.alarms.cancel(group.syncAlarm);
   const initial = group.state === "Empty";
   note(turn, "group-rebalance", group, reason);
   group.enter("PreparingRebalance", turn.wall);
   if (initial) return startInitialDelay(state, turn, group);
   if (group.allJoined()) return completeJoin(state, turn, group);
-  state.alarms.set(group.joinAlarm, turn.now, turn.now + group.rebalanceTimeoutMs());
+  state.alarms.set(group.joinAlarm, turn.now + group.rebalanceTimeoutMs());
 }
 
 /** A group that starts waits for more members, so that they do not cost a rebalance each. */
@@ -108,7 +108,7 @@ function startInitialDelay(state: ShardState, turn: Turn, group: Group): void {
   group.delayMs = delay;
   group.delayLeftMs = Math.max(group.rebalanceTimeoutMs() - delay, 0);
   if (delay === 0) return completeJoin(state, turn, group);
-  state.alarms.set(group.joinAlarm, turn.now, turn.now + delay);
+  state.alarms.set(group.joinAlarm, turn.now + delay);
 }
 
 /** Each newcomer extends the delay, up to the rebalance timeout of the first members. */
@@ -118,7 +118,7 @@ function initialDelayOver(state: ShardState, turn: Turn, group: Group): void {
   const delay = Math.min(state.settings.initialRebalanceDelayMs, group.delayLeftMs);
   group.delayLeftMs = Math.max(group.delayLeftMs - group.delayMs, 0);
   group.delayMs = delay;
-  state.alarms.set(group.joinAlarm, turn.now, turn.now + delay);
+  state.alarms.set(group.joinAlarm, turn.now + delay);
 }
 
 /** The join phase ends when all have joined, except for a new group, which waits its delay out. */
@@ -139,7 +139,7 @@ function joinAlarmRang(state: ShardState, turn: Turn, group: Group): void {
  */
 export function completeJoin(state: ShardState, turn: Turn, group: Group): void {
   assert(group.state === "PreparingRebalance", "a join phase completes once");
-  state.alarms.off(group.joinAlarm);
+  state.alarms.cancel(group.joinAlarm);
   for (const member of [...group.members.values()]) {
     if (member.joining !== null || member.instanceId !== null) continue;
     note(turn, "member-expelled", group, `${member.id} did not join in time`);
@@ -148,7 +148,7 @@ export function completeJoin(state: ShardState, turn: Turn, group: Group): void 
   if (!group.chooseJoinedLeader() && group.members.size > 0) {
     // Only static members are left and none has joined: wait until their sessions end.
     group.delayMs = 0;
-    state.alarms.set(group.joinAlarm, turn.now, turn.now + group.rebalanceTimeoutMs());
+    state.alarms.set(group.joinAlarm, turn.now + group.rebalanceTimeoutMs());
     return;
   }
   group.generation = group.generation === generationMax ? 1 : group.generation + 1;
@@ -168,7 +168,7 @@ export function completeJoin(state: ShardState, turn: Turn, group: Group): void 
     touch(state, turn, member);
     group.unsynced.add(member.id);
   }
-  state.alarms.set(group.syncAlarm, turn.now, turn.now + group.rebalanceTimeoutMs());
+  state.alarms.set(group.syncAlarm, turn.now + group.rebalanceTimeoutMs());
 }
 
 function becomeEmpty(state: ShardState, turn: Turn, group: Group): void {

@@ -60,3 +60,31 @@ export type GroupRecord =
     }
   | { readonly kind: "group-metadata"; readonly group: string; readonly value: GroupMetadata }
   | { readonly kind: "group-tombstone"; readonly group: string };
+
+/** An upper bound on the encoded size of a record: a UTF-16 code unit takes at most 3 bytes. */
+export function recordBytes(record: GroupRecord): number {
+  const fieldsBytes = (...strings: (string | null)[]): number =>
+    strings.reduce((bytes, text) => bytes + 3 * (text?.length ?? 0), 64);
+  switch (record.kind) {
+    case "offset-commit":
+      return fieldsBytes(record.group, record.topic, record.value.metadata);
+    case "offset-tombstone":
+      return fieldsBytes(record.group, record.topic);
+    case "group-tombstone":
+      return fieldsBytes(record.group);
+    case "group-metadata": {
+      const { protocolType, protocol, leader, members } = record.value;
+      let bytes = fieldsBytes(record.group, protocolType, protocol, leader);
+      for (const member of members) {
+        bytes += fieldsBytes(
+          member.memberId,
+          member.instanceId,
+          member.clientId,
+          member.clientHost,
+        );
+        bytes += member.subscription.byteLength + member.assignment.byteLength;
+      }
+      return bytes;
+    }
+  }
+}

@@ -1,9 +1,9 @@
 // What the plans of a shard share: its groups, its alarms and what it was configured with.
 
 import type { Random } from "../../../base/random.ts";
-import type { Alarms } from "./alarms.ts";
+import type { Deadlines } from "../../../base/deadlines.ts";
 import type { AlarmOwner, Group } from "./group.ts";
-import type { GroupMetadata } from "./records.ts";
+import { type GroupMetadata, recordBytes } from "./records.ts";
 import type { Turn } from "./turn.ts";
 
 export interface GroupSettings {
@@ -34,7 +34,7 @@ export interface ShardState {
   readonly settings: GroupSettings;
   readonly random: Random;
   readonly subscribedTopics: SubscribedTopics;
-  readonly alarms: Alarms<AlarmOwner>;
+  readonly alarms: Deadlines<AlarmOwner>;
   readonly groups: Map<string, Group>;
 }
 
@@ -64,4 +64,22 @@ export function forgetVoid(state: ShardState, group: Group): void {
   if (!group.isVoid() || group.state !== "Empty") return;
   group.turnAlarmsOff(state.alarms);
   state.groups.delete(group.id);
+}
+
+/**
+ * Whether the metadata can be stored. Logs the reason if not, because the client only gets
+ * UNKNOWN_SERVER_ERROR, as it does from Kafka.
+ */
+export function fitsInRecord(
+  state: ShardState,
+  turn: Turn,
+  group: Group,
+  value: GroupMetadata,
+): boolean {
+  const bytes = recordBytes({ kind: "group-metadata", group: group.id, value });
+  const limit = state.settings.recordBytesMax;
+  if (bytes <= limit) return true;
+  const reason = `subscriptions and assignments take ${bytes} bytes and the limit is ${limit}; split the group`;
+  note(turn, "group-metadata-too-large", group, reason);
+  return false;
 }

@@ -38,6 +38,7 @@ export interface Note {
     | "group-rebalance"
     | "group-generation"
     | "group-empty"
+    | "group-metadata-too-large"
     | "member-expelled"
     | "member-left"
     | "group-loaded";

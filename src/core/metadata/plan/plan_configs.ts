@@ -130,10 +130,11 @@ function operate(
   if (specOf(resource, name)?.type !== "list") return false;
   const elements = listOf(texts.get(name) ?? heldList(image, resource, name));
   const named = listOf(value);
+  const excluded = new Set(operation === "append" ? elements : named);
   const next =
     operation === "append"
-      ? [...elements, ...named.filter((each) => !elements.includes(each))]
-      : elements.filter((each) => !named.includes(each));
+      ? [...elements, ...named.filter((each) => !excluded.has(each))]
+      : elements.filter((each) => !excluded.has(each));
   texts.set(name, next.join(","));
   return true;
 }
