@@ -12,9 +12,7 @@ import {
   supportTable,
   tableIn,
 } from "../release/codegen/documents.ts";
-import { bugs as controlBugs } from "./sim/control/bugs.ts";
-import { bugs as raftBugs } from "./sim/raft/bugs.ts";
-import { bugs as replicationBugs } from "./sim/replication/bugs.ts";
+import { plantedBugs } from "./sim/mutants/catalog.ts";
 import { documentLaws } from "./tidy/documents.ts";
 import { unusedLaws } from "./tidy/names.ts";
 import { roomLaws, rooms } from "./tidy/modules.ts";
@@ -70,7 +68,7 @@ test("tidy: Markdown has one title and live links, an ADR its parts", () => {
 });
 
 test("tidy: what holds a trap exists", () => {
-  const named = [...replicationBugs, ...raftBugs, ...controlBugs].map(({ name }) => name);
+  const named = plantedBugs.map(({ name }) => name);
   expect(trapLaws(files, new Set(named))).toEqual([]);
 });
 

@@ -2,8 +2,8 @@
 // crashes and power cuts leave as a disk would.
 
 import { expect, test } from "bun:test";
-import { buildEngine } from "../sim/replication/engine.ts";
-import { simulate } from "../sim/replication/run.ts";
+import { buildEngine } from "../sim/component/replication/engine.ts";
+import { simulate } from "../sim/component/replication/run.ts";
 
 const knownSeeds = 20;
 const newSeeds = 10;
@@ -17,7 +17,7 @@ test(
     const sum = { acked: 0, crashes: 0, seals: 0 };
     for (let nth = 0; nth < knownSeeds + newSeeds; nth += 1) {
       const seed = nth < knownSeeds ? nth + 1 : first + nth;
-      const run = simulate(seed, null, {}, false, engine);
+      const run = simulate(seed, {}, null, engine);
       sum.acked += run.acked;
       sum.crashes += run.crashes;
       sum.seals += run.seals;

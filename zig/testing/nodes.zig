@@ -1,4 +1,4 @@
-//! The engine as the simulator of replication uses it (`test/sim/replication/engine.ts`): one store a
+//! The engine as the simulator of replication uses it (`test/sim/component/replication/engine.ts`): one store a
 //! node, over a disk in memory that a seed drives, without threads. Its caller owns time: nothing is
 //! written, synced or read but within a call.
 

@@ -2,7 +2,16 @@
 
 import { expect, test } from "bun:test";
 import { memberId } from "../../base/ids.ts";
-import { a, b, c, command, d, e, founded, OneMember } from "../../../test/sim/raft/one_member.ts";
+import {
+  a,
+  b,
+  c,
+  command,
+  d,
+  e,
+  founded,
+  OneMember,
+} from "../../../test/sim/component/raft/one_member.ts";
 import type { RaftLimits } from "./raft.ts";
 
 const entryBytes = 64;

@@ -12,7 +12,7 @@ import {
   heartbeatMs,
   OneMember,
   timeoutMs,
-} from "../../../test/sim/raft/one_member.ts";
+} from "../../../test/sim/component/raft/one_member.ts";
 
 const three = founded([a, b, c]);
 

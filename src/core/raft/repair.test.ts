@@ -10,7 +10,7 @@ import {
   heartbeatMs,
   OneMember,
   timeoutMs,
-} from "../../../test/sim/raft/one_member.ts";
+} from "../../../test/sim/component/raft/one_member.ts";
 import { type Entry, nobody, unknownTerm } from "./raft.ts";
 
 function harmed(index: number, term: number, commit = 0): OneMember {

@@ -1,7 +1,7 @@
 // Replicators of a few nodes that talk in memory, without faults; the faults are in the simulator.
 
 import { describe, expect, test } from "bun:test";
-import { Copies } from "../../../test/sim/replication/copies.ts";
+import { ModelStore } from "../../../test/sim/component/replication/store.ts";
 import type { CopysetTable, Placement } from "../../base/copyset.ts";
 import type { EpochRecord, PartitionEpochs } from "../../base/epochs.ts";
 import {
@@ -51,7 +51,7 @@ function epochsOf(placement: Placement): PartitionEpochs {
 /** Nodes whose messages wait until they are carried. */
 class Cluster {
   readonly replicators: Replicator[] = [];
-  readonly copies: Copies[] = [];
+  readonly copies: ModelStore[] = [];
   readonly waiting: { from: NodeId; to: NodeId; message: PeerMessage }[] = [];
   readonly proposals: Proposal[] = [];
   readonly committed: number[] = [];
@@ -69,7 +69,7 @@ class Cluster {
         isLimbo: false,
       } as const;
       this.replicators.push(new Replicator(record, limits, []));
-      this.copies.push(new Copies());
+      this.copies.push(new ModelStore());
       this.#sinks.push(this.#sink(node));
     }
     this.replicators.forEach((replicator, node) => {
@@ -89,7 +89,7 @@ class Cluster {
     return sink;
   }
 
-  of(node: number): { readonly replicator: Replicator; readonly copies: Copies } {
+  of(node: number): { readonly replicator: Replicator; readonly copies: ModelStore } {
     const [replicator, copies] = [this.replicators[node], this.copies[node]];
     if (replicator === undefined || copies === undefined) throw new Error("the node exists");
     return { replicator, copies };

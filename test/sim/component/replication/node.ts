@@ -1,0 +1,175 @@
+// One node of the replication simulation: the production replicator on a simulated disk and
+// network. After a crash, the next process starts when its registration is applied.
+
+import type { BatchCopy, CopyOutcome } from "../../../../src/base/replica_batch.ts";
+import { concerns, type PartitionEpochs } from "../../../../src/base/epochs.ts";
+import type { LeaderEpoch, NodeId, Offset, Slot, Ticket } from "../../../../src/base/ids.ts";
+import type { Proposal, ReplicationEffects } from "../../../../src/core/replication/effects.ts";
+import type { StoredStream } from "../../../../src/core/replication/member.ts";
+import type { PeerMessage } from "../../../../src/core/replication/messages.ts";
+import { type NodeRecord, Replicator } from "../../../../src/core/replication/replicator.ts";
+import type { ReplicationLimits } from "../../../../src/core/replication/settings.ts";
+import { Disk, type DiskLatency } from "../../disk.ts";
+import type { ModelStore } from "./store.ts";
+import type { Change } from "./metadata.ts";
+
+/** The services that the simulation provides to a node. */
+export interface Environment {
+  readonly limits: ReplicationLimits;
+  /** Schedules `run`, which is skipped if the node crashes first. */
+  schedule(host: Host, delay: number, run: () => void): void;
+  send(from: Host, to: NodeId, message: PeerMessage): void;
+  propose(from: Host, proposal: Proposal): void;
+  pull(host: Host): void;
+  diskDelay(host: Host): DiskLatency;
+  readDelay(): number;
+  coin(): boolean;
+}
+
+export class Host implements ReplicationEffects {
+  readonly node: NodeId;
+  readonly store: ModelStore;
+  readonly #environment: Environment;
+  replicator: Replicator | null = null;
+  /** Incremented by every crash. */
+  bootCount = 0;
+  isUp = false;
+  isPaused = false;
+  /** Clock skew in milliseconds. */
+  clockAhead = 0;
+  /** Metadata entries that this process has applied. */
+  applied = 0;
+  /** Partitions that may be on disk but are no longer assigned here. Ticks delete them. */
+  #staleSlots = new Set<Slot>();
+  readonly #disk: Disk;
+
+  constructor(node: NodeId, environment: Environment, store: ModelStore) {
+    this.node = node;
+    this.store = store;
+    this.#environment = environment;
+    this.#disk = new Disk(store, {
+      latency: () => environment.diskDelay(this),
+      schedule: (delay, run) => environment.schedule(this, delay, run),
+      onProgress: () => this.#reportProgress(),
+    });
+  }
+
+  /** Starts a process whose registration has been applied. */
+  start(
+    self: NodeRecord,
+    streams: readonly StoredStream[],
+    nodes: Iterable<NodeRecord>,
+    partitions: readonly PartitionEpochs[],
+    applied: number,
+  ): void {
+    const replicator = new Replicator(self, this.#environment.limits, streams);
+    this.replicator = replicator;
+    this.applied = applied;
+    this.isUp = true;
+    this.#staleSlots = new Set(streams.map(({ slot }) => slot));
+    const { written, durable } = this.store;
+    replicator.appended(written as Ticket, durable as Ticket, this);
+    for (const record of nodes) replicator.nodeApplied(record, this);
+    partitions.forEach((epochs, slot) => {
+      if (concerns(epochs, this.node)) replicator.registered(slot as Slot, epochs, this);
+    });
+  }
+
+  stop(): void {
+    this.isUp = false;
+    this.isPaused = false;
+    this.replicator = null;
+    this.bootCount += 1;
+    this.#disk.reset();
+  }
+
+  learn(change: Change): void {
+    this.applied += 1;
+    if (change.kind === "node") this.replicator?.nodeApplied(change.record, this);
+    else this.#applyEpochs(change.slot, change.epochs);
+  }
+
+  /** Like a production node, deletes a partition once no epoch places it here. */
+  #applyEpochs(slot: Slot, epochs: PartitionEpochs): void {
+    if (concerns(epochs, this.node)) return this.replicator?.applied(slot, epochs, this);
+    if (this.replicator?.member.epochsOf(slot) === undefined) return;
+    this.replicator.removed(slot);
+    if (!this.store.remove(slot)) this.#staleSlots.add(slot);
+  }
+
+  receive(from: NodeId, message: PeerMessage): void {
+    this.replicator?.receive(from, message, this);
+  }
+
+  tick(now: number): void {
+    const { replicator } = this;
+    if (replicator === null) return;
+    replicator.tick(now + this.clockAhead, this);
+    for (const slot of this.#staleSlots)
+      if (replicator.member.epochsOf(slot) !== undefined || this.store.remove(slot))
+        this.#staleSlots.delete(slot);
+  }
+
+  send(to: NodeId, message: PeerMessage): void {
+    this.#environment.send(this, to, message);
+  }
+
+  append(slot: Slot, epoch: LeaderEpoch, highWatermark: Offset, copy: BatchCopy): Ticket | null {
+    const ticket = this.store.append(slot, epoch, highWatermark, copy);
+    this.#disk.flush();
+    return ticket;
+  }
+
+  fence(slot: Slot, epoch: LeaderEpoch): Ticket | null {
+    const ticket = this.store.fence(slot, epoch);
+    this.#disk.flush();
+    return ticket;
+  }
+
+  #reportProgress(): void {
+    const { written, durable } = this.store;
+    this.replicator?.appended(written as Ticket, durable as Ticket, this);
+  }
+
+  /** The digest reflects the disk either at the request or at the response. */
+  survey(request: number, slot: Slot, epoch: LeaderEpoch, from: Offset, to: Offset): void {
+    const level = this.replicator?.member.epochsOf(slot)?.durability ?? "fsync";
+    const scan = (): ReturnType<ModelStore["survey"]> =>
+      this.store.survey(slot, epoch, from, to, level);
+    const early = this.#environment.coin() ? scan() : null;
+    this.#environment.schedule(this, this.#environment.readDelay(), () => {
+      const { digest, isCertain } = early ?? scan();
+      this.replicator?.surveyed(request, digest, isCertain, this);
+    });
+  }
+
+  readCopy(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void {
+    this.#readLater(request, () => this.store.readCopy(slot, epoch, base));
+  }
+
+  readRun(request: number, slot: Slot, at: Offset, limit: Offset): void {
+    this.#readLater(request, () => this.store.readRun(slot, at, limit));
+  }
+
+  #readLater(request: number, read: () => CopyOutcome): void {
+    this.#environment.schedule(this, this.#environment.readDelay(), () => {
+      this.replicator?.copyRead(request, read(), this);
+    });
+  }
+
+  drop(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
+    this.store.drop(slot, epoch, from);
+  }
+
+  trim(slot: Slot, logStart: Offset): void {
+    this.store.trim(slot, logStart);
+  }
+
+  propose(proposal: Proposal): void {
+    this.#environment.propose(this, proposal);
+  }
+
+  pullMetadata(): void {
+    this.#environment.pull(this);
+  }
+}

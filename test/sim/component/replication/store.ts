@@ -1,0 +1,236 @@
+// The contents of one node's disk: replica batches and fences, which are staged, written and synced
+// in that order. A crash loses staged data, a power cut loses any subset of unsynced data, and a
+// disk replacement loses everything. Fields are `private`, not `#`, so the explorer can clone them.
+
+import type { BatchCopy, CopyOutcome } from "../../../../src/base/replica_batch.ts";
+import type { Random } from "../../../../src/base/random.ts";
+import type { Durability } from "../../../../src/base/epochs.ts";
+import type { Slot, Ticket } from "../../../../src/base/ids.ts";
+import type { StoredStream } from "../../../../src/core/replication/member.ts";
+import { digestStride } from "../../../../src/core/replication/messages.ts";
+
+export interface StoredBatch {
+  readonly slot: Slot;
+  readonly epoch: number;
+  readonly highWatermark: number;
+  readonly copy: BatchCopy;
+  readonly ticket: number;
+  isCorrupt: boolean;
+  /** The corrupt batch that this one replaces. It reappears if the replacement is lost. */
+  readonly first: StoredBatch | null;
+}
+
+export interface Fence {
+  readonly slot: Slot;
+  readonly epoch: number;
+  readonly ticket: number;
+}
+
+/** Epochs and offsets are small in a simulation, so one number identifies a batch. */
+export function keyOf(epoch: number, base: number): number {
+  return epoch * 2 ** 24 + base;
+}
+
+export class ModelStore {
+  private readonly slots = new Map<Slot, Map<number, StoredBatch>>();
+  protected fences: Fence[] = [];
+  protected last = 0;
+  written = 0;
+  durable = 0;
+  /** Total bytes of staged batches. */
+  bytes = 0;
+
+  get staged(): number {
+    return this.last;
+  }
+
+  batchesOf(slot: Slot): Map<number, StoredBatch> {
+    let batches = this.slots.get(slot);
+    if (batches === undefined) {
+      batches = new Map();
+      this.slots.set(slot, batches);
+    }
+    return batches;
+  }
+
+  find(slot: Slot, epoch: number, base: number): StoredBatch | undefined {
+    return this.slots.get(slot)?.get(keyOf(epoch, base));
+  }
+
+  /** Looks up by offset alone, as the engine does, so an orphan is visible until it is dropped. */
+  findByOffset(slot: Slot, at: number): StoredBatch | undefined {
+    let found: StoredBatch | undefined;
+    for (const stored of this.batchesOf(slot).values()) {
+      const { base, count } = stored.copy;
+      if (at < base || at >= base + count) continue;
+      if (found === undefined || stored.epoch < found.epoch) found = stored;
+    }
+    return found;
+  }
+
+  /** Reads the batch with this base offset. */
+  readCopy(slot: Slot, epoch: number, base: number): CopyOutcome {
+    return outcomeOf(this.find(slot, epoch, base));
+  }
+
+  /** Always returns a single batch, which is a valid run. */
+  readRun(slot: Slot, at: number, _limit: number): CopyOutcome {
+    return outcomeOf(this.findByOffset(slot, at));
+  }
+
+  protected put(copy: StoredBatch): void {
+    this.batchesOf(copy.slot).set(keyOf(copy.epoch, copy.copy.base), copy);
+  }
+
+  append(slot: Slot, epoch: number, highWatermark: number, copy: BatchCopy): Ticket | null {
+    const batches = this.batchesOf(slot);
+    const existing = batches.get(keyOf(epoch, copy.base));
+    if (existing !== undefined && !existing.isCorrupt) return existing.ticket as Ticket;
+    this.last += 1;
+    this.bytes += copy.batch.byteLength;
+    const { base, count, checksum, batch } = copy;
+    const contents = { base, count, checksum, batch };
+    const rest = { ticket: this.last, isCorrupt: false, first: existing ?? null };
+    this.put({ slot, epoch, highWatermark, copy: contents, ...rest });
+    return this.last as Ticket;
+  }
+
+  fence(slot: Slot, epoch: number): Ticket | null {
+    this.last += 1;
+    this.fences.push({ slot, epoch, ticket: this.last });
+    return this.last as Ticket;
+  }
+
+  drop(slot: Slot, epoch: number, from: number): void {
+    const batches = this.batchesOf(slot);
+    for (const [key, { epoch: of, copy }] of batches)
+      if (of <= epoch && copy.base >= from) batches.delete(key);
+  }
+
+  trim(slot: Slot, logStart: number): void {
+    const batches = this.batchesOf(slot);
+    for (const [key, { copy }] of batches)
+      if (copy.base + copy.count <= logStart) batches.delete(key);
+  }
+
+  /** Deletes the partition. Returns false if there is no space to log the deletion. */
+  remove(slot: Slot): boolean {
+    this.slots.delete(slot);
+    this.fences = this.fences.filter((fence) => fence.slot !== slot);
+    return true;
+  }
+
+  /** Makes the batch unreadable. Returns false if this batch cannot be corrupted. */
+  corrupt(copy: StoredBatch): boolean {
+    copy.isCorrupt = true;
+    return true;
+  }
+
+  /**
+   * Ordered by base offset. `isCertain` is false while the epoch has an unrepaired corrupt batch.
+   */
+  survey(
+    slot: Slot,
+    epoch: number,
+    from: number,
+    to: number,
+    level: Durability,
+  ): { readonly digest: Float64Array; readonly isCertain: boolean } {
+    const limit = level === "os" ? this.written : this.durable;
+    const found: StoredBatch[] = [];
+    let isCertain = true;
+    for (const copy of this.batchesOf(slot).values()) {
+      if (copy.epoch !== epoch) continue;
+      const isStored = copy.ticket <= limit;
+      if (copy.isCorrupt || (copy.first !== null && !isStored)) isCertain = false;
+      else if (copy.copy.base >= from && copy.copy.base < to && isStored) found.push(copy);
+    }
+    return { digest: digestOf(found), isCertain };
+  }
+
+  write(): void {
+    this.written = this.last;
+  }
+
+  /** `upTo` is the written position at the start of the sync. */
+  sync(upTo: number): void {
+    this.durable = Math.max(this.durable, upTo);
+  }
+
+  /** Each unsynced write survives with probability `survives` per mille. `lose` gets the rest. */
+  cutPower(random: Random, survives: number, lose: (copy: StoredBatch) => void): void {
+    const isRetained = (ticket: number): boolean =>
+      ticket <= this.durable || (ticket <= this.written && random.below(1000) < survives);
+    this.keep(isRetained, lose);
+  }
+
+  /** The page cache outlives the process. */
+  crash(): void {
+    this.keep(
+      (ticket) => ticket <= this.written,
+      () => {},
+    );
+  }
+
+  /** A power cut that loses every unsynced write. */
+  crashToDurable(): void {
+    this.keep(
+      (ticket) => ticket <= this.durable,
+      () => {},
+    );
+  }
+
+  lose(lose: (copy: StoredBatch) => void): void {
+    this.keep(() => false, lose);
+  }
+
+  protected keep(isRetained: (ticket: number) => boolean, lose: (copy: StoredBatch) => void): void {
+    for (const batches of this.slots.values())
+      for (const [key, copy] of batches) {
+        if (isRetained(copy.ticket)) continue;
+        lose(copy);
+        // Losing a repair exposes the corrupt batch again.
+        if (copy.first !== null && isRetained(copy.first.ticket)) batches.set(key, copy.first);
+        else batches.delete(key);
+      }
+    this.fences = this.fences.filter(({ ticket }) => isRetained(ticket));
+  }
+
+  /** Startup recovery: syncs everything on disk before reporting it. */
+  recover(): readonly StoredStream[] {
+    this.written = this.last;
+    this.durable = this.last;
+    const streams = new Map<Slot, { fence: number; epoch: number; highWatermark: number }>();
+    const of = (slot: Slot) => {
+      const stream = streams.get(slot) ?? { fence: 0, epoch: 0, highWatermark: 0 };
+      streams.set(slot, stream);
+      return stream;
+    };
+    for (const { slot, epoch } of this.fences) of(slot).fence = Math.max(of(slot).fence, epoch);
+    for (const batches of this.slots.values())
+      for (const { slot, epoch, highWatermark } of batches.values()) {
+        const stream = of(slot);
+        stream.epoch = Math.max(stream.epoch, epoch);
+        stream.highWatermark = Math.max(stream.highWatermark, highWatermark);
+      }
+    return [...streams].map(([slot, stream]) => ({ slot, ...stream }));
+  }
+}
+
+export function digestOf(found: StoredBatch[]): Float64Array {
+  found.sort((a, b) => a.copy.base - b.copy.base);
+  const digest = new Float64Array(found.length * digestStride);
+  let at = 0;
+  for (const { copy } of found) {
+    digest[at] = copy.base;
+    digest[at + 1] = copy.count;
+    digest[at + 2] = copy.checksum;
+    at += digestStride;
+  }
+  return digest;
+}
+
+function outcomeOf(found: StoredBatch | undefined): CopyOutcome {
+  if (found === undefined) return { kind: "absent" };
+  return found.isCorrupt ? { kind: "damaged" } : { kind: "ok", copy: found.copy };
+}

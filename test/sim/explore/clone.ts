@@ -1,0 +1,60 @@
+// Deep copy and canonical serialization of a node's state, so that the explorer can backtrack and
+// recognize visited states. Immutable values (messages, epochs, placements) are shared.
+
+type Fields = Record<string, unknown>;
+
+/** Identifies immutable objects, which are copied by reference. */
+export type IsShared = (value: object) => boolean;
+
+export function deepClone<T>(value: T, isShared: IsShared, seen = new Map<object, object>()): T {
+  if (typeof value !== "object" || value === null || isShared(value)) return value;
+  const existing = seen.get(value);
+  if (existing !== undefined) return existing as T;
+  if (ArrayBuffer.isView(value)) {
+    const copy = (value as unknown as Float64Array).slice();
+    seen.set(value, copy);
+    return copy as unknown as T;
+  }
+  if (Array.isArray(value)) {
+    const copy: unknown[] = [];
+    seen.set(value, copy);
+    for (const one of value) copy.push(deepClone(one, isShared, seen));
+    return copy as unknown as T;
+  }
+  if (value instanceof Map) {
+    const copy = new Map<unknown, unknown>();
+    seen.set(value, copy);
+    for (const [key, one] of value) copy.set(key, deepClone(one, isShared, seen));
+    return copy as unknown as T;
+  }
+  if (value instanceof Set) {
+    const copy = new Set<unknown>(value);
+    seen.set(value, copy);
+    return copy as unknown as T;
+  }
+  const copy = Object.create(Object.getPrototypeOf(value) as object) as Fields;
+  seen.set(value, copy);
+  for (const [name, one] of Object.entries(value)) copy[name] = deepClone(one, isShared, seen);
+  return copy as unknown as T;
+}
+
+/** Equal for nodes that behave identically. `nameOf` serializes shared objects. */
+export function textOf(value: unknown, nameOf: (value: object) => string | null): string {
+  if (typeof value !== "object" || value === null) return String(value);
+  const name = nameOf(value);
+  if (name !== null) return name;
+  if (ArrayBuffer.isView(value)) return `[${(value as unknown as Float64Array).join()}]`;
+  if (Array.isArray(value)) return `[${value.map((one) => textOf(one, nameOf)).join()}]`;
+  if (value instanceof Map) {
+    const entries = [...value].map(([key, one]) => `${String(key)}:${textOf(one, nameOf)}`);
+    return `{${entries.sort().join()}}`;
+  }
+  if (value instanceof Set)
+    return `(${[...value]
+      .map((one) => textOf(one, nameOf))
+      .sort()
+      .join()})`;
+  return `{${Object.values(value)
+    .map((one) => textOf(one, nameOf))
+    .join()}}`;
+}

@@ -1,0 +1,113 @@
+// The simulator's command line: `bun run sim --help`. See docs/simulator.md.
+
+import { Command, InvalidArgumentError, Option } from "commander";
+import { plantedBugs, recordSeed } from "./mutants/catalog.ts";
+import { findBug } from "./mutants/find.ts";
+import { type Overrides, type SimulatorName, simulators } from "./simulators.ts";
+
+function parseCount(text: string): number {
+  if (!/^\d+$/.test(text)) throw new InvalidArgumentError("Expected a non-negative integer.");
+  return Number(text);
+}
+
+function parseOverride(text: string, previous: Overrides): Overrides {
+  const [, name, value] = /^([^=]+)=(.*)$/.exec(text) ?? [];
+  if (name === undefined || value === undefined)
+    throw new InvalidArgumentError("Expected NAME=VALUE.");
+  return { ...previous, [name]: /^[\d.]+$/.test(value) ? Number(value) : value };
+}
+
+const program = new Command("bun run sim")
+  .description("Runs one simulation per seed. Exits with 1 if an invariant is violated.")
+  .addOption(new Option("--of <simulator>").choices(Object.keys(simulators)).default("replication"))
+  .option("--seed <n>", "the first seed (default: 1)", parseCount)
+  .option("--seeds <n>", "number of seeds (default: 100, or 1 with --seed)", parseCount)
+  .option("--minutes <n>", "run seeds for this long", parseCount)
+  .option("--set <name=value>", "fix a parameter, such as nodes=50 (repeatable)", parseOverride, {})
+  .option("--trace", "print faults, log events and client requests")
+  .option("--keep-going", "report every failing seed instead of stopping at the first")
+  .option("--bug <names...>", "plant bugs and find them: bug names, a simulator name, or all")
+  .option("--record", "with --bug, save the seeds that found the bugs")
+  .option("--shrink <file>", "with --of replication, save a minimized failing run")
+  .option("--replay <file>", "repeat a run saved by --shrink")
+  .parse();
+
+const options = program.opts<{
+  of: SimulatorName;
+  seed?: number;
+  seeds?: number;
+  minutes?: number;
+  set: Overrides;
+  trace?: true;
+  keepGoing?: true;
+  bug?: string[];
+  record?: true;
+  shrink?: string;
+  replay?: string;
+}>();
+const trace = options.trace ? (line: string) => console.log(line) : null;
+
+async function reportFailure(seed: number, error: unknown): Promise<void> {
+  process.exitCode = 1;
+  const sets = Object.entries(options.set).map(([name, value]) => ` --set ${name}=${value}`);
+  console.error(`seed ${seed}: ${String(error)}`);
+  if (options.keepGoing) return;
+  if (error instanceof Error) console.error(error.stack?.replace(/^.*\n/, ""));
+  console.error(`reproduce: bun run sim --of ${options.of} --seed ${seed}${sets.join("")} --trace`);
+  if (options.shrink === undefined) return;
+  (await import("./component/replication/run.ts")).saveShrunk(seed, options.set, options.shrink);
+}
+
+async function runSeeds(): Promise<void> {
+  const simulate = await simulators[options.of]();
+  const firstSeed = options.seed ?? 1;
+  const defaultSeeds = options.seed === undefined ? 100 : 1;
+  const seedsMax = options.seeds ?? (options.minutes === undefined ? defaultSeeds : Infinity);
+  const deadline = performance.now() + (options.minutes ?? Infinity) * 60_000;
+  const summary = { simulator: options.of, firstSeed, seeds: 0, violations: 0, traceHash: 0 };
+  const totals: Record<string, unknown> = {};
+  while (summary.seeds < seedsMax && performance.now() < deadline) {
+    const seed = firstSeed + summary.seeds++;
+    try {
+      const { traceHash, ...counters } = simulate(seed, options.set, trace);
+      summary.traceHash = (Math.imul(summary.traceHash, 31) + traceHash) >>> 0;
+      for (const [name, value] of Object.entries<unknown>(counters)) {
+        // Numbers are summed, and choices such as the strategy are counted by value.
+        if (seedsMax === 1) totals[name] = value;
+        else if (typeof value === "number") totals[name] = Number(totals[name] ?? 0) + value;
+        else if (typeof value === "string") totals[value] = Number(totals[value] ?? 0) + 1;
+      }
+    } catch (error) {
+      summary.violations += 1;
+      await reportFailure(seed, error);
+      if (!options.keepGoing) return;
+    }
+    if (summary.seeds % 500 === 0) console.error(`${summary.seeds} seeds`);
+  }
+  const { user, system } = process.cpuUsage();
+  const cpuSeconds = Math.round((user + system) / 1e5) / 10;
+  console.log(JSON.stringify({ ...summary, cpuSeconds, ...totals }));
+}
+
+async function runBugs(selector: string): Promise<void> {
+  const bugs = plantedBugs.filter((bug) => ["all", bug.simulator, bug.name].includes(selector));
+  if (bugs.length === 0) program.error(`no planted bug "${selector}" in test/sim/mutants`);
+  for (const bug of bugs) {
+    try {
+      const { seed, violation } = await findBug(bug, options.seeds);
+      console.log(`${bug.name}: seed ${seed}: ${violation.slice(0, 160)}`);
+      if (options.record) recordSeed(bug.name, seed);
+    } catch (error) {
+      process.exitCode = 1;
+      console.log(`${bug.name}: NOT FOUND: ${String(error)}`);
+    }
+  }
+}
+
+if (options.shrink !== undefined && options.of !== "replication")
+  program.error("--shrink requires --of replication");
+if (options.replay !== undefined) {
+  const { replay } = await import("./component/replication/run.ts");
+  console.log(JSON.stringify(replay(options.replay, trace)));
+} else if (options.bug === undefined) await runSeeds();
+else for (const selector of options.bug) await runBugs(selector);

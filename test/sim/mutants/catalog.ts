@@ -1,0 +1,43 @@
+// All planted bugs, each with its simulator and the seed that last found it.
+
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import type { SimulatorName } from "../simulators.ts";
+import type { PlantedBug } from "./plant.ts";
+import { raftBugs } from "./raft.ts";
+import { replicationBugs } from "./replication.ts";
+import recordedSeeds from "./seeds.json" with { type: "json" };
+
+export interface CatalogEntry extends PlantedBug {
+  readonly simulator: SimulatorName;
+  /** Tried first. If a code change has altered its schedule, seeds 1 to `seedsMax` follow. */
+  readonly seed: number;
+  readonly seedsMax: number;
+}
+
+const seeds: Record<string, number> = { ...recordedSeeds };
+
+function entries(
+  simulator: SimulatorName,
+  seedsMax: number,
+  bugs: readonly PlantedBug[],
+): CatalogEntry[] {
+  return bugs.map((bug) => ({ ...bug, simulator, seedsMax, seed: seeds[bug.name] ?? 1 }));
+}
+
+export const plantedBugs: readonly CatalogEntry[] = [
+  ...entries("raft", 10_000, raftBugs),
+  ...entries("replication", 10_000, replicationBugs),
+];
+
+export function bugNamed(name: string | undefined): CatalogEntry {
+  const bug = plantedBugs.find((each) => each.name === name);
+  if (bug === undefined) throw new Error(`no planted bug "${name}" in test/sim/mutants`);
+  return bug;
+}
+
+export function recordSeed(name: string, seed: number): void {
+  seeds[name] = seed;
+  const names = plantedBugs.map((bug) => bug.name).sort();
+  writeFileSync(join(import.meta.dir, "seeds.json"), `${JSON.stringify(seeds, names, 2)}\n`);
+}

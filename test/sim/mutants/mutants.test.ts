@@ -1,0 +1,58 @@
+// Tests the simulators and explorers themselves: they must find every planted bug. If this file
+// becomes slow, refresh the recorded seeds with `bun run sim --bug all --record`.
+
+import { expect, setDefaultTimeout, test } from "bun:test";
+import { join } from "node:path";
+import { removeScratchDir, scratchDir } from "../../harness/child.ts";
+import { replay } from "../component/replication/run.ts";
+import type { SavedRun } from "../component/replication/shrink.ts";
+import { plantedBugs } from "./catalog.ts";
+import { findBug, runWithBug, searchTimeoutMs } from "./find.ts";
+
+setDefaultTimeout(searchTimeoutMs);
+
+for (const bug of plantedBugs)
+  test(`${bug.simulator} simulator: finds ${bug.name} (${bug.description})`, async () => {
+    expect((await findBug(bug)).violation).toMatch(bug.violation);
+  });
+
+for (const [name, bounds, violation] of [
+  ["votes-twice", "--timeouts 2 --crashes 0", /grant/],
+  ["own-disk-not-counted", "--timeouts 1 --crashes 1", /durable on 1/],
+] as const)
+  test(`raft explorer: finds ${name} and prints a trace`, async () => {
+    const command = `test/sim/explore/raft.ts --proposals 0 --repeats 0 --states 100000 ${bounds}`;
+    const { stderr } = await runWithBug(name, command.split(" "));
+    expect(stderr).toMatch(violation);
+    expect(stderr).toMatch(/\n {2}a timeout/);
+  });
+
+for (const name of [
+  "truncate-at-high-watermark",
+  "commit-before-repair",
+  "seal-lists-what-is-staged",
+])
+  test(`replication explorer: finds ${name}`, async () => {
+    const command = "test/sim/explore/replication.ts --states 1000 --walks 400 --lossy 0";
+    const { exitCode, stderr } = await runWithBug(name, command.split(" "));
+    expect(stderr).toMatch(/\d was acknowledged|is sealed with/);
+    expect(exitCode).toBe(1);
+  });
+
+test("replication simulator: a failing run is shrunk, saved and replayed", async () => {
+  const directory = scratchDir("shrink");
+  const file = join(directory, "run.json");
+  const sim = (...args: string[]) => runWithBug("gap-stays-open", ["test/sim/main.ts", ...args]);
+  try {
+    const failed = await sim("--of", "replication", "--shrink", file);
+    expect(failed.stderr).toMatch(/reproduce: bun run sim --of replication --seed \d+/);
+    expect(failed.exitCode).toBe(1);
+    const saved: SavedRun = await Bun.file(file).json();
+    expect(saved.invariant).toBe("I20");
+    expect(saved.faults.length).toBeLessThan(5);
+    expect((await sim("--replay", file)).stderr).toContain("Violation: I20");
+    expect(replay(file).acked).toBeGreaterThan(0);
+  } finally {
+    removeScratchDir(directory);
+  }
+});

@@ -1,0 +1,762 @@
+// Planted bugs for the replication component simulation. Many occurred in other systems.
+// I1 to I20 are the invariants of docs/adr/0017.
+
+import type { PlantedBug } from "./plant.ts";
+
+export const replicationBugs: readonly PlantedBug[] = [
+  {
+    name: "truncate-at-high-watermark",
+    description: "recovery truncates at the replicas' high watermark (KIP-101)",
+    edits: [
+      ["src/core/replication/recovery.ts", "this.end = verdict.end;", "this.end = from;"],
+      [
+        "src/core/replication/recovery.ts",
+        "this.tailFrom(from, verdict.end)",
+        "this.tailFrom(from, from)",
+      ],
+    ],
+    violation: /I2|I6/,
+  },
+  {
+    name: "end-at-last-stored",
+    description: "recovery ends the epoch at the highest offset that any replica stores",
+    edits: [
+      [
+        "src/core/replication/recovery.ts",
+        "const from = this.lowestEnd();",
+        `let from = this.lowestEnd();
+    for (const { digest } of this.answers.values())
+      for (let i = 0; i < digest.length; i += digestStride)
+        from = Math.max(from, (digest[i] ?? 0) + (digest[i + 1] ?? 0));`,
+      ],
+    ],
+    violation: /I2|I6|I13/,
+  },
+  {
+    name: "resume-epoch",
+    description: "a restarted leader resumes its previous epoch",
+    edits: [
+      [
+        "src/core/metadata/image/image.ts",
+        "if (this.#partitions.leaderAt(slot) !== node) continue;",
+        "if (this.#partitions.leaderAt(slot) !== -2) continue;",
+      ],
+    ],
+    violation: /I1|I2|I7|never falls|leave no hole/,
+  },
+  {
+    name: "acknowledge-out-of-order",
+    description: "a batch is acknowledged before earlier batches",
+    edits: [
+      [
+        "src/core/replication/leader.ts",
+        "this.flight.ack(index, position);",
+        `const had = bitsOf(this.flight.acksOf(index));
+    this.flight.ack(index, position);
+    const { writeQuorum } = this.flight.placementOf(index);
+    if (!this.frozen && had < writeQuorum && bitsOf(this.flight.acksOf(index)) >= writeQuorum)
+      this.flight.producingOf(index)?.committed(this.slot, message.base, this.flight.endOf(index));`,
+      ],
+      [
+        "src/core/replication/leader.ts",
+        "producing?.committed(this.slot, base, end);",
+        "void producing;",
+      ],
+      ["src/core/replication/leader.ts", "?.failed(this.slot);", ";"],
+    ],
+    violation: /I2|I3/,
+  },
+  {
+    name: "seal-without-fence",
+    description: "a replica responds to a seal but keeps accepting batches of the old epoch",
+    edits: [["src/core/replication/member.ts", "this.raise(slot, by);", ""]],
+    violation: /I8|I3|I2/,
+  },
+  {
+    name: "fence-on-half",
+    description: "half of the replicas respond to a seal without fencing",
+    edits: [
+      [
+        "src/core/replication/member.ts",
+        "this.raise(slot, by);",
+        "if (this.node % 2 === 0) this.raise(slot, by);",
+      ],
+    ],
+    violation: /I8|I3|I2/,
+  },
+  {
+    name: "fence-at-receipt",
+    description: "the fence is checked at receipt but not at acknowledgment (BookKeeper #4701)",
+    edits: [
+      ["src/core/replication/member.ts", "if (epoch < fence)", "if (epoch < 0)"],
+      [
+        "src/core/replication/member.ts",
+        "if (ticket <= this.durableTicket) return this.surveyTail",
+        "if (ticket >= 0) return this.surveyTail",
+      ],
+    ],
+    violation: /I8|I3|I2/,
+  },
+  {
+    name: "recovery-ack-below-fence",
+    description: "a replica acknowledges a write from a preempted recovery",
+    edits: [
+      [
+        "src/core/replication/member.ts",
+        `case "recovery-stored":
+        if (this.isPreempted(to, slot, by, effects)) return;`,
+        'case "recovery-stored":',
+      ],
+    ],
+    violation: /I8/,
+  },
+  {
+    name: "fence-forgotten",
+    description: "a node that lost its disk also loses its fence",
+    edits: [
+      [
+        "src/core/replication/member.ts",
+        "this.limbos[slot] = Math.max(this.limbos[slot] ?? 0, current); this.raise(slot, current + 1);",
+        "this.limbos[slot] = Math.max(this.limbos[slot] ?? 0, current);",
+      ],
+      ["src/core/replication/member.ts", "this.raise(slot, epochs.current);", ""],
+      [
+        "src/core/replication/member.ts",
+        "if ((this.limbos[slot] ?? 0) >= epoch) {",
+        "if (epoch < 0) {",
+      ],
+    ],
+    violation: /I8|I7|I3|I2/,
+  },
+  {
+    name: "commit-before-repair",
+    description: "recovery seals the epoch before its tail has W replicas",
+    edits: [
+      [
+        "src/core/replication/recovery.ts",
+        "if (batch.holders.size >= this.target.placement.writeQuorum) continue;",
+        "if (batch.holders.size >= 1) continue;",
+      ],
+    ],
+    violation: /I13|I2/,
+  },
+  {
+    name: "one-absent-response",
+    description: "recovery takes a single absent response as proof of a hole",
+    edits: [
+      ["src/core/replication/recovery.ts", "absent >= negativeQuorum(placement)", "absent >= 1"],
+    ],
+    violation: /I2|I6/,
+  },
+  {
+    name: "commit-while-frozen",
+    description: "a leader keeps committing during an epoch bump (BookKeeper #1591)",
+    edits: [["src/core/replication/leader.ts", "while (!this.frozen &&", "while ("]],
+    violation: /I2|I3/,
+  },
+  {
+    name: "bump-at-next",
+    description:
+      "an epoch bump seals at the log end offset, not the high watermark (BookKeeper #4651)",
+    edits: [["src/core/replication/leader.ts", "end: this.committedTo,", "end: this.end,"]],
+    violation: /I13|I6/,
+  },
+  {
+    name: "trust-a-lossy-restart",
+    description: "a node that may have lost batches reports them as absent (BP-46)",
+    edits: [
+      ["src/core/replication/replicator.ts", "this.member.enterLimbo(slot, epochs.current);", ""],
+    ],
+    violation: /I2|I6|I10|I14/,
+  },
+  {
+    name: "corruption-is-absence",
+    description: "a seal response reports corrupt batches as absent (BookKeeper #2908)",
+    edits: [
+      [
+        "src/core/replication/member.ts",
+        "limbo: !isCertain || (this.limbos[slot] ?? 0) >= target,",
+        "limbo: (this.limbos[slot] ?? 0) >= target,",
+      ],
+    ],
+    violation: /I2|I6|I13|I20/,
+    overrides: { corruption: 80, crash: 40, drop: 200, delay: 1 },
+  },
+  {
+    name: "unreadable-is-absent",
+    description: "a read reports a corrupt batch as absent",
+    edits: [
+      ["src/core/replication/member.ts", 'outcome.kind === "absent" && !mayBeLost', "!mayBeLost"],
+    ],
+    violation: /I10/,
+  },
+  {
+    name: "limbo-read-is-absent",
+    description: "a read reports a batch lost with a disk as absent",
+    edits: [
+      [
+        "src/core/replication/member.ts",
+        'outcome.kind === "absent" && !mayBeLost',
+        'outcome.kind === "absent"',
+      ],
+    ],
+    violation: /I10/,
+  },
+  {
+    name: "trimmed-is-absent",
+    description: "a read below the log start offset reports the batch as absent",
+    edits: [
+      [
+        "src/core/replication/member.ts",
+        'if (at < epochs.logStart) return { kind: "trimmed", logStart: epochs.logStart }; if (at >= committed)',
+        "if (at >= committed)",
+      ],
+      [
+        "src/core/replication/member.ts",
+        'if (at < epochs.logStart) return { kind: "trimmed", logStart: epochs.logStart }; if (outcome.kind === "ok")',
+        'if (outcome.kind === "ok")',
+      ],
+    ],
+    violation: /I10|has an owner/,
+  },
+  {
+    name: "retry-elsewhere",
+    description: "a retry sends the batch to a different copyset",
+    edits: [
+      [
+        "src/core/replication/leader.ts",
+        `const to = memberAt(placement.table, row, position);
+      if ((acks`,
+        `const other = isFirst ? row : (row + 1) % (placement.table.members.length / placement.table.width);
+      const to = memberAt(placement.table, other, position);
+      if ((acks`,
+      ],
+    ],
+    violation: /I11/,
+  },
+  {
+    name: "copyset-of-newest-table",
+    description: "recovery looks for replicas in the newest copyset table",
+    edits: [
+      [
+        "src/core/replication/recovery.ts",
+        "this.target = target;",
+        "this.target = { ...target, placement: of.placement };",
+      ],
+    ],
+    violation: /I2|I6|I11|I13|I20/,
+  },
+  {
+    name: "place-before-commit",
+    description:
+      "a leader uses a new copyset table before its epoch bump commits (BookKeeper #1591)",
+    edits: [
+      [
+        "src/core/replication/leader.ts",
+        "if (!samePlacement(epochs.placement, this.placement)) this.freeze(now, effects);",
+        "this.placement = epochs.placement;",
+      ],
+    ],
+    violation: /I11|I20/,
+  },
+  {
+    name: "commit-unguarded",
+    description: "the controller accepts the end offset from a stale recovery",
+    edits: [
+      [
+        "src/core/metadata/image/partition_table.ts",
+        "if (by !== this.#epoch[at] || target !== this.#target[at] || this.isOpen(at)) return false;",
+        "if (target < 0 || by < 0) return false;",
+      ],
+    ],
+    violation: /set once|I2|I3|I5|never goes back|I6|I7/,
+  },
+  {
+    name: "high-watermark-without-epochs",
+    description: "a replica adopts a high watermark before it knows the epochs below it",
+    edits: [
+      [
+        "src/core/replication/member.ts",
+        "if (epochs === undefined || epoch > epochs.current) return false;",
+        "return true;",
+      ],
+    ],
+    violation: /I12|I7|has an owner/,
+  },
+  {
+    name: "high-watermark-of-the-next-epoch",
+    description: "a late batch of a sealed epoch carries the next epoch's high watermark",
+    edits: [
+      [
+        "src/core/replication/leader.ts",
+        "isOfThisEpoch ? this.committedTo",
+        "true ? this.committedTo",
+      ],
+    ],
+    violation: /I12/,
+    overrides: { drop: 200, replace: 80, metadataStall: 40 },
+  },
+  {
+    name: "recovering-is-learned",
+    description: "a replica treats a recovering epoch as open",
+    edits: [
+      [
+        "src/core/replication/member.ts",
+        'return epoch < epochs.current || epochRecord(epochs, epoch)?.state === "open";',
+        "return true;",
+      ],
+    ],
+    violation: /I12|I7|I6|has an owner/,
+    overrides: { assign: 80, metadataDelay: 60, metadataStall: 5 },
+  },
+  {
+    name: "high-watermark-of-a-client",
+    description: "a replica trusts the high watermark in a client's request",
+    edits: [["src/core/replication/member.ts", "if (isTrusted &&", "if ("]],
+    violation: /I12|I2|I6|I7|has an owner|I13|I20|stays|hole/,
+  },
+  {
+    name: "resend-is-stored",
+    description: "a retry is acknowledged while the original is only staged",
+    edits: [
+      [
+        "test/sim/component/replication/store.ts",
+        "return existing.ticket as Ticket;",
+        "return this.durable as Ticket;",
+      ],
+      [
+        "src/core/replication/ack_queue.ts",
+        "this.newest = Math.max(this.newest, ticket);",
+        "this.newest = ticket;",
+      ],
+    ],
+    violation: /I4|I13|I2/,
+  },
+  {
+    name: "no-sync-at-start",
+    description: "batches found in the page cache after a crash count as durable",
+    edits: [
+      ["test/sim/component/replication/store.ts", "this.durable = this.last;", ""],
+      [
+        "test/sim/component/replication/store.ts",
+        'level === "os" ? this.written : this.durable;',
+        "this.written;",
+      ],
+      [
+        "test/sim/component/replication/node.ts",
+        "replicator.appended(written as Ticket, durable as Ticket, this);",
+        "void durable; replicator.appended(written as Ticket, written as Ticket, this);",
+      ],
+    ],
+    violation: /I4|I13|I14|I2|I6/,
+    overrides: { crash: 40, powerCut: 40, survive: 0, slowSync: 300, os: 0 },
+  },
+  {
+    name: "seal-lists-what-is-staged",
+    description: "a seal response is sent before its fence and listed batches are durable",
+    edits: [
+      [
+        "src/core/replication/member.ts",
+        "if (ticket <= this.durableTicket) return this.surveyTail",
+        "if (ticket >= 0) return this.surveyTail",
+      ],
+      [
+        "test/sim/component/replication/store.ts",
+        'level === "os" ? this.written : this.durable;',
+        'level === "os" ? this.last : this.last;',
+      ],
+    ],
+    violation: /I13|I2|I6/,
+  },
+  {
+    name: "acknowledge-what-is-written",
+    description: "a replica acknowledges a batch before syncing it",
+    edits: [
+      ["src/core/replication/member.ts", 'this.known.get(ack.slot)?.durability === "os";', "true;"],
+    ],
+    violation: /I4/,
+  },
+  {
+    name: "loss-unflagged",
+    description: "recovery discards lost batches without flagging the loss",
+    edits: [
+      ["src/core/replication/recovery.ts", "lossPossible: this.isGivenUp,", "lossPossible: false,"],
+    ],
+    violation: /I2|I6/,
+    overrides: { os: 1, powerCutAll: 30, survive: 0 },
+  },
+  {
+    name: "wait-for-the-lost",
+    description: "recovery waits forever for batches that a cluster-wide power cut destroyed",
+    edits: [
+      [
+        "src/core/replication/recovery.ts",
+        'this.durability === "os" || this.lossAccepted',
+        "this.lossAccepted",
+      ],
+    ],
+    violation: /I20/,
+    overrides: { os: 1, powerCutAll: 30, survive: 0 },
+  },
+  {
+    name: "stall-when-preempted",
+    description: "a recovery that is fenced by a lossy restart stops without resigning",
+    edits: [
+      [
+        "src/core/replication/recovery.ts",
+        `this.resigns = true;
+        effects.propose({ kind: "resign", slot: this.slot, epoch: leaderEpoch(this.by) });`,
+        "return;",
+      ],
+    ],
+    violation: /I20/,
+    overrides: { os: 1, powerCutAll: 30, assign: 80 },
+  },
+  {
+    name: "wait-for-an-unreachable-replica",
+    description: "recovery waits for the only replica of an uncommitted batch",
+    edits: [
+      [
+        "src/core/replication/recovery.ts",
+        "copy === null && asks >= asksMax",
+        "copy === null && asks < 0",
+      ],
+    ],
+    violation: /I20/,
+  },
+  {
+    name: "wait-for-all",
+    description: "recovery waits for every replica (BookKeeper #1067)",
+    edits: [
+      [
+        "src/core/replication/recovery.ts",
+        "const verdict = this.judgeTail(from);",
+        `if (this.answers.size < nodesetOf(this.target.placement.table).length) return;
+    const verdict = this.judgeTail(from);`,
+      ],
+    ],
+    violation: /I20/,
+  },
+  {
+    name: "commit-with-all",
+    description: "a batch commits only when its whole copyset has acknowledged it",
+    edits: [
+      [
+        "src/core/replication/leader.ts",
+        "if (bitsOf(flight.acksOf(index)) < writeQuorum) break;",
+        "if (bitsOf(flight.acksOf(index)) < Math.max(writeQuorum, flight.placementOf(index).table.width)) break;",
+      ],
+    ],
+    violation: /I20/,
+  },
+  {
+    name: "count-duplicate-acks",
+    description: "two acknowledgments from one replica count as two replicas",
+    edits: [
+      [
+        "src/core/replication/flight.ts",
+        "(this.acks[at] ?? 0) | (1 << position)",
+        "((this.acks[at] ?? 0) << 1) | (position >= 0 ? 1 : 0)",
+      ],
+    ],
+    violation: /I4|I20/,
+  },
+  {
+    name: "ack-from-old-incarnation",
+    description: "a late acknowledgment counts after its sender restarted and lost data",
+    edits: [
+      [
+        "src/core/replication/replicator.ts",
+        `case "backfilled":
+        if (this.incarnations.get(from) !== message.incarnation) return;`,
+        'case "backfilled":',
+      ],
+    ],
+    violation: /I4|I2|I13/,
+    overrides: { diskLoss: 40, delay: 80, metadataDelay: 1, metadataStall: 0 },
+  },
+  {
+    name: "acks-outlive-registration",
+    description: "earlier acknowledgments still count after their sender lost data",
+    edits: [
+      [
+        "src/core/replication/leader.ts",
+        "if (position >= 0) this.flight.unack(index, position);",
+        "void position;",
+      ],
+    ],
+    violation: /I4|I2|I13/,
+    overrides: { diskLoss: 40, drop: 200, delay: 80, metadataDelay: 1, slowSync: 100 },
+  },
+  {
+    name: "trim-splits-batch",
+    description: "replication uses a log start offset that is inside a batch",
+    edits: [
+      [
+        "src/core/metadata/image/partition_epochs.ts",
+        "offset(place.logStart - place.intoBatch)",
+        "offset(place.logStart)",
+      ],
+    ],
+    violation: /I2|I6|I13|I17|I20|never goes back|hole/,
+    overrides: { trim: 150, assign: 80, crash: 40 },
+  },
+  {
+    name: "recover-below-log-start",
+    description: "recovery starts below the log start offset",
+    edits: [
+      [
+        "src/core/replication/recovery.ts",
+        "let from = Math.max(this.target.start, this.logStart);",
+        "let from: number = this.target.start;",
+      ],
+      ["src/core/replication/member.ts", "this.adopt(slot, epochs.logStart);", ""],
+    ],
+    violation: /I2|I6|I13|I20|never goes back|hole/,
+    overrides: { trim: 150, assign: 80, crash: 40 },
+  },
+  {
+    name: "buffer-forever",
+    description: "a leader buffers every batch until the slowest replica has it",
+    edits: [
+      [
+        "src/core/replication/leader.ts",
+        "if (!isLate && this.flight.bytesHeld <= laggingBytesMax) return;",
+        "if (isLate || laggingBytesMax > 0) return;",
+      ],
+    ],
+    violation: /I18/,
+  },
+  {
+    name: "no-window",
+    description: "a leader does not limit its in-flight batches",
+    edits: [
+      [
+        "src/core/replication/leader.ts",
+        "this.flight.bytesInFlight + bytes <= bytesInFlightMax",
+        "bytes <= bytesInFlightMax",
+      ],
+      [
+        "src/core/replication/leader.ts",
+        "this.flight.count - this.flight.committedCount < batchesInFlightMax &&",
+        "batchesInFlightMax > 0 &&",
+      ],
+      [
+        "src/core/replication/leader.ts",
+        "blocks <= blocksInFlightMax &&",
+        "blocks <= blocksInFlightMax * 1000 &&",
+      ],
+    ],
+    violation: /I18/,
+  },
+  {
+    name: "forget-the-parked",
+    description: "batches waiting for an epoch to open are dropped without an error",
+    edits: [
+      [
+        "src/core/replication/replicator.ts",
+        "for (const { producing } of line.batches) producing?.failed(slot);",
+        "",
+      ],
+    ],
+    violation: /I20/,
+  },
+  {
+    name: "leave-limbo-early",
+    description: "a node that lost its disk leaves limbo before its repair finishes",
+    edits: [
+      [
+        "src/core/replication/replicator.ts",
+        "if (!this.repair.isWhole(slot, this.member.inLimbo(slot), epochs)) return;",
+        "",
+      ],
+    ],
+    violation: /I10|I2|I6|I20/,
+  },
+  {
+    name: "keep-orphans",
+    description: "a replica keeps batches that a recovery truncated (LogDevice's purge)",
+    edits: [
+      [
+        "src/core/replication/member.ts",
+        "effects.drop(slot, leaderEpoch(epoch - 1), offset(start));",
+        "void start;",
+      ],
+    ],
+    violation: /I12|I7|I6/,
+  },
+  {
+    name: "backfill-counts-as-ack",
+    description: "a backfill below the fence counts toward the write quorum",
+    edits: [
+      [
+        "src/core/replication/member.ts",
+        "const isCommitted = base + count <= highWatermark;",
+        "const isCommitted = base + count > highWatermark - 1;",
+      ],
+      [
+        "src/core/replication/leader.ts",
+        'if (message.kind === "backfilled" && index >= this.flight.committedCount) return;',
+        "",
+      ],
+    ],
+    violation: /I2|I3|I7|I13/,
+  },
+  {
+    name: "limbo-by-offset",
+    description: "a node that lost part of an epoch reports that part as absent",
+    edits: [
+      [
+        "src/core/replication/member.ts",
+        "limbo: !isCertain || (this.limbos[slot] ?? 0) >= target,",
+        "limbo: !isCertain || ((this.limbos[slot] ?? 0) >= target && digest.length === 0),",
+      ],
+    ],
+    violation: /I2|I6/,
+    overrides: { os: 1, powerCut: 60, survive: 500, drop: 200 },
+  },
+  {
+    name: "stall-when-fenced",
+    description: "a leader that is fenced by a lossy restart stops without bumping its epoch",
+    edits: [
+      [
+        "src/core/replication/leader.ts",
+        `if (message.epoch === this.epoch) this.freeze(now, effects);
+        return;`,
+        `if (message.epoch === this.epoch) this.frozen = true;
+        return;`,
+      ],
+      [
+        "src/core/replication/leader.ts",
+        "if (this.frozen && now - this.proposedAt >= this.limits.askAgainMs) this.propose(now, effects);",
+        "",
+      ],
+    ],
+    violation: /I20/,
+  },
+  {
+    name: "recover-below-start",
+    description: "a recovery without a high watermark starts in an older epoch (BookKeeper #2615)",
+    edits: [
+      [
+        "src/core/replication/recovery.ts",
+        "let from = Math.max(this.target.start, this.logStart);",
+        "let from = this.logStart;",
+      ],
+    ],
+    violation: /I2|I6|I13|I20|never goes back|hole/,
+    overrides: { assign: 80, metadataDelay: 60, metadataStall: 40 },
+  },
+  {
+    name: "repair-skips-first-batch",
+    description: "repair skips the first missing batch",
+    edits: [
+      [
+        "src/core/replication/repair.ts",
+        "if (base < job.from || mine.has(base)) continue;",
+        "if (base <= job.from || mine.has(base)) continue;",
+      ],
+    ],
+    violation: /I14|I20/,
+  },
+  {
+    name: "no-repair",
+    description: "a replica never fetches the batches that it missed",
+    edits: [
+      [
+        "src/core/replication/repair.ts",
+        "for (const [base, holders] of job.wanted) {",
+        `job.wanted.clear();
+    for (const [base, holders] of job.wanted) {`,
+      ],
+    ],
+    violation: /I14|I20/,
+  },
+  {
+    name: "removed-replica-reports-absent",
+    description: "a replica that is removed during a read reports the batch as absent",
+    edits: [
+      [
+        "src/core/replication/member.ts",
+        'if (epochs === undefined) return { kind: "unknown" };',
+        'if (epochs === undefined) return { kind: outcome.kind === "ok" ? "unknown" : "absent" };',
+      ],
+    ],
+    violation: /I6|I10/,
+  },
+  {
+    name: "corruption-is-no-loss",
+    description: "repair treats a corrupt batch as one that the node never stored",
+    edits: [["src/core/replication/repair.ts", "job.isDoubtful || this.member", "this.member"]],
+    violation: /I14|I20/,
+    overrides: { corruption: 40, drop: 200, partition: 15, delay: 80 },
+  },
+  {
+    name: "corruption-not-repaired",
+    description: "a corrupt batch is not repaired until the next restart",
+    edits: [
+      [
+        "src/core/replication/replicator.ts",
+        `this.repair.doubted(slot, epochs.current);
+    this.repair.applied(slot, epochs);`,
+        "",
+      ],
+    ],
+    violation: /I14|I20/,
+  },
+  {
+    name: "gap-stays-open",
+    description: "an epoch with a lagging replica stays open, so the gap is never repaired",
+    edits: [["src/core/replication/replicator.ts", "leader.hasGap(now, this.away)", "false"]],
+    violation: /I20/,
+  },
+  {
+    name: "limbo-waits-for-a-write",
+    description: "a replaced disk gets the open epoch's batches only after the next write",
+    edits: [["src/core/replication/repair.ts", "this.doubts.set(slot, epoch);", ""]],
+    violation: /I20/,
+  },
+  {
+    name: "reassigned-before-durable",
+    description: "a new replica reports a reassignment complete before syncing",
+    edits: [
+      [
+        "src/core/replication/repair.ts",
+        "return job.ticket <= this.durable;",
+        "return job.ticket >= 0;",
+      ],
+    ],
+    violation: /I14|I2|I20/,
+  },
+  {
+    name: "reassigned-from-too-few",
+    description: "a new replica takes one replica's digest as complete",
+    edits: [["src/core/replication/repair.ts", ": width - writeQuorum + 1;", ": 1;"]],
+    violation: /I14|I2|I20/,
+  },
+  {
+    name: "reassigned-before-compared",
+    description: "a node that is reassigned twice treats unchecked epochs as complete",
+    edits: [
+      [
+        "src/core/replication/repair.ts",
+        "if (isPending) return samePlacement(of.source, source) && samePlacement(of.goal, goal);",
+        "void isPending;",
+      ],
+    ],
+    violation: /I14|I20|I13/,
+    overrides: { replace: 120, diskLoss: 20, slowSync: 100 },
+  },
+  {
+    name: "reassignment-keeps-progress",
+    description: "a reassignment keeps its progress when its target changes",
+    edits: [
+      [
+        "src/core/metadata/image/reassignments.ts",
+        "if (this.#under.has(slot)) this.#under.set(slot, { since: index, held: nobody });",
+        "void index;",
+      ],
+    ],
+    violation: /I14|I2|I20/,
+  },
+];
