@@ -3,7 +3,7 @@
 
 import { join } from "node:path";
 import { ranges } from "../../src/core/broker/apis.ts";
-import { brokerConfigByName } from "../../src/core/metadata/metadata.ts";
+import { brokerConfigByName, documentationOf } from "../../src/core/metadata/metadata.ts";
 import {
   defaultWords,
   doorLimits,
@@ -70,7 +70,7 @@ function kafkaTable(): string {
       const value = spec?.default ?? null;
       const shown = defaultWords(path) ?? (value === null ? "not set" : `\`${value}\``);
       const mark = doorLimits.has(name) ? " ↻" : "";
-      return `| \`${path.slice("kafka.".length)}\`${mark} | ${shown} | ${cell(spec?.documentation ?? "")} |\n`;
+      return `| \`${path.slice("kafka.".length)}\`${mark} | ${shown} | ${cell(spec === undefined ? "" : documentationOf(spec))} |\n`;
     });
   return `| key | default | meaning |\n|:--|:--|:--|\n${rows.join("")}`;
 }

@@ -1,36 +1,53 @@
-// Settings of a topic that are taken as in Kafka and do nothing, or nothing good: the log of a node
-// and the command line tell it in the same words.
+// Kafka configs that are accepted for compatibility but do not do what their user expects. The node
+// log, DescribeConfigs, the CLI and the documentation all take their explanation from here.
 
-export interface Idle {
-  /** Name in the log. */
-  readonly event: string;
-  readonly because: string;
+/** Topic and broker config names with the reason that they are ignored. The first match wins. */
+const ignoredConfigs: readonly (readonly [names: RegExp, reason: string])[] = [
+  [/^log\.cleaner\.|compaction\.lag|cleanable|^delete\.retention/, "compaction is not implemented"],
+  [/^(log\.)?(remote|local)\.|\.tiered\./, "tiered storage is not implemented"],
+  [/^transaction(al)?\./, "transactions are not implemented"],
+  [/^(group\.)?(consumer|share|streams)\.|deadletterqueue/, "only classic groups are implemented"],
+  [/\.threads|\.fetchers$|cached\.buffer/, "Pyralog sizes its own threads and buffers"],
+  [/\.throttled\.|creation\.rate$/, "this kind of throttling is not implemented"],
+  [/^(cordoned|replica\.alter)\.log\.dirs/, "a node has one data directory"],
+  [/^(metric\.reporters|config\.providers)$/, "Java plugins cannot be loaded"],
+  [/^(log\.)?flush\./, "pyralog.durability controls fsync"],
+  [/index\.interval/, "storage.index_interval controls the segment index"],
+  [
+    /^log\.(roll|index)\.|^segment\.(ms|jitter|index)|preallocate$|delete\.delay/,
+    "segment files are shared by all partitions",
+  ],
+  [/^unclean\./, "a new leader always recovers the log from the replicas"],
+];
+
+/** Returns why a topic, broker or group config has no effect, or null if it has one. */
+export function ignoredReason(name: string): string | null {
+  return ignoredConfigs.find(([names]) => names.test(name))?.[1] ?? null;
 }
 
-/** Null: nothing is to be said. `nodes` run, and `copies` of them hold each record. */
-export function idleSetting(
+/** Returns a warning for the user who sets this config, or null if it works as in Kafka. */
+export function configWarning(name: string, value: string): string | null {
+  if (name.endsWith("cleanup.policy") && value.includes("compact"))
+    return `${name}: compaction is not implemented, so only the delete policy frees space`;
+  if (
+    name === "max.connections.per.ip.overrides" &&
+    /(^|,)[^:,]*[a-z][^:,]*:\d+\s*(,|$)/i.test(value)
+  )
+    return `${name}: host names are not resolved; use IP addresses`;
+  const reason = ignoredReason(name);
+  return reason === null ? null : `${name} has no effect: ${reason}`;
+}
+
+/** Like `configWarning`, for a topic with this replication factor in a cluster of `nodes` nodes. */
+export function topicConfigWarning(
   name: string,
   value: string,
   nodes: number,
-  copies: number,
-): Idle | null {
-  switch (name) {
-    case "cleanup.policy": {
-      if (!value.includes("compact")) return null;
-      const because = "nothing is compacted yet: the log only grows until cleanup.policy is delete";
-      return { event: "not-compacted", because };
-    }
-    case "pyralog.copyset.strategy": {
-      if (value.trim() === "per_partition" || nodes > copies) return null;
-      const because = `${name} changes nothing until there are more nodes (${nodes}) than copies (${copies})`;
-      return { event: "not-spread", because };
-    }
-    case "min.insync.replicas": {
-      if (!(Number(value) > copies)) return null;
-      const because = `${name} (${value.trim()}) is above the copies of a record (${copies}): all writes with acks=all are refused`;
-      return { event: "never-in-sync", because };
-    }
-    default:
-      return null;
-  }
+  replicas: number,
+): string | null {
+  if (name === "pyralog.copyset.strategy" && value.trim() !== "per_partition" && nodes <= replicas)
+    return `${name} has no effect until there are more nodes (${nodes}) than replicas (${replicas})`;
+  if (name === "min.insync.replicas" && Number(value) > replicas)
+    return `${name} (${value.trim()}) exceeds the replication factor (${replicas}): every produce with acks=all will be rejected`;
+  return configWarning(name, value);
 }

@@ -9,7 +9,7 @@ import {
   Time,
   type TopicMetadata,
 } from "../client/client.ts";
-import { idleSetting } from "../base/ineffective_configs.ts";
+import { topicConfigWarning } from "../base/ineffective_configs.ts";
 import { nearest } from "../base/suggestion.ts";
 import { type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./failure.ts";
@@ -115,8 +115,8 @@ async function warnOf(
   if (Object.keys(settings).length === 0) return;
   const { nodes } = await client.admin.cluster();
   for (const [name, value] of Object.entries(settings)) {
-    const idle = idleSetting(name, value ?? "", nodes.length, copies);
-    if (idle !== null) talk(idle.because);
+    const warning = topicConfigWarning(name, value ?? "", nodes.length, copies);
+    if (warning !== null) talk(warning);
   }
 }
 

@@ -117,6 +117,7 @@ class Node {
     }
     const disk = new Disk(directory.log);
     const host = new Host(settings, disk, control, log);
+    host.node.broker.image.configs.loggers = log.loggers;
     const node = new Node(opening, log, host, disk);
     // Also while it starts.
     void told.then(() => node.stop());
@@ -419,7 +420,7 @@ function tellCertificate(log: Log, { cert }: Certificates): void {
 function limitsOf({ kafka }: Config): KafkaLimits {
   return {
     idleMsMax: kafka.connections_max_idle_ms,
-    connectionsMax: Math.min(connectionsMax, kafka.max_connections, connectionsWithin()),
+    connectionsMax: Math.min(connectionsMax, connectionsWithin()),
     bytesMax: kafka.socket_request_max_bytes,
   };
 }

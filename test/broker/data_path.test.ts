@@ -145,7 +145,7 @@ describe("broker: produce", () => {
     expect(counted()).toBe(0);
     createTopic(node, "insync", 2, [{ name: "min.insync.replicas", value: "2" }]);
     expect(counted()).toBe(2);
-    expect(node.logs.filter(({ event }) => event === "never-in-sync")).toHaveLength(1);
+    expect(node.logs.filter(({ event }) => event === "config-warning")).toHaveLength(1);
   });
 
   test("a record without key on a compacted topic refuses the batch and names each such record", () => {

@@ -1,4 +1,4 @@
-// Settings of topics, nodes, groups and subscriptions: told and changed, on disks in memory.
+// Describing and altering the configs of topics, brokers, loggers, groups and client metrics.
 
 import { describe, expect, test } from "bun:test";
 import type { DescribeConfigsResponse } from "../../proto/kafka/32_describe_configs.ts";
@@ -33,19 +33,19 @@ function find(entries: Entries, name: string): Entries[number] | undefined {
   return entries.find((each) => each.name === name);
 }
 
-describe("broker: settings", () => {
-  test("what the node's file says anew is shown as its setting", () => {
+describe("broker: configs", () => {
+  test("a reloaded static config is described with its new value", () => {
     const node = withTopics({ "max.connections": "5" });
     const shown = () => find(describeConfigs(node, 4, "1").configs, "max.connections");
     expect(shown()).toMatchObject({ value: "5", configSource: ConfigSource.staticBroker });
     node.node.step({ kind: "configured", texts: new Map([["max.connections", "7"]]) }, node);
     expect(shown()).toMatchObject({ value: "7", configSource: ConfigSource.staticBroker });
     node.node.step({ kind: "configured", texts: new Map([["max.connections", null]]) }, node);
-    expect(shown()).toMatchObject({ value: "16384", configSource: ConfigSource.default });
+    expect(shown()).toMatchObject({ value: "2147483647", configSource: ConfigSource.default });
   });
 
   for (const version of versionsOf("DescribeConfigs")) {
-    test(`a topic has all its settings with source and synonyms (v${version})`, () => {
+    test(`describes every topic config with source and synonyms (v${version})`, () => {
       const node = withTopics({ "log.segment.bytes": "2000000" });
       const { configs } = describeConfigs(node, 2, "t", version);
       expect(configs.map((each) => each.name)).toEqual(topicConfigs.map((spec) => spec.name));
@@ -68,7 +68,7 @@ describe("broker: settings", () => {
     });
   }
 
-  test("only the settings that are asked for, in any number", () => {
+  test("describes only the requested keys", () => {
     const node = withTopics();
     expect(
       describeConfigs(node, 2, "t", 1, ["retention.ms", "no.such"]).configs.map(
@@ -78,7 +78,7 @@ describe("broker: settings", () => {
     expect(describeConfigs(node, 2, "t", 1, []).configs.length).toBe(topicConfigs.length);
   });
 
-  test("a node has all its settings, all nodes together only what was set for them", () => {
+  test("describes every config of a broker, but only the cluster-wide defaults that were set", () => {
     const node = withTopics({ "num.partitions": "4" });
     const { configs } = describeConfigs(node, 4, "1");
     expect(configs.map((each) => each.name)).toEqual(brokerConfigs.map((spec) => spec.name));
@@ -96,7 +96,7 @@ describe("broker: settings", () => {
     expect(describeConfigs(node, 4, "").configs).toEqual([]);
   });
 
-  const refused: readonly (readonly [number, string, number])[] = [
+  const invalid: readonly (readonly [number, string, number])[] = [
     [2, "none", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION],
     [2, "a/b", ErrorCode.INVALID_TOPIC_EXCEPTION],
     [4, "2", ErrorCode.INVALID_REQUEST],
@@ -106,8 +106,8 @@ describe("broker: settings", () => {
     [32, "", ErrorCode.INVALID_REQUEST],
     [3, "t", ErrorCode.INVALID_REQUEST],
   ];
-  for (const [type, name, code] of refused) {
-    test(`a resource that is none is refused (${type} ${name.slice(0, 10)})`, () => {
+  for (const [type, name, code] of invalid) {
+    test(`rejects an invalid resource (${type} ${name.slice(0, 10)})`, () => {
       expect(describeConfigs(withTopics(), type, name)).toMatchObject({
         errorCode: code,
         configs: [],
@@ -177,33 +177,33 @@ describe("broker: settings", () => {
     });
   }
 
-  test("the log says that compaction does nothing yet, and only where it was asked for", () => {
+  test("logs a warning when compaction is enabled", () => {
     const node = withTopics();
-    const told = () => node.logs.filter(({ event }) => event === "not-compacted").length;
-    expect(told()).toBe(0);
+    const warnings = () => node.logs.filter(({ event }) => event === "config-warning").length;
+    expect(warnings()).toBe(0);
     alter(node, [{ configs: [op(0, "retention.ms", "5")] }], 1);
-    expect(told()).toBe(0);
+    expect(warnings()).toBe(0);
     alter(node, [{ configs: [op(0, "cleanup.policy", "compact")] }], 1);
-    expect(told()).toBe(1);
+    expect(warnings()).toBe(1);
   });
 
-  test("the log says that copies cannot be spread over one node", () => {
+  test("logs a warning when a single node is configured to stripe", () => {
     const node = withTopics();
     const set = (value: string) =>
       alter(node, [{ configs: [op(0, "pyralog.copyset.strategy", value)] }], 1);
-    const told = () => node.logs.filter(({ event }) => event === "not-spread").length;
-    expect([set("per_partition"), told()]).toEqual([[0], 0]);
-    expect([set("per_record_coordinator"), told()]).toEqual([[0], 1]);
+    const warnings = () => node.logs.filter(({ event }) => event === "config-warning").length;
+    expect([set("per_partition"), warnings()]).toEqual([[0], 0]);
+    expect([set("per_record_coordinator"), warnings()]).toEqual([[0], 1]);
   });
 
-  test("each resource has its verdict; append to a number is refused, never an end of the node", () => {
+  test("each resource has its own error code", () => {
     const node = withTopics();
     const codes = alter(node, [
       { configs: [op(2, "retention.ms", "1")] },
       { name: "other", configs: [op(0, "retention.ms", "1")] },
       { name: "none", configs: [op(0, "retention.ms", "1")] },
       { type: 4, name: "1", configs: [op(0, "node.id", "7")] },
-      { type: 8, name: "1", configs: [op(0, "root", "DEBUG")] },
+      { type: 8, name: "1", configs: [op(1, "root", null)] },
       { type: 32, name: "g", configs: [op(0, "consumer.session.timeout.ms", "50000")] },
       { type: 16, name: "m", configs: [op(9, "interval.ms", "1000")] },
       { type: 99, name: "m", configs: [] },
@@ -228,7 +228,47 @@ describe("broker: settings", () => {
     ).toMatchObject({ value: "50000", configSource: ConfigSource.group });
   });
 
-  test("validate only judges and changes nothing", () => {
+  test.each([
+    ["log.cleaner.threads", "2", "1", 1],
+    ["leader.replication.throttled.rate", "1000", "9223372036854775807", 1],
+    ["max.connections", "100", "2147483647", 0],
+    ["producer.id.expiration.ms", "5", "86400000", 0],
+  ])("sets, describes and deletes the broker config %s", (key, value, defaultValue, warnings) => {
+    for (const name of ["1", ""]) {
+      const node = withTopics();
+      const entry = () => find(describeConfigs(node, 4, "1").configs, key);
+      expect(alter(node, [{ type: 4, name, configs: [op(0, key, value)] }])).toEqual([0]);
+      expect(entry()).toMatchObject({ value, isSensitive: false, readOnly: false });
+      expect(alter(node, [{ type: 4, name, configs: [op(1, key, null)] }])).toEqual([0]);
+      expect(entry()?.value).toBe(defaultValue);
+      expect(node.logs.filter(({ event }) => event === "config-warning")).toHaveLength(warnings);
+    }
+  });
+
+  test.each([
+    ["log.cleaner.threads", "two"],
+    ["max.connections", "0"],
+    ["max.connections.per.ip", "0"],
+    ["max.connections.per.ip.overrides", "10.0.0.1"],
+    ["listener.name.ssl.ssl.keystore.password", "secret"],
+  ])("rejects the dynamic broker config %s=%s", (key, value) => {
+    const change = { type: 4, name: "1", configs: [op(0, key, value)] };
+    expect(alter(withTopics(), [change])).toEqual([ErrorCode.INVALID_REQUEST]);
+  });
+
+  test("log levels change atomically, and a deleted level inherits from root", () => {
+    const node = withTopics();
+    const set = (...configs: Change["configs"]) => alter(node, [{ type: 8, name: "1", configs }]);
+    const level = () => find(describeConfigs(node, 8, "1").configs, "kafka.controller")?.value;
+    expect(set(op(0, "root", "WARN"), op(0, "nope", "INFO"))).toEqual([ErrorCode.INVALID_CONFIG]);
+    expect(level()).toBe("INFO");
+    expect(set(op(0, "root", "WARN"), op(0, "kafka.controller", "TRACE"))).toEqual([0]);
+    expect(level()).toBe("TRACE");
+    expect(set(op(1, "kafka.controller", null))).toEqual([0]);
+    expect(level()).toBe("WARN");
+  });
+
+  test("validate_only changes nothing", () => {
     const node = withTopics();
     expect(alter(node, [{ configs: [op(0, "retention.ms", "5")] }], 1, true)).toEqual([0]);
     expect(find(describeConfigs(node, 2, "t").configs, "retention.ms")?.value).toBe("604800000");
@@ -266,7 +306,7 @@ describe("broker: settings", () => {
     });
   }
 
-  test("a setting of all nodes survives a power cut and reaches the topics", () => {
+  test("a cluster-wide default survives a power failure and applies to topics", () => {
     const node = withTopics();
     expect(
       alter(node, [{ type: 4, name: "", configs: [op(0, "log.retention.bytes", "77")] }]),
@@ -284,8 +324,8 @@ describe("broker: settings", () => {
   test("a retention that changes while a partition opens reaches the store", () => {
     const node = withTopics().powerCut();
     node.autoSync = false;
-    const told: number[] = [];
-    node.retain = (_slot, retentionMs) => void told.push(retentionMs);
+    const retentions: number[] = [];
+    node.retain = (_slot, retentionMs) => void retentions.push(retentionMs);
     const configs = [{ name: "retention.ms", configOperation: 0, value: "-1" }];
     const resources = [{ resourceType: 2, resourceName: "t", configs }];
     node.send("IncrementalAlterConfigs", 1, { resources, validateOnly: false });
@@ -294,10 +334,10 @@ describe("broker: settings", () => {
     node.settle();
     node.sync();
     node.settle();
-    expect(told.at(-1)).toBe(-1);
+    expect(retentions.at(-1)).toBe(-1);
   });
 
-  test("resources with settings are listed by type, v0 lists metrics subscriptions only", () => {
+  test("resources with configs are listed by type, v0 lists metrics subscriptions only", () => {
     const node = withTopics();
     alter(node, [
       { type: 16, name: "m", configs: [op(0, "interval.ms", "1000")] },

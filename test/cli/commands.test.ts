@@ -144,11 +144,11 @@ test("cli: a topic that exists may be asked for, and one that does not may be de
 
 test("cli: a setting that does nothing here is taken, and said to do nothing", async () => {
   const strategy = "pyralog.copyset.strategy=per_record_coordinator";
-  const words = "pyralog.copyset.strategy changes nothing until there are more nodes (1)";
+  const words = "pyralog.copyset.strategy has no effect until there are more nodes (1)";
   expect((await good(["topic", "create", "idle", "-c", strategy])).err).toContain(words);
   expect((await good(["topic", "config", "idle", "--set", strategy])).err).toContain(words);
   const compacted = await good(["topic", "config", "idle", "--set", "cleanup.policy=compact"]);
-  expect(compacted.err).toContain("nothing is compacted yet");
+  expect(compacted.err).toContain("compaction is not implemented");
   const other = await good(["topic", "config", "idle", "--set", "retention.ms=5"]);
   expect(other.err).toBe("idle: retention.ms = 5\n");
 });
@@ -286,7 +286,7 @@ test("cli: health and doctor find a good node good", async () => {
 
 test("cli: a topic that wants more copies than it has is taken, and found by health and doctor", async () => {
   const wanted = "min.insync.replicas=2";
-  const words = "min.insync.replicas (2) is above the copies of a record (1)";
+  const words = "min.insync.replicas (2) exceeds the replication factor (1)";
   expect((await good(["topic", "create", "never", "-p", "1", "-c", wanted])).err).toContain(words);
   expect((await good(["topic", "config", "never", "--set", wanted])).err).toContain(words);
   const health = await at(["health", "-o", "json"]);

@@ -1,28 +1,31 @@
-// The cluster room: the metadata that all nodes share (nodes, topics, settings, epochs, trim
-// points, producer ids), as a machine of two pure halves.
+// Cluster metadata (nodes, topics, configs, leader epochs, log start offsets and producer IDs) as a
+// deterministic state machine with two halves:
 //
-//   plan(image, command, random)  decides: returns records and the outcome, mutates nothing
-//   image.apply(record, index)    mutates: takes one record, decides nothing
+//   plan(image, command, random)  validates a command and returns records; mutates nothing
+//   image.apply(record, index)    applies one record; makes no decisions
 //
-// Records are appended to the metadata log between the two. Every node applies the same records in
-// the same order and so holds an equal image; `snapshotRecords` says an image as records.
+// The controller appends the records to the metadata log in between. Every node applies the same
+// records in the same order and therefore builds the same image. `snapshotRecords` serializes an
+// image as records.
 //
-// Slots are numbers of this image only: dense, given in the order of apply, never used again. They
-// index everybody's columns and are never written to a log.
+// A slot is a dense partition handle, assigned in apply order and never reused. Slots index the
+// per-partition arrays of other modules. They are local to one image and are never persisted.
 //
-// Where copies lie is a placement, and an image knows each way of placing once. A partition has the one
-// of its present epoch and the one that it is to have; its leader moves from the first to the second.
-// When nodes come and go, `settle` finds other leaders and rows for all partitions in one record.
+// A placement describes which nodes store the replicas. Each partition has the placement of its
+// current epoch and a target placement, which the leader adopts with its next epoch. When nodes
+// join or leave, one record reassigns the leaders and copysets of all affected partitions.
 //
-// A sequencer never resumes an epoch. The registration of a node moves every partition that it
-// leads to its next epoch, in recovery; `commit-seals` ends the former epoch where recovery found
-// its end and opens the new one there.
+// A leader never resumes an epoch after a restart. Registering a node moves every partition that it
+// leads to a new, recovering epoch. `commit-seals` then ends the previous epoch at the offset that
+// recovery found and opens the new one there.
 
 export {
   booleanOf,
   type ConfigSpec,
   type ConfigType,
   configTypeCodes,
+  documentationOf,
+  formatValue,
   listOf,
   numberOf,
 } from "./configs/config_spec.ts";

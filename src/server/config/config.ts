@@ -12,13 +12,13 @@ import {
 import { configKeys, keyByPath, type Sections, sectionsOf } from "./config_keys.ts";
 import { type Certificates, certificatesProblem } from "./certificates.ts";
 import { nearest } from "../../base/suggestion.ts";
+import { configWarning } from "../../base/ineffective_configs.ts";
 import { watchHost } from "../lifecycle/ports.ts";
 
 /** Settings of `[kafka]` that the server itself obeys; all others are the core's. */
 const serverKafkaNames = [
   "connections_max_idle_ms",
   "log_retention_check_interval_ms",
-  "max_connections",
   "socket_request_max_bytes",
 ] as const;
 
@@ -26,6 +26,7 @@ const serverKafkaNames = [
 export const doorLimits: ReadonlySet<string> = new Set([
   "connections.max.idle.ms",
   "max.connections",
+  "max.connections.per.ip",
   "socket.request.max.bytes",
 ]);
 
@@ -192,6 +193,8 @@ class Given {
     if (text === null) throw new ConfigError(`${given} must be a text, a number or a list`, place);
     const problem = kafkaSettingProblem(name, text);
     if (problem !== null) throw new ConfigError(`${given}: ${problem}`, place);
+    const warning = configWarning(name, text);
+    if (warning !== null) this.#warn(warning);
     this.kafka.set(name, text);
   }
 }
@@ -580,7 +583,6 @@ export function explainConfig(input: ConfigInput): {
     kafka: {
       connections_max_idle_ms: number("connections_max_idle_ms"),
       log_retention_check_interval_ms: number("log_retention_check_interval_ms"),
-      max_connections: number("max_connections"),
       socket_request_max_bytes: number("socket_request_max_bytes"),
     },
     kafkaSettings: given.kafka,

@@ -2,7 +2,7 @@
 // where it comes from. Both are made from the tables that the node reads its configuration by.
 
 import { readFileSync } from "node:fs";
-import { brokerConfigByName } from "../../core/metadata/metadata.ts";
+import { brokerConfigByName, documentationOf } from "../../core/metadata/metadata.ts";
 import {
   defaultWords,
   doorLimits,
@@ -65,7 +65,11 @@ export function template(): string {
     .filter(([, name]) => !ownSettings.has(name))
     .map(([path, name]) => {
       const spec = brokerConfigByName.get(name);
-      return setting(path, kafkaValue(spec?.default), spec?.documentation ?? name);
+      return setting(
+        path,
+        kafkaValue(spec?.default),
+        spec === undefined ? name : documentationOf(spec),
+      );
     });
   return (
     "# Configuration of a Pyralog node: pyralog --config THIS-FILE\n" +
@@ -107,7 +111,7 @@ export function schema(): object {
     put(root, path.split("."), {
       type: ["string", "number", "boolean", "array"],
       description: [
-        (spec?.documentation ?? name) + byDefault(path),
+        (spec === undefined ? name : documentationOf(spec)) + byDefault(path),
         ...(doorLimits.has(name) ? [atOnce] : []),
       ].join(" "),
       ...(value === null || defaultWords(path) !== null ? {} : { default: value }),

@@ -20,7 +20,7 @@ test("server: a reload takes what may change at once and names what waits", () =
     ...["server.node_id", "storage.cache.flush_interval_ms", "kafka.num_partitions"],
   ]);
   expect(texts).toEqual(new Map([["max.connections", "7"]]));
-  expect(config.kafka.max_connections).toBe(7);
+  expect(config.kafkaSettings.get("max.connections")).toBe("7");
   expect(config.server.node_id).toBe(1);
   // What waits is told again at the next signal, what was taken is not.
   expect(reloaded(config, after)).toMatchObject({ now: [], later });

@@ -51,7 +51,7 @@ export class ControlThread implements ControlPort {
             host.proposed(told.request, told.outcome);
             return host.flush();
           case "log":
-            return log[told.level](told.event, told.fields);
+            return log[told.level](told.event, { ...told.fields, logger: "kafka.controller" });
           case "failed":
             return fail(ExitCode.diskFailed, told.message);
           case "refused":

@@ -55,7 +55,7 @@ export class KafkaConnection implements FrameSink {
   readonly #budget: RequestBudget;
   readonly #output: Output;
   readonly #advertised: { readonly host: string; readonly port: number };
-  readonly #peer: string;
+  readonly peer: string;
   /** Order of the next request, and of the next answer to leave. */
   #asked = 0;
   #answered = 0;
@@ -105,7 +105,7 @@ export class KafkaConnection implements FrameSink {
       host: plainAddress(socket.localAddress),
       port: socket.localPort,
     };
-    this.#peer = plainAddress(socket.remoteAddress);
+    this.peer = plainAddress(socket.remoteAddress);
     this.id = host.addConnection(this);
     this.lastActive = host.now();
     this.#takenAt = this.lastActive;
@@ -202,7 +202,7 @@ export class KafkaConnection implements FrameSink {
   /** Closes for a reason that is counted and logged. */
   close(reason: string): void {
     if (this.#closed) return;
-    this.#host.refused(reason, this.#peer);
+    this.#host.refused(reason, this.peer);
     this.#output.flush();
     this.#socket.end();
     this.ended();
@@ -277,7 +277,7 @@ export class KafkaConnection implements FrameSink {
       atMostOnce: header.clientId === "http",
       host: this.#advertised.host,
       port: this.#advertised.port,
-      peer: this.#peer,
+      peer: this.peer,
       request,
       receivedMs,
       facts:
@@ -356,6 +356,6 @@ function encode(writer: Writer, api: AnyApi, call: Call, response: unknown): boo
 }
 
 /** IPv4 addresses of a dual-stack socket come mapped into IPv6. */
-function plainAddress(address: string): string {
+export function plainAddress(address: string): string {
   return address.startsWith("::ffff:") ? address.slice(7) : address;
 }

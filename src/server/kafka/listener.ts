@@ -4,7 +4,7 @@ import type { TCPSocketListener } from "bun";
 import { frameMsMax, outputBytesMax, outputStallMs } from "../../base/limits.ts";
 import type { ServerTls } from "../config/certificates.ts";
 import type { Host } from "../host.ts";
-import { KafkaConnection, type KafkaSocket } from "./connection.ts";
+import { KafkaConnection, type KafkaSocket, plainAddress } from "./connection.ts";
 import { AssemblyPool } from "./frame_decoder.ts";
 import { RequestBudget } from "./request_budget.ts";
 
@@ -78,8 +78,8 @@ export class KafkaListener {
       ...(tls !== null && { tls, reusePort: true }),
       socket: {
         open: (socket) => {
-          const { connectionsMax, bytesMax } = this.limits;
-          if (this.#connections.size >= connectionsMax) {
+          const { bytesMax } = this.limits;
+          if (!this.#canAccept(plainAddress(socket.remoteAddress))) {
             this.#refused += 1;
             host.refused("too many connections", socket.remoteAddress);
             socket.end();
@@ -131,6 +131,20 @@ export class KafkaListener {
     });
   }
 
+  get #connectionsMax(): number {
+    const { configs } = this.#host.node.broker.image;
+    return Math.min(this.limits.connectionsMax, configs.brokerNumber("max.connections"));
+  }
+
+  /** The limits are dynamic broker configs. Lowering one does not close existing connections. */
+  #canAccept(address: string): boolean {
+    if (this.#connections.size >= this.#connectionsMax) return false;
+    let remaining = this.#host.node.broker.image.configs.connectionLimitOf(address);
+    if (remaining > this.#connections.size) return true;
+    for (const { peer } of this.#connections) if (peer === address) remaining -= 1;
+    return remaining > 0;
+  }
+
   get connectionCount(): number {
     return this.#connections.size;
   }
@@ -152,7 +166,7 @@ export class KafkaListener {
     if (this.#refused > 0) {
       this.#host.log("warn", "connections-refused", {
         count: this.#refused,
-        max: this.limits.connectionsMax,
+        max: this.#connectionsMax,
       });
       this.#refused = 0;
     }

@@ -4,6 +4,7 @@
 // pino without transports: those start a Worker from a file, which a compiled executable has not.
 
 import pino from "pino";
+import { Loggers } from "../../base/loggers.ts";
 
 export type LogLevel = "debug" | "info" | "warn" | "error";
 export type Fields = Readonly<Record<string, string | number>>;
@@ -16,6 +17,8 @@ export interface Log {
 }
 
 export interface LevelledLog extends Log {
+  /** An event belongs to the logger named by its `logger` field, or to `root`. */
+  readonly loggers: Loggers;
   level(least: LogLevel): void;
   /** The last line, which must be out before the process ends, unless nobody takes it. */
   last(event: string): Promise<void>;
@@ -56,7 +59,7 @@ function standardError(): Sink {
 export function createLog(level: LogLevel, sink: Sink = standardError()): LevelledLog {
   const logger = pino(
     {
-      level,
+      level: "debug",
       base: null,
       messageKey: "event",
       timestamp: pino.stdTimeFunctions.isoTime,
@@ -64,21 +67,26 @@ export function createLog(level: LogLevel, sink: Sink = standardError()): Levell
     },
     sink,
   );
+  const loggers = new Loggers();
+  loggers.setLevel("root", level.toUpperCase());
+  const writer = (at: LogLevel) => (event: string, fields: Fields) => {
+    if (loggers.isEnabled(String(fields["logger"] ?? "root"), at.toUpperCase()))
+      logger[at](fields, event);
+  };
   return {
-    level: (least) => {
-      logger.level = least;
-    },
+    loggers,
+    level: (least) => loggers.setLevel("root", least.toUpperCase()),
     last: (event) => {
       const isOut = new Promise<void>((resolve) => {
         if (sink.once === undefined) resolve();
         else sink.once("drain", resolve);
       });
-      logger.info({}, event);
+      writer("info")(event, {});
       return Promise.race([isOut, Bun.sleep(lastLineMsMax)]);
     },
-    debug: (event, fields) => logger.debug(fields, event),
-    info: (event, fields) => logger.info(fields, event),
-    warn: (event, fields) => logger.warn(fields, event),
-    error: (event, fields) => logger.error(fields, event),
+    debug: writer("debug"),
+    info: writer("info"),
+    warn: writer("warn"),
+    error: writer("error"),
   };
 }

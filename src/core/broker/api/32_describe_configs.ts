@@ -1,9 +1,10 @@
-// DescribeConfigs (32), v1-4: every setting of a topic, of this node, of all nodes, of a group or
-// of a metrics subscription, with its source and, where asked, the values behind it. A resource that
-// is named twice is told once. More settings than an answer may have close the connection, before
-// they are gathered: any name is a group, so few bytes can ask for many.
+// DescribeConfigs (32), v1-4: the configs of a topic, this broker, the cluster-wide broker
+// defaults, this broker's loggers, a group or a client metrics subscription. A resource that is
+// listed twice is described once. Any string is a valid group ID, so a small request can produce a
+// huge response; the connection is closed as soon as the response exceeds the row limit.
 //
-// Refusals per resource: 3 unknown topic, 17 topic name, 42 resource type or name.
+// Errors per resource: UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION, and INVALID_REQUEST for
+// a bad resource type or name.
 
 import type {
   DescribeConfigsRequest,
@@ -21,14 +22,15 @@ import {
   clusterDefaultEntries,
   type ConfigEntry,
   type EntryOptions,
+  loggerEntries,
   plainEntries,
   topicEntries,
 } from "./config_entries.ts";
 
-type Asked = DescribeConfigsRequest["resources"][number];
+type Resource = DescribeConfigsRequest["resources"][number];
 type Result = DescribeConfigsResponse["results"][number];
 
-type Described =
+type Description =
   | { readonly kind: "entries"; readonly entries: readonly ConfigEntry[] }
   | { readonly kind: "refused"; readonly verdict: Verdict };
 
@@ -38,86 +40,84 @@ function plan(broker: Broker, call: Call<DescribeConfigsRequest, DescribeConfigs
   const { resources, includeSynonyms, includeDocumentation } = call.request;
   const results: Result[] = [];
   let rows = 0;
-  for (const asked of once(resources)) {
-    const described = describe(broker, asked, {
-      keys: asked.configurationKeys,
+  for (const resource of distinct(resources)) {
+    const description = describe(broker, resource, {
+      keys: resource.configurationKeys,
       synonyms: includeSynonyms,
       documentation: includeDocumentation && call.version >= documentationSince,
     });
-    const verdict = described.kind === "refused" ? described.verdict : null;
-    const configs = described.kind === "entries" ? described.entries : [];
+    const verdict = description.kind === "refused" ? description.verdict : null;
+    const configs = description.kind === "entries" ? description.entries : [];
     for (const each of configs) rows += 1 + each.synonyms.length;
     if (rows > responseRowsMax)
       return broker.effects.close(call.connection, "answer larger than the limit");
     results.push({
       errorCode: verdict?.code ?? ErrorCode.NONE,
       errorMessage: clipped(verdict?.message ?? null),
-      resourceType: asked.resourceType,
-      resourceName: asked.resourceName,
+      resourceType: resource.resourceType,
+      resourceName: resource.resourceName,
       configs,
     });
   }
   broker.reply(call, { throttleTimeMs: 0, results });
 }
 
-function once(resources: readonly Asked[]): Iterable<Asked> {
-  const first = new Map<string, Asked>();
-  for (const asked of resources) {
-    const key = `${asked.resourceType} ${asked.resourceName}`;
-    if (!first.has(key)) first.set(key, asked);
+function distinct(resources: readonly Resource[]): Iterable<Resource> {
+  const first = new Map<string, Resource>();
+  for (const resource of resources) {
+    const key = `${resource.resourceType} ${resource.resourceName}`;
+    if (!first.has(key)) first.set(key, resource);
   }
   return first.values();
 }
 
-function refused(code: number, message: string): Described {
+function reject(code: number, message: string): Description {
   return { kind: "refused", verdict: { code, message } };
 }
 
-function entries(of: readonly ConfigEntry[]): Described {
+function entries(of: readonly ConfigEntry[]): Description {
   return { kind: "entries", entries: of };
 }
 
-function describe(broker: Broker, asked: Asked, options: EntryOptions): Described {
+function describe(broker: Broker, resource: Resource, options: EntryOptions): Description {
   const { configs } = broker.image;
-  const name = asked.resourceName;
-  switch (asked.resourceType) {
+  const name = resource.resourceName;
+  switch (resource.resourceType) {
     case ResourceType.topic:
       return describeTopic(broker, name, options);
     case ResourceType.broker:
       if (name === "") return entries(clusterDefaultEntries(configs, options));
-      return (
-        own(broker, name, "this node's id or nothing is expected") ??
-        entries(brokerEntries(configs, name, options))
-      );
+      return validateBrokerId(broker, name) ?? entries(brokerEntries(configs, name, options));
     case ResourceType.brokerLogger:
-      // The log has no loggers that could be set one by one.
-      return own(broker, name, "this node's id is expected") ?? entries([]);
+      return validateBrokerId(broker, name) ?? entries(loggerEntries(configs, options));
     case ResourceType.clientMetrics:
-      if (name === "") return refused(ErrorCode.INVALID_REQUEST, "a subscription has a name");
+      if (name === "") return reject(ErrorCode.INVALID_REQUEST, "The subscription name is empty");
       return entries(plainEntries(configs, ConfigResource.clientMetrics, name, options));
     case ResourceType.group:
-      if (name === "") return refused(ErrorCode.INVALID_REQUEST, "a group has a name");
+      if (name === "") return reject(ErrorCode.INVALID_REQUEST, "The group ID is empty");
       return entries(plainEntries(configs, ConfigResource.group, name, options));
     default:
-      return refused(
+      return reject(
         ErrorCode.INVALID_REQUEST,
-        `resource type ${asked.resourceType} has no settings`,
+        `Unsupported resource type ${resource.resourceType}`,
       );
   }
 }
 
-/** Null: the name is this node's. */
-function own(broker: Broker, name: string, expected: string): Described | null {
+function validateBrokerId(broker: Broker, name: string): Description | null {
   if (name === String(broker.settings.nodeId)) return null;
-  return refused(ErrorCode.INVALID_REQUEST, `${expected}, not ${name}`);
+  return reject(
+    ErrorCode.INVALID_REQUEST,
+    `Expected broker ID ${broker.settings.nodeId}, got "${name}"`,
+  );
 }
 
-function describeTopic(broker: Broker, name: string, options: EntryOptions): Described {
+function describeTopic(broker: Broker, name: string, options: EntryOptions): Description {
   const problem = topicNameProblem(name);
-  if (problem !== null) return refused(ErrorCode.INVALID_TOPIC_EXCEPTION, problem);
+  if (problem !== null) return reject(ErrorCode.INVALID_TOPIC_EXCEPTION, problem);
   const { image } = broker;
   if (image.topicByName(name) === undefined) {
-    return refused(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, `there is no topic ${name}`);
+    return reject(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, `Topic ${name} does not exist`);
   }
   return entries(
     topicEntries(image.configs, image.configs.of(ConfigResource.topic, name), options),

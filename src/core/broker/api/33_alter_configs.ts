@@ -1,7 +1,5 @@
-// AlterConfigs (33), v0-2: the whole new set of settings of a resource; what is not named goes back
-// to its default. Old clients use it where newer ones use IncrementalAlterConfigs.
-//
-// Refusals per resource: those of alter.ts.
+// AlterConfigs (33), v0-2: replaces all dynamic configs of a resource, so omitted configs revert to
+// their defaults. Superseded by IncrementalAlterConfigs. See alter.ts for the errors.
 
 import type {
   AlterConfigsRequest,
@@ -13,12 +11,12 @@ import { type Broker, entry } from "../broker.ts";
 
 function plan(broker: Broker, call: Call<AlterConfigsRequest, AlterConfigsResponse>): void {
   const { resources, validateOnly } = call.request;
-  const asked = resources.map(({ resourceType, resourceName, configs }) => ({
+  const requested = resources.map(({ resourceType, resourceName, configs }) => ({
     resourceType,
     resourceName,
     operations: configs.map(({ name, value }) => ({ name, operation: "set" as const, value })),
   }));
-  alter(broker, asked, true, validateOnly, (responses) => {
+  alter(broker, requested, true, validateOnly, (responses) => {
     broker.reply(call, { throttleTimeMs: 0, responses });
   });
 }

@@ -1,7 +1,5 @@
-// IncrementalAlterConfigs (44), v0-1: single changes of settings (KIP-339). Append and subtract
-// work on lists, on what holds where the resource sets nothing itself.
-//
-// Refusals per resource: those of alter.ts; 42 also for an operation that does not exist.
+// IncrementalAlterConfigs (44), v0-1: sets, deletes, appends to or subtracts from individual
+// configs (KIP-339), and changes log levels (KIP-412). See alter.ts for the errors.
 
 import type {
   IncrementalAlterConfigsRequest,
@@ -11,7 +9,7 @@ import type { Call } from "../../../base/node_contract.ts";
 import { alter } from "./alter.ts";
 import { type Broker, entry } from "../broker.ts";
 
-/** By Kafka's numbers. */
+/** Indexed by Kafka's operation code. */
 const operations = ["set", "delete", "append", "subtract"] as const;
 
 function plan(
@@ -19,7 +17,7 @@ function plan(
   call: Call<IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse>,
 ): void {
   const { resources, validateOnly } = call.request;
-  const asked = resources.map(({ resourceType, resourceName, configs }) => ({
+  const requested = resources.map(({ resourceType, resourceName, configs }) => ({
     resourceType,
     resourceName,
     operations: configs.map(({ name, configOperation, value }) => ({
@@ -28,7 +26,7 @@ function plan(
       value,
     })),
   }));
-  alter(broker, asked, false, validateOnly, (responses) => {
+  alter(broker, requested, false, validateOnly, (responses) => {
     broker.reply(call, { throttleTimeMs: 0, responses });
   });
 }

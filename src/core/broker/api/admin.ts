@@ -5,7 +5,7 @@ import { isAway, type Verdict } from "../../../base/commands.ts";
 import { fewestOf, nodesetOf, type Placement } from "../../../base/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, type None, none, type Slot } from "../../../base/ids.ts";
-import { idleSetting } from "../../../base/ineffective_configs.ts";
+import { topicConfigWarning } from "../../../base/ineffective_configs.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import type { ClusterImage, Node } from "../../metadata/metadata.ts";
 import type { Broker } from "../broker.ts";
@@ -47,8 +47,8 @@ export function tellOfSetting(
   name: string,
   value: string,
 ): void {
-  const idle = idleSetting(name, value, upNodes(broker).length, copies);
-  if (idle !== null) broker.effects.log("warn", idle.event, { topic, because: idle.because });
+  const warning = topicConfigWarning(name, value, upNodes(broker).length, copies);
+  if (warning !== null) broker.effects.log("warn", "config-warning", { topic, warning });
 }
 
 export interface Address {

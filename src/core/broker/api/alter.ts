@@ -1,13 +1,16 @@
-// What AlterConfigs and IncrementalAlterConfigs share: resources become one command, verdicts
-// become the answer.
+// Shared by AlterConfigs and IncrementalAlterConfigs. Log levels change locally; all other
+// resources go to the controller in one command.
 //
-// Refusals per resource: 3 unknown topic, 7 the cluster did not take it in time, 17 topic name, 40
-// setting, or append to one that is no list, 42 resource or setting named twice, null value,
-// resource type or name, setting of a node that cannot change while it runs, 44 too many settings.
+// Errors per resource: UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION, REQUEST_TIMED_OUT,
+// POLICY_VIOLATION (too many configs), INVALID_CONFIG, and INVALID_REQUEST (duplicate resource or
+// key, null value, bad resource or operation, invalid or read-only broker config).
 
 import type { ConfigChange, Verdict } from "../../../base/commands.ts";
 import { clipped, ErrorCode } from "../../../base/error_code.ts";
-import { changeResources, duplicatesOf, merged, tellOfSetting } from "./admin.ts";
+import { configWarning } from "../../../base/ineffective_configs.ts";
+import { loggerLevels, loggerNames } from "../../../base/loggers.ts";
+import { brokerConfigByName } from "../../metadata/metadata.ts";
+import { changeResources, duplicatesOf, merged, ResourceType, tellOfSetting } from "./admin.ts";
 import type { Broker } from "../broker.ts";
 
 export interface ResourceToAlter {
@@ -15,7 +18,7 @@ export interface ResourceToAlter {
   readonly resourceName: string;
   readonly operations: readonly {
     readonly name: string;
-    /** Null: the request names an operation that does not exist. */
+    /** Null for an unknown operation code. */
     readonly operation: "set" | "delete" | "append" | "subtract" | null;
     readonly value: string | null;
   }[];
@@ -30,36 +33,76 @@ export interface AlteredResource {
 
 export function alter(
   broker: Broker,
-  asked: readonly ResourceToAlter[],
+  requested: readonly ResourceToAlter[],
   replace: boolean,
   validateOnly: boolean,
   reply: (responses: readonly AlteredResource[]) => void,
 ): void {
-  const twice = duplicatesOf(asked.map(keyOf));
+  const duplicates = duplicatesOf(requested.map(keyOf));
   const changes: ConfigChange[] = [];
-  const early = asked.map((resource): Verdict | null => {
-    if (twice.has(keyOf(resource))) return invalid("the resource is named twice");
+  const localResults = requested.map((resource): Verdict | null => {
+    if (duplicates.has(keyOf(resource))) return invalid("Duplicate resource in the request");
+    if (resource.resourceType === ResourceType.brokerLogger && !replace)
+      return alterLoggers(broker, resource, validateOnly);
     const change = toChange(resource, replace);
     if (typeof change === "string") return invalid(change);
     changes.push(change);
     return null;
   });
-  const answer = (verdicts: readonly Verdict[]): void => {
-    reply(asked.map((resource, i) => answerOf(resource, verdicts[i])));
+  const respond = (verdicts: readonly Verdict[]): void => {
+    reply(requested.map((resource, i) => responseOf(resource, verdicts[i])));
   };
-  if (changes.length === 0) return answer(merged(early, []));
+  if (changes.length === 0) return respond(merged(localResults, []));
   broker.propose({ kind: "alter-configs", changes, validateOnly }, (outcome) => {
-    const later = outcome.kind === "refused" ? changes.map(() => outcome.verdict) : outcome.changes;
+    const controllerResults =
+      outcome.kind === "refused" ? changes.map(() => outcome.verdict) : outcome.changes;
     for (const [i, change] of changes.entries())
-      if (later[i]?.code === ErrorCode.NONE) tellOfSettings(broker, change);
-    answer(merged(early, later));
+      if (!validateOnly && controllerResults[i]?.code === ErrorCode.NONE)
+        warnAboutConfigs(broker, change);
+    respond(merged(localResults, controllerResults));
   });
 }
 
-function tellOfSettings(broker: Broker, { resource, name: topic, operations }: ConfigChange): void {
-  const copies = broker.image.topicByName(topic)?.replicationFactor;
-  if (resource !== "topic" || copies === undefined) return;
-  for (const { name, value } of operations) tellOfSetting(broker, topic, copies, name, value ?? "");
+/** The response has no field for warnings, so a config without effect is reported in the log. */
+function warnAboutConfigs(broker: Broker, change: ConfigChange): void {
+  const topic = change.resource === "topic" ? broker.image.topicByName(change.name) : undefined;
+  for (const { name, operation, value } of change.operations) {
+    if (value === null || operation === "delete" || operation === "subtract") continue;
+    if (topic !== undefined) {
+      tellOfSetting(broker, topic.name, topic.replicationFactor, name, value);
+      continue;
+    }
+    const isUnknown = change.resource === "broker" && !brokerConfigByName.has(name);
+    const warning = isUnknown
+      ? `${name} has no effect: unknown config`
+      : configWarning(name, value);
+    if (warning !== null)
+      broker.effects.log("warn", "config-warning", { [change.resource]: change.name, warning });
+  }
+}
+
+function alterLoggers(broker: Broker, resource: ResourceToAlter, validateOnly: boolean): Verdict {
+  const { resourceName, operations } = resource;
+  if (resourceName !== String(broker.settings.nodeId))
+    return invalid(`Expected broker ID ${broker.settings.nodeId}, got "${resourceName}"`);
+  if (duplicatesOf(operations.map(({ name }) => name)).size > 0)
+    return invalid("Duplicate config keys in the request");
+  if (operations.some(({ operation, value }) => operation !== "delete" && value === null))
+    return invalid("A log level cannot be null");
+  const code = ErrorCode.INVALID_CONFIG;
+  for (const { name, operation, value } of operations) {
+    if (operation !== "set" && operation !== "delete")
+      return invalid("A log level can only be set or deleted");
+    if (!loggerNames.includes(name))
+      return { code, message: `Logger ${name} does not exist; use ${loggerNames.join(", ")}` };
+    if (operation === "delete" && name === "root")
+      return invalid("The level of the root logger cannot be deleted");
+    if (operation === "set" && !loggerLevels.includes(value ?? ""))
+      return { code, message: `Invalid log level ${value}; use ${loggerLevels.join(", ")}` };
+  }
+  for (const { name, operation, value } of validateOnly ? [] : operations)
+    broker.image.configs.loggers.setLevel(name, operation === "set" ? value : null);
+  return { code: ErrorCode.NONE, message: null };
 }
 
 function keyOf(resource: ResourceToAlter): string {
@@ -70,24 +113,23 @@ function invalid(message: string): Verdict {
   return { code: ErrorCode.INVALID_REQUEST, message };
 }
 
-/** The change, or why it is none. */
-function toChange(asked: ResourceToAlter, replace: boolean): ConfigChange | string {
-  const resource = changeResources.get(asked.resourceType);
-  if (resource === undefined)
-    return `resource type ${asked.resourceType} has no settings that change`;
+/** Returns the change, or an error message. */
+function toChange(requested: ResourceToAlter, replace: boolean): ConfigChange | string {
+  const resource = changeResources.get(requested.resourceType);
+  if (resource === undefined) return `Unsupported resource type ${requested.resourceType}`;
   const operations: ConfigChange["operations"][number][] = [];
-  for (const { name, operation, value } of asked.operations) {
-    if (operation === null) return "there is no such operation";
+  for (const { name, operation, value } of requested.operations) {
+    if (operation === null) return "Unknown operation for config ${name}";
     operations.push({ name, operation, value });
   }
-  return { resource, name: asked.resourceName, replace, operations };
+  return { resource, name: requested.resourceName, replace, operations };
 }
 
-function answerOf(asked: ResourceToAlter, verdict: Verdict | undefined): AlteredResource {
+function responseOf(requested: ResourceToAlter, verdict: Verdict | undefined): AlteredResource {
   return {
     errorCode: verdict?.code ?? ErrorCode.NONE,
     errorMessage: clipped(verdict?.message ?? null),
-    resourceType: asked.resourceType,
-    resourceName: asked.resourceName,
+    resourceType: requested.resourceType,
+    resourceName: requested.resourceName,
   };
 }

@@ -1,7 +1,8 @@
-// Settings as DescribeConfigs and CreateTopics tell them: what holds, where it comes from, and the
-// values that would hold without it.
+// Builds the config entries of DescribeConfigs and CreateTopics responses: the effective value, its
+// source and its synonyms.
 
 import type { DescribeConfigsResponse } from "../../../../proto/kafka/32_describe_configs.ts";
+import { loggerNames } from "../../../base/loggers.ts";
 import {
   brokerConfigByName,
   brokerConfigs,
@@ -10,7 +11,8 @@ import {
   type ConfigSpec,
   ConfigSource,
   configTypeCodes,
-  listOf,
+  documentationOf,
+  formatValue,
   type SourcedText,
   specsOf,
   topicConfigs,
@@ -19,7 +21,7 @@ import {
 export type ConfigEntry = DescribeConfigsResponse["results"][number]["configs"][number];
 
 export interface EntryOptions {
-  /** Null or empty: all. */
+  /** Null or empty selects all configs. */
   readonly keys: readonly string[] | null;
   readonly synonyms: boolean;
   readonly documentation: boolean;
@@ -27,12 +29,14 @@ export interface EntryOptions {
 
 export const allEntries: EntryOptions = { keys: null, synonyms: false, documentation: false };
 
-/** Kafka prints values as it has parsed them: without spaces around. */
-function printed(spec: ConfigSpec, text: string): string {
-  return spec.type === "list" ? listOf(text).join(",") : text.trim();
+/** Kafka omits the synonyms that precede the first value set under `name` itself. */
+function brokerSynonyms(configs: Configs, name: string): SourcedText[] {
+  const texts = configs.brokerTexts(name);
+  const first = texts.findIndex((each) => each.name === name);
+  return first < 0 ? [] : texts.slice(first);
 }
 
-function wants(options: EntryOptions, name: string): boolean {
+function isRequested(options: EntryOptions, name: string): boolean {
   return options.keys === null || options.keys.length === 0 || options.keys.includes(name);
 }
 
@@ -46,13 +50,13 @@ function entryOf(
   const isSensitive = spec.type === "password";
   return {
     name: spec.name,
-    value: value === null || isSensitive ? null : printed(spec, value),
+    value: value === null || isSensitive ? null : formatValue(spec, value),
     readOnly,
     configSource: texts[0]?.source ?? ConfigSource.default,
     isSensitive,
     synonyms: options.synonyms ? synonymsOf(texts, isSensitive) : [],
     configType: configTypeCodes[spec.type],
-    documentation: options.documentation ? spec.documentation : null,
+    documentation: options.documentation ? documentationOf(spec) : null,
   };
 }
 
@@ -71,14 +75,17 @@ export function topicEntries(
 ): ConfigEntry[] {
   const entries: ConfigEntry[] = [];
   for (const spec of topicConfigs) {
-    if (!wants(options, spec.name)) continue;
-    const texts = configs.topicTexts(overrides, spec);
+    if (!isRequested(options, spec.name)) continue;
+    const texts = brokerSynonyms(configs, spec.synonyms[0]?.name ?? "");
+    const text = overrides.get(spec.name);
+    if (text !== undefined)
+      texts.unshift({ name: spec.name, text: formatValue(spec, text), source: ConfigSource.topic });
     entries.push(entryOf(spec, configs.topicText(overrides, spec), false, texts, options));
   }
   return entries;
 }
 
-/** Every setting of this node, and names that are nobody's but were set. */
+/** Every config of this broker, plus dynamic configs with unknown names. */
 export function brokerEntries(
   configs: Configs,
   node: string,
@@ -86,40 +93,52 @@ export function brokerEntries(
 ): ConfigEntry[] {
   const entries: ConfigEntry[] = [];
   for (const spec of brokerConfigs) {
-    if (!wants(options, spec.name)) continue;
-    const texts = configs.brokerTexts(spec.name);
+    if (!isRequested(options, spec.name)) continue;
+    const texts = brokerSynonyms(configs, spec.name);
     entries.push(
       entryOf(spec, configs.brokerText(spec.name), spec.update === "read-only", texts, options),
     );
   }
-  const foreign = new Set([
+  const dynamicNames = new Set([
     ...configs.of(ConfigResource.broker, node).keys(),
     ...configs.of(ConfigResource.broker, "").keys(),
   ]);
-  for (const name of foreign) {
-    if (brokerConfigByName.has(name) || !wants(options, name)) continue;
-    entries.push(foreignEntry(name, configs.brokerTexts(name), options));
+  for (const name of dynamicNames) {
+    if (brokerConfigByName.has(name) || !isRequested(options, name)) continue;
+    entries.push(unknownEntry(name, configs.brokerTexts(name), options));
   }
   return entries;
 }
 
-/** What was set for all nodes, and nothing else. */
+export function loggerEntries({ loggers }: Configs, options: EntryOptions): ConfigEntry[] {
+  return loggerNames
+    .filter((name) => isRequested(options, name))
+    .map((name) => ({
+      ...unknownEntry(name, [], options),
+      value: loggers.levelOf(name),
+      readOnly: false,
+      isSensitive: false,
+      configSource: ConfigSource.brokerLogger,
+    }));
+}
+
+/** Only the cluster-wide dynamic defaults. Kafka returns these values exactly as they were set. */
 export function clusterDefaultEntries(configs: Configs, options: EntryOptions): ConfigEntry[] {
   const entries: ConfigEntry[] = [];
   for (const [name, text] of configs.of(ConfigResource.broker, "")) {
-    if (!wants(options, name)) continue;
+    if (!isRequested(options, name)) continue;
     const texts = configs
       .brokerTexts(name)
       .filter((each) => each.source === ConfigSource.dynamicDefaultBroker);
     const spec = brokerConfigByName.get(name);
-    if (spec === undefined) entries.push(foreignEntry(name, texts, options));
-    else entries.push(entryOf(spec, text, spec.update === "read-only", texts, options));
+    if (spec === undefined) entries.push(unknownEntry(name, texts, options));
+    else entries.push({ ...entryOf(spec, text, false, texts, options), value: text });
   }
   return entries;
 }
 
-/** A setting without a type may be a secret: its value is not told, nor can it change a thing. */
-function foreignEntry(
+/** A config with an unknown name might be a secret, so, as in Kafka, its value is withheld. */
+function unknownEntry(
   name: string,
   texts: readonly SourcedText[],
   options: EntryOptions,
@@ -137,8 +156,8 @@ function foreignEntry(
 }
 
 /**
- * Groups and client metrics: what was set, else the default. A group's default stands under the
- * name that nodes have for it.
+ * The configs of a group or client metrics subscription. A group's defaults are reported under the
+ * name of the corresponding broker config.
  */
 export function plainEntries(
   configs: Configs,
@@ -151,15 +170,15 @@ export function plainEntries(
   const set = configs.of(resource, resourceName);
   const entries: ConfigEntry[] = [];
   for (const spec of specsOf(resource)) {
-    if (!wants(options, spec.name)) continue;
+    if (!isRequested(options, spec.name)) continue;
     const text = set.get(spec.name);
     const texts: SourcedText[] = [];
-    if (text !== undefined) texts.push({ name: spec.name, text, source });
-    if (isGroup && spec.default !== null) {
-      const name = spec.synonyms[0]?.name ?? spec.name;
+    if (text !== undefined) texts.push({ name: spec.name, text: formatValue(spec, text), source });
+    const name = spec.synonyms[0]?.name ?? spec.name;
+    if (brokerConfigByName.has(name)) texts.push(...configs.brokerTexts(name));
+    else if (isGroup && spec.default !== null)
       texts.push({ name, text: spec.default, source: ConfigSource.default });
-    }
-    entries.push(entryOf(spec, text ?? spec.default, false, texts, options));
+    entries.push(entryOf(spec, texts[0]?.text ?? spec.default, false, texts, options));
   }
   return entries;
 }

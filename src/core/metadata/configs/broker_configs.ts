@@ -1,6 +1,6 @@
-// The settings of a node under Kafka's names: those that it obeys, and those that give topic
-// settings their defaults. They come from the section `[kafka]` of the configuration; the ones that
-// topics inherit may also be changed while the cluster runs.
+// Broker configs, with the names, types and defaults of Kafka 4.4. Static values come from the
+// `[kafka]` section of node.toml. Every config that Kafka can update dynamically (KIP-226) can be
+// updated here too, except for listener and security configs.
 
 import {
   batchBytesMax,
@@ -23,187 +23,235 @@ import {
 } from "./config_spec.ts";
 import { topicConfigs } from "./topic_configs.ts";
 
-function fixed(
+function readOnly(
   name: string,
   type: ConfigType,
-  fallback: string | null,
+  defaultValue: string | null,
   rule: ValueRule,
   documentation: string,
 ): ConfigSpec {
-  return { name, type, default: fallback, rule, documentation, synonyms: [], update: "read-only" };
+  return {
+    name,
+    type,
+    default: defaultValue,
+    rule,
+    documentation,
+    synonyms: [],
+    update: "read-only",
+  };
 }
 
-const own: readonly ConfigSpec[] = [
-  fixed(
+const staticConfigs: readonly ConfigSpec[] = [
+  readOnly(
     "advertised.listeners",
     "list",
     null,
     any,
-    "Addresses that clients are told; by default the one that they used.",
+    "Addresses that clients connect to. Defaults to the address that the client used.",
   ),
-  fixed(
+  readOnly(
     "auto.create.topics.enable",
     "boolean",
     "true",
     any,
-    "Whether asking for a topic that does not exist creates it.",
+    "Whether a Metadata request creates missing topics.",
   ),
-  fixed("broker.id", "int", "-1", any, "The node id, under its old name."),
-  fixed("broker.rack", "string", null, any, "Where the node stands, for rack-aware clients."),
-  fixed(
+  readOnly("broker.id", "int", "-1", any, "The legacy name of node.id."),
+  readOnly("broker.rack", "string", null, any, "Rack of the node, for rack-aware clients."),
+  readOnly(
     "connections.max.idle.ms",
     "long",
     "600000",
     any,
     "Idle time after which a connection is closed.",
   ),
-  fixed(
-    "default.replication.factor",
-    "int",
-    "1",
-    atLeast(1),
-    "Copies of topics that do not say how many they want.",
-  ),
-  fixed("delete.topic.enable", "boolean", "true", any, "Whether topics can be deleted."),
-  fixed(
+  readOnly("default.replication.factor", "int", "1", atLeast(1), "Default replication factor."),
+  readOnly("delete.topic.enable", "boolean", "true", any, "Whether topics can be deleted."),
+  readOnly(
     "fetch.max.bytes",
     "int",
     String(fetchBytesMax),
     between(1024, fetchBytesMax),
-    "Largest answer to one fetch, whatever the client asks for.",
+    "Maximum bytes of records in one Fetch response.",
   ),
-  fixed(
+  readOnly(
     "group.initial.rebalance.delay.ms",
     "int",
     "3000",
     any,
     "How long a new group waits for more members before its first rebalance.",
   ),
-  fixed(
+  readOnly(
     "group.max.session.timeout.ms",
     "int",
     "1800000",
     any,
-    "Longest session timeout of a member.",
+    "Maximum member session timeout.",
   ),
-  fixed("group.max.size", "int", intMax, atLeast(1), "Members that one group may have."),
-  fixed(
-    "group.min.session.timeout.ms",
-    "int",
-    "6000",
-    any,
-    "Shortest session timeout of a member.",
-  ),
-  fixed("listeners", "list", null, any, "Addresses that the node listens on."),
-  fixed("log.dirs", "list", null, any, "The data directory."),
-  fixed(
+  readOnly("group.max.size", "int", intMax, atLeast(1), "Maximum number of members in a group."),
+  readOnly("group.min.session.timeout.ms", "int", "6000", any, "Minimum member session timeout."),
+  readOnly("listeners", "list", null, any, "Addresses that the node listens on."),
+  readOnly("log.dirs", "list", null, any, "The data directory."),
+  readOnly(
     "log.retention.check.interval.ms",
     "long",
     "300000",
     atLeast(1),
-    "Pause between two looks for records past their retention.",
+    "Interval between retention checks.",
   ),
-  fixed(
-    "max.connections",
-    "int",
-    String(connectionsMax),
-    between(0, connectionsMax),
-    "Connections that the node takes; more are closed at once.",
-  ),
-  fixed(
+  readOnly(
     "max.incremental.fetch.session.cache.slots",
     "int",
     "1000",
     between(0, fetchSessionsMax),
-    "Fetch sessions that the node remembers.",
+    "Maximum number of cached fetch sessions.",
   ),
-  fixed(
+  readOnly(
     "max.request.partition.size.limit",
     "int",
     "2000",
     atLeast(1),
-    "Partitions in one answer to DescribeTopicPartitions.",
+    "Maximum partitions in one DescribeTopicPartitions response.",
   ),
-  fixed("node.id", "int", null, atLeast(0), "Number of the node, unique in the cluster."),
-  fixed(
-    "num.partitions",
-    "int",
-    "1",
-    atLeast(1),
-    "Partitions of topics that do not say how many they want.",
-  ),
-  fixed(
+  readOnly("node.id", "int", null, atLeast(0), "ID of the node, unique in the cluster."),
+  readOnly("num.partitions", "int", "1", atLeast(1), "Default number of partitions."),
+  readOnly(
     "offset.metadata.max.bytes",
     "int",
     "4096",
     any,
-    "Largest text that a group may store with an offset.",
+    "Maximum size of offset commit metadata.",
   ),
-  fixed(
+  readOnly(
     "offsets.retention.check.interval.ms",
     "long",
     "600000",
     atLeast(1),
-    "Pause between two looks for expired group offsets.",
+    "Interval between checks for expired group offsets.",
   ),
-  fixed(
+  readOnly(
     "offsets.retention.minutes",
     "int",
     "10080",
     atLeast(1),
-    "How long the offsets of a group without members are kept.",
+    "How long the offsets of an empty group are retained.",
   ),
-  fixed(
+  readOnly(
     "offsets.topic.num.partitions",
     "int",
     "50",
     atLeast(1),
-    "Partitions of the topic that holds groups and their offsets.",
+    "Number of partitions of __consumer_offsets.",
   ),
-  fixed(
+  readOnly(
     "offsets.topic.replication.factor",
     "short",
     "1",
     atLeast(1),
-    "Copies of the topic that holds groups and their offsets.",
+    "Replication factor of __consumer_offsets.",
   ),
-  fixed(
-    "producer.id.expiration.ms",
-    "int",
-    "86400000",
-    atLeast(1),
-    "How long an idle producer's sequence numbers are remembered.",
-  ),
-  fixed(
+  readOnly(
     "socket.request.max.bytes",
     "int",
     String(requestBytesMax),
     between(1, requestBytesMax),
-    "Largest request.",
+    "Maximum request size.",
   ),
-  fixed(
+  readOnly(
     "transaction.max.timeout.ms",
     "int",
     "900000",
     atLeast(1),
-    "Longest transaction timeout that a producer may ask for.",
+    "Maximum transaction timeout that a producer may request.",
   ),
-  fixed(
+  readOnly(
     "transactional.id.expiration.ms",
     "int",
     "604800000",
     atLeast(1),
-    "How long an idle transactional id is remembered.",
+    "Idle time after which a transactional ID expires.",
   ),
 ];
 
-/** Broker settings of the larger units; their values win only where the finer ones are not set. */
-const coarse: readonly ConfigSpec[] = [
-  fixed("log.retention.hours", "int", "168", any, "retention.ms of topics, in hours."),
-  fixed("log.retention.minutes", "int", null, any, "retention.ms of topics, in minutes."),
-  fixed("log.roll.hours", "int", "168", atLeast(1), "segment.ms of topics, in hours."),
-  fixed("log.roll.jitter.hours", "int", "0", atLeast(0), "segment.jitter.ms of topics, in hours."),
-  fixed(
+function dynamic(
+  name: string,
+  type: ConfigType,
+  value: string,
+  rule = any,
+  documentation = "",
+): ConfigSpec {
+  return { ...readOnly(name, type, value, rule, documentation), update: "cluster-wide" };
+}
+
+/** Those without documentation have no effect; base/ineffective_configs.ts has the reasons. */
+const dynamicConfigs: readonly ConfigSpec[] = [
+  dynamic(
+    "max.connections",
+    "int",
+    intMax,
+    atLeast(0),
+    `Maximum Kafka connections, capped at ${connectionsMax} and by the open file limit.`,
+  ),
+  dynamic("max.connections.per.ip", "int", intMax, atLeast(0), "Maximum connections per address."),
+  dynamic(
+    "max.connections.per.ip.overrides",
+    "string",
+    "",
+    { kind: "pattern", pattern: /^([^,]+:\d+(,|$))*$/, expected: "a list of address:count pairs" },
+    "Overrides of max.connections.per.ip, as address:count pairs.",
+  ),
+  dynamic("producer.id.expiration.ms", "int", "86400000", atLeast(1), "Idle producer state TTL."),
+  { ...dynamic("cordoned.log.dirs", "list", ""), update: "per-broker" },
+  dynamic("background.threads", "int", "10", atLeast(1)),
+  dynamic("config.providers", "list", ""),
+  dynamic("errors.deadletterqueue.auto.create.topics.enable", "boolean", "false"),
+  dynamic("errors.deadletterqueue.topic.name.prefix", "string", "dlq."),
+  dynamic("follower.fetch.last.tiered.offset.enable", "boolean", "false"),
+  dynamic("group.consumer.assignment.interval.ms", "int", "1000", atLeast(0)),
+  dynamic("group.coordinator.cached.buffer.max.bytes", "int", "1048588", atLeast(524288)),
+  dynamic("group.share.assignment.interval.ms", "int", "1000", atLeast(0)),
+  dynamic("group.streams.assignment.interval.ms", "int", "1000", atLeast(0)),
+  dynamic("log.cleaner.backoff.ms", "long", "15000", atLeast(0)),
+  dynamic("log.cleaner.dedupe.buffer.size", "long", "134217728"),
+  dynamic("log.cleaner.io.buffer.load.factor", "double", "0.9"),
+  dynamic("log.cleaner.io.buffer.size", "int", "524288", atLeast(0)),
+  dynamic("log.cleaner.io.max.bytes.per.second", "double", "1.7976931348623157E308"),
+  dynamic("log.cleaner.threads", "int", "1", atLeast(0)),
+  dynamic("max.connection.creation.rate", "int", intMax, atLeast(0)),
+  dynamic("metric.reporters", "list", "org.apache.kafka.common.metrics.JmxReporter"),
+  dynamic("num.io.threads", "int", "8", atLeast(1)),
+  dynamic("num.network.threads", "int", "3", atLeast(1)),
+  dynamic("num.recovery.threads.per.data.dir", "int", "2", atLeast(1)),
+  dynamic("num.replica.fetchers", "int", "1", atLeast(1)),
+  dynamic("remote.fetch.max.wait.ms", "int", "500", atLeast(1)),
+  dynamic("remote.list.offsets.request.timeout.ms", "long", "30000", atLeast(1)),
+  dynamic("remote.log.index.file.cache.total.size.bytes", "long", "1073741824", atLeast(1)),
+  dynamic("remote.log.manager.copier.thread.pool.size", "int", "10", atLeast(1)),
+  dynamic("remote.log.manager.copy.max.bytes.per.second", "long", longMax, atLeast(1)),
+  dynamic("remote.log.manager.expiration.thread.pool.size", "int", "10", atLeast(1)),
+  dynamic("remote.log.manager.fetch.max.bytes.per.second", "long", longMax, atLeast(1)),
+  dynamic("remote.log.manager.follower.thread.pool.size", "int", "2", atLeast(1)),
+  dynamic("remote.log.reader.threads", "int", "10", atLeast(1)),
+  dynamic("share.coordinator.cached.buffer.max.bytes", "int", "1048588", atLeast(524288)),
+  dynamic("transaction.partition.verification.enable", "boolean", "true"),
+  dynamic("follower.replication.throttled.rate", "long", longMax, atLeast(0)),
+  dynamic("leader.replication.throttled.rate", "long", longMax, atLeast(0)),
+  dynamic("replica.alter.log.dirs.io.max.bytes.per.second", "long", longMax, atLeast(0)),
+];
+
+/** Fallbacks that apply only when the corresponding millisecond config is not set. */
+const coarseUnitConfigs: readonly ConfigSpec[] = [
+  readOnly("log.retention.hours", "int", "168", any, "retention.ms of topics, in hours."),
+  readOnly("log.retention.minutes", "int", null, any, "retention.ms of topics, in minutes."),
+  readOnly("log.roll.hours", "int", "168", atLeast(1), "segment.ms of topics, in hours."),
+  readOnly(
+    "log.roll.jitter.hours",
+    "int",
+    "0",
+    atLeast(0),
+    "segment.jitter.ms of topics, in hours.",
+  ),
+  readOnly(
     "log.flush.scheduler.interval.ms",
     "long",
     longMax,
@@ -212,7 +260,7 @@ const coarse: readonly ConfigSpec[] = [
   ),
 ];
 
-/** Not set by default: the coarser settings say what they are. */
+/** These have no default of their own; `coarseUnitConfigs` supplies it. */
 const unsetByDefault = new Set([
   "log.retention.ms",
   "log.roll.ms",
@@ -220,7 +268,7 @@ const unsetByDefault = new Set([
   "log.flush.interval.ms",
 ]);
 
-const special: ReadonlyMap<string, ValueRule> = new Map([
+const brokerRules: ReadonlyMap<string, ValueRule> = new Map([
   ["message.max.bytes", between(0, batchBytesMax)],
   ["log.retention.ms", any],
   ["log.roll.ms", any],
@@ -229,8 +277,8 @@ const special: ReadonlyMap<string, ValueRule> = new Map([
   ["pyralog.durability", oneOf("fsync", "os")],
 ]);
 
-/** The broker's side of the topic settings: same type, rule and default as the topic's. */
-function inherited(): ConfigSpec[] {
+/** The broker configs that supply topic defaults, derived from the topic config table. */
+function topicDefaultConfigs(): ConfigSpec[] {
   const specs: ConfigSpec[] = [];
   for (const topic of topicConfigs) {
     const nearest: Synonym | undefined = topic.synonyms[0];
@@ -239,10 +287,10 @@ function inherited(): ConfigSpec[] {
       name: nearest.name,
       type: topic.type,
       default: unsetByDefault.has(nearest.name) ? null : topic.default,
-      rule: special.get(nearest.name) ?? topic.rule,
-      documentation: `Default of topics for ${topic.name}: ${topic.documentation}`,
+      rule: brokerRules.get(nearest.name) ?? topic.rule,
+      documentation: `Default for the topic config ${topic.name}. ${topic.documentation}`,
       synonyms: topic.synonyms,
-      // What a node is configured to promise changes with a restart only.
+      // Durability and copyset strategy defaults are set in [replication] and need a restart.
       update: nearest.name.startsWith("pyralog.") ? "read-only" : "cluster-wide",
     });
   }
@@ -253,8 +301,13 @@ function sorted(specs: ConfigSpec[]): readonly ConfigSpec[] {
   return specs.sort((a, b) => (a.name < b.name ? -1 : 1));
 }
 
-/** In the order of their names, which is the order of DescribeConfigs. */
-export const brokerConfigs: readonly ConfigSpec[] = sorted([...own, ...coarse, ...inherited()]);
+/** Sorted by name, which is the order of the DescribeConfigs response. */
+export const brokerConfigs: readonly ConfigSpec[] = sorted([
+  ...staticConfigs,
+  ...dynamicConfigs,
+  ...coarseUnitConfigs,
+  ...topicDefaultConfigs(),
+]);
 
 export const brokerConfigByName: ReadonlyMap<string, ConfigSpec> = new Map(
   brokerConfigs.map((spec) => [spec.name, spec]),

@@ -1,8 +1,8 @@
-// What one setting is: its name, type, default and the values it takes, as Kafka defines them
-// (ConfigDef of Apache Kafka 4.4). Values are text everywhere and stay as they were given;
-// DescribeConfigs has to print every digit. A number is made of them only where one is used, and
-// there it is clamped to what a number holds.
+// The definition of a config: name, type, default and valid values, like Kafka's ConfigDef. Values
+// are stored as strings because DescribeConfigs must return 64-bit values exactly. They are parsed,
+// and clamped to a safe integer, only where they are used.
 
+import { ignoredReason } from "../../../base/ineffective_configs.ts";
 import { configTextMax } from "../../../base/limits.ts";
 
 export type ConfigType =
@@ -16,7 +16,7 @@ export type ConfigType =
   | "class"
   | "password";
 
-/** Codes of DescribeConfigs v3+. */
+/** The `config_type` codes of DescribeConfigs v3+. */
 export const configTypeCodes = {
   boolean: 1,
   string: 2,
@@ -32,31 +32,30 @@ export const configTypeCodes = {
 export type ValueRule =
   | { readonly kind: "any" }
   | { readonly kind: "range"; readonly min: number; readonly max: number }
-  /** The range, or this one value beside it. */
+  /** A value in the range, or exactly `or`. */
   | { readonly kind: "range-or"; readonly min: number; readonly max: number; readonly or: number }
-  /** One of these; of a list, each element. */
+  /** One of `values`. For a list, the rule applies to each element. */
   | { readonly kind: "one-of"; readonly values: readonly string[] }
-  /** `*`, or partition:node pairs. */
-  | { readonly kind: "throttled-replicas" };
+  | { readonly kind: "pattern"; readonly pattern: RegExp; readonly expected: string };
 
-/** A broker setting that gives a topic setting its default. */
+/** A broker config that supplies the default of a topic or group config. */
 export interface Synonym {
   readonly name: string;
-  /** The broker setting counts in larger units: milliseconds per unit, or 1. */
+  /** Milliseconds per unit if the broker config uses minutes or hours, otherwise 1. */
   readonly factor: number;
 }
 
-/** Whether a broker setting may be changed while the node runs, and at which level. */
+/** Whether a broker config can be updated dynamically, and at which level (KIP-226). */
 export type UpdateMode = "read-only" | "per-broker" | "cluster-wide";
 
 export interface ConfigSpec {
   readonly name: string;
   readonly type: ConfigType;
-  /** Null: not set. */
+  /** Null if the config has no default. */
   readonly default: string | null;
   readonly rule: ValueRule;
   readonly documentation: string;
-  /** Strongest first. */
+  /** In order of precedence. */
   readonly synonyms: readonly Synonym[];
   readonly update: UpdateMode;
 }
@@ -72,7 +71,7 @@ export function oneOf(...values: string[]): ValueRule {
   return { kind: "one-of", values };
 }
 
-/** 2^63 - 1, Kafka's way to say "no limit". */
+/** 2^63 - 1, which Kafka uses for "no limit". */
 export const longMax = "9223372036854775807";
 export const intMax = "2147483647";
 
@@ -80,8 +79,8 @@ const integerPattern = /^[+-]?[0-9]{1,40}$/;
 const doublePattern = /^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?[fFdD]?$/;
 
 /**
- * Largest and smallest values as digits without sign. Digits are compared as text, because a double
- * cannot tell 2^63 - 1 from 2^63.
+ * Magnitudes of the integer bounds. They are compared as strings because a double cannot
+ * distinguish 2^63 - 1 from 2^63.
  */
 const integerLimits = {
   short: { max: "32767", min: "32768" },
@@ -98,16 +97,13 @@ function fitsInteger(text: string, type: "short" | "int" | "long"): boolean {
   return digits <= limit;
 }
 
-/** Elements of a list: split at commas, trimmed; an empty text is an empty list. */
+/** Splits a comma-separated list and trims its elements. An empty string is an empty list. */
 export function listOf(text: string): string[] {
   const trimmed = text.trim();
   return trimmed === "" ? [] : trimmed.split(",").map((element) => element.trim());
 }
 
-/**
- * Value of a numeric setting. Beyond 2^53 - 1 the nearest safe integer: nobody counts that far, so
- * it means "no limit". `text` has passed `problemOf`.
- */
+/** Parses a validated numeric value. Values beyond 2^53 - 1 are clamped and act as "no limit". */
 export function numberOf(text: string): number {
   const value = Number.parseFloat(text);
   if (value > Number.MAX_SAFE_INTEGER) return Number.MAX_SAFE_INTEGER;
@@ -115,33 +111,54 @@ export function numberOf(text: string): number {
   return value;
 }
 
-/** As Kafka reads booleans: any case, spaces around it. `text` has passed `problemOf`. */
+/** Parses a validated boolean. Like Kafka, ignores case and surrounding whitespace. */
 export function booleanOf(text: string): boolean {
   return text.trim().toLowerCase() === "true";
+}
+
+/** Formats a validated value as Kafka does after parsing it: " +05" is "5", and ".5" is "0.5". */
+export function formatValue({ type }: ConfigSpec, text: string): string {
+  if (type === "list") return [...new Set(listOf(text))].join(",");
+  if (type === "boolean") return String(booleanOf(text));
+  if (type in integerLimits) return text.trim().replace(/^\+?(-?)0*(?=\d)/, "$1");
+  if (type !== "double") return text.trim();
+  // Java's Double.toString uses scientific notation outside [10^-3, 10^7).
+  const value = Number.parseFloat(text);
+  const isPlain = value === 0 || (Math.abs(value) >= 1e-3 && Math.abs(value) < 1e7);
+  const digits = isPlain ? String(value) : value.toExponential().replace(/e\+?/, "E");
+  return digits.replace(/^-?\d+(?=E|$)/, "$&.0");
+}
+
+/** Returns the documentation of a config, including the reason if it has no effect. */
+export function documentationOf({ name, documentation }: ConfigSpec): string {
+  const reason = ignoredReason(name);
+  return reason === null ? documentation : `${documentation} No effect: ${reason}.`.trim();
 }
 
 export function tooLong(name: string): string {
   return `the value of ${name} is longer than ${configTextMax} characters`;
 }
 
-/** Why `text` is no value of the setting, in words; null when it is one. */
+/** Returns an error message if `text` is not a valid value of the config, otherwise null. */
 export function problemOf(spec: ConfigSpec, text: string): string | null {
   if (text.length > configTextMax) return tooLong(spec.name);
-  const because = typeProblem(spec, text) ?? ruleProblem(spec, text);
-  return because === null ? null : `${spec.name} cannot be "${text}": ${because}`;
+  const reason = validateType(spec, text) ?? validateRule(spec, text);
+  return reason === null
+    ? null
+    : `Invalid value "${text}" for configuration ${spec.name}: ${reason}`;
 }
 
-function typeProblem(spec: ConfigSpec, text: string): string | null {
+function validateType(spec: ConfigSpec, text: string): string | null {
   const trimmed = text.trim();
   switch (spec.type) {
     case "boolean":
-      return /^(true|false)$/i.test(trimmed) ? null : "it is neither true nor false";
+      return /^(true|false)$/i.test(trimmed) ? null : "expected true or false";
     case "short":
     case "int":
     case "long":
-      return fitsInteger(trimmed, spec.type) ? null : `it is no ${spec.type}`;
+      return fitsInteger(trimmed, spec.type) ? null : `not a number of type ${spec.type}`;
     case "double":
-      return doublePattern.test(trimmed) ? null : "it is no double";
+      return doublePattern.test(trimmed) ? null : "not a number of type double";
     case "list":
       return listOf(text).includes("") ? "an element of the list is empty" : null;
     case "string":
@@ -151,33 +168,29 @@ function typeProblem(spec: ConfigSpec, text: string): string | null {
   }
 }
 
-function ruleProblem(spec: ConfigSpec, text: string): string | null {
+function validateRule(spec: ConfigSpec, text: string): string | null {
   const rule = spec.rule;
   switch (rule.kind) {
     case "any":
       return null;
     case "range":
-      return rangeProblem(numberOf(text), rule.min, rule.max);
+      return validateRange(numberOf(text), rule.min, rule.max);
     case "range-or":
       if (numberOf(text) === rule.or) return null;
-      if (rangeProblem(numberOf(text), rule.min, rule.max) === null) return null;
-      return `it is neither ${rule.or} nor from ${rule.min} to ${rule.max}`;
+      if (validateRange(numberOf(text), rule.min, rule.max) === null) return null;
+      return `must be ${rule.or} or between ${rule.min} and ${rule.max}`;
     case "one-of": {
       const elements = spec.type === "list" ? listOf(text) : [text.trim()];
       const unknown = elements.find((element) => !rule.values.includes(element));
-      return unknown === undefined ? null : `it is none of ${rule.values.join(", ")}`;
+      return unknown === undefined ? null : `must be one of ${rule.values.join(", ")}`;
     }
-    case "throttled-replicas": {
-      const elements = listOf(text);
-      if (elements.length === 1 && elements[0] === "*") return null;
-      if (elements.every((element) => /^[0-9]+:[0-9]+$/.test(element))) return null;
-      return "it is neither '*' nor a list of partition:node pairs";
-    }
+    case "pattern":
+      return rule.pattern.test(listOf(text).join(",")) ? null : `must be ${rule.expected}`;
   }
 }
 
-function rangeProblem(value: number, min: number, max: number): string | null {
-  if (value < min) return `it is below ${min}`;
-  if (value > max) return `it is above ${max}`;
+function validateRange(value: number, min: number, max: number): string | null {
+  if (value < min) return `must be at least ${min}`;
+  if (value > max) return `must be at most ${max}`;
   return null;
 }

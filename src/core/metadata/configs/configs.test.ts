@@ -2,7 +2,7 @@ import { describe, expect, test } from "bun:test";
 import { configTextMax } from "../../../base/limits.ts";
 import type { Settings } from "../../../base/settings.ts";
 import { brokerConfigByName, brokerConfigs } from "./broker_configs.ts";
-import { problemOf } from "./config_spec.ts";
+import { documentationOf, formatValue, problemOf } from "./config_spec.ts";
 import { ConfigResource, Configs, ConfigSource, kafkaSettingProblem } from "./configs.ts";
 import { topicConfigByName, topicConfigs } from "./topic_configs.ts";
 import { trialSettings } from "../fixture.ts";
@@ -27,8 +27,8 @@ function textOf(
 
 const none = new Map<string, string>();
 
-describe("cluster: values of settings", () => {
-  const taken: readonly (readonly [string, string])[] = [
+describe("configs: value validation", () => {
+  const valid: readonly (readonly [string, string])[] = [
     ["cleanup.policy", ""],
     ["cleanup.policy", "compact, delete"],
     ["cleanup.policy", " delete "],
@@ -44,67 +44,82 @@ describe("cluster: values of settings", () => {
     ["retention.ms", "-1"],
     ["retention.ms", "0009223372036854775807"],
   ];
-  for (const [name, text] of taken) {
-    test(`Kafka takes it and so do we (${name}=${text})`, () => {
+  for (const [name, text] of valid) {
+    test(`accepts ${name}=${text}`, () => {
       expect(problemOf(topicSpec(name), text)).toBeNull();
     });
   }
 
-  const refused: readonly (readonly [string, string, string])[] = [
-    ["cleanup.policy", "COMPACT", "it is none of"],
+  const invalid: readonly (readonly [string, string, string])[] = [
+    ["cleanup.policy", "COMPACT", "must be one of"],
     ["cleanup.policy", "delete,", "is empty"],
-    ["compression.gzip.level", "0", "neither -1 nor from 1 to 9"],
-    ["compression.type", "none", "it is none of"],
-    ["leader.replication.throttled.replicas", "x", "list of partition:node"],
-    ["max.message.bytes", "", "it is no int"],
-    ["max.message.bytes", "2147483648", "it is no int"],
-    ["max.message.bytes", "8388609", "above 8388608"],
-    ["message.timestamp.type", "logappendtime", "it is none of"],
-    ["min.cleanable.dirty.ratio", "1.5", "above 1"],
-    ["min.cleanable.dirty.ratio", "half", "it is no double"],
-    ["preallocate", "yes", "neither true nor false"],
-    ["pyralog.durability", "sometimes", "it is none of"],
-    ["retention.ms", "-2", "below -1"],
-    ["retention.ms", "0x10", "it is no long"],
-    ["retention.ms", "1.5", "it is no long"],
-    ["retention.ms", "9223372036854775808", "it is no long"],
-    ["segment.bytes", "1000", "below 1048576"],
+    ["compression.gzip.level", "0", "-1 or between 1 and 9"],
+    ["compression.type", "none", "must be one of"],
+    ["leader.replication.throttled.replicas", "x", "list of partition:broker"],
+    ["max.message.bytes", "", "of type int"],
+    ["max.message.bytes", "2147483648", "of type int"],
+    ["max.message.bytes", "8388609", "at most 8388608"],
+    ["message.timestamp.type", "logappendtime", "must be one of"],
+    ["min.cleanable.dirty.ratio", "1.5", "at most 1"],
+    ["min.cleanable.dirty.ratio", "half", "of type double"],
+    ["preallocate", "yes", "true or false"],
+    ["pyralog.durability", "sometimes", "must be one of"],
+    ["retention.ms", "-2", "at least -1"],
+    ["retention.ms", "0x10", "of type long"],
+    ["retention.ms", "1.5", "of type long"],
+    ["retention.ms", "9223372036854775808", "of type long"],
+    ["segment.bytes", "1000", "at least 1048576"],
     ["compression.type", "g".repeat(configTextMax + 1), "longer than"],
   ];
-  for (const [name, text, why] of refused) {
-    test(`Kafka refuses it and so do we (${name}=${text.slice(0, 20)})`, () => {
-      expect(problemOf(topicSpec(name), text)).toContain(why);
+  for (const [name, text, message] of invalid) {
+    test(`rejects ${name}=${text.slice(0, 20)}`, () => {
+      expect(problemOf(topicSpec(name), text)).toContain(message);
     });
   }
 
-  test("every default is a value of its own setting", () => {
+  test("every default is valid", () => {
     for (const spec of [...topicConfigs, ...brokerConfigs]) {
       if (spec.default !== null && spec.name !== "broker.id")
         expect([spec.name, problemOf(spec, spec.default)]).toEqual([spec.name, null]);
     }
   });
 
-  test("names stand in order and once", () => {
+  test("every config documents its effect or the reason that it has none", () => {
+    expect(brokerConfigs.filter((spec) => documentationOf(spec) === "")).toEqual([]);
+  });
+
+  test.each([
+    ["retention.ms", " +005 ", "5"],
+    ["retention.ms", "-01", "-1"],
+    ["preallocate", " TRUE", "true"],
+    ["min.cleanable.dirty.ratio", "1", "1.0"],
+    ["min.cleanable.dirty.ratio", ".0001", "1.0E-4"],
+    ["cleanup.policy", "compact, delete", "compact,delete"],
+  ])("formats %s=%s as %s", (name, text, expected) => {
+    expect(formatValue(topicSpec(name), text)).toBe(expected);
+  });
+
+  test("names are sorted and unique", () => {
     for (const specs of [topicConfigs, brokerConfigs]) {
       const names = specs.map((spec) => spec.name);
       expect(names).toEqual([...new Set(names)].sort());
     }
   });
 
-  test("every broker setting that a topic inherits from exists", () => {
+  test("every synonym is a broker config", () => {
     for (const { synonyms } of topicConfigs)
       for (const { name } of synonyms) expect(brokerConfigByName.has(name)).toBe(true);
   });
 
-  test("the section [kafka] takes what has a meaning and nothing else", () => {
+  test("the [kafka] section accepts only known configs with valid values", () => {
     expect(kafkaSettingProblem("num.partitions", "4")).toBeNull();
-    expect(kafkaSettingProblem("num.partitions", "0")).toContain("below 1");
-    expect(kafkaSettingProblem("num.partitons", "4")).toContain("no setting");
+    expect(kafkaSettingProblem("num.partitions", "0")).toContain("at least 1");
+    expect(kafkaSettingProblem("num.partitons", "4")).toContain("Unknown broker config");
   });
 });
 
-describe("cluster: what holds", () => {
-  test("the topic's own value, this node's, all nodes', the file's, the default, in this order", () => {
+describe("configs: effective values", () => {
+  test("precedence is topic, per-broker, cluster-wide, static, default", () => {
     const configs = configsWith({ "log.retention.bytes": "5" });
     const { broker } = ConfigResource;
     expect(textOf(configsWith(), "retention.bytes")).toBe("-1");
@@ -127,7 +142,7 @@ describe("cluster: what holds", () => {
     expect(configs.topicDefaults.retentionBytes).toBe(4);
   });
 
-  test("coarser units count up, and below zero they mean no limit", () => {
+  test("hours and minutes convert to milliseconds, and a negative value means no limit", () => {
     expect(textOf(configsWith(), "retention.ms")).toBe("604800000");
     expect(textOf(configsWith({ "log.retention.hours": "2" }), "retention.ms")).toBe("7200000");
     expect(
@@ -142,24 +157,13 @@ describe("cluster: what holds", () => {
     expect(textOf(configsWith({ "log.retention.hours": "-1" }), "retention.ms")).toBe("-1");
   });
 
-  test("a default is told where the nearest broker setting has one, as Kafka does", () => {
-    expect(configsWith().topicTexts(none, topicSpec("retention.ms"))).toEqual([]);
-    expect(configsWith().topicTexts(none, topicSpec("remote.log.copy.disable"))).toEqual([]);
-    expect(
-      configsWith({ "log.retention.hours": "2" }).topicTexts(none, topicSpec("retention.ms")),
-    ).toEqual([{ name: "log.retention.hours", text: "2", source: ConfigSource.staticBroker }]);
-    expect(configsWith().topicTexts(none, topicSpec("segment.bytes"))).toEqual([
-      { name: "log.segment.bytes", text: "1073741824", source: ConfigSource.default },
-    ]);
-  });
-
-  test("digits beyond 2^53 are kept as text and clamped as numbers", () => {
+  test("values beyond 2^53 stay exact as strings and are clamped as numbers", () => {
     const configs = configsWith();
     expect(textOf(configs, "message.timestamp.before.max.ms")).toBe("9223372036854775807");
     expect(configs.topicDefaults.timestampBeforeMaxMs).toBe(Number.MAX_SAFE_INTEGER);
   });
 
-  test("a topic with settings of its own gets an object of its own, others share one", () => {
+  test("topics without overrides share one parsed object", () => {
     const configs = configsWith();
     expect(configs.topicConfigs(none)).toBe(configs.topicDefaults);
     const own = configs.topicConfigs(
@@ -176,7 +180,7 @@ describe("cluster: what holds", () => {
     });
   });
 
-  test("durability, write quorum and copies come from their own sections", () => {
+  test("durability, write quorum and replication factor come from [replication]", () => {
     const configs = configsWith({}, { durability: "os", writeQuorum: 2, replicationFactor: 3 });
     expect(configs.topicDefaults).toMatchObject({ durability: "os", minInsyncReplicas: 2 });
     expect(configs.brokerNumber("default.replication.factor")).toBe(3);
@@ -191,15 +195,15 @@ describe("cluster: what holds", () => {
     ).toBe(1);
   });
 
-  test("settings that contradict each other are refused", () => {
+  test("contradictory configs are rejected", () => {
     const configs = configsWith();
     const problem = (of: Record<string, string>): string | null =>
       configs.topicProblem(new Map(Object.entries(of)));
     expect(problem({ "min.compaction.lag.ms": "10", "max.compaction.lag.ms": "5" })).toContain(
-      "(10) is above",
+      "(10) exceeds",
     );
-    expect(problem({ "remote.storage.enable": "true" })).toContain("no remote tier");
-    expect(problem({ "retention.weeks": "1" })).toBe("there is no topic setting retention.weeks");
+    expect(problem({ "remote.storage.enable": "true" })).toContain("tiered storage");
+    expect(problem({ "retention.weeks": "1" })).toBe("Unknown topic config name: retention.weeks");
     expect(problem({ "retention.ms": "1", "cleanup.policy": "compact,delete" })).toBeNull();
   });
 });

@@ -1,13 +1,13 @@
-// Settings of topics, nodes, groups and client metrics: what was set where, and what therefore
-// holds. The text that was given is kept; the numbers that the produce path compares with are
-// parsed when something changes, once for all topics that set nothing themselves.
+// The configs of topics, brokers, groups and client metrics subscriptions. Values are stored as
+// strings. Those that the produce path needs are parsed when they change, and topics without
+// overrides share one parsed object.
 //
-// What holds, strongest first: the topic's own value; then, each time for the broker settings that
-// the topic setting inherits from, this node's dynamic value, the dynamic value of all nodes, the
-// node's file, the default.
+// Precedence, as in Kafka: topic override, dynamic per-broker config, dynamic cluster-wide default,
+// static config from node.toml, built-in default.
 
 import { copysetStrategies, type CopysetStrategy } from "../../../base/copyset.ts";
 import { configTextMax } from "../../../base/limits.ts";
+import { Loggers } from "../../../base/loggers.ts";
 import type { Settings } from "../../../base/settings.ts";
 import { brokerConfigByName, brokerConfigs } from "./broker_configs.ts";
 import {
@@ -27,17 +27,18 @@ import {
 } from "./group_configs.ts";
 import { topicConfigByName, topicConfigs } from "./topic_configs.ts";
 
-/** Kafka's numbers of the resource types that carry settings. */
+/** Kafka's codes for the resource types whose configs are stored in the metadata log. */
 export const ConfigResource = { topic: 2, broker: 4, clientMetrics: 16, group: 32 } as const;
 export type ConfigResource = (typeof ConfigResource)[keyof typeof ConfigResource];
 
-/** Kafka's numbers for where a value comes from. */
+/** Kafka's `config_source` codes. */
 export const ConfigSource = {
   topic: 1,
   dynamicBroker: 2,
   dynamicDefaultBroker: 3,
   staticBroker: 4,
   default: 5,
+  brokerLogger: 6,
   clientMetrics: 7,
   group: 8,
 } as const;
@@ -45,12 +46,12 @@ export type ConfigSource = (typeof ConfigSource)[keyof typeof ConfigSource];
 
 export interface SourcedText {
   readonly name: string;
-  /** As it was given, in the units of `name`. */
+  /** The value as it was set, in the unit of `name`. */
   readonly text: string;
   readonly source: ConfigSource;
 }
 
-/** The settings of a topic as numbers. Limits that were "none" are MAX_SAFE_INTEGER. */
+/** The parsed configs of a topic. "No limit" is MAX_SAFE_INTEGER unless noted otherwise. */
 export interface TopicConfigs {
   readonly compacts: boolean;
   readonly deletes: boolean;
@@ -65,11 +66,11 @@ export interface TopicConfigs {
   readonly minCleanableRatio: number;
   readonly minCompactionLagMs: number;
   readonly minInsyncReplicas: number;
-  /** The topic has chosen it: it holds though there may be fewer copies. */
+  /** The topic overrides min.insync.replicas, so it applies even above the replication factor. */
   readonly ownsMinInsyncReplicas: boolean;
-  /** Negative = none. */
+  /** Negative means no limit. */
   readonly retentionBytes: number;
-  /** Negative = none. */
+  /** Negative means no limit. */
   readonly retentionMs: number;
   readonly segmentBytes: number;
   readonly timestampAfterMaxMs: number;
@@ -142,20 +143,23 @@ const blank: TopicConfigs = {
   timestampBeforeMaxMs: 0,
 };
 
-function parsed(base: TopicConfigs, texts: Iterable<readonly [string, string]>): TopicConfigs {
+function parseOnto(base: TopicConfigs, texts: Iterable<readonly [string, string]>): TopicConfigs {
   const draft: Draft = { ...base };
   for (const [name, text] of texts) parsers.get(name)?.(draft, text);
   return draft;
 }
 
 const noTexts: ReadonlyMap<string, string> = new Map();
+const brokerDefaults = new Map(brokerConfigs.map((spec) => [spec.name, spec.default]));
 
 export class Configs {
+  /** Local to this node. The server replaces it with the instance that filters its log. */
+  loggers = new Loggers();
   readonly #settings: Settings;
   readonly #node: string;
   readonly #static: Map<string, string>;
-  /** By resource number and name: what was set, in the order of setting. */
-  readonly #set = new Map<number, Map<string, Map<string, string>>>();
+  /** Dynamic configs by resource type and resource name, in insertion order. */
+  readonly #dynamic = new Map<number, Map<string, Map<string, string>>>();
   #topicDefaults: TopicConfigs = blank;
 
   constructor(settings: Settings) {
@@ -165,7 +169,7 @@ export class Configs {
     this.#reparse();
   }
 
-  /** The node's file says something else now; null: it says nothing. */
+  /** Updates static configs after node.toml was reloaded. A null value removes the config. */
   restate(texts: ReadonlyMap<string, string | null>): void {
     for (const [name, text] of texts) {
       if (text === null) this.#static.delete(name);
@@ -174,7 +178,7 @@ export class Configs {
     this.#reparse();
   }
 
-  /** Settings of a topic that sets nothing itself. Another object after each change of them. */
+  /** The configs of a topic without overrides. A new object after every change. */
   get topicDefaults(): TopicConfigs {
     return this.#topicDefaults;
   }
@@ -182,10 +186,10 @@ export class Configs {
   topicConfigs(overrides: ReadonlyMap<string, string>): TopicConfigs {
     if (overrides.size === 0) return this.#topicDefaults;
     const ownsMinInsyncReplicas = overrides.has("min.insync.replicas");
-    return { ...parsed(this.#topicDefaults, overrides), ownsMinInsyncReplicas };
+    return { ...parseOnto(this.#topicDefaults, overrides), ownsMinInsyncReplicas };
   }
 
-  /** These settings of nodes, with some of them changed. */
+  /** Returns a copy of the broker configs with `changes` applied to the broker resource `name`. */
   changedNodes(name: string, changes: Parameters<Configs["change"]>[2]): Configs {
     const next = new Configs(this.#settings);
     const resource = ConfigResource.broker;
@@ -201,31 +205,31 @@ export class Configs {
     return next;
   }
 
-  /** What was set for one resource. */
+  /** Returns the dynamic configs of one resource. */
   of(resource: number, name: string): ReadonlyMap<string, string> {
-    return this.#set.get(resource)?.get(name) ?? noTexts;
+    return this.#dynamic.get(resource)?.get(name) ?? noTexts;
   }
 
-  /** Resources of a type that have settings. */
+  /** Counts the resources of a type that have dynamic configs. */
   count(resource: number): number {
-    return this.#set.get(resource)?.size ?? 0;
+    return this.#dynamic.get(resource)?.size ?? 0;
   }
 
-  /** Names of the resources of a type that have settings. */
+  /** Lists the resources of a type that have dynamic configs. */
   names(resource: number): string[] {
-    return [...(this.#set.get(resource)?.keys() ?? [])];
+    return [...(this.#dynamic.get(resource)?.keys() ?? [])];
   }
 
-  /** A null value takes the setting out. */
+  /** Applies changes to one resource. A null value deletes the config. */
   change(
     resource: number,
     name: string,
     changes: readonly { readonly name: string; readonly value: string | null }[],
   ): void {
-    let byName = this.#set.get(resource);
+    let byName = this.#dynamic.get(resource);
     if (byName === undefined) {
       byName = new Map();
-      this.#set.set(resource, byName);
+      this.#dynamic.set(resource, byName);
     }
     const texts = byName.get(name) ?? new Map<string, string>();
     for (const change of changes) {
@@ -238,15 +242,15 @@ export class Configs {
   }
 
   drop(resource: number, name: string): void {
-    this.#set.get(resource)?.delete(name);
+    this.#dynamic.get(resource)?.delete(name);
   }
 
-  /** What holds for a node setting; null = not set and without a default. */
+  /** Returns the effective value of a broker config, or null if it is unset and has no default. */
   brokerText(name: string): string | null {
     return this.#brokerTexts([{ name, factor: 1 }])[0]?.text ?? null;
   }
 
-  /** A numeric node setting that has a default. */
+  /** Returns the effective value of a numeric broker config that has a default. */
   brokerNumber(name: string): number {
     return numberOf(this.brokerText(name) ?? "0");
   }
@@ -255,7 +259,7 @@ export class Configs {
     return booleanOf(this.brokerText(name) ?? "false");
   }
 
-  /** All values of a node setting, strongest first, those of its synonyms included. */
+  /** Returns every value of a broker config and its synonyms, in order of precedence. */
   brokerTexts(name: string): SourcedText[] {
     const spec = brokerConfigByName.get(name);
     const synonyms =
@@ -263,10 +267,7 @@ export class Configs {
     return this.#brokerTexts(synonyms);
   }
 
-  /**
-   * All values of a topic setting, strongest first. As in Kafka the default is among them only
-   * where the nearest broker setting has one.
-   */
+  /** Returns every value of a topic config and its synonyms, in order of precedence. */
   topicTexts(overrides: ReadonlyMap<string, string>, spec: ConfigSpec): SourcedText[] {
     const texts = this.#brokerTexts(spec.synonyms);
     const text = overrides.get(spec.name);
@@ -274,27 +275,37 @@ export class Configs {
     return texts;
   }
 
-  /** What holds for a topic setting, in its own unit. */
+  /** Returns the effective value of a topic config, in the unit of the topic config. */
   topicText(overrides: ReadonlyMap<string, string>, spec: ConfigSpec): string | null {
-    const strongest = this.topicTexts(overrides, spec)[0];
-    if (strongest === undefined) return spec.default;
-    const factor = spec.synonyms.find((synonym) => synonym.name === strongest.name)?.factor ?? 1;
-    return inUnit(strongest.text, factor);
+    const effective = this.topicTexts(overrides, spec)[0];
+    if (effective === undefined) return spec.default;
+    const factor = spec.synonyms.find((synonym) => synonym.name === effective.name)?.factor ?? 1;
+    return toMilliseconds(effective.text, factor);
   }
 
-  /** Why these cannot be the settings of a topic, in words; null when they can. */
+  /** Returns an error message if these topic overrides are invalid, otherwise null. */
   topicProblem(overrides: ReadonlyMap<string, string>): string | null {
-    const problem = textsProblem(topicConfigByName, overrides, "topic");
-    if (problem !== null) return problem;
+    const error = validateAll(topicConfigByName, overrides, "topic");
+    if (error !== null) return error;
     if (booleanOf(overrides.get("remote.storage.enable") ?? "false")) {
-      return "remote.storage.enable cannot be true: there is no remote tier";
+      return "remote.storage.enable cannot be true: tiered storage is not implemented";
     }
     const { minCompactionLagMs, maxCompactionLagMs } = this.topicConfigs(overrides);
     if (minCompactionLagMs > maxCompactionLagMs) {
       const [min, max] = [minCompactionLagMs, maxCompactionLagMs];
-      return `min.compaction.lag.ms (${min}) is above max.compaction.lag.ms (${max})`;
+      return `min.compaction.lag.ms (${min}) exceeds max.compaction.lag.ms (${max})`;
     }
     return null;
+  }
+
+  /** Returns the maximum number of connections from one IP address. */
+  connectionLimitOf(address: string): number {
+    for (const override of listOf(this.brokerText("max.connections.per.ip.overrides") ?? "")) {
+      const colon = override.lastIndexOf(":");
+      if (override.slice(0, colon).replace(/^\[|\]$/g, "") === address)
+        return numberOf(override.slice(colon + 1));
+    }
+    return this.brokerNumber("max.connections.per.ip");
   }
 
   #reparse(): void {
@@ -303,38 +314,35 @@ export class Configs {
       const text = this.topicText(noTexts, spec);
       if (text !== null) texts.push([spec.name, text]);
     }
-    this.#topicDefaults = parsed(blank, texts);
+    this.#topicDefaults = parseOnto(blank, texts);
   }
 
-  /** Values under these names at every level, and the default under the first of them. */
   #brokerTexts(names: readonly Synonym[]): SourcedText[] {
     const levels = [
       { texts: this.of(ConfigResource.broker, this.#node), source: ConfigSource.dynamicBroker },
       { texts: this.of(ConfigResource.broker, ""), source: ConfigSource.dynamicDefaultBroker },
       { texts: this.#static, source: ConfigSource.staticBroker },
+      { texts: brokerDefaults, source: ConfigSource.default },
     ];
     const found: SourcedText[] = [];
     for (const { texts, source } of levels) {
       for (const { name } of names) {
-        const text = texts.get(name);
-        if (text !== undefined) found.push({ name, text, source });
+        const text = texts.get(name) ?? null;
+        if (text !== null) found.push({ name, text, source });
       }
     }
-    const nearest = names[0]?.name ?? "";
-    const text = brokerConfigByName.get(nearest)?.default ?? null;
-    if (text !== null) found.push({ name: nearest, text, source: ConfigSource.default });
     return found;
   }
 }
 
-/** A coarser unit counts up; below zero it means "no limit" in any unit. */
-function inUnit(text: string, factor: number): string {
+/** A negative value means "no limit" in any unit. */
+function toMilliseconds(text: string, factor: number): string {
   if (factor === 1) return text;
   const value = numberOf(text);
   return value < 0 ? "-1" : String(value * factor);
 }
 
-/** The node's file, and what follows from its other sections. */
+/** The `[kafka]` section, plus the broker configs that other sections of node.toml imply. */
 function staticTexts(settings: Settings): Map<string, string> {
   const texts = new Map(settings.kafka);
   const derived: readonly (readonly [string, string])[] = [
@@ -352,54 +360,60 @@ function staticTexts(settings: Settings): Map<string, string> {
   return texts;
 }
 
-function textsProblem(
+function validateAll(
   specs: ReadonlyMap<string, ConfigSpec>,
   texts: ReadonlyMap<string, string>,
-  what: string,
+  resourceType: string,
 ): string | null {
   for (const [name, text] of texts) {
     const spec = specs.get(name);
-    if (spec === undefined) return `there is no ${what} setting ${name}`;
-    const problem = problemOf(spec, text);
-    if (problem !== null) return problem;
+    if (spec === undefined) return `Unknown ${resourceType} config name: ${name}`;
+    const error = problemOf(spec, text);
+    if (error !== null) return error;
   }
   return null;
 }
 
 export function groupProblem(texts: ReadonlyMap<string, string>): string | null {
-  return textsProblem(groupConfigByName, texts, "group");
+  return validateAll(groupConfigByName, texts, "group");
 }
 
 export function clientMetricsProblem(texts: ReadonlyMap<string, string>): string | null {
-  return textsProblem(clientMetricsConfigByName, texts, "client metrics");
+  return validateAll(clientMetricsConfigByName, texts, "client metrics");
 }
 
 /**
- * Why a dynamic node setting may not get this value (null = be taken out); null when it may. As in
- * Kafka an unknown name is nobody's business: plug-ins have settings of their own.
+ * Returns an error message if a broker config cannot be set dynamically to `text`, otherwise null.
+ * As in Kafka, an unknown name is accepted because it may belong to a plugin.
  */
-export function brokerProblem(name: string, text: string | null, perNode: boolean): string | null {
+export function brokerProblem(name: string, text: string, perNode: boolean): string | null {
+  // Accepting and ignoring one of these would leave the operator believing that a node is secured.
+  if (/^(listeners?|ssl|sasl|principal)\b/.test(name))
+    return `Cannot update ${name} dynamically; configure listeners and security in node.toml`;
   const spec = brokerConfigByName.get(name);
-  if (spec === undefined)
-    return text !== null && text.length > configTextMax ? tooLong(name) : null;
-  if (spec.update === "read-only") return `${name} cannot change while the node runs`;
-  if (spec.update === "per-broker" && !perNode) {
-    return `${name} is a setting of single nodes`;
-  }
-  return text === null ? null : problemOf(spec, text);
-}
-
-/** Why `name` may not have this value in the section `[kafka]` of the configuration. */
-export function kafkaSettingProblem(name: string, text: string): string | null {
-  const spec = brokerConfigByName.get(name);
-  if (spec === undefined) return `there is no setting ${name}`;
+  if (spec === undefined) return text.length > configTextMax ? tooLong(name) : null;
+  if (spec.update === "read-only")
+    return `Cannot update ${name} dynamically; set it in node.toml and restart the node`;
+  if (spec.update === "per-broker" && !perNode)
+    return `Cannot update ${name} as a cluster-wide default; specify a broker ID`;
+  if (name === "max.connections" && numberOf(text) === 0)
+    return "max.connections=0 would also lock out the client that reverts it; use at least 1";
   return problemOf(spec, text);
 }
 
-/** Names that the section `[kafka]` of the configuration may hold, for suggestions. */
+/**
+ * Returns an error message if this is not a valid entry of the `[kafka]` section, otherwise null.
+ */
+export function kafkaSettingProblem(name: string, text: string): string | null {
+  const spec = brokerConfigByName.get(name);
+  if (spec === undefined) return `Unknown broker config name: ${name}`;
+  return problemOf(spec, text);
+}
+
+/** The names that the `[kafka]` section accepts. */
 export const kafkaSettingNames: readonly string[] = brokerConfigs.map((spec) => spec.name);
 
-/** The type of a setting that can be a list decides whether something may be appended to it. */
+/** Returns the definition of a config of this resource type, if there is one. */
 export function specOf(resource: number, name: string): ConfigSpec | undefined {
   switch (resource) {
     case ConfigResource.topic:

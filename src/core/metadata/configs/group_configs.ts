@@ -1,6 +1,5 @@
-// Settings of single groups and of client metrics subscriptions, as Kafka 4.4 defines them. They
-// are kept and described here; the coordinators read the ones that they know. Timeouts stay within
-// the bounds that Kafka's nodes set by default.
+// Group configs and client metrics subscription configs, as Kafka 4.4 defines them. Timeouts must
+// stay within the bounds that Kafka brokers enforce by default.
 
 import {
   any,
@@ -12,8 +11,8 @@ import {
   type ValueRule,
 } from "./config_spec.ts";
 
-/** Settings that nodes have no default of their own for. */
-const alone: ReadonlySet<string> = new Set([
+/** Configs that have no broker-level default. */
+const withoutSynonym: ReadonlySet<string> = new Set([
   "errors.deadletterqueue.copy.record.enable",
   "errors.deadletterqueue.topic.name",
   "interval.ms",
@@ -25,165 +24,179 @@ const alone: ReadonlySet<string> = new Set([
   "streams.assignor.name",
 ]);
 
-function setting(
+function define(
   name: string,
   type: ConfigType,
-  fallback: string | null,
+  defaultValue: string | null,
   rule: ValueRule,
   documentation: string,
 ): ConfigSpec {
-  const synonyms = alone.has(name) ? [] : [{ name: `group.${name}`, factor: 1 }];
-  return { name, type, default: fallback, rule, documentation, synonyms, update: "cluster-wide" };
+  const synonyms = withoutSynonym.has(name) ? [] : [{ name: `group.${name}`, factor: 1 }];
+  return {
+    name,
+    type,
+    default: defaultValue,
+    rule,
+    documentation,
+    synonyms,
+    update: "cluster-wide",
+  };
 }
 
 export const groupConfigs: readonly ConfigSpec[] = [
-  setting(
+  define(
     "consumer.assignment.interval.ms",
     "int",
     "1000",
     atLeast(0),
     "Shortest time between two assignments of a consumer group.",
   ),
-  setting(
+  define(
     "consumer.heartbeat.interval.ms",
     "int",
     "5000",
     between(5_000, 15_000),
     "Heartbeat interval of the members of a consumer group.",
   ),
-  setting(
+  define(
     "consumer.session.timeout.ms",
     "int",
     "45000",
     between(45_000, 60_000),
-    "Silence after which a member of a consumer group is expelled.",
+    "Session timeout of the members of a consumer group.",
   ),
-  setting(
+  define(
     "errors.deadletterqueue.copy.record.enable",
     "boolean",
     "false",
     any,
     "Whether the dead letter queue gets key, value and headers.",
   ),
-  setting(
+  define(
     "errors.deadletterqueue.topic.name",
     "string",
     "",
     any,
-    "Topic for records that a share group gave up.",
+    "Topic for records that a share group failed to process.",
   ),
-  setting(
+  define(
     "share.assignment.interval.ms",
     "int",
     "1000",
     atLeast(0),
     "Shortest time between two assignments of a share group.",
   ),
-  setting(
+  define(
     "share.auto.offset.reset",
     "string",
     "latest",
     any,
     "Where a share group starts: latest, earliest or by_duration:PnDTnHnMn.nS.",
   ),
-  setting(
+  define(
     "share.delivery.count.limit",
     "int",
     "5",
     atLeast(2),
-    "Times that a record is handed to a share group.",
+    "Maximum delivery attempts for a record in a share group.",
   ),
-  setting(
+  define(
     "share.heartbeat.interval.ms",
     "int",
     "5000",
     between(5_000, 15_000),
     "Heartbeat interval of the members of a share group.",
   ),
-  setting(
+  define(
     "share.isolation.level",
     "string",
     "read_uncommitted",
     oneOf("read_committed", "read_uncommitted"),
     "Whether a share group sees records of open and aborted transactions.",
   ),
-  setting(
+  define(
     "share.partition.max.record.locks",
     "int",
     "2000",
     atLeast(100),
-    "Records of a partition that a share group may hold.",
+    "Maximum record locks per partition of a share group.",
   ),
-  setting(
+  define(
     "share.record.lock.duration.ms",
     "int",
     "30000",
     atLeast(1000),
-    "How long a record stays with a member of a share group.",
+    "Duration of a record lock in a share group.",
   ),
-  setting(
+  define(
     "share.renew.acknowledge.enable",
     "boolean",
     "true",
     any,
-    "Whether a member may renew its hold on a record.",
+    "Whether a member may renew a record lock.",
   ),
-  setting(
+  define(
     "share.session.timeout.ms",
     "int",
     "45000",
     between(45_000, 60_000),
-    "Silence after which a member of a share group is expelled.",
+    "Session timeout of the members of a share group.",
   ),
-  setting(
+  define(
     "streams.assignment.interval.ms",
     "int",
     "1000",
     atLeast(0),
     "Shortest time between two assignments of a streams group.",
   ),
-  setting("streams.assignor.name", "string", null, any, "Assignor of a streams group."),
-  setting(
+  define("streams.assignor.name", "string", null, any, "Assignor of a streams group."),
+  define(
     "streams.heartbeat.interval.ms",
     "int",
     "5000",
     between(5_000, 15_000),
     "Heartbeat interval of the members of a streams group.",
   ),
-  setting(
+  define(
     "streams.initial.rebalance.delay.ms",
     "int",
     "3000",
     atLeast(0),
     "How long a new streams group waits for more members.",
   ),
-  setting(
+  define(
     "streams.num.standby.replicas",
     "int",
     "0",
     atLeast(0),
-    "Standby copies of each streams task.",
+    "Standby replicas of each streams task.",
   ),
-  setting(
+  define(
     "streams.rack.aware.assignment.tags",
     "list",
     "",
     any,
-    "Client tags over which standby copies are spread.",
+    "Client tags over which standby replicas are spread.",
   ),
-  setting(
+  define(
     "streams.session.timeout.ms",
     "int",
     "45000",
     between(45_000, 60_000),
-    "Silence after which a member of a streams group is expelled.",
+    "Session timeout of the members of a streams group.",
   ),
 ];
 
 export const clientMetricsConfigs: readonly ConfigSpec[] = [
-  setting("interval.ms", "int", "300000", atLeast(100), "How often clients push their metrics."),
-  setting("match", "list", "", any, "Which clients push: selector=pattern pairs."),
-  setting("metrics", "list", "", any, "Name prefixes of the metrics that are pushed; '*' = all."),
+  define(
+    "interval.ms",
+    "int",
+    "300000",
+    between(100, 3_600_000),
+    "How often clients push their metrics.",
+  ),
+  define("match", "list", "", any, "Which clients push: selector=pattern pairs."),
+  define("metrics", "list", "", any, "Name prefixes of the metrics that are pushed; '*' = all."),
 ];
 
 export const groupConfigByName: ReadonlyMap<string, ConfigSpec> = new Map(

@@ -1,6 +1,6 @@
-// The settings of a topic, as Kafka 4.4 defines them, and our own. Where a setting bounds nothing
-// here it is still stored and reported, because tools read, change and write back all of them; its
-// documentation says so.
+// The topic configs of Kafka 4.4, plus the `pyralog.*` ones. Configs that have no effect here (see
+// base/ineffective_configs.ts) are still stored and described, because tools read all configs of a
+// topic and write them back.
 
 import { copysetStrategies } from "../../../base/copyset.ts";
 import { batchBytesMax } from "../../../base/limits.ts";
@@ -37,8 +37,11 @@ function setting(
 
 const minuteMs = 60_000;
 const hourMs = 3_600_000;
-const noSegmentFile = "Segments are shared by all partitions, so it is kept and shapes no file.";
-const noTier = "Kept for tools; there is no remote tier.";
+const throttledReplicas: ValueRule = {
+  kind: "pattern",
+  pattern: /^(\*|\d+:\d+(,\d+:\d+)*)?$/,
+  expected: "'*' or a list of partition:broker pairs",
+};
 
 export const compressionTypes = [
   "uncompressed",
@@ -49,7 +52,7 @@ export const compressionTypes = [
   "producer",
 ] as const;
 
-/** In the order of their names, which is the order of DescribeConfigs. */
+/** Sorted by name, which is the order of the DescribeConfigs response. */
 export const topicConfigs: readonly ConfigSpec[] = [
   setting(
     "cleanup.policy",
@@ -57,7 +60,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "delete",
     oneOf("compact", "delete"),
     ["log.cleanup.policy"],
-    "What goes: 'delete' drops old records, 'compact' older ones of a key. None keeps all.",
+    "'delete' removes old records, 'compact' keeps the latest per key, empty keeps everything.",
   ),
   setting(
     "compression.gzip.level",
@@ -97,7 +100,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "86400000",
     atLeast(0),
     ["log.cleaner.delete.retention.ms"],
-    "How long a tombstone of a compacted topic stays readable after compaction has seen it.",
+    "How long a compacted topic retains tombstones.",
   ),
   setting(
     "errors.deadletterqueue.group.enable",
@@ -113,7 +116,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "60000",
     atLeast(0),
     ["log.segment.delete.delay.ms"],
-    `Delay before a deleted file goes. ${noSegmentFile}`,
+    "Delay before a segment file is deleted.",
   ),
   setting(
     "flush.messages",
@@ -121,7 +124,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     longMax,
     atLeast(1),
     ["log.flush.interval.messages"],
-    "Records between two forced syncs in Kafka. Here pyralog.durability decides; kept for tools.",
+    "Records between forced fsyncs.",
   ),
   setting(
     "flush.ms",
@@ -129,15 +132,15 @@ export const topicConfigs: readonly ConfigSpec[] = [
     longMax,
     atLeast(0),
     ["log.flush.interval.ms", "log.flush.scheduler.interval.ms"],
-    "Time between two forced syncs in Kafka. Here pyralog.durability decides; kept for tools.",
+    "Time between forced fsyncs.",
   ),
   setting(
     "follower.replication.throttled.replicas",
     "list",
     "",
-    { kind: "throttled-replicas" },
+    throttledReplicas,
     [],
-    "Followers that catch up at a limited rate: partition:node pairs or '*'. Kept for tools.",
+    "Replicas that are throttled as followers: partition:broker pairs or '*'.",
   ),
   setting(
     "index.interval.bytes",
@@ -145,15 +148,15 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "4096",
     atLeast(0),
     ["log.index.interval.bytes"],
-    "Bytes between two index entries in Kafka. Kept for tools: storage.index_interval decides.",
+    "Bytes between index entries.",
   ),
   setting(
     "leader.replication.throttled.replicas",
     "list",
     "",
-    { kind: "throttled-replicas" },
+    throttledReplicas,
     [],
-    "Leaders that send at a limited rate: partition:node pairs or '*'. Kept for tools.",
+    "Replicas that are throttled as leaders: partition:broker pairs or '*'.",
   ),
   setting(
     "local.retention.bytes",
@@ -161,7 +164,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "-2",
     atLeast(-2),
     ["log.local.retention.bytes"],
-    `Bytes kept on the node beside a remote tier; -2 is retention.bytes. ${noTier}`,
+    "Bytes retained locally with tiered storage; -2 means retention.bytes.",
   ),
   setting(
     "local.retention.ms",
@@ -169,7 +172,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "-2",
     atLeast(-2),
     ["log.local.retention.ms"],
-    `Time kept on the node beside a remote tier; -2 is retention.ms. ${noTier}`,
+    "Local retention time with tiered storage; -2 means retention.ms.",
   ),
   setting(
     "max.compaction.lag.ms",
@@ -201,7 +204,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "3600000",
     atLeast(0),
     ["log.message.timestamp.after.max.ms"],
-    "How far a record's timestamp may lie ahead of the node's clock.",
+    "How far a record's timestamp may be ahead of the broker's clock.",
   ),
   setting(
     "message.timestamp.before.max.ms",
@@ -209,7 +212,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     longMax,
     atLeast(0),
     ["log.message.timestamp.before.max.ms"],
-    "How far a record's timestamp may lie behind the node's clock.",
+    "How far a record's timestamp may be behind the broker's clock.",
   ),
   setting(
     "message.timestamp.type",
@@ -217,7 +220,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "CreateTime",
     oneOf("CreateTime", "LogAppendTime"),
     ["log.message.timestamp.type"],
-    "Whose time a record carries: the producer's, or the node's when it appends.",
+    "Whether records carry the producer's timestamp or the broker's append time.",
   ),
   setting(
     "min.cleanable.dirty.ratio",
@@ -225,7 +228,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "0.5",
     between(0, 1),
     ["log.cleaner.min.cleanable.ratio"],
-    "Share of uncompacted bytes from which a partition is compacted.",
+    "Fraction of uncompacted bytes that triggers compaction.",
   ),
   setting(
     "min.compaction.lag.ms",
@@ -241,7 +244,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "1",
     atLeast(1),
     ["min.insync.replicas"],
-    "Write quorum: durable copies that acks=all waits for.",
+    "Write quorum: the number of replicas that acks=all waits for.",
   ),
   setting(
     "preallocate",
@@ -249,7 +252,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "false",
     any,
     ["log.preallocate"],
-    `Whether files are filled ahead. ${noSegmentFile}`,
+    "Whether segment files are preallocated.",
   ),
   setting(
     "pyralog.copyset.strategy",
@@ -257,7 +260,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "per_partition",
     oneOf(...copysetStrategies),
     ["pyralog.copyset.strategy"],
-    "How the nodes that keep a record are chosen. Compacted topics are always per_partition.",
+    "How the replicas of a record are chosen. Compacted topics always use per_partition.",
   ),
   setting(
     "pyralog.durability",
@@ -265,7 +268,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "fsync",
     oneOf("fsync", "os"),
     ["pyralog.durability"],
-    "Where acknowledged records are, on the write quorum: 'fsync' on disk, 'os' in the page cache.",
+    "When a replica acknowledges: 'fsync' after syncing to disk, 'os' once in the page cache.",
   ),
   setting(
     "remote.copy.lag.bytes",
@@ -273,7 +276,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "-1",
     atLeast(-1),
     ["log.remote.copy.lag.bytes"],
-    `Bytes that may wait for a remote tier. ${noTier}`,
+    "Bytes that may await upload to tiered storage.",
   ),
   setting(
     "remote.copy.lag.ms",
@@ -281,7 +284,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "0",
     atLeast(-1),
     ["log.remote.copy.lag.ms"],
-    `Time that records may wait for a remote tier. ${noTier}`,
+    "Time that records may await upload to tiered storage.",
   ),
   setting(
     "remote.log.copy.disable",
@@ -289,7 +292,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "false",
     any,
     [],
-    `Stops copying to a remote tier. ${noTier}`,
+    "Stops uploads to tiered storage.",
   ),
   setting(
     "remote.log.delete.on.disable",
@@ -297,7 +300,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "false",
     any,
     [],
-    `Deletes the remote copy when a remote tier is switched off. ${noTier}`,
+    "Deletes remote data when tiered storage is disabled.",
   ),
   setting(
     "remote.storage.enable",
@@ -305,7 +308,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "false",
     any,
     [],
-    "Whether the topic has a remote tier. Only false is taken: there is no remote tier.",
+    "Enables tiered storage. Only false is accepted.",
   ),
   setting(
     "retention.bytes",
@@ -313,7 +316,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "-1",
     any,
     ["log.retention.bytes"],
-    "Bytes of a partition from which its oldest records are dropped; -1 = no limit.",
+    "Partition size above which the oldest records are deleted; -1 means no limit.",
   ),
   setting(
     "retention.ms",
@@ -325,7 +328,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
       { name: "log.retention.minutes", factor: minuteMs },
       { name: "log.retention.hours", factor: hourMs },
     ],
-    "Age from which records are dropped; -1 = no limit.",
+    "Age after which records are deleted; -1 means no limit.",
   ),
   setting(
     "segment.bytes",
@@ -333,7 +336,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "1073741824",
     atLeast(1_048_576),
     ["log.segment.bytes"],
-    `Size of a segment in Kafka, and the largest batch that a producer may send. ${noSegmentFile}`,
+    "Limits the batch size, as in Kafka. storage.segment_max_size sets the size of segment files.",
   ),
   setting(
     "segment.index.bytes",
@@ -341,7 +344,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "10485760",
     atLeast(4),
     ["log.index.size.max.bytes"],
-    `Size of an index file. ${noSegmentFile}`,
+    "Size of an index file.",
   ),
   setting(
     "segment.jitter.ms",
@@ -349,7 +352,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "0",
     atLeast(0),
     ["log.roll.jitter.ms", { name: "log.roll.jitter.hours", factor: hourMs }],
-    `Spread of the time at which segments are rolled. ${noSegmentFile}`,
+    "Maximum random jitter subtracted from segment.ms.",
   ),
   setting(
     "segment.ms",
@@ -357,7 +360,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "604800000",
     atLeast(1),
     ["log.roll.ms", { name: "log.roll.hours", factor: hourMs }],
-    `Age at which a segment is rolled. ${noSegmentFile}`,
+    "Age at which a segment is rolled.",
   ),
   setting(
     "unclean.leader.election.enable",
@@ -365,7 +368,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "false",
     any,
     ["unclean.leader.election.enable"],
-    "Whether a leader may lack records. Kept for tools: no leader ever does.",
+    "Whether an out-of-sync replica may become leader.",
   ),
 ];
 

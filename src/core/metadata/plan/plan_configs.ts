@@ -1,12 +1,12 @@
-// Changes of settings: AlterConfigs replaces all of a resource, IncrementalAlterConfigs changes
-// some. A resource changes whole or not at all; each resource has its own verdict.
+// Plans config changes. AlterConfigs replaces all configs of a resource; IncrementalAlterConfigs
+// changes individual ones. Each resource changes atomically and has its own result.
 
 import type { Command, ConfigChange, OutcomeOf, Verdict } from "../../../base/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { configsPerResourceMax, configuredResourcesMax } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
-import { listOf } from "../configs/config_spec.ts";
+import { listOf, numberOf } from "../configs/config_spec.ts";
 import {
   brokerProblem,
   clientMetricsProblem,
@@ -35,18 +35,18 @@ export function planConfigs(
 ): Plan<OutcomeOf<AlterConfigs>> {
   const records: MetadataRecord[] = [];
   const changes: Verdict[] = [];
-  /** Resources of each type that get their first settings here. */
-  const fresh = new Map<ConfigChange["resource"], number>();
+  /** By type, the number of resources that get their first config from this command. */
+  const added = new Map<ConfigChange["resource"], number>();
   for (const change of command.changes) {
-    const isFresh = image.configs.of(resources[change.resource], change.name).size === 0;
-    const planned = planChange(image, change, fresh.get(change.resource) ?? 0);
+    const isNew = image.configs.of(resources[change.resource], change.name).size === 0;
+    const planned = planChange(image, change, added.get(change.resource) ?? 0);
     if (planned.kind === "refused") {
       changes.push(planned.verdict);
       continue;
     }
     changes.push(done);
     if (command.validateOnly || planned.changes.length === 0) continue;
-    if (isFresh) fresh.set(change.resource, (fresh.get(change.resource) ?? 0) + 1);
+    if (isNew) added.set(change.resource, (added.get(change.resource) ?? 0) + 1);
     const resource = resources[change.resource];
     records.push({ kind: "configs", resource, name: change.name, changes: planned.changes });
     if (change.resource === "broker") {
@@ -60,63 +60,60 @@ export function planConfigs(
   return { records, outcome: { kind: "alter-configs", changes } };
 }
 
-type Planned =
+type ChangePlan =
   | { readonly kind: "refused"; readonly verdict: Verdict }
   | {
       readonly kind: "planned";
       readonly changes: readonly { name: string; value: string | null }[];
-      /** All settings of the resource. */
+      /** All configs of the resource after the change. */
       readonly after: ReadonlyMap<string, string>;
     };
 
-function refused(code: number, message: string): Planned {
+function reject(code: number, message: string): ChangePlan {
   return { kind: "refused", verdict: { code, message } };
 }
 
-function planChange(image: ClusterImage, change: ConfigChange, fresh: number): Planned {
+function planChange(image: ClusterImage, change: ConfigChange, added: number): ChangePlan {
   const resource = resources[change.resource];
-  const malformed = operationsProblem(change);
-  if (malformed !== null) return refused(ErrorCode.INVALID_REQUEST, malformed);
+  const malformed = validateOperations(change);
+  if (malformed !== null) return reject(ErrorCode.INVALID_REQUEST, malformed);
   const before = image.configs.of(resource, change.name);
   const after = new Map(change.replace ? [] : before);
   for (const operation of change.operations) {
-    if (!operate(image, resource, after, operation)) {
+    if (!applyOperation(resource, after, operation)) {
       const key = operation.name;
-      return refused(ErrorCode.INVALID_CONFIG, `${key} is no list`);
+      return reject(
+        ErrorCode.INVALID_CONFIG,
+        `Cannot ${operation.operation} ${key}: it is not a list`,
+      );
     }
   }
   const changes = difference(before, after);
   if (after.size > configsPerResourceMax) {
-    return refused(
+    return reject(
       ErrorCode.POLICY_VIOLATION,
-      `a resource has at most ${configsPerResourceMax} settings`,
+      `A resource can have at most ${configsPerResourceMax} configs`,
     );
   }
-  const verdict =
-    valuesProblem(image, change, after, changes) ?? existenceProblem(image, change, fresh);
+  const verdict = validateValues(image, change, after) ?? validateResource(image, change, added);
   return verdict === null ? { kind: "planned", changes, after } : { kind: "refused", verdict };
 }
 
 type Operation = ConfigChange["operations"][number];
 
-function operationsProblem(change: ConfigChange): string | null {
+function validateOperations(change: ConfigChange): string | null {
   const nulls = change.operations.filter(
     (each) => each.operation !== "delete" && each.value === null,
   );
   if (nulls.length > 0)
-    return `a setting cannot be null: ${nulls.map((each) => each.name).join(", ")}`;
+    return `Null value not supported for: ${nulls.map((each) => each.name).join(", ")}`;
   const names = new Set(change.operations.map((each) => each.name));
-  if (names.size < change.operations.length) return "a setting is named twice";
+  if (names.size < change.operations.length) return "Duplicate config keys in the request";
   return null;
 }
 
-/** False: the operation is for lists and the setting is none. */
-function operate(
-  image: ClusterImage,
-  resource: number,
-  texts: Map<string, string>,
-  of: Operation,
-): boolean {
+/** Returns false for an append or subtract on a config that is not a list. */
+function applyOperation(resource: number, texts: Map<string, string>, of: Operation): boolean {
   const { name, operation } = of;
   const value = of.value ?? "";
   if (operation === "delete") {
@@ -127,26 +124,18 @@ function operate(
     texts.set(name, value);
     return true;
   }
-  if (specOf(resource, name)?.type !== "list") return false;
-  const elements = listOf(texts.get(name) ?? heldList(image, resource, name));
-  const named = listOf(value);
-  const excluded = new Set(operation === "append" ? elements : named);
+  const spec = specOf(resource, name);
+  if (spec?.type !== "list") return false;
+  // Like Kafka, start from the built-in default rather than from an inherited value.
+  const elements = listOf(texts.get(name) ?? spec.default ?? "");
+  const operands = [...new Set(listOf(value))];
+  const excluded = new Set(operation === "append" ? elements : operands);
   const next =
     operation === "append"
-      ? [...elements, ...named.filter((each) => !excluded.has(each))]
+      ? [...elements, ...operands.filter((each) => !excluded.has(each))]
       : elements.filter((each) => !excluded.has(each));
   texts.set(name, next.join(","));
   return true;
-}
-
-/** The list that holds where the resource sets none itself: what is appended to or taken from. */
-function heldList(image: ClusterImage, resource: number, name: string): string {
-  const spec = specOf(resource, name);
-  if (resource === ConfigResource.broker) return image.configs.brokerText(name) ?? "";
-  if (resource === ConfigResource.topic && spec !== undefined) {
-    return image.configs.topicText(new Map(), spec) ?? "";
-  }
-  return spec?.default ?? "";
 }
 
 function difference(
@@ -159,32 +148,40 @@ function difference(
   return changes;
 }
 
-function valuesProblem(
+function validateValues(
   image: ClusterImage,
   change: ConfigChange,
   after: ReadonlyMap<string, string>,
-  changes: readonly { readonly name: string; readonly value: string | null }[],
 ): Verdict | null {
   switch (change.resource) {
     case "topic": {
-      if (change.name === "") return invalid(ErrorCode.INVALID_REQUEST, "a topic has a name");
+      if (change.name === "") return invalid(ErrorCode.INVALID_REQUEST, "The topic name is empty");
       const name = topicNameProblem(change.name);
       if (name !== null) return { code: ErrorCode.INVALID_TOPIC_EXCEPTION, message: name };
       return invalid(ErrorCode.INVALID_CONFIG, image.configs.topicProblem(after));
     }
     case "group":
-      if (change.name === "") return invalid(ErrorCode.INVALID_REQUEST, "a group has a name");
+      if (change.name === "") return invalid(ErrorCode.INVALID_REQUEST, "The group ID is empty");
       return invalid(ErrorCode.INVALID_CONFIG, groupProblem(after));
     case "client-metrics":
       if (change.name === "")
-        return invalid(ErrorCode.INVALID_REQUEST, "a subscription has a name");
+        return invalid(ErrorCode.INVALID_REQUEST, "The subscription name is empty");
       return invalid(ErrorCode.INVALID_REQUEST, clientMetricsProblem(after));
-    case "broker":
-      for (const { name, value } of changes) {
-        const problem = brokerProblem(name, value, change.name !== "");
-        if (problem !== null) return { code: ErrorCode.INVALID_REQUEST, message: problem };
+    case "broker": {
+      for (const [name, value] of after) {
+        const error = brokerProblem(name, value, change.name !== "");
+        if (error !== null) return { code: ErrorCode.INVALID_REQUEST, message: error };
       }
+      const next = image.configs.changedNodes(
+        change.name,
+        difference(image.configs.of(ConfigResource.broker, change.name), after),
+      );
+      const valueOf = (name: string): string => after.get(name) ?? next.brokerText(name) ?? "";
+      const perIp = "max.connections.per.ip";
+      if (numberOf(valueOf(perIp)) === 0 && valueOf(`${perIp}.overrides`).trim() === "")
+        return invalid(ErrorCode.INVALID_REQUEST, `${perIp}=0 requires ${perIp}.overrides`);
       return null;
+    }
   }
 }
 
@@ -192,24 +189,24 @@ function invalid(code: number, message: string | null): Verdict | null {
   return message === null ? null : { code, message };
 }
 
-/** Kafka looks last whether there is such a resource. Groups may be configured ahead. */
-function existenceProblem(
+/** Kafka checks that the resource exists last. A group can be configured before it exists. */
+function validateResource(
   image: ClusterImage,
   change: ConfigChange,
-  fresh: number,
+  added: number,
 ): Verdict | null {
   if (change.resource === "group" || change.resource === "client-metrics") {
     const resource = resources[change.resource];
     const known = image.configs.of(resource, change.name).size > 0;
-    if (known || image.configs.count(resource) + fresh < configuredResourcesMax) return null;
-    const message = `at most ${configuredResourcesMax} resources of a type have settings`;
+    if (known || image.configs.count(resource) + added < configuredResourcesMax) return null;
+    const message = `At most ${configuredResourcesMax} resources of one type can have configs`;
     return { code: ErrorCode.POLICY_VIOLATION, message };
   }
   if (change.resource === "topic" && image.topicByName(change.name) === undefined) {
-    const message = `there is no topic ${change.name}`;
+    const message = `Topic ${change.name} does not exist`;
     return { code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, message };
   }
   if (change.resource !== "broker" || change.name === "") return null;
   for (const { node } of image.nodes()) if (String(node) === change.name) return null;
-  return { code: ErrorCode.INVALID_REQUEST, message: `there is no node ${change.name}` };
+  return { code: ErrorCode.INVALID_REQUEST, message: `Broker ${change.name} is not registered` };
 }
