@@ -7,7 +7,7 @@ import { run } from "./cli/cli.ts";
 process.exitCode = await run(process.argv.slice(2), {
   version,
   serve: async (options) => {
-    const { start } = await import("./server/lifecycle/start.ts");
+    const { start } = await import("./server/start.ts");
     // Explicit: the stopped control Worker may not be terminated, and would keep the loop alive.
     process.exit(await start({ ...options, version }));
   },

@@ -3,9 +3,9 @@
 
 import { Elysia } from "elysia";
 import embedded from "#native" with { type: "file" };
-import { noTopicId, offset, partitionIndex } from "../../src/base/ids.ts";
+import { noTopicId, offset } from "../../src/base/ids.ts";
 import type { Topic } from "../../src/core/metadata/metadata.ts";
-import type { Bridge, Produced } from "../../src/server/gateway/gateway.ts";
+import type { Session, Produced } from "../../src/server/gateway/session.ts";
 import { produceLines } from "../../src/server/http/ingest/ndjson.ts";
 import { produceQuery } from "../../src/server/http/ingest/produce_target.ts";
 import { recordSchema } from "../../src/server/http/ingest/record_json.ts";
@@ -21,18 +21,14 @@ const topic = {
 } as Partial<Topic> as Topic; // proof: what lines look at
 
 /** Takes every batch at once. */
-class NoLog implements Partial<Bridge> {
-  readonly streams = new Set<never>();
-  readonly host = { now: () => performance.now(), node: { broker: { wall: Date.now() } } } as never; // proof: what lines look at
-  #next = 0;
+class NoLog implements Partial<Session> {
+  readonly gateway = {
+    streams: new Set(),
+    now: () => performance.now(),
+    wallMs: () => Date.now(),
+    nextRoundRobin: () => 0,
+  } as never; // proof: all that NDJSON ingest uses
   #end = 0;
-
-  turn(): number {
-    this.#next += 1;
-    return this.#next;
-  }
-
-  knownPartition = (): ReturnType<typeof partitionIndex> => partitionIndex(0);
 
   produce(_id: unknown, _index: unknown, batch: Uint8Array): Promise<Produced> {
     const baseOffset = offset(this.#end);
@@ -42,7 +38,7 @@ class NoLog implements Partial<Bridge> {
   }
 }
 
-const bridge = new NoLog() as unknown as Bridge; // proof: what lines look at
+const session = new NoLog() as unknown as Session; // proof: what lines look at
 let next = 0;
 
 const app = new Elysia({ normalize: false, serve: { http2: true } })
@@ -58,7 +54,7 @@ const app = new Elysia({ normalize: false, serve: { http2: true } })
     "/v1/topics/:topic/lines",
     ({ request }) => {
       const exchange = { request, params: {}, query: {}, patient() {}, upgrade: () => null };
-      return produceLines({ bridge, topic, query: {}, exchange, acks: -1 });
+      return produceLines({ session, topic, query: {}, exchange, acks: -1 });
     },
     { parse: "none" },
   )

@@ -275,6 +275,8 @@ assert(batchBytesMax <= replicationBytesMax, "a batch can be in flight");
 export const keyedProducersPerPartitionMax = 10_000;
 /** Requests of HTTP clients that the node has not answered; more are refused (503). */
 export const httpRequestsMax = 16_384;
+/** Bytes of HTTP and RPC batches that are in flight or waiting for a retry; more get a 503. */
+export const httpProduceBytesMax = 128 * 1024 * 1024;
 /** Bytes of produces of HTTP clients that wait for the disk; more are refused (503). */
 export const httpWaitingBytesMax = 64 * 1024 * 1024;
 /** Bytes of bodies of HTTP requests in memory, of all together; more are refused (503). */
@@ -357,6 +359,10 @@ export const peerBacklogBytesMax = 64 * 1024 * 1024;
 /** Pause before a peer that cannot be reached is dialled again: at first, and at most. */
 export const peerRedialMsMin = 20;
 export const peerRedialMsMax = 1000;
+/** Requests in flight to one peer; further requests fail as `busy`. */
+export const peerRequestsMax = 8192;
+/** Consecutive pings, one per second, that a peer may miss before its requests fail. */
+export const peerPingsMissedMax = 4;
 
 assert(repairOffsetsMax * 24 < peerFrameBytesMax, "a list of copies fits in a frame");
 assert(batchBytesMax * 2 <= peerFrameBytesMax, "a batch and what is said of it fit in a frame");

@@ -18,8 +18,19 @@ import type {
   TopicId,
 } from "./ids.ts";
 
-/** One request of one client, whichever door it came through. Frozen after its creation. */
-export interface Call<Q = unknown, R = unknown> {
+/** Kafka's principal for a client that has not authenticated. */
+export const anonymous = "User:ANONYMOUS";
+
+/** The client behind a request. A forwarded request keeps its original caller. */
+export interface Caller {
+  /** In Kafka's `type:name` form. */
+  readonly principal: string;
+  /** IP address, without brackets or port. */
+  readonly clientAddress: string;
+}
+
+/** One client request, from any listener. Immutable. */
+export interface Call<Q = unknown, R = unknown> extends Caller {
   /** Number of the connection, unique while the process lives. */
   readonly connection: number;
   /** Position of the request on its connection; answers leave in this order. */
@@ -31,8 +42,6 @@ export interface Call<Q = unknown, R = unknown> {
   /** Address of the listener as the client used it: what Metadata tells it to come back to. */
   readonly host: string;
   readonly port: number;
-  /** Address of the client, for DescribeGroups and logs. */
-  readonly peer: string;
   readonly request: Q;
   /**
    * Facts of the record batches of a Produce, in wire order, `factStride` numbers a batch (see
@@ -156,12 +165,6 @@ export type Input =
   | { readonly kind: "damaged"; readonly slot: Slot }
   /** Retention found that everything below `offset` may go. */
   | { readonly kind: "trim-due"; readonly slot: Slot; readonly offset: Offset }
-  /** What an operator wants and no Kafka API can say; `done` runs when it is applied here, or refused. */
-  | {
-      readonly kind: "wanted";
-      readonly command: Command;
-      readonly done: (outcome: Outcome) => void;
-    }
   /** Outcome of a proposal; it arrives after the metadata of its index has been applied here. */
   | { readonly kind: "proposed"; readonly request: number; readonly outcome: Outcome }
   /** Committed metadata, to be applied in order: one Kafka record batch per index range. */

@@ -4,7 +4,6 @@
 
 import { assert } from "../base/assert.ts";
 import { ErrorCode } from "../base/error_code.ts";
-import { type None, none, type Offset } from "../base/ids.ts";
 import { responseBytesMax } from "../base/limits.ts";
 import type { Api, Fields, Struct } from "../../proto/schema.ts";
 import { type AnyApi, apis } from "../wire/apis.ts";
@@ -18,8 +17,6 @@ import {
 import { DecodeRefusal } from "../wire/refusal.ts";
 import { Writer } from "../wire/writer.ts";
 import { KafkaError, TlsMismatch, Unreachable } from "./failures.ts";
-
-export { Unreachable };
 
 export interface ConnectionOptions {
   /** Named in the requests, for whoever looks at the node's logs. */
@@ -112,7 +109,6 @@ export class Connection {
 
   /**
    * One request and its answer. `waitMs`: what the node may take on top, as in a long poll.
-   * `expectedEnd`: of a Produce, which nodes of ours refuse unless the partition ends there.
    * @throws Unreachable when there is no answer; the outcome is then unknown.
    */
   async request<Q extends Fields, R extends Fields>(
@@ -120,14 +116,13 @@ export class Connection {
     version: number,
     value: Struct<Q>,
     waitMs = 0,
-    expectedEnd: Offset | None = none,
   ): Promise<Struct<R>> {
     while (this.#waiting.length >= requestsInFlightMax && this.#lost === null) {
       const { promise, resolve } = Promise.withResolvers<void>();
       this.#turns.push(resolve);
       await promise;
     }
-    return this.#ask(api, version, value, waitMs, expectedEnd);
+    return this.#ask(api, version, value, waitMs);
   }
 
   /** Produce with acks=0, which has no answer. Resolves when the system has taken the bytes. */
@@ -137,7 +132,7 @@ export class Connection {
     value: Struct<Q>,
   ): Promise<void> {
     this.#needAlive();
-    this.#send(api, version, value, none);
+    this.#send(api, version, value);
     while (this.#output.length > 0) {
       const { promise, resolve } = Promise.withResolvers<void>();
       this.#forOutput.push(resolve);
@@ -155,14 +150,13 @@ export class Connection {
     version: number,
     value: Struct<Q>,
     waitMs: number,
-    expectedEnd: Offset | None,
   ): Promise<Struct<R>> {
     const { promise, resolve, reject } = Promise.withResolvers<Struct<R>>();
     if (this.#lost !== null) {
       reject(this.#lost);
       return promise;
     }
-    const correlationId = this.#send(api, version, value, expectedEnd);
+    const correlationId = this.#send(api, version, value);
     this.#waiting.push({
       api: api as AnyApi, // proof: only its key, name and header are used, which no type variable touches
       version,
@@ -190,13 +184,12 @@ export class Connection {
     api: Api<Q, R>,
     version: number,
     value: Struct<Q>,
-    expectedEnd: Offset | None,
   ): number {
     this.#correlationId = (this.#correlationId + 1) % 0x7fffffff;
     // Its bytes are handed over to the socket, so each request has a writer of its own.
     const writer = new Writer(256);
     const { clientId } = this.#options;
-    encodeRequestFrame(api, version, this.#correlationId, clientId, writer, value, expectedEnd);
+    encodeRequestFrame(api, version, this.#correlationId, clientId, writer, value);
     this.#output.push(writer.written());
     this.#flush();
     return this.#correlationId;
@@ -274,10 +267,10 @@ export class Connection {
       clusterId: null,
       nodeId: -1 as const,
     };
-    let answer = await this.#ask(apis.ApiVersions, 3, asked, 0, none);
+    let answer = await this.#ask(apis.ApiVersions, 3, asked, 0);
     // A node that does not know the version answers in the form of v0, with its ranges.
     if (answer.errorCode === ErrorCode.UNSUPPORTED_VERSION) {
-      answer = await this.#ask(apis.ApiVersions, 0, asked, 0, none);
+      answer = await this.#ask(apis.ApiVersions, 0, asked, 0);
     }
     if (answer.errorCode !== ErrorCode.NONE) {
       throw new KafkaError(answer.errorCode, `ApiVersions at ${this.address}`);

@@ -404,14 +404,22 @@ export class Host implements Effects {
   }
 
   reply(call: Call, response: unknown, waited = false): void {
-    this.counters.errors.add(call.apiKey, response);
     this.#doors.get(call.connection)?.answer(call, response);
     const logger = "kafka.request.logger";
     if (this.node.broker.image.configs.loggers.isEnabled(logger, "DEBUG")) {
-      const { apiKey, version, correlationId, peer } = call;
-      const fields = { apiKey, version, correlationId, peer, clientId: call.clientId ?? "" };
+      const { apiKey, version, correlationId, principal, clientAddress } = call;
+      const fields = {
+        apiKey,
+        version,
+        correlationId,
+        principal,
+        clientAddress,
+        clientId: call.clientId ?? "",
+      };
       this.#log.debug("request-completed", { logger, ...fields });
     }
+    if (call.apiKey < 0) return; // Request metrics cover Kafka APIs only.
+    this.counters.errors.add(call.apiKey, response);
     if (waited) return;
     const { receivedMs } = call as ReceivedCall; // proof: calls come in by `request` only
     this.counters.latencies.add(call.apiKey, performance.now() - receivedMs);

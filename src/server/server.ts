@@ -15,20 +15,23 @@ import {
 } from "./config/certificates.ts";
 import { type Config, isLoopback, replicationAddress } from "./config/config.ts";
 import type { ControlThread } from "./control/control_thread.ts";
-import { DataPeers } from "./peers/data_peers.ts";
+import { DataPeers } from "./data_peers.ts";
 import { damageFields } from "./disk/corruption.ts";
 import { connectionsWithin } from "./lifecycle/fd_limit.ts";
 import { Disk } from "./disk/disk.ts";
 import { ExitCode, FatalError } from "./lifecycle/exit.ts";
 import { obeyHolder } from "./lifecycle/supervisor.ts";
 import { FullCollection } from "./lifecycle/periodic_gc.ts";
+import type { Gateway } from "./gateway/gateway.ts";
+import { Dispatcher } from "./requests/dispatcher.ts";
+import type { PeerRequests } from "./requests/peer_requests.ts";
 import { Host } from "./host.ts";
 import { createLog, type LevelledLog, type Log } from "./observability/log.ts";
 import type { HttpListener } from "./http/listener.ts";
 import type { GrpcListener } from "./rpc/grpc_listener.ts";
 import type { Watch, Watched } from "./http/monitoring.ts";
 import type { Metrics } from "./observability/metrics.ts";
-import type { Opening } from "./lifecycle/startup.ts";
+import type { Opening } from "./startup.ts";
 import { Pace } from "./lifecycle/ticker.ts";
 import {
   bindFailure,
@@ -85,6 +88,8 @@ class Node {
   readonly #control: ControlThread;
   /** Null until the metadata is there: before that no request could be answered right. */
   #listener: KafkaListener | null = null;
+  #dispatcher: Dispatcher | null = null;
+  #peerRequests: PeerRequests | null = null;
   #http: HttpListener | null = null;
   #grpc: GrpcListener | null = null;
   #watch: Watch | null = null;
@@ -145,20 +150,32 @@ class Node {
       (code, message) => node.#fatal(new FatalError(code, message)),
     );
     node.#listener = listen(config, host);
-    if (beats !== null) await node.#serve(beats);
+    const dispatcher = new Dispatcher(host, node.#listener.told);
+    node.#dispatcher = dispatcher;
+    node.#peerRequests = company?.requests ?? null;
+    if (company !== null) company.requests.handler = dispatcher;
+    if (beats !== null) await node.#serve(dispatcher, beats);
     if (config.certificates !== null) tellCertificate(log, config.certificates);
     return node;
   }
 
   /** Doors that are loaded only where they are asked for: they would cost the start of every node. */
-  async #serve(beats: Record<"data" | "control", Float64Array>): Promise<void> {
+  async #serve(
+    dispatcher: Dispatcher,
+    beats: Record<"data" | "control", Float64Array>,
+  ): Promise<void> {
     const { server, observability } = this.#config;
     const watched: Watched = {
       metrics: () => (this.#metrics ??= this.#gather(beats)),
       unready: () => this.#unready(),
     };
-    if (server.http_addr !== null) this.#http = await this.#listenHttp(server.http_addr, watched);
-    if (server.grpc_addr !== null) this.#grpc = await this.#listenGrpc(server.grpc_addr);
+    if (server.http_addr !== null || server.grpc_addr !== null) {
+      const { Gateway } = await import("./gateway/gateway.ts");
+      const gateway = new Gateway(this.#host, dispatcher, this.#peerRequests, this.#log);
+      if (server.http_addr !== null)
+        this.#http = await this.#listenHttp(gateway, server.http_addr, watched);
+      if (server.grpc_addr !== null) this.#grpc = await this.#listenGrpc(gateway, server.grpc_addr);
+    }
     if (observability.metrics_port === null) return;
     const { startWatch } = await import("./http/monitoring.ts");
     try {
@@ -168,12 +185,8 @@ class Node {
     }
   }
 
-  async #listenHttp(address: string, watched: Watched): Promise<HttpListener> {
-    const [{ HttpListener }, { Bridge }] = await Promise.all([
-      import("./http/listener.ts"),
-      import("./gateway/gateway.ts"),
-    ]);
-    const kafka = this.#listener?.told ?? { host: "", port: 0 };
+  async #listenHttp(gateway: Gateway, address: string, watched: Watched): Promise<HttpListener> {
+    const { HttpListener } = await import("./http/listener.ts");
     const { advertised_addr } = this.#config.server;
     const names = advertised_addr === null ? [] : [hostOf(advertised_addr).toLowerCase()];
     try {
@@ -182,7 +195,7 @@ class Node {
         port: portOf(address),
         names: isLoopback(address) ? names : null,
         http2: this.#config.server.http2,
-        bridge: new Bridge(this.#host, kafka, tlsOf(this.#config) !== null),
+        gateway,
         idleMsMax: this.#config.kafka.connections_max_idle_ms,
         watched,
         tls: tlsOf(this.#config),
@@ -192,18 +205,14 @@ class Node {
     }
   }
 
-  async #listenGrpc(address: string): Promise<GrpcListener> {
-    const [{ GrpcListener }, { Bridge }] = await Promise.all([
-      import("./rpc/grpc_listener.ts"),
-      import("./gateway/gateway.ts"),
-    ]);
-    const kafka = this.#listener?.told ?? { host: "", port: 0 };
+  async #listenGrpc(gateway: Gateway, address: string): Promise<GrpcListener> {
+    const { GrpcListener } = await import("./rpc/grpc_listener.ts");
     const tls = tlsOf(this.#config);
     try {
       return await GrpcListener.listen({
         hostname: hostOf(address),
         port: portOf(address),
-        bridge: new Bridge(this.#host, kafka, tls !== null),
+        gateway,
         idleMsMax: this.#config.kafka.connections_max_idle_ms,
         tls,
       });
@@ -325,6 +334,7 @@ class Node {
   async stop(): Promise<void> {
     if (this.#stopping) return;
     this.#stopping = true;
+    if (this.#peerRequests !== null) this.#peerRequests.handler = null;
     this.#listener?.stopAccepting();
     this.#http?.stopAccepting();
     this.#grpc?.stopAccepting();
@@ -349,7 +359,7 @@ class Node {
     const kafka = this.#listener?.finish() ?? true;
     const http = this.#http?.finish() ?? true;
     const grpc = this.#grpc?.finish() ?? true;
-    return kafka && http && grpc;
+    return kafka && http && grpc && (this.#dispatcher?.producesInFlight ?? 0) === 0;
   }
 
   #tick(now: number, intervalMs: number): void {
@@ -360,6 +370,7 @@ class Node {
     this.#host.flush();
     if (now < this.#sweptAt + sweepMs) return;
     this.#sweptAt = now;
+    this.#peerRequests?.checkLiveness();
     this.#listener?.sweep(this.#host.now());
     this.#http?.sweep(this.#host.now());
   }

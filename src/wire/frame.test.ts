@@ -1,6 +1,5 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { offset } from "../base/ids.ts";
 import { messageBytesMax, requestBytesMax } from "../base/limits.ts";
 import { type AnyApi, apis } from "./apis.ts";
 import {
@@ -103,27 +102,15 @@ describe("wire: whole frames", () => {
           apiVersion: version,
           correlationId: 77,
           clientId,
-          expectedEnd: -1,
         });
       }
     }
   });
 
-  test("wire: the condition of a Produce goes with its header, beside tags of others", () => {
-    const value = { transactionalId: null, acks: -1, timeoutMs: 1, topics: [] };
-    for (const end of [0, 1, 2 ** 32, Number.MAX_SAFE_INTEGER]) {
-      writer.reset();
-      encodeRequestFrame(apis.Produce, 9, 1, "c", writer, value, offset(end));
-      const bytes = writer.written();
-      const header = decodeRequestHeader(bytes, 4, bytes.length);
-      expect(header).toMatchObject({ expectedEnd: end, bodyStart: 15 + 12 });
-    }
+  test("wire: tagged fields in a request header are skipped", () => {
     const head = [0, 0, 0, 9, 0, 0, 0, 1, 0xff, 0xff];
     const tags = (count: number, ...rest: readonly number[]) => headerOf([...head, count, ...rest]);
-    const ours = [0xe8, 0x07, 8, 0, 0, 0, 0, 0, 0, 0, 7];
-    expect(tags(2, 1, 1, 99, ...ours)).toMatchObject({ expectedEnd: 7 });
-    expect(tags(1, 1, 1, 99)).toMatchObject({ expectedEnd: -1 });
-    expect(isRefused(tags(1, 0xe8, 0x07, 8, 0xff, 0, 0, 0, 0, 0, 0, 7))).toBe(true);
+    expect(tags(2, 1, 1, 99, 0xe8, 0x07, 1, 7)).toMatchObject({ bodyStart: 18 });
     expect(isRefused(tags(1, 0xe8, 0x07, 8, 0))).toBe(true);
   });
 

@@ -2,12 +2,9 @@
 // response header v1 (a tagged section each), any other version request header v1 and response
 // header v0. The answer to ApiVersions always has header v0, since the client cannot know yet which
 // versions it may expect. The client id stays an int16-length string in both request headers.
-//
-// One tag of request header v2 is our own: nodes hand each other the condition of a Produce with it.
 
 import { assert } from "../base/assert.ts";
-import { type None, none, type Offset, offset } from "../base/ids.ts";
-import { messageBytesMax, taggedFieldsMax } from "../base/limits.ts";
+import { messageBytesMax } from "../base/limits.ts";
 import type { Api, Fields, Struct } from "../../proto/schema.ts";
 import { type AnyApi, apiOf } from "./apis.ts";
 import { encodeMessage } from "./codec.ts";
@@ -17,8 +14,6 @@ import { readString } from "./text.ts";
 import { type Writer, WriterFull } from "./writer.ts";
 
 const apiVersionsKey = 18;
-/** Tag of the offset at which the partition of a Produce has to end: an int64. */
-const expectedEndTag = 1000;
 /** Bytes of the length that starts a frame. */
 export const frameHeadBytes = 4;
 
@@ -40,8 +35,6 @@ export interface RequestHeader {
   readonly apiVersion: number;
   readonly correlationId: number;
   readonly clientId: string | null;
-  /** Of a Produce: where the partition has to end; -1 = anywhere. */
-  readonly expectedEnd: Offset | None;
   /** The table, when there is one for the key. */
   readonly api: AnyApi | null;
   /** The table has the version: the body may be decoded. */
@@ -83,30 +76,8 @@ function requestHeader(bytes: Uint8Array, start: number, end: number): RequestHe
   const api = apiOf(apiKey) ?? null;
   const versionKnown =
     api !== null && apiVersion >= api.versions[0] && apiVersion <= api.versions[1];
-  let expectedEnd: Offset | None = none;
-  if (versionKnown && apiVersion >= api.flexible) {
-    if (at < end && bytes[at] !== 0) expectedEnd = expectedEndIn(at, end);
-    at = reader.skipTags(at, end);
-  }
-  const known = { apiKey, apiVersion, correlationId, clientId };
-  return { ...known, expectedEnd, api, versionKnown, bodyStart: at };
-}
-
-function expectedEndIn(start: number, end: number): Offset | None {
-  const count = reader.uvarint(start, end);
-  for (let i = 0; i < Math.min(count, taggedFieldsMax); i += 1) {
-    const tag = reader.uvarint(reader.position, end);
-    const size = reader.uvarint(reader.position, end);
-    const at = reader.position;
-    if (size > end - at) fail("truncated");
-    if (tag === expectedEndTag && size === 8) {
-      const value = reader.view.getInt32(at) * 2 ** 32 + reader.view.getUint32(at + 4);
-      if (value < 0 || !Number.isSafeInteger(value)) fail("unsafe-int64");
-      return offset(value);
-    }
-    reader.position = at + size;
-  }
-  return none;
+  if (versionKnown && apiVersion >= api.flexible) at = reader.skipTags(at, end);
+  return { apiKey, apiVersion, correlationId, clientId, api, versionKnown, bodyStart: at };
 }
 
 export interface ResponseHeader {
@@ -190,7 +161,6 @@ export function encodeRequestFrame<Q extends Fields, R extends Fields>(
   clientId: string | null,
   writer: Writer,
   value: Struct<Q>,
-  expectedEnd: Offset | None = none,
 ): void {
   const start = writer.position;
   writer.reserve(start, 15);
@@ -205,15 +175,7 @@ export function encodeRequestFrame<Q extends Fields, R extends Fields>(
     at = writer.string(at, clientId);
   }
   if (version >= api.flexible) {
-    writer.reserve(at, 12);
-    writer.bytes[at] = expectedEnd === none ? 0 : 1;
-    at += 1;
-    if (expectedEnd !== none) {
-      at = writer.uvarint(writer.uvarint(at, expectedEndTag), 8);
-      writer.view.setInt32(at, Math.floor(expectedEnd / 2 ** 32));
-      writer.view.setUint32(at + 4, expectedEnd % 2 ** 32);
-      at += 8;
-    }
+    at = writer.uvarint(at, 0);
   }
   writer.position = at;
   encodeMessage(api.request, version, writer, value);

@@ -103,7 +103,8 @@ export abstract class DataSide implements Effects {
       clientId: "test",
       host: "127.0.0.1",
       port: 9092,
-      peer: "127.0.0.1",
+      principal: "User:ANONYMOUS",
+      clientAddress: "127.0.0.1",
       request,
       facts: api.key === 0 ? factsOf(request as ProduceLike) : noFacts, // proof: a Produce by its key
     };

@@ -18,10 +18,7 @@ export const rooms: Readonly<Record<string, readonly string[]>> = {
   registry: ["base"],
   tier: ["base"],
   // cluster: the settings of `[kafka]` are declared there, and the configuration judges them.
-  server: [
-    ...["base", "wire", "metadata", "broker", "node"],
-    ...["storage", "client", "registry", "tier"],
-  ],
+  server: [...["base", "wire", "metadata", "broker", "node"], ...["storage", "registry", "tier"]],
   cli: ["base", "client"],
   console: ["base"],
   main: ["base", "server", "cli", "console"],
@@ -42,17 +39,15 @@ const pure = new Set([...core, "proto", "wire"]);
 const doorless = new Set(["base", "proto", "wire"]);
 /**
  * Doors of their own: the registry imports every API file, and each of those the front door; what
- * reads a configuration must not load the server; what starts a node loads the rest meanwhile; a
- * node that asks another one needs no client.
+ * reads a configuration must not load the server; what starts a node loads the rest meanwhile.
  */
 const sideDoors = new Set([
   "src/core/broker/apis.ts",
   "src/server/config/config_report.ts",
-  "src/server/lifecycle/start.ts",
-  "src/client/connection.ts",
+  "src/server/start.ts",
 ]);
 /** Rooms that turn records of our own into bytes and back, from their tables, by `wire`. */
-const recordRooms = new Set(["broker", "controller"]);
+const recordRooms = new Set(["server", "broker", "controller"]);
 
 const ambient =
   /(?<![.\w$])(Date|performance|crypto|process|console|fetch|Bun|Worker|WeakRef|FinalizationRegistry|globalThis|setTimeout|setInterval|setImmediate|queueMicrotask|async|await|Promise|eval)\b(?!\s*:)|Math\.random|new Function/;

@@ -38,6 +38,8 @@ import { describeTopicPartitions } from "./api/75_describe_topic_partitions.ts";
 import { describeCopysets } from "./api/1000_describe_copysets.ts";
 import type { ApiEntry, ApiRange } from "./broker.ts";
 
+export { type GatewayApis, gatewayApiKeys, handleGatewayApi } from "./api/gateway_apis.ts";
+
 export const entries: readonly ApiEntry[] = [
   produce,
   fetchApi,

@@ -221,8 +221,6 @@ export class Broker {
         return this.replicas?.damaged(input.slot);
       case "trim-due":
         return this.#trimDue(input.slot, input.offset);
-      case "wanted":
-        return this.propose(input.command, input.done);
       case "proposed":
         return this.#proposed(input.request, input.outcome);
       case "metadata":

@@ -87,13 +87,6 @@ export class Groups {
     return topic?.slotOf(shardOf(groupId, topic.slots.length));
   }
 
-  /** Partitions of the topic that nobody leads now: no node lists their groups. */
-  get leaderless(): number {
-    const { image } = this.#broker;
-    const slots = image.topicByName(groupsTopic)?.slots ?? [];
-    return slots.filter((slot) => image.leaderOf(slot as Slot) < 0).length; // proof: slots of the image
-  }
-
   /** Runs the plan in the shard of the group. The waiter is settled once, whatever happens. */
   run(groupId: string, waiter: Settled, plan: Plan): void {
     const log = this.#logOf(groupId);

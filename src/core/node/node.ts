@@ -14,3 +14,4 @@ export {
   type Seat,
 } from "../controller/controller.ts";
 export { DataNode } from "./data.ts";
+export { type GatewayApis, gatewayApiKeys } from "../broker/apis.ts";

@@ -3,7 +3,7 @@
 
 import { Attribute } from "../../base/batch_summary.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { none, noTopicId, offset, type PartitionIndex } from "../../base/ids.ts";
+import { none, noTopicId, offset, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import type { FetchRequest } from "../../../proto/kafka/01_fetch.ts";
 import {
@@ -16,8 +16,9 @@ import {
 import { readBatch, type StoredRecord } from "../../wire/records.ts";
 import { isRefused } from "../../wire/refusal.ts";
 import { openBatch } from "../validation/decompress.ts";
-import type { Bridge, Origin } from "./gateway.ts";
+import { type Session } from "./session.ts";
 import { Problem, problemOf } from "./problems.ts";
+import { partitionsIn } from "./routing.ts";
 
 /** Next offset by partition. */
 export type Positions = Map<PartitionIndex, number>;
@@ -65,7 +66,8 @@ function requestOf(
 
 export class Poll {
   readonly #topic: Topic;
-  readonly #origin: Origin;
+  readonly #session: Session;
+  readonly #abort = new AbortController();
   /** Moved by `next` to behind what it has given. */
   readonly positions: Positions;
   readonly #bytesMax: number;
@@ -74,7 +76,7 @@ export class Poll {
   #stopped = false;
 
   constructor(
-    bridge: Bridge,
+    session: Session,
     topic: Topic,
     positions: Positions,
     bytesMax: number,
@@ -84,13 +86,23 @@ export class Poll {
     this.positions = positions;
     this.#bytesMax = bytesMax;
     this.#clamp = clamp;
-    this.#origin = bridge.origin();
+    this.#session = session;
+    session.gateway.polls.add(this.#abort);
   }
 
   /** Nobody waits for more. */
   stop(): void {
     this.#stopped = true;
-    this.#origin.leave();
+    this.#abort.abort();
+    this.#session.gateway.polls.delete(this.#abort);
+  }
+
+  /** Starts reading partitions that were added to the topic, from their beginning. */
+  addNewPartitions(): void {
+    const topic = this.#session.findTopic(this.#topic.name);
+    if (topic?.id !== this.#topic.id) return;
+    for (let i = this.positions.size; i < topic.slots.length; i += 1)
+      this.positions.set(partitionIndex(i), 0);
   }
 
   get stopped(): boolean {
@@ -121,21 +133,20 @@ export class Poll {
 
   async #fetch(waitMs: number): Promise<readonly Fetched[]> {
     const request = requestOf(this.#topic, this.positions, waitMs, this.#bytesMax);
-    // Records are views of memory that the next read uses again.
-    const answer = await this.#origin.ask("Fetch", request, ({ responses }) =>
-      responses.flatMap(({ partitions }) =>
-        partitions.map((each) => ({
-          ...each,
-          records: each.records?.slice() ?? new Uint8Array(0),
-        })),
-      ),
-    );
+    const { responses } = await this.#session.fetch(request, this.#abort.signal);
+    const partitions = partitionsIn(responses).sort((a, b) => a.partitionIndex - b.partitionIndex);
     const fetched: Fetched[] = [];
-    for (const { partitionIndex, errorCode, logStartOffset, highWatermark, records } of answer) {
+    for (const {
+      partitionIndex,
+      errorCode,
+      logStartOffset,
+      highWatermark,
+      records,
+    } of partitions) {
       const at = this.positions.get(partitionIndex) ?? 0;
       const ends = { partition: partitionIndex, start: logStartOffset, end: highWatermark };
       if (errorCode === ErrorCode.NONE) {
-        fetched.push({ ...ends, records });
+        fetched.push({ ...ends, records: records ?? new Uint8Array(0) });
       } else if (errorCode === ErrorCode.OFFSET_OUT_OF_RANGE && this.#clamp) {
         this.positions.set(partitionIndex, at < ends.start ? ends.start : ends.end);
       } else {

@@ -108,6 +108,7 @@ const byCode: ReadonlyMap<number, Known> = new Map<number, Known>([
     ["unknown-topic", "GET /v1/topics lists the topics; POST /v1/topics creates one."],
   ],
   [ErrorCode.LEADER_NOT_AVAILABLE, ["not-leader", again]],
+  [ErrorCode.OFFSET_NOT_AVAILABLE, ["not-leader", again]],
   [ErrorCode.NOT_LEADER_OR_FOLLOWER, ["not-leader", again]],
   [ErrorCode.REQUEST_TIMED_OUT, ["timed-out", "Look whether it was done before you repeat it."]],
   [

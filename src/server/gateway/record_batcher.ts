@@ -1,15 +1,13 @@
 // The records of one request on their way into batches, one at a time for each partition. What was
 // sent in one go becomes one batch per partition, and one produce.
 
-import { ErrorCode } from "../../base/error_code.ts";
 import { type Offset, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
 import { type Topic } from "../../core/metadata/metadata.ts";
 import { JsonRecords, placeBlank } from "../../storage/storage.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { BatchBuilder, type NewRecord } from "../../wire/records.ts";
-import type { Bridge, Produced } from "./gateway.ts";
-import { Problem, problemOf, unknownOutcome } from "./problems.ts";
-import type { SentRecord } from "../http/ingest/record_json.ts";
+import { type Session, partitionOf } from "./session.ts";
+import { Problem } from "./problems.ts";
 
 /** A batch is no larger, whatever its topic takes: neighbours of it want to go on. */
 export const batchBytesWanted = 512 * 1024;
@@ -66,7 +64,7 @@ export interface Once {
 }
 
 export class Spread {
-  readonly #bridge: Bridge;
+  readonly #session: Session;
   readonly #topic: Topic;
   readonly #acks: number;
   readonly #lanes = new Map<PartitionIndex, Lane>();
@@ -78,15 +76,15 @@ export class Spread {
 
   readonly #conditions: Conditions;
 
-  constructor(bridge: Bridge, topic: Topic, acks: number, conditions: Conditions = {}) {
+  constructor(session: Session, topic: Topic, acks: number, conditions: Conditions = {}) {
     this.#conditions = conditions;
-    this.#bridge = bridge;
+    this.#session = session;
     this.#topic = topic;
     this.#acks = acks;
     this.#bytesMax = this.#isOne
       ? topic.maxMessageBytes
       : Math.min(batchBytesWanted, topic.maxMessageBytes);
-    this.#sticky = conditions.once?.turn ?? bridge.turn();
+    this.#sticky = conditions.once?.turn ?? session.gateway.nextRoundRobin();
   }
 
   /** A condition is one of a whole batch. */
@@ -95,10 +93,10 @@ export class Spread {
   }
 
   /** The partition of a record, or the problem that there is none such. */
-  place({ partition, key }: Pick<SentRecord, "partition" | "key">): PartitionIndex {
+  place({ partition, key }: { partition: number | null; key: Uint8Array | null }): PartitionIndex {
     const count = this.#topic.slots.length;
     const wanted = partition ?? (key === null ? this.#sticky % count : partitionOfKey(key, count));
-    return this.#bridge.knownPartition(this.#topic, wanted);
+    return partitionOf(this.#topic, wanted);
   }
 
   /** Puts a record into the batch of its partition. Batches that became full are sent. */
@@ -143,7 +141,7 @@ export class Spread {
     sent: Promise<void>[],
   ): number {
     const partitions = this.#topic.slots.length;
-    const timestamp = this.#bridge.host.node.broker.wall;
+    const timestamp = this.#session.gateway.wallMs();
     const partitionKeyless = this.#sticky % partitions;
     const batchBytesMax = this.#bytesMax;
     plain ??= new JsonRecords();
@@ -189,15 +187,7 @@ export class Spread {
     const { expectedEnd } = this.#conditions;
     this.bytesInFlight += bytes;
     try {
-      const produced = await this.#bridge.produce(
-        this.#topic.id,
-        at,
-        batch,
-        this.#acks,
-        expectedEnd,
-      );
-      const problem = problemOfProduced(this.#bridge, this.#topic, produced);
-      if (problem !== null) return fail(places, outcomes, problem);
+      const produced = await this.#session.produce(this.#topic, at, batch, this.#acks, expectedEnd);
       const { baseOffset, logAppendTimeMs } = produced;
       for (let i = 0; i < places.length; i += 1) {
         const place = places[i] ?? 0;
@@ -223,44 +213,10 @@ function fail(places: readonly number[], outcomes: Outcomes, problem: Problem): 
   for (const place of places) outcomes.problems.set(place, problem);
 }
 
-/** The bridge rejects with nothing else; what else there is, is a bug and stays one. */
+/** The session rejects with nothing else; what else there is, is a bug and stays one. */
 function asProblem(error: unknown): Problem {
   if (error instanceof Problem) return error;
   throw error;
-}
-
-export function problemOfProduced(
-  bridge: Bridge,
-  topic: Topic,
-  produced: Produced,
-): Problem | null {
-  const { errorCode, errorMessage, recordErrors } = produced;
-  if (errorCode === 0) return null;
-  const words = recordErrors[0]?.message ?? errorMessage ?? "";
-  switch (errorCode) {
-    case ErrorCode.OFFSET_OUT_OF_RANGE:
-      return new Problem("offset-mismatch", `${words}. Read what came, and try again from there.`);
-    case ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
-      return new Problem(
-        "idempotency-reused",
-        "the Idempotency-Key was used with another payload. Take a new key for each request.",
-      );
-    case ErrorCode.REQUEST_TIMED_OUT:
-      return unknownOutcome(errorMessage ?? "the produce request timed out");
-    case ErrorCode.NOT_ENOUGH_REPLICAS:
-      if (topic.minInsyncReplicas(topic.replicationFactor) > topic.replicationFactor)
-        return outOfReach(topic);
-  }
-  return problemOf(errorCode, words, !bridge.host.node.broker.takesWrites);
-}
-
-/** No node that comes back helps. */
-function outOfReach({ name, configs, replicationFactor }: Topic): Problem {
-  return new Problem(
-    "invalid-config",
-    `min.insync.replicas of "${name}" is ${configs.minInsyncReplicas}, and its records have ${replicationFactor} copies. Set it to ${replicationFactor} at most.`,
-    { kafkaCode: ErrorCode.NOT_ENOUGH_REPLICAS, retryable: false },
-  );
 }
 
 function bytesOf({ key, value, headers = [] }: NewRecord): number {

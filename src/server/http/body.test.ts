@@ -1,6 +1,7 @@
 import { expect, test } from "bun:test";
 import { frameMsMax, httpBodiesBytesMax, jsonDepthMax } from "../../base/limits.ts";
-import { Bodies, parseJson, withBody } from "./body.ts";
+import { Bodies } from "../gateway/bodies.ts";
+import { parseJson, withBody } from "./body.ts";
 import { Problem } from "../gateway/problems.ts";
 
 function post(body: ReadableStream | string, headers: Record<string, string> = {}): Request {

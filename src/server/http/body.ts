@@ -1,15 +1,10 @@
 // Bodies of bounded length. What is too long is read on for a while and thrown away, because a client
 // on HTTP/2 sees no answer to a request that it is still sending.
 
-import {
-  bodyDrainTimes,
-  frameMsMax,
-  httpBodiesBytesMax,
-  jsonBytesMax,
-  jsonDepthMax,
-} from "../../base/limits.ts";
+import { bodyDrainTimes, jsonBytesMax, jsonDepthMax } from "../../base/limits.ts";
 import { JsonScan } from "../../base/json_text.ts";
-import { busy, Problem } from "../gateway/problems.ts";
+import type { Bodies } from "../gateway/bodies.ts";
+import { Problem } from "../gateway/problems.ts";
 
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 const none = new Uint8Array(0);
@@ -38,69 +33,6 @@ export function wrongMediaType(given: string, wanted: readonly string[]): Proble
 export function wantMediaType(request: Request, wanted: readonly string[]): void {
   const given = mediaTypeOf(request);
   if (!wanted.includes(given)) throw wrongMediaType(given, wanted);
-}
-
-/** A request whose body is awaited. */
-export interface Reading {
-  /** Monotonic ms when that began. */
-  readonly since: number;
-  /** The body did not come in time. */
-  late(): void;
-}
-
-/** The bodies that are being read: their memory, and how long they take. */
-export class Bodies {
-  readonly #now: () => number;
-  #bytes = 0;
-  /** In the order in which they began. */
-  readonly #readings = new Set<Reading>();
-
-  constructor(now: () => number) {
-    this.#now = now;
-  }
-
-  /** The problem is thrown when there is no memory left. */
-  reserve(bytes: number): void {
-    if (this.#bytes + bytes > httpBodiesBytesMax) throw busy();
-    this.#bytes += bytes;
-  }
-
-  release(bytes: number): void {
-    this.#bytes -= bytes;
-  }
-
-  await(reading: Reading): void {
-    this.#readings.add(reading);
-  }
-
-  arrived(reading: Reading): void {
-    this.#readings.delete(reading);
-  }
-
-  /** The outcome of a body that comes in time. */
-  inTime<T>(body: Promise<T>): Promise<T> {
-    return new Promise((resolve, reject) => {
-      const reading = { since: this.#now(), late: () => reject(slowBody()) };
-      this.await(reading);
-      body.then(resolve, reject).finally(() => this.arrived(reading));
-    });
-  }
-
-  /** Called about once a second: gives up what drips, which would hold its memory from others. */
-  sweep(now: number): void {
-    for (const reading of this.#readings) {
-      if (now - reading.since <= frameMsMax) return;
-      this.#readings.delete(reading);
-      reading.late();
-    }
-  }
-}
-
-export function slowBody(): Problem {
-  return new Problem(
-    "slow-body",
-    `the body was not whole within ${frameMsMax} ms. Send it faster, or in parts.`,
-  );
 }
 
 /** Runs `use` with the whole body, of at most `bytesMax`. */

@@ -3,7 +3,7 @@
 
 import { Elysia } from "elysia";
 import type { ServerTls } from "../config/certificates.ts";
-import type { Bridge } from "../gateway/gateway.ts";
+import type { Gateway } from "../gateway/gateway.ts";
 import { clusterRoutes } from "./routes/cluster.ts";
 import { consumeRoutes } from "./routes/consume.ts";
 import { Gate } from "./origin_check.ts";
@@ -26,7 +26,7 @@ export interface HttpListenerOptions {
   /** What it is called beside `localhost`; null: anything. */
   readonly names: readonly string[] | null;
   readonly http2: boolean;
-  readonly bridge: Bridge;
+  readonly gateway: Gateway;
   /** A client that keeps a stream open and shows no sign of life is given up after so long. */
   readonly idleMsMax: number;
   readonly watched: Watched;
@@ -40,7 +40,7 @@ const idleSeconds = 60;
 type Server = NonNullable<Elysia["server"]>;
 
 export class HttpListener {
-  readonly #bridge: Bridge;
+  readonly #gateway: Gateway;
   readonly #hostname: string;
   readonly #gate: Gate;
   readonly #routes: readonly Route[];
@@ -55,22 +55,23 @@ export class HttpListener {
   idleMsMax: number;
 
   constructor(options: HttpListenerOptions) {
-    const { bridge, hostname, port, http2, watched } = options;
-    this.#bridge = bridge;
+    const { gateway, hostname, port, http2, watched } = options;
+    this.#gateway = gateway;
     this.idleMsMax = options.idleMsMax;
     this.#hostname = hostname;
     this.#gate = new Gate(options.names);
+    const session = gateway.session("http");
     this.#routes = [
-      ...produceRoutes(bridge),
-      ...consumeRoutes(bridge),
-      ...socketRoutes(bridge),
-      ...topicRoutes(bridge),
-      ...groupRoutes(bridge),
-      ...clusterRoutes(bridge),
-      ...rpcRoutes(bridge),
-      ...proxyRoutes(bridge),
+      ...produceRoutes(session),
+      ...consumeRoutes(session),
+      ...socketRoutes(session),
+      ...topicRoutes(session),
+      ...groupRoutes(session),
+      ...clusterRoutes(session),
+      ...rpcRoutes(session),
+      ...proxyRoutes(session),
       ...watchRoutes(watched),
-      ...pageRoutes(() => this.#routes, bridge.host.node.broker.settings.version),
+      ...pageRoutes(() => this.#routes, gateway.version),
     ];
     this.#http2 = http2;
     this.#server = this.#listen(port, options.tls);
@@ -118,22 +119,22 @@ export class HttpListener {
 
   /** Called about once a second. */
   sweep(now: number): void {
-    this.#bridge.sweep(now, this.idleMsMax);
+    this.#gateway.sweep(now, this.idleMsMax);
   }
 
   /** No new connections and no new requests. */
   stopAccepting(): void {
     this.#draining = true;
-    this.#bridge.endWaits();
+    this.#gateway.endStreams();
   }
 
   /** True once every request that was taken is answered. */
   finish(): boolean {
-    return this.#active === 0 && this.#bridge.idle;
+    return this.#active === 0 && this.#gateway.isIdle;
   }
 
   closeAll(): void {
-    this.#bridge.stop();
+    this.#gateway.stop();
     for (const each of [this.#server, ...this.#retired]) void each.stop(true);
   }
 
@@ -176,7 +177,7 @@ export class HttpListener {
     if (error instanceof Error && error.name === "AbortError")
       return new Problem("bad-parameter", "the request ended early. Send it again.").response(path);
     const words = error instanceof Error ? (error.stack ?? error.message) : String(error);
-    this.#bridge.host.log("error", "http-bug", { path, words });
+    this.#gateway.log.error("http-bug", { path, words });
     return new Problem(
       "internal-error",
       "the node met a bug. Its log has the place; please report it.",

@@ -13,6 +13,7 @@
 // dropped and nothing grows without a bound.
 
 import type { Socket } from "bun";
+import { unmapAddress } from "../../base/address.ts";
 import { assert } from "../../base/assert.ts";
 import {
   connectionBytesInFlightMax,
@@ -22,7 +23,7 @@ import {
   responseBytesMax,
   smallRequestBytesMax,
 } from "../../base/limits.ts";
-import type { Call } from "../../base/node_contract.ts";
+import { anonymous, type Call } from "../../base/node_contract.ts";
 import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
 import { type AnyApi, apiOf } from "../../wire/apis.ts";
 import { decodeRequest } from "../../wire/codec.ts";
@@ -102,10 +103,10 @@ export class KafkaConnection implements FrameSink {
     this.#cutter = new FrameCutter(this, pool, bytesMax);
     this.#output = new Output(socket, host.owed, this.#plain);
     this.#advertised = advertised ?? {
-      host: plainAddress(socket.localAddress),
+      host: unmapAddress(socket.localAddress),
       port: socket.localPort,
     };
-    this.peer = plainAddress(socket.remoteAddress);
+    this.peer = unmapAddress(socket.remoteAddress);
     this.id = host.addConnection(this);
     this.lastActive = host.now();
     this.#takenAt = this.lastActive;
@@ -273,11 +274,10 @@ export class KafkaConnection implements FrameSink {
       version: header.apiVersion,
       correlationId: header.correlationId,
       clientId: header.clientId,
-      expectedEnd: header.expectedEnd,
-      atMostOnce: header.clientId === "http",
       host: this.#advertised.host,
       port: this.#advertised.port,
-      peer: this.peer,
+      principal: anonymous,
+      clientAddress: this.peer,
       request,
       receivedMs,
       facts:
@@ -353,9 +353,4 @@ function encode(writer: Writer, api: AnyApi, call: Call, response: unknown): boo
   const version = call.version > api.versions[1] ? 0 : call.version;
   const value = response as Readonly<Record<string, unknown>>; // proof: the API's file made it for this table
   return encodeResponseFrame(api, version, call.correlationId, writer, value, responseBytesMax);
-}
-
-/** IPv4 addresses of a dual-stack socket come mapped into IPv6. */
-export function plainAddress(address: string): string {
-  return address.startsWith("::ffff:") ? address.slice(7) : address;
 }

@@ -1,10 +1,11 @@
 // The Kafka listener: accepts connections, and closes those that are idle or too slow.
 
 import type { TCPSocketListener } from "bun";
+import { unmapAddress } from "../../base/address.ts";
 import { frameMsMax, outputBytesMax, outputStallMs } from "../../base/limits.ts";
 import type { ServerTls } from "../config/certificates.ts";
 import type { Host } from "../host.ts";
-import { KafkaConnection, type KafkaSocket, plainAddress } from "./connection.ts";
+import { KafkaConnection, type KafkaSocket } from "./connection.ts";
 import { AssemblyPool } from "./frame_decoder.ts";
 import { RequestBudget } from "./request_budget.ts";
 
@@ -79,7 +80,7 @@ export class KafkaListener {
       socket: {
         open: (socket) => {
           const { bytesMax } = this.limits;
-          if (!this.#canAccept(plainAddress(socket.remoteAddress))) {
+          if (!this.#canAccept(unmapAddress(socket.remoteAddress))) {
             this.#refused += 1;
             host.refused("too many connections", socket.remoteAddress);
             socket.end();

@@ -1,5 +1,6 @@
 // What the connections between nodes need, tell and share.
 
+import { isLoopback } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Log } from "../observability/log.ts";
 import type { AssemblyPool } from "../kafka/frame_decoder.ts";
@@ -24,14 +25,16 @@ export interface PeerSink {
   /** A view, valid during the call. */
   frame(from: NodeId, frame: Uint8Array): void;
   /** All frames of one read event were delivered. */
-  idle(): void;
+  idle?(): void;
   /** Our connection to it is authenticated. */
-  up(node: NodeId): void;
+  up?(node: NodeId): void;
   /**
    * Our connection to it is over; then, if nobody listens any more at any address that led to it, once
    * again with "refused", which comes at once when a process has died.
    */
-  down(node: NodeId, why: Loss): void;
+  down?(node: NodeId, why: Loss): void;
+  /** The connection from the peer has closed. */
+  inboundClosed?(node: NodeId): void;
 }
 
 export interface PeerOptions {
@@ -51,9 +54,11 @@ export interface Company {
   readonly pool: AssemblyPool;
   readonly sink: PeerSink;
   readonly log: Log;
+  /** Passes a frame from an authenticated peer to the sink. */
+  deliver(from: NodeId, frame: Uint8Array): void;
 }
 
 /** Without a secret, whoever is not on this machine is a stranger. */
 export function trusted({ secret }: PeerSelf, address: string): boolean {
-  return secret !== null || address === "::1" || /^(::ffff:)?127\./.test(address);
+  return secret !== null || isLoopback(address);
 }

@@ -12,7 +12,13 @@
 import { createHmac, timingSafeEqual } from "node:crypto";
 import { type NodeId, nodeId } from "../../base/ids.ts";
 
-export type Channel = "control" | "data";
+const channels = ["control", "data", "request"] as const;
+export type Channel = (typeof channels)[number];
+
+/** The channel that a hello message requests. */
+export function channelOf(hello: Uint8Array): Channel | undefined {
+  return channels[hello[6] ?? -1];
+}
 
 /** What a node says of itself. */
 export interface Identity {
@@ -52,7 +58,6 @@ export const remedies: Readonly<Record<Refused, string>> = {
 const Kind = { hello: 1, challenge: 2, proof: 3, welcome: 4, refused: 5 } as const;
 const protocolVersion = 1;
 const magic = 0x50_59_52_41; // "PYRA"
-const channels: readonly Channel[] = ["control", "data"];
 const nonceBytes = 32;
 const macBytes = 32;
 const idBytes = 22;
@@ -216,7 +221,7 @@ export class Accepting {
       return { kind: "nonsense" };
     if (message[5] !== protocolVersion) return refuse("version");
     if (message.byteLength !== helloBytes) return { kind: "nonsense" };
-    if (channels[message[6] ?? -1] !== this.#channel) return refuse("channel");
+    if (channelOf(message) !== this.#channel) return refuse("channel");
     this.#hello = new Uint8Array(message);
     this.#challenge = new Uint8Array(1 + nonceBytes);
     this.#challenge[0] = Kind.challenge;

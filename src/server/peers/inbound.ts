@@ -9,6 +9,8 @@ import { FrameCutter, type FrameSink } from "../kafka/frame_decoder.ts";
 import { type Company, trusted } from "./contract.ts";
 import {
   Accepting,
+  type Channel,
+  channelOf,
   type Identity,
   refuse,
   type Refused,
@@ -16,10 +18,13 @@ import {
   type Step,
 } from "./handshake.ts";
 import { keepAlive } from "./keep_alive.ts";
+import { Outbox } from "./outbox.ts";
 
 export type GuestSocket = Socket<Guest | undefined>;
 
 export interface GuestOwner extends Company {
+  /** The transport that serves a channel on this listener; itself if there is none. */
+  ownerOf(channel: Channel | undefined): GuestOwner;
   /** Another disk has this node id, and its node is connected. */
   isTaken(peer: Identity): boolean;
   /** It has proved whose it is. */
@@ -28,20 +33,18 @@ export interface GuestOwner extends Company {
 }
 
 export class Guest implements FrameSink {
-  readonly #peers: GuestOwner;
+  #peers: GuestOwner;
   readonly #socket: GuestSocket;
-  readonly #handshake: Accepting;
+  #handshake: Accepting | null = null;
+  readonly #outbox = new Outbox();
   #cutter: FrameCutter;
   #deadline: Timer | null;
   #closed = false;
   peer: Identity | null = null;
-  /** Nobody hears it. */
-  isMuted = false;
 
   constructor(peers: GuestOwner, socket: GuestSocket) {
     this.#peers = peers;
     this.#socket = socket;
-    this.#handshake = new Accepting(peers.self, peers.self.secret ?? "", peers.channel);
     this.#cutter = new FrameCutter(this, peers.pool, peerHelloBytesMax);
     this.#deadline = setTimeout(() => this.close(), peerHandshakeMs);
     socket.setNoDelay(true);
@@ -53,7 +56,7 @@ export class Guest implements FrameSink {
     this.#cutter.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength));
     if (this.peer === null) return;
     if (this.#cutter.partial) this.#cutter.pull(this.#read);
-    this.#peers.sink.idle();
+    this.#peers.sink.idle?.();
   }
 
   /** For the cutter: into a buffer, what the socket has. */
@@ -70,17 +73,21 @@ export class Guest implements FrameSink {
 
   frame(bytes: Uint8Array, start: number, end: number): void {
     const frame = bytes.subarray(start, end);
-    if (this.isMuted) return;
-    if (this.peer !== null) return this.#peers.sink.frame(this.peer.node, frame);
+    if (this.peer !== null) return this.#peers.deliver(this.peer.node, frame);
     const step = this.#judge(frame);
     if (step.kind === "nonsense") return this.close();
-    if (step.bytes !== null) this.#say(step.bytes);
+    if (step.bytes !== null) this.send(step.bytes);
     if (step.kind === "refused") this.#refuse(step.why);
     if (step.kind === "known") this.#know(step.peer);
   }
 
   #judge(frame: Uint8Array): Step {
     if (!trusted(this.#peers.self, this.#socket.remoteAddress)) return refuse("secret");
+    if (this.#handshake === null) {
+      this.#peers = this.#peers.ownerOf(channelOf(frame));
+      const { self, channel } = this.#peers;
+      this.#handshake = new Accepting(self, self.secret ?? "", channel);
+    }
     const step = this.#handshake.take(frame);
     const isTaken = step.kind === "known" && this.#peers.isTaken(step.peer);
     return isTaken ? refuse("node-id-in-use") : step;
@@ -104,11 +111,15 @@ export class Guest implements FrameSink {
     this.close();
   }
 
-  #say(message: Uint8Array): void {
-    const frame = new Uint8Array(4 + message.byteLength);
-    new DataView(frame.buffer).setUint32(0, message.byteLength);
-    frame.set(message, 4);
-    if (this.#socket.write(frame) !== frame.byteLength) this.close();
+  /** Returns false if the send buffer is full. */
+  send(frame: Uint8Array): boolean {
+    const isQueued = this.#outbox.put([frame], this.#socket);
+    this.flush();
+    return isQueued;
+  }
+
+  flush(): void {
+    this.#outbox.flush(this.#socket);
   }
 
   close(): void {

@@ -6,6 +6,7 @@
 import type { Socket } from "bun";
 import type { NodeId } from "../../base/ids.ts";
 import {
+  peerFrameBytesMax,
   peerHandshakeMs,
   peerHelloBytesMax,
   peerRedialMsMax,
@@ -22,7 +23,7 @@ type LinkSocket = Socket<Attempt>;
 /** One dial and what became of it; events of an older one mean nothing any more. */
 interface Attempt {
   readonly handshake: Dialling;
-  readonly cutter: FrameCutter;
+  cutter: FrameCutter;
 }
 
 export interface LinkOwner extends Company {
@@ -131,7 +132,7 @@ export class Link implements FrameSink {
   }
 
   accepts(): boolean {
-    return this.#state === "greeting";
+    return this.#state === "greeting" || this.#state === "up";
   }
 
   badLength(): void {
@@ -141,11 +142,13 @@ export class Link implements FrameSink {
 
   frame(bytes: Uint8Array, start: number, end: number): void {
     if (this.#attempt === null) return;
+    if (this.peer !== null) return this.#peers.deliver(this.peer.node, bytes.subarray(start, end));
     const step = this.#attempt.handshake.take(bytes.subarray(start, end));
     switch (step.kind) {
       case "say":
         return this.#say(step.bytes);
       case "known":
+        this.#attempt.cutter = new FrameCutter(this, this.#peers.pool, peerFrameBytesMax);
         return this.#know(step.peer);
       case "refused":
         return this.#refused(step.why);

@@ -30,7 +30,9 @@ export class Peers implements LinkOwner, GuestOwner {
   readonly #links = new Map<string, Link>();
   /** Those that are up. */
   readonly #up = new Map<NodeId, Link>();
-  readonly #strangers = new Set<Guest>();
+  readonly #strangers: Set<Guest>;
+  /** Further channels on the same listener. They follow this transport's peer list. */
+  readonly #channels: Peers[] = [];
   readonly #guests = new Map<NodeId, Guest>();
   /** Nodes whose frames vanish in both directions. */
   #cut: ReadonlySet<NodeId> = new Set();
@@ -40,24 +42,45 @@ export class Peers implements LinkOwner, GuestOwner {
 
   /** Throws what `Bun.listen` throws when the address cannot be had. */
   static listen(options: PeerOptions): Peers {
-    return new Peers(options);
+    return new Peers(options, null);
   }
 
-  private constructor({ self, channel, host, port, sink, log }: PeerOptions) {
+  private constructor({ self, channel, host, port, sink, log }: PeerOptions, parent: Peers | null) {
     this.self = self;
     this.channel = channel;
     this.sink = sink;
     this.log = log;
-    this.#listener = Bun.listen<Guest | undefined>({
+    this.#strangers = parent === null ? new Set() : parent.#strangers;
+    this.#listener = parent === null ? this.#listen(host, port) : parent.#listener;
+  }
+
+  #listen(host: string, port: number): TCPSocketListener<Guest | undefined> {
+    return Bun.listen<Guest | undefined>({
       hostname: host,
       port,
       socket: {
         open: (socket) => this.#welcome(socket),
         data: (socket, chunk) => socket.data?.received(chunk),
+        drain: (socket) => socket.data?.flush(),
         close: (socket) => socket.data?.ended(),
         error: (socket) => socket.data?.close(),
       },
     });
+  }
+
+  /** Returns a transport with its own connections to the same peers, on the same port. */
+  addChannel(channel: Channel, sink: PeerSink): Peers {
+    const { self, port, log } = this;
+    const transport = new Peers(
+      { self, channel, host: this.#listener.hostname, port, sink, log },
+      this,
+    );
+    this.#channels.push(transport);
+    return transport;
+  }
+
+  ownerOf(channel: Channel | undefined): Peers {
+    return this.#channels.find((each) => each.channel === channel) ?? this;
   }
 
   get port(): number {
@@ -67,11 +90,13 @@ export class Peers implements LinkOwner, GuestOwner {
   /** From now on the node belongs to this cluster. */
   join(cluster: string, levelUsed: number): void {
     this.self = { ...this.self, cluster, levelUsed };
+    for (const channel of this.#channels) channel.join(cluster, levelUsed);
   }
 
   /** Dials those that are new and forgets those that are not named any more. */
   know(addresses: readonly PeerAddress[]): void {
     if (this.#isClosed) return;
+    for (const channel of this.#channels) channel.know(addresses);
     const wanted = new Map<string, PeerAddress>();
     for (const each of addresses) {
       const key = `${each.host}:${each.port}`;
@@ -117,11 +142,23 @@ export class Peers implements LinkOwner, GuestOwner {
   cut(nodes: ReadonlySet<NodeId>): void {
     const healed = [...this.#cut].filter((node) => !nodes.has(node));
     this.#cut = nodes;
-    for (const [node, guest] of this.#guests) guest.isMuted = nodes.has(node);
-    for (const node of healed) {
-      this.#guests.get(node)?.close();
-      this.#up.get(node)?.renew();
-    }
+    for (const channel of this.#channels) channel.cut(nodes);
+    for (const node of healed) this.reconnect(node);
+  }
+
+  /** Closes both connections with the peer. Each side then connects again. */
+  reconnect(node: NodeId): void {
+    this.#guests.get(node)?.close();
+    this.#up.get(node)?.renew();
+  }
+
+  deliver(from: NodeId, frame: Uint8Array): void {
+    if (!this.#cut.has(from)) this.sink.frame(from, frame);
+  }
+
+  /** Like `send` followed by `flush`, but on the connection that the peer opened. */
+  reply(to: NodeId, frame: Uint8Array): boolean {
+    return this.#cut.has(to) || (this.#guests.get(to)?.send(frame) ?? false);
   }
 
   /** One frame made of several parts, copied. False: not connected, or too much waits for it. */
@@ -146,6 +183,7 @@ export class Peers implements LinkOwner, GuestOwner {
 
   close(): void {
     this.#isClosed = true;
+    for (const channel of this.#channels) channel.close();
     this.#listener.stop(true);
     for (const link of this.#links.values()) link.forget();
     for (const guest of [...this.#strangers, ...this.#guests.values()]) guest.close();
@@ -164,14 +202,14 @@ export class Peers implements LinkOwner, GuestOwner {
   linked(link: Link, node: NodeId): boolean {
     if (this.#up.has(node)) return false;
     this.#up.set(node, link);
-    this.sink.up(node);
+    this.sink.up?.(node);
     return true;
   }
 
   unlinked(link: Link, node: NodeId, why: Loss): void {
     if (this.#up.get(node) !== link) return;
     this.#up.delete(node);
-    this.sink.down(node, why);
+    this.sink.down?.(node, why);
     // Another address that leads to the same node may still be good.
     for (const each of this.#links.values()) if (each !== link && each.leadsTo(node)) each.hurry();
   }
@@ -182,7 +220,7 @@ export class Peers implements LinkOwner, GuestOwner {
    */
   refused(node: NodeId): void {
     for (const link of this.#links.values()) if (link.leadsTo(node) && !link.isRefused) return;
-    this.sink.down(node, "refused");
+    this.sink.down?.(node, "refused");
   }
 
   answersItself(address: PeerAddress): void {
@@ -203,7 +241,6 @@ export class Peers implements LinkOwner, GuestOwner {
     this.#strangers.delete(guest);
     this.#guests.get(node)?.close();
     this.#guests.set(node, guest);
-    guest.isMuted = this.#cut.has(node);
     // It is alive, so there is no reason to wait before it is dialled again.
     for (const link of this.#links.values()) if (link.leadsTo(node)) link.hurry();
   }
@@ -211,6 +248,8 @@ export class Peers implements LinkOwner, GuestOwner {
   left(guest: Guest): void {
     this.#strangers.delete(guest);
     const node = guest.peer?.node;
-    if (node !== undefined && this.#guests.get(node) === guest) this.#guests.delete(node);
+    if (node === undefined || this.#guests.get(node) !== guest) return;
+    this.#guests.delete(node);
+    this.sink.inboundClosed?.(node);
   }
 }

@@ -17,13 +17,13 @@ import {
 } from "@connectrpc/connect-node";
 import { frameMsMax, grpcCallsMax, grpcConnectionsMax } from "../../base/limits.ts";
 import type { ServerTls } from "../config/certificates.ts";
-import type { Bridge } from "../gateway/gateway.ts";
+import type { Gateway } from "../gateway/gateway.ts";
 import { Rpc } from "./rpc.ts";
 
 export interface GrpcListenerOptions {
   readonly hostname: string;
   readonly port: number;
-  readonly bridge: Bridge;
+  readonly gateway: Gateway;
   /** A connection on which nothing moves is closed after so long. */
   readonly idleMsMax: number;
   /** Null: in the clear. */
@@ -33,16 +33,16 @@ export interface GrpcListenerOptions {
 export class GrpcListener {
   readonly #hostname: string;
   readonly #server: Http2Server | Http2SecureServer;
-  readonly #bridge: Bridge;
+  readonly #gateway: Gateway;
   readonly #rpc: Rpc;
   readonly #sessions = new Set<ServerHttp2Session>();
   /** Calls without the end of their answer. */
   #active = 0;
 
-  private constructor({ hostname, bridge, idleMsMax, tls }: GrpcListenerOptions) {
+  private constructor({ hostname, gateway, idleMsMax, tls }: GrpcListenerOptions) {
     this.#hostname = hostname;
-    this.#bridge = bridge;
-    this.#rpc = new Rpc(bridge, true);
+    this.#gateway = gateway;
+    this.#rpc = new Rpc(gateway, true);
     const settings = { maxConcurrentStreams: grpcCallsMax };
     const answer = (request: Http2ServerRequest, response: Http2ServerResponse): void =>
       void this.#answer(request, response);
@@ -52,7 +52,7 @@ export class GrpcListener {
         : createSecureServer({ settings, handshakeTimeout: frameMsMax, ...tls }, answer);
     this.#server.on("session", (session: ServerHttp2Session) => {
       if (this.#sessions.size >= grpcConnectionsMax) {
-        bridge.host.refused("too many gRPC connections", session.socket.remoteAddress ?? "");
+        gateway.countRejection("too many gRPC connections", session.socket.remoteAddress ?? "");
         session.destroy();
         return;
       }
@@ -61,7 +61,7 @@ export class GrpcListener {
       session.on("close", () => this.#sessions.delete(session));
     });
     this.#server.on("sessionError", (error: Error) =>
-      bridge.host.refused(`gRPC connection error: ${error.name}`, ""),
+      gateway.countRejection(`gRPC connection error: ${error.name}`, ""),
     );
   }
 
@@ -90,16 +90,16 @@ export class GrpcListener {
   stopAccepting(): void {
     this.#server.close();
     for (const session of this.#sessions) session.close();
-    this.#bridge.endWaits();
+    this.#gateway.endStreams();
   }
 
   /** True once every call that was taken is answered. */
   finish(): boolean {
-    return this.#active === 0 && this.#bridge.idle;
+    return this.#active === 0 && this.#gateway.isIdle;
   }
 
   closeAll(): void {
-    this.#bridge.stop();
+    this.#gateway.stop();
     for (const session of this.#sessions) session.destroy();
   }
 
@@ -112,6 +112,7 @@ export class GrpcListener {
     try {
       const answer = this.#rpc.call(
         universalRequestFromNodeRequest(request, response, undefined, undefined),
+        { session: this.#gateway.session(request.socket.remoteAddress ?? ""), disableTimeout() {} },
       );
       if (answer === null) {
         response.writeHead(404);
@@ -123,7 +124,7 @@ export class GrpcListener {
       // Aborted: the client is gone.
       if (ConnectError.from(error).code === Code.Aborted) return;
       const words = error instanceof Error ? (error.stack ?? error.message) : String(error);
-      this.#bridge.host.log("error", "grpc-bug", { path: request.url, words });
+      this.#gateway.log.error("grpc-bug", { path: request.url, words });
     }
   }
 }

@@ -11,19 +11,20 @@ import {
   universalServerResponseToFetch,
 } from "@connectrpc/connect/protocol";
 import { frameMsMax, jsonDepthMax, rpcBytesMax, rpcElementsMax } from "../../base/limits.ts";
-import type { Bodies } from "../http/body.ts";
-import type { Bridge } from "../gateway/gateway.ts";
+import type { Bodies } from "../gateway/bodies.ts";
+import type { Session } from "../gateway/session.ts";
+import type { Gateway } from "../gateway/gateway.ts";
 import { JsonScan } from "../../base/json_text.ts";
 import { errorOf } from "./errors.ts";
 import { PyralogService } from "./pyralog.gen.ts";
-import { patience, serviceOf } from "./service.ts";
+import { clientKey, type RpcClient, service } from "./service.ts";
 
 export class Rpc {
   readonly #bodies: Bodies;
   readonly #handlers: ReadonlyMap<string, UniversalHandler>;
 
   /** `grpc`: only where the server can send trailers. */
-  constructor(bridge: Bridge, grpc: boolean) {
+  constructor(gateway: Gateway, grpc: boolean) {
     const router = createConnectRouter({
       grpc,
       readMaxBytes: rpcBytesMax,
@@ -31,24 +32,34 @@ export class Rpc {
       binaryOptions: { readUnknownFields: false },
       // As everywhere over HTTP: a misspelt member is told, not passed over.
       jsonOptions: { ignoreUnknownFields: false },
-    }).service(PyralogService, serviceOf(bridge));
+    }).service(PyralogService, service);
     this.#handlers = new Map(router.handlers.map((handler) => [handler.requestPath, handler]));
-    this.#bodies = bridge.bodies;
+    this.#bodies = gateway.bodies;
   }
 
   /** Null: there is no such method. */
-  call(request: UniversalServerRequest): Promise<UniversalServerResponse> | null {
+  call(
+    request: UniversalServerRequest,
+    client: RpcClient,
+  ): Promise<UniversalServerResponse> | null {
     const handler = this.#handlers.get(new URL(request.url).pathname);
     if (handler === undefined) return null;
     const { body } = request;
     if (!isStream(body)) throw new Error("a body of RPC is bytes");
-    return handler({ ...request, body: this.#bounded(body, request.header) });
+    const contextValues = createContextValues().set(clientKey, client);
+    return handler({ ...request, contextValues, body: this.#bounded(body, request.header) });
   }
 
   /** A request of `fetch` and its answer. `patient`: its client may be silent from now on. */
-  async fetch(request: Request, patient: () => void): Promise<Response | null> {
-    const contextValues = createContextValues().set(patience, patient);
-    const answer = this.call({ ...universalServerRequestFromFetch(request, {}), contextValues });
+  async fetch(
+    request: Request,
+    session: Session,
+    disableTimeout: () => void,
+  ): Promise<Response | null> {
+    const answer = this.call(universalServerRequestFromFetch(request, {}), {
+      session,
+      disableTimeout,
+    });
     return answer === null ? null : universalServerResponseToFetch(await answer);
   }
 

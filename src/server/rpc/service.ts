@@ -1,15 +1,15 @@
 // What the methods of the service do: the same calls to the node as requests over HTTP, by the same
-// bridge, with the same limits and the same problems.
+// session, with the same limits and the same problems.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import { createContextKey, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
+import { assert } from "../../base/assert.ts";
 import { noTopicId } from "../../base/ids.ts";
 import { eventPingMs, httpRecordsMax, httpStreamsMax } from "../../base/limits.ts";
 import type { NewRecord, StoredRecord } from "../../wire/records.ts";
-import type { Bridge } from "../gateway/gateway.ts";
-import { conditionsOf } from "../http/ingest/conditions.ts";
-import { followTopic } from "../http/routes/events.ts";
+import { type Session } from "../gateway/session.ts";
+import { conditionsOf } from "../gateway/conditions.ts";
 import { Poll, textOfPositions } from "../gateway/poll.ts";
 import { positionsFrom } from "../gateway/positions.ts";
 import { busy, Problem, problemOf } from "../gateway/problems.ts";
@@ -36,42 +36,50 @@ import {
 /** Bytes of stored batches that one answer of a stream may bring. */
 const answerBytesMax = 1024 * 1024;
 
-/** Called when a stream has begun: its client may be silent for as long as it wants. */
-export const patience = createContextKey<() => void>(() => {});
-
-export function serviceOf(bridge: Bridge): ServiceImpl<typeof PyralogService> {
-  return {
-    produce: (request, context) =>
-      produce(bridge, request, context).catch((error: unknown) => {
-        throw errorOf(error);
-      }),
-    async *consume(request, context) {
-      try {
-        yield* consume(bridge, request, context);
-      } catch (error) {
-        throw errorOf(error);
-      }
-    },
-    getMetadata: (request) =>
-      metadata(bridge, request).catch((error: unknown) => {
-        throw errorOf(error);
-      }),
-  };
+export interface RpcClient {
+  readonly session: Session;
+  /** Turns off the listener's idle timeout once a stream has started. */
+  readonly disableTimeout: () => void;
 }
 
+export const clientKey = createContextKey<RpcClient | null>(null);
+
+function clientOf(context: HandlerContext): RpcClient {
+  const client = context.values.get(clientKey);
+  assert(client !== null, "every RPC call has a client");
+  return client;
+}
+
+function rethrow(error: unknown): never {
+  throw errorOf(error);
+}
+
+export const service: ServiceImpl<typeof PyralogService> = {
+  produce: (request, context) =>
+    produce(clientOf(context).session, request, context).catch(rethrow),
+  async *consume(request, context) {
+    try {
+      yield* consume(clientOf(context).session, request, context);
+    } catch (error) {
+      rethrow(error);
+    }
+  },
+  getMetadata: (request, context) => metadata(clientOf(context).session, request).catch(rethrow),
+};
+
 async function produce(
-  bridge: Bridge,
+  session: Session,
   request: ProduceRequest,
   context: HandlerContext,
 ): Promise<ProduceResponse> {
-  const topic = bridge.knownTopic(request.topic);
+  const topic = session.topic(request.topic);
   if (request.records.length === 0)
     throw new Problem("validation", "there are no records. Send at least one.");
   const isForAll = request.acks === Acks.ALL || request.acks === Acks.UNSPECIFIED;
   const payload = (): readonly Uint8Array[] => [toBinary(ProduceRequestSchema, request)];
   const conditions = conditionsOf({ headers: context.requestHeader }, payload);
-  const spread = new Spread(bridge, topic, isForAll ? -1 : 1, conditions);
-  const records = request.records.map((each) => recordOf(each, bridge.host.node.broker.wall));
+  const spread = new Spread(session, topic, isForAll ? -1 : 1, conditions);
+  const records = request.records.map((each) => recordOf(each, session.gateway.wallMs()));
   const places = records.map(({ key }) =>
     spread.place({ key, partition: request.partition ?? null }),
   );
@@ -129,28 +137,28 @@ function timeOf(ms: number): Timestamp | undefined {
 }
 
 async function* consume(
-  bridge: Bridge,
+  session: Session,
   request: ConsumeRequest,
   context: HandlerContext,
 ): AsyncGenerator<ConsumeResponse> {
-  const topic = bridge.knownTopic(request.topic);
+  const topic = session.topic(request.topic);
   if (request.limit < 0n)
     throw new Problem("validation", "limit is below 0. Leave it out for no limit.");
   const { from, partition } = request;
-  const positions = await positionsFrom(bridge, topic, partition, from === "" ? "earliest" : from);
+  const positions = await positionsFrom(session, topic, partition, from === "" ? "earliest" : from);
   if (context.signal.aborted) return;
-  if (bridge.streams.size >= httpStreamsMax) throw busy();
-  const poll = new Poll(bridge, topic, positions, answerBytesMax, false);
+  if (session.gateway.streams.size >= httpStreamsMax) throw busy();
+  const poll = new Poll(session, topic, positions, answerBytesMax, false);
   // Answers without records find out whether the client is there.
-  const running = { end: () => poll.stop(), lastActive: null, giveUp: () => poll.stop() };
-  bridge.streams.add(running);
+  const running = { end: () => poll.stop(), lastActive: null, expire: () => poll.stop() };
+  session.gateway.streams.add(running);
   context.signal.addEventListener("abort", running.end);
-  context.values.get(patience)();
+  clientOf(context).disableTimeout();
   let next = "";
   let left = request.limit === 0n ? Number.POSITIVE_INFINITY : Number(request.limit);
   try {
     while (left > 0) {
-      if (partition === undefined) followTopic(bridge, topic, positions);
+      if (partition === undefined) poll.addNewPartitions();
       const response = create(ConsumeResponseSchema);
       const waitMs = request.untilEnd ? 0 : eventPingMs;
       const count = await poll.next(Math.min(left, httpRecordsMax), waitMs, (at, record) =>
@@ -164,7 +172,7 @@ async function* consume(
     }
   } finally {
     context.signal.removeEventListener("abort", running.end);
-    bridge.streams.delete(running);
+    session.gateway.streams.delete(running);
     poll.stop();
   }
 }
@@ -185,10 +193,10 @@ function viewOf(partition: number, record: StoredRecord) {
 }
 
 async function metadata(
-  bridge: Bridge,
+  session: Session,
   { topics }: GetMetadataRequest,
 ): Promise<GetMetadataResponse> {
-  const answer = await bridge.ask("Metadata", {
+  const answer = await session.request("Metadata", {
     topics: topics.length === 0 ? null : topics.map((name) => ({ topicId: noTopicId, name })),
     allowAutoTopicCreation: false,
     includeClusterAuthorizedOperations: false,

@@ -390,8 +390,6 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#step({ kind: "frame", from, bytes: new Uint8Array(frame) });
   }
 
-  idle(): void {}
-
   up(node: NodeId): void {
     const disk = this.#peers?.identityOf(node)?.disk;
     if (disk !== undefined) this.#step({ kind: "peer-up", node, member: memberId(disk) });

@@ -49,7 +49,7 @@ function joinRequest(call: JoinCall): JoinRequest {
     memberId: request.memberId,
     instanceId: request.groupInstanceId,
     clientId: call.clientId ?? "",
-    clientHost: `/${call.peer}`,
+    clientHost: `/${call.clientAddress}`,
     sessionTimeoutMs: request.sessionTimeoutMs,
     rebalanceTimeoutMs:
       version >= rebalanceTimeoutSince ? request.rebalanceTimeoutMs : request.sessionTimeoutMs,

@@ -125,8 +125,8 @@ export class LineStream {
 
   constructor(producing: Producing) {
     this.#producing = producing;
-    this.lastActive = producing.bridge.host.now();
-    this.#spread = new Spread(producing.bridge, producing.topic, producing.acks);
+    this.lastActive = producing.session.gateway.now();
+    this.#spread = new Spread(producing.session, producing.topic, producing.acks);
     this.#cutter = new LineCutter(
       (lines) => this.#take(lines),
       () => this.#tooLong(),
@@ -148,7 +148,7 @@ export class LineStream {
         const next = await this.#body?.read();
         if (next === undefined || next.done) break;
         const { value: chunk } = next;
-        this.lastActive = this.#producing.bridge.host.now();
+        this.lastActive = this.#producing.session.gateway.now();
         // Plain: `subarray` of a Buffer is slow, and so are its views.
         this.#cutter.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength));
         this.#group();
@@ -180,7 +180,7 @@ export class LineStream {
       if (group !== undefined) {
         await Promise.all(group.sent);
         this.#groups.shift();
-        this.lastActive = this.#producing.bridge.host.now();
+        this.lastActive = this.#producing.session.gateway.now();
         this.#linesInFlight -= group.lines.length;
         this.answered += group.lines.length;
         this.failed += group.outcomes.problems.size;
@@ -247,9 +247,9 @@ export class LineStream {
     const blank = isBlank(bytes, start, end);
     this.#count(blank);
     if (blank) return;
-    const { bridge, query } = this.#producing;
+    const { session, query } = this.#producing;
     try {
-      const { wall } = bridge.host.node.broker;
+      const wall = session.gateway.wallMs();
       const record = this.#reader.read(bytes, start, end, wall, 0, "the record");
       const partition = record.partition ?? query.partition ?? null;
       const place = this.#spread.place({ key: record.key, partition });
@@ -289,8 +289,8 @@ function isBlank(bytes: Uint8Array, start: number, end: number): boolean {
 }
 
 export function produceLines(producing: Producing): Response | Promise<Response> {
-  const { bridge, exchange } = producing;
-  if (bridge.streams.size >= httpStreamsMax) throw busy();
+  const { session, exchange } = producing;
+  if (session.gateway.streams.size >= httpStreamsMax) throw busy();
   exchange.patient();
   const stream = new LineStream(producing);
   let answers: ReadableStreamDefaultController | null = null;
@@ -299,7 +299,7 @@ export function produceLines(producing: Producing): Response | Promise<Response>
     get lastActive() {
       return stream.lastActive;
     },
-    giveUp: () => {
+    expire: () => {
       stream.end(
         new Problem("timed-out", "the client was silent for too long. Send the rest again."),
       );
@@ -307,8 +307,8 @@ export function produceLines(producing: Producing): Response | Promise<Response>
       answers?.error(new Error("the client was silent for too long"));
     },
   };
-  bridge.streams.add(running);
-  const over = (): boolean => bridge.streams.delete(running);
+  session.gateway.streams.add(running);
+  const over = (): boolean => session.gateway.streams.delete(running);
   void stream.read();
   const accepts = exchange.request.headers.get("accept") ?? "";
   if (!accepts.includes(linesMedia)) return summary(stream).finally(over);

@@ -2,7 +2,7 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import type { Topic } from "../../../core/metadata/metadata.ts";
-import type { Bridge } from "../../gateway/gateway.ts";
+import { type Session } from "../../gateway/session.ts";
 import { type Exchange, exactly } from "../routes.ts";
 import { partitionSchema } from "../routes/schemas.ts";
 import { Shape } from "../shape.ts";
@@ -25,7 +25,7 @@ export const produceQuery = new Shape(
 
 /** A request to produce, with what all kinds of it need. */
 export interface Producing {
-  readonly bridge: Bridge;
+  readonly session: Session;
   readonly topic: Topic;
   readonly query: Static<typeof produceQuery.schema>;
   readonly exchange: Exchange;

@@ -3,6 +3,7 @@
 // digit. Bytes that are no text go as base64 in `valueBase64` and `keyBase64`. Records as this API and
 // `pyralog export` write them are taken as they are.
 
+import { timeOf } from "../../gateway/positions.ts";
 import { type Static, type TSchema, Type } from "@sinclair/typebox";
 import { jsonDepthMax, jsonHeadersMax, jsonRecordsMax } from "../../../base/limits.ts";
 import type { NewRecord, RecordHeader } from "../../../wire/records.ts";
@@ -187,15 +188,3 @@ export function sentTime(time: Parsed["timestamp"], what: string): number | null
 }
 
 /** Years behind 9999 as well, which is how a time in the wrong unit is shown. */
-const rfc3339 = /^(\+\d{2})?\d{4}-\d{2}-\d{2}T\d{2}:\d{2}:\d{2}(\.\d+)?(Z|[+-]\d{2}:\d{2})$/i;
-
-/** Milliseconds since 1970 of an RFC 3339 time. */
-export function timeOf(text: string, what: string): number {
-  const ms = rfc3339.test(text) ? Date.parse(text) : Number.NaN;
-  if (ms >= 0) return ms;
-  throw new Problem(
-    "validation",
-    `${what}: "${text}" is no time since 1970. Write it as 2026-01-02T03:04:05.678Z.`,
-    { pointer: "/timestamp" },
-  );
-}

@@ -6,18 +6,18 @@ import { assert } from "../../../base/assert.ts";
 import { type PartitionIndex, partitionIndex } from "../../../base/ids.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import { JsonRecords, JsonTexts, placeOther } from "../../../storage/storage.ts";
-import { type Reading, slowBody } from "../body.ts";
-import type { Bridge, Produced } from "../../gateway/gateway.ts";
+import { type Reading, slowBody } from "../../gateway/bodies.ts";
+import { type Session, type Produced } from "../../gateway/session.ts";
 import { type Exchange, jsonText } from "../routes.ts";
 import { isoTime } from "../routes/schemas.ts";
-import { batchBytesWanted, problemOfProduced } from "../../gateway/record_batcher.ts";
+import { batchBytesWanted } from "../../gateway/record_batcher.ts";
 
 /** Answers a body that is no plain record. */
 type Read = (exchange: Exchange, topic: Topic, body: Uint8Array<ArrayBuffer>) => Promise<Response>;
 
 /** One request, from its body to its answer. */
 class Single implements Reading {
-  readonly #bridge: Bridge;
+  readonly #session: Session;
   readonly exchange: Exchange;
   readonly topic: Topic;
   readonly since: number;
@@ -29,18 +29,18 @@ class Single implements Reading {
   settled = false;
 
   constructor(
-    bridge: Bridge,
+    session: Session,
     exchange: Exchange,
     topic: Topic,
     bytes: number,
     resolve: (response: Response | Promise<Response>) => void,
     reject: (problem: unknown) => void,
   ) {
-    this.#bridge = bridge;
+    this.#session = session;
     this.exchange = exchange;
     this.topic = topic;
     this.#bytes = bytes;
-    this.since = bridge.host.now();
+    this.since = session.gateway.now();
     this.resolve = resolve;
     this.reject = reject;
   }
@@ -56,7 +56,7 @@ class Single implements Reading {
 
   settle(): void {
     this.settled = true;
-    this.#bridge.bodies.release(this.#bytes);
+    this.#session.gateway.bodies.release(this.#bytes);
     this.#bytes = 0;
   }
 }
@@ -68,7 +68,7 @@ class Turn {
 }
 
 export class Singles {
-  readonly #bridge: Bridge;
+  readonly #session: Session;
   readonly #read: Read;
   /** Requests that began in this turn: most bodies come within it, and need no watch. */
   #begun: Single[] = [];
@@ -78,16 +78,16 @@ export class Singles {
   #spare: Turn | null = null;
   #records: JsonRecords | null = null;
 
-  constructor(bridge: Bridge, read: Read) {
-    this.#bridge = bridge;
+  constructor(session: Session, read: Read) {
+    this.#session = session;
     this.#read = read;
   }
 
   /** `bytes`: what the client says that the body has. */
   take(exchange: Exchange, topic: Topic, bytes: number): Promise<Response> {
-    this.#bridge.bodies.reserve(bytes);
+    this.#session.gateway.bodies.reserve(bytes);
     return new Promise((resolve, reject) => {
-      const single = new Single(this.#bridge, exchange, topic, bytes, resolve, reject);
+      const single = new Single(this.#session, exchange, topic, bytes, resolve, reject);
       if (this.#begun.length === 0) setImmediate(() => this.#watch());
       this.#begun.push(single);
       exchange.request.arrayBuffer().then(
@@ -98,14 +98,15 @@ export class Singles {
   }
 
   #watch(): void {
-    for (const single of this.#begun) if (!single.settled) this.#bridge.bodies.await(single);
+    for (const single of this.#begun)
+      if (!single.settled) this.#session.gateway.bodies.await(single);
     this.#begun = [];
   }
 
   #came(single: Single, body: ArrayBuffer): void {
     if (single.settled) return;
     single.settle();
-    this.#bridge.bodies.arrived(single);
+    this.#session.gateway.bodies.arrived(single);
     const { name } = single.topic;
     let turn = this.#turns.get(name);
     if (turn !== undefined && !turn.texts.fits(body.byteLength)) {
@@ -130,7 +131,7 @@ export class Singles {
     this.#turns.delete(name);
     const { singles } = turn;
     try {
-      this.#store(this.#bridge.knownTopic(name), turn);
+      this.#store(this.#session.topic(name), turn);
     } catch (problem) {
       for (const { reject } of singles) reject(problem);
     }
@@ -140,13 +141,13 @@ export class Singles {
   }
 
   #store(topic: Topic, { singles, texts }: Turn): void {
-    const { wall } = this.#bridge.host.node.broker;
+    const wall = this.#session.gateway.wallMs();
     const records = (this.#records ??= new JsonRecords());
     records.takeTexts(texts, {
       timestamp: wall,
       partitions: topic.slots.length,
       partition: null,
-      partitionKeyless: this.#bridge.turn() % topic.slots.length,
+      partitionKeyless: this.#session.gateway.nextRoundRobin() % topic.slots.length,
       batchBytesMax: Math.min(batchBytesWanted, topic.maxMessageBytes),
     });
     assert(records.texts === singles.length, "all that fitted is taken");
@@ -161,8 +162,8 @@ export class Singles {
     for (let i = 0; i < members.length; i += 1) {
       const at = partitionIndex(records.partitionOf(i));
       const each = members[i] ?? [];
-      this.#bridge.produce(topic.id, at, records.bytesOf(i), -1).then(
-        (produced) => this.#answer(topic, each, at, produced, wall),
+      this.#session.produce(topic, at, records.bytesOf(i), -1).then(
+        (produced) => this.#answer(each, at, produced, wall),
         (problem: unknown) => {
           for (const { reject } of each) reject(problem);
         },
@@ -170,18 +171,7 @@ export class Singles {
     }
   }
 
-  #answer(
-    topic: Topic,
-    singles: readonly Single[],
-    at: PartitionIndex,
-    produced: Produced,
-    wall: number,
-  ): void {
-    const problem = problemOfProduced(this.#bridge, topic, produced);
-    if (problem !== null) {
-      for (const { reject } of singles) reject(problem);
-      return;
-    }
+  #answer(singles: readonly Single[], at: PartitionIndex, produced: Produced, wall: number): void {
     const { baseOffset, logAppendTimeMs } = produced;
     const time = isoTime(logAppendTimeMs >= 0 ? logAppendTimeMs : wall) ?? "";
     const before = `{"offsets":[{"partition":${at},"offset":`;

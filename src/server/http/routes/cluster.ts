@@ -1,11 +1,10 @@
 // The cluster and its nodes over HTTP.
 
 import { type Static, Type } from "@sinclair/typebox";
-import { nodesetOf } from "../../../base/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, nodeId } from "../../../base/ids.ts";
 import type { DescribeClusterResponse } from "../../../../proto/kafka/60_describe_cluster.ts";
-import type { Bridge } from "../../gateway/gateway.ts";
+import { type Session } from "../../gateway/session.ts";
 import { Problem, problemOf } from "../../gateway/problems.ts";
 import { exactly, json, noQuery, numberParam, param, type Route, route } from "../routes.ts";
 import { nodeSchema } from "./schemas.ts";
@@ -54,52 +53,43 @@ const clusterSchema = Type.Object({
   metadataIndex: Type.Integer({ description: "Position in the metadata log." }),
 });
 
-export function describeCluster(bridge: Bridge): Promise<DescribeClusterResponse> {
-  return bridge.ask("DescribeCluster", {
+export function describeCluster(session: Session): Promise<DescribeClusterResponse> {
+  return session.request("DescribeCluster", {
     includeClusterAuthorizedOperations: false,
     endpointType: brokers,
     includeFencedBrokers: true,
   });
 }
 
-async function nodeRows(bridge: Bridge): Promise<readonly Static<typeof nodeRow>[]> {
-  const { brokers } = await describeCluster(bridge);
-  const { image } = bridge.host.node.broker;
-  const leads = new Map<number, number>();
-  const holds = new Map<number, number>();
-  const widths = new Map<number, number>();
-  const add = (to: Map<number, number>, node: number, count: number) =>
-    to.set(node, (to.get(node) ?? 0) + count);
-  for (const { leader, placement, count } of image.homeKinds()) {
-    add(leads, leader, count);
-    for (const node of nodesetOf(placement.table)) {
-      add(holds, node, count);
-      widths.set(node, Math.max(widths.get(node) ?? 0, placement.table.width));
-    }
-  }
+async function nodeRows(session: Session): Promise<readonly Static<typeof nodeRow>[]> {
+  const { brokers } = await describeCluster(session);
+  const { nodes } = await session.request("DescribeNodes", {});
   const rows = brokers.map(async ({ brokerId: node, host, port, rack, isFenced: fenced }) => {
-    const { state = "fenced", isLimbo = false } = image.nodeOf(nodeId(node)) ?? {};
+    const status = nodes.get(nodeId(node));
+    const { state = "fenced", isLimbo = false } = status ?? {};
     const counts = {
-      leads: leads.get(node) ?? 0,
-      holds: holds.get(node) ?? 0,
-      replicas: widths.get(node) ?? 0,
+      leads: status?.leaderCount ?? 0,
+      holds: status?.assignedCount ?? 0,
+      replicas: status?.replicationFactorMax ?? 0,
     };
-    const copies = image.slotsOn(nodeId(node)).length;
-    const copiesBytes = state === "draining" ? await bytesOn(bridge, nodeId(node)) : null;
+    const copies = status?.replicaCount ?? 0;
+    const copiesBytes = state === "draining" ? await bytesOn(session, nodeId(node)) : null;
     const standing = { fenced, state, whole: !isLimbo };
     return { node, host, port, rack, ...standing, ...counts, copies, copiesBytes };
   });
   return (await Promise.all(rows)).sort((a, b) => a.node - b.node);
 }
 
-async function bytesOn(bridge: Bridge, node: NodeId): Promise<number | null> {
-  const answer = await bridge.askNode(node, "DescribeLogDirs", { topics: null }).catch(() => null);
+async function bytesOn(session: Session, node: NodeId): Promise<number | null> {
+  const answer = await session
+    .requestAt(node, "DescribeLogDirs", { topics: null })
+    .catch(() => null);
   const partitions = answer?.results.flatMap(({ topics }) => topics.flatMap((of) => of.partitions));
   return partitions?.reduce((sum, { partitionSize }) => sum + partitionSize, 0) ?? null;
 }
 
 /** Gives away what the node has, or takes that back. */
-function drainRoute(bridge: Bridge, kind: "drain" | "undrain"): Route {
+function drainRoute(session: Session, kind: "drain" | "undrain"): Route {
   return route(
     "POST",
     `/v1/nodes/:node/${kind}`,
@@ -115,10 +105,10 @@ function drainRoute(bridge: Bridge, kind: "drain" | "undrain"): Route {
     async (exchange) => {
       const node = numberParam(exchange, "node");
       if (node > nodeIdMax) throw unknownNode(node);
-      const { verdict } = await bridge.command({ kind, node: nodeId(node) });
+      const verdict = await session.request("AlterNode", { kind, node: nodeId(node) });
       if (verdict.code === ErrorCode.BROKER_ID_NOT_REGISTERED) throw unknownNode(node);
       if (verdict.code !== ErrorCode.NONE) throw problemOf(verdict.code, verdict.message ?? "");
-      return json(await nodeOf(bridge, String(node)));
+      return json(await nodeOf(session, String(node)));
     },
   );
 }
@@ -132,7 +122,7 @@ const forgetQuery = new Shape(
 );
 
 /** Forgets a node that does not come back. */
-function forgetRoute(bridge: Bridge): Route {
+function forgetRoute(session: Session): Route {
   return route(
     "DELETE",
     "/v1/nodes/:node",
@@ -148,7 +138,11 @@ function forgetRoute(bridge: Bridge): Route {
       const node = numberParam(exchange, "node");
       if (node > nodeIdMax) throw unknownNode(node);
       const force = exchange.query.force === true;
-      const { verdict } = await bridge.command({ kind: "unregister", node: nodeId(node), force });
+      const verdict = await session.request("AlterNode", {
+        kind: "unregister",
+        node: nodeId(node),
+        force,
+      });
       if (verdict.code === ErrorCode.BROKER_ID_NOT_REGISTERED) throw unknownNode(node);
       if (verdict.code !== ErrorCode.NONE) throw problemOf(verdict.code, verdict.message ?? "");
       return new Response(null, { status: 204 });
@@ -160,13 +154,13 @@ function unknownNode(asked: string | number): Problem {
   return new Problem("not-found", `there is no node ${asked}. GET /v1/nodes lists them.`);
 }
 
-async function nodeOf(bridge: Bridge, asked: string): Promise<Static<typeof nodeRow>> {
-  const found = (await nodeRows(bridge)).find(({ node }) => String(node) === asked);
+async function nodeOf(session: Session, asked: string): Promise<Static<typeof nodeRow>> {
+  const found = (await nodeRows(session)).find(({ node }) => String(node) === asked);
   if (found !== undefined) return found;
   throw unknownNode(asked);
 }
 
-export function clusterRoutes(bridge: Bridge): readonly Route[] {
+export function clusterRoutes(session: Session): readonly Route[] {
   return [
     route(
       "GET",
@@ -180,16 +174,16 @@ export function clusterRoutes(bridge: Bridge): readonly Route[] {
         },
       },
       async () => {
-        const cluster = await describeCluster(bridge);
-        const { image, settings } = bridge.host.node.broker;
+        const cluster = await describeCluster(session);
+        const image = await session.request("DescribeNodes", {});
         return json({
           clusterId: cluster.clusterId,
-          version: settings.version,
+          version: session.gateway.version,
           controller: cluster.controllerId < 0 ? null : cluster.controllerId,
           nodes: cluster.brokers.length,
           topics: image.topicCount,
           partitions: image.partitionCount,
-          metadataIndex: image.index,
+          metadataIndex: image.metadataIndex,
         });
       },
     ),
@@ -207,7 +201,7 @@ export function clusterRoutes(bridge: Bridge): readonly Route[] {
           },
         },
       },
-      async () => json({ items: await nodeRows(bridge) }),
+      async () => json({ items: await nodeRows(session) }),
     ),
     route(
       "GET",
@@ -219,10 +213,10 @@ export function clusterRoutes(bridge: Bridge): readonly Route[] {
         answers: { 200: { description: "The node.", content: { "application/json": nodeRow } } },
         problems: [404],
       },
-      async (exchange) => json(await nodeOf(bridge, param(exchange, "node"))),
+      async (exchange) => json(await nodeOf(session, param(exchange, "node"))),
     ),
-    drainRoute(bridge, "drain"),
-    drainRoute(bridge, "undrain"),
-    forgetRoute(bridge),
+    drainRoute(session, "drain"),
+    drainRoute(session, "undrain"),
+    forgetRoute(session),
   ];
 }

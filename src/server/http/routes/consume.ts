@@ -5,11 +5,11 @@ import type { PartitionIndex } from "../../../base/ids.ts";
 import { batchBytesMax, httpRecordsMax, httpWaitMsMax } from "../../../base/limits.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import type { StoredRecord } from "../../../wire/records.ts";
-import type { Bridge } from "../../gateway/gateway.ts";
+import { type Session, partitionOf } from "../../gateway/session.ts";
 import { copiesRoute } from "./placement.ts";
 import { streamEvents } from "./events.ts";
 import { Poll, textOfPositions } from "../../gateway/poll.ts";
-import { partitionsOf, positionsFrom } from "../../gateway/positions.ts";
+import { endsOf, partitionsOf, positionsFrom } from "../../gateway/positions.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { linesMedia } from "../ingest/produce_target.ts";
 import { packedMedia, packedMediaToo, packPage } from "../msgpack.ts";
@@ -17,7 +17,6 @@ import { type Formats, formatSchema, viewOf, viewSchema } from "../record_view.t
 import { type Exchange, exactly, numberParam, param, type Route, route } from "../routes.ts";
 import { partitionSchema } from "./schemas.ts";
 import { Shape } from "../shape.ts";
-import { endsOf } from "./topics.ts";
 
 const tag = "Records";
 const eventsMedia = "text/event-stream";
@@ -67,7 +66,7 @@ const pageSchema = Type.Object({
   next: Type.String({ description: "Where to go on: `from` of the next request." }),
 });
 
-export function consumeRoutes(bridge: Bridge): readonly Route[] {
+export function consumeRoutes(session: Session): readonly Route[] {
   return [
     route(
       "GET",
@@ -94,12 +93,12 @@ export function consumeRoutes(bridge: Bridge): readonly Route[] {
         problems: [404, 406, 416],
       },
       async (exchange) => {
-        const topic = bridge.knownTopic(param(exchange, "topic"));
+        const topic = session.topic(param(exchange, "topic"));
         const media = acceptable(exchange.request, [
           ...["application/json", linesMedia, eventsMedia, packedMedia, packedMediaToo, bytesMedia],
         ]);
-        if (media === eventsMedia) return events(bridge, topic, exchange);
-        return page(bridge, topic, exchange, media);
+        if (media === eventsMedia) return events(session, topic, exchange);
+        return page(session, topic, exchange, media);
       },
     ),
     route(
@@ -114,9 +113,9 @@ export function consumeRoutes(bridge: Bridge): readonly Route[] {
         problems: [404],
       },
       async (exchange) => {
-        const topic = bridge.knownTopic(param(exchange, "topic"));
-        const partitions = partitionsOf(bridge, topic, exchange.query.partition);
-        const ends = await endsOf(bridge, topic);
+        const topic = session.topic(param(exchange, "topic"));
+        const partitions = partitionsOf(topic, exchange.query.partition);
+        const ends = await endsOf(session, topic);
         const shown = partitions.map((at) => `${at}:${ends[at]?.start}-${ends[at]?.end}`);
         return new Response(null, { headers: { "pyralog-offsets": shown.join(",") } });
       },
@@ -137,9 +136,9 @@ export function consumeRoutes(bridge: Bridge): readonly Route[] {
         },
         problems: [404, 406],
       },
-      (exchange) => single(bridge, exchange),
+      (exchange) => single(session, exchange),
     ),
-    copiesRoute(bridge),
+    copiesRoute(session),
   ];
 }
 
@@ -169,15 +168,15 @@ function waitMsOf(text: string | undefined): number {
 }
 
 async function page(
-  bridge: Bridge,
+  session: Session,
   topic: Topic,
   exchange: Exchange<Query>,
   media: string,
 ): Promise<Response> {
   const { query, request } = exchange;
-  const positions = await positionsFrom(bridge, topic, query.partition, query.from ?? "earliest");
+  const positions = await positionsFrom(session, topic, query.partition, query.from ?? "earliest");
   const { limit = limitDefault, maxBytes = pageBytesDefault, clamp = false } = query;
-  const poll = new Poll(bridge, topic, positions, maxBytes, clamp);
+  const poll = new Poll(session, topic, positions, maxBytes, clamp);
   const found: (readonly [PartitionIndex, StoredRecord])[] = [];
   const stop = (): void => poll.stop();
   request.signal.addEventListener("abort", stop);
@@ -212,24 +211,28 @@ function joined(
   );
 }
 
-async function events(bridge: Bridge, topic: Topic, exchange: Exchange<Query>): Promise<Response> {
+async function events(
+  session: Session,
+  topic: Topic,
+  exchange: Exchange<Query>,
+): Promise<Response> {
   const { query, request } = exchange;
   const last = request.headers.get("last-event-id") ?? "";
   const from = last === "" ? (query.from ?? "latest") : last;
-  const positions = await positionsFrom(bridge, topic, query.partition, from);
+  const positions = await positionsFrom(session, topic, query.partition, from);
   const { maxBytes = pageBytesDefault, clamp = false } = query;
   exchange.patient();
   const whole = query.partition === undefined;
-  return streamEvents(bridge, topic, { positions, maxBytes, clamp, whole, formats: query });
+  return streamEvents(session, topic, { positions, maxBytes, clamp, whole, formats: query });
 }
 
-async function single(bridge: Bridge, exchange: Exchange<Formats>): Promise<Response> {
-  const topic = bridge.knownTopic(param(exchange, "topic"));
-  const partition = bridge.knownPartition(topic, numberParam(exchange, "partition"));
+async function single(session: Session, exchange: Exchange<Formats>): Promise<Response> {
+  const topic = session.topic(param(exchange, "topic"));
+  const partition = partitionOf(topic, numberParam(exchange, "partition"));
   const at = numberParam(exchange, "offset");
   const media = acceptable(exchange.request, ["application/json", bytesMedia]);
   let found: StoredRecord | null = null;
-  const poll = new Poll(bridge, topic, new Map([[partition, at]]), 1, true);
+  const poll = new Poll(session, topic, new Map([[partition, at]]), 1, true);
   try {
     await poll.next(1, 0, (_partition, record) => {
       found = record;

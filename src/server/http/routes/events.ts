@@ -1,10 +1,9 @@
 // Records as server-sent events (WHATWG HTML 9.2). Each event's id is the position behind it in all
 // partitions, so that a client that comes back with its last id loses nothing and sees nothing twice.
 
-import { partitionIndex } from "../../../base/ids.ts";
 import { eventPingMs, httpRecordsMax, httpStreamsMax } from "../../../base/limits.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
-import type { Bridge } from "../../gateway/gateway.ts";
+import { type Session } from "../../gateway/session.ts";
 import { Poll, type Positions, textOfPositions } from "../../gateway/poll.ts";
 import { busy, Problem } from "../../gateway/problems.ts";
 import { type Formats, viewOf } from "../record_view.ts";
@@ -20,15 +19,15 @@ interface Asked {
 
 const encoder = new TextEncoder();
 
-export function streamEvents(bridge: Bridge, topic: Topic, asked: Asked): Response {
-  if (bridge.streams.size >= httpStreamsMax) throw busy();
+export function streamEvents(session: Session, topic: Topic, asked: Asked): Response {
+  if (session.gateway.streams.size >= httpStreamsMax) throw busy();
   const { positions } = asked;
-  const poll = new Poll(bridge, topic, positions, asked.maxBytes, asked.clamp);
+  const poll = new Poll(session, topic, positions, asked.maxBytes, asked.clamp);
   // Pings find out whether the client is there.
-  const running = { end: () => poll.stop(), lastActive: null, giveUp: () => poll.stop() };
-  bridge.streams.add(running);
+  const running = { end: () => poll.stop(), lastActive: null, expire: () => poll.stop() };
+  session.gateway.streams.add(running);
   const over = (): void => {
-    bridge.streams.delete(running);
+    session.gateway.streams.delete(running);
     poll.stop();
   };
   // The position is told before anything comes, so that a client that saw no record yet can come back.
@@ -41,7 +40,7 @@ export function streamEvents(bridge: Bridge, topic: Topic, asked: Asked): Respon
         return say(`event: position\nid: ${textOfPositions(positions)}\ndata: {}\n\n`);
       }
       try {
-        if (asked.whole) followTopic(bridge, topic, positions);
+        if (asked.whole) poll.addNewPartitions();
         const text = await events(poll, asked.formats);
         say(text === "" ? "event: ping\ndata: {}\n\n" : text);
       } catch (error) {
@@ -58,13 +57,6 @@ export function streamEvents(bridge: Bridge, topic: Topic, asked: Asked): Respon
   return new Response(body, {
     headers: { "content-type": "text/event-stream", "cache-control": "no-store" },
   });
-}
-
-/** Partitions that came since are read from their beginning. */
-export function followTopic(bridge: Bridge, topic: Topic, positions: Positions): void {
-  const now = bridge.topic(topic.name);
-  if (now === undefined || now.id !== topic.id) return;
-  for (let i = positions.size; i < now.slots.length; i += 1) positions.set(partitionIndex(i), 0);
 }
 
 async function events(poll: Poll, formats: Formats): Promise<string> {

@@ -8,12 +8,12 @@ import type { Topic } from "../../../core/metadata/metadata.ts";
 import type { OffsetFetchResponse } from "../../../../proto/kafka/09_offset_fetch.ts";
 import { assignmentOf } from "../../../wire/assignment.ts";
 import { jsonBody } from "../body.ts";
-import type { Bridge } from "../../gateway/gateway.ts";
+import { type Session, partitionOf } from "../../gateway/session.ts";
 import { Problem, problemOf } from "../../gateway/problems.ts";
 import { exactly, json, noQuery, param, type Route, route } from "../routes.ts";
 import { offsetSchema, paged, pageOf, pageQuery, partitionSchema } from "./schemas.ts";
 import { Shape } from "../shape.ts";
-import { latest, offsetsAt } from "./topics.ts";
+import { latest, offsetsAt } from "../../gateway/positions.ts";
 
 const tag = "Groups";
 
@@ -84,25 +84,25 @@ const passing: ReadonlySet<number> = new Set([
  * Makes the topic of all groups where nobody has used one yet: before, no node coordinates any. Waits
  * for the coordinator, which may have to read its log first.
  */
-async function findCoordinator(bridge: Bridge, group: string): Promise<void> {
+async function findCoordinator(session: Session, group: string): Promise<void> {
   const deadline = performance.now() + coordinatorMsMax;
   for (;;) {
-    const code = await coordinatorCode(bridge, group);
+    const code = await coordinatorCode(session, group);
     if (!passing.has(code) || performance.now() >= deadline) return check(code, group);
     await Bun.sleep(coordinatorPauseMs);
   }
 }
 
 /** 0 when there is one that answers. */
-async function coordinatorCode(bridge: Bridge, group: string): Promise<number> {
-  const { coordinators } = await bridge.ask("FindCoordinator", {
+async function coordinatorCode(session: Session, group: string): Promise<number> {
+  const { coordinators } = await session.request("FindCoordinator", {
     key: "",
     keyType: 0,
     coordinatorKeys: [group],
   });
   const code = coordinators[0]?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR;
   if (code !== ErrorCode.NONE) return code;
-  const { groups } = await bridge.ask("DescribeGroups", {
+  const { groups } = await session.request("DescribeGroups", {
     groups: [group],
     includeAuthorizedOperations: false,
   });
@@ -110,9 +110,9 @@ async function coordinatorCode(bridge: Bridge, group: string): Promise<number> {
   return described === ErrorCode.GROUP_ID_NOT_FOUND ? ErrorCode.NONE : described;
 }
 
-async function describe(bridge: Bridge, group: string): Promise<Static<typeof describedGroup>> {
-  await findCoordinator(bridge, group);
-  const { groups } = await bridge.ask("DescribeGroups", {
+async function describe(session: Session, group: string): Promise<Static<typeof describedGroup>> {
+  await findCoordinator(session, group);
+  const { groups } = await session.request("DescribeGroups", {
     groups: [group],
     includeAuthorizedOperations: false,
   });
@@ -136,8 +136,8 @@ async function describe(bridge: Bridge, group: string): Promise<Static<typeof de
 
 type Committed = OffsetFetchResponse["groups"][number]["topics"];
 
-async function committedOf(bridge: Bridge, group: string): Promise<Committed> {
-  const { groups } = await bridge.ask("OffsetFetch", {
+async function committedOf(session: Session, group: string): Promise<Committed> {
+  const { groups } = await session.request("OffsetFetch", {
     groupId: "",
     topics: [],
     groups: [{ groupId: group, memberId: null, memberEpoch: none, topics: null }],
@@ -151,11 +151,11 @@ type Place = Static<typeof placeSchema>;
 
 /** What is committed, and what members have: `assigned`. Topics that are gone are left out. */
 async function lagOf(
-  bridge: Bridge,
+  session: Session,
   group: string,
   assigned: readonly Place[],
 ): Promise<Static<typeof lagSchema>> {
-  const { image } = bridge.host.node.broker;
+  const topics = new Map((await session.request("ListTopics", {})).map((each) => [each.id, each]));
   const offsets = new Map<Topic, Map<number, number | null>>();
   const offsetsOf = (topic: Topic): Map<number, number | null> => {
     const known = offsets.get(topic) ?? new Map<number, number | null>();
@@ -163,11 +163,11 @@ async function lagOf(
     return known;
   };
   for (const each of assigned) {
-    const topic = image.topicByName(each.topic);
+    const topic = session.findTopic(each.topic);
     if (topic !== undefined) offsetsOf(topic).set(each.partition, null);
   }
-  for (const { topicId, partitions } of await committedOf(bridge, group)) {
-    const topic = image.topicById(topicId);
+  for (const { topicId, partitions } of await committedOf(session, group)) {
+    const topic = topics.get(topicId);
     if (topic === undefined) continue;
     for (const { partitionIndex: partition, committedOffset, errorCode } of partitions)
       if (errorCode === ErrorCode.NONE && committedOffset >= 0)
@@ -175,7 +175,7 @@ async function lagOf(
   }
   const items: Lag[] = [];
   for (const [topic, known] of offsets) {
-    const ends = await offsetsAt(bridge, topic, latest);
+    const ends = await offsetsAt(session, topic, latest);
     for (const [partition, committed] of [...known].sort(([a], [b]) => a - b)) {
       const end = ends[partition];
       if (end === undefined) continue;
@@ -202,14 +202,13 @@ function totalOf(items: readonly Lag[]): number | null {
 }
 
 async function commit(
-  bridge: Bridge,
+  session: Session,
   group: string,
   offsets: Static<typeof seek.schema>["offsets"],
 ): Promise<void> {
   const byTopic = Map.groupBy(offsets, ({ topic }) => topic);
-  for (const { topic, partition } of offsets)
-    bridge.knownPartition(bridge.knownTopic(topic), partition);
-  const { topics } = await bridge.ask("OffsetCommit", {
+  for (const { topic, partition } of offsets) partitionOf(session.topic(topic), partition);
+  const { topics } = await session.request("OffsetCommit", {
     groupId: group,
     generationIdOrMemberEpoch: none,
     memberId: "",
@@ -217,7 +216,7 @@ async function commit(
     retentionTimeMs: -1,
     topics: [...byTopic].map(([name, each]) => ({
       name,
-      topicId: bridge.topic(name)?.id ?? noTopicId,
+      topicId: session.findTopic(name)?.id ?? noTopicId,
       partitions: each.map((one) => ({
         partitionIndex: partitionIndex(one.partition),
         committedOffset: offset(one.offset),
@@ -242,7 +241,7 @@ const answers = (schema: typeof lagSchema | typeof describedGroup, description: 
   200: { description, content: { "application/json": schema } },
 });
 
-export function groupRoutes(bridge: Bridge): readonly Route[] {
+export function groupRoutes(session: Session): readonly Route[] {
   return [
     route(
       "GET",
@@ -259,11 +258,9 @@ export function groupRoutes(bridge: Bridge): readonly Route[] {
         },
       },
       async ({ query }) => {
-        const answer = await bridge.ask("ListGroups", { statesFilter: [], typesFilter: [] });
-        const isWhole = bridge.host.node.broker.groups.leaderless === 0;
-        const code = isWhole ? answer.errorCode : ErrorCode.COORDINATOR_NOT_AVAILABLE;
+        const answer = await session.request("ListGroups", { statesFilter: [], typesFilter: [] });
         check(
-          code,
+          answer.errorCode,
           "",
           "the coordinators of some groups do not answer, and the list would lack them",
         );
@@ -286,7 +283,7 @@ export function groupRoutes(bridge: Bridge): readonly Route[] {
         answers: answers(describedGroup, "The group."),
         problems: [404],
       },
-      async (exchange) => json(await describe(bridge, param(exchange, "group"))),
+      async (exchange) => json(await describe(session, param(exchange, "group"))),
     ),
     route(
       "GET",
@@ -299,9 +296,9 @@ export function groupRoutes(bridge: Bridge): readonly Route[] {
         problems: [404],
       },
       async (exchange) => {
-        const { group, members } = await describe(bridge, param(exchange, "group"));
+        const { group, members } = await describe(session, param(exchange, "group"));
         const assigned = members.flatMap((member) => member.assigned);
-        return json(await lagOf(bridge, group, assigned));
+        return json(await lagOf(session, group, assigned));
       },
     ),
     route(
@@ -317,10 +314,13 @@ export function groupRoutes(bridge: Bridge): readonly Route[] {
       },
       async (exchange) => {
         const group = param(exchange, "group");
-        const { offsets } = seek.read(await jsonBody(bridge.bodies, exchange.request), "the body");
-        await findCoordinator(bridge, group);
-        await commit(bridge, group, offsets);
-        return json(await lagOf(bridge, group, []));
+        const { offsets } = seek.read(
+          await jsonBody(session.gateway.bodies, exchange.request),
+          "the body",
+        );
+        await findCoordinator(session, group);
+        await commit(session, group, offsets);
+        return json(await lagOf(session, group, []));
       },
     ),
     route(
@@ -335,8 +335,8 @@ export function groupRoutes(bridge: Bridge): readonly Route[] {
       },
       async (exchange) => {
         const group = param(exchange, "group");
-        await findCoordinator(bridge, group);
-        const { results } = await bridge.ask("DeleteGroups", { groupsNames: [group] });
+        await findCoordinator(session, group);
+        const { results } = await session.request("DeleteGroups", { groupsNames: [group] });
         const { errorCode = ErrorCode.UNKNOWN_SERVER_ERROR, errorMessage = null } =
           results[0] ?? {};
         check(errorCode, group, errorMessage);

@@ -3,11 +3,10 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { memberAt, rowOf, rowsOf } from "../../../base/copyset.ts";
-import { ownerOf } from "../../../base/epochs.ts";
-import type { PartitionIndex, Slot } from "../../../base/ids.ts";
+import type { PartitionIndex } from "../../../base/ids.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import { batchBaseOffset, batchHeaderBytes, batchLastOffsetDelta } from "../../../wire/batch.ts";
-import type { Bridge } from "../../gateway/gateway.ts";
+import { type Session, partitionOf } from "../../gateway/session.ts";
 import { Poll } from "../../gateway/poll.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { type Exchange, json, noQuery, numberParam, param, type Route, route } from "../routes.ts";
@@ -28,7 +27,7 @@ const copiesSchema = Type.Object({
   rows: Type.Integer({ description: "In the copyset table." }),
 });
 
-export function copiesRoute(bridge: Bridge): Route {
+export function copiesRoute(session: Session): Route {
   return route(
     "GET",
     "/v1/topics/:topic/partitions/:partition/records/:offset/copies",
@@ -41,19 +40,24 @@ export function copiesRoute(bridge: Bridge): Route {
       },
       problems: [404],
     },
-    async (exchange) => json(await copiesOf(bridge, exchange)),
+    async (exchange) => json(await copiesOf(session, exchange)),
   );
 }
 
-async function copiesOf(bridge: Bridge, exchange: Exchange): Promise<Static<typeof copiesSchema>> {
-  const topic = bridge.knownTopic(param(exchange, "topic"));
-  const partition = bridge.knownPartition(topic, numberParam(exchange, "partition"));
+async function copiesOf(
+  session: Session,
+  exchange: Exchange,
+): Promise<Static<typeof copiesSchema>> {
+  const topic = session.topic(param(exchange, "topic"));
+  const partition = partitionOf(topic, numberParam(exchange, "partition"));
   const asked = numberParam(exchange, "offset");
-  const { firstOffset, lastOffset } = await batchAt(bridge, topic, partition, asked);
-  const { image } = bridge.host.node.broker;
-  const slot = topic.slots[partition] as Slot; // proof: the partition is known
-  const epoch = ownerOf(image.epochsOf(slot), firstOffset);
-  if (epoch === undefined) throw missing(topic, partition, asked);
+  const { firstOffset, lastOffset } = await batchAt(session, topic, partition, asked);
+  const epoch = await session.request("DescribeEpoch", {
+    topicId: topic.id,
+    partition,
+    offset: firstOffset,
+  });
+  if (epoch === null) throw missing(topic, partition, asked);
   const { placement } = epoch;
   const { table, writeQuorum } = placement;
   const row = rowOf(placement, firstOffset);
@@ -74,12 +78,12 @@ async function copiesOf(bridge: Bridge, exchange: Exchange): Promise<Static<type
 }
 
 async function batchAt(
-  bridge: Bridge,
+  session: Session,
   topic: Topic,
   partition: PartitionIndex,
   at: number,
 ): Promise<{ readonly firstOffset: number; readonly lastOffset: number }> {
-  const poll = new Poll(bridge, topic, new Map([[partition, at]]), 1, true);
+  const poll = new Poll(session, topic, new Map([[partition, at]]), 1, true);
   try {
     const batch = await poll.batch();
     if (batch.byteLength < batchHeaderBytes) throw missing(topic, partition, at);

@@ -1,12 +1,18 @@
 // Produce over HTTP. The media type says what the body is: JSON or MessagePack with one record or many,
 // NDJSON with a record per line, bytes that are one value, or a record batch as Kafka stores it.
 
+import { timeOf } from "../../gateway/positions.ts";
 import { Type } from "@sinclair/typebox";
 import { jsonBytesMax, jsonDepthMax, singleBytesMax } from "../../../base/limits.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import { mediaTypeOf, parseJson, tooDeep, withBody, wrongMediaType } from "../body.ts";
-import type { Bridge } from "../../gateway/gateway.ts";
-import { conditionsOf, expectedHeader, keyHeader, refuseConditions } from "../ingest/conditions.ts";
+import { type Session, partitionOf } from "../../gateway/session.ts";
+import {
+  conditionsOf,
+  expectedHeader,
+  keyHeader,
+  refuseConditions,
+} from "../../gateway/conditions.ts";
 import { JsonScan, known } from "../../../base/json_text.ts";
 import { produceLines } from "../ingest/ndjson.ts";
 import { packedMedia, packedMediaToo, readPacked } from "../msgpack.ts";
@@ -18,13 +24,12 @@ import {
   RecordReader,
   recordSchema,
   type SentRecord,
-  timeOf,
 } from "../ingest/record_json.ts";
 import { type Exchange, json, param, type Route, route } from "../routes.ts";
 import { offsetSchema, partitionSchema, problemSchema, timeSchema, isoTime } from "./schemas.ts";
 import { Shape } from "../shape.ts";
 import { Singles } from "../ingest/single_records.ts";
-import { Outcomes, problemOfProduced, Spread } from "../../gateway/record_batcher.ts";
+import { Outcomes, Spread } from "../../gateway/record_batcher.ts";
 
 const mediaTypes = [
   "application/json",
@@ -50,9 +55,9 @@ const partlySchema = Type.Object({
 });
 const many = new Shape(manyOf(Type.Unknown()));
 
-export function produceRoutes(bridge: Bridge): readonly Route[] {
-  const singles = new Singles(bridge, (exchange, topic, body) =>
-    produceBody({ bridge, topic, query: produceQuery.empty, exchange, acks: -1 }, body),
+export function produceRoutes(session: Session): readonly Route[] {
+  const singles = new Singles(session, (exchange, topic, body) =>
+    produceBody({ session, topic, query: produceQuery.empty, exchange, acks: -1 }, body),
   );
   return [
     route(
@@ -105,11 +110,11 @@ export function produceRoutes(bridge: Bridge): readonly Route[] {
       (exchange) => {
         const media = mediaTypeOf(exchange.request);
         if (!mediaTypes.includes(media)) throw wrongMediaType(media, mediaTypes);
-        const topic = bridge.knownTopic(param(exchange, "topic"));
+        const topic = session.topic(param(exchange, "topic"));
         const bytes = media === "application/json" ? bytesToMerge(exchange, topic) : null;
         if (bytes !== null) return singles.take(exchange, topic, bytes);
         const acks = acksNumbers[exchange.query.acks ?? "all"];
-        const producing = { bridge, topic, query: exchange.query, exchange, acks };
+        const producing = { session, topic, query: exchange.query, exchange, acks };
         if (media !== linesMedia) refuseUnused(producing, media);
         if (media === linesMedia || media === batchMedia)
           refuseConditions(exchange.request, `bodies of ${media}`);
@@ -149,8 +154,8 @@ const listNames = known(["records"]);
 const reader = new RecordReader();
 
 function produceJson(producing: Producing): Promise<Response> {
-  const { bridge, exchange } = producing;
-  return withBody(bridge.bodies, exchange.request, jsonBytesMax, (body) =>
+  const { session, exchange } = producing;
+  return withBody(session.gateway.bodies, exchange.request, jsonBytesMax, (body) =>
     produceBody(producing, body),
   );
 }
@@ -168,14 +173,14 @@ function bytesToMerge(exchange: Exchange, topic: Topic): number | null {
 }
 
 function producePacked(producing: Producing): Promise<Response> {
-  const { bridge, exchange } = producing;
-  return withBody(bridge.bodies, exchange.request, jsonBytesMax, (body) =>
-    produceRecords(producing, body, readPacked(body, bridge.host.node.broker.wall)),
+  const { session, exchange } = producing;
+  return withBody(session.gateway.bodies, exchange.request, jsonBytesMax, (body) =>
+    produceRecords(producing, body, readPacked(body, session.gateway.wallMs())),
   );
 }
 
 async function produceBody(producing: Producing, body: Uint8Array<ArrayBuffer>): Promise<Response> {
-  return produceRecords(producing, body, readRecords(body, producing.bridge.host.node.broker.wall));
+  return produceRecords(producing, body, readRecords(body, producing.session.gateway.wallMs()));
 }
 
 function produceRecords(
@@ -183,8 +188,8 @@ function produceRecords(
   body: Uint8Array,
   records: readonly SentRecord[],
 ): Promise<Response> {
-  const { bridge, topic, query, acks } = producing;
-  const spread = new Spread(bridge, topic, acks, conditions(producing, body));
+  const { session, topic, query, acks } = producing;
+  const spread = new Spread(session, topic, acks, conditions(producing, body));
   const places = records.map((record) =>
     spread.place({ ...record, partition: record.partition ?? query.partition ?? null }),
   );
@@ -232,8 +237,8 @@ function conditions(
 
 /** The whole body is one value. */
 function produceValue(producing: Producing): Promise<Response> {
-  const { bridge, topic, exchange, query, acks } = producing;
-  return withBody(bridge.bodies, exchange.request, topic.maxMessageBytes, (body) => {
+  const { session, topic, exchange, query, acks } = producing;
+  return withBody(session.gateway.bodies, exchange.request, topic.maxMessageBytes, (body) => {
     const record: SentRecord = {
       key: query.key === undefined ? null : new TextEncoder().encode(query.key),
       value: body,
@@ -245,12 +250,12 @@ function produceValue(producing: Producing): Promise<Response> {
         })),
       timestamp:
         query.timestamp === undefined
-          ? bridge.host.node.broker.wall
+          ? session.gateway.wallMs()
           : timeOf(query.timestamp, "the query"),
       partition: query.partition ?? null,
     };
     const told = record.headers?.flatMap(({ key, value }) => [key, value ?? ""]) ?? [];
-    const spread = new Spread(bridge, topic, acks, conditions(producing, body, told));
+    const spread = new Spread(session, topic, acks, conditions(producing, body, told));
     const outcomes = new Outcomes();
     const sent: Promise<void>[] = [];
     spread.add(record, spread.place(record), outcomes, sent);
@@ -261,7 +266,7 @@ function produceValue(producing: Producing): Promise<Response> {
 
 /** A batch as Kafka stores it; the node judges it like one of a Kafka client. */
 function produceBatch(producing: Producing): Promise<Response> {
-  const { bridge, topic, exchange, query, acks } = producing;
+  const { session, topic, exchange, query, acks } = producing;
   const { partition } = query;
   if (partition === undefined) {
     throw new Problem(
@@ -270,16 +275,14 @@ function produceBatch(producing: Producing): Promise<Response> {
       { pointer: "/partition" },
     );
   }
-  const at = bridge.knownPartition(topic, partition);
-  return withBody(bridge.bodies, exchange.request, topic.maxMessageBytes, async (body) => {
-    const produced = bridge.produce(topic.id, at, body, acks);
+  const at = partitionOf(topic, partition);
+  return withBody(session.gateway.bodies, exchange.request, topic.maxMessageBytes, async (body) => {
+    const produced = session.produce(topic, at, body, acks);
     if (query.acks === "none") {
       produced.catch(() => {});
       return json({ offsets: [] }, 202);
     }
-    const { baseOffset, logAppendTimeMs, ...rest } = await produced;
-    const problem = problemOfProduced(bridge, topic, { baseOffset, logAppendTimeMs, ...rest });
-    if (problem !== null) throw problem;
+    const { baseOffset, logAppendTimeMs } = await produced;
     const timestamp = isoTime(logAppendTimeMs);
     return json({ offsets: [{ partition: at, offset: baseOffset, timestamp }] });
   });

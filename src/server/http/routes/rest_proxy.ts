@@ -5,11 +5,12 @@
 // A produce is answered as by Confluent's, with an entry for each record, where Redpanda's has one for
 // each partition; records are answered as by Redpanda's, because Confluent's has no such route.
 
+import { endsOf } from "../../gateway/positions.ts";
 import { Type } from "@sinclair/typebox";
 import { httpRecordsMax, httpWaitMsMax, jsonBytesMax, jsonDepthMax } from "../../../base/limits.ts";
 import type { StoredRecord } from "../../../wire/records.ts";
 import { mediaTypeOf, parseJson, withBody } from "../body.ts";
-import type { Bridge } from "../../gateway/gateway.ts";
+import { type Session, partitionOf } from "../../gateway/session.ts";
 import { describeCluster } from "./cluster.ts";
 import { JsonScan, known } from "../../../base/json_text.ts";
 import { Poll } from "../../gateway/poll.ts";
@@ -18,7 +19,7 @@ import { type Exchange, exactly, type Method, param, type Route, route } from ".
 import { partitionSchema } from "./schemas.ts";
 import { Shape } from "../shape.ts";
 import { Outcomes, Spread } from "../../gateway/record_batcher.ts";
-import { describeSettings, endsOf, metadataOf } from "./topics.ts";
+import { describeSettings, metadataOf } from "./topics.ts";
 
 const control = "application/vnd.kafka.v2+json";
 const binary = "application/vnd.kafka.binary.v2+json";
@@ -113,15 +114,15 @@ function accepted(exchange: Exchange, offered: readonly string[], any: boolean):
   throw new ProxyError(406, `HTTP 406 Not Acceptable. Accept ${offered.join(" or ")}.`);
 }
 
-function partitionParam(bridge: Bridge, exchange: Exchange) {
-  const topic = bridge.knownTopic(param(exchange, "topic"));
+function partitionParam(session: Session, exchange: Exchange) {
+  const topic = session.topic(param(exchange, "topic"));
   const text = param(exchange, "partition");
   const index = /^\d{1,10}$/.test(text) ? Number(text) : -1;
-  return { topic, partition: bridge.knownPartition(topic, index) };
+  return { topic, partition: partitionOf(topic, index) };
 }
 
-async function partitionsOf(bridge: Bridge, name: string) {
-  const { partitions } = await metadataOf(bridge, name);
+async function partitionsOf(session: Session, name: string) {
+  const { partitions } = await metadataOf(session, name);
   return partitions.map(({ partitionIndex, leaderId, replicaNodes, isrNodes }) => ({
     partition: partitionIndex,
     leader: leaderId,
@@ -146,7 +147,7 @@ function stored(
 }
 
 async function produce(
-  bridge: Bridge,
+  session: Session,
   exchange: Exchange,
   partition: number | null,
 ): Promise<Response> {
@@ -156,14 +157,14 @@ async function produce(
     throw new ProxyError(415, `HTTP 415 Unsupported Media Type. ${next}`);
   }
   const answered = accepted(exchange, [control], true);
-  const topic = bridge.knownTopic(param(exchange, "topic"));
-  return withBody(bridge.bodies, exchange.request, jsonBytesMax, async (body) => {
+  const topic = session.topic(param(exchange, "topic"));
+  return withBody(session.gateway.bodies, exchange.request, jsonBytesMax, async (body) => {
     const { records } = produceShape.read(parseJson(body), "the body");
     const places = placesOf(body);
-    const spread = new Spread(bridge, topic, -1);
+    const spread = new Spread(session, topic, -1);
     const outcomes = new Outcomes();
     const sent: Promise<void>[] = [];
-    const timestamp = bridge.host.node.broker.wall;
+    const timestamp = session.gateway.wallMs();
     const whole = records.map((each, i) => ({
       key: stored(media, each.key, body, places[i]?.key ?? nowhere),
       value: stored(media, each.value, body, places[i]?.value ?? nowhere),
@@ -220,14 +221,14 @@ function numberOf(query: URLSearchParams, name: string): number {
   throw new ProxyError(codes.badRequest, `Invalid parameter '${name}' got '${text}'`);
 }
 
-async function records(bridge: Bridge, exchange: Exchange): Promise<Response> {
+async function records(session: Session, exchange: Exchange): Promise<Response> {
   const media = accepted(exchange, [binary, json], false);
   const query = new URL(exchange.request.url).searchParams;
   const offset = numberOf(query, "offset");
   const waitMs = Math.min(numberOf(query, "timeout"), httpWaitMsMax);
   const bytesMax = Math.max(1, Math.min(numberOf(query, "max_bytes"), jsonBytesMax));
-  const { topic, partition } = partitionKnown(bridge, exchange);
-  const poll = new Poll(bridge, topic, new Map([[partition, offset]]), bytesMax, false);
+  const { topic, partition } = partitionKnown(session, exchange);
+  const poll = new Poll(session, topic, new Map([[partition, offset]]), bytesMax, false);
   const stop = (): void => poll.stop();
   exchange.request.signal.addEventListener("abort", stop);
   const shown: string[] = [];
@@ -249,9 +250,9 @@ async function records(bridge: Bridge, exchange: Exchange): Promise<Response> {
 }
 
 /** Redpanda's words, whichever of the two is missing. */
-function partitionKnown(bridge: Bridge, exchange: Exchange) {
+function partitionKnown(session: Session, exchange: Exchange) {
   try {
-    return partitionParam(bridge, exchange);
+    return partitionParam(session, exchange);
   } catch (error) {
     if (!(error instanceof Problem)) throw error;
     throw new ProxyError(codes.partitionNotFound, "unknown_topic_or_partition");
@@ -280,48 +281,51 @@ function embedded(
   throw new ProxyError(406, `Unable to serialize ${which}. ${next}`);
 }
 
-export function proxyRoutes(bridge: Bridge): readonly Route[] {
+export function proxyRoutes(session: Session): readonly Route[] {
   return [
     proxyRoute("GET", "/brokers", async (exchange) => {
       const media = accepted(exchange, [control], true);
-      const { brokers } = await describeCluster(bridge);
+      const { brokers } = await describeCluster(session);
       return answer({ brokers: brokers.map(({ brokerId }) => brokerId) }, media);
     }),
     proxyRoute("GET", "/topics", async (exchange) => {
       const media = accepted(exchange, [control], true);
-      return answer([...bridge.host.node.broker.image.topicNames()].sort(), media);
+      return answer(
+        (await session.request("ListTopics", {})).map(({ name }) => name).sort(),
+        media,
+      );
     }),
     proxyRoute("GET", "/topics/:topic", async (exchange) => {
       const media = accepted(exchange, [control], true);
-      const { name } = bridge.knownTopic(param(exchange, "topic"));
+      const { name } = session.topic(param(exchange, "topic"));
       const [settings, partitions] = await Promise.all([
-        describeSettings(bridge, name),
-        partitionsOf(bridge, name),
+        describeSettings(session, name),
+        partitionsOf(session, name),
       ]);
       const configs = Object.fromEntries(settings.map((each) => [each.name, each.value]));
       return answer({ name, configs, partitions }, media);
     }),
     proxyRoute("GET", "/topics/:topic/partitions", async (exchange) => {
       const media = accepted(exchange, [control], true);
-      return answer(await partitionsOf(bridge, param(exchange, "topic")), media);
+      return answer(await partitionsOf(session, param(exchange, "topic")), media);
     }),
     proxyRoute("GET", "/topics/:topic/partitions/:partition", async (exchange) => {
       const media = accepted(exchange, [control], true);
-      const { topic, partition } = partitionParam(bridge, exchange);
-      return answer((await partitionsOf(bridge, topic.name))[partition], media);
+      const { topic, partition } = partitionParam(session, exchange);
+      return answer((await partitionsOf(session, topic.name))[partition], media);
     }),
     proxyRoute("GET", "/topics/:topic/partitions/:partition/offsets", async (exchange) => {
       const media = accepted(exchange, [control], true);
-      const { topic, partition } = partitionParam(bridge, exchange);
-      const { start = 0, end = 0 } = (await endsOf(bridge, topic))[partition] ?? {};
+      const { topic, partition } = partitionParam(session, exchange);
+      const { start = 0, end = 0 } = (await endsOf(session, topic))[partition] ?? {};
       return answer({ beginning_offset: start, end_offset: end }, media);
     }),
     proxyRoute("GET", "/topics/:topic/partitions/:partition/records", (exchange) =>
-      records(bridge, exchange),
+      records(session, exchange),
     ),
-    proxyRoute("POST", "/topics/:topic", (exchange) => produce(bridge, exchange, null)),
+    proxyRoute("POST", "/topics/:topic", (exchange) => produce(session, exchange, null)),
     proxyRoute("POST", "/topics/:topic/partitions/:partition", (exchange) => {
-      return produce(bridge, exchange, partitionParam(bridge, exchange).partition);
+      return produce(session, exchange, partitionParam(session, exchange).partition);
     }),
   ];
 }

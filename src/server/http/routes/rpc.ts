@@ -4,18 +4,18 @@
 import { Type } from "@sinclair/typebox";
 import type { Rpc } from "../../rpc/rpc.ts";
 import { mediaTypeOf } from "../body.ts";
-import type { Bridge } from "../../gateway/gateway.ts";
+import { type Session } from "../../gateway/session.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { type Route, route } from "../routes.ts";
 import { Shape } from "../shape.ts";
 
 const document = { tag: null, summary: "Call a method of the RPC service", answers: {} };
 
-export function rpcRoutes(bridge: Bridge): readonly Route[] {
+export function rpcRoutes(session: Session): readonly Route[] {
   let loading: Promise<Rpc> | null = null;
   const load = async (): Promise<Rpc> => {
     const { Rpc } = await import("../../rpc/rpc.ts");
-    return new Rpc(bridge, false);
+    return new Rpc(session.gateway, false);
   };
   const path = "/pyralog.v1.PyralogService/:method";
   return [
@@ -27,7 +27,9 @@ export function rpcRoutes(bridge: Bridge): readonly Route[] {
           "this port speaks Connect and gRPC-Web. Set server.grpc_addr and use that port for gRPC.",
         );
       }
-      const answer = await (await (loading ??= load())).fetch(request, () => exchange.patient());
+      const answer = await (await (loading ??= load())).fetch(request, session, () =>
+        exchange.patient(),
+      );
       if (answer !== null) return answer;
       throw new Problem("not-found", "the service has Produce, Consume and GetMetadata. Call one.");
     }),

@@ -1,14 +1,15 @@
 // Topics, their settings and their partitions over HTTP.
 
+import { endsOf } from "../../gateway/positions.ts";
 import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { none, noTopicId, offset, type PartitionIndex } from "../../../base/ids.ts";
+import { none, noTopicId, offset } from "../../../base/ids.ts";
 import { configTextMax, partitionsPerCommandMax } from "../../../base/limits.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import type { DescribeConfigsResponse } from "../../../../proto/kafka/32_describe_configs.ts";
 import type { MetadataResponse } from "../../../../proto/kafka/03_metadata.ts";
 import { jsonBody } from "../body.ts";
-import type { Bridge } from "../../gateway/gateway.ts";
+import { type Session, partitionOf } from "../../gateway/session.ts";
 import { Problem, problemOf } from "../../gateway/problems.ts";
 import { exactly, json, noQuery, param, type Route, route } from "../routes.ts";
 import {
@@ -102,15 +103,9 @@ const sources: ReadonlyMap<number, string> = new Map([
 type Setting = DescribeConfigsResponse["results"][number]["configs"][number];
 type TopicMetadata = MetadataResponse["topics"][number];
 
-/** The ends of a partition, as ListOffsets tells them. */
-interface Ends {
-  readonly start: number;
-  readonly end: number;
-}
-
-export async function metadataOf(bridge: Bridge, name: string): Promise<TopicMetadata> {
+export async function metadataOf(session: Session, name: string): Promise<TopicMetadata> {
   const topics = [{ topicId: noTopicId, name }];
-  const answer = await bridge.ask("Metadata", {
+  const answer = await session.request("Metadata", {
     topics,
     allowAutoTopicCreation: false,
     includeClusterAuthorizedOperations: false,
@@ -124,56 +119,15 @@ export async function metadataOf(bridge: Bridge, name: string): Promise<TopicMet
   return topic;
 }
 
-/** First and next offset of every partition. */
-export async function endsOf(bridge: Bridge, topic: Topic): Promise<readonly Ends[]> {
-  const [starts, ends] = await Promise.all(
-    [earliest, latest].map((timestamp) => offsetsAt(bridge, topic, timestamp)),
-  );
-  return topic.slots
-    .keys()
-    .toArray()
-    .map((index) => ({
-      start: starts?.[index] ?? 0,
-      end: ends?.[index] ?? 0,
-    }));
-}
-
-export const latest = -1;
-export const earliest = -2;
-
-/** Of every partition, the first offset at or after a time; -1 where there is none. */
-export async function offsetsAt(
-  bridge: Bridge,
-  topic: Topic,
-  timestamp: number,
-): Promise<readonly number[]> {
-  const partitions = topic.slots
-    .keys()
-    .toArray()
-    .map((index) => ({
-      partitionIndex: index as PartitionIndex, // proof: an index of the topic's slots
-      currentLeaderEpoch: none,
-      timestamp,
-    }));
-  const { topics } = await bridge.ask("ListOffsets", {
-    replicaId: none,
-    isolationLevel: 0,
-    timeoutMs: changeMsMax,
-    topics: [{ name: topic.name, partitions }],
-  });
-  return (topics[0]?.partitions ?? []).map(({ errorCode, offset, partitionIndex }) => {
-    if (errorCode !== ErrorCode.NONE)
-      throw problemOf(errorCode, `partition ${partitionIndex} of "${topic.name}" does not answer`);
-    return offset;
-  });
-}
-
 function settingsOf(given: Readonly<Record<string, string | number | boolean>> | undefined) {
   return Object.entries(given ?? {}).map(([name, value]) => ({ name, value: String(value) }));
 }
 
-export async function describeSettings(bridge: Bridge, topic: string): Promise<readonly Setting[]> {
-  const { results } = await bridge.ask("DescribeConfigs", {
+export async function describeSettings(
+  session: Session,
+  topic: string,
+): Promise<readonly Setting[]> {
+  const { results } = await session.request("DescribeConfigs", {
     resources: [{ resourceType: topicResource, resourceName: topic, configurationKeys: null }],
     includeSynonyms: false,
     includeDocumentation: true,
@@ -190,19 +144,19 @@ export async function describeSettings(bridge: Bridge, topic: string): Promise<r
 }
 
 async function alterSettings(
-  bridge: Bridge,
+  session: Session,
   topic: string,
   changes: Readonly<Record<string, string | number | boolean | null>>,
   validateOnly: boolean,
 ): Promise<void> {
-  bridge.knownTopic(topic);
+  session.topic(topic);
   const configs = Object.entries(changes).map(([name, value]) => ({
     name,
     configOperation: value === null ? deleteSetting : setSetting,
     value: value === null ? null : String(value),
   }));
   if (configs.length === 0) return;
-  const { responses } = await bridge.ask("IncrementalAlterConfigs", {
+  const { responses } = await session.request("IncrementalAlterConfigs", {
     resources: [{ resourceType: topicResource, resourceName: topic, configs }],
     validateOnly,
   });
@@ -221,9 +175,9 @@ function rowOf(topic: Topic): Static<typeof topicRow> {
   return { name, id, partitions: slots.length, internal };
 }
 
-async function describe(bridge: Bridge, name: string): Promise<Static<typeof describedTopic>> {
-  const topic = bridge.knownTopic(name);
-  const all = await describeSettings(bridge, name);
+async function describe(session: Session, name: string): Promise<Static<typeof describedTopic>> {
+  const topic = session.topic(name);
+  const all = await describeSettings(session, name);
   const own = all.filter(({ configSource }) => configSource === 1);
   const config = Object.fromEntries(own.map((each) => [each.name, each.value]));
   return { ...rowOf(topic), config };
@@ -238,9 +192,9 @@ const ok = (schema: Parameters<typeof Type.Array>[0], description: string) => ({
   200: { description, content: { "application/json": schema } },
 });
 
-export function topicRoutes(bridge: Bridge): readonly Route[] {
-  const settings = settingRoutes(bridge);
-  return [...lifecycle(bridge), ...settings, ...partitionRoutes(bridge), trimRoute(bridge)];
+export function topicRoutes(session: Session): readonly Route[] {
+  const settings = settingRoutes(session);
+  return [...lifecycle(session), ...settings, ...partitionRoutes(session), trimRoute(session)];
 }
 
 const trimmed = new Shape(
@@ -250,7 +204,7 @@ const trimmed = new Shape(
   }),
 );
 
-function trimRoute(bridge: Bridge): Route {
+function trimRoute(session: Session): Route {
   return route(
     "DELETE",
     "/v1/topics/:topic/records",
@@ -265,12 +219,12 @@ function trimRoute(bridge: Bridge): Route {
       problems: [404, 416, 504],
     },
     async (exchange) => {
-      const topic = bridge.knownTopic(param(exchange, "topic"));
+      const topic = session.topic(param(exchange, "topic"));
       const { partition, before } = exchange.query;
       const partitions = [
-        { partitionIndex: bridge.knownPartition(topic, partition), offset: offset(before) },
+        { partitionIndex: partitionOf(topic, partition), offset: offset(before) },
       ];
-      const { topics } = await bridge.ask("DeleteRecords", {
+      const { topics } = await session.request("DeleteRecords", {
         topics: [{ name: topic.name, partitions }],
         timeoutMs: changeMsMax,
       });
@@ -284,7 +238,7 @@ function trimRoute(bridge: Bridge): Route {
   );
 }
 
-function lifecycle(bridge: Bridge): readonly Route[] {
+function lifecycle(session: Session): readonly Route[] {
   const listQuery = new Shape(
     exactly({
       ...pageQuery,
@@ -298,8 +252,8 @@ function lifecycle(bridge: Bridge): readonly Route[] {
       "/v1/topics",
       listQuery,
       { tag, summary: "List topics", answers: ok(pageOf(topicRow), "A page of topics.") },
-      ({ query }) => {
-        const all = [...bridge.host.node.broker.image.topics()];
+      async ({ query }) => {
+        const all = await session.request("ListTopics", {});
         const shown = all.filter((topic) => query.internal === true || !topic.internal);
         const page = paged(shown, (topic) => topic.name, query);
         return json({ ...page, items: page.items.map(rowOf) });
@@ -323,9 +277,9 @@ function lifecycle(bridge: Bridge): readonly Route[] {
         problems: [409, 413, 415, 504],
       },
       async ({ request, query }) => {
-        const asked = newTopic.read(await jsonBody(bridge.bodies, request), "the topic");
+        const asked = newTopic.read(await jsonBody(session.gateway.bodies, request), "the topic");
         const validateOnly = query.dryRun === true;
-        const { topics } = await bridge.ask("CreateTopics", {
+        const { topics } = await session.request("CreateTopics", {
           topics: [
             {
               name: asked.name,
@@ -355,7 +309,7 @@ function lifecycle(bridge: Bridge): readonly Route[] {
         answers: ok(describedTopic, "The topic."),
         problems: [404],
       },
-      async (exchange) => json(await describe(bridge, param(exchange, "topic"))),
+      async (exchange) => json(await describe(session, param(exchange, "topic"))),
     ),
     route(
       "PATCH",
@@ -371,11 +325,11 @@ function lifecycle(bridge: Bridge): readonly Route[] {
       async (exchange) => {
         const topic = param(exchange, "topic");
         const asked = changedTopic.read(
-          await jsonBody(bridge.bodies, exchange.request),
+          await jsonBody(session.gateway.bodies, exchange.request),
           "the change",
         );
-        await alterSettings(bridge, topic, asked.config, exchange.query.dryRun === true);
-        return json(await describe(bridge, topic));
+        await alterSettings(session, topic, asked.config, exchange.query.dryRun === true);
+        return json(await describe(session, topic));
       },
     ),
     route(
@@ -389,8 +343,8 @@ function lifecycle(bridge: Bridge): readonly Route[] {
         problems: [404, 504],
       },
       async (exchange) => {
-        const { name } = bridge.knownTopic(param(exchange, "topic"));
-        const { responses } = await bridge.ask("DeleteTopics", {
+        const { name } = session.topic(param(exchange, "topic"));
+        const { responses } = await session.request("DeleteTopics", {
           topics: [{ name, topicId: noTopicId }],
           topicNames: [],
           timeoutMs: changeMsMax,
@@ -402,9 +356,9 @@ function lifecycle(bridge: Bridge): readonly Route[] {
   ];
 }
 
-function settingRoutes(bridge: Bridge): readonly Route[] {
+function settingRoutes(session: Session): readonly Route[] {
   const one = async (topic: string, name: string): Promise<Response> => {
-    const all = await describeSettings(bridge, topic);
+    const all = await describeSettings(session, topic);
     const found = all.find((each) => each.name === name);
     if (found !== undefined) return json(shownSetting(found));
     const next = `GET /v1/topics/${topic}/config lists them.`;
@@ -422,7 +376,7 @@ function settingRoutes(bridge: Bridge): readonly Route[] {
         problems: [404],
       },
       async (exchange) => {
-        const all = await describeSettings(bridge, param(exchange, "topic"));
+        const all = await describeSettings(session, param(exchange, "topic"));
         return json(paged(all.map(shownSetting), ({ name }) => name, exchange.query));
       },
     ),
@@ -451,19 +405,22 @@ function settingRoutes(bridge: Bridge): readonly Route[] {
       },
       async (exchange) => {
         const [topic, setting] = [param(exchange, "topic"), param(exchange, "setting")];
-        const asked = newValue.read(await jsonBody(bridge.bodies, exchange.request), "the setting");
+        const asked = newValue.read(
+          await jsonBody(session.gateway.bodies, exchange.request),
+          "the setting",
+        );
         const change = { [setting]: asked.value };
-        await alterSettings(bridge, topic, change, exchange.query.dryRun === true);
+        await alterSettings(session, topic, change, exchange.query.dryRun === true);
         return one(topic, setting);
       },
     ),
   ];
 }
 
-function partitionRoutes(bridge: Bridge): readonly Route[] {
+function partitionRoutes(session: Session): readonly Route[] {
   const rows = async (name: string): Promise<readonly Static<typeof partitionRow>[]> => {
-    const topic = bridge.knownTopic(name);
-    const [told, ends] = await Promise.all([metadataOf(bridge, name), endsOf(bridge, topic)]);
+    const topic = session.topic(name);
+    const [told, ends] = await Promise.all([metadataOf(session, name), endsOf(session, topic)]);
     return told.partitions.map((each) => ({
       partition: each.partitionIndex,
       leader: each.leaderId === none ? null : each.leaderId,
@@ -501,11 +458,11 @@ function partitionRoutes(bridge: Bridge): readonly Route[] {
       async (exchange) => {
         const name = param(exchange, "topic");
         const { count } = morePartitions.read(
-          await jsonBody(bridge.bodies, exchange.request),
+          await jsonBody(session.gateway.bodies, exchange.request),
           "the body",
         );
-        bridge.knownTopic(name);
-        const { results } = await bridge.ask("CreatePartitions", {
+        session.topic(name);
+        const { results } = await session.request("CreatePartitions", {
           topics: [{ name, count, assignments: null }],
           timeoutMs: changeMsMax,
           validateOnly: exchange.query.dryRun === true,

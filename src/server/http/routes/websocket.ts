@@ -21,7 +21,7 @@ import {
   socketSubscriptionsMax,
 } from "../../../base/limits.ts";
 import { parseJson, tooDeep } from "../body.ts";
-import type { Bridge } from "../../gateway/gateway.ts";
+import { type Session } from "../../gateway/session.ts";
 import { JsonScan, known } from "../../../base/json_text.ts";
 import { Poll, textOfPositions } from "../../gateway/poll.ts";
 import { positionsFrom } from "../../gateway/positions.ts";
@@ -67,24 +67,24 @@ const goingAway = 1001;
 const tryAgainLater = 1013;
 
 class Socket implements SocketHandlers {
-  readonly #bridge: Bridge;
+  readonly #session: Session;
   readonly #reader = new RecordReader();
   readonly #polls = new Map<number, Poll>();
   /** Bun pings a silent client, and closes the socket of one that does not answer. */
-  readonly #running = { end: () => this.#end(), lastActive: null, giveUp: () => this.#end() };
+  readonly #running = { end: () => this.#end(), lastActive: null, expire: () => this.#end() };
   #peer: Peer | null = null;
   #producing = 0;
   #ending = false;
   #drained = Promise.resolve();
   #wake: () => void = () => {};
 
-  constructor(bridge: Bridge) {
-    this.#bridge = bridge;
+  constructor(session: Session) {
+    this.#session = session;
   }
 
   open(peer: Peer): void {
     this.#peer = peer;
-    this.#bridge.streams.add(this.#running);
+    this.#session.gateway.streams.add(this.#running);
   }
 
   message(_peer: Peer, message: string | Buffer): void {
@@ -112,7 +112,7 @@ class Socket implements SocketHandlers {
 
   close(): void {
     this.#peer = null;
-    this.#bridge.streams.delete(this.#running);
+    this.#session.gateway.streams.delete(this.#running);
     for (const poll of this.#polls.values()) poll.stop();
     this.#wake();
   }
@@ -153,10 +153,10 @@ class Socket implements SocketHandlers {
       if (member === "record") [start, end] = [from, to];
     });
     if (scan.depth > jsonDepthMax) throw tooDeep();
-    const topic = this.#bridge.knownTopic(name);
-    const { wall } = this.#bridge.host.node.broker;
+    const topic = this.#session.topic(name);
+    const wall = this.#session.gateway.wallMs();
     const record = this.#reader.read(bytes, start, end, wall, 1, "the record");
-    const spread = new Spread(this.#bridge, topic, -1);
+    const spread = new Spread(this.#session, topic, -1);
     const outcomes = new Outcomes();
     const sent: Promise<void>[] = [];
     spread.add(record, spread.place(record), outcomes, sent);
@@ -185,10 +185,10 @@ class Socket implements SocketHandlers {
         throw new Problem("validation", `id ${id} is a subscription already. ${next}`);
       }
       if (this.#polls.size >= socketSubscriptionsMax) throw busy();
-      const topic = this.#bridge.knownTopic(name);
-      const positions = await positionsFrom(this.#bridge, topic, partition, from);
+      const topic = this.#session.topic(name);
+      const positions = await positionsFrom(this.#session, topic, partition, from);
       if (this.#peer === null || this.#ending) throw stopped();
-      const poll = new Poll(this.#bridge, topic, positions, jsonBytesMax, false);
+      const poll = new Poll(this.#session, topic, positions, jsonBytesMax, false);
       this.#polls.set(id, poll);
       await this.#follow(id, poll);
     } catch (error) {
@@ -211,7 +211,7 @@ class Socket implements SocketHandlers {
   }
 }
 
-export function socketRoutes(bridge: Bridge): readonly Route[] {
+export function socketRoutes(session: Session): readonly Route[] {
   return [
     route(
       "GET",
@@ -226,8 +226,8 @@ export function socketRoutes(bridge: Bridge): readonly Route[] {
         problems: [426],
       },
       (exchange) => {
-        if (bridge.streams.size >= httpStreamsMax) throw busy();
-        const response = exchange.upgrade(new Socket(bridge));
+        if (session.gateway.streams.size >= httpStreamsMax) throw busy();
+        const response = exchange.upgrade(new Socket(session));
         if (response !== null) return response;
         throw new Problem(
           "upgrade-required",

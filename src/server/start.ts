@@ -2,8 +2,8 @@
 // control thread loads while this one opens the data directory, and reads the metadata while this one
 // loads all that answers requests. So this file is a door of its own, and imports next to nothing.
 
-import { ControlThread } from "../control/control_thread.ts";
-import { FatalError } from "./exit.ts";
+import { ControlThread } from "./control/control_thread.ts";
+import { FatalError } from "./lifecycle/exit.ts";
 import type { StartOptions } from "./startup.ts";
 
 /** Runs a node until it is told to stop; returns the exit code. */
@@ -17,7 +17,7 @@ export async function start(options: StartOptions): Promise<number> {
   try {
     const { open } = await import("./startup.ts");
     const opening = open(options, control);
-    const { serve } = await import("../server.ts");
+    const { serve } = await import("./server.ts");
     return await serve(opening, started, told);
   } catch (error) {
     if (!(error instanceof FatalError)) throw error;

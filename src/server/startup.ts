@@ -3,15 +3,15 @@
 
 import { mkdirSync, readFileSync } from "node:fs";
 import { resolve } from "node:path";
-import { nodeId } from "../../base/ids.ts";
-import type { Settings } from "../../base/settings.ts";
-import { Directory, type Opened, type OpenFailure, resolveLibrary } from "../../storage/storage.ts";
-import { type Config, ConfigError, loadConfig } from "../config/config.ts";
-import type { PeersStart } from "../control/control_messages.ts";
-import type { ControlThread } from "../control/control_thread.ts";
-import { ExitCode, FatalError } from "./exit.ts";
-import { hostOf, portOf, probePorts } from "./ports.ts";
-import { newBeats } from "../observability/event_loop_monitor.ts";
+import { nodeId } from "../base/ids.ts";
+import type { Settings } from "../base/settings.ts";
+import { Directory, type Opened, type OpenFailure, resolveLibrary } from "../storage/storage.ts";
+import { type Config, ConfigError, loadConfig } from "./config/config.ts";
+import type { PeersStart } from "./control/control_messages.ts";
+import type { ControlThread } from "./control/control_thread.ts";
+import { ExitCode, FatalError } from "./lifecycle/exit.ts";
+import { hostOf, portOf, probePorts } from "./lifecycle/ports.ts";
+import { newBeats } from "./observability/event_loop_monitor.ts";
 
 export interface StartOptions {
   readonly configFile: string | null;
@@ -47,7 +47,9 @@ export function open({ configFile, set, version }: StartOptions, control: Contro
   probePorts(config);
   const directory = openDirectory(config, libraryPath);
   const settings = settingsOf(config, version, directory.opened);
-  const isWatched = config.observability.metrics_port !== null || config.server.http_addr !== null;
+  const isWatched =
+    (config.server.http_addr ?? config.server.grpc_addr ?? config.observability.metrics_port) !==
+    null;
   const beats = isWatched ? { data: newBeats(), control: newBeats() } : null;
   const ticks = new Float64Array(new SharedArrayBuffer(8));
   control.start({

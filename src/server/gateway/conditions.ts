@@ -8,9 +8,9 @@
 // not known again once the topic has got more partitions, nor once the partition has seen
 // `keyedProducersPerPartitionMax` other keys.
 
-import { keyedProducerIdMin, type Offset, offset } from "../../../base/ids.ts";
-import { Problem } from "../../gateway/problems.ts";
-import type { Conditions, Once } from "../../gateway/record_batcher.ts";
+import { keyedProducerIdMin, type Offset, offset } from "../../base/ids.ts";
+import { Problem } from "./problems.ts";
+import type { Conditions, Once } from "./record_batcher.ts";
 
 export const keyHeader = "idempotency-key";
 export const expectedHeader = "pyralog-expected-offset";

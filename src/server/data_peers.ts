@@ -1,12 +1,14 @@
 // The data thread's connections to the other nodes: batches to their copies, acknowledgements back.
 // Who they are the metadata says.
 
-import type { CopyOutcome } from "../../base/replica_batch.ts";
-import type { LeaderEpoch, NodeId, Offset, Slot } from "../../base/ids.ts";
-import type { CopiesSink, Copies } from "../disk/replica_store.ts";
-import type { Company, Host } from "../host.ts";
-import type { Log } from "../observability/log.ts";
-import { Peers, type PeerSelf, type PeerSink } from "./peers.ts";
+import type { CopyOutcome } from "../base/replica_batch.ts";
+import type { LeaderEpoch, NodeId, Offset, Slot } from "../base/ids.ts";
+import type { CopiesSink, Copies } from "./disk/replica_store.ts";
+import type { Company, Host } from "./host.ts";
+import type { Log } from "./observability/log.ts";
+import { isAway } from "../base/commands.ts";
+import { PeerRequests } from "./requests/peer_requests.ts";
+import { Peers, type PeerSelf, type PeerSink } from "./peers/peers.ts";
 
 export interface DataPeersOptions {
   readonly self: PeerSelf;
@@ -20,6 +22,7 @@ export interface DataPeersOptions {
 
 export class DataPeers implements PeerSink, CopiesSink, Company {
   readonly copies: Copies;
+  readonly requests: PeerRequests;
   readonly #peers: Peers;
   readonly #host: Host;
   readonly #log: Log;
@@ -30,6 +33,7 @@ export class DataPeers implements PeerSink, CopiesSink, Company {
     this.copies = copies;
     copies.attach(this);
     this.#peers = Peers.listen({ self, channel: "data", host: hostname, port, sink: this, log });
+    this.requests = new PeerRequests(this.#peers);
     host.company = this;
   }
 
@@ -42,6 +46,8 @@ export class DataPeers implements PeerSink, CopiesSink, Company {
     const { image, settings } = this.#host.node.broker;
     if (image.clusterId !== "") this.#peers.join(image.clusterId, image.featureLevel);
     const others = [...image.nodes()].filter(({ node }) => node !== settings.nodeId);
+    // Fail over without waiting for the liveness check.
+    for (const { node, state } of others) if (isAway(state)) this.requests.down(node);
     this.#peers.know(
       others.map(({ node, peerHost, dataPort }) => ({ node, host: peerHost, port: dataPort })),
     );
@@ -67,10 +73,6 @@ export class DataPeers implements PeerSink, CopiesSink, Company {
     this.#host.work();
     this.#host.flush();
   }
-
-  // What a lost connection lost is sent again by whoever misses an answer.
-  up(): void {}
-  down(): void {}
 
   surveyed(request: number, digest: Float64Array, isCertain: boolean): void {
     this.#host.input({ kind: "surveyed", request, outcome: { digest, isCertain } });

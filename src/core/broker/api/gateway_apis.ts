@@ -1,0 +1,107 @@
+// Requests that the HTTP and RPC listeners need and the Kafka protocol lacks. They arrive as Calls
+// with a principal, like Kafka requests. Any node can serve them, so they are never forwarded and
+// have no wire format.
+
+import { assert } from "../../../base/assert.ts";
+import type { Command, NodeState, Verdict } from "../../../base/commands.ts";
+import { nodesetOf } from "../../../base/copyset.ts";
+import { type EpochRecord, ownerOf } from "../../../base/epochs.ts";
+import type { NodeId, TopicId } from "../../../base/ids.ts";
+import type { Call } from "../../../base/node_contract.ts";
+import type { ClusterImage, Topic } from "../../metadata/metadata.ts";
+import type { Broker } from "../broker.ts";
+
+interface NodeStatus {
+  readonly state: NodeState;
+  readonly isLimbo: boolean;
+  /** Partitions that the node leads. */
+  leaderCount: number;
+  /** Partitions whose new records are replicated to the node. */
+  assignedCount: number;
+  /** Highest replication factor among the assigned partitions. */
+  replicationFactorMax: number;
+  /** Partitions with any data on the node, including sealed epochs. */
+  readonly replicaCount: number;
+}
+
+export interface GatewayApis {
+  /** Responds within the step. Null: unknown topic. */
+  DescribeTopic: { request: { name: string }; response: Topic | null };
+  ListTopics: { request: Record<string, never>; response: readonly Topic[] };
+  /** The leader epoch that wrote an offset. Null: unknown partition or offset. */
+  DescribeEpoch: {
+    request: { topicId: TopicId; partition: number; offset: number };
+    response: EpochRecord | null;
+  };
+  DescribeNodes: {
+    request: Record<string, never>;
+    response: {
+      topicCount: number;
+      partitionCount: number;
+      metadataIndex: number;
+      nodes: ReadonlyMap<NodeId, NodeStatus>;
+    };
+  };
+  AlterNode: {
+    request: Extract<Command, { kind: "drain" | "undrain" | "unregister" }>;
+    response: Verdict;
+  };
+}
+
+const handlers: {
+  readonly [N in keyof GatewayApis]: (
+    broker: Broker,
+    call: Call<GatewayApis[N]["request"], GatewayApis[N]["response"]>,
+  ) => void;
+} = {
+  DescribeTopic(broker, call) {
+    broker.reply(call, broker.image.topicByName(call.request.name) ?? null);
+  },
+  ListTopics(broker, call) {
+    broker.reply(call, [...broker.image.topics()]);
+  },
+  DescribeEpoch(broker, call) {
+    const { topicId, partition, offset } = call.request;
+    const slot = broker.image.topicById(topicId)?.slotOf(partition);
+    const epoch = slot === undefined ? null : ownerOf(broker.image.epochsOf(slot), offset);
+    broker.reply(call, epoch ?? null);
+  },
+  DescribeNodes(broker, call) {
+    const { topicCount, partitionCount, index: metadataIndex } = broker.image;
+    const nodes = nodeStatuses(broker.image);
+    broker.reply(call, { topicCount, partitionCount, metadataIndex, nodes });
+  },
+  AlterNode(broker, call) {
+    broker.propose(call.request, ({ verdict }) => broker.reply(call, verdict));
+  },
+};
+
+function nodeStatuses(image: ClusterImage): ReadonlyMap<NodeId, NodeStatus> {
+  const nodes = new Map<NodeId, NodeStatus>();
+  const zero = { leaderCount: 0, assignedCount: 0, replicationFactorMax: 0 };
+  for (const { node, state, isLimbo } of image.nodes())
+    nodes.set(node, { state, isLimbo, replicaCount: image.slotsOn(node).length, ...zero });
+  for (const { leader, placement, count } of image.homeKinds()) {
+    const leaderStatus = nodes.get(leader);
+    if (leaderStatus !== undefined) leaderStatus.leaderCount += count;
+    for (const node of nodesetOf(placement.table)) {
+      const status = nodes.get(node);
+      if (status === undefined) continue;
+      status.assignedCount += count;
+      status.replicationFactorMax = Math.max(status.replicationFactorMax, placement.table.width);
+    }
+  }
+  return nodes;
+}
+
+/** API keys by name. They are negative, so no request frame can select one. */
+export const gatewayApiKeys: ReadonlyMap<string, number> = new Map(
+  Object.keys(handlers).map((name, i) => [name, -1 - i]),
+);
+const handlerList = Object.values(handlers);
+
+export function handleGatewayApi(broker: Broker, call: Call): void {
+  const handler = handlerList[-1 - call.apiKey];
+  assert(handler !== undefined, "the gateway API key is known");
+  handler(broker, call as Call<never, never>); // proof: the key and the request type come from one name
+}

@@ -1,0 +1,145 @@
+// The broker's APIs as seen by one HTTP or RPC client. Every method becomes a Call that carries the
+// client's principal and address, on this node or on the node that the request is forwarded to.
+// Failures are thrown as a `Problem`.
+
+import { assert } from "../../base/assert.ts";
+import { ErrorCode } from "../../base/error_code.ts";
+import {
+  type NodeId,
+  type None,
+  none,
+  type Offset,
+  type PartitionIndex,
+  partitionIndex,
+} from "../../base/ids.ts";
+import type { Caller } from "../../base/node_contract.ts";
+import type { Topic } from "../../core/metadata/metadata.ts";
+import type { ApiName } from "../../wire/apis.ts";
+import { batchHeaderBytes, batchProducerId } from "../../wire/batch.ts";
+import type { Dispatcher } from "../requests/dispatcher.ts";
+import type { RequestBody, RequestName, ResponseBody } from "../requests/request.ts";
+import type { Gateway } from "./gateway.ts";
+import { Problem, problemOf, unknownOutcome } from "./problems.ts";
+
+export type Produced = ResponseBody<"Produce">["topics"][number]["partitions"][number];
+
+const produceTimeoutMs = 30_000;
+
+export class Session {
+  readonly gateway: Gateway;
+  readonly caller: Caller;
+  readonly #dispatcher: Dispatcher;
+
+  constructor(gateway: Gateway, dispatcher: Dispatcher, caller: Caller) {
+    this.gateway = gateway;
+    this.#dispatcher = dispatcher;
+    this.caller = caller;
+  }
+
+  findTopic(name: string): Topic | undefined {
+    const request = { api: "DescribeTopic", body: { name }, caller: this.caller } as const;
+    return this.#dispatcher.describeTopic(request) ?? undefined;
+  }
+
+  /** Throws `unknown-topic` if the topic does not exist. */
+  topic(name: string): Topic {
+    const topic = this.findTopic(name);
+    if (topic !== undefined) return topic;
+    throw problemOf(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, `topic "${name}" does not exist`);
+  }
+
+  /** A request for a leader or coordinator must name exactly one topic or group. */
+  request<N extends Exclude<RequestName, "Produce" | "Fetch">>(
+    api: N,
+    body: RequestBody<N>,
+  ): Promise<ResponseBody<N>> {
+    // A repeated DeleteGroups would report that the group does not exist.
+    const request = { api, body, caller: this.caller, atMostOnce: api === "DeleteGroups" };
+    return this.gateway.admit(0, (router) => router.request(request));
+  }
+
+  requestAt<N extends ApiName>(
+    node: NodeId,
+    api: N,
+    body: RequestBody<N>,
+  ): Promise<ResponseBody<N>> {
+    const request = { api, body, caller: this.caller };
+    return this.gateway.admit(0, (router) => router.requestAt(node, request));
+  }
+
+  /** The response may omit partitions. Rejects with `shutting-down` when the signal fires. */
+  fetch(body: RequestBody<"Fetch">, signal: AbortSignal): Promise<ResponseBody<"Fetch">> {
+    const request = { api: "Fetch", body, caller: this.caller, signal } as const;
+    return this.gateway.admit(0, (router) => router.longPoll(request));
+  }
+
+  /**
+   * Appends one record batch, which is copied before the call returns. `acks` is -1 or 1. With
+   * `expectedEnd`, the batch is appended only if that is the log end offset.
+   */
+  async produce(
+    topic: Topic,
+    index: PartitionIndex,
+    batch: Uint8Array,
+    acks: number,
+    expectedEnd: Offset | None = none,
+  ): Promise<Produced> {
+    const { topics } = await this.gateway.admit(batch.byteLength, (router) => {
+      const records = new Uint8Array(batch);
+      const isIdempotent =
+        records.byteLength >= batchHeaderBytes &&
+        batchProducerId(new DataView(records.buffer), 0) >= 0;
+      return router.request({
+        api: "Produce",
+        body: {
+          transactionalId: null,
+          acks,
+          timeoutMs: produceTimeoutMs,
+          topics: [{ name: "", topicId: topic.id, partitions: [{ index, records }] }],
+        },
+        caller: this.caller,
+        expectedEnd,
+        atMostOnce: !isIdempotent || expectedEnd !== none,
+      });
+    });
+    const result = topics[0]?.partitions[0];
+    assert(result !== undefined, "a Produce response covers the requested partition");
+    if (result.errorCode === ErrorCode.NONE) return result;
+    throw produceProblem(topic, result, this.gateway.isDiskFull);
+  }
+}
+
+/** Throws `unknown-partition` if the topic has no such partition. */
+export function partitionOf({ name, slots }: Topic, index: number): PartitionIndex {
+  if (slots[index] !== undefined) return partitionIndex(index);
+  throw new Problem(
+    "unknown-partition",
+    `topic "${name}" has no partition ${index}. Its partitions are 0 to ${slots.length - 1}; POST /v1/topics/${name}/partitions adds more.`,
+    { kafkaCode: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION },
+  );
+}
+
+function produceProblem(topic: Topic, result: Produced, isDiskFull: boolean): Problem {
+  const { errorCode, errorMessage, recordErrors } = result;
+  const { name, configs, replicationFactor } = topic;
+  const detail = recordErrors[0]?.message ?? errorMessage ?? "";
+  switch (errorCode) {
+    case ErrorCode.OFFSET_OUT_OF_RANGE:
+      return new Problem("offset-mismatch", `${detail}. Read the new records, then retry.`);
+    case ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
+      return new Problem(
+        "idempotency-reused",
+        "the Idempotency-Key was already used with a different payload. Use a new key for each request.",
+      );
+    case ErrorCode.REQUEST_TIMED_OUT:
+      return unknownOutcome(errorMessage ?? "the produce request timed out");
+    case ErrorCode.NOT_ENOUGH_REPLICAS:
+      if (topic.minInsyncReplicas(replicationFactor) <= replicationFactor) break;
+      return new Problem(
+        "invalid-config",
+        `min.insync.replicas of "${name}" is ${configs.minInsyncReplicas}, but its replication factor is ${replicationFactor}. Set it to ${replicationFactor} at most.`,
+        { kafkaCode: errorCode, retryable: false },
+      );
+  }
+  return problemOf(errorCode, detail, isDiskFull);
+}

@@ -1,0 +1,178 @@
+// Turns a request from the gateway or from a peer into the same Call that a Kafka frame becomes.
+
+import type { Address } from "../../base/address.ts";
+import { assert } from "../../base/assert.ts";
+import { none } from "../../base/ids.ts";
+import { frameOverheadBytes, httpRequestsMax, httpWaitingBytesMax } from "../../base/limits.ts";
+import type { Call } from "../../base/node_contract.ts";
+import { gatewayApiKeys } from "../../core/node/node.ts";
+import { apis } from "../../wire/apis.ts";
+import type { Door, Host } from "../host.ts";
+import { factsOf } from "../validation/batch_validator.ts";
+import {
+  type ApiRequest,
+  type FailureReason,
+  isKafkaApi,
+  type RequestHandler,
+  type RequestName,
+  type RequestResult,
+  type ResponseBody,
+} from "./request.ts";
+
+type Complete = (result: RequestResult) => void;
+
+const noFacts = new Float64Array(0);
+
+export class Dispatcher implements Door, RequestHandler {
+  /** Produce requests that have been accepted and have no response yet. */
+  producesInFlight = 0;
+  readonly #host: Host;
+  readonly #advertised: Address;
+  readonly #connection: number;
+  /** By `Call.order`. */
+  readonly #pending = new Map<number, Complete>();
+  #nextOrder = 0;
+  /** Produce requests waiting for disk credit, in arrival order. */
+  readonly #queue: { readonly bytes: number; readonly run: () => void }[] = [];
+  #queuedBytes = 0;
+
+  /** `advertised` is the Kafka address that Metadata responses give for this node. */
+  constructor(host: Host, advertised: Address) {
+    this.#host = host;
+    this.#advertised = advertised;
+    this.#connection = host.addConnection(this);
+  }
+
+  submit<N extends RequestName>(request: ApiRequest<N>): Promise<RequestResult<N>> {
+    return new Promise((resolve) => {
+      if (request.signal?.aborted) return resolve({ kind: "canceled" });
+      if (this.#pending.size + this.#queue.length >= httpRequestsMax)
+        return resolve({ kind: "busy" });
+      const complete = resolve as Complete; // proof: the handler of N replies with the response of N
+      if (isProduce(request)) this.#enqueue(request, complete);
+      else this.#callCancelable(request, complete);
+    });
+  }
+
+  /** Synchronous, because every HTTP produce request begins with it. */
+  describeTopic(request: ApiRequest<"DescribeTopic">): ResponseBody<"DescribeTopic"> {
+    let result: RequestResult | undefined;
+    this.#call(this.#connection, request, (received) => (result = received));
+    assert(result?.kind === "response", "DescribeTopic responds within its step");
+    return result.body as ResponseBody<"DescribeTopic">; // proof: the response of that API
+  }
+
+  #enqueue(request: ApiRequest<"Produce">, complete: Complete): void {
+    const bytes = 2 * batchOf(request).byteLength + frameOverheadBytes;
+    if (this.#queue.length > 0 && this.#queuedBytes + bytes > httpWaitingBytesMax)
+      return complete({ kind: "busy" });
+    this.producesInFlight += 1;
+    const run = (): void =>
+      this.#call(this.#connection, request, (result) => {
+        this.producesInFlight -= 1;
+        complete(result);
+      });
+    this.#queuedBytes += bytes;
+    if (this.#queue.push({ bytes, run }) === 1) this.resume();
+  }
+
+  resume(): void {
+    for (let next = this.#queue[0]; next !== undefined; next = this.#queue[0]) {
+      if (!this.#host.takes(next.bytes)) return this.#host.waitForDisk(this);
+      this.#queue.shift();
+      this.#queuedBytes -= next.bytes;
+      next.run();
+    }
+  }
+
+  /** The broker cancels work per connection, so the request gets a connection of its own. */
+  #callCancelable(request: ApiRequest, complete: Complete): void {
+    const order = this.#nextOrder;
+    const fail = (kind: FailureReason): void => this.#complete(order, { kind });
+    const cancel = (): void => fail("canceled");
+    const connection: Door = {
+      answer: (call, response) => this.answer(call, response),
+      close: () => fail("too-large"),
+      flush() {},
+      resume() {},
+    };
+    const id = this.#host.addConnection(connection);
+    request.signal?.addEventListener("abort", cancel);
+    this.#call(id, request, (result) => {
+      request.signal?.removeEventListener("abort", cancel);
+      this.#host.removeConnection({ ...connection, id });
+      complete(result);
+    });
+  }
+
+  #call(connection: number, request: ApiRequest, complete: Complete): void {
+    const { api, body, caller } = request;
+    const table = isKafkaApi(api) ? apis[api] : null;
+    const apiKey = table?.key ?? gatewayApiKeys.get(api);
+    assert(apiKey !== undefined, "every request name has an API key");
+    const order = this.#nextOrder;
+    this.#nextOrder += 1;
+    this.#pending.set(order, complete);
+    this.#host.work();
+    this.#host.request({
+      connection,
+      order,
+      apiKey,
+      version: request.version ?? table?.versions[1] ?? 0,
+      correlationId: 0,
+      clientId: "http",
+      host: this.#advertised.host,
+      port: this.#advertised.port,
+      principal: caller.principal,
+      clientAddress: caller.clientAddress,
+      request: body,
+      facts: isProduce(request) ? factsOf(this.#host, request.body, batchOf(request)) : noFacts,
+      expectedEnd: request.expectedEnd ?? none,
+      atMostOnce: request.atMostOnce ?? false,
+      receivedMs: performance.now(),
+    });
+    this.#host.flush();
+  }
+
+  answer(call: Call, response: unknown): void {
+    const body =
+      call.apiKey === apis.Fetch.key
+        ? copyRecords(response as ResponseBody<"Fetch">) // proof: the response of that API
+        : (response as ResponseBody<RequestName>); // proof: handlers reply with their response type
+    this.#complete(call.order, { kind: "response", body });
+  }
+
+  #complete(order: number, result: RequestResult): void {
+    const complete = this.#pending.get(order);
+    this.#pending.delete(order);
+    complete?.(result);
+  }
+
+  flush(): void {}
+
+  close(): void {
+    assert(false, "only acks=0 closes the connection of a Produce, and it is never submitted");
+  }
+}
+
+function isProduce(request: ApiRequest): request is ApiRequest<"Produce"> {
+  return request.api === "Produce";
+}
+
+function batchOf({ body: { topics } }: ApiRequest<"Produce">): Uint8Array {
+  const [first, second] = topics.flatMap(({ partitions }) => partitions);
+  assert(first?.records != null && second === undefined, "a submitted Produce has one batch");
+  return first.records;
+}
+
+/** Fetched records are views into a buffer that the next read overwrites. */
+function copyRecords(response: ResponseBody<"Fetch">): ResponseBody<"Fetch"> {
+  const responses = response.responses.map((topic) => ({
+    ...topic,
+    partitions: topic.partitions.map((partition) => ({
+      ...partition,
+      records: partition.records && new Uint8Array(partition.records),
+    })),
+  }));
+  return { ...response, responses };
+}

@@ -1,0 +1,208 @@
+// Kafka requests from one node to another, on behalf of a caller. They use the `request` channel of
+// the peer transport, which has its own TCP connections and send buffers, so they never queue ahead
+// of replication. Requests are multiplexed by ID and may complete in any order.
+//
+// A response returns on the connection that carried its request. When that connection closes, the
+// caller fails its pending requests and the receiver cancels them. Nothing is retried here.
+
+import { PeerRequest, PeerRequestKind as Kind } from "../../../proto/records/peer_request.ts";
+import type { MessageOf } from "../../../proto/schema.ts";
+import { assert } from "../../base/assert.ts";
+import { type NodeId, none } from "../../base/ids.ts";
+import { peerFrameBytesMax, peerPingsMissedMax, peerRequestsMax } from "../../base/limits.ts";
+import { type AnyApi, apiOf, apis } from "../../wire/apis.ts";
+import { decodeMessage, encodeMessage } from "../../wire/codec.ts";
+import { type AnyMessage, hasVersion } from "../../wire/layout.ts";
+import { isRefused } from "../../wire/refusal.ts";
+import { Writer } from "../../wire/writer.ts";
+import type { Peers, PeerSink } from "../peers/peers.ts";
+import {
+  type ApiRequest,
+  type FailureReason,
+  failureReasons,
+  isKafkaApi,
+  type RequestBody,
+  type RequestHandler,
+  type RequestName,
+  type RequestResult,
+  type ResponseBody,
+} from "./request.ts";
+
+type Envelope = MessageOf<typeof PeerRequest>;
+
+interface PendingRequest {
+  readonly api: AnyApi;
+  readonly version: number;
+  readonly complete: (result: RequestResult) => void;
+}
+
+class PeerState {
+  /** Our requests to the peer, by ID. */
+  readonly pending = new Map<number, PendingRequest>();
+  /** The peer's requests that this node is executing, by ID. */
+  readonly serving = new Map<number, AbortController>();
+  /** Pings sent since the last response of any kind. */
+  missedPings = 0;
+}
+
+export class PeerRequests implements PeerSink {
+  /** Executes incoming requests. While it is null, they fail as `unreachable`. */
+  handler: RequestHandler | null = null;
+  readonly #transport: Peers;
+  readonly #peers = new Map<NodeId, PeerState>();
+  #nextId = 1;
+
+  /** Adds the `request` channel to `listener`. */
+  constructor(listener: Peers) {
+    this.#transport = listener.addChannel("request", this);
+  }
+
+  /** Sends a Kafka request to a peer. Requests to one peer reach its handlers in call order. */
+  send<N extends RequestName>(node: NodeId, request: ApiRequest<N>): Promise<RequestResult<N>> {
+    assert(isKafkaApi(request.api), "only Kafka APIs have a wire format");
+    const api: AnyApi = apis[request.api];
+    const { signal, version = api.versions[1], expectedEnd = none, atMostOnce = false } = request;
+    return new Promise((resolve) => {
+      if (signal?.aborted) return resolve({ kind: "canceled" });
+      if (this.#transport.identityOf(node) === null) return resolve({ kind: "unreachable" });
+      const { pending } = this.#stateOf(node);
+      const id = this.#nextId;
+      this.#nextId += 1;
+      const header = { apiKey: api.key, apiVersion: version, expectedEnd, atMostOnce };
+      const body = encode(api.request, version, request.body);
+      const frame = frameOf(Kind.request, id, { ...header, ...request.caller, body });
+      if (frame.byteLength > peerFrameBytesMax) return resolve({ kind: "too-large" });
+      if (pending.size >= peerRequestsMax || !this.#transport.send(node, [frame]))
+        return resolve({ kind: "busy" });
+      const complete = (result: RequestResult): void => {
+        pending.delete(id);
+        signal?.removeEventListener("abort", cancel);
+        resolve(result as RequestResult<N>); // proof: decoded with the table of N
+      };
+      const cancel = (): void => this.#cancel(node, id, "canceled");
+      pending.set(id, { api, version, complete });
+      signal?.addEventListener("abort", cancel);
+      this.#transport.flush();
+    });
+  }
+
+  /**
+   * Call once a second. A long poll may be silent for minutes, so requests have no timeout. Instead,
+   * a peer with pending requests is pinged, and disconnected if it stops responding.
+   */
+  checkLiveness(): void {
+    for (const [node, state] of this.#peers) {
+      state.missedPings = state.pending.size === 0 ? 0 : state.missedPings + 1;
+      if (state.missedPings > peerPingsMissedMax) this.#transport.reconnect(node);
+      else if (state.missedPings > 0) this.#transport.send(node, [frameOf(Kind.ping, 0)]);
+    }
+    this.#transport.flush();
+  }
+
+  /** Fails every pending request to the node as `lost`. */
+  down(node: NodeId): void {
+    const state = this.#stateOf(node);
+    state.missedPings = 0;
+    for (const id of state.pending.keys()) this.#cancel(node, id, "lost");
+  }
+
+  inboundClosed(node: NodeId): void {
+    const { serving } = this.#stateOf(node);
+    for (const controller of serving.values()) controller.abort();
+    serving.clear();
+  }
+
+  frame(from: NodeId, frame: Uint8Array): void {
+    // Decoded messages hold views into the frame and outlive this call.
+    const envelope = decodeMessage(PeerRequest, 0, new Uint8Array(frame));
+    if (isRefused(envelope)) return this.#transport.reconnect(from);
+    const state = this.#stateOf(from);
+    switch (envelope.kind) {
+      case Kind.request:
+        return void this.#serve(from, envelope);
+      case Kind.cancel:
+        return state.serving.get(envelope.id)?.abort();
+      case Kind.ping:
+        return void this.#transport.reply(from, frameOf(Kind.pong, 0));
+      default: {
+        state.missedPings = 0;
+        const request = state.pending.get(envelope.id);
+        return request?.complete(resultOf(request, envelope));
+      }
+    }
+  }
+
+  async #serve(from: NodeId, envelope: Envelope): Promise<void> {
+    const { id, apiVersion: version, principal, clientAddress } = envelope;
+    const api = apiOf(envelope.apiKey);
+    if (api === undefined || !isKafkaApi(api.name) || !hasVersion(api.request, version))
+      return this.#fail(from, id, "unreachable");
+    const body = decodeMessage(api.request, version, envelope.body);
+    if (isRefused(body) || this.handler === null) return this.#fail(from, id, "unreachable");
+    const { serving } = this.#stateOf(from);
+    const controller = new AbortController();
+    serving.set(id, controller);
+    const result = await this.handler.submit<RequestName>({
+      api: api.name,
+      version,
+      body: body as RequestBody<RequestName>, // proof: decoded with the table of that API
+      caller: { principal, clientAddress },
+      signal: controller.signal,
+      expectedEnd: envelope.expectedEnd,
+      atMostOnce: envelope.atMostOnce,
+    });
+    // A restarted peer reuses IDs, so a result for a closed connection must not be sent.
+    if (serving.get(id) === controller) serving.delete(id);
+    if (controller.signal.aborted) return;
+    if (result.kind !== "response") return this.#fail(from, id, result.kind);
+    const frame = frameOf(Kind.response, id, { body: encode(api.response, version, result.body) });
+    if (frame.byteLength > peerFrameBytesMax) this.#fail(from, id, "too-large");
+    else if (!this.#transport.reply(from, frame)) this.#fail(from, id, "lost");
+  }
+
+  #fail(to: NodeId, id: number, reason: FailureReason): void {
+    const frame = frameOf(Kind.failure, id, {
+      body: Uint8Array.of(failureReasons.indexOf(reason)),
+    });
+    if (!this.#transport.reply(to, frame)) this.#transport.reconnect(to);
+  }
+
+  #cancel(node: NodeId, id: number, reason: FailureReason): void {
+    this.#stateOf(node).pending.get(id)?.complete({ kind: reason });
+    this.#transport.send(node, [frameOf(Kind.cancel, id)]);
+    this.#transport.flush();
+  }
+
+  #stateOf(node: NodeId): PeerState {
+    const state = this.#peers.get(node) ?? new PeerState();
+    this.#peers.set(node, state);
+    return state;
+  }
+}
+
+const emptyEnvelope: Omit<Envelope, "kind" | "id"> = {
+  apiKey: 0,
+  apiVersion: 0,
+  principal: "",
+  clientAddress: "",
+  expectedEnd: none,
+  atMostOnce: false,
+  body: new Uint8Array(0),
+};
+
+function frameOf(kind: number, id: number, fields: Partial<Envelope> = {}): Uint8Array {
+  return encode(PeerRequest, 0, { ...emptyEnvelope, kind, id, ...fields });
+}
+
+function encode(message: AnyMessage, version: number, value: unknown): Uint8Array {
+  const writer = new Writer(256);
+  encodeMessage(message, version, writer, value as MessageOf<AnyMessage>); // proof: typed by the caller
+  return writer.written();
+}
+
+function resultOf({ api, version }: PendingRequest, { kind, body }: Envelope): RequestResult {
+  if (kind !== Kind.response) return { kind: failureReasons[body[0] ?? -1] ?? "lost" };
+  const response = decodeMessage(api.response, version, body);
+  if (isRefused(response)) return { kind: "lost" };
+  return { kind: "response", body: response as ResponseBody<RequestName> }; // proof: decoded with that table
+}

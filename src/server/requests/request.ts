@@ -1,0 +1,54 @@
+// A typed request from code inside the server to the API handlers of this node or of a peer.
+
+import type { RequestOf, ResponseOf } from "../../../proto/schema.ts";
+import type { None, Offset } from "../../base/ids.ts";
+import type { Caller } from "../../base/node_contract.ts";
+import type { GatewayApis } from "../../core/node/node.ts";
+import { type ApiName, apis } from "../../wire/apis.ts";
+
+type Apis = GatewayApis & {
+  [N in ApiName]: { request: RequestOf<(typeof apis)[N]>; response: ResponseOf<(typeof apis)[N]> };
+};
+
+export type RequestName = keyof Apis;
+export type RequestBody<N extends RequestName> = Apis[N]["request"];
+export type ResponseBody<N extends RequestName> = Apis[N]["response"];
+
+export interface ApiRequest<N extends RequestName = RequestName> {
+  readonly api: N;
+  /** Byte arrays in the body must not change until the request completes. */
+  readonly body: RequestBody<N>;
+  readonly caller: Caller;
+  /** Default: the newest version of the API. */
+  readonly version?: number;
+  /** Cancels the request and releases a parked Fetch. A Produce cannot be canceled. */
+  readonly signal?: AbortSignal;
+  /** See `Call.expectedEnd`. */
+  readonly expectedEnd?: Offset | None;
+  /** See `Call.atMostOnce`. */
+  readonly atMostOnce?: boolean;
+}
+
+export function isKafkaApi(name: string): name is ApiName {
+  return name in apis;
+}
+
+/**
+ * Why a request has no response. The order is part of the peer protocol.
+ * - `unreachable`: not executed; the node is not connected, is starting or is shutting down.
+ * - `busy`: not executed; a queue is full.
+ * - `lost`: possibly executed; the response did not arrive.
+ * - `too-large`: the request or its response exceeds a size limit.
+ * - `canceled`: the caller's signal fired.
+ */
+export const failureReasons = ["unreachable", "busy", "lost", "too-large", "canceled"] as const;
+export type FailureReason = (typeof failureReasons)[number];
+
+export type RequestResult<N extends RequestName = RequestName> =
+  | { readonly kind: "response"; readonly body: ResponseBody<N> }
+  | { readonly kind: FailureReason };
+
+/** Executes requests. The promise never rejects, and the result owns its bytes. */
+export interface RequestHandler {
+  submit<N extends RequestName>(request: ApiRequest<N>): Promise<RequestResult<N>>;
+}
