@@ -210,7 +210,9 @@ describe("broker: members", () => {
       ).errorCode;
     expect(code(5, { protocolType: null })).toBe(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
     expect(code(5, { protocolName: null })).toBe(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
-    expect(code(5, { groupId: "", protocolName: null })).toBe(ErrorCode.INVALID_GROUP_ID);
+    expect(code(5, { groupId: "", protocolName: null })).toBe(
+      ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
+    );
     expect(code(4, {})).toBe(0);
   });
 

@@ -81,7 +81,11 @@ describe("broker: configs", () => {
   test("describes every config of a broker, but only the cluster-wide defaults that were set", () => {
     const node = withTopics({ "num.partitions": "4" });
     const { configs } = describeConfigs(node, 4, "1");
-    expect(configs.map((each) => each.name)).toEqual(brokerConfigs.map((spec) => spec.name));
+    expect(configs.map((each) => each.name)).toEqual(
+      brokerConfigs
+        .map((spec) => spec.name)
+        .filter((name) => !/throttled|^replica\.alter/.test(name)),
+    );
     expect(find(configs, "num.partitions")).toMatchObject({
       value: "4",
       readOnly: true,
@@ -230,7 +234,7 @@ describe("broker: configs", () => {
 
   test.each([
     ["log.cleaner.threads", "2", "1", 1],
-    ["leader.replication.throttled.rate", "1000", "9223372036854775807", 1],
+    ["leader.replication.throttled.rate", "1000", undefined, 1],
     ["max.connections", "100", "2147483647", 0],
     ["producer.id.expiration.ms", "5", "86400000", 0],
   ])("sets, describes and deletes the broker config %s", (key, value, defaultValue, warnings) => {
@@ -240,7 +244,7 @@ describe("broker: configs", () => {
       expect(alter(node, [{ type: 4, name, configs: [op(0, key, value)] }])).toEqual([0]);
       expect(entry()).toMatchObject({ value, isSensitive: false, readOnly: false });
       expect(alter(node, [{ type: 4, name, configs: [op(1, key, null)] }])).toEqual([0]);
-      expect(entry()?.value).toBe(defaultValue);
+      expect<unknown>(entry()?.value).toBe(defaultValue);
       expect(node.logs.filter(({ event }) => event === "config-warning")).toHaveLength(warnings);
     }
   });

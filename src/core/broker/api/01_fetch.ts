@@ -35,6 +35,10 @@ function plan(broker: Broker, call: FetchCall): void {
     return refuse(broker, call, ErrorCode.INVALID_FETCH_SESSION_EPOCH);
   if (!sessions.advance(session, now, (changing) => update(changing, call)))
     return refuse(broker, call, ErrorCode.FETCH_SESSION_ID_NOT_FOUND);
+  if (session.parts.size === 0) {
+    sessions.close(sessionId);
+    return fetches.start(call, [], null, false);
+  }
   fetches.start(call, [...session.parts.values()], session, true);
 }
 

@@ -109,6 +109,8 @@ function one(
   done: (found: Answer) => void,
 ): void {
   const refuse = (code: number): void => done(without(asked, code));
+  if (asked.timestamp < 0 && call.version < (specialSince[-asked.timestamp] ?? Infinity))
+    return refuse(ErrorCode.UNSUPPORTED_VERSION);
   const slot = broker.image.topicByName(name)?.slots[asked.partitionIndex];
   if (slot === undefined) return refuse(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
   const known = slot as Slot; // proof: slots of the image
@@ -118,23 +120,18 @@ function one(
     if (asked.currentLeaderEpoch > epoch) return refuse(ErrorCode.UNKNOWN_LEADER_EPOCH);
     if (asked.currentLeaderEpoch >= 0 && asked.currentLeaderEpoch < broker.image.sinceOf(known))
       return refuse(ErrorCode.FENCED_LEADER_EPOCH);
-    if (asked.timestamp < 0) return special(broker, call, known, asked, epoch, done);
+    if (asked.timestamp < 0) return special(broker, known, asked, epoch, done);
     byTime(broker, known, asked, offset(0), done);
   });
 }
 
 function special(
   broker: Broker,
-  call: ListCall,
   slot: Slot,
   asked: Asked,
   epoch: LeaderEpoch,
   done: (found: Answer) => void,
 ): void {
-  const since = specialSince[-asked.timestamp];
-  if (since === undefined || call.version < since) {
-    return done(without(asked, ErrorCode.UNSUPPORTED_VERSION));
-  }
   const found = (at: Offset | None, of: LeaderEpoch | None): void =>
     done(answer(asked.partitionIndex, ErrorCode.NONE, at, -1, of));
   switch (asked.timestamp) {

@@ -193,7 +193,10 @@ function one(
     topicNameProblem(name) === null
       ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
       : ErrorCode.INVALID_TOPIC_EXCEPTION;
-  return unknown(failed.get(name) ?? invalid, name, noTopicId);
+  return {
+    ...unknown(failed.get(name) ?? invalid, name, noTopicId),
+    topicAuthorizedOperations: operations,
+  };
 }
 
 function unknown(errorCode: number, name: string | null, topicId: TopicId): TopicAnswer {

@@ -24,7 +24,6 @@ function plan(broker: Broker, call: SyncCall): void {
     );
   });
   if (
-    request.groupId !== "" &&
     call.version >= protocolSince &&
     (request.protocolType === null || request.protocol === null)
   ) {

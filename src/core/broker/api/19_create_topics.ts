@@ -102,7 +102,7 @@ function answerOf(broker: Broker, created: CreatedTopic, asked: Asked | undefine
     replicationFactor: created.replicationFactor,
     configs: entries.map(({ name, value, readOnly, configSource, isSensitive }) => ({
       name,
-      value,
+      value: overrides.get(name) ?? value,
       readOnly,
       configSource,
       isSensitive,

@@ -121,7 +121,7 @@ function judge(broker: Broker, job: Job): number {
   const topic = broker.image.slotTopic(slot);
   if (topic === undefined) return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
   if (topic.internal) return ErrorCode.INVALID_TOPIC_EXCEPTION;
-  if (!topic.deletes) return ErrorCode.POLICY_VIOLATION;
+  if (topic.compacts && !topic.deletes) return ErrorCode.POLICY_VIOLATION;
   const wanted = job.asked.offset;
   if (wanted < highWatermark || wanted > broker.partitions.highWatermarkOf(slot))
     return ErrorCode.OFFSET_OUT_OF_RANGE;

@@ -95,6 +95,8 @@ export function brokerEntries(
   for (const spec of brokerConfigs) {
     if (!isRequested(options, spec.name)) continue;
     const texts = brokerSynonyms(configs, spec.name);
+    // Kafka lists its replication quotas only while they are set.
+    if (/throttled\.rate$|^replica\.alter/.test(spec.name) && texts.length === 1) continue;
     entries.push(
       entryOf(spec, configs.brokerText(spec.name), spec.update === "read-only", texts, options),
     );

@@ -95,7 +95,7 @@ export class FetchSessions {
 
   /** A new session, or null where there is no room: the client then goes on without one. */
   open(parts: readonly FetchPart[], now: number): FetchSession | null {
-    if (parts.length === 0 || parts.length > fetchSessionPartitionsMax) return null;
+    if (parts.length > fetchSessionPartitionsMax) return null;
     // Only a topic that cannot exist has a longer name.
     if (parts.some((part) => part.name.length > topicNameMax)) return null;
     while (this.#isFull(parts.length)) if (!this.#evict(now)) return null;

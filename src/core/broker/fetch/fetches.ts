@@ -425,7 +425,8 @@ export class Fetches {
       last.partitions.push(answerOf(part, preferred, this.#broker));
       this.#count(part);
       if (session === null) continue;
-      part.toldHighWatermark = part.highWatermark;
+      // After an error, the next incremental response includes the partition again.
+      part.toldHighWatermark = part.code === ErrorCode.NONE ? part.highWatermark : -1;
       part.toldLogStart = part.logStart;
     }
     if (session !== null) {

@@ -146,7 +146,7 @@ const staticConfigs: readonly ConfigSpec[] = [
   readOnly(
     "offsets.topic.replication.factor",
     "short",
-    "1",
+    "3",
     atLeast(1),
     "Replication factor of __consumer_offsets.",
   ),

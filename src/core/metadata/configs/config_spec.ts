@@ -30,7 +30,7 @@ export const configTypeCodes = {
 } as const satisfies Record<ConfigType, number>;
 
 export type ValueRule =
-  | { readonly kind: "any" }
+  | { readonly kind: "any" | "distinct" }
   | { readonly kind: "range"; readonly min: number; readonly max: number }
   /** A value in the range, or exactly `or`. */
   | { readonly kind: "range-or"; readonly min: number; readonly max: number; readonly or: number }
@@ -148,7 +148,7 @@ export function problemOf(spec: ConfigSpec, text: string): string | null {
     : `Invalid value "${text}" for configuration ${spec.name}: ${reason}`;
 }
 
-function validateType(spec: ConfigSpec, text: string): string | null {
+export function validateType(spec: ConfigSpec, text: string): string | null {
   const trimmed = text.trim();
   switch (spec.type) {
     case "boolean":
@@ -173,6 +173,8 @@ function validateRule(spec: ConfigSpec, text: string): string | null {
   switch (rule.kind) {
     case "any":
       return null;
+    case "distinct":
+      return new Set(listOf(text)).size < listOf(text).length ? "has duplicate elements" : null;
     case "range":
       return validateRange(numberOf(text), rule.min, rule.max);
     case "range-or":

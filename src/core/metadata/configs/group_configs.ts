@@ -21,7 +21,6 @@ const withoutSynonym: ReadonlySet<string> = new Set([
   "share.auto.offset.reset",
   "share.isolation.level",
   "share.renew.acknowledge.enable",
-  "streams.assignor.name",
 ]);
 
 function define(
@@ -31,7 +30,9 @@ function define(
   rule: ValueRule,
   documentation: string,
 ): ConfigSpec {
-  const synonyms = withoutSynonym.has(name) ? [] : [{ name: `group.${name}`, factor: 1 }];
+  const synonyms = withoutSynonym.has(name)
+    ? []
+    : [{ name: `group.${name.replace("assignor.name", "assignors")}`, factor: 1 }];
   return {
     name,
     type,
@@ -48,7 +49,7 @@ export const groupConfigs: readonly ConfigSpec[] = [
     "consumer.assignment.interval.ms",
     "int",
     "1000",
-    atLeast(0),
+    between(0, 15_000),
     "Shortest time between two assignments of a consumer group.",
   ),
   define(
@@ -83,21 +84,25 @@ export const groupConfigs: readonly ConfigSpec[] = [
     "share.assignment.interval.ms",
     "int",
     "1000",
-    atLeast(0),
+    between(0, 15_000),
     "Shortest time between two assignments of a share group.",
   ),
   define(
     "share.auto.offset.reset",
     "string",
     "latest",
-    any,
+    {
+      kind: "pattern",
+      pattern: /^(latest|earliest|by_duration:P[\dDTHMS.]+)$/,
+      expected: "latest, earliest or by_duration:PnDTnHnMn.nS",
+    },
     "Where a share group starts: latest, earliest or by_duration:PnDTnHnMn.nS.",
   ),
   define(
     "share.delivery.count.limit",
     "int",
     "5",
-    atLeast(2),
+    between(2, 10),
     "Maximum delivery attempts for a record in a share group.",
   ),
   define(
@@ -118,14 +123,14 @@ export const groupConfigs: readonly ConfigSpec[] = [
     "share.partition.max.record.locks",
     "int",
     "2000",
-    atLeast(100),
+    between(100, 4000),
     "Maximum record locks per partition of a share group.",
   ),
   define(
     "share.record.lock.duration.ms",
     "int",
     "30000",
-    atLeast(1000),
+    between(15_000, 60_000),
     "Duration of a record lock in a share group.",
   ),
   define(
@@ -146,10 +151,16 @@ export const groupConfigs: readonly ConfigSpec[] = [
     "streams.assignment.interval.ms",
     "int",
     "1000",
-    atLeast(0),
+    between(0, 15_000),
     "Shortest time between two assignments of a streams group.",
   ),
-  define("streams.assignor.name", "string", null, any, "Assignor of a streams group."),
+  define(
+    "streams.assignor.name",
+    "string",
+    "sticky",
+    oneOf("sticky"),
+    "Assignor of a streams group.",
+  ),
   define(
     "streams.heartbeat.interval.ms",
     "int",
@@ -168,14 +179,14 @@ export const groupConfigs: readonly ConfigSpec[] = [
     "streams.num.standby.replicas",
     "int",
     "0",
-    atLeast(0),
+    between(0, 2),
     "Standby replicas of each streams task.",
   ),
   define(
     "streams.rack.aware.assignment.tags",
     "list",
     "",
-    any,
+    { kind: "distinct" },
     "Client tags over which standby replicas are spread.",
   ),
   define(
@@ -195,7 +206,18 @@ export const clientMetricsConfigs: readonly ConfigSpec[] = [
     between(100, 3_600_000),
     "How often clients push their metrics.",
   ),
-  define("match", "list", "", any, "Which clients push: selector=pattern pairs."),
+  define(
+    "match",
+    "list",
+    "",
+    {
+      kind: "pattern",
+      pattern:
+        /^(client_(id|instance_id|software_(name|version)|source_(address|port))=[^,]+(,|$))*$/,
+      expected: "a list of selector=regex pairs",
+    },
+    "Which clients push: selector=pattern pairs.",
+  ),
   define("metrics", "list", "", any, "Name prefixes of the metrics that are pushed; '*' = all."),
 ];
 

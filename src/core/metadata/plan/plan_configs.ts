@@ -6,7 +6,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { configsPerResourceMax, configuredResourcesMax } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
-import { listOf, numberOf } from "../configs/config_spec.ts";
+import { listOf, numberOf, problemOf, validateType } from "../configs/config_spec.ts";
 import {
   brokerProblem,
   clientMetricsProblem,
@@ -166,7 +166,7 @@ function validateValues(
     case "client-metrics":
       if (change.name === "")
         return invalid(ErrorCode.INVALID_REQUEST, "The subscription name is empty");
-      return invalid(ErrorCode.INVALID_REQUEST, clientMetricsProblem(after));
+      return validateClientMetrics(after);
     case "broker": {
       for (const [name, value] of after) {
         const error = brokerProblem(name, value, change.name !== "");
@@ -183,6 +183,23 @@ function validateValues(
       return null;
     }
   }
+}
+
+/** Kafka checks names, types, the interval and the selectors in this order, with alternating codes. */
+function validateClientMetrics(configs: ReadonlyMap<string, string>): Verdict | null {
+  const error = clientMetricsProblem(configs);
+  let isMalformed = false;
+  let isOutOfRange = false;
+  for (const [name, value] of configs) {
+    const spec = specOf(ConfigResource.clientMetrics, name);
+    if (spec === undefined) return invalid(ErrorCode.INVALID_REQUEST, error);
+    isMalformed ||= validateType(spec, value) !== null;
+    isOutOfRange ||= spec.type === "int" && problemOf(spec, value) !== null;
+  }
+  return invalid(
+    isOutOfRange && !isMalformed ? ErrorCode.INVALID_REQUEST : ErrorCode.INVALID_CONFIG,
+    error,
+  );
 }
 
 function invalid(code: number, message: string | null): Verdict | null {

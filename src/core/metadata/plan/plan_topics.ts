@@ -79,7 +79,7 @@ export function planCreateTopics(
     topics.push({
       ...done,
       name: topic.name,
-      id: command.validateOnly ? null : record.topicId,
+      id: record.topicId,
       partitions: record.partitions,
       replicationFactor: record.replicationFactor,
     });
