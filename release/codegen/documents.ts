@@ -13,6 +13,7 @@ import {
 import { keyByPath } from "../../src/server/config/config_keys.ts";
 import { problemTypes } from "../../src/server/gateway/problems.ts";
 import { apis } from "../../src/wire/apis.ts";
+import { compatibilityDocument, compatibilityPath } from "../../test/differential/document.ts";
 import { root, say } from "../build/progress.ts";
 
 const start = "<!-- apis: written by `bun run docs` -->\n";
@@ -124,5 +125,6 @@ if (import.meta.main) {
   await Bun.write(path, readme.replace(start + old + end, start + supportTable() + end));
   await Bun.write(join(root, configurationPath), configurationDocument());
   await Bun.write(join(root, problemsPath), problemsDocument());
-  say(`written: README.md, ${configurationPath}, ${problemsPath}`);
+  await Bun.write(join(root, compatibilityPath), compatibilityDocument());
+  say(`written: README.md, ${configurationPath}, ${problemsPath}, ${compatibilityPath}`);
 }

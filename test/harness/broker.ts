@@ -49,7 +49,14 @@ export const broker: ServerKind = {
     const config = join(folder, "server.properties");
     const controllerPort = freePort();
     const firstPort = freePort();
-    const java17 = ["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", `${libs}/*`];
+    // A test does not run long enough to repay the optimizing compiler or a concurrent collector.
+    const java17 = [
+      "-XX:TieredStopAtLevel=1",
+      "-XX:+UseSerialGC",
+      "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+      "-cp",
+      `${libs}/*`,
+    ];
     return {
       async command(port) {
         writeFileSync(config, properties(options, dataDir, port || firstPort, controllerPort));
@@ -58,7 +65,7 @@ export const broker: ServerKind = {
           const format = ["kafka.tools.StorageTool", "format", "-t", clusterId, "-c", config];
           run([java, "-Xmx256M", ...java17, ...format], folder);
         }
-        return [java, "-Xms512M", "-Xmx512M", "-XX:+UseG1GC", ...java17, "kafka.Kafka", config];
+        return [java, "-Xms512M", "-Xmx512M", ...java17, "kafka.Kafka", config];
       },
       async ready(_log, port) {
         const address = `127.0.0.1:${port || firstPort}`;

@@ -87,6 +87,9 @@ export const suites: readonly Suite[] = [
   plain.files("toolchain", "flags of build.zig", "test/toolchain", zigBuild),
 
   system.files("chaos", "power loss, kill -9 and full disks", "test/chaos", machine),
+  system.files("differential", "generated requests against Apache Kafka", "test/differential", {
+    needs: ["build", "kafka-jars"],
+  }),
   system.files("conformance", "Apache Kafka and third-party clients", "test/conformance", {
     needs: ["build", "kafka-jars", "confluent"],
   }),
@@ -118,6 +121,9 @@ export const suites: readonly Suite[] = [
   long.command("long-openapi", "generated HTTP requests", "bun run openapi", executable),
   long.command("long-librdkafka", "all librdkafka test classes", "bun run conformance", {
     needs: ["build", "kafka-jars", "confluent"],
+  }),
+  long.command("long-differential", "2,000 request sequences", "bun run differential", {
+    needs: ["build", "kafka-jars"],
   }),
   long.command("long-flips", "2,000 bit flips", "bun test/chaos/flips.ts", library),
   long.command("long-powercut", "40 power losses", "bun run powercut", machine),

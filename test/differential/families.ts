@@ -1,0 +1,15 @@
+// The command families of the differential test.
+
+import { brokerConfigFamily, configFamily } from "./families/configs.ts";
+import { groupFamily } from "./families/groups.ts";
+import { recordFamily } from "./families/records.ts";
+import { topicFamily } from "./families/topics.ts";
+import type { Family } from "./family.ts";
+
+export const families: readonly Family[] = [
+  recordFamily,
+  groupFamily,
+  topicFamily,
+  configFamily,
+  brokerConfigFamily,
+];

@@ -1,0 +1,120 @@
+// Every intended difference from Apache Kafka. The differential test fails on any other difference,
+// and `bun run docs` publishes this list as docs/kafka_compatibility.md. Fix a difference rather than
+// list it, and keep each matcher as narrow as its description.
+
+import { ErrorCode } from "../../src/base/error_code.ts";
+import type { Difference } from "./compare.ts";
+
+export interface IntendedDifference {
+  readonly title: string;
+  /** What each server does, in Markdown. */
+  readonly behavior: string;
+  readonly reason: string;
+  /** The servers are in different states afterward, so the rest of the sequence is not run. */
+  readonly endsSequence?: true;
+  readonly matches: (difference: Difference) => boolean;
+}
+
+type ErrorName = keyof typeof ErrorCode;
+
+function hasErrors(d: Difference, kafka: ErrorName, pyralog: ErrorName): boolean {
+  return (
+    d.path.endsWith("/errorCode") &&
+    d.kafka === ErrorCode[kafka] &&
+    d.pyralog === ErrorCode[pyralog]
+  );
+}
+
+const isAlterBroker = (d: Difference): boolean => d.command.startsWith("Alter(4)");
+
+export const intendedDifferences: readonly IntendedDifference[] = [
+  {
+    title: "min.insync.replicas above the replication factor",
+    behavior:
+      "If a topic overrides `min.insync.replicas` with more than its replication factor, `acks=all` fails with NOT_ENOUGH_REPLICAS. Kafka lowers the minimum to the replication factor. Both lower a broker-level default.",
+    reason: "A write is never acknowledged with fewer replicas than its topic explicitly requires.",
+    endsSequence: true,
+    matches: (d) =>
+      d.api === "Produce" &&
+      d.pyralog === ErrorCode.NOT_ENOUGH_REPLICAS &&
+      d.path.endsWith("/errorCode") &&
+      d.history.includes('"min.insync.replicas":"2"'),
+  },
+  {
+    title: "Leader epochs start at 1",
+    behavior: "A new partition has leader epoch 1. In Kafka it has 0.",
+    reason:
+      "The storage engine uses 0 for a partition that was never fenced. Clients only compare epochs.",
+    matches: (d) =>
+      /\/(leaderEpoch|divergingEpoch\/epoch)$/.test(d.path) && d.kafka === 0 && d.pyralog === 1,
+  },
+  {
+    title: "Config and logger names",
+    behavior:
+      "DescribeConfigs adds the `pyralog.*` configs. It omits Kafka's listener and security configs, which cannot be altered dynamically, and the read-only broker configs that Pyralog does not have. The loggers are `root`, `kafka.controller` and `kafka.request.logger`.",
+    reason:
+      "Listeners and security are configured in node.toml, and most of Kafka's loggers are Java class names.",
+    matches: (d) =>
+      /\/configs\/(pyralog\.|ssl\.|sasl\.|principal\.|listener|advertised\.listeners|log\.dirs)/.test(
+        d.path,
+      ) ||
+      /\/configs\/(kafka|org\.apache)\./.test(d.path) ||
+      (d.command.startsWith("Describe(4)") && Object(d.kafka).readOnly === true),
+  },
+  {
+    title: "Validation of dynamic broker configs",
+    behavior:
+      "Kafka rejects a thread count that is less than half or more than double the current one, a per-broker `min.insync.replicas`, and deletion of the cluster-wide one. Pyralog accepts these. It rejects `max.connections=0`, and treats a read-only Kafka config that it does not have as an unknown name, which both servers accept.",
+    reason:
+      "Kafka's rules protect its thread pools and eligible leader replicas (KIP-966), which Pyralog does not have. With no connections allowed, the change could not be reverted.",
+    endsSequence: true,
+    matches: (d) =>
+      isAlterBroker(d) &&
+      hasErrors(d, "INVALID_CONFIG", "NONE") &&
+      /min\.insync|"AlterConfigs","version":\d,"name":""/.test(d.command),
+  },
+  {
+    title: "Unused groups are dropped immediately",
+    behavior:
+      "A group that never had a member and has no offsets does not exist, for example after its first JoinGroup was rejected or its last offset was deleted. Kafka shows it as Empty until the next offset retention check.",
+    reason: "Such a group holds no state, and rejected requests should not consume memory.",
+    endsSequence: true,
+    matches: (d) => d.path === "/unusedGroupState" && d.kafka === "Empty" && d.pyralog === "Dead",
+  },
+  {
+    title: "Specific errors",
+    behavior:
+      "Where Kafka fails with UNKNOWN_SERVER_ERROR on an invalid request, such as a batch that cannot be decompressed, Pyralog returns a specific error code for the invalid part.",
+    reason:
+      "Kafka's code comes from an unhandled exception and does not tell the user what is wrong.",
+    matches: (d) =>
+      d.path.endsWith("/errorCode") &&
+      d.kafka === ErrorCode.UNKNOWN_SERVER_ERROR &&
+      (d.pyralog !== ErrorCode.NONE || d.api === "DescribeTopicPartitions"),
+  },
+  {
+    title: "Duplicate entries in a request",
+    behavior:
+      "OffsetFetch, FindCoordinator and DeleteTopics return one result for an entry that is listed twice, and ListOffsets returns its error twice. Kafka does the opposite.",
+    reason:
+      "Clients look results up by name. Repeating large results would let a small request cause a huge response.",
+    matches: (d) =>
+      d.path.endsWith("'") && /OffsetFetch|FindCoordinator|DeleteTopics|ListOffsets/.test(d.api),
+  },
+  {
+    title: "Incidental response fields",
+    behavior:
+      "A Fetch that fails with OFFSET_OUT_OF_RANGE includes the valid range. An empty list of aborted transactions is null. A failed Produce has no log start offset. A deduplicated Produce has an append time only on a LogAppendTime topic.",
+    reason:
+      "The range saves a ListOffsets request. The other values carry no information in Kafka.",
+    matches: (d) =>
+      (d.api === "Fetch" && d.errorCode === ErrorCode.OFFSET_OUT_OF_RANGE && d.kafka === -1) ||
+      (d.path.endsWith("/abortedTransactions") &&
+        d.pyralog === null &&
+        Bun.deepEquals(d.kafka, {})) ||
+      (d.api === "Produce" &&
+        d.errorCode !== ErrorCode.NONE &&
+        d.path.endsWith("/logStartOffset")) ||
+      (d.path.endsWith("/logAppendTimeMs") && d.pyralog === -1 && d.kafka !== "broker time"),
+  },
+];
