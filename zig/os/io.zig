@@ -63,10 +63,10 @@ pub const Mapping = []align(std.heap.page_size_min) const u8;
 /// where it is used, so a missing method would otherwise show up late.
 pub fn assert_surface(comptime IO: type) void {
     for (.{
-        "open",      "close",         "pread",      "pwrite",   "sync_data", "sync",   "allocate",
-        "size",      "unlink",        "truncate",   "rename",   "make_dir",  "unmap",  "sync_dir",
-        "lock",      "list",          "free_space", "map_read", "random",    "now_ns", "boot_id",
-        "go_direct", "pwrite_pieces", "exchange",
+        "open",      "close",         "pread",      "pwrite",      "sync_data", "sync",   "allocate",
+        "size",      "unlink",        "truncate",   "rename",      "make_dir",  "unmap",  "sync_dir",
+        "lock",      "list",          "free_space", "map_read",    "random",    "now_ns", "boot_id",
+        "go_direct", "pwrite_pieces", "exchange",   "modified_ms",
     }) |name| {
         if (!@hasDecl(IO, name)) @compileError(@typeName(IO) ++ " has no " ++ name);
     }
@@ -295,6 +295,20 @@ pub const Real = struct {
             return error.Io;
         }
         return @intCast(rc);
+    }
+
+    /// The file's modification time in Unix milliseconds, rounded up to a whole second.
+    pub fn modified_ms(_: *Real, file: File) Error!i64 {
+        if (builtin.os.tag == .linux) {
+            const system = std.os.linux;
+            var stat: system.Statx = undefined;
+            const rc = system.statx(file.fd, "", system.AT.EMPTY_PATH, .{ .MTIME = true }, &stat);
+            if (rc != 0 or !stat.mask.MTIME) return error.Io;
+            return (stat.mtime.sec +| 1) *| std.time.ms_per_s;
+        }
+        var stat: c.Stat = undefined;
+        if (c.fstat(file.fd, &stat) != 0) return error.Io;
+        return (stat.mtime().sec +| 1) *| std.time.ms_per_s;
     }
 
     pub fn truncate(io: *Real, file: File, size_new: u64) Error!void {

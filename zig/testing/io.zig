@@ -119,6 +119,8 @@ pub const Disk = struct {
     /// Called before a thread waits for the medium: what others do in the meantime.
     meanwhile: ?Meanwhile = null,
     clock_ns: u64 = std.time.ns_per_s,
+    /// The modification time that every file reports.
+    modified_ms: i64 = std.math.maxInt(i64),
 
     pub fn init(allocator: Allocator, options: Options) Disk {
         return .{
@@ -478,6 +480,13 @@ pub const Faulty = struct {
         const inode = try disk.inode_of(file);
         _ = try disk.enter(.size, inode.name);
         return inode.size_now;
+    }
+
+    pub fn modified_ms(io: *Faulty, _: File) Error!i64 {
+        const disk = io.enter();
+        defer disk.mutex.unlock();
+
+        return disk.modified_ms;
     }
 
     pub fn truncate(io: *Faulty, file: File, size_new: u64) Error!void {

@@ -23,6 +23,8 @@ const Account = extern struct {
     /// Bytes above the limit that have not been met yet.
     excess: i64,
     removed: u64,
+    /// Batches below `end` and up to `epoch` were appended by `ms`. Kept across passes.
+    observed: extern struct { end: i64 = 0, ms: i64 = 0, epoch: u32 = 0 } = .{},
 
     /// Takes no part in the pass.
     const absent: Account = .{
@@ -42,6 +44,8 @@ pub fn SurveyType(comptime Store: type) type {
         accounts: []Account = &.{},
         next_ns: u64 = 0,
         now_ms: i64 = 0,
+        /// When the segment being scanned was sealed, or `now_ms` if that is unknown.
+        sealed_ms: i64 = 0,
         /// The pass stands before this generation; 0: no pass is under way.
         generation: u32 = 0,
         streams_count: u32 = 0,
@@ -89,6 +93,7 @@ pub fn SurveyType(comptime Store: type) type {
             store.lock.unlock();
             defer store.unpin(slot);
 
+            survey.sealed_ms = survey.now_ms;
             if (in_memory) {
                 walk_memory(store, slot);
             } else {
@@ -115,9 +120,11 @@ pub fn SurveyType(comptime Store: type) type {
                     continue;
                 }
                 const counted = account.counted;
+                const observed = account.observed;
                 account.* = .{
                     .log_start = stream.log_start,
                     .counted = counted,
+                    .observed = observed,
                     .due = -1,
                     .stop = std.math.maxInt(i64),
                     .excess = 0,
@@ -155,7 +162,7 @@ pub fn SurveyType(comptime Store: type) type {
                 const table = &store.directory.tables[segment.table];
                 const end = @min(at + chunk_runs, table.count);
                 for (table.runs[at..end]) |*run| {
-                    visit(store, run.stream, run.base, run.end(), run.length, run.max_timestamp);
+                    visit(store, run.stream, run.epoch, run.base, run);
                 }
                 at = end;
                 if (at == table.count) return;
@@ -168,6 +175,7 @@ pub fn SurveyType(comptime Store: type) type {
             const entry = try Store.Files.acquire(store, .directory, slot, generation);
             defer Store.Files.release(store, entry);
 
+            if (store.io.modified_ms(entry.file.?) catch null) |ms| store.survey.sealed_ms = ms;
             var walk = try Store.Sealed.HeaderWalk.init(store, slot, generation, entry.file.?);
             // Entries lie in another section: a second reader keeps the header's block loaded.
             var entries = try Store.Sealed.HeaderWalk.init(store, slot, generation, entry.file.?);
@@ -182,8 +190,7 @@ pub fn SurveyType(comptime Store: type) type {
                     store.lock.lock();
                     defer store.lock.unlock();
 
-                    const end = base + found.extent;
-                    visit(store, header.stream, base, end, found.length, found.max_timestamp);
+                    visit(store, header.stream, header.epoch, base, found);
                 }
             }
         }
@@ -215,7 +222,26 @@ pub fn SurveyType(comptime Store: type) type {
             return retention_ms >= 0 and timestamp >= 0 and timestamp < survey.now_ms - retention_ms;
         }
 
-        fn visit(store: *Store, id: u32, base: i64, end: i64, bytes: u32, timestamp: i64) void {
+        /// An upper bound on when a run was appended, by which records without a timestamp expire.
+        /// Kafka uses the segment's modification time. Other partitions keep modifying our open
+        /// segment, so the time at which a pass first saw the run counts as well.
+        fn appended_ms(store: *Store, id: u32, epoch: u32, end: i64) i64 {
+            const account = &store.survey.accounts[id];
+            if (end <= account.observed.end and epoch <= account.observed.epoch) {
+                return @min(account.observed.ms, store.survey.sealed_ms);
+            }
+            // The previous observation is needed until the runs that it expired are trimmed.
+            if (account.due <= account.log_start) {
+                const stream = &store.streams.streams[id];
+                account.observed = .{ .end = stream.end, .ms = store.wall_ms(), .epoch = stream.epoch };
+            }
+            return store.survey.sealed_ms;
+        }
+
+        /// `run` is an entry of either the active or a sealed index.
+        fn visit(store: *Store, id: u32, epoch: u32, base: i64, run: anytype) void {
+            const end = base + run.extent;
+            const bytes: u32 = run.length;
             const survey = &store.survey;
             if (id > survey.streams_count) return;
             const account = &survey.accounts[id];
@@ -227,6 +253,8 @@ pub fn SurveyType(comptime Store: type) type {
             const stream = store.streams.get(id) orelse return;
             const over = account.excess >= bytes;
             if (over) account.excess -= bytes;
+            const timestamp =
+                if (run.max_timestamp >= 0) run.max_timestamp else appended_ms(store, id, epoch, end);
             if (over or expired(survey, stream.retention_ms, timestamp)) {
                 account.due = @max(account.due, end);
                 return;

@@ -207,6 +207,41 @@ test "space: retention by time takes whole old runs, the open segment's too" {
     try testing.expectEqual(-1, try node.trim_due(other));
 }
 
+test "space: records without a timestamp expire by append time, and never early" {
+    var node: Node = undefined;
+    try node.init(1 << 30);
+    defer node.deinit();
+
+    const id = try node.stream(0);
+    try testing.expectEqual(.ok, node.log().stream_configure(id, 60_000, -1));
+    node.wall.store(1_000_000, .monotonic);
+    try node.append_all(id, 1, 5000, -1);
+    try testing.expectEqual(-1, try node.trim_due(id));
+    node.wall.store(1_059_000, .monotonic);
+    try node.append_all(id, 1, 5000, -1);
+    try testing.expectEqual(-1, try node.trim_due(id));
+    node.wall.store(1_061_000, .monotonic);
+    for (0..2) |_| try testing.expectEqual(1, try node.trim_due(id));
+    try node.trim(id, 1);
+    try testing.expectEqual(-1, try node.trim_due(id));
+    node.wall.store(1_122_000, .monotonic);
+    try testing.expectEqual(2, try node.trim_due(id));
+}
+
+test "space: sealed records without a timestamp expire by file time on the first pass" {
+    var node: Node = undefined;
+    try node.init(1 << 30);
+    defer node.deinit();
+
+    const id = try node.stream(0);
+    try node.append_all(id, 300, 1500, -1);
+    node.disk.modified_ms = 1_000_000;
+    node.wall.store(1_061_000, .monotonic);
+    try testing.expectEqual(.ok, node.log().stream_configure(id, 60_000, -1));
+    const due = try node.trim_due(id);
+    try testing.expect(due > 0 and due < 300);
+}
+
 test "space: retention by bytes keeps at least what the limit says, bytes follow trims" {
     var node: Node = undefined;
     try node.init(1 << 30);
