@@ -1,5 +1,6 @@
 // The cases by name, with what each may be held against.
 
+import { benchCompression } from "./cases/compression.ts";
 import { benchCopyset } from "./cases/copyset.ts";
 import { benchDensity } from "./cases/density.ts";
 import { benchFailover } from "./cases/failover.ts";
@@ -35,6 +36,13 @@ export const cases: Readonly<Record<string, Case>> = {
     sides: ["null", "kafka", "nats", "os", "baseline", "floor", "fio"],
     shapes: shapeNames,
     ...{ vs: "null", defaultShapes: ["B1"], pairs, nodes: 1 },
+  },
+  compression: {
+    what: "server CPU for JSON records: none, lz4, zstd in 1 MB (C1-C3) and 16 KB (C4-C6) batches",
+    run: benchCompression,
+    sides: ["kafka", "baseline"],
+    shapes: ["C1", "C2", "C3", "C4", "C5", "C6"],
+    ...{ vs: "kafka", defaultShapes: ["C1", "C2", "C3"], pairs: 5, nodes: 1 },
   },
   fetch: {
     what: "records/s and CPU of one consumer, and what it reads from memory near the tail",

@@ -24,6 +24,12 @@ export const shapeNames = [
   "F4",
   "F5",
   "D1",
+  "C1",
+  "C2",
+  "C3",
+  "C4",
+  "C5",
+  "C6",
 ] as const;
 export type ShapeName = (typeof shapeNames)[number];
 
@@ -73,6 +79,7 @@ const rows: Readonly<Partial<Record<ShapeName, Row>>> = {
   S5: { partitions: 16, sizeBytes: 1024, most: [2 ** 21, 2 ** 31] },
 };
 
+const compression = "`bun run bench compression`";
 const failover = "`bun run bench failover`";
 /** Where the shapes are measured that are no load of one producer. */
 const elsewhere: Readonly<Partial<Record<ShapeName, string>>> = {
@@ -83,6 +90,12 @@ const elsewhere: Readonly<Partial<Record<ShapeName, string>>> = {
   H2: "`bun run bench http`",
   H3: "`bun run bench http`",
   D1: "`bun run bench density`",
+  C1: compression,
+  C2: compression,
+  C3: compression,
+  C4: compression,
+  C5: compression,
+  C6: compression,
   ...{ F1: failover, F2: failover, F3: failover, F4: failover, F5: failover },
 };
 
