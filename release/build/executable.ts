@@ -5,7 +5,7 @@ import { dirname, join } from "node:path";
 import { checked } from "./progress.ts";
 
 /** Every file that a Worker starts is an entry point of its own. */
-const entries = ["src/main.ts", "src/server/workers/control.ts"];
+const entries = ["src/main.ts", "src/server/workers/batch.ts", "src/server/workers/control.ts"];
 
 /**
  * Without the two flags the executable would run code from a bunfig.toml or .env of the directory it

@@ -20,9 +20,8 @@ export const Fact = {
   producerEpoch: 7,
   baseSequence: 8,
   recordsCount: 9,
-  /** Lowest record timestamp; of a compressed batch its base timestamp. */
+  /** Range of the record timestamps, ignoring -1 (no timestamp). Both are -1 if there is none. */
   lowestTimestamp: 10,
-  /** Highest record timestamp; of a compressed batch its max timestamp. */
   highestTimestamp: 11,
   /** Index of the first record without a key; -1 = all have one, or compressed. */
   firstWithoutKey: 12,
@@ -47,8 +46,6 @@ export const Flaw = {
   records: 16,
   /** A timestamp, the producer id or the base offset is 2^53 or more in either direction. */
   unsafeInt64: 32,
-  /** Uncompressed only: a record has attributes, to which no version of Kafka gave a meaning. */
-  recordAttributes: 64,
 } as const;
 
 /** Bits of a batch's attributes. */
@@ -62,3 +59,10 @@ export const Attribute = {
 
 /** Values under `Attribute.codecMask`; 5 to 7 mean nothing. */
 export const Codec = { none: 0, gzip: 1, snappy: 2, lz4: 3, zstd: 4 } as const;
+
+/** Why a produced batch is rejected, as fields of the Produce response. */
+export interface BatchRejection {
+  readonly code: number;
+  readonly message: string;
+  readonly recordErrors?: readonly { readonly batchIndex: number; readonly message: string }[];
+}

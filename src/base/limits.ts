@@ -54,11 +54,21 @@ export const connectionOutputBytesMax = 8 * 1024 * 1024;
 export const connectionsMax = 16_384;
 /** A frame is whole this long after its first byte. */
 export const frameMsMax = 30_000;
-/** Output of opening one compressed batch, in bytes and as a multiple of the input. */
-export const inspectedBytesMax = 64 * 1024 * 1024;
-export const inspectedRatioMax = 100;
-/** Allowed whatever the ratio: honest batches of equal records pack to almost nothing. */
-export const inspectedBytesMin = 2 * batchBytesMax;
+/** Decompressed size of one batch. Any batch that Kafka accepts uncompressed by default fits. */
+export const decompressedBatchBytesMax = 128 * 1024 * 1024;
+/** Decompressed size of one Produce request; its remaining compressed batches are rejected. */
+export const decompressedRequestBytesMax = 1024 * 1024 * 1024;
+/** Bytes that the data thread decompresses itself, per batch and per event loop turn. */
+export const inlineBatchBytesMax = 1024 * 1024;
+export const inlineBytesPerTurnMax = 4 * 1024 * 1024;
+/** Threads for larger batches. Each holds one decompressed batch at a time. */
+export const batchWorkersMax = 4;
+/** Bytes of Produce requests that may wait for validation before listeners hold back new ones. */
+export const deferredProduceBytesMax = 64 * 1024 * 1024;
+/** Uncompressed bytes that one HTTP or RPC read decodes, unless its `maxBytes` is higher. */
+export const decodedBytesMax = 2 * 1024 * 1024;
+/** Record headers that one such read decodes; each becomes an object. */
+export const decodedHeadersMax = 100_000;
 /** Groups that one partition of `__consumer_offsets` takes; more are refused with a retriable code. */
 export const groupsPerShardMax = 100_000;
 /** Member ids given out by one group and not used yet. */

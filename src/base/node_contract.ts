@@ -4,6 +4,7 @@
 // Effects are calls on a sink instead of objects in a list, so that an append costs no allocation.
 // A sink performs or queues them; it never calls back into the node before the step has returned.
 
+import type { BatchRejection } from "./batch_summary.ts";
 import type { Command, Outcome } from "./commands.ts";
 import type { CopyOutcome } from "./replica_batch.ts";
 import type {
@@ -48,6 +49,11 @@ export interface Call<Q = unknown, R = unknown> extends Caller {
    * facts.ts); empty for any other API. Valid during the step that brings the call.
    */
   readonly facts: Float64Array;
+  /**
+   * Results for the batches whose records the host validated, keyed by the start of their summary;
+   * null means valid. The core cannot decompress, so it rejects a compressed batch without one.
+   */
+  readonly verdicts?: ReadonlyMap<number, BatchRejection | null>;
   /** Of a Produce: refused with code 1 unless the partition ends here. Absent or -1: anywhere. */
   readonly expectedEnd?: Offset | None;
   /**

@@ -4,7 +4,7 @@
 
 import { gunzipSync, gzipSync, zstdCompressSync, zstdDecompressSync } from "node:zlib";
 import { Codec } from "../base/batch_summary.ts";
-import { inspectedBytesMax } from "../base/limits.ts";
+import { decompressedBatchBytesMax } from "../base/limits.ts";
 import { batchHeaderBytes, withSection } from "../wire/batch.ts";
 
 export type Compression = "none" | "gzip" | "zstd";
@@ -20,7 +20,7 @@ export function compressBatch(batch: Uint8Array, compression: Compression): Uint
   return withSection(batch, section, gzip ? Codec.gzip : Codec.zstd);
 }
 
-/** The compressed bytes are no such thing, or larger than `inspectedBytesMax` when opened. */
+/** The compressed bytes are no such thing, or larger than `decompressedBatchBytesMax` when opened. */
 export class DamagedBatch extends Error {
   override readonly name = "DamagedBatch";
 }
@@ -32,9 +32,9 @@ export function openSection(section: Uint8Array, codec: number): Uint8Array {
       case Codec.none:
         return section;
       case Codec.gzip:
-        return gunzipSync(section, { maxOutputLength: inspectedBytesMax });
+        return gunzipSync(section, { maxOutputLength: decompressedBatchBytesMax });
       case Codec.zstd:
-        return zstdDecompressSync(section, { maxOutputLength: inspectedBytesMax });
+        return zstdDecompressSync(section, { maxOutputLength: decompressedBatchBytesMax });
       case Codec.snappy:
         return openSnappy(section);
       case Codec.lz4:
@@ -54,7 +54,7 @@ class Opened {
   #size = 0;
 
   constructor(expected: number) {
-    this.#bytes = new Uint8Array(Math.min(Math.max(expected, 64), inspectedBytesMax));
+    this.#bytes = new Uint8Array(Math.min(Math.max(expected, 64), decompressedBatchBytesMax));
   }
 
   get size(): number {
@@ -86,9 +86,9 @@ class Opened {
   #reserve(count: number): void {
     const needed = this.#size + count;
     if (needed <= this.#bytes.length) return;
-    if (needed > inspectedBytesMax) throw new DamagedBatch("it is too large when opened");
+    if (needed > decompressedBatchBytesMax) throw new DamagedBatch("it is too large when opened");
     const grown = new Uint8Array(
-      Math.min(inspectedBytesMax, Math.max(needed, this.#bytes.length * 2)),
+      Math.min(decompressedBatchBytesMax, Math.max(needed, this.#bytes.length * 2)),
     );
     grown.set(this.#bytes.subarray(0, this.#size));
     this.#bytes = grown;

@@ -13,7 +13,6 @@ import { apis } from "../wire/apis.ts";
 import {
   batchAttributes,
   batchBaseOffset,
-  batchBaseTimestamp,
   batchBytes,
   batchCrc,
   batchHeaderBytes,
@@ -21,8 +20,6 @@ import {
   batchLeaderEpoch,
   batchMagic,
   batchMagicOf,
-  batchMaxTimestamp,
-  batchRecordsCount,
 } from "../wire/batch.ts";
 import { crc32c } from "../wire/crc32c.ts";
 import { readRecords } from "../wire/records.ts";
@@ -458,16 +455,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     const attributes = batchAttributes(view, at);
     const section = bytes.subarray(at + batchHeaderBytes, at + size);
     const opened = openAt(place, section, attributes & Attribute.codecMask);
-    const appendTime = (attributes & Attribute.logAppendTime) !== 0;
-    const all = readRecords(
-      opened,
-      0,
-      opened.length,
-      batchRecordsCount(view, at),
-      batchBaseOffset(view, at),
-      batchBaseTimestamp(view, at),
-      appendTime ? batchMaxTimestamp(view, at) : null,
-    );
+    const all = readRecords(bytes.subarray(at), opened);
     if (all instanceof DecodeRefusal) throw new DamagedBatch(`${place}: a record is malformed`);
     const { position, end } = reading;
     const outside = (offset: number): boolean =>

@@ -8,7 +8,6 @@ import type { Command, Outcome } from "../base/commands.ts";
 import {
   type LeaderEpoch,
   type NodeId,
-  noTopicId,
   type Offset,
   type PartitionIndex,
   type Slot,
@@ -17,6 +16,7 @@ import {
 } from "../base/ids.ts";
 import {
   connectionOutputBytesMax,
+  frameOverheadBytes,
   outputBytesMax,
   readBytesMin,
   requestBytesMax,
@@ -30,7 +30,12 @@ import type { Disk } from "./disk/disk.ts";
 import { ExitCode } from "./lifecycle/exit.ts";
 import { Latencies } from "./observability/latencies.ts";
 import type { Log } from "./observability/log.ts";
+import type { ProduceRequest } from "../../proto/kafka/00_produce.ts";
+import { ProduceValidator } from "./validation/produce_validator.ts";
 import type { Owed } from "./kafka/output.ts";
+
+const produceKey = 0;
+const noFacts = new Float64Array(0);
 
 /** A request as it comes in from outside. */
 export interface ReceivedCall extends Call {
@@ -75,7 +80,6 @@ export type HostDisk = Pick<
   Disk,
   | "append"
   | "bytesOf"
-  | "checkBatches"
   | "lookup"
   | "open"
   | "read"
@@ -108,6 +112,7 @@ export class Counters {
 
 export class Host implements Effects {
   readonly node: DataNode;
+  readonly validator: ProduceValidator;
   readonly counters = new Counters();
   /** Called when something comes in from outside, before it is looked at: an idle node ticks then. */
   work: () => void = () => {};
@@ -132,7 +137,7 @@ export class Host implements Effects {
   readonly #reads: QueuedRead[] = [];
   #stepping = false;
   #dirty: Door[] = [];
-  #waiting: Door[] = [];
+  #waiting: Pick<Door, "resume">[] = [];
 
   constructor(
     settings: Settings,
@@ -142,6 +147,11 @@ export class Host implements Effects {
     bug: (words: string) => never = endProcess,
   ) {
     this.node = new DataNode(settings);
+    this.validator = new ProduceValidator({
+      broker: this.node.broker,
+      submit: (call) => this.input({ kind: "request", call }),
+      whenWritable: (bytes, submit) => this.#whenWritable(bytes, submit),
+    });
     this.#disk = disk;
     this.#control = control;
     this.#log = log;
@@ -202,8 +212,20 @@ export class Host implements Effects {
     return true;
   }
 
-  request(call: ReceivedCall): void {
-    this.input({ kind: "request", call });
+  /** The entry point for all listeners. A Produce request may reach the broker in a later turn. */
+  request(call: Omit<ReceivedCall, "facts">): void {
+    if (call.apiKey !== produceKey)
+      return this.input({ kind: "request", call: { ...call, facts: noFacts } });
+    this.validator.validate(call as Omit<Call<ProduceRequest>, "facts">); // proof: the API key
+  }
+
+  #whenWritable(bytes: number, submit: () => void): void {
+    if (!this.#hasCredit(2 * bytes + frameOverheadBytes)) {
+      return this.waitForDisk({ resume: () => this.#whenWritable(bytes, submit) });
+    }
+    this.work();
+    submit();
+    this.progressed();
   }
 
   /**
@@ -230,12 +252,16 @@ export class Host implements Effects {
    * waits for more than a disk at rest has to give: half of a segment, or one request in the ring.
    */
   takes(bytes: number): boolean {
+    return !this.validator.isFull && this.#hasCredit(bytes);
+  }
+
+  #hasCredit(bytes: number): boolean {
     const { broker } = this.node;
     const most = Math.min(requestBytesMax, broker.settings.segmentBytes / 2);
     return !broker.takesWrites || broker.credit >= Math.min(bytes, most);
   }
 
-  waitForDisk(door: Door): void {
+  waitForDisk(door: Pick<Door, "resume">): void {
     this.#waiting.push(door);
   }
 
@@ -247,17 +273,6 @@ export class Host implements Effects {
       for (const door of doors) door.resume();
     }
     this.flush();
-  }
-
-  checkBatches(frame: Uint8Array, ranges: Uint32Array, count: number, facts: Float64Array): void {
-    this.#disk.checkBatches(frame, ranges, count, facts);
-  }
-
-  /** True for a topic whose records all need a key. */
-  compacts(name: string, id: TopicId): boolean {
-    const { image } = this.node.broker;
-    const topic = id === noTopicId ? image.topicByName(name) : image.topicById(id);
-    return topic?.compacts ?? false;
   }
 
   /** Counts a refusal at the door; the counters are what tests and operators look at. */

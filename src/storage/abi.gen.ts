@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** What `pyralog_abi_hash()` of a fitting library returns. */
-export const abiHash = 0x071ca6e9;
+export const abiHash = 0x1cf01517;
 
 export const Status = {
   ok: 0,
@@ -400,8 +400,13 @@ export const symbols = {
     args: ["i32", "u32"],
     returns: "i32",
   },
-  // pyralog_batches_check(batches, batches_length, ranges, ranges_length, facts, facts_length)
-  pyralog_batches_check: {
+  // pyralog_batch_check(bytes, bytes_length, summaries, summaries_length, index)
+  pyralog_batch_check: {
+    args: ["buffer", "buffer_length", "buffer", "buffer_length", "u32"],
+    returns: "i32",
+  },
+  // pyralog_records_check(bytes, bytes_length, records, records_length, summary, summary_length)
+  pyralog_records_check: {
     args: ["buffer", "buffer_length", "buffer", "buffer_length", "buffer", "buffer_length"],
     returns: "i32",
   },
@@ -431,24 +436,14 @@ export const symbols = {
     args: ["u32", "buffer", "buffer_length"],
     returns: "u32",
   },
-  // pyralog_lz4_decompress(source, source_length, target, target_length, out)
-  pyralog_lz4_decompress: {
-    args: ["buffer", "buffer_length", "buffer", "buffer_length", "buffer"],
+  // pyralog_decompress(codec, source, source_length, target, target_length, out)
+  pyralog_decompress: {
+    args: ["u32", "buffer", "buffer_length", "buffer", "buffer_length", "buffer"],
     returns: "i32",
   },
-  // pyralog_lz4_compress(source, source_length, target, target_length, out)
-  pyralog_lz4_compress: {
-    args: ["buffer", "buffer_length", "buffer", "buffer_length", "buffer"],
-    returns: "i32",
-  },
-  // pyralog_snappy_decompress(source, source_length, target, target_length, out)
-  pyralog_snappy_decompress: {
-    args: ["buffer", "buffer_length", "buffer", "buffer_length", "buffer"],
-    returns: "i32",
-  },
-  // pyralog_snappy_compress(source, source_length, target, target_length, out)
-  pyralog_snappy_compress: {
-    args: ["buffer", "buffer_length", "buffer", "buffer_length", "buffer"],
+  // pyralog_compress(codec, level, source, source_length, target, target_length, out)
+  pyralog_compress: {
+    args: ["u32", "u32", "buffer", "buffer_length", "buffer", "buffer_length", "buffer"],
     returns: "i32",
   },
   // pyralog_snapshot_write(store, request, index, bytes, bytes_length)

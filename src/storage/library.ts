@@ -18,6 +18,12 @@ export function library(path?: string): Library {
   return loaded.library;
 }
 
+/** The path from which a Worker loads the same library. */
+export function libraryPath(): string {
+  if (loaded === null) throw new Error("the storage library was not loaded yet");
+  return loaded.path;
+}
+
 function open(path: string) {
   const { symbols: bound } = dlopen(path, symbols);
   const found = bound.pyralog_abi_hash();

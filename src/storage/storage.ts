@@ -6,7 +6,6 @@
 // fetched by `poll`, after one coalesced wake; Zig never calls back with bytes.
 
 import { assert } from "../base/assert.ts";
-import { factStride } from "../base/batch_summary.ts";
 import type { LeaderEpoch, Offset, PartitionIndex, Ticket, TopicId } from "../base/ids.ts";
 import { partitionIndex, ticket, topicId } from "../base/ids.ts";
 import { JSCallback, type Pointer, toArrayBuffer } from "bun:ffi";
@@ -21,6 +20,14 @@ export {
   placeBlank,
   placeOther,
 } from "./json_records.ts";
+export {
+  nativeCompress,
+  nativeCrc32c,
+  nativeDecompress,
+  summarizeBatch,
+  summarizeRecords,
+} from "./codec.ts";
+export { library, libraryPath } from "./library.ts";
 export { resolveLibrary } from "./load.ts";
 export { Status } from "./abi.gen.ts";
 
@@ -735,16 +742,6 @@ export class Store {
     return { index: this.#view.getFloat64(at.index, true), bytes: destination.subarray(0, size) };
   }
 
-  /** Facts of `count` batches; `ranges` holds position and length of each within `bytes`. */
-  checkBatches(bytes: Uint8Array, ranges: Uint32Array, count: number, facts: Float64Array): void {
-    assert(count * 2 <= ranges.length, "every batch has a range");
-    assert(count * factStride <= facts.length, "every batch has room for its facts");
-    const used = ranges.subarray(0, count * 2);
-    const found = facts.subarray(0, count * factStride);
-    const status = this.#library.pyralog_batches_check(bytes, bytes, used, used, found, found);
-    assert(status === Status.ok, "ranges lie within the bytes");
-  }
-
   stats(): Readonly<Record<string, number>> {
     this.#must(this.#library.pyralog_store_stats(this.handle, this.#out), "a store has stats");
     const found: Record<string, number> = {};
@@ -780,29 +777,6 @@ export class StorageError extends Error {
   }
 }
 
-type Unpack = Library["pyralog_lz4_decompress"];
-
-/** First guess of what unpacks; grown until the limit. */
-const unpackRatio = 4;
-
-function unpack(run: Unpack, packed: Uint8Array, bytesMax: number): Uint8Array | null {
-  const out = new Uint8Array(new ArrayBuffer(layouts.ByteCount.size));
-  const view = new DataView(out.buffer);
-  if (packed.byteLength === 0) return null;
-  for (
-    let size = Math.min(bytesMax, packed.byteLength * unpackRatio);
-    ;
-    size = Math.min(bytesMax, size * unpackRatio)
-  ) {
-    const destination = new Uint8Array(Buffer.allocUnsafeSlow(Math.max(1, size)).buffer);
-    const status = run(packed, packed, destination, destination, out);
-    if (status === Status.ok)
-      return destination.subarray(0, view.getUint32(layouts.ByteCount.bytes, true));
-    if (status !== Status.too_small || size >= bytesMax) return null;
-  }
-}
-
-/** Null when the bytes do not unpack or pass `bytesMax`. */
 const moved = new Uint32Array(new ArrayBuffer(layouts.ByteCount.size));
 
 /** Bytes that came from a socket into the target; 0: none, or the event loop has to look. */
@@ -826,12 +800,4 @@ export function sendTo(
 /** From now on the socket breaks when the other side has taken nothing of what was sent for so long. */
 export function limitSilence(socket: number, silentMs: number): void {
   library().pyralog_socket_limit_silence(socket, silentMs);
-}
-
-export function lz4Decompress(packed: Uint8Array, bytesMax: number): Uint8Array | null {
-  return unpack(library().pyralog_lz4_decompress, packed, bytesMax);
-}
-
-export function snappyDecompress(packed: Uint8Array, bytesMax: number): Uint8Array | null {
-  return unpack(library().pyralog_snappy_decompress, packed, bytesMax);
 }

@@ -1,7 +1,6 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { gzipSync, zstdCompressSync } from "node:zlib";
-import { Attribute, Codec, Fact, factStride, Flaw } from "../base/batch_summary.ts";
+import { Attribute, Fact, factStride, Flaw } from "../base/batch_summary.ts";
 import {
   batchAttributes,
   batchBaseOffset,
@@ -14,7 +13,6 @@ import {
   batchProducerEpoch,
   batchProducerId,
   batchRecordsCount,
-  beginsAsCodec,
   checkBatch,
   stampAppendTime,
   stampBatch,
@@ -149,7 +147,7 @@ describe("wire: the batch check", () => {
   });
 
   test("wire: an int64 beyond 2^53 is told, the largest safe one passes (each field, each sign)", () => {
-    for (const at of [0, 27, 35, 43]) {
+    for (const at of [0, 27, 43]) {
       for (const [value, flaw] of [
         [2n ** 53n, Flaw.unsafeInt64],
         [-(2n ** 53n), Flaw.unsafeInt64],
@@ -209,8 +207,8 @@ describe("wire: the batch check", () => {
     ["header count past the record", [0x0c, 0, 0, 0, 1, 1, 2], 1, Flaw.records, 0],
     ["header without key", [0x10, 0, 0, 0, 1, 1, 2, 1, 1], 1, Flaw.records, 0],
     ["header with empty key", [0x10, 0, 0, 0, 1, 1, 2, 0, 1], 1, 0, -1],
-    ["record attributes", [0x0c, 1, 0, 0, 1, 1, 0], 1, Flaw.recordAttributes, 0],
-    ["attributes, then malformed", [0x0c, 1, 0, 0, 1, 1, 0, 0], 2, 16 + 64, 1],
+    ["record attributes", [0x0c, 1, 0, 0, 1, 1, 0], 1, 0, -1],
+    ["attributes, then malformed", [0x0c, 1, 0, 0, 1, 1, 0, 0], 2, Flaw.records, 1],
   ];
   for (const [name, body, count, flaws, bad] of cases) {
     test(`wire: the walk judges records (${name})`, () => {
@@ -224,8 +222,8 @@ describe("wire: the batch check", () => {
     for (let codec = 1; codec <= 7; codec += 1) {
       const facts = factsOf(around([0xff, 0xff, 0xff], 5, codec));
       expect(facts[Fact.flaws]).toBe(0);
-      expect(facts[Fact.lowestTimestamp]).toBe(facts[Fact.baseTimestamp] ?? -2);
-      expect(facts[Fact.highestTimestamp]).toBe(facts[Fact.maxTimestamp] ?? -2);
+      expect(facts[Fact.lowestTimestamp]).toBe(-1);
+      expect(facts[Fact.highestTimestamp]).toBe(-1);
       expect(facts[Fact.firstWithoutKey]).toBe(-1);
     }
   });
@@ -245,7 +243,7 @@ describe("wire: the batch check", () => {
         const facts = factsOf(bytes);
         expect(facts.every((fact) => Number.isFinite(fact))).toBe(true);
         const records = readBatch(bytes);
-        if (facts[Fact.flaws] === 0)
+        if (facts[Fact.flaws] === 0 && Number.isSafeInteger(facts[Fact.maxTimestamp]))
           expect(isRefused(records)).toBe(batchAttributes(view, 0) % 8 > 0);
       },
     );
@@ -341,42 +339,6 @@ describe("wire: batches of our own", () => {
   });
 });
 
-describe("wire: the first bytes of a compressed batch", () => {
-  const plain = [...utf8.encode("records, or something like it, in the clear")];
-  const xerial = [0x82, ...utf8.encode("SNAPPY"), 0, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0];
-  const begins = (body: readonly number[], codec: number) => {
-    const bytes = around(body, 1, codec);
-    return beginsAsCodec(Buffer.concat([Buffer.alloc(3), bytes, bytes]), 3, 3 + bytes.length);
-  };
-
-  test("wire: what a codec makes is known as its own", () => {
-    const made: Readonly<Record<keyof typeof Codec, readonly (readonly number[])[]>> = {
-      none: [plain, []],
-      gzip: [[...gzipSync(new Uint8Array(plain))], [...gzipSync(new Uint8Array(0))]],
-      snappy: [[3, 2 << 2, 7, 8, 9], [0x80, 0x08, 0, 7, ...new Array(100).fill(0xfe)], xerial],
-      lz4: [[0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82, 0, 0, 0, 0]],
-      zstd: [[...zstdCompressSync(new Uint8Array(plain))]],
-    };
-    for (const [name, codec] of Object.entries(Codec))
-      for (const [of, bodies] of Object.entries(made))
-        for (const body of bodies)
-          expect([name, of, begins(body, codec)]).toEqual([
-            name,
-            of,
-            name === "none" || name === of,
-          ]);
-  });
-
-  test("wire: what is cut off, empty or unknown is not", () => {
-    for (let codec = 1; codec <= 7; codec += 1)
-      for (const body of [[], [0x1f], [0x28, 0xb5], [0x04, 0x22, 0x4d, 0x18], plain])
-        expect([codec, body, begins(body, codec)]).toEqual([codec, body, false]);
-    // A length of nothing, of more than snappy can pack, without an end; a copy in front.
-    for (const body of [[0, 0], [0xff, 0x7f, 0, 7], new Array(9).fill(0x80), [3, 1, 7, 8]])
-      expect(begins(body, Codec.snappy)).toBe(false);
-  });
-});
-
 describe("wire: the record of a time in a batch", () => {
   const timed = fc.record({
     key: content,
@@ -413,7 +375,7 @@ describe("wire: the record of a time in a batch", () => {
   });
 
   test("wire: records that lie outside of their batch, or are not there, are refused", () => {
-    const body = (delta: number) => [7 * 2, 0, 0, ...zigzag(BigInt(delta)), 1, 1, 0, 0];
+    const body = (delta: number) => [6 * 2, 0, 0, ...zigzag(BigInt(delta)), 1, 1, 0];
     const find = (bytes: Uint8Array) => findRecord(bytes, "max-timestamp", -1, 0);
     expect(find(around(body(0), 1))).toEqual({ offset: 0, timestamp: now });
     for (const delta of [-1, -5, 1, 60]) expect(isRefused(find(around(body(delta), 1)))).toBe(true);

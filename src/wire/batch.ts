@@ -15,7 +15,7 @@
 // reads as NaN: `checkBatch` has refused such a batch before anybody asks.
 
 import { assert } from "../base/assert.ts";
-import { Attribute, Codec, Fact, Flaw, factStride } from "../base/batch_summary.ts";
+import { Attribute, Fact, Flaw, factStride } from "../base/batch_summary.ts";
 import { crc32c } from "./crc32c.ts";
 import { Varints } from "./varints.ts";
 
@@ -60,6 +60,11 @@ export function batchCrc(view: DataView, at: number): number {
 /** Bits of `Attribute`. */
 export function batchAttributes(view: DataView, at: number): number {
   return view.getUint16(at + 21);
+}
+
+/** A value of `Codec`. */
+export function batchCodec(batch: Uint8Array): number {
+  return (batch[22] ?? 0) & Attribute.codecMask;
 }
 
 export function batchLastOffsetDelta(view: DataView, at: number): number {
@@ -109,8 +114,23 @@ export function stampAppendTime(bytes: Uint8Array, view: DataView, at: number, t
   stampCrc(bytes, view, at);
 }
 
-export function stampCrc(bytes: Uint8Array, view: DataView, at: number): void {
-  view.setUint32(at + 17, crc32c(bytes, at + crcStart, at + batchBytes(view, at)));
+/** CRC-32C of `bytes[start..end)`. Callers that have the native library pass its faster one. */
+type Checksum = (bytes: Uint8Array, start: number, end: number) => number;
+
+export function stampCrc(
+  bytes: Uint8Array,
+  view: DataView,
+  at: number,
+  checksum: Checksum = crc32c,
+): void {
+  view.setUint32(at + 17, checksum(bytes, at + crcStart, at + batchBytes(view, at)));
+}
+
+/** Overwrites the max timestamp and updates the CRC. */
+export function stampMaxTimestamp(batch: Uint8Array, timestamp: number, checksum: Checksum): void {
+  const view = new DataView(batch.buffer, batch.byteOffset, batch.byteLength);
+  setInt64(view, 35, timestamp);
+  stampCrc(batch, view, 0, checksum);
 }
 
 /** Who sent the batch, for a producer that learns it after the records, with the CRC it changes. */
@@ -127,66 +147,26 @@ export function stampProducer(
   stampCrc(bytes, view, 0);
 }
 
-/** The same batch with its records as `section`, which the caller has compressed by `codec`. */
-export function withSection(batch: Uint8Array, section: Uint8Array, codec: number): Uint8Array {
+/**
+ * Returns a new batch with the header of `batch` and the records in `section`, which is compressed
+ * with `codec`. Pass `count` if records were removed; the offset range stays, as after compaction.
+ */
+export function withSection(
+  batch: Uint8Array,
+  section: Uint8Array,
+  codec: number,
+  options: { readonly count?: number; readonly checksum?: Checksum } = {},
+): Uint8Array {
   const bytes = new Uint8Array(batchHeaderBytes + section.length);
   bytes.set(batch.subarray(0, batchHeaderBytes));
   bytes.set(section, batchHeaderBytes);
   const view = new DataView(bytes.buffer);
   view.setInt32(8, bytes.length - batchHeadBytes);
   view.setUint16(21, (batchAttributes(view, 0) & ~Attribute.codecMask) | codec);
-  stampCrc(bytes, view, 0);
+  if (options.count !== undefined) view.setInt32(57, options.count);
+  stampCrc(bytes, view, 0, options.checksum);
   return bytes;
 }
-
-/** First bytes of a compressed section: RFC 1952, LZ4 frame format 1.6, RFC 8878, snappy-java. */
-const gzipMagic = [0x1f, 0x8b, 8];
-const lz4Magic = [0x04, 0x22, 0x4d, 0x18];
-const zstdMagic = [0x28, 0xb5, 0x2f, 0xfd];
-const xerialMagic = [0x82, 0x53, 0x4e, 0x41, 0x50, 0x50, 0x59, 0];
-/** Snappy's best: a copy of 64 bytes takes 3. */
-const snappyRatioMax = 22;
-
-/**
- * Whether the records of the batch in `bytes[start..end)` begin as their codec begins. A few bytes
- * are looked at, so most of what a client did not compress at all is told apart, and nothing more.
- */
-export function beginsAsCodec(bytes: Uint8Array, start: number, end: number): boolean {
-  const at = start + batchHeaderBytes;
-  switch ((bytes[start + 22] ?? 0) & Attribute.codecMask) {
-    case Codec.none:
-      return true;
-    case Codec.gzip:
-      return begins(bytes, at, end, gzipMagic);
-    case Codec.lz4:
-      return begins(bytes, at, end, lz4Magic);
-    case Codec.zstd:
-      return begins(bytes, at, end, zstdMagic);
-    case Codec.snappy:
-      return begins(bytes, at, end, xerialMagic) || beginsAsRawSnappy(bytes, at, end);
-    default:
-      return false;
-  }
-}
-
-function begins(bytes: Uint8Array, at: number, end: number, magic: readonly number[]): boolean {
-  return end - at > magic.length && magic.every((byte, index) => bytes[at + index] === byte);
-}
-
-/** A block of snappy has no magic: the length of what it holds as a varint, then a literal. */
-function beginsAsRawSnappy(bytes: Uint8Array, at: number, end: number): boolean {
-  let length = 0;
-  for (let i = 0; i < 5 && at + i + 1 < end; i += 1) {
-    const byte = bytes[at + i] ?? 0;
-    length += (byte & 0x7f) * 2 ** (7 * i);
-    if (byte >= 0x80) continue;
-    const isLiteral = ((bytes[at + i + 1] ?? 0) & 3) === 0;
-    return isLiteral && length > 0 && length <= (end - at) * snappyRatioMax;
-  }
-  return false;
-}
-
-const varints = new Varints();
 
 /**
  * Checks the batch in `bytes[start..end)` and fills `factStride` numbers of `facts` from `at` on, as
@@ -206,8 +186,9 @@ export function checkBatch(
   facts.fill(0, at, at + factStride);
   facts[at + Fact.firstWithoutKey] = -1;
   facts[at + Fact.firstBadRecord] = -1;
-  varints.reset(bytes);
-  const view = varints.view;
+  facts[at + Fact.lowestTimestamp] = -1;
+  facts[at + Fact.highestTimestamp] = -1;
+  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   let flaws = 0;
   if (end - start > 16 && batchMagicOf(view, start) !== batchMagic) flaws |= Flaw.magic;
   const size = end - start < batchHeaderBytes ? 0 : batchBytes(view, start);
@@ -221,7 +202,7 @@ export function checkBatch(
   facts[at + Fact.bytes] = size;
   const compressed = (batchAttributes(view, start) & Attribute.codecMask) !== 0;
   if (!compressed && (flaws & (Flaw.magic | Flaw.crc)) === 0) {
-    flaws |= walkRecords(start + batchHeaderBytes, start + size, facts, at);
+    flaws |= checkRecords(new RecordCursor(bytes.subarray(start, start + size)), facts, at);
   }
   facts[at + Fact.flaws] = flaws;
 }
@@ -242,86 +223,111 @@ function fillHeader(view: DataView, start: number, facts: Float64Array, at: numb
   facts[at + Fact.producerEpoch] = batchProducerEpoch(view, start);
   facts[at + Fact.baseSequence] = batchBaseSequence(view, start);
   facts[at + Fact.recordsCount] = batchRecordsCount(view, start);
-  facts[at + Fact.lowestTimestamp] = baseTimestamp;
-  facts[at + Fact.highestTimestamp] = maxTimestamp;
   facts[at + Fact.partitionLeaderEpoch] = batchLeaderEpoch(view, start);
   facts[at + Fact.baseOffset] = baseOffset;
   return !(
     Number.isSafeInteger(baseOffset) &&
     Number.isSafeInteger(baseTimestamp) &&
-    Number.isSafeInteger(maxTimestamp) &&
     Number.isSafeInteger(producerId)
   );
 }
 
-/** Walks the records in `varints` from `start` to `stop`. Returns flaws, fills what they say. */
-function walkRecords(start: number, stop: number, facts: Float64Array, at: number): number {
-  const count = facts[at + Fact.recordsCount] ?? 0;
-  const baseHigh = varints.view.getInt32(start - batchHeaderBytes + 27);
-  const baseLow = varints.view.getUint32(start - batchHeaderBytes + 31);
+/** Fills in the record fields of the summary and returns the error bits. */
+function checkRecords(cursor: RecordCursor, facts: Float64Array, at: number): number {
   let lowest = Number.POSITIVE_INFINITY;
   let highest = Number.NEGATIVE_INFINITY;
   let flaws = 0;
-  let index = 0;
-  varints.position = start;
-  for (; index < count; index += 1) {
-    if (!walkRecord(stop, index)) {
-      facts[at + Fact.firstBadRecord] = index;
-      flaws |= Flaw.records;
-      break;
+  while (cursor.next() && cursor.offsetDelta === cursor.index) {
+    if (!cursor.hasKey && facts[at + Fact.firstWithoutKey] === -1) {
+      facts[at + Fact.firstWithoutKey] = cursor.index;
     }
-    if (walkedAttributes !== 0 && (flaws & Flaw.recordAttributes) === 0) {
-      facts[at + Fact.firstBadRecord] = index;
-      flaws |= Flaw.recordAttributes;
-    }
-    if (walkedKeyless && facts[at + Fact.firstWithoutKey] === -1) {
-      facts[at + Fact.firstWithoutKey] = index;
-    }
-    // Exact: the halves are added apart, and only the sum is judged.
-    const low = baseLow + walkedDeltaLow;
-    const timestamp = (baseHigh + walkedDeltaHigh) * 4294967296 + low;
-    if (!Number.isSafeInteger(timestamp)) flaws |= Flaw.unsafeInt64;
-    if (timestamp < lowest) lowest = timestamp;
-    if (timestamp > highest) highest = timestamp;
+    if (cursor.createTime === -1) continue;
+    if (!Number.isSafeInteger(cursor.createTime)) flaws |= Flaw.unsafeInt64;
+    lowest = Math.min(lowest, cursor.createTime);
+    highest = Math.max(highest, cursor.createTime);
   }
-  if (index > 0) {
+  if (lowest <= highest) {
     facts[at + Fact.lowestTimestamp] = lowest;
     facts[at + Fact.highestTimestamp] = highest;
   }
-  if ((flaws & Flaw.records) === 0 && varints.position !== stop) flaws |= Flaw.records;
-  return flaws;
+  const hasBadRecord = cursor.index < cursor.count;
+  if (hasBadRecord) facts[at + Fact.firstBadRecord] = cursor.index;
+  return hasBadRecord || cursor.isMalformed ? flaws | Flaw.records : flaws;
 }
 
-// What the last walkRecord saw: plain variables, since a record must not cost an object.
-let walkedAttributes = 0;
-let walkedKeyless = false;
-let walkedDeltaHigh = 0;
-let walkedDeltaLow = 0;
+/** Iterates over the records of a batch without allocating per record. Accepts untrusted bytes. */
+export class RecordCursor {
+  /** The record count in the batch header. */
+  readonly count: number;
+  /** Set when `next` stops at a malformed record or finds bytes after the last one. */
+  isMalformed = false;
+  index = -1;
+  offsetDelta = 0;
+  /** The producer's timestamp, in Unix ms. Rounded if it is not a safe integer. */
+  createTime = 0;
+  hasKey = false;
+  headerCount = 0;
+  /** Positions in `records`: after the length prefix, at the key length, and after the record. */
+  bodyStart = 0;
+  payloadStart = 0;
+  end = 0;
+  readonly #header: DataView;
+  readonly #varints = new Varints();
 
-/** One record at the position of `varints`; false when it is malformed or its delta not `index`. */
-function walkRecord(stop: number, index: number): boolean {
-  const length = varints.int32(stop);
-  const end = varints.position + length;
-  if (varints.failed || length < 0 || end > stop || varints.position >= end) return false;
-  walkedAttributes = varints.view.getInt8(varints.position);
-  varints.position += 1;
-  varints.int64(end);
-  walkedDeltaHigh = varints.high;
-  walkedDeltaLow = varints.low;
-  if (varints.int32(end) !== index || varints.failed) return false;
-  const key = varints.int32(end);
-  if (varints.failed || !varints.skip(key, end, -1)) return false;
-  walkedKeyless = key === -1;
-  const value = varints.int32(end);
-  if (varints.failed || !varints.skip(value, end, -1)) return false;
-  const headers = varints.int32(end);
-  // A header takes two bytes at least.
-  if (varints.failed || headers < 0 || headers * 2 > end - varints.position) return false;
-  for (let i = 0; i < headers; i += 1) {
-    const name = varints.int32(end);
-    if (varints.failed || !varints.skip(name, end, 0)) return false;
-    const content = varints.int32(end);
-    if (varints.failed || !varints.skip(content, end, -1)) return false;
+  /** `batch` is exactly one batch. If it is compressed, pass its decompressed `records`. */
+  constructor(batch: Uint8Array, records = batch.subarray(batchHeaderBytes)) {
+    this.#header = new DataView(batch.buffer, batch.byteOffset, batchHeaderBytes);
+    this.#varints.reset(records);
+    this.count = batchRecordsCount(this.#header, 0);
   }
-  return varints.position === end;
+
+  get offset(): number {
+    return batchBaseOffset(this.#header, 0) + this.offsetDelta;
+  }
+
+  /** The timestamp that a consumer sees, according to the batch's timestamp type. */
+  get timestamp(): number {
+    const isAppendTime = (batchAttributes(this.#header, 0) & Attribute.logAppendTime) !== 0;
+    return isAppendTime ? batchMaxTimestamp(this.#header, 0) : this.createTime;
+  }
+
+  /** Advances to the next record. Returns false at the end and at a malformed record. */
+  next(): boolean {
+    this.index += 1;
+    const hasNext = this.index < this.count;
+    this.isMalformed = hasNext ? !this.#parse() : this.end !== this.#varints.bytes.length;
+    return hasNext && !this.isMalformed;
+  }
+
+  #parse(): boolean {
+    const varints = this.#varints;
+    const length = varints.int32(varints.bytes.length);
+    const end = varints.position + length;
+    if (varints.failed || length < 1 || end > varints.bytes.length) return false;
+    this.bodyStart = varints.position;
+    this.end = end;
+    varints.position += 1; // Record attributes, which Kafka ignores.
+    varints.int64(end);
+    if (varints.failed) return false;
+    // The halves are added separately, because a delta can be unsafe while the sum is safe.
+    const low = this.#header.getUint32(31) + varints.low;
+    this.createTime = (this.#header.getInt32(27) + varints.high) * 4294967296 + low;
+    this.offsetDelta = varints.int32(end);
+    if (varints.failed) return false;
+    this.payloadStart = varints.position;
+    const keyLength = varints.int32(end);
+    this.hasKey = keyLength !== -1;
+    if (varints.failed || !varints.skip(keyLength, end, -1) || !this.#skipField(-1)) return false;
+    this.headerCount = varints.int32(end);
+    if (varints.failed || this.headerCount < 0) return false;
+    for (let i = 0; i < this.headerCount; i += 1) {
+      if (!this.#skipField(0) || !this.#skipField(-1)) return false;
+    }
+    return varints.position === end;
+  }
+
+  #skipField(lengthMin: -1 | 0): boolean {
+    const length = this.#varints.int32(this.end);
+    return !this.#varints.failed && this.#varints.skip(length, this.end, lengthMin);
+  }
 }

@@ -3,20 +3,17 @@
 // object per record: they may have millions. The path of produce and fetch never comes here.
 
 import { assert } from "../base/assert.ts";
-import { Attribute, Fact, factStride } from "../base/batch_summary.ts";
+import { Attribute, Codec, Fact, factStride } from "../base/batch_summary.ts";
 import {
-  batchAttributes,
-  batchBaseOffset,
-  batchBaseTimestamp,
   batchBytes,
   batchHeadBytes,
   batchHeaderBytes,
   batchLastOffsetDelta,
   batchMagic,
   batchMagicOf,
-  batchMaxTimestamp,
-  batchRecordsCount,
+  batchCodec,
   checkBatch,
+  RecordCursor,
   stampBatch,
   stampCrc,
 } from "./batch.ts";
@@ -184,72 +181,51 @@ export function readBatch(
   start = 0,
   end = bytes.length,
 ): readonly StoredRecord[] | DecodeRefusal {
-  if (end - start < batchHeaderBytes) return refuse("truncated");
+  const records = recordsOf(bytes.subarray(start, end));
+  return isRefused(records) ? records : readRecords(bytes.subarray(start), records);
+}
+
+/** The records section of the uncompressed batch at the start of `bytes`. */
+function recordsOf(bytes: Uint8Array): Uint8Array | DecodeRefusal {
+  if (bytes.length < batchHeaderBytes) return refuse("truncated");
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-  const size = batchBytes(view, start);
-  if (size < batchHeaderBytes || size > end - start) return refuse("truncated");
-  const attributes = batchAttributes(view, start);
-  if (batchMagicOf(view, start) !== batchMagic) return refuse("version");
-  if ((attributes & Attribute.codecMask) !== 0) return refuse("version");
-  const appendTime = (attributes & Attribute.logAppendTime) !== 0;
-  return readRecords(
-    bytes,
-    start + batchHeaderBytes,
-    start + size,
-    batchRecordsCount(view, start),
-    batchBaseOffset(view, start),
-    batchBaseTimestamp(view, start),
-    appendTime ? batchMaxTimestamp(view, start) : null,
-  );
+  const size = batchBytes(view, 0);
+  if (size < batchHeaderBytes || size > bytes.length) return refuse("truncated");
+  if (batchMagicOf(view, 0) !== batchMagic) return refuse("version");
+  if (batchCodec(bytes) !== Codec.none) return refuse("version");
+  return bytes.subarray(batchHeaderBytes, size);
 }
 
-/**
- * `count` records that fill `bytes[start..end)`: the body of a batch, decompressed by the caller
- * where it was compressed. `appendTime`: the time of all of them, where the broker gave it.
- */
+/** Decodes `records`, the uncompressed records section of the batch that starts with `header`. */
 export function readRecords(
-  bytes: Uint8Array,
-  start: number,
-  end: number,
-  count: number,
-  baseOffset: number,
-  baseTimestamp: number,
-  appendTime: number | null,
+  header: Uint8Array,
+  records: Uint8Array,
 ): readonly StoredRecord[] | DecodeRefusal {
-  const reader = new RecordReader(bytes, start, end);
-  const records: StoredRecord[] = [];
-  for (let i = 0; i < count; i += 1) {
-    const record = reader.record(baseOffset, baseTimestamp, appendTime);
-    if (record === null) return refuse("truncated");
-    if (!Number.isSafeInteger(record.timestamp)) return refuse("unsafe-int64");
-    if (!Number.isSafeInteger(record.offset)) return refuse("unsafe-int64");
-    records.push(record);
+  const cursor = new RecordCursor(header, records);
+  const fields = new Varints();
+  fields.reset(records);
+  // The cursor has already checked every length.
+  const readField = (): Uint8Array | null => {
+    const length = fields.int32(cursor.end);
+    if (length === -1) return null;
+    fields.position += length;
+    return records.subarray(fields.position - length, fields.position);
+  };
+  const decoded: StoredRecord[] = [];
+  while (cursor.next()) {
+    const { offset, timestamp } = cursor;
+    if (!Number.isSafeInteger(timestamp) || !Number.isSafeInteger(offset))
+      return refuse("unsafe-int64");
+    fields.position = cursor.payloadStart;
+    const key = readField();
+    const value = readField();
+    const headers: RecordHeader[] = [];
+    for (let remaining = fields.int32(cursor.end); remaining > 0; remaining -= 1) {
+      headers.push({ key: decoder.decode(readField() ?? undefined), value: readField() });
+    }
+    decoded.push({ offset, timestamp, key, value, headers });
   }
-  return reader.atEnd ? records : refuse("count");
-}
-
-/**
- * Indexes of the records without a key in an uncompressed batch that has been checked, at most `max`
- * of them. No object per record: a refusal must not cost more than what it refuses.
- */
-export function keylessRecords(batch: Uint8Array, max: number): readonly number[] {
-  const view = new DataView(batch.buffer, batch.byteOffset, batch.byteLength);
-  const count = batchRecordsCount(view, 0);
-  const walk = new Varints();
-  walk.reset(batch);
-  walk.position = batchHeaderBytes;
-  const found: number[] = [];
-  for (let i = 0; i < count && found.length < max; i += 1) {
-    const length = walk.int32(batch.byteLength);
-    const end = walk.position + length;
-    if (walk.failed || length < 1 || end > batch.byteLength) break;
-    walk.position += 1; // attributes
-    walk.int64(end); // timestamp delta
-    walk.int32(end); // offset delta
-    if (walk.int32(end) === -1) found.push(i);
-    walk.position = end;
-  }
-  return found;
+  return cursor.isMalformed ? refuse("truncated") : decoded;
 }
 
 /** Where a record lies, and its time. */
@@ -259,125 +235,33 @@ export interface RecordPlace {
 }
 
 /**
- * The first record at or above `from` with the time `value` or a later one, or the first of those
- * that have the highest time there; null when there is none. The batch is uncompressed and comes from
- * a client whose records nobody has checked: what is malformed, in front of the record that is
- * found, is refused. Keys, values and headers are not looked at.
+ * Among the records at or above offset `from`, finds the first with a timestamp of at least `value`
+ * ("timestamp") or the first with the highest timestamp ("max-timestamp"). Returns null if there is
+ * none. For a compressed batch, pass its decompressed `records`.
  */
 export function findRecord(
   batch: Uint8Array,
   by: "timestamp" | "max-timestamp",
   value: number,
   from: number,
+  records = recordsOf(batch),
 ): RecordPlace | null | DecodeRefusal {
-  if (batch.byteLength < batchHeaderBytes) return refuse("truncated");
-  const view = new DataView(batch.buffer, batch.byteOffset, batch.byteLength);
-  const stop = batchBytes(view, 0);
-  const attributes = batchAttributes(view, 0);
-  if (stop < batchHeaderBytes || stop > batch.byteLength) return refuse("truncated");
-  if (batchMagicOf(view, 0) !== batchMagic) return refuse("version");
-  if ((attributes & Attribute.codecMask) !== 0) return refuse("version");
-  const count = batchRecordsCount(view, 0);
-  const lastDelta = batchLastOffsetDelta(view, 0);
-  const first = from - batchBaseOffset(view, 0);
-  const appendTime = (attributes & Attribute.logAppendTime) !== 0;
-  // Added in halves: a delta may be unsafe where the sum is not.
-  const baseHigh = view.getInt32(27);
-  const baseLow = view.getUint32(31);
-  const walk = new Varints();
-  walk.reset(batch);
-  walk.position = batchHeaderBytes;
-  let bestDelta = -1;
-  let best = by === "timestamp" ? value : Number.NEGATIVE_INFINITY;
-  for (let i = 0; i < count; i += 1) {
-    const length = walk.int32(stop);
-    const end = walk.position + length;
-    if (walk.failed || length < 1 || end > stop) return refuse("truncated");
-    walk.position += 1; // attributes
-    walk.int64(end); // timestamp delta
-    if (walk.failed) return refuse("truncated");
-    const timestamp = appendTime
-      ? batchMaxTimestamp(view, 0)
-      : (baseHigh + walk.high) * 4294967296 + (baseLow + walk.low);
-    const delta = walk.int32(end);
-    if (walk.failed || delta < 0 || delta > lastDelta) return refuse("count");
+  if (isRefused(records)) return records;
+  const lastDelta = batchLastOffsetDelta(new DataView(batch.buffer, batch.byteOffset), 0);
+  const cursor = new RecordCursor(batch, records);
+  let best: RecordPlace | null = null;
+  // A negative timestamp is never the maximum: Kafka treats it as unset.
+  let minimum = by === "timestamp" ? value : 0;
+  while (cursor.next()) {
+    const { offset, offsetDelta, timestamp } = cursor;
+    if (offsetDelta < 0 || offsetDelta > lastDelta) return refuse("count");
     if (!Number.isSafeInteger(timestamp)) return refuse("unsafe-int64");
-    walk.position = end;
-    if (delta < first) continue;
-    if (by === "timestamp" ? timestamp < best : timestamp <= best) continue;
-    bestDelta = delta;
-    best = timestamp;
+    if (offset < from || timestamp < minimum) continue;
+    best = { offset, timestamp };
     if (by === "timestamp") break;
+    minimum = timestamp + 1;
   }
-  if (bestDelta < 0) return walk.position === stop ? null : refuse("count");
-  return { offset: from - first + bestDelta, timestamp: best };
-}
-
-class RecordReader {
-  readonly #varints = new Varints();
-  readonly #end: number;
-
-  constructor(bytes: Uint8Array, start: number, end: number) {
-    this.#varints.reset(bytes);
-    this.#varints.position = start;
-    this.#end = end;
-  }
-
-  get atEnd(): boolean {
-    return this.#varints.position === this.#end;
-  }
-
-  /** Null: the record is malformed. */
-  record(
-    baseOffset: number,
-    baseTimestamp: number,
-    appendTime: number | null,
-  ): StoredRecord | null {
-    const v = this.#varints;
-    const length = v.int32(this.#end);
-    const end = v.position + length;
-    if (v.failed || length < 1 || end > this.#end) return null;
-    v.position += 1;
-    v.int64(end);
-    // The halves are added apart: a delta may be unsafe where the sum is not.
-    const baseHigh = Math.floor(baseTimestamp / 4294967296);
-    const low = baseTimestamp - baseHigh * 4294967296 + v.low;
-    const timestamp = appendTime ?? (baseHigh + v.high) * 4294967296 + low;
-    const delta = v.failed ? 0 : v.int32(end);
-    if (v.failed) return null;
-    const key = this.#sized(end);
-    const value = key === undefined ? undefined : this.#sized(end);
-    const headers = value === undefined ? undefined : this.#headers(end);
-    if (key === undefined || value === undefined || headers === undefined) return null;
-    if (v.position !== end) return null;
-    return { offset: baseOffset + delta, timestamp, key, value, headers };
-  }
-
-  /** Undefined: malformed; null: null. */
-  #sized(end: number): Uint8Array | null | undefined {
-    const v = this.#varints;
-    const length = v.int32(end);
-    if (v.failed) return undefined;
-    const start = v.position;
-    if (!v.skip(length, end, -1)) return undefined;
-    return length === -1 ? null : v.bytes.subarray(start, v.position);
-  }
-
-  #headers(end: number): readonly RecordHeader[] | undefined {
-    const count = this.#varints.int32(end);
-    if (this.#varints.failed || count < 0 || count * 2 > end - this.#varints.position) {
-      return undefined;
-    }
-    const headers: RecordHeader[] = [];
-    for (let i = 0; i < count; i += 1) {
-      const key = this.#sized(end);
-      if (key === undefined || key === null) return undefined;
-      const value = this.#sized(end);
-      if (value === undefined) return undefined;
-      headers.push({ key: decoder.decode(key), value });
-    }
-    return headers;
-  }
+  return cursor.isMalformed ? refuse("truncated") : best;
 }
 
 const facts = new Float64Array(factStride);

@@ -5,7 +5,6 @@
 
 export class Varints {
   bytes: Uint8Array = new Uint8Array(0);
-  view: DataView = new DataView(this.bytes.buffer);
   position = 0;
   /** The last read ran out of bytes or out of bits; `position` is then without meaning. */
   failed = false;
@@ -14,10 +13,7 @@ export class Varints {
   low = 0;
 
   reset(bytes: Uint8Array): void {
-    if (bytes !== this.bytes) {
-      this.bytes = bytes;
-      this.view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-    }
+    this.bytes = bytes;
     this.position = 0;
     this.failed = false;
   }

@@ -9,7 +9,8 @@ import { memberId, nodeId, noTopicId, offset, type Offset, ticket } from "../../
 import type { ReadPart } from "../../src/base/node_contract.ts";
 import type { Settings } from "../../src/base/settings.ts";
 import { type ControlEffects, controlLimits, ControlNode } from "../../src/core/node/node.ts";
-import { openBatch } from "../../src/server/validation/decompress.ts";
+import { decompressedBatchBytesMax } from "../../src/base/limits.ts";
+import { executeTask } from "../../src/server/validation/batch_tasks.ts";
 import { type ControlPort, Host, type HostDisk } from "../../src/server/host.ts";
 import { KafkaConnection, type KafkaSocket } from "../../src/server/kafka/connection.ts";
 import { AssemblyPool } from "../../src/server/kafka/frame_decoder.ts";
@@ -27,7 +28,7 @@ function nativeLibrary(): ReturnType<typeof library> {
   throw new Error(`the storage library is missing:\n${resolved.tried.join("\n")}`);
 }
 
-const native = nativeLibrary();
+nativeLibrary();
 
 /** A bug that ends the process of a node. */
 export class Died extends Error {
@@ -105,11 +106,6 @@ class DoorDisk implements HostDisk {
   ): ReturnType<HostDisk["append"]> {
     return this.memory.append(slot, epoch, base, count, logAppendTime, batch);
   }
-  checkBatches(frame: Uint8Array, ranges: Uint32Array, count: number, facts: Float64Array): void {
-    const used = ranges.subarray(0, count * 2);
-    const status = native.pyralog_batches_check(frame, frame, used, used, facts, facts);
-    if (status !== 0) throw new Error(`the batch check refused its ranges: ${status}`);
-  }
   open(slot: Slot, topic: TopicId, partition: PartitionIndex): void {
     const found = this.memory.open(slot, `${topic}/${partition}`);
     this.#host().input({ kind: "opened", slot, partition: found });
@@ -143,11 +139,10 @@ class DoorDisk implements HostDisk {
     limit: Offset,
   ): void {
     const found = this.memory.lookup(slot, by, value, from, limit);
-    const opened = found.records.byteLength === 0 ? found.records : openBatch(found.records);
-    const outcome =
-      opened === null
-        ? ({ status: "damaged", records: new Uint8Array(0), nextOffset: offset(0) } as const)
-        : { ...found, records: opened };
+    const task = { kind: "lookup", batch: found.records, by, value, from } as const;
+    const result = task.batch.length === 0 ? task : executeTask(task, decompressedBatchBytesMax);
+    if (typeof result === "string") throw new Error(`an accepted batch is ${result}`);
+    const outcome = { ...found, records: result.batch };
     this.#host().input({ kind: "looked-up", request, outcome });
   }
   trim(slot: Slot, at: Offset): void {
@@ -212,6 +207,7 @@ export class DoorNode implements ControlPort {
     this.#host = new Host(settings, this.#disk, this, silent, (words) => {
       throw new Died(words);
     });
+    this.#host.validator.tryInline = (task) => executeTask(task, decompressedBatchBytesMax);
     this.#host.soon = (run, delayMs) => {
       this.#soon.push(run);
       this.delays.push(delayMs);

@@ -5,7 +5,7 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import embedded from "#native" with { type: "file" };
 import { Attribute, Fact, Flaw, factStride } from "../../src/base/batch_summary.ts";
-import { library } from "../../src/storage/library.ts";
+import { library, summarizeBatch } from "../../src/storage/storage.ts";
 import { batchBytes, batchHeaderBytes, checkBatch, stampCrc } from "../../src/wire/batch.ts";
 import { crc32c } from "../../src/wire/crc32c.ts";
 import { buildBatch } from "../../src/wire/records.ts";
@@ -15,8 +15,7 @@ const lib = library(embedded);
 
 function native(bytes: Uint8Array, start: number, end: number): Float64Array {
   const facts = new Float64Array(factStride);
-  const range = Uint32Array.of(start, end - start);
-  expect(lib.pyralog_batches_check(bytes, bytes, range, range, facts, facts)).toBe(0);
+  summarizeBatch(bytes.subarray(start, end), facts, 0);
   return facts;
 }
 
@@ -37,6 +36,7 @@ const records = fc.array(
     timestamp: fc.oneof(
       fc.nat(100_000).map((ms) => 1_700_000_000_000 + ms),
       fc.maxSafeNat(),
+      fc.constant(-1),
     ),
   }),
   { minLength: 1, maxLength: 5 },

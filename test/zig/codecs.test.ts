@@ -5,35 +5,10 @@ import { expect, test } from "bun:test";
 import { compressionsAlgorithms } from "@platformatic/kafka";
 import fc from "fast-check";
 import embedded from "#native" with { type: "file" };
-import { layouts, Status } from "../../src/storage/abi.gen.ts";
-import { library } from "../../src/storage/library.ts";
+import { Codec } from "../../src/base/batch_summary.ts";
+import { library, nativeCompress, nativeDecompress } from "../../src/storage/storage.ts";
 
-const lib = library(embedded);
-
-type Run = typeof lib.pyralog_lz4_compress;
-
-/** Null unless the status is ok. */
-function run(codec: Run, source: Uint8Array, room: number): Uint8Array | null {
-  const target = new Uint8Array(new ArrayBuffer(Math.max(1, room)));
-  const out = new DataView(new ArrayBuffer(layouts.ByteCount.size));
-  if (codec(source, source, target, target, out) !== Status.ok) return null;
-  return target.slice(0, out.getUint32(layouts.ByteCount.bytes, true));
-}
-
-const codecs = [
-  {
-    name: "lz4",
-    theirs: compressionsAlgorithms.lz4,
-    compress: lib.pyralog_lz4_compress,
-    decompress: lib.pyralog_lz4_decompress,
-  },
-  {
-    name: "snappy",
-    theirs: compressionsAlgorithms.snappy,
-    compress: lib.pyralog_snappy_compress,
-    decompress: lib.pyralog_snappy_decompress,
-  },
-] as const;
+library(embedded);
 
 /** Pieces that repeat earlier bytes, at any distance, between pieces that do not. */
 const piece = fc.record({
@@ -55,20 +30,20 @@ function assemble(pieces: readonly { fresh: Uint8Array; distance: number; size: 
   return bytes;
 }
 
-for (const { name, theirs, compress, decompress } of codecs) {
-  const room = (size: number) => size * 2 + 64;
+for (const name of ["lz4", "snappy"] as const) {
+  const reference = compressionsAlgorithms[name];
+  const decompress = (source: Uint8Array, size: number) =>
+    nativeDecompress(Codec[name], source, new Uint8Array(size));
 
-  test(`zig: ${name} reads what another implementation wrote, and the other way round`, () => {
-    const property = fc.property(fc.array(piece, { minLength: 1, maxLength: 30 }), (pieces) => {
-      const bytes = assemble(pieces);
+  test(`zig: ${name} interoperates with an independent implementation in both directions`, () => {
+    const inputs = fc.array(piece, { minLength: 1, maxLength: 30 }).map(assemble);
+    const property = fc.property(inputs, fc.constantFrom(9, 9, 1, 17), (bytes, level) => {
       if (bytes.length === 0) return;
-      const foreign = new Uint8Array(theirs.compressSync(Buffer.from(bytes)));
-      expect(run(decompress, foreign, bytes.length)).toEqual(bytes);
-      const own = run(compress, bytes, room(bytes.length));
-      if (own === null) throw new Error("there is room for what compress writes");
-      expect(new Uint8Array(theirs.decompressSync(Buffer.from(own)))).toEqual(bytes);
-      expect(run(decompress, own, bytes.length)).toEqual(bytes);
-      expect(run(decompress, own, bytes.length - 1)).toBeNull();
+      expect(decompress(reference.compressSync(Buffer.from(bytes)), bytes.length)).toEqual(bytes);
+      const compressed = nativeCompress(Codec[name], level, bytes);
+      expect(new Uint8Array(reference.decompressSync(Buffer.from(compressed)))).toEqual(bytes);
+      expect(decompress(compressed, bytes.length)).toEqual(bytes);
+      expect(decompress(compressed, bytes.length - 1)).toBe("too-large");
     });
     fc.assert(property, { seed: 71, numRuns: 400 });
   }, 60_000);

@@ -533,27 +533,38 @@ fn socket_limit_silence(socket: i32, silent_ms: u32) callconv(.c) Status {
     return .ok;
 }
 
-fn batches_check(
-    batches: [*]const u8,
-    batches_length: usize,
-    ranges: [*]const u8,
-    ranges_length: usize,
-    facts: [*]u8,
-    facts_length: usize,
+/// Summarizes one batch into element `index` of `summaries`.
+fn batch_check(
+    bytes: [*]const u8,
+    bytes_length: usize,
+    summaries: [*]u8,
+    summaries_length: usize,
+    index: u32,
 ) callconv(.c) Status {
-    const count = ranges_length / 8;
-    if (facts_length < count * @sizeOf(batch_zig.Facts)) return .too_small;
-    if (@intFromPtr(facts) % @alignOf(batch_zig.Facts) != 0) return .invalid;
-    const out: [*]batch_zig.Facts = @ptrCast(@alignCast(facts));
-    const bytes = batches[0..batches_length];
-    for (0..count) |index| {
-        const at = ranges[index * 8 ..];
-        const position: usize = std.mem.readInt(u32, at[0..4], .little);
-        const length: usize = std.mem.readInt(u32, at[4..8], .little);
-        if (position + length > batches_length) return .invalid;
-        batch_zig.check(bytes[position..][0..length], &out[index]);
-    }
+    const out = summary_at(summaries[0..summaries_length], index) orelse return .invalid;
+    batch_zig.check(bytes[0..bytes_length], out);
     return .ok;
+}
+
+/// Completes the summary of the compressed batch `bytes` from its decompressed `records`.
+fn records_check(
+    bytes: [*]const u8,
+    bytes_length: usize,
+    records: [*]const u8,
+    records_length: usize,
+    summary: [*]u8,
+    summary_length: usize,
+) callconv(.c) Status {
+    if (bytes_length < batch_zig.header_size) return .invalid;
+    const out = summary_at(summary[0..summary_length], 0) orelse return .invalid;
+    batch_zig.check_records(bytes[0..batch_zig.header_size], records[0..records_length], out);
+    return .ok;
+}
+
+fn summary_at(bytes: []u8, index: usize) ?*batch_zig.Facts {
+    const size = @sizeOf(batch_zig.Facts);
+    if (index >= bytes.len / size or @intFromPtr(bytes.ptr) % @alignOf(f64) != 0) return null;
+    return @ptrCast(@alignCast(bytes[index * size ..].ptr));
 }
 
 /// Records of JSON text as batches in `target`. Without `ends` the text is lines, otherwise a row of
@@ -608,64 +619,39 @@ fn crc32c(seed: u32, bytes: [*]const u8, bytes_length: usize) callconv(.c) u32 {
     return @import("../codec/crc32c.zig").crc32c(seed, bytes[0..bytes_length]);
 }
 
-fn lz4_decompress(
+/// `codec` is Kafka's id: 2 for Snappy, 3 for LZ4. Returns `invalid` for malformed input.
+fn decompress(
+    codec: u32,
     source: [*]const u8,
     source_length: usize,
     target: [*]u8,
     target_length: usize,
     out: *ByteCount,
 ) callconv(.c) Status {
-    return decompress(lz4, source[0..source_length], target[0..target_length], out);
-}
-
-fn lz4_compress(
-    source: [*]const u8,
-    source_length: usize,
-    target: [*]u8,
-    target_length: usize,
-    out: *ByteCount,
-) callconv(.c) Status {
-    return compress(lz4, source[0..source_length], target[0..target_length], out);
-}
-
-fn snappy_decompress(
-    source: [*]const u8,
-    source_length: usize,
-    target: [*]u8,
-    target_length: usize,
-    out: *ByteCount,
-) callconv(.c) Status {
-    return decompress(snappy, source[0..source_length], target[0..target_length], out);
-}
-
-fn snappy_compress(
-    source: [*]const u8,
-    source_length: usize,
-    target: [*]u8,
-    target_length: usize,
-    out: *ByteCount,
-) callconv(.c) Status {
-    return compress(snappy, source[0..source_length], target[0..target_length], out);
-}
-
-/// `invalid` for bytes that are no such stream; `too_small` with the size where it is known.
-fn decompress(comptime codec: type, source: []const u8, target: []u8, out: *ByteCount) Status {
-    const size = codec.decompress(source, target) catch |failure| switch (failure) {
-        error.Malformed => return .invalid,
-        error.TooSmall => {
-            out.* = .{ .bytes = saturate(codec.decompressed_size(source) catch 0) };
-            return .too_small;
-        },
-    };
+    const size = switch (codec) {
+        2 => snappy.decompress(source[0..source_length], target[0..target_length]),
+        3 => lz4.decompress(source[0..source_length], target[0..target_length]),
+        else => return .invalid,
+    } catch |failure| return if (failure == error.TooSmall) .too_small else .invalid;
     out.* = .{ .bytes = saturate(size) };
     return .ok;
 }
 
-fn compress(comptime codec: type, source: []const u8, target: []u8, out: *ByteCount) Status {
-    const size = codec.compress(source, target) catch {
-        out.* = .{ .bytes = saturate(codec.compressed_size_max(source.len)) };
-        return .too_small;
-    };
+/// Snappy ignores `level`.
+fn compress(
+    codec: u32,
+    level: u32,
+    source: [*]const u8,
+    source_length: usize,
+    target: [*]u8,
+    target_length: usize,
+    out: *ByteCount,
+) callconv(.c) Status {
+    const size = switch (codec) {
+        2 => snappy.compress(source[0..source_length], target[0..target_length]),
+        3 => lz4.compress_level(source[0..source_length], target[0..target_length], level),
+        else => return .invalid,
+    } catch return .too_small;
     out.* = .{ .bytes = saturate(size) };
     return .ok;
 }
@@ -799,9 +785,14 @@ pub const functions = .{
     },
     .{ "socket_limit_silence", .{ "socket", "silent_ms" }, &socket_limit_silence },
     .{
-        "batches_check",
-        .{ "batches", "batches_length", "ranges", "ranges_length", "facts", "facts_length" },
-        &batches_check,
+        "batch_check",
+        .{ "bytes", "bytes_length", "summaries", "summaries_length", "index" },
+        &batch_check,
+    },
+    .{
+        "records_check",
+        .{ "bytes", "bytes_length", "records", "records_length", "summary", "summary_length" },
+        &records_check,
     },
     .{
         "json_take",
@@ -814,24 +805,14 @@ pub const functions = .{
     },
     .{ "crc32c", .{ "seed", "bytes", "bytes_length" }, &crc32c },
     .{
-        "lz4_decompress",
-        .{ "source", "source_length", "target", "target_length", "out" },
-        &lz4_decompress,
+        "decompress",
+        .{ "codec", "source", "source_length", "target", "target_length", "out" },
+        &decompress,
     },
     .{
-        "lz4_compress",
-        .{ "source", "source_length", "target", "target_length", "out" },
-        &lz4_compress,
-    },
-    .{
-        "snappy_decompress",
-        .{ "source", "source_length", "target", "target_length", "out" },
-        &snappy_decompress,
-    },
-    .{
-        "snappy_compress",
-        .{ "source", "source_length", "target", "target_length", "out" },
-        &snappy_compress,
+        "compress",
+        .{ "codec", "level", "source", "source_length", "target", "target_length", "out" },
+        &compress,
     },
     .{ "snapshot_write", .{ "store", "request", "index", "bytes", "bytes_length" }, &snapshot_write },
     .{ "snapshot_open", .{ "store", "out", "destination", "destination_length" }, &snapshot_open },

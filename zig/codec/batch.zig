@@ -22,15 +22,14 @@ pub const Facts = extern struct {
     producer_epoch: f64,
     base_sequence: f64,
     records_count: f64,
-    /// Lowest and highest timestamp of the records; base and maximum of the header where there is
-    /// no record to look at.
+    /// Range of the record timestamps, ignoring -1 (no timestamp). Both are -1 if there is none.
     lowest_timestamp: f64,
     highest_timestamp: f64,
     /// Index of the first record without a key; -1 = all have one, or compressed.
     first_without_key: f64,
     partition_leader_epoch: f64,
     base_offset: f64,
-    /// Index of the record that ended the walk, else of the first one with attributes; -1 = none.
+    /// Index of the first malformed record, or -1.
     first_bad_record: f64,
 
     comptime {
@@ -40,6 +39,8 @@ pub const Facts = extern struct {
     const none: Facts = blk: {
         var facts: Facts = undefined;
         for (@typeInfo(Facts).@"struct".field_names) |name| @field(facts, name) = 0;
+        facts.lowest_timestamp = -1;
+        facts.highest_timestamp = -1;
         facts.first_without_key = -1;
         facts.first_bad_record = -1;
         break :blk facts;
@@ -58,9 +59,7 @@ pub const Flaws = packed struct(u32) {
     records: bool = false,
     /// A timestamp, the producer id or the base offset is 2^53 or more in either direction.
     unsafe_int64: bool = false,
-    /// A record has attributes, to which no version of Kafka gave a meaning.
-    record_attributes: bool = false,
-    pad: u25 = 0,
+    pad: u26 = 0,
 };
 
 /// The head, which the length field does not count: base offset and the length itself.
@@ -98,11 +97,28 @@ fn check_batch(bytes: []const u8, facts: *Facts) Flaws {
 
     const compressed = int(u16, header, 21) & codec_mask != 0;
     if (!compressed and !flaws.magic and !flaws.crc) {
-        var walk: Walk = .{ .records_count = int(i32, header, 57) };
-        walk.run(batch[header_size..], &flaws);
-        walk.report(int(i64, header, 27), facts, &flaws);
+        walk_records(header, batch[header_size..], facts, &flaws);
     }
     return flaws;
+}
+
+/// Completes the summary of a compressed batch that passed `check`, from its decompressed records.
+pub fn check_records(header: *const [header_size]u8, records: []const u8, facts: *Facts) void {
+    var flaws: Flaws = .{};
+    walk_records(header, records, facts, &flaws);
+    facts.flaws = @floatFromInt(@as(u32, @bitCast(flaws)));
+}
+
+fn walk_records(
+    header: *const [header_size]u8,
+    records: []const u8,
+    facts: *Facts,
+    flaws: *Flaws,
+) void {
+    const base = int(i64, header, 27);
+    var walk: Walk = .{ .records_count = int(i32, header, 57), .no_timestamp_delta = -1 - base };
+    walk.run(records, flaws);
+    walk.report(base, facts, flaws);
 }
 
 fn read_header(header: *const [header_size]u8, facts: *Facts, flaws: *Flaws) void {
@@ -119,9 +135,8 @@ fn read_header(header: *const [header_size]u8, facts: *Facts, flaws: *Flaws) voi
     facts.producer_epoch = @floatFromInt(int(i16, header, 51));
     facts.base_sequence = @floatFromInt(int(i32, header, 53));
     facts.records_count = @floatFromInt(int(i32, header, 57));
-    facts.lowest_timestamp = facts.base_timestamp;
-    facts.highest_timestamp = facts.max_timestamp;
-    for ([_]i64{ int(i64, header, 0), base_timestamp, max_timestamp, producer_id }) |value| {
+    // The max timestamp may be anything, because the broker overwrites it.
+    for ([_]i64{ int(i64, header, 0), base_timestamp, producer_id }) |value| {
         if (!safe(value)) flaws.unsafe_int64 = true;
     }
 }
@@ -137,6 +152,8 @@ inline fn safe(value: i128) bool {
 /// One pass over the records of an uncompressed batch.
 const Walk = struct {
     records_count: i32,
+    /// The delta that gives a record the timestamp -1.
+    no_timestamp_delta: i64 = -1,
     /// Of the records seen; the lowest is above the highest before the first.
     timestamp_delta_lowest: i64 = std.math.maxInt(i64),
     timestamp_delta_highest: i64 = std.math.minInt(i64),
@@ -149,7 +166,7 @@ const Walk = struct {
         // Ends with the bytes at the latest: a record takes at least one.
         while (index < walk.records_count) : (index += 1) {
             const rest = records[at..];
-            at += walk.usual(rest, index) orelse walk.any(rest, index, flaws) catch {
+            at += walk.usual(rest, index) orelse walk.any(rest, index) catch {
                 walk.bad = index;
                 flaws.records = true;
                 break;
@@ -183,10 +200,10 @@ const Walk = struct {
         return end;
     }
 
-    noinline fn any(walk: *Walk, rest: []const u8, index: i32, flaws: *Flaws) Malformed!usize {
+    noinline fn any(walk: *Walk, rest: []const u8, index: i32) Malformed!usize {
         var cursor: Cursor = .{ .bytes = rest };
         var record: Cursor = .{ .bytes = try cursor.slice(try cursor.varint(i32)) };
-        const attributes = try record.byte();
+        _ = try record.byte(); // Record attributes, which Kafka ignores.
         const timestamp_delta = try record.varint(i64);
         if (try record.varint(i32) != index) return error.Malformed;
         const key_size = try record.varint(i32);
@@ -196,16 +213,13 @@ const Walk = struct {
         try walk_headers(&record);
         if (record.at != record.bytes.len) return error.Malformed;
 
-        if (attributes != 0 and !flaws.record_attributes) {
-            flaws.record_attributes = true;
-            walk.bad = index;
-        }
         walk.see(index, timestamp_delta, key_size != -1);
         return cursor.at;
     }
 
     inline fn see(walk: *Walk, index: i32, timestamp_delta: i64, has_key: bool) void {
         if (!has_key and walk.without_key == -1) walk.without_key = index;
+        if (timestamp_delta == walk.no_timestamp_delta) return;
         walk.timestamp_delta_lowest = @min(walk.timestamp_delta_lowest, timestamp_delta);
         walk.timestamp_delta_highest = @max(walk.timestamp_delta_highest, timestamp_delta);
     }
@@ -507,7 +521,7 @@ test "batch: a malformed record is found, with its index" {
         .{ .{ .offset_delta = 1 }, .{}, -1 },
         .{ .{ .offset_delta = 2 }, .{ .records = true }, 1 },
         .{ .{ .offset_delta = 0 }, .{ .records = true }, 1 },
-        .{ .{ .offset_delta = 1, .attributes = 1 }, .{ .record_attributes = true }, 1 },
+        .{ .{ .offset_delta = 1, .attributes = 1 }, .{}, -1 },
         .{ .{ .offset_delta = 1, .headers = &.{.{ null, "v" }} }, .{ .records = true }, 1 },
         .{ .{ .offset_delta = 1, .headers = &.{.{ "", null }} }, .{}, -1 },
         .{
@@ -553,11 +567,11 @@ test "batch: the records fill the batch exactly (counts -1 to 3, two records)" {
 }
 
 test "batch: header fields beyond 2^53 are told" {
-    for (0..8) |case| {
+    for (0..6) |case| {
         var builder: Builder = .{};
         builder.add(.{});
         const batch = builder.finish(.{});
-        const at = ([_]usize{ 0, 27, 35, 43 })[case / 2];
+        const at = ([_]usize{ 0, 27, 43 })[case / 2];
         Builder.put(i64, batch, at, if (case % 2 == 0) 1 << 53 else -(1 << 53));
         // The base timestamp drags its record along; that is one flaw.
         Builder.seal(batch);
@@ -626,7 +640,7 @@ fn walk_by_any(records: []const u8, records_count: i32, flaws: *Flaws) Walk {
     var at: usize = 0;
     var index: i32 = 0;
     while (index < records_count) : (index += 1) {
-        at += walk.any(records[at..], index, flaws) catch {
+        at += walk.any(records[at..], index) catch {
             walk.bad = index;
             flaws.records = true;
             return walk;

@@ -25,7 +25,7 @@ fn check(_: void, smith: *testing.Smith) anyerror!void {
     try testing.expect(facts.first_bad_record <= records);
     try testing.expect(facts.first_without_key <= records);
     if (bytes[22] & 7 != 0) {
-        try testing.expect(!flaws.records and !flaws.record_attributes);
+        try testing.expect(!flaws.records);
     } else if (!flaws.records and facts.records_count > 0) {
         // A record takes at least 7 bytes with its length.
         try testing.expect(facts.records_count * 7 <= records);

@@ -69,18 +69,6 @@ pub fn decompress(source: []const u8, target: []u8) Error!usize {
     return count;
 }
 
-/// How many bytes `decompress` will return, if it does; reads the whole input but not its bytes.
-/// At most 255 times the input, whatever its header claims.
-pub fn decompressed_size(source: []const u8) error{Malformed}!usize {
-    const frame = read_header(source) catch return error.Malformed;
-    var walk: Walk = .{ .source = source, .at = frame.size, .frame = frame };
-    var count: usize = 0;
-    while (walk.next() catch return error.Malformed) |block| {
-        count += if (block.stored) block.bytes.len else try unpacked_size(block.bytes);
-    }
-    return count;
-}
-
 /// What `compress` may write at most.
 pub fn compressed_size_max(size: usize) usize {
     const blocks = std.math.divCeil(usize, size, matches.block_size_max) catch unreachable;
@@ -90,6 +78,14 @@ pub fn compressed_size_max(size: usize) usize {
 /// A frame of independent blocks of 64 KiB, the kind that Kafka's own Java clients write and all
 /// read. No content checksum: the batch around it has one.
 pub fn compress(source: []const u8, target: []u8) error{TooSmall}!usize {
+    return compress_level(source, target, level_fast);
+}
+
+/// Kafka's default `compression.lz4.level`, for which it uses the fast compressor.
+const level_fast = 9;
+
+/// As in Kafka, every level but the default searches for longer matches, and higher ones try more.
+pub fn compress_level(source: []const u8, target: []u8, level: u32) error{TooSmall}!usize {
     if (target.len < compressed_size_max(source.len)) return error.TooSmall;
     const descriptor = [2]u8{ @bitCast(Flags{}), 4 << 4 };
     std.mem.writeInt(u32, target[0..4], magic, .little);
@@ -104,7 +100,10 @@ pub fn compress(source: []const u8, target: []u8) error{TooSmall}!usize {
         rest = rest[block.len..];
         const body = target[count + block_header_size ..];
         // A block that would not shrink is stored.
-        const packed_size = pack(block, body[0 .. block.len - 1], &table);
+        const packed_size = if (level == level_fast)
+            pack(block, body[0 .. block.len - 1], &table)
+        else
+            encode_chained(block, body[0 .. block.len - 1], &table, level *| level +| 1);
         if (packed_size == null) @memcpy(body[0..block.len], block);
         const size: u32 = @intCast(packed_size orelse block.len);
         const header = size | if (packed_size == null) stored_bit else 0;
@@ -124,6 +123,8 @@ fn read_header(source: []const u8) Error!Frame {
     if (matches.load4(source, 0) != magic) return error.Malformed;
     const flags: Flags = @bitCast(source[4]);
     if (flags.version != 1 or flags.reserved or flags.dictionary) return error.Malformed;
+    // Kafka and its Java consumer cannot read linked blocks.
+    if (!flags.block_independent) return error.Malformed;
     const block_code = source[5];
     // 4 to 7 stand for 64 KiB, 256 KiB, 1 MiB, 4 MiB; the other bits are reserved.
     if (block_code & 0x8f != 0 or block_code < 4 << 4) return error.Malformed;
@@ -190,11 +191,29 @@ fn unpack(block: []const u8, target: []u8, start: usize, frame: Frame) Error!usi
     // Up to here a block may reach; and so far back.
     const end = @min(target.len, start +| frame.block_size_max);
     const overrun: Error = if (end == target.len) error.TooSmall else error.Malformed;
-    const low = if (frame.flags.block_independent) start else 0;
     var from: usize = 0;
     var at = start;
     while (from < block.len) {
         const token = block[from];
+        // Most sequences are short and far from both ends, so fixed-size copies suffice.
+        if (token < 0xf0 and from + 32 <= block.len and at + 96 <= end) fast: {
+            const input = block[from..][0..32];
+            const literals: usize = token >> 4;
+            const distance = std.mem.readInt(u16, input[1 + literals ..][0..2], .little);
+            const extended: usize = @intFromBool(token & 15 == 15);
+            const size = match_size_min + (token & 15) + extended * input[3 + literals];
+            if (size > 64 or distance < 16 or distance > at + literals - start) break :fast;
+            const output = target[at..][0..96];
+            output[0..16].* = input[1..17].*;
+            const match = target[at + literals - distance ..][0..64];
+            inline for (0..4) |i| {
+                const chunk: @Vector(16, u8) = match[16 * i ..][0..16].*;
+                output[literals + 16 * i ..][0..16].* = chunk;
+            }
+            from += 3 + literals + extended;
+            at += literals + size;
+            continue;
+        }
         from += 1;
         const literals = try run_size(block, &from, token >> 4);
         if (literals > block.len - from) return error.Malformed;
@@ -204,34 +223,17 @@ fn unpack(block: []const u8, target: []u8, start: usize, frame: Frame) Error!usi
         at += literals;
         if (from == block.len) return at;
 
-        if (block.len - from < 2) return error.Malformed;
+        // liblz4 requires room for the distance, a token and the closing literals.
+        if (block.len - from < 3 + literals_last) return error.Malformed;
         const distance = std.mem.readInt(u16, block[from..][0..2], .little);
         from += 2;
         const size = match_size_min + try run_size(block, &from, token & 15);
-        if (distance == 0 or distance > at - low) return error.Malformed;
+        if (distance == 0 or distance > at - start) return error.Malformed;
         if (size > end - at) return overrun;
         matches.copy_match(target, at, distance, size);
         at += size;
     }
     return error.Malformed; // ends behind a match
-}
-
-fn unpacked_size(block: []const u8) error{Malformed}!usize {
-    var from: usize = 0;
-    var count: usize = 0;
-    while (from < block.len) {
-        const token = block[from];
-        from += 1;
-        const literals = try run_size(block, &from, token >> 4);
-        if (literals > block.len - from) return error.Malformed;
-        from += literals;
-        count += literals;
-        if (from == block.len) return count;
-        if (block.len - from < 2) return error.Malformed;
-        from += 2;
-        count += match_size_min + try run_size(block, &from, token & 15);
-    }
-    return error.Malformed;
 }
 
 inline fn run_size(block: []const u8, from: *usize, nibble: u8) error{Malformed}!usize {
@@ -268,6 +270,30 @@ fn pack(block: []const u8, target: []u8, table: *matches.Table) ?usize {
             anchor = at;
             if (at <= match_start_end) _ = table.exchange(block, at - 2, shift);
         }
+    }
+    return out.finish(block[anchor..]);
+}
+
+/// Takes the longest match among the `depth` most recent positions with the same hash.
+fn encode_chained(block: []const u8, target: []u8, table: *matches.Table, depth: u32) ?usize {
+    var out: Sequences = .{ .target = target };
+    var previous: [matches.block_size_max]u16 = undefined;
+    const shift = table.clear(block.len);
+    var anchor: usize = 0;
+    for (0..block.len -| match_start_margin) |at| {
+        previous[at] = @intCast(table.exchange(block, at, shift));
+        if (at < anchor) continue;
+        var best: struct { size: usize = 0, distance: usize = 0 } = .{};
+        var match = at;
+        for (0..depth) |_| {
+            if (match == 0) break;
+            match = previous[match];
+            const size = matches.common_size(block, match, at, block.len - literals_last);
+            if (size > best.size) best = .{ .size = size, .distance = at - match };
+        }
+        if (best.size < match_size_min) continue;
+        if (!out.put(block[anchor..at], best.distance, best.size)) return null;
+        anchor = at + best.size;
     }
     return out.finish(block[anchor..]);
 }
@@ -361,7 +387,6 @@ test "lz4: frames of the reference implementation" {
         var buffer: [256]u8 = undefined;
         var target: [sentence.len * 5]u8 = undefined;
         const frame = bytes_of(hex, &buffer);
-        try testing.expectEqual(target.len, try decompressed_size(frame));
         try testing.expectEqual(target.len, try decompress(frame, &target));
         for (0..5) |i| try testing.expectEqualStrings(sentence, target[i * sentence.len ..][0..45]);
         try testing.expectError(error.TooSmall, decompress(frame, target[0 .. target.len - 1]));
@@ -387,13 +412,14 @@ test "lz4: every changed or missing byte of a frame with checksums is noticed" {
 
 test "lz4: a block cannot reach in front of itself or the frame" {
     // One literal, then a match of 4 at distance 2.
-    const frame = "\x04\x22\x4d\x18\x60\x40\x82\x06\x00\x00\x00\x10a\x02\x00\x10b\x00\x00\x00\x00";
+    const frame = "\x04\x22\x4d\x18\x60\x40\x82\x0a\x00\x00\x00" ++
+        "\x10a\x02\x00\x50bcdef\x00\x00\x00\x00";
     var target: [64]u8 = undefined;
     try testing.expectError(error.Malformed, decompress(frame, &target));
     var patched: [frame.len]u8 = frame.*;
     patched[13] = 1;
-    try testing.expectEqual(6, try decompress(&patched, &target));
-    try testing.expectEqualStrings("aaaaab", target[0..6]);
+    try testing.expectEqual(10, try decompress(&patched, &target));
+    try testing.expectEqualStrings("aaaaabcdef", target[0..10]);
 }
 
 test "lz4: what is compressed comes back (5 kinds, sizes 0 to 300000)" {
@@ -418,7 +444,6 @@ test "lz4: what is compressed comes back (5 kinds, sizes 0 to 300000)" {
             const packed_size = try compress(source[0..size], frame[0..room]);
             const short = frame[0 .. room - 1];
             try testing.expectError(error.TooSmall, compress(source[0..size], short));
-            try testing.expectEqual(size, try decompressed_size(frame[0..packed_size]));
             try testing.expectEqual(size, try decompress(frame[0..packed_size], target[0..size]));
             try testing.expectEqualSlices(u8, source[0..size], target[0..size]);
             if (kind == .words and size > 1000) try testing.expect(packed_size < size / 2);

@@ -21,23 +21,19 @@ fn unpack(_: void, smith: *testing.Smith) anyerror!void {
 
     var target: [2 * size_max]u8 = undefined;
     const target_part = target[0..smith.valueRangeAtMost(u16, 0, target.len)];
-    const size = lz4.decompress(source, target_part) catch |failure| switch (failure) {
-        error.Malformed => return,
-        error.TooSmall => {
-            // Either it needs more, or what follows is malformed.
-            const needed = lz4.decompressed_size(source) catch return;
-            try testing.expect(needed > target_part.len);
-            return;
-        },
-    };
-    try testing.expectEqual(size, try lz4.decompressed_size(source));
+    const size = lz4.decompress(source, target_part) catch return;
+    // A target without slack takes the slow copy paths, which must give the same bytes.
+    var exact: [2 * size_max]u8 = undefined;
+    try testing.expectEqual(size, try lz4.decompress(source, exact[0..size]));
+    try testing.expectEqualSlices(u8, target[0..size], exact[0..size]);
 }
 
 fn round_trip(_: void, smith: *testing.Smith) anyerror!void {
     var source: [size_max]u8 = undefined;
     const size = smith.slice(&source);
     var frame: [lz4.compressed_size_max(size_max)]u8 = undefined;
-    const packed_size = try lz4.compress(source[0..size], &frame);
+    const level = smith.valueRangeAtMost(u8, 8, 9);
+    const packed_size = try lz4.compress_level(source[0..size], &frame, level);
     var target: [size_max]u8 = undefined;
     try testing.expectEqual(size, try lz4.decompress(frame[0..packed_size], target[0..size]));
     try testing.expectEqualSlices(u8, source[0..size], target[0..size]);
@@ -45,7 +41,7 @@ fn round_trip(_: void, smith: *testing.Smith) anyerror!void {
 
 /// In the form that Smith reads: numbers in 8 bytes, pieces behind their size in 4.
 const independent = @as([8]u8, @splat(0));
-const block = "\x06\x00\x00\x00\x10a\x01\x00\x10b";
+const block = "\x0a\x00\x00\x00\x10a\x01\x00\x50bcdef";
 const end = "\x04\x00\x00\x00\x00\x00\x00\x00";
 const room = "\x00\x04\x00\x00\x00\x00\x00\x00";
 const repeated = "\x18\x00\x00\x00abcabcabcabcabcabcabcabc";

@@ -31,14 +31,6 @@ pub fn decompress(source: []const u8, target: []u8) Error!usize {
     return count;
 }
 
-/// How many bytes `decompress` will return, if it does.
-pub fn decompressed_size(source: []const u8) error{Malformed}!usize {
-    var chunks = try Chunks.init(source);
-    var count: usize = 0;
-    while (try chunks.next()) |chunk| count += (try preamble(chunk)).size;
-    return count;
-}
-
 /// What `compress` may write at most: worst is a copy of 4 bytes in 3 behind every literal that
 /// needs 3 bytes of header.
 pub fn compressed_size_max(size: usize) usize {
@@ -269,7 +261,6 @@ test "snappy: a raw input of another implementation" {
     var buffer: [128]u8 = undefined;
     var target: [sentence.len * 5]u8 = undefined;
     const raw = std.fmt.hexToBytes(&buffer, reference) catch unreachable;
-    try testing.expectEqual(target.len, try decompressed_size(raw));
     try testing.expectEqual(target.len, try decompress(raw, &target));
     for (0..5) |i| try testing.expectEqualStrings(sentence, target[i * sentence.len ..][0..45]);
     try testing.expectError(error.TooSmall, decompress(raw, target[0 .. target.len - 1]));
@@ -284,7 +275,6 @@ test "snappy: a xerial stream is read chunk by chunk, joined streams too" {
     const world = "\x00\x00\x00\x08\x06\x14 world";
     var target: [64]u8 = undefined;
     for ([_][]const u8{ header ++ hello ++ world, header ++ hello ++ header ++ world }) |stream| {
-        try testing.expectEqual(11, try decompressed_size(stream));
         try testing.expectEqual(11, try decompress(stream, &target));
         try testing.expectEqualStrings("hello world", target[0..11]);
         try testing.expectError(error.TooSmall, decompress(stream, target[0..10]));
@@ -334,7 +324,6 @@ test "snappy: what is compressed comes back (5 kinds, sizes 0 to 300000)" {
             content.fill(random, kind, source[0..size]);
             const packed_size = try compress(source[0..size], raw[0..room]);
             try testing.expectError(error.TooSmall, compress(source[0..size], raw[0 .. room - 1]));
-            try testing.expectEqual(size, try decompressed_size(raw[0..packed_size]));
             try testing.expectEqual(size, try decompress(raw[0..packed_size], target[0..size]));
             try testing.expectEqualSlices(u8, source[0..size], target[0..size]);
             if (kind == .words and size > 1000) try testing.expect(packed_size < size / 2);

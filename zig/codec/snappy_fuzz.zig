@@ -17,15 +17,11 @@ fn unpack(_: void, smith: *testing.Smith) anyerror!void {
     const source = buffer[0 .. start + smith.slice(buffer[start..])];
     var target: [2 * size_max]u8 = undefined;
     const target_part = target[0..smith.valueRangeAtMost(u16, 0, target.len)];
-    const size = snappy.decompress(source, target_part) catch |failure| switch (failure) {
-        error.Malformed => return,
-        error.TooSmall => {
-            const needed = snappy.decompressed_size(source) catch return;
-            try testing.expect(needed > target_part.len);
-            return;
-        },
-    };
-    try testing.expectEqual(size, try snappy.decompressed_size(source));
+    const size = snappy.decompress(source, target_part) catch return;
+    // A target without slack takes the slow copy paths, which must give the same bytes.
+    var exact: [2 * size_max]u8 = undefined;
+    try testing.expectEqual(size, try snappy.decompress(source, exact[0..size]));
+    try testing.expectEqualSlices(u8, target[0..size], exact[0..size]);
 }
 
 fn round_trip(_: void, smith: *testing.Smith) anyerror!void {

@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* What pyralog_abi_hash() of a fitting library returns. */
-#define PYRALOG_ABI_HASH 0x071ca6e9u
+#define PYRALOG_ABI_HASH 0x1cf01517u
 
 typedef int32_t pyralog_status;
 
@@ -541,13 +541,19 @@ pyralog_status pyralog_socket_send(
 pyralog_status pyralog_socket_limit_silence(
     int32_t socket,
     uint32_t silent_ms);
-pyralog_status pyralog_batches_check(
-    const uint8_t *batches,
-    size_t batches_length,
-    const uint8_t *ranges,
-    size_t ranges_length,
-    uint8_t *facts,
-    size_t facts_length);
+pyralog_status pyralog_batch_check(
+    const uint8_t *bytes,
+    size_t bytes_length,
+    uint8_t *summaries,
+    size_t summaries_length,
+    uint32_t index);
+pyralog_status pyralog_records_check(
+    const uint8_t *bytes,
+    size_t bytes_length,
+    const uint8_t *records,
+    size_t records_length,
+    uint8_t *summary,
+    size_t summary_length);
 pyralog_status pyralog_json_take(
     const uint8_t *text,
     size_t text_length,
@@ -567,25 +573,16 @@ uint32_t pyralog_crc32c(
     uint32_t seed,
     const uint8_t *bytes,
     size_t bytes_length);
-pyralog_status pyralog_lz4_decompress(
+pyralog_status pyralog_decompress(
+    uint32_t codec,
     const uint8_t *source,
     size_t source_length,
     uint8_t *target,
     size_t target_length,
     struct pyralog_byte_count *out);
-pyralog_status pyralog_lz4_compress(
-    const uint8_t *source,
-    size_t source_length,
-    uint8_t *target,
-    size_t target_length,
-    struct pyralog_byte_count *out);
-pyralog_status pyralog_snappy_decompress(
-    const uint8_t *source,
-    size_t source_length,
-    uint8_t *target,
-    size_t target_length,
-    struct pyralog_byte_count *out);
-pyralog_status pyralog_snappy_compress(
+pyralog_status pyralog_compress(
+    uint32_t codec,
+    uint32_t level,
     const uint8_t *source,
     size_t source_length,
     uint8_t *target,

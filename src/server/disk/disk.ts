@@ -23,7 +23,8 @@ import {
   type Store,
 } from "../../storage/storage.ts";
 import { Copies } from "./replica_store.ts";
-import { openBatch } from "../validation/decompress.ts";
+import type { LookupTask } from "../validation/batch_tasks.ts";
+import { runOnWorker, tryInline } from "../validation/task_scheduler.ts";
 import { Streams } from "./streams.ts";
 
 const noBytes = new Uint8Array(0);
@@ -44,7 +45,7 @@ class ReadJob {
 
 type Pending =
   | { readonly kind: "read"; readonly job: ReadJob; readonly at: number; readonly offset: Offset }
-  | { readonly kind: "lookup"; readonly request: number }
+  | PendingLookup
   | { readonly kind: "sidecar" | "headers"; readonly slot: Slot };
 
 /** A request that found all reader slots taken, or all places of look-ups; tried again. */
@@ -53,11 +54,7 @@ interface Queued {
   readonly submit: (request: number) => number;
 }
 
-/** A look-up with the batch that it brought. */
-interface FoundBatch {
-  readonly request: number;
-  readonly batch: Uint8Array;
-}
+type PendingLookup = Omit<LookupTask, "batch"> & { readonly request: number };
 
 export interface DiskSink {
   /** What the input brings is done with when the call returns, unless a step is running. */
@@ -90,8 +87,6 @@ export class Disk {
   #queuedLookups: Queued[] = [];
   /** Look-ups that are submitted and not answered. */
   #lookups = 0;
-  /** Those of them whose batch is there; while there are any, a turn of the event loop is due. */
-  readonly #found: FoundBatch[] = [];
   /** Trims that found no room. Nobody says them again, and they are what frees a disk. */
   readonly #trims = new Map<Slot, Offset>();
   /** Where the sweep stands; 0: none is under way. */
@@ -140,10 +135,6 @@ export class Disk {
     this.copies.retry();
     this.#retryTrims();
     sink.progressed();
-  }
-
-  checkBatches(frame: Uint8Array, ranges: Uint32Array, count: number, facts: Float64Array): void {
-    this.#store.checkBatches(frame, ranges, count, facts);
   }
 
   open(slot: Slot, topic: TopicId, partition: PartitionIndex): void {
@@ -247,7 +238,7 @@ export class Disk {
     limit: Offset,
   ): void {
     const stream = this.#streams.of(slot);
-    this.#submit({ kind: "lookup", request }, (id) =>
+    this.#submit({ kind: "lookup", request, by, value, from }, (id) =>
       this.#store.lookupLater(id, stream, by === "timestamp" ? 0 : 1, value, from, limit),
     );
   }
@@ -455,35 +446,23 @@ export class Disk {
     const taken = this.#store.takeSlot(completion.slot, completion.bytes);
     const bytes = status === "ok" ? taken : noBytes;
     if (pending.kind === "lookup") {
-      if (bytes.byteLength > 0) return this.#openLater(pending.request, bytes);
+      if (bytes.byteLength > 0) return void this.#searchBatch(pending, bytes);
       this.#lookups -= 1;
     }
     this.#finish(pending, status, bytes, completion);
   }
 
-  #openLater(request: number, batch: Uint8Array): void {
-    this.#found.push({ request, batch });
-    if (this.#found.length === 1) setImmediate(() => this.#openNext());
-  }
-
-  /** One turn of the event loop: one look-up is answered, and its place is given away. */
-  #openNext(): void {
-    const next = this.#found.shift();
-    assert(next !== undefined, "a turn is due while a batch is to be opened");
-    if (this.#found.length > 0) setImmediate(() => this.#openNext());
+  /** Finishes a lookup with only the matching record, since the batch may decompress to megabytes. */
+  async #searchBatch(lookup: PendingLookup, batch: Uint8Array): Promise<void> {
+    const task = { ...lookup, batch };
+    const result = await (tryInline(task) ?? runOnWorker(task));
     this.#lookups -= 1;
-    const records = openBatch(next.batch);
-    const outcome: ReadOutcome = {
-      status: records === null ? "damaged" : "ok",
-      records: records ?? noBytes,
-      nextOffset: offset(0),
-    };
-    this.#input({ kind: "looked-up", request: next.request, outcome });
+    if (typeof result === "string") this.#finish(lookup, "damaged", noBytes, null);
+    else this.#finish(lookup, "ok", result.batch, null);
     this.#retryQueued();
     this.#sink?.progressed();
   }
 
-  /** `bytes` of a look-up are none: what it brings is opened first, and that has its own turn. */
   #finish(
     pending: Pending,
     status: ReadStatus,

@@ -9,6 +9,7 @@ import type { BatchCopy, CopyOutcome } from "../../base/replica_batch.ts";
 import { type LeaderEpoch, offset, type Offset, type Slot, type Ticket } from "../../base/ids.ts";
 import { diskRequestsQueuedMax } from "../../base/limits.ts";
 import { type Completion, Status, type Store } from "../../storage/storage.ts";
+import { batchBaseOffset, batchCrc, batchHeaderBytes } from "../../wire/batch.ts";
 import type { Streams } from "./streams.ts";
 
 /** What the store knows of a partition when it opens; all of it is synced. */
@@ -40,8 +41,6 @@ export type Level = "fsync" | "os";
 
 const noLimit = offset(Number.MAX_SAFE_INTEGER);
 const noDigest = new Float64Array(0);
-const headerBytes = 61;
-const crcAt = 17;
 
 interface Survey {
   readonly kind: "survey";
@@ -286,7 +285,7 @@ function answerOf({ status, nextOffset }: Completion, batch: Uint8Array): CopyOu
 }
 
 function copyOf(batch: Uint8Array, end: number): BatchCopy {
-  const view = new DataView(batch.buffer, batch.byteOffset, headerBytes);
-  const base = view.getInt32(0) * 2 ** 32 + view.getUint32(4);
-  return { base: offset(base), count: end - base, checksum: view.getUint32(crcAt), batch };
+  const view = new DataView(batch.buffer, batch.byteOffset, batchHeaderBytes);
+  const base = batchBaseOffset(view, 0);
+  return { base: offset(base), count: end - base, checksum: batchCrc(view, 0), batch };
 }

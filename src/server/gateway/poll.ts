@@ -4,6 +4,7 @@
 import { Attribute } from "../../base/batch_summary.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { none, noTopicId, offset, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
+import { decodedBytesMax, decodedHeadersMax } from "../../base/limits.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import type { FetchRequest } from "../../../proto/kafka/01_fetch.ts";
 import {
@@ -15,7 +16,7 @@ import {
 } from "../../wire/batch.ts";
 import { readBatch, type StoredRecord } from "../../wire/records.ts";
 import { isRefused } from "../../wire/refusal.ts";
-import { openBatch } from "../validation/decompress.ts";
+import { runOnWorker, tryInline } from "../validation/task_scheduler.ts";
 import { type Session } from "./session.ts";
 import { Problem, problemOf } from "./problems.ts";
 import { partitionsIn } from "./routing.ts";
@@ -119,10 +120,11 @@ export class Poll {
     give: (partition: PartitionIndex, record: StoredRecord) => void,
   ): Promise<number> {
     const fetched = await this.#fetch(waitMs);
-    let left = limit;
+    const bytes = Math.max(this.#bytesMax, decodedBytesMax);
+    const budget = { records: limit, bytes, headers: decodedHeadersMax };
     for (const { partition, records } of fetched)
-      left -= this.#walk(partition, records, left, give);
-    return limit - left;
+      await this.#decode(partition, records, budget, give);
+    return limit - budget.records;
   }
 
   /** The batch at the position of the only partition; empty where nothing is committed there. */
@@ -172,45 +174,61 @@ export class Poll {
     );
   }
 
-  /** Records of whole batches, from the position of the partition on. */
-  #walk(
+  /** Decodes whole batches from the partition's position on, until a part of `budget` runs out. */
+  async #decode(
     partition: PartitionIndex,
     bytes: Uint8Array,
-    limit: number,
-    give: (partition: PartitionIndex, record: StoredRecord) => void,
-  ): number {
+    budget: { records: number; bytes: number; headers: number },
+    onRecord: (partition: PartitionIndex, record: StoredRecord) => void,
+  ): Promise<void> {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-    let given = 0;
-    let at = 0;
-    while (at + batchHeaderBytes <= bytes.byteLength && given < limit) {
-      const end = at + batchBytes(view, at);
-      if (end > bytes.byteLength) break;
-      const behind = batchBaseOffset(view, at) + batchLastOffsetDelta(view, at) + 1;
-      const isControl = (batchAttributes(view, at) & Attribute.control) !== 0;
-      const records = isControl ? [] : this.#open(bytes.subarray(at, end), partition, behind);
-      for (const record of records) {
-        if (record.offset < (this.positions.get(partition) ?? 0)) continue;
-        if (given === limit) return given;
-        given += 1;
-        this.positions.set(partition, record.offset + 1);
-        give(partition, record);
+    for (let at = 0, end = 0; at + batchHeaderBytes <= bytes.length; at = end) {
+      end = at + batchBytes(view, at);
+      if (end > bytes.length || Math.min(budget.records, budget.bytes, budget.headers) <= 0) return;
+      const next = batchBaseOffset(view, at) + batchLastOffsetDelta(view, at) + 1;
+      if ((batchAttributes(view, at) & Attribute.control) === 0) {
+        const from = this.positions.get(partition) ?? 0;
+        const batch = bytes.subarray(at, end);
+        const task = {
+          kind: "page",
+          batch,
+          from,
+          countMax: budget.records,
+          bytesMax: budget.bytes,
+        } as const;
+        const page = tryInline(task) ?? (await runOnWorker(task));
+        if (typeof page === "string") throw undecodable(page, partition, from, next);
+        const records = readBatch(page.batch);
+        if (isRefused(records)) throw undecodable("malformed", partition, from, next);
+        budget.records -= records.length;
+        budget.bytes -= page.decompressedBytes;
+        for (const record of records) {
+          budget.headers -= record.headers.length;
+          this.positions.set(partition, record.offset + 1);
+          onRecord(partition, record);
+        }
+        if (page.hasMore) return;
       }
-      this.positions.set(partition, behind);
-      at = end;
+      this.positions.set(partition, next);
     }
-    return given;
   }
+}
 
-  #open(batch: Uint8Array, partition: number, behind: number): readonly StoredRecord[] {
-    const opened = openBatch(batch);
-    const records = opened === null ? null : readBatch(opened);
-    if (records !== null && !isRefused(records)) return records;
-    throw new Problem(
-      "corrupt-batch",
-      `the records before offset ${behind} of partition ${partition} do not open: their producer wrote them so, or they are larger than a view may be. Read on with from=offset:${behind}.`,
-      { partition, next: behind },
-    );
-  }
+function undecodable(
+  error: "malformed" | "too-large",
+  partition: number,
+  at: number,
+  batchEnd: number,
+): Problem {
+  const [next, reason] =
+    error === "malformed"
+      ? [batchEnd, "is in a malformed batch"]
+      : [
+          at + 1,
+          `has more than ${decodedHeadersMax} headers and can only be read by a Kafka client`,
+        ];
+  const detail = `the record at offset ${at} of partition ${partition} ${reason}. Skip it with from=offset:${next}.`;
+  return new Problem("corrupt-batch", detail, { partition, next });
 }
 
 /** `p:o,p:o`: what an event's id, and `from`, say. */

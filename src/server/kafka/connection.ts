@@ -24,13 +24,11 @@ import {
   smallRequestBytesMax,
 } from "../../base/limits.ts";
 import { anonymous, type Call } from "../../base/node_contract.ts";
-import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
 import { type AnyApi, apiOf } from "../../wire/apis.ts";
 import { decodeRequest } from "../../wire/codec.ts";
 import { decodeRequestHeader, encodeResponseFrame } from "../../wire/frame.ts";
 import { isRefused } from "../../wire/refusal.ts";
 import { Writer } from "../../wire/writer.ts";
-import { factsOf } from "../validation/batch_validator.ts";
 import type { Host } from "../host.ts";
 import { receiveFrom } from "../../storage/storage.ts";
 import { descriptorOf } from "./descriptor.ts";
@@ -45,7 +43,6 @@ const produceKey = 0;
 const fetchKey = 1;
 const apiVersionsKey = 18;
 const turnsWindowMs = 1000;
-const noFacts = new Float64Array(0);
 
 export class KafkaConnection implements FrameSink {
   readonly id: number;
@@ -280,10 +277,6 @@ export class KafkaConnection implements FrameSink {
       clientAddress: this.peer,
       request,
       receivedMs,
-      facts:
-        api.key === produceKey
-          ? factsOf(this.#host, request as unknown as ProduceRequest, body) // proof: decoded by that table
-          : noFacts,
     });
   }
 

@@ -8,7 +8,6 @@ import type { Call } from "../../base/node_contract.ts";
 import { gatewayApiKeys } from "../../core/node/node.ts";
 import { apis } from "../../wire/apis.ts";
 import type { Door, Host } from "../host.ts";
-import { factsOf } from "../validation/batch_validator.ts";
 import {
   type ApiRequest,
   type FailureReason,
@@ -20,8 +19,6 @@ import {
 } from "./request.ts";
 
 type Complete = (result: RequestResult) => void;
-
-const noFacts = new Float64Array(0);
 
 export class Dispatcher implements Door, RequestHandler {
   /** Produce requests that have been accepted and have no response yet. */
@@ -126,7 +123,6 @@ export class Dispatcher implements Door, RequestHandler {
       principal: caller.principal,
       clientAddress: caller.clientAddress,
       request: body,
-      facts: isProduce(request) ? factsOf(this.#host, request.body, batchOf(request)) : noFacts,
       expectedEnd: request.expectedEnd ?? none,
       atMostOnce: request.atMostOnce ?? false,
       receivedMs: performance.now(),

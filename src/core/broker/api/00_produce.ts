@@ -19,9 +19,8 @@ import {
 import type { Call } from "../../../base/node_contract.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { Waiting } from "../../replication/replication.ts";
-import { copiesWaitMsMax, recordErrorsMax } from "../../../base/limits.ts";
-import { beginsAsCodec } from "../../../wire/batch.ts";
-import { keylessRecords } from "../../../wire/records.ts";
+import { copiesWaitMsMax } from "../../../base/limits.ts";
+import { validateRecords } from "../../../wire/record_validation.ts";
 import { type Broker, entry, type Expiring } from "../broker.ts";
 import { endpointsOf, hintOf, noHint } from "./leader_hints.ts";
 
@@ -62,6 +61,9 @@ class PendingProduce implements Waiting, Expiring {
 
   get request(): ProduceRequest {
     return this.#call.request;
+  }
+  get verdicts(): Call["verdicts"] {
+    return this.#call.verdicts;
   }
   get version(): number {
     return this.#call.version;
@@ -257,7 +259,7 @@ function planPartition(
   const copies = broker.image.placementOf(known).table.width;
   if (!judgeRequest(pending, topic, copies, result, records, facts, at)) return;
   if (records === null) return;
-  if (!judgeBatch(broker, topic, result, records, facts, at)) return;
+  if (!judgeBatch(broker, pending, topic, result, records, facts, at)) return;
   if (!broker.leads(known)) {
     refuseLeader(broker, pending, known, result);
     return keepPlaceOf(broker, known, facts, at);
@@ -366,6 +368,7 @@ function judgeRequest(
 /** Checks of the batch itself, against its facts and the configuration of its topic. */
 function judgeBatch(
   broker: Broker,
+  pending: PendingProduce,
   topic: Topic,
   result: PartitionResult,
   batch: Uint8Array,
@@ -396,9 +399,6 @@ function judgeBatch(
   if ((attributes & Attribute.codecMask) > Codec.zstd) {
     return refused(result, invalid, "unknown compression codec");
   }
-  if (!beginsAsCodec(batch, 0, bytes)) {
-    return refused(result, invalid, "the records are not compressed with the codec of the batch");
-  }
   if (count <= 0 || (facts[at + Fact.lastOffsetDelta] ?? 0) !== count - 1) {
     return refused(result, invalid, "record count and last offset delta disagree");
   }
@@ -408,59 +408,14 @@ function judgeBatch(
   if ((facts[at + Fact.producerId] ?? -1) >= 0 && (facts[at + Fact.baseSequence] ?? -1) < 0) {
     return refused(result, invalid, "a batch with a producer id needs a base sequence");
   }
-  return judgeRecords(broker, topic, result, batch, facts, at);
-}
-
-function judgeRecords(
-  broker: Broker,
-  topic: Topic,
-  result: PartitionResult,
-  batch: Uint8Array,
-  facts: Float64Array,
-  at: number,
-): boolean {
-  const flaws = facts[at + Fact.flaws] ?? 0;
-  const attributes = facts[at + Fact.attributes] ?? 0;
-  if ((flaws & (Flaw.records | Flaw.recordAttributes)) !== 0) {
-    const index = Math.max(0, facts[at + Fact.firstBadRecord] ?? 0);
-    const message = "the record is malformed, or offset deltas are not consecutive";
-    refuse(result, ErrorCode.INVALID_RECORD, "one or more records have been rejected");
-    result.recordErrors = [{ batchIndex: index, message }];
-    return false;
+  const verdict = pending.verdicts?.get(at);
+  const rejection =
+    verdict === undefined ? validateRecords(batch, facts, at, topic.configs, broker.wall) : verdict;
+  if (rejection !== null) {
+    result.recordErrors = rejection.recordErrors ?? noRecordErrors;
+    return refused(result, rejection.code, rejection.message);
   }
-  if ((attributes & Attribute.logAppendTime) !== 0) {
-    return refused(
-      result,
-      ErrorCode.INVALID_TIMESTAMP,
-      "a producer may not set the timestamp type LogAppendTime",
-    );
-  }
-  if ((flaws & Flaw.unsafeInt64) !== 0) {
-    return refused(
-      result,
-      ErrorCode.INVALID_TIMESTAMP,
-      "a timestamp or producer id is outside the range of the node",
-    );
-  }
-  const keyless = facts[at + Fact.firstWithoutKey] ?? -1;
-  if (topic.compacts && keyless >= 0) {
-    refuse(result, ErrorCode.INVALID_RECORD, "one or more records have been rejected");
-    // Every one of them, because clients retry the records of the batch that are not named. The
-    // records of a compressed batch are not at hand here: then the first has to do.
-    const compressed = (attributes & Attribute.codecMask) !== Codec.none;
-    const all = compressed ? [keyless] : keylessRecords(batch, recordErrorsMax);
-    const message = "a compacted topic needs a key in every record";
-    result.recordErrors = all.map((batchIndex) => ({ batchIndex, message }));
-    return false;
-  }
-  if (!topic.logAppendTime && !timestampsInRange(broker, topic, facts, at)) {
-    return refused(
-      result,
-      ErrorCode.INVALID_TIMESTAMP,
-      "a timestamp is outside message.timestamp.before.max.ms or after.max.ms",
-    );
-  }
-  if ((facts[at + Fact.bytes] ?? 0) > topic.segmentBytes) {
+  if (bytes > topic.segmentBytes) {
     return refused(
       result,
       ErrorCode.RECORD_LIST_TOO_LARGE,
@@ -468,13 +423,6 @@ function judgeRecords(
     );
   }
   return true;
-}
-
-function timestampsInRange(broker: Broker, topic: Topic, facts: Float64Array, at: number): boolean {
-  const lowest = facts[at + Fact.lowestTimestamp] ?? -1;
-  const highest = facts[at + Fact.highestTimestamp] ?? -1;
-  if (highest !== -1 && highest - broker.wall > topic.timestampAfterMaxMs) return false;
-  return lowest === -1 || broker.wall - lowest <= topic.timestampBeforeMaxMs;
 }
 
 /** The last two checks (producer state, room) and the append. The partition is open. */

@@ -215,10 +215,11 @@ function lookup(
   // Deleted between two look-ups.
   if (!partitions.isOpen(slot)) return done(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
   const limit = partitions.highWatermarkOf(slot);
-  if (from >= limit) return done(null);
+  const start = offset(Math.max(from, partitions.logStartOf(slot)));
+  if (start >= limit) return done(null);
   const value = by === "timestamp" ? asked.timestamp : -1;
-  broker.lookup(slot, by, value, from, limit, (outcome) =>
-    done(foundBatch(outcome, by, value, partitions.logStartOf(slot))),
+  broker.lookup(slot, by, value, start, limit, (outcome) =>
+    done(foundBatch(outcome, by, value, start)),
   );
 }
 

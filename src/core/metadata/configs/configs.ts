@@ -5,6 +5,7 @@
 // Precedence, as in Kafka: topic override, dynamic per-broker config, dynamic cluster-wide default,
 // static config from node.toml, built-in default.
 
+import { Codec } from "../../../base/batch_summary.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../../base/copyset.ts";
 import { configTextMax } from "../../../base/limits.ts";
 import { Loggers } from "../../../base/loggers.ts";
@@ -55,7 +56,11 @@ export interface SourcedText {
 export interface TopicConfigs {
   readonly compacts: boolean;
   readonly deletes: boolean;
-  readonly compressionType: string;
+  /** compression.type as a `Codec`, or null for "producer". */
+  readonly compressionCodec: number | null;
+  readonly gzipLevel: number;
+  readonly lz4Level: number;
+  readonly zstdLevel: number;
   readonly copysetStrategy: CopysetStrategy;
   readonly deleteRetentionMs: number;
   readonly durability: "fsync" | "os";
@@ -79,9 +84,14 @@ export interface TopicConfigs {
 
 type Draft = { -readonly [K in keyof TopicConfigs]: TopicConfigs[K] };
 
+const codecs: Readonly<Record<string, number>> = { ...Codec, uncompressed: Codec.none };
+
 const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new Map([
   ["cleanup.policy", parseCleanupPolicy],
-  ["compression.type", (draft, text) => (draft.compressionType = text.trim())],
+  ["compression.type", (draft, text) => (draft.compressionCodec = codecs[text.trim()] ?? null)],
+  ["compression.gzip.level", (draft, text) => (draft.gzipLevel = numberOf(text))],
+  ["compression.lz4.level", (draft, text) => (draft.lz4Level = numberOf(text))],
+  ["compression.zstd.level", (draft, text) => (draft.zstdLevel = numberOf(text))],
   ["delete.retention.ms", (draft, text) => (draft.deleteRetentionMs = numberOf(text))],
   ["max.compaction.lag.ms", (draft, text) => (draft.maxCompactionLagMs = numberOf(text))],
   [
@@ -124,7 +134,10 @@ function parseCleanupPolicy(draft: Draft, text: string): void {
 const blank: TopicConfigs = {
   compacts: false,
   deletes: true,
-  compressionType: "producer",
+  compressionCodec: null,
+  gzipLevel: 0,
+  lz4Level: 0,
+  zstdLevel: 0,
   copysetStrategy: "per_partition",
   deleteRetentionMs: 0,
   durability: "fsync",

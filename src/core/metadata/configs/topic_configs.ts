@@ -68,7 +68,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "-1",
     { kind: "range-or", min: 1, max: 9, or: -1 },
     ["compression.gzip.level"],
-    "Level for gzip where the node compresses by itself; -1 is the codec's default.",
+    "Level at which the broker compresses to gzip; -1 is the codec's default.",
   ),
   setting(
     "compression.lz4.level",
@@ -76,7 +76,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "9",
     between(1, 17),
     ["compression.lz4.level"],
-    "Level for lz4. Kept for tools: the node does not compress.",
+    "Level at which the broker compresses to lz4. As in Kafka, 9 selects the fast compressor.",
   ),
   setting(
     "compression.type",
@@ -84,7 +84,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "producer",
     oneOf(...compressionTypes),
     ["compression.type"],
-    "Codec of the stored batches in Kafka. Kept for tools: batches are stored as they came.",
+    "Codec of the stored batches; producer keeps the codec that the producer used.",
   ),
   setting(
     "compression.zstd.level",
@@ -92,7 +92,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "3",
     between(-131072, 22),
     ["compression.zstd.level"],
-    "Level for zstd. Kept for tools: the node does not compress.",
+    "Level at which the broker compresses to zstd.",
   ),
   setting(
     "delete.retention.ms",
@@ -188,7 +188,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "2147483639",
     between(1, 2147483639),
     ["max.decompressed.message.bytes"],
-    "Largest batch after decompression, where the node has to open it.",
+    "Largest record that a compressed batch may contain, after decompression.",
   ),
   setting(
     "max.message.bytes",

@@ -1,6 +1,7 @@
 // A topic as the image knows it. Its settings are one object, shared by all topics that set nothing
 // themselves.
 
+import { Codec } from "../../../base/batch_summary.ts";
 import type { CopysetStrategy } from "../../../base/copyset.ts";
 import type { Slot, TopicId } from "../../../base/ids.ts";
 import type { TopicConfigs } from "../configs/configs.ts";
@@ -64,17 +65,17 @@ export class Topic {
   get deletes(): boolean {
     return this.configs.deletes;
   }
-  get compressionType(): string {
-    return this.configs.compressionType;
+  /** The level at which the broker compresses with `codec`, or 0 if the codec has no levels. */
+  compressionLevel(codec: number): number {
+    if (codec === Codec.gzip) return this.configs.gzipLevel;
+    if (codec === Codec.lz4) return this.configs.lz4Level;
+    return codec === Codec.zstd ? this.configs.zstdLevel : 0;
   }
   get durability(): "fsync" | "os" {
     return this.configs.durability;
   }
   get logAppendTime(): boolean {
     return this.configs.logAppendTime;
-  }
-  get maxDecompressedBytes(): number {
-    return this.configs.maxDecompressedBytes;
   }
   get maxMessageBytes(): number {
     return this.configs.maxMessageBytes;

@@ -1,0 +1,137 @@
+// The operations that need the decompressed records of a batch. Tasks and results are plain data, so
+// the same code runs on the data thread and on a worker, and each returns only what its caller needs.
+
+import { type BatchRejection, Codec, Fact } from "../../base/batch_summary.ts";
+import { ErrorCode } from "../../base/error_code.ts";
+import { decodedHeadersMax } from "../../base/limits.ts";
+import type { LookupBy } from "../../base/node_contract.ts";
+import { nativeCrc32c, summarizeRecords } from "../../storage/storage.ts";
+import { batchCodec, batchHeaderBytes, RecordCursor, withSection } from "../../wire/batch.ts";
+import { type RecordRules, validateRecords } from "../../wire/record_validation.ts";
+import { findRecord } from "../../wire/records.ts";
+import { isRefused } from "../../wire/refusal.ts";
+import { compressRecords, type DecompressError, decompressRecords } from "./compression.ts";
+
+/** Validates a produced batch and converts it to `codec`. */
+export interface ValidateTask {
+  readonly kind: "validate";
+  readonly batch: Uint8Array;
+  /** From `summarizeBatch`, without errors. */
+  readonly summary: Float64Array;
+  readonly rules: RecordRules;
+  /** Unix ms. */
+  readonly now: number;
+  readonly codec: number;
+  readonly level: number;
+  /** Size limit of the converted batch. */
+  readonly bytesMax: number;
+}
+
+/** Reduces a stored batch to its header and the offset and timestamp that `findRecord` selects. */
+export interface LookupTask {
+  readonly kind: "lookup";
+  readonly batch: Uint8Array;
+  readonly by: LookupBy;
+  readonly value: number;
+  readonly from: number;
+}
+
+/** Reduces a stored batch to a page of records from offset `from`. The first may exceed `bytesMax`. */
+interface PageTask {
+  readonly kind: "page";
+  readonly batch: Uint8Array;
+  readonly from: number;
+  readonly countMax: number;
+  readonly bytesMax: number;
+}
+
+export type BatchTask = ValidateTask | LookupTask | PageTask;
+
+interface Outputs {
+  readonly validate: {
+    readonly summary: Float64Array;
+    readonly rejection: BatchRejection | null;
+    /** Null if the batch is stored as it was sent. */
+    readonly converted: Uint8Array | null;
+  };
+  readonly lookup: { readonly batch: Uint8Array };
+  readonly page: { readonly batch: Uint8Array; readonly hasMore: boolean };
+}
+
+export type TaskResult<T extends BatchTask = BatchTask> =
+  | (Outputs[T["kind"]] & { readonly decompressedBytes: number })
+  | DecompressError;
+
+/** Runs a task on the calling thread, unless its records exceed `bytesMax` when decompressed. */
+export function executeTask<T extends BatchTask>(task: T, bytesMax: number): TaskResult<T>;
+export function executeTask(task: BatchTask, bytesMax: number): TaskResult {
+  const records = decompressRecords(task.batch, bytesMax);
+  if (typeof records === "string") return records;
+  switch (task.kind) {
+    case "validate":
+      return validate(task, records);
+    case "lookup":
+      return lookUp(task, records);
+    case "page":
+      return readPage(task, records);
+  }
+}
+
+function validate(task: ValidateTask, records: Uint8Array): TaskResult<ValidateTask> {
+  const { batch, summary, codec, bytesMax } = task;
+  summarizeRecords(batch, records, summary);
+  const rejection = validateRecords(batch, summary, 0, task.rules, task.now, records);
+  const result = { summary, rejection, converted: null, decompressedBytes: records.length };
+  if (rejection !== null || codec === batchCodec(batch)) return result;
+  const section = compressRecords(records, codec, task.level);
+  const bytes = batchHeaderBytes + section.length;
+  if (bytes > bytesMax) {
+    const message = `the batch is ${bytes} bytes in the topic's compression.type, which exceeds the limit of ${bytesMax}; send smaller batches or raise max.message.bytes`;
+    return { ...result, rejection: { code: ErrorCode.MESSAGE_TOO_LARGE, message } };
+  }
+  summary[Fact.bytes] = bytes;
+  return { ...result, converted: withSection(batch, section, codec, { checksum: nativeCrc32c }) };
+}
+
+/** A null key, a null value and no headers, as varints. */
+const emptyPayload = [1, 1, 0];
+
+function lookUp(
+  { batch, by, value, from }: LookupTask,
+  records: Uint8Array,
+): TaskResult<LookupTask> {
+  const found = findRecord(batch, by, value, from, records);
+  if (isRefused(found)) return "malformed";
+  const decompressedBytes = records.length;
+  const cursor = new RecordCursor(batch, records);
+  while (found !== null && cursor.next()) {
+    if (cursor.offset !== found.offset) continue;
+    const body = [...records.subarray(cursor.bodyStart, cursor.payloadStart), ...emptyPayload];
+    // The body is at most 19 bytes, so its length is a one-byte zigzag varint.
+    const record = Uint8Array.of(body.length * 2, ...body);
+    return { batch: uncompressedBatch(batch, record, 1), decompressedBytes };
+  }
+  return { batch: uncompressedBatch(batch, new Uint8Array(0), 0), decompressedBytes };
+}
+
+function readPage(task: PageTask, records: Uint8Array): TaskResult<PageTask> {
+  const cursor = new RecordCursor(task.batch, records);
+  let [start, end, count, headerCount] = [0, 0, 0, 0];
+  while (count < task.countMax && end - start < task.bytesMax && cursor.next()) {
+    if (cursor.offset < task.from) start = cursor.end;
+    else {
+      headerCount += cursor.headerCount;
+      if (headerCount > decodedHeadersMax) break;
+      count += 1;
+    }
+    end = cursor.end;
+  }
+  if (cursor.isMalformed) return "malformed";
+  if (count === 0 && headerCount > decodedHeadersMax) return "too-large";
+  const batch = uncompressedBatch(task.batch, records.subarray(start, end), count);
+  return { batch, hasMore: end < records.length, decompressedBytes: records.length };
+}
+
+function uncompressedBatch(header: Uint8Array, records: Uint8Array, count: number): Uint8Array {
+  return withSection(header, records, Codec.none, { count, checksum: nativeCrc32c });
+}

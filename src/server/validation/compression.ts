@@ -1,0 +1,115 @@
+// Kafka's four codecs, applied to the records section of a batch. gzip and zstd come from node:zlib,
+// LZ4 and Snappy from the native library. All calls block, so large inputs belong on a worker.
+
+import { constants, gunzipSync, gzipSync, zstdCompressSync, zstdDecompressSync } from "node:zlib";
+import { Codec } from "../../base/batch_summary.ts";
+import { inlineBatchBytesMax } from "../../base/limits.ts";
+import { nativeCompress, nativeDecompress } from "../../storage/storage.ts";
+import { batchCodec, batchHeaderBytes } from "../../wire/batch.ts";
+
+export type DecompressError = "malformed" | "too-large";
+
+/** `codec` is a `Codec`. `level` is the topic's compression.<codec>.level, if the codec has one. */
+export function compressRecords(records: Uint8Array, codec: number, level: number): Uint8Array {
+  switch (codec) {
+    case Codec.none:
+      return records;
+    case Codec.gzip:
+      return gzipSync(records, { level });
+    case Codec.zstd:
+      return zstdCompressSync(records, { params: { [constants.ZSTD_c_compressionLevel]: level } });
+    default:
+      return nativeCompress(codec, level, records);
+  }
+}
+
+/**
+ * Returns the uncompressed records section of one whole batch. Stops with "too-large" as soon as the
+ * output exceeds `bytesMax`. The result is valid until this thread's next call.
+ */
+export function decompressRecords(
+  batch: Uint8Array,
+  bytesMax: number,
+): Uint8Array | DecompressError {
+  const codec = batchCodec(batch);
+  const source = batch.subarray(batchHeaderBytes);
+  switch (codec) {
+    case Codec.none:
+      return source.length > bytesMax ? "too-large" : source;
+    case Codec.gzip:
+      return inflate(gunzipSync, source, bytesMax);
+    case Codec.zstd:
+      return isCompleteZstd(source) ? inflate(zstdDecompressSync, source, bytesMax) : "malformed";
+    default:
+      return decompressNatively(codec, source, bytesMax);
+  }
+}
+
+/** First guess of the output size, as a multiple of the input size. */
+const expectedRatio = 8;
+let scratch: Uint8Array | undefined;
+
+function decompressNatively(
+  codec: number,
+  source: Uint8Array,
+  bytesMax: number,
+): Uint8Array | DecompressError {
+  scratch ??= new Uint8Array(inlineBatchBytesMax);
+  for (let target = scratch.subarray(0, bytesMax); ; ) {
+    const records = nativeDecompress(codec, source, target);
+    if (records !== "too-large" || target.length === bytesMax) return records;
+    target = new Uint8Array(Math.min(bytesMax, target.length * expectedRatio));
+  }
+}
+
+function inflate(
+  decompress: (source: Uint8Array, options: object) => Uint8Array,
+  source: Uint8Array,
+  bytesMax: number,
+): Uint8Array | DecompressError {
+  // Output that fits in one chunk is not copied a second time.
+  const chunkSize = Math.min(bytesMax, source.length * expectedRatio) + constants.Z_DEFAULT_CHUNK;
+  try {
+    const output = decompress(source, { maxOutputLength: bytesMax, chunkSize });
+    return new Uint8Array(output.buffer, output.byteOffset, output.length);
+  } catch (error) {
+    const isTooLarge =
+      error instanceof Error && "code" in error && error.code === "ERR_BUFFER_TOO_LARGE";
+    return isTooLarge ? "too-large" : "malformed";
+  }
+}
+
+const zstdMagic = 0xfd2fb528;
+const zstdSkippableMagic = 0x184d2a50;
+
+/**
+ * Whether `source` consists of whole frames (RFC 8878, section 3.1). node:zlib silently accepts a
+ * truncated frame and trailing garbage, on both of which consumers fail.
+ */
+function isCompleteZstd(source: Uint8Array): boolean {
+  const bytes = Buffer.from(source.buffer, source.byteOffset, source.length);
+  let at = 0;
+  while (at + 8 <= bytes.length) {
+    const magic = bytes.readUInt32LE(at);
+    if ((magic & ~0xf) === zstdSkippableMagic) {
+      at += 8 + bytes.readUInt32LE(at + 4);
+      continue;
+    }
+    if (magic !== zstdMagic) return false;
+    const descriptor = bytes.readUInt8(at + 4);
+    const windowBytes = (descriptor & 0x20) === 0 ? 1 : 0;
+    const dictionaryIdBytes = (1 << (descriptor & 3)) >> 1;
+    const contentSizeBytes = descriptor < 0x40 ? 1 - windowBytes : 1 << (descriptor >> 6);
+    at += 5 + windowBytes + dictionaryIdBytes + contentSizeBytes;
+    for (let isLast = false; !isLast; ) {
+      if (at + 3 > bytes.length) return false;
+      const block = bytes.readUIntLE(at, 3);
+      const isRunLength = (block & 6) === 2;
+      isLast = (block & 1) === 1;
+      at += 3 + (isRunLength ? 1 : block >> 3);
+    }
+    const hasChecksum = (descriptor & 4) !== 0;
+    if (hasChecksum) at += 4;
+  }
+  return at === bytes.length;
+}

@@ -1,0 +1,211 @@
+// Every Produce request passes through here on its way to the broker, whichever listener received it.
+// Each batch is summarized; a compressed one is decompressed and its records are validated; it is
+// converted to the topic's compression.type; and its header gets the true max timestamp, which the
+// time index and retention rely on. Source: Kafka's LogValidator.
+//
+// A request that needs a worker is deferred, and so is every later request for one of its
+// partitions. Batches therefore reach a partition in arrival order, and other partitions do not wait.
+
+import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
+import { type BatchRejection, Codec, Fact, factStride } from "../../base/batch_summary.ts";
+import { ErrorCode } from "../../base/error_code.ts";
+import { noTopicId } from "../../base/ids.ts";
+import {
+  decompressedBatchBytesMax,
+  decompressedRequestBytesMax,
+  deferredProduceBytesMax,
+  requestBytesMax,
+} from "../../base/limits.ts";
+import type { Call } from "../../base/node_contract.ts";
+import type { ClusterImage } from "../../core/metadata/metadata.ts";
+import { nativeCrc32c, summarizeBatch } from "../../storage/storage.ts";
+import { batchCodec, stampMaxTimestamp } from "../../wire/batch.ts";
+import type { TaskResult, ValidateTask } from "./batch_tasks.ts";
+import { runOnWorker, tryInline } from "./task_scheduler.ts";
+
+export interface ValidatorHost {
+  readonly broker: { readonly image: ClusterImage; readonly wall: number };
+  /** Hands a validated request to the broker. */
+  submit(call: Call): void;
+  /** Runs `submit` once the store can take `bytes`, then flushes responses and resumes listeners. */
+  whenWritable(bytes: number, submit: () => void): void;
+}
+
+/** One batch of a request for an existing partition. */
+interface Entry {
+  /** Part of the request; `records` is replaced by a copy or by the converted batch. */
+  readonly partition: { records: Uint8Array | null };
+  readonly slot: number;
+  /** Start of its summary. */
+  readonly at: number;
+  batch: Uint8Array;
+  /** Null if no decompression or conversion is pending. */
+  task: ValidateTask | null;
+}
+
+type Verdicts = Map<number, BatchRejection | null>;
+
+const mebibyte = 1024 * 1024;
+/** zstd's limit, the highest of all codecs: four bytes encode a block of 128 KiB. */
+const compressionRatioMax = 32_768;
+const rejections = {
+  "unknown-partition": {
+    code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    message: "the partition did not exist when the request arrived",
+  },
+  malformed: {
+    code: ErrorCode.INVALID_RECORD,
+    message: "the records cannot be decompressed with the codec in the batch header",
+  },
+  "too-large": {
+    code: ErrorCode.MESSAGE_TOO_LARGE,
+    message: `the batch decompresses to more than ${decompressedBatchBytesMax / mebibyte} MiB; send smaller batches`,
+  },
+  "over-budget": {
+    code: ErrorCode.MESSAGE_TOO_LARGE,
+    message: `the request decompresses to more than ${decompressedRequestBytesMax / mebibyte} MiB; send smaller requests`,
+  },
+} as const;
+
+export class ProduceValidator {
+  /** Replaced by tests that have no event loop. */
+  tryInline: (task: ValidateTask) => TaskResult<ValidateTask> | null = tryInline;
+  readonly #host: ValidatorHost;
+  /** Reused by every request that is not deferred. */
+  #summaries = new Float64Array(32 * factStride);
+  /** Per slot: resolves when its newest deferred request has been submitted. */
+  readonly #tails = new Map<number, Promise<void>>();
+  #allSubmitted = Promise.resolve();
+  #deferredBytes = 0;
+
+  constructor(host: ValidatorHost) {
+    this.#host = host;
+  }
+
+  /** While true, listeners hold back new Produce requests. */
+  get isFull(): boolean {
+    return this.#deferredBytes >= deferredProduceBytesMax;
+  }
+
+  /** Takes over `call.request`. Its batches only need to stay valid until this returns. */
+  validate(call: Omit<Call<ProduceRequest>, "facts">): void {
+    const verdicts: Verdicts = new Map();
+    const entries = this.#summarize(call.request, verdicts);
+    let isDeferred = false;
+    for (const entry of entries) {
+      const result = entry.task === null ? null : this.tryInline(entry.task);
+      if (result !== null) applyResult(entry, result, this.#summaries, verdicts);
+      isDeferred ||= entry.task !== null || this.#tails.has(entry.slot);
+    }
+    if (!isDeferred) return this.#submit({ ...call, facts: this.#summaries, verdicts }, entries);
+    const facts = this.#summaries.slice(0, batchCount(call.request) * factStride);
+    void this.#defer({ ...call, facts, verdicts }, entries, verdicts);
+  }
+
+  #summarize(request: ProduceRequest, verdicts: Verdicts): Entry[] {
+    const { image, wall: now } = this.#host.broker;
+    const length = batchCount(request) * factStride;
+    if (length > this.#summaries.length) this.#summaries = new Float64Array(length);
+    const entries: Entry[] = [];
+    let at = -factStride;
+    for (const { name, topicId, partitions } of request.topics) {
+      const topic = topicId === noTopicId ? image.topicByName(name) : image.topicById(topicId);
+      for (const partition of partitions) {
+        const batch = partition.records;
+        if (batch === null) continue;
+        at += factStride;
+        summarizeBatch(batch, this.#summaries, at);
+        const slot = topic?.slots[partition.index];
+        if (topic === undefined || slot === undefined) {
+          verdicts.set(at, rejections["unknown-partition"]);
+          continue;
+        }
+        const entry: Entry = { partition, slot, at, batch, task: null };
+        entries.push(entry);
+        const { configs: rules, maxMessageBytes: bytesMax } = topic;
+        // The broker rejects these by their summary alone.
+        if (this.#summaries[at + Fact.flaws] !== 0 || batch.length > bytesMax) continue;
+        const codec = rules.compressionCodec ?? batchCodec(batch);
+        if (codec === Codec.none && batchCodec(batch) === Codec.none) continue;
+        const summary = this.#summaries.slice(at, at + factStride);
+        const level = topic.compressionLevel(codec);
+        entry.task = { kind: "validate", batch, summary, rules, now, codec, level, bytesMax };
+      }
+    }
+    return entries;
+  }
+
+  async #defer(call: Call, entries: readonly Entry[], verdicts: Verdicts): Promise<void> {
+    const submitted = Promise.withResolvers<void>();
+    const predecessors = new Set(entries.flatMap(({ slot }) => this.#tails.get(slot) ?? []));
+    const allEarlier = this.#allSubmitted;
+    this.#allSubmitted = allEarlier.then(() => submitted.promise);
+    let bytes = 0;
+    for (const entry of entries) {
+      this.#tails.set(entry.slot, submitted.promise);
+      entry.batch = new Uint8Array(entry.batch);
+      bytes += entry.batch.length;
+    }
+    this.#deferredBytes += bytes;
+    await Promise.all(predecessors);
+
+    let budget = decompressedRequestBytesMax;
+    for (const entry of entries) {
+      if (entry.task === null) continue;
+      if (budget <= 0) {
+        verdicts.set(entry.at, rejections["over-budget"]);
+        continue;
+      }
+      // Conversion can make a request grow, so only the oldest proceeds while memory is short.
+      if (this.isFull) await allEarlier;
+      const { batch } = entry;
+      const bytesMax = Math.min(entry.task.bytesMax, requestBytesMax - bytes + batch.length);
+      const task = { ...entry.task, batch, bytesMax };
+      const result = this.tryInline(task) ?? (await runOnWorker(task));
+      const worstCase = Math.min(decompressedBatchBytesMax, batch.length * compressionRatioMax);
+      budget -= typeof result === "string" ? worstCase : result.decompressedBytes;
+      applyResult(entry, result, call.facts, verdicts);
+      bytes += entry.batch.length - batch.length;
+      this.#deferredBytes += entry.batch.length - batch.length;
+    }
+
+    this.#host.whenWritable(bytes, () => {
+      this.#deferredBytes -= bytes;
+      for (const { slot } of entries) {
+        if (this.#tails.get(slot) === submitted.promise) this.#tails.delete(slot);
+      }
+      this.#submit(call, entries);
+      submitted.resolve();
+    });
+  }
+
+  #submit(call: Call, entries: readonly Entry[]): void {
+    const { facts, verdicts } = call;
+    for (const { partition, batch, at } of entries) {
+      partition.records = batch;
+      const maxTimestamp = Math.max(-1, facts[at + Fact.highestTimestamp] ?? -1);
+      if (facts[at + Fact.maxTimestamp] === maxTimestamp || facts[at + Fact.flaws] !== 0) continue;
+      if (batchCodec(batch) !== Codec.none && verdicts?.get(at) !== null) continue;
+      facts[at + Fact.maxTimestamp] = maxTimestamp;
+      stampMaxTimestamp(batch, maxTimestamp, nativeCrc32c);
+    }
+    this.#host.submit(call);
+  }
+}
+
+function batchCount({ topics }: ProduceRequest): number {
+  return topics.reduce((count, { partitions }) => count + partitions.length, 0);
+}
+
+function applyResult(
+  entry: Entry,
+  result: TaskResult<ValidateTask>,
+  summaries: Float64Array,
+  verdicts: Verdicts,
+): void {
+  entry.task = null;
+  verdicts.set(entry.at, typeof result === "string" ? rejections[result] : result.rejection);
+  if (typeof result === "string") return;
+  summaries.set(result.summary, entry.at);
+  entry.batch = result.converted ?? entry.batch;
+}

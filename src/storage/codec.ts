@@ -1,0 +1,59 @@
+// The stateless functions of the native library: batch checks, CRC-32C, LZ4 and Snappy. Any thread
+// may call them once it has loaded the library.
+
+import { assert } from "../base/assert.ts";
+import { factStride } from "../base/batch_summary.ts";
+import { layouts, Status } from "./abi.gen.ts";
+import { library } from "./library.ts";
+
+const byteCount = new Uint32Array(new ArrayBuffer(layouts.ByteCount.size));
+
+/** Writes the summary of `batch`, which may be any bytes, to `summaries` starting at `at`. */
+export function summarizeBatch(batch: Uint8Array, summaries: Float64Array, at: number): void {
+  const status = library().pyralog_batch_check(batch, batch, summaries, summaries, at / factStride);
+  assert(status === Status.ok, "the summary fits in its array");
+}
+
+/** Completes the error-free `summary` of a compressed batch from its decompressed records. */
+export function summarizeRecords(
+  batch: Uint8Array,
+  records: Uint8Array,
+  summary: Float64Array,
+): void {
+  const status = library().pyralog_records_check(batch, batch, records, records, summary, summary);
+  assert(status === Status.ok, "the batch has a header and a summary");
+}
+
+/** CRC-32C of `bytes[start..end)`, as an unsigned number. */
+export function nativeCrc32c(bytes: Uint8Array, start: number, end: number): number {
+  const range = bytes.subarray(start, end);
+  return library().pyralog_crc32c(0, range, range) >>> 0;
+}
+
+/** Decompresses LZ4 or Snappy and returns the filled prefix of `target`. */
+export function nativeDecompress(
+  codec: number,
+  source: Uint8Array,
+  target: Uint8Array,
+): Uint8Array | "malformed" | "too-large" {
+  const status = library().pyralog_decompress(codec, source, source, target, target, byteCount);
+  if (status === Status.ok) return target.subarray(0, byteCount[0]);
+  return status === Status.too_small ? "too-large" : "malformed";
+}
+
+/** Compresses with LZ4 (`level` 1 to 17) or Snappy (which has no levels). */
+export function nativeCompress(codec: number, level: number, source: Uint8Array): Uint8Array {
+  // Snappy's worst case, which exceeds LZ4's.
+  const target = new Uint8Array(32 + Math.ceil((source.length * 7) / 6));
+  const status = library().pyralog_compress(
+    codec,
+    level,
+    source,
+    source,
+    target,
+    target,
+    byteCount,
+  );
+  assert(status === Status.ok, "the target holds the worst case");
+  return target.subarray(0, byteCount[0]);
+}

@@ -1,0 +1,98 @@
+// The per-record rules of a topic. The broker applies them to an uncompressed batch; for a compressed
+// one, the thread that decompressed it does. Error codes and precedence follow Kafka's LogValidator.
+
+import { Attribute, type BatchRejection, Codec, Fact, Flaw } from "../base/batch_summary.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import { recordErrorsMax } from "../base/limits.ts";
+import { batchCodec, RecordCursor } from "./batch.ts";
+
+/** The topic configs that apply to individual records. */
+export interface RecordRules {
+  readonly compacts: boolean;
+  readonly logAppendTime: boolean;
+  readonly timestampBeforeMaxMs: number;
+  readonly timestampAfterMaxMs: number;
+  readonly maxDecompressedBytes: number;
+}
+
+/**
+ * Returns null if every record is valid. The summary at `at` decides that for a typical batch, and the
+ * records are read only to list the invalid ones (KIP-467). `now` is in Unix ms. A compressed batch
+ * is rejected unless its decompressed `records` are given.
+ */
+export function validateRecords(
+  batch: Uint8Array,
+  facts: Float64Array,
+  at: number,
+  rules: RecordRules,
+  now: number,
+  records?: Uint8Array,
+): BatchRejection | null {
+  const flaws = facts[at + Fact.flaws] ?? 0;
+  if ((flaws & Flaw.records) !== 0) {
+    const batchIndex = Math.max(0, facts[at + Fact.firstBadRecord] ?? 0);
+    const message =
+      "a record is malformed, or the record count or offset deltas do not match the batch header";
+    return { code: ErrorCode.INVALID_RECORD, message, recordErrors: [{ batchIndex, message }] };
+  }
+  if (((facts[at + Fact.attributes] ?? 0) & Attribute.logAppendTime) !== 0) {
+    const message = "a producer must not set the timestamp type to LogAppendTime";
+    return { code: ErrorCode.INVALID_TIMESTAMP, message };
+  }
+  if ((flaws & Flaw.unsafeInt64) !== 0) {
+    const message = "timestamps and producer ids must be between -2^53 and 2^53";
+    return { code: ErrorCode.INVALID_TIMESTAMP, message };
+  }
+  const isCompressed = batchCodec(batch) !== Codec.none;
+  if (isCompressed && records === undefined) {
+    return { code: ErrorCode.INVALID_RECORD, message: "the records could not be decompressed" };
+  }
+  const recordBytesMax = isCompressed ? rules.maxDecompressedBytes : Number.POSITIVE_INFINITY;
+  const isValid =
+    (!rules.compacts || facts[at + Fact.firstWithoutKey] === -1) &&
+    isTimestampAllowed(facts[at + Fact.lowestTimestamp] ?? -1, rules, now) &&
+    isTimestampAllowed(facts[at + Fact.highestTimestamp] ?? -1, rules, now) &&
+    (records === undefined || records.length <= recordBytesMax);
+  if (isValid) return null;
+  // A small request must not cause a large response, however well its records compress.
+  const errorsMax = Math.min(recordErrorsMax, Math.floor(batch.length / recordBytesMin));
+  return listRecordErrors(new RecordCursor(batch, records), rules, now, recordBytesMax, errorsMax);
+}
+
+const recordBytesMin = 7;
+const missingKey = "a compacted topic requires a key in every record";
+const outOfRange =
+  "the timestamp is outside message.timestamp.before.max.ms or message.timestamp.after.max.ms";
+
+function isTimestampAllowed(timestamp: number, rules: RecordRules, now: number): boolean {
+  if (timestamp === -1 || rules.logAppendTime) return true;
+  const ageMs = Math.min(now - timestamp, Number.MAX_SAFE_INTEGER);
+  return ageMs <= rules.timestampBeforeMaxMs && -ageMs <= rules.timestampAfterMaxMs;
+}
+
+function listRecordErrors(
+  cursor: RecordCursor,
+  rules: RecordRules,
+  now: number,
+  recordBytesMax: number,
+  errorsMax: number,
+): BatchRejection | null {
+  const recordErrors: { batchIndex: number; message: string }[] = [];
+  let hasInvalidTimestamp = false;
+  while (recordErrors.length < errorsMax && cursor.next()) {
+    const batchIndex = cursor.index;
+    if (cursor.end - cursor.bodyStart > recordBytesMax) {
+      const message = `record ${batchIndex} is larger than max.decompressed.message.bytes (${recordBytesMax})`;
+      return { code: ErrorCode.INVALID_RECORD, message };
+    }
+    if (rules.compacts && !cursor.hasKey) recordErrors.push({ batchIndex, message: missingKey });
+    else if (!isTimestampAllowed(cursor.createTime, rules, now)) {
+      hasInvalidTimestamp = true;
+      recordErrors.push({ batchIndex, message: outOfRange });
+    }
+  }
+  if (recordErrors.length === 0) return null;
+  return hasInvalidTimestamp
+    ? { code: ErrorCode.INVALID_TIMESTAMP, message: outOfRange, recordErrors }
+    : { code: ErrorCode.INVALID_RECORD, message: missingKey, recordErrors };
+}

@@ -1,0 +1,272 @@
+// Validation, timestamps and recompression of produced batches on a real node, in every codec.
+
+import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { constants, gunzipSync, gzipSync, zstdCompressSync, zstdDecompressSync } from "node:zlib";
+import { createClient } from "@connectrpc/connect";
+import { createConnectTransport } from "@connectrpc/connect-node";
+import {
+  lz4Compress,
+  lz4Decompress,
+  snappyCompress,
+  snappyDecompress,
+} from "@platformatic/wasm-utils";
+import { Codec } from "../../src/base/batch_summary.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { decodedHeadersMax, decompressedBatchBytesMax } from "../../src/base/limits.ts";
+import { PyralogService } from "../../src/server/rpc/pyralog.gen.ts";
+import { batchHeaderBytes, withSection } from "../../src/wire/batch.ts";
+import {
+  createTopic,
+  deleteRecords,
+  fetchPartition,
+  listOffset,
+  produce,
+} from "../harness/apis.ts";
+import { codecs, encodeBatch, readBatches } from "../harness/batch.ts";
+import { Connection } from "../harness/connection.ts";
+import { until } from "../harness/until.ts";
+import { get, type HttpServer, send, startHttp } from "../http/http.ts";
+
+const identity = (bytes: Buffer): Buffer => bytes;
+const implementations = {
+  none: [identity, identity],
+  gzip: [gzipSync, gunzipSync],
+  snappy: [snappyCompress, snappyDecompress],
+  lz4: [lz4Compress, lz4Decompress],
+  zstd: [zstdCompressSync, zstdDecompressSync],
+} as const;
+
+const now = Date.now();
+const dayMs = 86_400_000;
+/** Three records of this size go to a worker. */
+const large = 1_000_000;
+let node: HttpServer;
+let connection: Connection;
+let topicCount = 0;
+
+beforeAll(async () => {
+  node = await startHttp({ kafka: { "log.retention.check.interval.ms": "100" } });
+  connection = await Connection.open(node.server.address);
+});
+
+afterAll(async () => {
+  connection.close();
+  await node.server.dispose();
+});
+
+async function newTopic(overrides: Record<string, string> = {}): Promise<string> {
+  topicCount += 1;
+  const name = `topic-${topicCount}`;
+  const configs = { "max.message.bytes": "8000000", ...overrides };
+  expect((await createTopic(connection, name, { configs })).error).toBe(0);
+  return name;
+}
+
+function plainBatch(timestamps: readonly number[], valueBytes = 10): Buffer {
+  const value = Buffer.alloc(valueBytes, "x");
+  return encodeBatch(timestamps.map((timestamp) => ({ key: null, value, timestamp })));
+}
+
+function withMaxTimestamp(batch: Buffer, timestamp: number): Buffer {
+  batch.writeBigInt64BE(BigInt(timestamp), 35);
+  return batch;
+}
+
+const sectionOf = (batch: Buffer) => batch.subarray(batchHeaderBytes);
+const urlOf = (topic: string) => `${node.base()}/v1/topics/${topic}/records`;
+const errorOf = async (topic: string, batch: Uint8Array) =>
+  (await produce(connection, topic, 0, batch)).error;
+const offsetAt = async (topic: string, time: number) =>
+  (await listOffset(connection, topic, 0, time)).offset;
+const post = (topic: string, batch: Uint8Array) =>
+  send(`${urlOf(topic)}?partition=0`, "POST", batch, {
+    "content-type": "application/vnd.pyralog.batch",
+  });
+
+async function storedAt(topic: string, offset: number) {
+  const [batch] = readBatches((await fetchPartition(connection, topic, 0, offset)).bytes);
+  if (batch?.crcHolds !== true) throw new Error(`${topic} has no intact batch at ${offset}`);
+  return batch;
+}
+
+describe.each([...codecs])("batch validation (%s)", (codec) => {
+  const [compress, decompress] = implementations[codec];
+  const encode = (batch: Buffer, section = sectionOf(batch)) =>
+    withSection(batch, compress(section), Codec[codec]);
+
+  test.each([10, large])("malformed records get no offsets (%d-byte values)", async (bytes) => {
+    const topic = await newTopic();
+    const good = plainBatch([now, now, now], bytes);
+    const first = sectionOf(plainBatch([now], bytes));
+    const compressed = compress(sectionOf(good));
+    for (const batch of [
+      encode(good, first),
+      encode(good, sectionOf(plainBatch([now, now, now, now], bytes))),
+      encode(good, Buffer.concat([first, first, first])),
+      encode(good, gzipSync(sectionOf(good))),
+      withSection(good, compressed.subarray(0, -1), Codec[codec]),
+      withSection(good, Buffer.concat([compressed, Buffer.from("garbage!!")]), Codec[codec]),
+      withSection(good, new Uint8Array(0), Codec[codec]),
+    ]) {
+      expect(await errorOf(topic, batch)).toBe(ErrorCode.INVALID_RECORD);
+      expect((await post(topic, batch)).status).toBe(422);
+    }
+    expect(await produce(connection, topic, 0, encode(good))).toEqual({ error: 0, baseOffset: 0 });
+  });
+
+  test("the stored max timestamp comes from the records", async () => {
+    const topic = await newTopic();
+    for (const [i, claimed] of [0, -1, now + 3650 * dayMs, -(2 ** 63)].entries()) {
+      const time = now + i;
+      const records = plainBatch([now - 9, time, -1], i < 2 ? 10 : large);
+      const batch = encode(withMaxTimestamp(records, claimed));
+      if (i % 2 === 0) expect(await errorOf(topic, batch)).toBe(0);
+      else expect((await post(topic, batch)).status).toBeLessThan(300);
+      expect((await storedAt(topic, 3 * i)).maxTimestamp).toBe(time);
+      expect(await offsetAt(topic, time)).toBe(3 * i + 1);
+    }
+  });
+
+  test("timestamp limits apply to every record, except under LogAppendTime", async () => {
+    const limit = { "message.timestamp.before.max.ms": String(dayMs) };
+    const createTime = await newTopic(limit);
+    const appendTime = await newTopic({ ...limit, "message.timestamp.type": "LogAppendTime" });
+    for (const outlier of [now - 2 * dayMs, now + dayMs, -2]) {
+      const batch = encode(withMaxTimestamp(plainBatch([now, -1, outlier, now]), now - 5));
+      expect(await errorOf(createTime, batch)).toBe(ErrorCode.INVALID_TIMESTAMP);
+      expect(await errorOf(appendTime, batch)).toBe(0);
+    }
+    expect(await errorOf(createTime, encode(plainBatch([-1, now])))).toBe(0);
+    expect((await storedAt(appendTime, 0)).logAppendTime).toBe(true);
+    expect([await offsetAt(appendTime, now), await offsetAt(appendTime, now + dayMs)]).toEqual([
+      0, -1,
+    ]);
+  });
+
+  test("retention follows the records, or the append time if they have no timestamp", async () => {
+    const fresh = await newTopic();
+    await errorOf(fresh, encode(withMaxTimestamp(plainBatch([now, now - 8 * dayMs]), 0)));
+    const undated = await newTopic();
+    await errorOf(undated, encode(plainBatch([-1])));
+    for (const timestamp of [now, -1]) {
+      const topic = await newTopic({ "retention.ms": "1" });
+      await errorOf(topic, encode(withMaxTimestamp(plainBatch([timestamp]), now + dayMs)));
+      await until("the record expires", async () => (await offsetAt(topic, -2)) === 1);
+    }
+    for (const topic of [fresh, undated]) expect((await storedAt(topic, 0)).baseOffset).toBe(0);
+  });
+
+  test("compression.type converts from every codec and keeps retries idempotent", async () => {
+    const topic = await newTopic({ "compression.type": codec === "none" ? "uncompressed" : codec });
+    for (const [sequence, source] of codecs.entries()) {
+      const records = [{ key: null, value: Buffer.alloc(100_000, source), timestamp: now }];
+      const plain = encodeBatch(records, { producer: { id: 7, epoch: 0, sequence } });
+      const batch = withSection(plain, implementations[source][0](sectionOf(plain)), Codec[source]);
+      for (let attempt = 0; attempt < 2; attempt += 1) {
+        expect(await produce(connection, topic, 0, batch)).toEqual({
+          error: 0,
+          baseOffset: sequence,
+        });
+      }
+      const stored = await storedAt(topic, sequence);
+      expect(stored.codec).toBe(codec);
+      expect(decompress(sectionOf(stored.bytes)).equals(sectionOf(plain))).toBe(true);
+    }
+    await send(urlOf(topic), "POST", { value: "json" });
+    await rpc().produce({ topic, records: [{ value: Buffer.from("rpc") }] });
+    for (const offset of [5, 6]) expect((await storedAt(topic, offset)).codec).toBe(codec);
+  });
+
+  test("max.decompressed.message.bytes limits each record of a compressed batch", async () => {
+    const topic = await newTopic({ "max.decompressed.message.bytes": "1000" });
+    expect(await errorOf(topic, encode(plainBatch([now, now, now], 993)))).toBe(0);
+    const expected = codec === "none" ? 0 : ErrorCode.INVALID_RECORD;
+    expect(await errorOf(topic, encode(plainBatch([now], 994)))).toBe(expected);
+  });
+});
+
+const zstd = (batch: Buffer) => withSection(batch, zstdCompressSync(sectionOf(batch)), Codec.zstd);
+
+function rpc() {
+  return createClient(
+    PyralogService,
+    createConnectTransport({ baseUrl: node.base(), httpVersion: "1.1" }),
+  );
+}
+
+test.each([
+  ["gzip", 1, 9],
+  ["lz4", 1, 17],
+  ["zstd", -50, 19],
+])("batch validation: a higher %s level stores fewer bytes", async (codec, low, high) => {
+  const value = Buffer.from(await Bun.file(import.meta.path).bytes());
+  const storedBytes = async (level: number) => {
+    const topic = await newTopic({
+      "compression.type": codec,
+      [`compression.${codec}.level`]: String(level),
+    });
+    await errorOf(topic, encodeBatch([{ key: null, value, timestamp: now }]));
+    return (await storedAt(topic, 0)).bytes.length;
+  };
+  expect(await storedBytes(high)).toBeLessThan(await storedBytes(low));
+});
+
+test("batch validation: a zstd frame must be complete even if all its records are", async () => {
+  const topic = await newTopic();
+  const plain = plainBatch([now]);
+  const params = { [constants.ZSTD_c_checksumFlag]: 1, [constants.ZSTD_c_contentSizeFlag]: 0 };
+  const frame = zstdCompressSync(sectionOf(plain), { params });
+  expect(await errorOf(topic, withSection(plain, frame.subarray(0, -4), Codec.zstd))).toBe(
+    ErrorCode.INVALID_RECORD,
+  );
+  expect(await errorOf(topic, withSection(plain, frame, Codec.zstd))).toBe(0);
+});
+
+test("batch validation: a batch that is too large once decompressed is MESSAGE_TOO_LARGE", async () => {
+  const topic = await newTopic({ "compression.type": "uncompressed", "max.message.bytes": "5000" });
+  expect(await errorOf(topic, zstd(plainBatch([now], 5000)))).toBe(ErrorCode.MESSAGE_TOO_LARGE);
+  const frames = new Array(129).fill(
+    zstdCompressSync(Buffer.alloc(decompressedBatchBytesMax / 128)),
+  );
+  const bomb = withSection(plainBatch([now]), Buffer.concat(frames), Codec.zstd);
+  expect(await errorOf(await newTopic(), bomb)).toBe(ErrorCode.MESSAGE_TOO_LARGE);
+});
+
+test("batch validation: 40 MB in a few kilobytes can be searched, trimmed and read", async () => {
+  const topic = await newTopic();
+  const offsets = Array.from({ length: 40 }, (_, i) => i);
+  expect(
+    await errorOf(
+      topic,
+      zstd(
+        plainBatch(
+          offsets.map((i) => now + i),
+          large,
+        ),
+      ),
+    ),
+  ).toBe(0);
+  expect(await offsetAt(topic, now + 33)).toBe(33);
+  const page = await get(`${urlOf(topic)}?from=offset:38`);
+  expect(page.body.records.map(({ offset }: { offset: number }) => offset)).toEqual([38, 39]);
+  const pages: number[][] = [];
+  for await (const { records } of rpc().consume({ topic, untilEnd: true })) {
+    pages.push(records.map(({ offset }) => Number(offset)));
+  }
+  expect(pages.flat()).toEqual(offsets);
+  // gRPC clients reject a message above 4 MiB by default.
+  expect(Math.max(...pages.map((each) => each.length))).toBeLessThanOrEqual(4);
+  await deleteRecords(connection, topic, 0, 20);
+  expect(await offsetAt(topic, 0)).toBe(20);
+});
+
+test("batch validation: HTTP reports a record with too many headers and how to skip it", async () => {
+  const topic = await newTopic();
+  const ordinary = { key: null, value: null, timestamp: now };
+  const headers = new Array(decodedHeadersMax + 1).fill(["", null]);
+  await errorOf(topic, zstd(encodeBatch([ordinary, { ...ordinary, headers }, ordinary])));
+  const read = async (offset: number) => (await get(`${urlOf(topic)}?from=offset:${offset}`)).body;
+  expect((await read(0)).records).toHaveLength(1);
+  expect((await read(1)).detail).toContain("from=offset:2");
+  expect((await read(2)).records).toHaveLength(1);
+});

@@ -1,0 +1,120 @@
+// Ordering, fairness and budgets of the validator, with real workers and a real metadata image.
+
+import { beforeEach, expect, test } from "bun:test";
+import { zstdCompressSync } from "node:zlib";
+import embedded from "#native" with { type: "file" };
+import { Codec } from "../../src/base/batch_summary.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { noTopicId, partitionIndex } from "../../src/base/ids.ts";
+import { deferredProduceBytesMax, inlineBatchBytesMax } from "../../src/base/limits.ts";
+import type { Call } from "../../src/base/node_contract.ts";
+import { Trial } from "../../src/core/metadata/fixture.ts";
+import { library } from "../../src/storage/storage.ts";
+import { batchHeaderBytes, withSection } from "../../src/wire/batch.ts";
+import { buildBatch } from "../../src/wire/records.ts";
+import { ProduceValidator } from "../../src/server/validation/produce_validator.ts";
+
+library(embedded);
+const metadata = new Trial();
+metadata.create("plain", 3);
+metadata.create("compacted", 1, { "cleanup.policy": "compact" });
+
+const nextTurn = () => new Promise((resolve) => setTimeout(resolve, 1));
+const zstd = (batch: Uint8Array) =>
+  withSection(batch, zstdCompressSync(batch.subarray(batchHeaderBytes)), Codec.zstd);
+const batchOf = (bytes: number) =>
+  buildBatch([{ key: null, value: new Uint8Array(bytes), timestamp: 1 }]);
+const small = zstd(batchOf(10));
+const large = zstd(batchOf(2 * inlineBatchBytesMax));
+
+let submitted: Call[] = [];
+let sentCount = 0;
+const validator = new ProduceValidator({
+  broker: { image: metadata.image, wall: 1 },
+  submit: (call) => submitted.push(call),
+  whenWritable: (_bytes, submit) => submit(),
+});
+
+beforeEach(async () => {
+  submitted = [];
+  sentCount = 0;
+  await nextTurn();
+});
+
+/** Sends `batch` to each of the partitions, then overwrites it as a socket read would. */
+function send(indexes: readonly number[], batch: Uint8Array, name = "plain"): void {
+  const records = batch.slice();
+  const partitions = indexes.map((index) => ({ index: partitionIndex(index), records }));
+  const request = { topics: [{ name, topicId: noTopicId, partitions }] };
+  validator.validate({ order: sentCount, request } as never); // proof: the validator reads nothing else
+  sentCount += 1;
+  records.fill(0);
+}
+
+async function drain(): Promise<void> {
+  while (submitted.length < sentCount) await nextTurn();
+}
+
+const order = () => submitted.map((call) => call.order);
+const verdicts = () => submitted.flatMap((call) => [...(call.verdicts?.values() ?? [])]);
+
+test("validator: a large batch delays later requests for its partition and no others", async () => {
+  send([0], large);
+  send([0, 1], batchOf(10));
+  send([1], small);
+  send([2], small);
+  expect(order()).toEqual([3]);
+  await drain();
+  expect(order()).toEqual([3, 0, 1, 2]);
+  expect(verdicts()).toEqual([null, null, null]);
+  send([0, 1], batchOf(10));
+  expect(submitted).toHaveLength(5);
+});
+
+test("validator: batches for unknown partitions are not decompressed", () => {
+  send([0], large, "missing");
+  send([99], large);
+  expect(verdicts()).toMatchObject(
+    new Array(2).fill({ code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION }),
+  );
+});
+
+test("validator: many medium batches do not all run in one event loop turn", async () => {
+  send(new Array(20).fill(0), zstd(batchOf(inlineBatchBytesMax / 2)));
+  await Promise.resolve();
+  expect(submitted).toEqual([]);
+  await drain();
+  expect(verdicts()).toEqual(new Array(20).fill(null));
+});
+
+test("validator: a request stops at its budget, and others take turns with it", async () => {
+  send(new Array(1000).fill(0), zstd(batchOf(4 * inlineBatchBytesMax)));
+  send([1], large);
+  await drain();
+  expect(order()).toEqual([1, 0]);
+  expect(verdicts().filter((verdict) => verdict === null)).toHaveLength(1 + 256);
+  expect(verdicts().at(-1)?.code).toBe(ErrorCode.MESSAGE_TOO_LARGE);
+}, 120_000);
+
+test("validator: deferred requests count against the memory limit until submitted", async () => {
+  send([0], large);
+  expect(validator.isFull).toBe(false);
+  send(new Array(128).fill(0), batchOf(deferredProduceBytesMax / 128));
+  expect(validator.isFull).toBe(true);
+  send([1], large);
+  await drain();
+  expect(order()).toEqual([0, 1, 2]);
+  expect(validator.isFull).toBe(false);
+});
+
+test("validator: the invalid records of a compressed batch are all listed", () => {
+  const valid = { key: new Uint8Array(1), value: null, timestamp: 1 };
+  send(
+    [0],
+    zstd(buildBatch([valid, { ...valid, key: null }, valid, { ...valid, timestamp: 1e12 }])),
+    "compacted",
+  );
+  expect(verdicts()).toMatchObject([
+    { code: ErrorCode.INVALID_TIMESTAMP, recordErrors: [{ batchIndex: 1 }, { batchIndex: 3 }] },
+  ]);
+});
