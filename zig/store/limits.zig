@@ -3,7 +3,7 @@
 const std = @import("std");
 
 /// Largest payload of a frame, and so the largest batch that a store keeps.
-pub const payload_bytes_max: u32 = 8 << 20;
+pub const payload_bytes_max: u32 = 100 << 20;
 /// A group commit closes at this size, or with one frame that is larger. Beyond it the curve of
 /// bytes per second is flat and the latency of the group's first frame grows.
 pub const group_bytes_max: u32 = 1 << 20;
@@ -11,8 +11,9 @@ pub const group_bytes_max: u32 = 1 << 20;
 pub const unsynced_bytes_max: u64 = 64 << 20;
 /// JSON text that is looked at in one call: its positions, and sizes of what it holds, fit 31 bits.
 pub const json_text_bytes_max: u32 = 1 << 30;
-/// How far a start looks behind a bad frame: as far as unsynced bytes can reach.
-pub const tail_window_bytes: u32 = unsynced_bytes_max + 2 * payload_bytes_max;
+/// How far recovery searches for a valid header after a bad one: past the largest frame, and past
+/// every header that may have been written without a sync.
+pub const tail_window_bytes: u32 = @max(unsynced_bytes_max, payload_bytes_max) + 2 * group_bytes_max;
 /// Segments that one store can hold at a time: 16 TiB of segments of 256 MiB.
 pub const segments_max: u32 = 1 << 16;
 /// Entries of one segment's directory. An index into a table takes this many bits of a link.
@@ -34,8 +35,6 @@ pub const offsets_guessed_max: i64 = 1 << 24;
 /// Reader threads of one store, and requests in flight.
 pub const readers_max: u32 = 16;
 pub const read_slots_max: u32 = 4096;
-/// Bytes that a reader takes from a file at a time, or one frame that is larger.
-pub const read_piece_bytes: u32 = 1 << 20;
 /// Log that one request for headers walks before it gives its thread to others.
 pub const headers_page_bytes: u64 = 16 << 20;
 /// Completions of a store that nobody has polled yet, beside those of its read requests.

@@ -105,6 +105,7 @@ pub const Model = struct {
     appends_only: bool = false,
     /// The scrub is at work, in the settler's steps.
     scrubbed: bool = false,
+    ring_bytes: f64 = options.log_ring_bytes,
     /// Sealed segments are read through maps.
     mapped: bool = false,
     /// Appends are those of a member of replicated partitions.
@@ -161,6 +162,7 @@ pub const Model = struct {
         model.dir.wall_ms = &model.wall;
         model.opened = .{};
         var chosen = options;
+        chosen.log_ring_bytes = model.ring_bytes;
         if (model.scrubbed) chosen.scrub_bytes_per_s = 1 << 20;
         if (model.mapped) chosen.flags |= 1;
         // Each open may choose another way to write.

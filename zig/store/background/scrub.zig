@@ -366,5 +366,5 @@ pub fn ScrubType(comptime Store: type) type {
 
 comptime {
     std.debug.assert(limits.scrub_piece_bytes % blocks.block_bytes == 0);
-    std.debug.assert(limits.scrub_piece_bytes <= limits.read_piece_bytes);
+    std.debug.assert(limits.scrub_piece_bytes <= limits.payload_bytes_max);
 }

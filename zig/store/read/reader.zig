@@ -12,7 +12,6 @@ const memory = @import("../../os/memory.zig");
 const stdx = @import("../../os/stdx.zig");
 const Want = @import("tail.zig").Want;
 const range_of = @import("tail.zig").range_of;
-const ring_zig = @import("../write/ring.zig");
 const Status = @import("../../abi/status.zig").Status;
 
 pub const Kind = enum { read, lookup, headers, sidecar, copy, digest };
@@ -58,7 +57,7 @@ pub fn ReaderType(comptime Store: type) type {
         };
 
         pub fn init(reader: *Reader, options: anytype) error{OutOfMemory}!void {
-            const payload_max = ring_zig.Ring.payload_max(options.ring_bytes);
+            const payload_max = limits.payload_bytes_max;
             reader.requests = try memory.reserve(Request, options.read_slots);
             errdefer memory.release(Request, reader.requests);
 
@@ -66,16 +65,13 @@ pub fn ReaderType(comptime Store: type) type {
             errdefer memory.release(u32, reader.queue);
 
             const slots_bytes = @as(usize, options.read_slots) * options.read_slot_bytes;
-            reader.memory = try memory.reserve(u8, slots_bytes + @max(payload_max, 4096));
+            reader.memory = try memory.reserve(u8, slots_bytes + payload_max);
             errdefer memory.release(u8, reader.memory);
 
             reader.slots = reader.memory[0..slots_bytes];
             reader.big = reader.memory[slots_bytes..];
 
-            reader.scratch_bytes = @max(
-                std.mem.alignForward(u32, frame.bytes_of(payload_max), 4096),
-                limits.read_piece_bytes,
-            );
+            reader.scratch_bytes = std.mem.alignForward(u32, frame.bytes_of(payload_max), 4096);
             reader.scratch = try memory.reserve(u8, @as(usize, options.readers) * reader.scratch_bytes);
             reader.slot_bytes = options.read_slot_bytes;
             reader.queue_head = 0;

@@ -16,6 +16,8 @@ fn run(seed: u64, lives: u32, steps: u32) !History {
 
     errdefer std.debug.print("seed {d}\n", .{seed});
     model.scrubbed = seed % 2 == 1;
+    // Batches have up to 12 KiB, so some are larger than this ring.
+    if (seed % 3 == 2) model.ring_bytes = 8 << 10;
     model.interleaved = true;
     var history: History = .{};
     for (0..lives) |_| {

@@ -312,8 +312,8 @@ test "sidecar: it is taken within the credit, and refused when no frame could ho
     var credit = poll.credit;
     while (credit >= cost) : (credit -= cost) try node.sidecar(&state);
     var appended: abi.Appended = undefined;
-    const large: [segment_bytes / 4]u8 = @splat(1);
-    try testing.expectEqual(.invalid, Store.Append.sidecar(node.log(), .{
+    const large: [segment_bytes]u8 = @splat(1);
+    try testing.expectEqual(.full, Store.Append.sidecar(node.log(), .{
         .stream = node.id,
         .at = 0,
         .state = &large,

@@ -46,7 +46,7 @@ pub fn AppendType(comptime Store: type) type {
         pub fn append(store: *Store, batch: Batch, out: *abi.Appended) Status {
             const length: u32 = @intCast(@min(batch.bytes.len, std.math.maxInt(u32)));
             if (!frame.Batch.shaped(batch.bytes)) return .invalid;
-            if (length > ring_zig.Ring.payload_max(store.options.ring_bytes)) return .invalid;
+            if (length > limits.payload_bytes_max) return .invalid;
             if (frame.Batch.offset_count(batch.bytes) != batch.count) return .invalid;
             store.lock.lock();
             defer store.lock.unlock();
@@ -117,8 +117,7 @@ pub fn AppendType(comptime Store: type) type {
         /// before. It takes no offsets, and nobody waits for its sync.
         pub fn sidecar(store: *Store, wanted: Sidecar, out: *abi.Appended) Status {
             const head_bytes = @sizeOf(frame.SidecarHead);
-            const payload_max = ring_zig.Ring.payload_max(store.options.ring_bytes);
-            if (wanted.state.len > payload_max - head_bytes) return .invalid;
+            if (wanted.state.len > limits.payload_bytes_max - head_bytes) return .invalid;
             const length: u32 = @intCast(head_bytes + wanted.state.len);
             store.lock.lock();
             defer store.lock.unlock();
@@ -345,7 +344,7 @@ pub fn AppendType(comptime Store: type) type {
             store.link_stream = header.stream;
             store.link_length = header.length;
             claim.segment.used = claim.offset + @as(u32, @intCast(claim.bytes.len));
-            store.ring.head += claim.bytes.len;
+            store.ring.advance(claim.bytes.len);
             const ticket = claim.segment.end_position();
             out.* = answer_of(store, ticket);
             store.staged.store(ticket, .seq_cst);
@@ -356,12 +355,29 @@ pub fn AppendType(comptime Store: type) type {
             return .{ .ticket = @floatFromInt(ticket), .credit = @floatFromInt(credit(store)) };
         }
 
-        /// Room for a frame, in the ring and in a file; nothing has changed when it is refused.
+        /// Reserves space for a frame in the ring and in a segment.
         fn claim_frame(store: *Store, bytes: u32, class: Class) Refusal!Claim {
             assert(bytes % 8 == 0);
+            const rolls = !fits(store, &store.segments.segments[store.open_slot], bytes, class);
+            // A leader with larger segments can send a batch that no segment here can hold.
+            if (rolls and bytes > segment_capacity(store)) return error.Full;
+            if (!rolls or !store.ring.is_oversized(bytes)) return reserve(store, bytes, class, rolls);
+            // An oversized frame could overwrite the padding frame of its own roll, so a mark rolls.
+            const claim = try reserve(store, frame.header_bytes, .state, true);
+            var appended: abi.Appended = undefined;
+            state_frame(store, claim, .{ .kind = .mark, .length = 0 }, &appended);
+            return reserve(store, bytes, class, false);
+        }
+
+        /// Bytes of batch frames that a new segment holds, besides a mark and the padding frame.
+        fn segment_capacity(store: *const Store) u64 {
+            return store.options.segment_bytes - frame.segment_header_bytes -
+                2 * frame.header_bytes - state_reserve(store);
+        }
+
+        fn reserve(store: *Store, bytes: u32, class: Class, rolls: bool) Refusal!Claim {
             var segment = &store.segments.segments[store.open_slot];
-            var ring_bytes: u64 = bytes;
-            const rolls = !fits(store, segment, bytes, class);
+            var ring_bytes = store.ring.footprint(bytes);
             if (rolls) {
                 if (store.next_slot == null) {
                     return if (store.space_refused) error.DiskFull else error.Full;
@@ -372,7 +388,8 @@ pub fn AppendType(comptime Store: type) type {
             // A run whose start the ring has lost must be written to its end: then a reader
             // finds it whole in the file.
             ring_bytes += store.options.index_interval;
-            if (ring_bytes + ring_reserve > store.ring.free()) return error.Full;
+            // An empty ring accepts any frame.
+            if (@min(ring_bytes + ring_reserve, store.ring.size) > store.ring.free()) return error.Full;
             if (rolls) {
                 roll(store);
                 segment = &store.segments.segments[store.open_slot];
@@ -463,8 +480,7 @@ pub fn AppendType(comptime Store: type) type {
             const in_ring = store.ring.free() -| ring_waste;
             // With a next segment a frame that does not fit here fits there.
             const in_files = if (store.next_slot != null)
-                @max(rest, store.options.segment_bytes - frame.segment_header_bytes -
-                    frame.header_bytes - state_reserve(store))
+                @max(rest, segment_capacity(store))
             else
                 rest -| state_reserve(store);
             return @min(in_ring, in_files);

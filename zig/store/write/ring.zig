@@ -1,7 +1,7 @@
 //! The staging ring, which is also the tail cache. Frames are addressed by a cursor that only
-//! grows. A frame lies in one piece: the one that crosses the ring's end runs into an overhang
-//! behind it, so nothing is wasted and a frame is always one slice. Appending is under the
-//! store's lock; the writer reads what was published before.
+//! grows. A frame is always one slice: one that crosses the end of the ring continues in an
+//! overhang after it. The overhang is reserved for the largest frame, so a frame may even be larger
+//! than the ring. Appends hold the store's lock; the writer reads only published frames.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -17,6 +17,9 @@ pub const Ring = struct {
     size: u64,
     /// Where the next frame goes.
     head: u64 = 0,
+    /// Ring memory is overwritten up to this cursor. It equals `head`, except after an oversized
+    /// frame, whose part in the overhang does not count.
+    filled: u64 = 0,
     /// Nothing below was ever in this ring.
     start: u64 = 0,
     /// Frames below have been written and may be overwritten.
@@ -24,7 +27,7 @@ pub const Ring = struct {
 
     pub fn init(size: u64) error{OutOfMemory}!Ring {
         assert(size % alignment == 0 and size > 0);
-        const overhang = overhang_bytes(size);
+        const overhang = std.mem.alignForward(u64, frame.bytes_of(limits.payload_bytes_max), alignment);
         const bytes = try memory.reserve(u8, size + overhang);
         return .{ .memory = @alignCast(bytes), .size = size };
     }
@@ -34,33 +37,40 @@ pub const Ring = struct {
         ring.* = undefined;
     }
 
-    /// The largest payload of a ring: two such frames always fit in it.
-    pub fn payload_max(size: u64) u32 {
-        return @intCast(@min(limits.payload_bytes_max, size / 4));
+    /// Such a frame might wait forever if all of it had to fit in the free part of the ring.
+    pub fn is_oversized(ring: *const Ring, bytes: u64) bool {
+        return bytes > ring.size / 2;
     }
 
-    fn overhang_bytes(size: u64) u64 {
-        return std.mem.alignForward(u64, frame.bytes_of(payload_max(size)), alignment);
+    /// Bytes of the ring that the next frame takes.
+    pub fn footprint(ring: *const Ring, bytes: u64) u64 {
+        return if (ring.is_oversized(bytes)) @min(bytes, ring.size - ring.head % ring.size) else bytes;
+    }
+
+    pub fn advance(ring: *Ring, bytes: u64) void {
+        ring.filled = ring.head + ring.footprint(bytes);
+        ring.head += bytes;
     }
 
     /// Before the first frame.
     pub fn begin(ring: *Ring, cursor: u64) void {
         assert(cursor % 8 == 0);
         ring.head = cursor;
+        ring.filled = cursor;
         ring.start = cursor;
         ring.written.store(cursor, .release);
     }
 
     pub fn free(ring: *const Ring) u64 {
-        const used = ring.head - ring.written.load(.acquire);
-        assert(used <= ring.size);
-        return ring.size - used;
+        const written = ring.written.load(.acquire);
+        assert(ring.filled <= written + ring.size);
+        return ring.size -| (ring.head - written);
     }
 
     /// Whether a frame that starts at the cursor is still whole.
     pub fn holds(ring: *const Ring, cursor: u64) bool {
         if (cursor < ring.start or cursor >= ring.head) return false;
-        return cursor + ring.size >= ring.head;
+        return cursor + ring.size >= ring.filled;
     }
 
     pub fn slice(ring: *Ring, cursor: u64, bytes: u64) []align(8) u8 {
