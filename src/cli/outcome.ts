@@ -1,7 +1,13 @@
 // Errors of the client library, the server's configuration and the operating system as a command ends
 // with them. What is none of these is a bug. Loads the client library, which not every command needs.
 
-import { DamagedBatch, KafkaError, TlsMismatch, Unreachable, WrongUse } from "../client/client.ts";
+import {
+  CorruptBatchError,
+  KafkaError,
+  TlsMismatch,
+  Unreachable,
+  WrongUse,
+} from "../client/client.ts";
 import { CommandError, CommandExit, usageError } from "./failure.ts";
 
 const inSync =
@@ -66,7 +72,7 @@ export function failureOf(error: unknown): CommandError | null {
     return new CommandError(CommandExit.unreachable, error.message, next);
   }
   if (error instanceof WrongUse) return new CommandError(CommandExit.usage, error.message);
-  if (error instanceof DamagedBatch) {
+  if (error instanceof CorruptBatchError) {
     const next = "look at the node's log; read around it: pyralog consume TOPIC --from OFFSET";
     return new CommandError(CommandExit.failed, error.message, next);
   }

@@ -21,7 +21,7 @@ export type {
   PartitionSize,
   Setting,
 } from "./admin.ts";
-export { type Compression, compressions, DamagedBatch } from "./compression.ts";
+export { type Compression, compressions, CorruptBatchError } from "./compression.ts";
 export type {
   Assignment,
   ConsumedBatch,

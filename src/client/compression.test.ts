@@ -2,7 +2,7 @@ import { describe, expect, test } from "bun:test";
 import { Codec } from "../base/batch_summary.ts";
 import { batchAttributes, batchHeaderBytes, checkBatch } from "../wire/batch.ts";
 import { buildBatch } from "../wire/records.ts";
-import { compressBatch, DamagedBatch, openSection } from "./compression.ts";
+import { compressBatch, CorruptBatchError, decompressSection } from "./compression.ts";
 
 const value = new TextEncoder().encode("ab".repeat(500));
 const batch = buildBatch([{ key: null, value, timestamp: 5 }], { producerId: 3, baseSequence: 9 });
@@ -17,7 +17,7 @@ describe("client: compression", () => {
       expect(facts[0]).toBe(0);
       const view = new DataView(packed.buffer);
       expect(batchAttributes(view, 0)).toBe(Codec[codec]);
-      const opened = openSection(packed.subarray(batchHeaderBytes), Codec[codec]);
+      const opened = decompressSection(packed.subarray(batchHeaderBytes), Codec[codec]);
       expect(Buffer.from(opened)).toEqual(Buffer.from(batch.subarray(batchHeaderBytes)));
     });
   }
@@ -31,20 +31,33 @@ describe("client: compression", () => {
     const rubbish = Uint8Array.from({ length: 300 }, (_, i) => (i * 7919 + 200) % 251);
     for (const codec of [1, 2, 3, 4, 5, 6, 7]) {
       for (let size = 1; size < rubbish.length; size += 13) {
-        expect(() => openSection(rubbish.subarray(0, size), codec)).toThrow(DamagedBatch);
+        expect(() => decompressSection(rubbish.subarray(0, size), codec)).toThrow(
+          CorruptBatchError,
+        );
       }
     }
+  });
+
+  test("client: Snappy is read in snappy-java's framing, including concatenated streams", () => {
+    const header = "\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
+    const block = "\0\0\0\x04\x02\x04ab";
+    const stream = Buffer.from(header + block + block + header + block, "latin1");
+    expect(new TextDecoder().decode(decompressSection(stream, Codec.snappy))).toBe("ababab");
+    expect(() => decompressSection(stream.subarray(0, -1), Codec.snappy)).toThrow("malformed");
+    expect(() => decompressSection(Buffer.from("ffffffff030061", "hex"), Codec.snappy)).toThrow(
+      "more than",
+    );
   });
 
   test("client: snappy and LZ4 copy what overlaps", () => {
     // 4 literals "abcd", then a copy of 8 from 2 back.
     const snappy = new Uint8Array([12, 3 << 2, 97, 98, 99, 100, (4 << 2) | 1, 2]);
-    expect(new TextDecoder().decode(openSection(snappy, Codec.snappy))).toBe("abcdcdcdcdcd");
+    expect(new TextDecoder().decode(decompressSection(snappy, Codec.snappy))).toBe("abcdcdcdcdcd");
     const block = [0x44, 97, 98, 99, 100, 2, 0, 0x10, 101];
     const lz4 = new Uint8Array([
       ...[0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82],
       ...[block.length, 0, 0, 0, ...block, 0, 0, 0, 0],
     ]);
-    expect(new TextDecoder().decode(openSection(lz4, Codec.lz4))).toBe("abcdcdcdcdcde");
+    expect(new TextDecoder().decode(decompressSection(lz4, Codec.lz4))).toBe("abcdcdcdcdcde");
   });
 });

@@ -24,7 +24,7 @@ import {
 import { crc32c } from "../wire/crc32c.ts";
 import { readRecords } from "../wire/records.ts";
 import { DecodeRefusal } from "../wire/refusal.ts";
-import { DamagedBatch, openSection } from "./compression.ts";
+import { CorruptBatchError, decompressSection } from "./compression.ts";
 import { isRetriable, isStale, KafkaError, Unreachable, WrongUse } from "./failures.ts";
 import { Copysets, type Source } from "./copysets.ts";
 import { backoffMs, type Network, type Purpose } from "./network.ts";
@@ -439,7 +439,9 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       at += size;
     }
     if (at === 0 && bytes.length > 0) {
-      throw new DamagedBatch(`${keyOf(reading)}: what lies at ${reading.position} is no batch`);
+      throw new CorruptBatchError(
+        `${keyOf(reading)}: what lies at ${reading.position} is no batch`,
+      );
     }
     return epoch;
   }
@@ -447,16 +449,17 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   #keep(reading: Reading, view: DataView, bytes: Uint8Array, at: number, size: number): void {
     const place = `${keyOf(reading)} at offset ${batchBaseOffset(view, at)}`;
     if (batchMagicOf(view, at) !== batchMagic) {
-      throw new DamagedBatch(`${place}: a batch of a format before Kafka 0.11`);
+      throw new CorruptBatchError(`${place}: a batch of a format before Kafka 0.11`);
     }
     if (batchCrc(view, at) !== crc32c(bytes, at + 21, at + size)) {
-      throw new DamagedBatch(`${place}: the checksum of the batch is wrong`);
+      throw new CorruptBatchError(`${place}: the checksum of the batch is wrong`);
     }
     const attributes = batchAttributes(view, at);
     const section = bytes.subarray(at + batchHeaderBytes, at + size);
     const opened = openAt(place, section, attributes & Attribute.codecMask);
     const all = readRecords(bytes.subarray(at), opened);
-    if (all instanceof DecodeRefusal) throw new DamagedBatch(`${place}: a record is malformed`);
+    if (all instanceof DecodeRefusal)
+      throw new CorruptBatchError(`${place}: a record is malformed`);
     const { position, end } = reading;
     const outside = (offset: number): boolean =>
       offset < position || (end !== null && offset >= end);
@@ -511,9 +514,9 @@ function positionOf(from: StartAt, start: number, end: number, atTime: number): 
 
 function openAt(place: string, section: Uint8Array, codec: number): Uint8Array {
   try {
-    return openSection(section, codec);
+    return decompressSection(section, codec);
   } catch (error) {
     const words = error instanceof Error ? error.message : String(error);
-    throw new DamagedBatch(`${place}: the records cannot be decompressed: ${words}`);
+    throw new CorruptBatchError(`${place}: the records cannot be decompressed: ${words}`);
   }
 }

@@ -4,14 +4,12 @@
 // until every answer is in: what failed then goes first, in the order of its sequences.
 
 import { assert } from "../base/assert.ts";
-import { stampProducer } from "../wire/batch.ts";
+import { batchHeaderBytes, stampProducer } from "../wire/batch.ts";
 import { buildBatch, type NewRecord } from "../wire/records.ts";
 import { type Compression, compressBatch } from "./compression.ts";
 
 /** Kafka's bound for idempotent producers: the leader remembers five batches of each. */
 export const batchesInFlightMax = 5;
-/** Header of a batch. */
-const batchOverheadBytes = 61;
 /** Length, attributes, deltas and counts of a record, at most. */
 const recordOverheadBytes = 24;
 
@@ -113,7 +111,7 @@ export class PartitionQueue {
     nowMs: number,
   ): boolean {
     const full =
-      this.#records.length > 0 && this.#openBytes + size > limits.batchBytes - batchOverheadBytes;
+      this.#records.length > 0 && this.#openBytes + size > limits.batchBytes - batchHeaderBytes;
     if (full) this.seal(limits.compression);
     if (this.#records.length === 0) this.#openSince = nowMs;
     this.#records.push(record);
