@@ -1,6 +1,7 @@
 // `pyralog cluster`: the nodes and what they have; `drain`, `undrain` and `remove` one. `pyralog explain`:
 // which nodes hold a record, and why. No Kafka API says these, so they are asked over HTTP.
 
+import { formatAddress } from "../base/address.ts";
 import { type Target, tlsOf, type Way, wayOf, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./failure.ts";
 import { bytes } from "./format.ts";
@@ -157,7 +158,7 @@ async function showNodes(target: ClusterTarget, address: string, format: Format)
   const { items } = await ask<{ readonly items: readonly NodeRow[] }>(target, address, "/v1/nodes");
   await show(format, items, items, [
     { head: "NODE", value: ({ node }) => node },
-    { head: "ADDRESS", value: ({ host, port }) => `${host}:${port}` },
+    { head: "ADDRESS", value: ({ host, port }) => formatAddress({ host, port }) },
     { head: "RACK", value: ({ rack }) => rack ?? "", wide: true },
     { head: "STATE", value: stateOf },
     { head: "LEADS", value: ({ leads }) => leads },

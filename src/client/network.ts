@@ -2,6 +2,7 @@
 // of their partitions, coordinators of groups. Everything here may be out of date: whoever is told so
 // by a node calls `forget` and asks again, within a bounded time.
 
+import { formatAddress } from "../base/address.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId } from "../base/ids.ts";
 import type { RequestOf, ResponseOf } from "../../proto/schema.ts";
@@ -319,7 +320,7 @@ export class Network {
     const answer = await connection.request(apis.Metadata, version, request, timeoutMs);
     this.#nodes.clear();
     for (const { nodeId, host, port, rack } of answer.brokers) {
-      const address = host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
+      const address = formatAddress({ host, port });
       this.#nodes.set(nodeId, { id: nodeId, address, rack });
     }
     this.#controller = answer.controllerId;

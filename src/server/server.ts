@@ -3,6 +3,7 @@
 
 import { closeSync, openSync, statfsSync } from "node:fs";
 import { resolve } from "node:path";
+import { isLoopback, parseAddress } from "../base/address.ts";
 import { nodeId, type NodeId, type Slot } from "../base/ids.ts";
 import { connectionsMax } from "../base/limits.ts";
 import { featureLevelMax } from "../core/metadata/metadata.ts";
@@ -13,7 +14,7 @@ import {
   type ServerTls,
   tlsOptions,
 } from "./config/certificates.ts";
-import { type Config, isLoopback, replicationAddress } from "./config/config.ts";
+import { advertisedAddress, type Config, replicationAddress, watchHost } from "./config/config.ts";
 import type { ControlThread } from "./control/control_thread.ts";
 import { DataPeers } from "./data_peers.ts";
 import { damageFields } from "./disk/corruption.ts";
@@ -33,15 +34,7 @@ import type { Watch, Watched } from "./http/monitoring.ts";
 import type { Metrics } from "./observability/metrics.ts";
 import type { Opening } from "./startup.ts";
 import { Pace } from "./lifecycle/ticker.ts";
-import {
-  bindFailure,
-  grpcSetting,
-  hostOf,
-  httpSetting,
-  metricsSetting,
-  portOf,
-  watchHost,
-} from "./lifecycle/ports.ts";
+import { bindFailure, grpcSetting, httpSetting, metricsSetting } from "./lifecycle/ports.ts";
 import { Pulse } from "./observability/event_loop_monitor.ts";
 import { reloaded } from "./config/reload.ts";
 import { KafkaListener, type KafkaLimits } from "./kafka/listener.ts";
@@ -134,8 +127,7 @@ class Node {
     await control.register(
       {
         node: settings.nodeId,
-        host: hostOf(config.server.advertised_addr ?? config.server.bind_addr),
-        port: portOf(config.server.advertised_addr ?? config.server.bind_addr),
+        ...advertisedAddress(config.server),
         dataPort: company?.port ?? 0,
         rack: config.kafkaSettings.get("broker.rack") ?? null,
         // What is damaged the store knows by its place, and never calls absent.
@@ -150,7 +142,8 @@ class Node {
       (code, message) => node.#fatal(new FatalError(code, message)),
     );
     node.#listener = listen(config, host);
-    const dispatcher = new Dispatcher(host, node.#listener.told);
+    const bound = { ...config.server, bind_addr: node.#listener.address };
+    const dispatcher = new Dispatcher(host, advertisedAddress(bound));
     node.#dispatcher = dispatcher;
     node.#peerRequests = company?.requests ?? null;
     if (company !== null) company.requests.handler = dispatcher;
@@ -188,12 +181,13 @@ class Node {
   async #listenHttp(gateway: Gateway, address: string, watched: Watched): Promise<HttpListener> {
     const { HttpListener } = await import("./http/listener.ts");
     const { advertised_addr } = this.#config.server;
-    const names = advertised_addr === null ? [] : [hostOf(advertised_addr).toLowerCase()];
+    const names =
+      advertised_addr === null ? [] : [parseAddress(advertised_addr).host.toLowerCase()];
     try {
       return new HttpListener({
-        hostname: hostOf(address),
-        port: portOf(address),
-        names: isLoopback(address) ? names : null,
+        hostname: parseAddress(address).host,
+        port: parseAddress(address).port,
+        names: isLoopback(parseAddress(address).host) ? names : null,
         http2: this.#config.server.http2,
         gateway,
         idleMsMax: this.#config.kafka.connections_max_idle_ms,
@@ -210,8 +204,8 @@ class Node {
     const tls = tlsOf(this.#config);
     try {
       return await GrpcListener.listen({
-        hostname: hostOf(address),
-        port: portOf(address),
+        hostname: parseAddress(address).host,
+        port: parseAddress(address).port,
         gateway,
         idleMsMax: this.#config.kafka.connections_max_idle_ms,
         tls,
@@ -444,12 +438,9 @@ function listen(config: Config, host: Host): KafkaListener {
   const { bind_addr, advertised_addr } = config.server;
   try {
     return new KafkaListener(host, {
-      hostname: hostOf(bind_addr),
-      port: portOf(bind_addr),
-      advertised:
-        advertised_addr === null
-          ? null
-          : { host: hostOf(advertised_addr), port: portOf(advertised_addr) },
+      hostname: parseAddress(bind_addr).host,
+      port: parseAddress(bind_addr).port,
+      advertised: advertised_addr === null ? null : parseAddress(advertised_addr),
       limits: limitsOf(config),
       tls: tlsOf(config),
     });
@@ -468,8 +459,8 @@ function meet(config: Config, host: Host, disk: Disk, diskId: string, log: Log):
   try {
     return new DataPeers({
       self: { ...self, secret: config.clusterSecret },
-      hostname: hostOf(address),
-      port: portOf(address),
+      hostname: parseAddress(address).host,
+      port: parseAddress(address).port,
       host,
       copies: disk.copies,
       log,

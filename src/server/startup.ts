@@ -3,6 +3,7 @@
 
 import { mkdirSync, readFileSync } from "node:fs";
 import { resolve } from "node:path";
+import { parseAddress } from "../base/address.ts";
 import { nodeId } from "../base/ids.ts";
 import type { Settings } from "../base/settings.ts";
 import { Directory, type Opened, type OpenFailure, resolveLibrary } from "../storage/storage.ts";
@@ -10,7 +11,7 @@ import { type Config, ConfigError, loadConfig } from "./config/config.ts";
 import type { PeersStart } from "./control/control_messages.ts";
 import type { ControlThread } from "./control/control_thread.ts";
 import { ExitCode, FatalError } from "./lifecycle/exit.ts";
-import { hostOf, portOf, probePorts } from "./lifecycle/ports.ts";
+import { probePorts } from "./lifecycle/ports.ts";
 import { newBeats } from "./observability/event_loop_monitor.ts";
 
 export interface StartOptions {
@@ -161,8 +162,11 @@ function openFailure(config: Config, failure: OpenFailure): FatalError {
 function peersOf(config: Config): PeersStart | null {
   const { server, cluster, clusterSecret: secret } = config;
   if (server.peer_addr === null) return null;
-  const at = (address: string) => ({ host: hostOf(address), port: portOf(address) });
-  return { ...at(server.peer_addr), secret, servers: cluster.bootstrap_servers.map(at) };
+  return {
+    ...parseAddress(server.peer_addr),
+    secret,
+    servers: cluster.bootstrap_servers.map(parseAddress),
+  };
 }
 
 function settingsOf(config: Config, version: string, opened: Opened): Settings {

@@ -10,7 +10,7 @@ export interface Pair {
 }
 
 const curve = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"];
-const here = "subjectAltName=DNS:localhost,IP:127.0.0.1";
+const here = "subjectAltName=DNS:localhost,IP:127.0.0.1,IP:::1";
 
 /** For this machine; signed by `by`, or by itself. More arguments of `openssl req` win. */
 export function makePair(folder: string, name: string, by?: Pair, more: string[] = []): Pair {

@@ -12,6 +12,9 @@ export interface ClusterOptions {
   readonly node?: Readonly<Record<string, string | number | boolean>>;
   /** Each stands in a rack of its own, "r1" and so on. */
   readonly hasRacks?: boolean;
+  /** Hosts that the listeners bind to, with brackets for IPv6. Default: 127.0.0.1. */
+  readonly kafkaHost?: string;
+  readonly peerHost?: string;
 }
 
 export class Cluster {
@@ -80,7 +83,11 @@ export class Cluster {
 
   /** What the configuration of a node that starts now names. */
   get #peers(): string {
-    return this.#founders.map((id) => `127.0.0.1:${this.#peerPorts.get(id)}`).join(",");
+    return this.#founders.map((id) => `${this.#peerHost}:${this.#peerPorts.get(id)}`).join(",");
+  }
+
+  get #peerHost(): string {
+    return this.#options.peerHost ?? "127.0.0.1";
   }
 
   async #launch(
@@ -90,10 +97,10 @@ export class Cluster {
   ): Promise<Server> {
     const settings = {
       "server.node_id": id,
-      "server.bind_addr": `127.0.0.1:${freePort()}`,
+      "server.bind_addr": `${this.#options.kafkaHost ?? "127.0.0.1"}:${freePort()}`,
       "server.http_addr": "off",
-      "server.peer_addr": `127.0.0.1:${peerPort}`,
-      "server.replication_addr": "127.0.0.1:0",
+      "server.peer_addr": `${this.#peerHost}:${peerPort}`,
+      "server.replication_addr": `${this.#peerHost}:0`,
       "cluster.bootstrap_servers": this.#peers,
       "storage.segment_max_size": 16 * 1024 * 1024,
       ...(this.#options.hasRacks === true && { "kafka.broker_rack": `r${id}` }),

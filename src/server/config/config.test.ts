@@ -1,6 +1,7 @@
 // The configuration: order of sources, every kind of mistake with its place and its way out.
 
 import { expect, test } from "bun:test";
+import { hostname } from "node:os";
 import { type Config, ConfigError, defaultWords, loadConfig } from "./config.ts";
 import { configKeys, keyByPath } from "./config_keys.ts";
 
@@ -216,7 +217,7 @@ test("server: a listener beyond loopback needs to be named, and the error says h
   }
   const two = ["server.bind_addr=0.0.0.0:9092", "server.http_addr=0.0.0.0:8080"];
   expect(problem({ set: two }).message).toContain('insecure_listeners = ["kafka", "http"]');
-  for (const host of ["localhost", "[::1]", "127.8.0.1"])
+  for (const host of ["localhost", "[::1]", "[0:0:0:0:0:0:0:1]", "[::ffff:127.0.0.1]", "127.8.0.1"])
     load({ set: [`server.bind_addr=${host}:0`] });
   const toml = '[server]\nbind_addr = "0.0.0.0:9092"\n[security]\ninsecure_listeners = ["kafka"]\n';
   expect(load({ toml }).config.server.bind_addr).toBe("0.0.0.0:9092");
@@ -256,7 +257,15 @@ test("server: TLS needs both files, and says which one is wrong", () => {
 });
 
 test("server: clients are sent to no address that is none", () => {
-  for (const address of ["0.0.0.0:9092", "[::]:9092", "[0:0::0]:9092", "node1:0", "node1:00"]) {
+  for (const address of [
+    "0.0.0.0:9092",
+    "[::]:9092",
+    "[0:0::0]:9092",
+    "0:9092",
+    "[::ffff:0.0.0.0]:9092",
+    "node1:0",
+    "node1:00",
+  ]) {
     const error = problem({ set: [`server.advertised_addr=${address}`] });
     expect(error.message).toContain("an address that clients can reach");
   }
@@ -325,4 +334,23 @@ test("server: the strategy of copies is read in all its spellings", () => {
   expect(said(table)).toBe("per_record_hybrid");
   expect(() => said('[replication.copyset_strategy]\ntype = "PerNode"')).toThrow("must be");
   expect(() => said(`${table}sed = 7`)).toThrow("a table with type, seed");
+});
+
+test.each([
+  ["0.0.0.0", "10.0.0.7", "10.0.0.7"],
+  ["[::]", "10.0.0.7", "10.0.0.7"],
+  ["[::]", "[fd00::7]", "[fd00::7]"],
+  ["0.0.0.0", "[fd00::7]", hostname()],
+  ["[0:0::0]", "[::]", hostname()],
+  ["[fd00::8]", "10.0.0.7", "[fd00::8]"],
+])("server: a wildcard is never advertised (bind %s, peer %s)", (bind, peer, advertised) => {
+  const set = [
+    `server.bind_addr=${bind}:9092`,
+    `server.peer_addr=${peer}:7070`,
+    "cluster.secret=x",
+    "security.insecure_listeners=kafka",
+  ];
+  expect(load({ set }).config.kafkaSettings.get("advertised.listeners")).toBe(
+    `PLAINTEXT://${advertised}:9092`,
+  );
 });

@@ -2,7 +2,15 @@
 // environment, then `--set section.key=value`: the later wins. What is wrong stops the start with
 // the place and the way out; what changes nothing is a warning.
 
+import { hostname } from "node:os";
 import { parse, TomlError } from "smol-toml";
+import {
+  type Address,
+  formatAddress,
+  isLoopback,
+  isWildcard,
+  parseAddress,
+} from "../../base/address.ts";
 import {
   brokerConfigByName,
   kafkaSettingNames,
@@ -13,7 +21,8 @@ import { configKeys, keyByPath, type Sections, sectionsOf } from "./config_keys.
 import { type Certificates, certificatesProblem } from "./certificates.ts";
 import { nearest } from "../../base/suggestion.ts";
 import { configWarning } from "../../base/ineffective_configs.ts";
-import { watchHost } from "../lifecycle/ports.ts";
+
+export const watchHost = "127.0.0.1";
 
 /** Settings of `[kafka]` that the server itself obeys; all others are the core's. */
 const serverKafkaNames = [
@@ -366,13 +375,23 @@ function readArguments(input: ConfigInput, given: Given): void {
   }
 }
 
-export function isLoopback(address: string): boolean {
-  const host = address.slice(0, address.lastIndexOf(":"));
-  return host === "localhost" || host === "[::1]" || /^127\.[0-9]+\.[0-9]+\.[0-9]+$/.test(host);
+function port(address: string): number {
+  return parseAddress(address).port;
 }
 
-function port(address: string): string {
-  return address.slice(address.lastIndexOf(":") + 1);
+/**
+ * The Kafka address that other nodes and the HTTP API report for this node. Clients cannot connect to
+ * a wildcard, so it is replaced by the peer listener's host or, as in Kafka, by the host name.
+ */
+export function advertisedAddress({
+  advertised_addr,
+  bind_addr,
+  peer_addr,
+}: Sections["server"]): Address {
+  const { host, port } = parseAddress(advertised_addr ?? bind_addr);
+  if (!isWildcard(host)) return { host, port };
+  const peerHost = parseAddress(peer_addr ?? bind_addr).host;
+  return { host: !isWildcard(peerHost) && covers(host, peerHost) ? peerHost : hostname(), port };
 }
 
 /** Relations between settings; each names what to change. */
@@ -417,9 +436,8 @@ export function replicationAddress({
   replication_addr,
 }: Pick<Sections["server"], "peer_addr" | "replication_addr">): string | null {
   if (peer_addr === null || replication_addr !== null) return replication_addr;
-  const own = port(peer_addr);
-  const host = peer_addr.slice(0, -own.length - 1);
-  return `${host}:${own === "0" ? 0 : Number(own) + 1}`;
+  const { host, port } = parseAddress(peer_addr);
+  return formatAddress({ host, port: port === 0 ? 0 : port + 1 });
 }
 
 /** A start would blame another process for a port that this node itself has taken. */
@@ -435,8 +453,8 @@ function refuseShared({ server, observability }: Sections): void {
   ] as const;
   const taken: (readonly [name: string, address: string])[] = [];
   for (const [name, address] of listeners) {
-    if (address === null || port(address) === "0") continue;
-    const other = taken.find(([, each]) => covers(each, address) || covers(address, each));
+    if (address === null || port(address) === 0) continue;
+    const other = taken.find(([, each]) => overlaps(parseAddress(each), parseAddress(address)));
     if (other !== undefined)
       throw new ConfigError(
         `${name} (${address}) is where ${other[0]} (${other[1]}) listens already; give it another port`,
@@ -445,11 +463,13 @@ function refuseShared({ server, observability }: Sections): void {
   }
 }
 
-/** Who listens at `all` leaves no room at `one`: they are the same, or `all` means every address. */
-function covers(all: string, one: string): boolean {
-  if (port(all) !== port(one)) return false;
-  const isEverywhere = all.startsWith("0.0.0.0:") ? !one.startsWith("[") : all.startsWith("[::]:");
-  return all === one || isEverywhere;
+function overlaps(a: Address, b: Address): boolean {
+  return a.port === b.port && (covers(a.host, b.host) || covers(b.host, a.host));
+}
+
+/** True if a listener bound to `bound` accepts connections to `host`. `::` includes IPv4. */
+function covers(bound: string, host: string): boolean {
+  return bound === host || (isWildcard(bound) && (bound.includes(":") || !host.includes(":")));
 }
 
 /** What the nodes of the cluster know each other by; null: only this machine is trusted. */
@@ -459,7 +479,7 @@ function clusterSecretOf({ server, cluster }: Sections, input: ConfigInput): str
     throw new ConfigError(
       'cluster.bootstrap_servers names other nodes, which cannot reach this one: set server.peer_addr, such as "127.0.0.1:7070"',
     );
-  if (bootstrap_servers.length > 0 && port(server.advertised_addr ?? server.bind_addr) === "0")
+  if (bootstrap_servers.length > 0 && port(server.advertised_addr ?? server.bind_addr) === 0)
     throw new ConfigError(
       `server.bind_addr = "${server.bind_addr}" takes a free port, and the other nodes have to tell clients which: name one`,
     );
@@ -469,7 +489,7 @@ function clusterSecretOf({ server, cluster }: Sections, input: ConfigInput): str
   if (found === "") throw new ConfigError("the secret of the cluster is empty");
   for (const name of ["peer_addr", "replication_addr"] as const) {
     const address = server[name];
-    if (found !== null || address === null || isLoopback(address)) continue;
+    if (found !== null || address === null || isLoopback(parseAddress(address).host)) continue;
     throw new ConfigError(
       `server.${name} = "${address}" is open to the network, and nodes know each other by a secret: set the same cluster.secret (or secret_file) on all of them`,
     );
@@ -493,7 +513,7 @@ function refuseOpen({ server, security }: Sections): void {
     ["grpc", "grpc_addr", server.grpc_addr],
   ] as const;
   const open = listeners.flatMap(([listener, name, address]) => {
-    if (address === null || isLoopback(address)) return [];
+    if (address === null || isLoopback(parseAddress(address).host)) return [];
     return security.insecure_listeners.includes(listener) ? [] : [{ listener, name, address }];
   });
   const [first] = open;
@@ -546,11 +566,11 @@ function readProblem(error: unknown): string {
 
 /** What Kafka's tools want to see, though it is set elsewhere here. */
 function derivedKafka(given: Sections): readonly (readonly [string, string])[] {
-  const { bind_addr, advertised_addr, data_dir } = given.server;
+  const { bind_addr, data_dir } = given.server;
   const protocol = given.security.tls.cert === null ? "PLAINTEXT" : "SSL";
   return [
     ["listeners", `${protocol}://${bind_addr}`],
-    ["advertised.listeners", `${protocol}://${advertised_addr ?? bind_addr}`],
+    ["advertised.listeners", `${protocol}://${formatAddress(advertisedAddress(given.server))}`],
     ["log.dirs", data_dir],
   ];
 }

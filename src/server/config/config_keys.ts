@@ -2,6 +2,7 @@
 // the type `Sections` and every message about a setting come from this table. The section `[kafka]`
 // is not here: its names are Kafka's and are declared in core/cluster.
 
+import { isWildcard, parseAddress } from "../../base/address.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../base/copyset.ts";
 import { requestBytesMax, segmentBytesMin, stagingBytes } from "../../base/limits.ts";
 
@@ -161,7 +162,9 @@ function optionalAddress(documentation: string, about: About = {}): Key<string |
 function advertisedAddress(documentation: string): Key<string | null> {
   return key<string | null>(null, documentation, {}, (given) => {
     const read = readAddress(given);
-    if (read.kind === "wrong" || !/^(0\.0\.0\.0|\[[0:]+\]):|:0+$/.test(read.value)) return read;
+    if (read.kind === "wrong") return read;
+    const { host, port } = parseAddress(read.value);
+    if (!isWildcard(host) && port !== 0) return read;
     return wrong("an address that clients can reach, which neither 0.0.0.0 nor port 0 is");
   });
 }

@@ -2,6 +2,7 @@
 // route takes is judged here, and every no becomes a problem document.
 
 import { Elysia } from "elysia";
+import { formatAddress } from "../../base/address.ts";
 import type { ServerTls } from "../config/certificates.ts";
 import type { Gateway } from "../gateway/gateway.ts";
 import { clusterRoutes } from "./routes/cluster.ts";
@@ -114,7 +115,7 @@ export class HttpListener {
   }
 
   get address(): string {
-    return `${this.#hostname}:${this.#server.port}`;
+    return formatAddress({ host: this.#hostname, port: this.#server.port ?? 0 });
   }
 
   /** Called about once a second. */

@@ -1,7 +1,7 @@
 // The Kafka listener: accepts connections, and closes those that are idle or too slow.
 
 import type { TCPSocketListener } from "bun";
-import { unmapAddress } from "../../base/address.ts";
+import { formatAddress, unmapAddress } from "../../base/address.ts";
 import { frameMsMax, outputBytesMax, outputStallMs } from "../../base/limits.ts";
 import type { ServerTls } from "../config/certificates.ts";
 import type { Host } from "../host.ts";
@@ -150,13 +150,8 @@ export class KafkaListener {
     return this.#connections.size;
   }
 
-  /** What clients are told to come back to when nobody knows the address that they used. */
-  get told(): { readonly host: string; readonly port: number } {
-    return this.#options.advertised ?? { host: this.#options.hostname, port: this.port };
-  }
-
   get address(): string {
-    return `${this.#options.hostname}:${this.port}`;
+    return formatAddress({ host: this.#options.hostname, port: this.port });
   }
   get port(): number {
     return this.#listeners[0]?.port ?? this.#options.port;

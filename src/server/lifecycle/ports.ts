@@ -1,17 +1,9 @@
 // The ports of a node: whether they are free, and the words for one that is not.
 
-import type { Config } from "../config/config.ts";
+import { parseAddress } from "../../base/address.ts";
+import { type Config, watchHost } from "../config/config.ts";
 import { ExitCode, FatalError } from "./exit.ts";
 
-export function hostOf(address: string): string {
-  return address.slice(0, address.lastIndexOf(":")).replace(/^\[|\]$/g, "");
-}
-
-export function portOf(address: string): number {
-  return Number(address.slice(address.lastIndexOf(":") + 1));
-}
-
-export const watchHost = "127.0.0.1";
 export const httpSetting = "server.http_addr=127.0.0.1:PORT";
 export const grpcSetting = "server.grpc_addr=127.0.0.1:PORT";
 export const metricsSetting = "observability.metrics_port=PORT";
@@ -39,7 +31,8 @@ export function probePorts(config: Config): void {
 function probe(address: string, setting: string): { stop(closeAll: boolean): void } {
   try {
     const socket = { data: () => {} };
-    return Bun.listen({ hostname: hostOf(address), port: portOf(address), socket });
+    const { host, port } = parseAddress(address);
+    return Bun.listen({ hostname: host, port, socket });
   } catch (error) {
     throw bindFailure(address, error, setting);
   }

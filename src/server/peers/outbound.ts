@@ -4,6 +4,7 @@
 //   waiting -> dialling -> greeting -> up -> waiting ...          any -> forgotten
 
 import type { Socket } from "bun";
+import { formatAddress } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
 import {
   peerFrameBytesMax,
@@ -257,7 +258,11 @@ export class Link implements FrameSink {
     if (this.#told.has(event + because)) return;
     this.#told.add(event + because);
     const { host, port } = this.#address;
-    const fields = { peer: `${host}:${port}`, because, ...(remedy === "" ? {} : { remedy }) };
+    const fields = {
+      peer: formatAddress({ host, port }),
+      because,
+      ...(remedy === "" ? {} : { remedy }),
+    };
     this.#peers.log[event === "peer-unreachable" ? "info" : "warn"](event, fields);
   }
 

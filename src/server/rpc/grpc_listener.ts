@@ -15,6 +15,7 @@ import {
   universalRequestFromNodeRequest,
   universalResponseToNodeResponse,
 } from "@connectrpc/connect-node";
+import { formatAddress } from "../../base/address.ts";
 import { frameMsMax, grpcCallsMax, grpcConnectionsMax } from "../../base/limits.ts";
 import type { ServerTls } from "../config/certificates.ts";
 import type { Gateway } from "../gateway/gateway.ts";
@@ -78,7 +79,7 @@ export class GrpcListener {
   get address(): string {
     const address = this.#server.address();
     const port = typeof address === "object" && address !== null ? address.port : 0;
-    return `${this.#hostname}:${port}`;
+    return formatAddress({ host: this.#hostname, port });
   }
 
   /** Newcomers are shown these certificates. */

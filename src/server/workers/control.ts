@@ -2,6 +2,7 @@
 // store of its own, so that a busy data thread never delays it.
 
 import { hostname } from "node:os";
+import { isWildcard } from "../../base/address.ts";
 import {
   leaderEpoch,
   memberId,
@@ -430,8 +431,10 @@ class OwnAddress {
   /** One that listens on all addresses is found by what the configuration calls it, or by its name. */
   now(): { readonly host: string; readonly port: number } {
     const { ownAddress, port } = this.#peers;
-    if (!/^(0\.0\.0\.0|[0:]+)$/.test(this.#host)) return { host: this.#host, port };
-    return ownAddress ?? { host: hostname(), port };
+    if (!isWildcard(this.#host)) return { host: this.#host, port };
+    return ownAddress !== null && !isWildcard(ownAddress.host)
+      ? ownAddress
+      : { host: hostname(), port };
   }
 }
 
