@@ -1,68 +1,70 @@
-// The measure of the engine's own simulation: each bug of order is planted in a copy of its sources,
-// and the model over the seeded disk has to find it within a few seeds.
+// Checks that the storage engine's model test catches ordering bugs. All bugs are planted in one
+// copy of the sources, which is compiled once. An environment variable enables one bug per run.
 
-import { afterAll, expect, test } from "bun:test";
+import { afterAll, beforeAll, expect, test } from "bun:test";
 import { cpSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
+import { output, removeScratchDir, scratchDir } from "../harness/child.ts";
 import { root } from "../harness/tools.ts";
 import { findZig } from "../../release/build/toolchain.ts";
 
-interface Planted {
+interface PlantedBug {
   readonly name: string;
   readonly file: string;
-  readonly right: string;
-  readonly wrong: string;
-  /** Where the search begins: what few seeds find is looked for near one that does. */
+  /** Source text that occurs exactly once in `file`. */
+  readonly original: string;
+  /** Its replacement. `BUG` is true only while this bug is enabled. */
+  readonly replacement: string;
+  /** Where the search starts, for a bug that few seeds expose. */
   readonly firstSeed?: number;
 }
 
-const bugs: readonly Planted[] = [
+const bugs: readonly PlantedBug[] = [
   {
-    name: "calls a group durable before its sync",
+    name: "marks a commit group durable before it is synced",
     file: "zig/store/write/writer.zig",
-    right: "try store.io.sync_data(store.writer.file);",
-    wrong:
-      "store.raise_durable(store.writer.first_position + store.writer.offset);\n" +
+    original: "try store.io.sync_data(store.writer.file);",
+    replacement:
+      "if (BUG) store.raise_durable(store.writer.first_position + store.writer.offset);\n" +
       "            try store.io.sync_data(store.writer.file);",
   },
   {
-    name: "takes the sync of one group for that of all before it",
+    name: "treats the sync of one group as covering all earlier groups",
     file: "zig/store/write/writer.zig",
-    right: "writer.file_synced and store.durable.load(.monotonic) == start;",
-    wrong: "writer.file_synced and store.durable.load(.monotonic) <= start;",
+    original: "writer.file_synced and store.durable.load(.monotonic) == start;",
+    replacement: "writer.file_synced and (if (BUG) store.durable.load(.monotonic) <= start else store.durable.load(.monotonic) == start);",
   },
   {
-    name: "leaves a segment for the next before it is synced",
+    name: "rolls to the next segment before syncing the current one",
     file: "zig/store/write/writer.zig",
-    right: "if (store.durable.load(.seq_cst) < end) try sync(store);",
-    wrong: "_ = end;",
+    original: "if (store.durable.load(.seq_cst) < end) try sync(store);",
+    replacement: "if (!BUG and store.durable.load(.seq_cst) < end) try sync(store);",
   },
   {
     name: "closes the file of a segment while the flusher syncs it",
     file: "zig/store/background/maintenance.zig",
-    right: "if (flushing) return false;",
-    wrong: "if (flushing and store.failed()) return false;",
+    original: "if (flushing) return false;",
+    replacement: "if (flushing and !BUG) return false;",
     firstSeed: 360,
   },
   {
-    name: "recycles a segment while a reader is in it",
+    name: "recycles a segment that a reader has pinned",
     file: "zig/store/background/recycle.zig",
-    right: "if (segment.pins > 1) {",
-    wrong: "if (segment.pins > 1 and store.failed()) {",
+    original: "if (segment.pins > 1) {",
+    replacement: "if (segment.pins > 1 and !BUG) {",
   },
   {
-    name: "writes to a new segment whose name is not synced",
+    name: "writes to a new segment whose directory entry is not synced",
     file: "zig/store/format/segment_file.zig",
-    right: "if (size == 0) {",
-    wrong: "if (size == 0 and store.failed()) {",
+    original: "if (size == 0) {",
+    replacement: "if (size == 0 and !BUG) {",
   },
   {
     name: "frees the ring before the bytes are written",
     file: "zig/store/write/writer.zig",
-    right: "try write(store, bytes, reach);",
-    wrong:
-      "store.ring.written.store(writer.ring_cursor + writer.offset + closed.bytes, .release);\n" +
+    original: "try write(store, bytes, reach);",
+    replacement:
+      "if (BUG) store.ring.written.store(writer.ring_cursor + writer.offset + closed.bytes, .release);\n" +
       "            try write(store, bytes, reach);",
   },
 ];
@@ -73,38 +75,35 @@ const copy = scratchDir("planted-engine");
 cpSync(join(root, "zig"), join(copy, "zig"), { recursive: true });
 afterAll(() => removeScratchDir(copy));
 
-/** The seed that fails; null when none does. */
-async function firstFound(binary: string, from: number): Promise<number | null> {
-  for (let seed = from; seed < from + seeds; seed += 1) {
-    const env = { ...process.env, PYRALOG_SEEDS: `${seed}:1` };
-    const run = Bun.spawn([binary], { cwd: copy, env, stdout: "ignore", stderr: "ignore" });
-    if ((await run.exited) !== 0) return seed;
+const binary = join(copy, "model");
+
+beforeAll(async () => {
+  for (const [index, { file, original, replacement }] of bugs.entries()) {
+    const source = readFileSync(join(copy, file), "utf8");
+    expect(source.split(original).length - 1, `occurrences of ${original} in ${file}`).toBe(1);
+    const isEnabled = `(@import("std").c.getenv("PLANTED_BUG_${index}") != null)`;
+    writeFileSync(join(copy, file), source.replace(original, replacement.replace("BUG", isEnabled)));
   }
-  return null;
+  const flags = ["-fllvm", "-lc", "-mcpu", "baseline", "--test-no-exec"];
+  const paths = ["--cache-dir", join(copy, "cache"), `-femit-bin=${binary}`];
+  const filter = ["--test-filter", "model: the store"];
+  await output([await findZig(), "test", "zig/tests.zig", ...flags, ...filter, ...paths], { cwd: copy });
+}, testMsMax);
+
+async function passes(seed: number, bug: number | "NONE"): Promise<boolean> {
+  const env = { ...process.env, PYRALOG_SEEDS: `${seed}:1`, [`PLANTED_BUG_${bug}`]: "1" };
+  const child = Bun.spawn([binary], { cwd: copy, env, stdout: "ignore", stderr: "ignore" });
+  return (await child.exited) === 0;
 }
 
-for (const { name, file, right, wrong, firstSeed = 0 } of bugs) {
+for (const [index, { name, firstSeed = 0 }] of bugs.entries()) {
   test(
-    `engine: finds one that ${name}`,
+    `engine: the model test catches a store that ${name}`,
     async () => {
-      const source = readFileSync(join(root, file), "utf8");
-      expect(source.split(right)).toHaveLength(2);
-      writeFileSync(join(copy, file), source.replace(right, wrong));
-      const binary = join(copy, "model");
-      try {
-        const flags = ["-fllvm", "-lc", "-mcpu", "baseline", "--test-no-exec"];
-        const caches = ["--cache-dir", join(copy, "cache"), `-femit-bin=${binary}`];
-        const filter = ["--test-filter", "model: the store"];
-        const command = [await findZig(), "test", "zig/tests.zig", ...flags, ...filter, ...caches];
-        const build = Bun.spawn(command, { cwd: copy, stdout: "ignore", stderr: "pipe" });
-        const said = await new Response(build.stderr).text();
-        expect(said).not.toContain("error:");
-        expect(await build.exited).toBe(0);
-        const seed = await firstFound(binary, firstSeed);
-        expect(seed).not.toBeNull();
-      } finally {
-        writeFileSync(join(copy, file), source);
-      }
+      let seed = firstSeed;
+      while (seed < firstSeed + seeds && (await passes(seed, index))) seed += 1;
+      expect(seed).toBeLessThan(firstSeed + seeds);
+      expect(await passes(seed, "NONE")).toBe(true);
     },
     testMsMax,
   );
