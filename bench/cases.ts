@@ -1,4 +1,4 @@
-// The cases by name, with what each may be held against.
+// The benchmark cases, with the systems and workload shapes that each supports.
 
 import { benchCompression } from "./cases/compression.ts";
 import { benchCopyset } from "./cases/copyset.ts";
@@ -21,9 +21,9 @@ import { type ShapeName, shapeNames } from "./harness/workloads.ts";
 export interface Case extends Defaults {
   readonly what: string;
   readonly run: (options: Options, command: string) => Promise<void>;
-  /** What `--vs` may name. */
+  /** Valid values of `--vs`. */
   readonly sides: readonly SideName[];
-  /** What `--shape` may name. */
+  /** Valid values of `--shape`. */
   readonly shapes: readonly ShapeName[];
 }
 
@@ -45,7 +45,7 @@ export const cases: Readonly<Record<string, Case>> = {
     ...{ vs: "kafka", defaultShapes: ["C1", "C2", "C3"], pairs: 5, nodes: 1 },
   },
   fetch: {
-    what: "records/s and CPU of one consumer, and what it reads from memory near the tail",
+    what: "records/s and CPU of one consumer, and the tail cache hit rate",
     run: benchFetch,
     sides: ["null", "kafka", "os", "nats", "baseline", "floor"],
     shapes: ["B1", "S5"],
@@ -59,14 +59,14 @@ export const cases: Readonly<Record<string, Case>> = {
     ...{ vs: "null", defaultShapes: ["S6"], pairs, nodes: 1 },
   },
   durability: {
-    what: "the price of the sync: our node at fsync beside itself at os",
+    what: "the cost of syncing: durability fsync compared with os",
     run: benchDurability,
     sides: ["os"],
     shapes: ["B1", "B2", "S1", "S2", "S3", "S4"],
     ...{ vs: "os", defaultShapes: ["S1", "S2"], pairs, nodes: 1 },
   },
   http: {
-    what: "records over HTTP, one by one with 128 in flight and as lines of one upload",
+    what: "HTTP produce: single records with 128 in flight, and one NDJSON upload",
     run: benchHttp,
     sides: ["bare"],
     shapes: ["H1", "H2", "H3"],
@@ -80,35 +80,35 @@ export const cases: Readonly<Record<string, Case>> = {
     ...{ vs: "null", defaultShapes: ["B1"], pairs },
   },
   recovery: {
-    what: "from exec to the first acknowledged record, after kill -9 under load with much data",
+    what: "restart time after kill -9 under load, with a large log",
     run: benchRecovery,
     sides: [],
     shapes: ["B1"],
     ...{ vs: "none", defaultShapes: ["B1"], pairs: 6 },
   },
   density: {
-    what: "100,000 partitions in one process; how many of them a cluster carries",
+    what: "100,000 partitions on one node, and the partition capacity of a cluster",
     run: benchDensity,
     sides: ["kafka"],
     shapes: ["S8", "D1"],
     ...{ vs: "none", defaultShapes: ["S8"], pairs },
   },
   failover: {
-    what: "the longest time without an acknowledgement when a node of three goes",
+    what: "the longest gap between acknowledgments when one of three nodes fails",
     run: benchFailover,
     sides: ["kafka", "nats", "etcd"],
     shapes: ["F1", "F2", "F3", "F4", "F5"],
     ...{ vs: "none", defaultShapes: ["F1", "F2"], pairs: 20, nodes: 3 },
   },
   copyset: {
-    what: "where the bytes of a hot partition go in each copyset strategy, and the leader's CPU",
+    what: "disk writes and leader CPU for a hot partition, by copyset strategy",
     run: benchCopyset,
     sides: [],
     shapes: ["B1"],
     ...{ vs: "none", defaultShapes: ["B1"], pairs: 5, nodes: 5 },
   },
   scale: {
-    what: "CPU per produced gigabyte of all nodes together, in clusters of 3, 5 and 10",
+    what: "total CPU per produced GB in clusters of 3, 5 and 10 nodes",
     run: benchScale,
     sides: [],
     shapes: ["B1", "S1", "S2"],
@@ -122,7 +122,7 @@ export const cases: Readonly<Record<string, Case>> = {
     ...{ vs: "none", defaultShapes: ["S1"], pairs: 3 },
   },
   idle: {
-    what: "CPU and disk writes of a node with 10,000 partitions and nothing to do",
+    what: "CPU and disk writes of an idle node with 10,000 partitions",
     run: benchIdle,
     sides: ["os"],
     shapes: ["B1"],

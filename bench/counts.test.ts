@@ -15,7 +15,7 @@ const table = `% time     seconds  usecs/call     calls    errors syscall
 `;
 
 describe("strace", () => {
-  test("strace: the table gives a count for each call, with and without errors, but no total", () => {
+  test("strace: parses rows with and without errors and ignores the total", () => {
     const calls = callsIn(table);
     expect(Object.fromEntries(calls)).toEqual({
       ...{ futex: 20, pwrite64: 10, fdatasync: 10, recvfrom: 8, sendto: 12 },
@@ -41,7 +41,7 @@ describe("counts", () => {
     calls: { write },
   });
 
-  test("counts: one percent of instructions either way and five of calls upwards are no change", () => {
+  test("counts: tolerates 1% more or fewer instructions and 5% more system calls", () => {
     const committed = counts(1000, 2);
     for (const found of [counts(1009, 2.05), counts(991, 1)]) {
       expect(deviations(committed, found)).toEqual([]);
@@ -53,7 +53,7 @@ describe("counts", () => {
     expect(deviations(committed, counts(1000, 2.11))).toHaveLength(1);
   });
 
-  test("counts: a figure that only one side has, or that was zero, is a change", () => {
+  test("counts: reports a missing, new or previously zero figure", () => {
     const found: Counts = { instructions: { scan: 1 }, calls: { write: 1 } };
     expect(deviations(counts(1, 0), found)).toHaveLength(3);
   });

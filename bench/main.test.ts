@@ -9,14 +9,14 @@ function bench(...args: readonly string[]) {
 
 describe("bench", () => {
   test.each([
-    [[], "no case is named"],
-    [["nothing"], "there is no case nothing"],
-    [["latency", "--vs", "floor"], "floor is nothing to hold latency against"],
-    [["--quick"], "no case is named"],
-    [["latency", "--shape", "S1"], "S1 is no shape of latency, which has S6"],
+    [[], "missing case name"],
+    [["nothing"], "unknown case nothing"],
+    [["latency", "--vs", "floor"], "latency does not support --vs floor"],
+    [["--quick"], "missing case name"],
+    [["latency", "--shape", "S1"], "latency does not support shape S1; use S6"],
     [["produce", "--shape", "S3"], "--vs none"],
-    [["startup", "--vs", "fdatasync"], "fdatasync is nothing to hold startup against"],
-  ])("bench: %p is refused with the usage, exit code 2 and an empty stdout", (args, words) => {
+    [["startup", "--vs", "fdatasync"], "startup does not support --vs fdatasync"],
+  ])("bench: %p prints the usage to stderr and exits with code 2", (args, words) => {
     const result = bench(...args);
     expect(result).toMatchObject({ code: 2, out: "" });
     expect(result.words).toContain(words);

@@ -1,5 +1,5 @@
-// `bun run bench CASE [options]`: one JSON line for each shape on stdout, progress on stderr. A full
-// run of our node is also kept in bench/results/<case>.jsonl; `page` turns what is kept into a page.
+// `bun run bench CASE [options]` prints one JSON line per shape on stdout and progress on stderr.
+// Full runs of Pyralog are appended to bench/results/<case>.jsonl, which `page` renders.
 
 import { type Case, cases } from "./cases.ts";
 import { exitOnSignals } from "../test/harness/child.ts";
@@ -17,18 +17,18 @@ function usage(): string {
   return ["bun run bench CASE [options]", ...rows, ...tools, "", optionsUsage, ""].join("\n");
 }
 
-/** Refuses what says nothing about this case. */
-function check(options: Options, known: Case): void {
+/** Rejects options that the case does not support. */
+function check(options: Options, benchmark: Case): void {
   const { caseName } = options;
   const sides = [...options.peers, ...options.limits];
-  const foreign = sides.find((name) => !known.sides.includes(name));
-  if (foreign !== undefined)
-    throw new UsageError(`${foreign} is nothing to hold ${caseName} against`);
-  if (options.nodes > 1 && known.nodes === undefined)
-    throw new UsageError(`${caseName} measures one node`);
-  const shape = options.shapes.find((name) => !known.shapes.includes(name));
+  const unsupported = sides.find((name) => !benchmark.sides.includes(name));
+  if (unsupported !== undefined)
+    throw new UsageError(`${caseName} does not support --vs ${unsupported}`);
+  if (options.nodes > 1 && benchmark.nodes === undefined)
+    throw new UsageError(`${caseName} supports only one node`);
+  const shape = options.shapes.find((name) => !benchmark.shapes.includes(name));
   if (shape === undefined) return;
-  throw new UsageError(`${shape} is no shape of ${caseName}, which has ${known.shapes.join(", ")}`);
+  throw new UsageError(`${caseName} does not support shape ${shape}; use ${benchmark.shapes.join(", ")}`);
 }
 
 async function main(args: readonly string[]): Promise<number> {
@@ -38,18 +38,18 @@ async function main(args: readonly string[]): Promise<number> {
     return 0;
   }
   try {
-    if (caseName === "" || caseName.startsWith("-")) throw new UsageError("no case is named");
+    if (caseName === "" || caseName.startsWith("-")) throw new UsageError("missing case name");
     if (caseName === "counts") return await benchCounts(rest.includes("--update"));
     if (caseName === "page") {
       console.error(writePage());
       return 0;
     }
-    const known = cases[caseName];
-    if (known === undefined) throw new UsageError(`there is no case ${caseName}`);
-    const options = parseOptions(caseName, rest, known);
-    check(options, known);
+    const benchmark = cases[caseName];
+    if (benchmark === undefined) throw new UsageError(`unknown case ${caseName}`);
+    const options = parseOptions(caseName, rest, benchmark);
+    check(options, benchmark);
     const command = ["bun run bench", ...args].join(" ");
-    for (const shape of options.shapes) await known.run({ ...options, shape }, command);
+    for (const shape of options.shapes) await benchmark.run({ ...options, shape }, command);
     return 0;
   } catch (error) {
     if (!(error instanceof UsageError)) throw error;

@@ -1,5 +1,5 @@
-// `npx -y bun@1.4.5 start [arguments]`: sets everything up, then runs a node in the foreground. The
-// arguments are the server's. Signals go on to it, and its exit code is ours.
+// `npx -y bun@1.4.5 start [arguments]` installs the toolchain and runs a node in the foreground. It
+// forwards arguments and signals to the node and exits with the node's exit code.
 
 import { readFileSync } from "node:fs";
 import { constants } from "node:os";
@@ -8,7 +8,7 @@ import { entry, setUp } from "./build/toolchain.ts";
 const forwarded = ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2"] as const;
 const launcherPollMs = 500;
 
-/** Parent of a process, from /proc; null where there is no such process or no /proc. */
+/** Returns the parent PID, or null if the process or /proc does not exist. */
 function parentOf(pid: number): number | null {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
@@ -28,9 +28,8 @@ function isLauncher(pid: number): boolean {
 }
 
 /**
- * npx stands behind a shell that does not pass signals on: ending npx would leave the node running
- * with nobody to stop it. So the chain of launchers above us is watched, and the node is stopped
- * when a link of it goes.
+ * npx runs this script through a shell that does not forward signals, so killing npx would orphan
+ * the node. This polls the chain of launcher processes and calls `stop` when one exits.
  */
 function watchLaunchers(stop: () => void): void {
   const chain = [process.pid];
@@ -54,7 +53,7 @@ async function start(): Promise<number> {
   const child = Bun.spawn([bun, "src/main.ts", ...process.argv.slice(2)], {
     stdio: ["inherit", "inherit", "inherit"],
   });
-  // A terminal gives its keys' signals to the whole foreground group, the child included.
+  // The terminal already sends keyboard signals to the whole foreground group, including the child.
   const fromKeyboard = process.stdin.isTTY ? ["SIGINT", "SIGQUIT"] : [];
   for (const signal of forwarded) {
     process.on(signal, () => {
@@ -64,7 +63,7 @@ async function start(): Promise<number> {
   watchLaunchers(() => child.kill("SIGTERM"));
   await child.exited;
   if (child.exitCode !== null) return child.exitCode;
-  // As a shell says it: 128 and the number of the signal.
+  // Follow the shell convention: 128 plus the signal number.
   const signal = Object.entries(constants.signals).find(([name]) => name === child.signalCode);
   return 128 + (signal?.[1] ?? 0);
 }

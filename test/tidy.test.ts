@@ -1,5 +1,5 @@
-// House laws, over the whole tree. Each message names the fix. The laws stand in tidy/, and
-// tidy/laws.test.ts breaks every one of them to see that it would be found.
+// Applies the rules in tidy/ to the whole repository. Each message says how to fix the violation.
+// tidy/rules.test.ts checks that every rule catches a bad sample.
 
 import { expect, test } from "bun:test";
 import { apis } from "../src/wire/apis.ts";
@@ -23,19 +23,19 @@ import { files, typescript } from "./tidy/tree.ts";
 const sources = typescript("src", "proto");
 const everything = typescript("src", "proto", "test", "bench", "release");
 
-test("tidy: the room table is in dependency order", () => {
+test("tidy: the module table is in dependency order", () => {
   const order = Object.keys(rooms);
   for (const [room, uses] of Object.entries(rooms)) {
     for (const used of uses) expect(order.indexOf(used)).toBeLessThan(order.indexOf(room));
   }
 });
 
-test("tidy: imports follow the rooms and pure rooms are pure", () => {
+test("tidy: imports follow the module table and pure modules are pure", () => {
   expect(sources.length).toBeGreaterThan(0);
   expect(sources.flatMap((path) => roomLaws(path, files.read(path)))).toEqual([]);
 });
 
-test("tidy: casts are proved, assertions are literal, no test is skipped, files say what they are for", () => {
+test("tidy: casts are justified, assert messages are literal, no test is skipped, files have headers", () => {
   expect(everything.flatMap((path) => codeLawsOf(path, files.read(path)))).toEqual([]);
 });
 
@@ -43,12 +43,12 @@ test("tidy: what is exported is used", () => {
   expect(unusedLaws(new Map(everything.map((path) => [path, files.read(path)])))).toEqual([]);
 });
 
-test("tidy: Zig files say what they are for", () => {
+test("tidy: Zig files start with a header comment", () => {
   const zig = files.list.filter((path) => path.startsWith("zig/") && path.endsWith(".zig"));
   expect(zig.filter((path) => !files.read(path).startsWith("//!"))).toEqual([]);
 });
 
-test("tidy: no unfinished work, no path of one machine, no talk of how the work is organised", () => {
+test("tidy: no unfinished work, machine-specific paths or tracker references", () => {
   const texts = files.list.filter((path) =>
     /\.(tsx?|zig|zon|md|json|toml|java|c|h|sh)$/.test(path),
   );
@@ -58,21 +58,21 @@ test("tidy: no unfinished work, no path of one machine, no talk of how the work 
   expect([...texts, ...scripts].flatMap((path) => wordLawsOf(path, files.read(path)))).toEqual([]);
 });
 
-test("tidy: file names are snake_case and say something", () => {
+test("tidy: file names are descriptive and in snake_case", () => {
   expect(files.list.flatMap((path) => nameLawsOf(path))).toEqual([]);
 });
 
-test("tidy: Markdown has one title and live links, an ADR its parts", () => {
+test("tidy: Markdown has one title and no dead links, and ADRs have all sections", () => {
   const documents = files.list.filter((path) => path.endsWith(".md"));
   expect(documents.flatMap((path) => documentLaws(path, files))).toEqual([]);
 });
 
-test("tidy: what holds a trap exists", () => {
+test("tidy: every test and planted bug that docs/traps.md cites exists", () => {
   const named = plantedBugs.map(({ name }) => name);
   expect(trapLaws(files, new Set(named))).toEqual([]);
 });
 
-test("tidy: every Kafka table has an API file, a place in the registry and a range", () => {
+test("tidy: every Kafka schema has a handler, a registry entry and an advertised range", () => {
   const tables = files.list.filter((path) => /^proto\/kafka\/[0-9]/.test(path));
   const without = tables.filter(
     (path) => !files.paths.has(path.replace("proto/kafka/", "src/core/broker/api/")),
@@ -88,13 +88,13 @@ test("tidy: every Kafka table has an API file, a place in the registry and a ran
   expect(numbers.sort((a, b) => a - b)).toEqual(advertised);
 });
 
-test("tidy: what documents say about the code is fresh (bun run docs)", () => {
+test("tidy: generated documentation is up to date (bun run docs)", () => {
   expect(tableIn(files.read("README.md"))).toBe(supportTable());
   expect(files.read(configurationPath)).toBe(configurationDocument());
   expect(files.read(problemsPath)).toBe(problemsDocument());
 });
 
-test("tidy: the pinned versions are the same wherever they stand", () => {
+test("tidy: the pinned Bun and Zig versions agree everywhere", () => {
   const { bun } = JSON.parse(files.read("package.json")).engines;
   const zig =
     /zigVersion = "([^"]+)"/.exec(files.read("release/build/toolchain.ts"))?.[1] ?? "none";
@@ -112,7 +112,7 @@ test("tidy: packages are pinned exactly", () => {
   expect(versions.filter((version) => !/^[0-9]+\.[0-9]+\.[0-9]+$/.test(version))).toEqual([]);
 });
 
-test("tidy: the lint stops what it has to stop", () => {
+test("tidy: the essential lint rules are errors", () => {
   const { rules } = JSON.parse(files.read(".oxlintrc.json"));
   for (const rule of ["no-explicit-any", "no-non-null-assertion", "no-floating-promises"]) {
     expect(rules[`typescript/${rule}`]).toBe("error");
@@ -124,7 +124,7 @@ test("tidy: no file is too large for git", () => {
   expect(files.list.filter((path) => files.bytes(path) > bytesMax)).toEqual([]);
 });
 
-test("tidy: long files are reported, never refused", () => {
+test("tidy: long files are reported as a hint", () => {
   const guidance = 600;
   const lines = everything
     .map((path) => ({ path, count: files.read(path).split("\n").length }))

@@ -1,10 +1,9 @@
-// How many partitions a cluster of three carries (shape D1). Each number is tried on a new cluster, half
-// as many again as the last: every partition takes a record, a steady load is spread over all of them
-// with half of it on a hundredth, and then a node dies that leads a third of them. What is too much is
-// what makes clients wait, memory or descriptors run out, or the death of a node last.
+// Finds how many partitions a three-node cluster supports (shape D1). Each step starts a new
+// cluster with 50% more partitions, writes to every partition, applies a steady load with half of
+// it on 1% of the partitions, and then kills a node. A step fails if latency, memory, file
+// descriptors or failover time exceed their limits.
 //
-// The partitions of one side that fails over too slowly at any number are counted without that limit as
-// well, so that it can still be compared.
+// A second result ignores the failover limit, so that systems with slow failover can be compared.
 
 import { readFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -25,14 +24,14 @@ const subject: Strategy = "per_record_coordinator";
 const topic = "carried";
 const clusterNodes = 3;
 const partitionsFirst = 1_000;
-const partitionsMost = 60_000;
+const partitionsMax = 60_000;
 const growth = 1.5;
 const secondsPerRun = 5;
 const quickSecondsPerRun = 2;
 const hotShare = 0.01;
 const sizeBytes = 1024;
 
-/** What a number of partitions must stay within, each by its figure. */
+/** A partition count is supported if every figure stays within its limit. */
 const limits = { p99_ms: 20, failover_ms: 1_000, rss_mb: 2_048, descriptors_share: 0.5 } as const;
 const figures = ["p99_ms", "failover_ms", "rss_mb", "descriptors_share"] as const;
 
@@ -41,18 +40,18 @@ type Point = Readonly<Record<(typeof figures)[number] | "partitions", number>>;
 /** One record to each of `partitions`; resolves when all are acknowledged. */
 async function writeEach(producer: Producer, partitions: readonly number[]): Promise<void> {
   const value = crypto.getRandomValues(new Uint8Array(sizeBytes));
-  const refused: Error[] = [];
+  const errors: Error[] = [];
   for (const partition of partitions) {
     producer.enqueue({ topic, partition, value }, (error) => {
-      if (error !== null) refused.push(error);
+      if (error !== null) errors.push(error);
     });
     await producer.room();
   }
   await producer.flush();
-  if (refused[0] !== undefined) throw refused[0];
+  if (errors[0] !== undefined) throw errors[0];
 }
 
-/** Milliseconds within which 99 of 100 records were acknowledged, at a rate that does not wait. */
+/** Returns the p99 acknowledgment latency in ms under open-loop load. */
 async function steadyP99(
   producer: Producer,
   partitions: number,
@@ -66,8 +65,8 @@ async function steadyP99(
   for (let sent = 0; sent < count; ) {
     for (const due = ((performance.now() - startMs) / 1000) * rate; sent < due; sent += 1) {
       const dueMs = startMs + (sent / rate) * 1000;
-      const among = sent % 2 === 0 ? hot : partitions;
-      producer.enqueue({ topic, partition: Math.floor(Math.random() * among), value }, (error) => {
+      const range = sent % 2 === 0 ? hot : partitions;
+      producer.enqueue({ topic, partition: Math.floor(Math.random() * range), value }, (error) => {
         millis.push(error === null ? performance.now() - dueMs : Number.POSITIVE_INFINITY);
       });
     }
@@ -78,24 +77,24 @@ async function steadyP99(
 }
 
 function descriptorsMax(pid: number): number {
-  const [, most] = /Max open files\s+(\d+)/.exec(readFileSync(`/proc/${pid}/limits`, "utf8")) ?? [];
-  return Number(most);
+  const [, max] = /Max open files\s+(\d+)/.exec(readFileSync(`/proc/${pid}/limits`, "utf8")) ?? [];
+  return Number(max);
 }
 
-/** Until each partition that the dead node led has taken a record again. */
+/** Kills a node and returns the ms until all partitions that it led accept records again. */
 async function failover(peer: Peer, producer: Producer): Promise<number> {
   const client = await KafkaClient.connect(peer.address);
   const { leaders = [] } = (await client.metadata([topic])).topics[0] ?? {};
   client.close();
   const victim = [3, 2].find((node) => node !== metadataLeader(peer)) ?? 3;
-  const led = [...leaders.keys()].filter((partition) => leaders[partition] === victim);
+  const affected = [...leaders.keys()].filter((partition) => leaders[partition] === victim);
   const startMs = performance.now();
   peer.members[victim - 1]?.kill("SIGKILL");
-  await writeEach(producer, led);
+  await writeEach(producer, affected);
   return performance.now() - startMs;
 }
 
-async function pointOf(
+async function measurePoint(
   peer: Peer,
   partitions: number,
   configs: Readonly<Record<string, string>>,
@@ -122,20 +121,20 @@ async function pointOf(
   }
 }
 
-/** Steps up until something else than the failover is too much. */
-async function carried(most: number, measure: (count: number) => Promise<Figures>) {
+/** Increases the partition count until a limit other than failover time is exceeded. */
+async function findCapacity(max: number, measure: (count: number) => Promise<Figures>) {
   let isWithin = true;
   let within = 0;
   let withoutFailover = 0;
   let last: Figures = {};
-  for (let count = partitionsFirst; count <= most; count = Math.round(count * growth)) {
+  for (let count = partitionsFirst; count <= max; count = Math.round(count * growth)) {
     last = await measure(count);
-    const shown = Object.entries(last).map(([name, value]) => `${name} ${rounded(value)}`);
-    console.error(`  ${shown.join("  ")}`);
-    const broken = figures.filter((name) => (last[name] ?? 0) > limits[name]);
-    isWithin &&= broken.length === 0;
+    const labels = Object.entries(last).map(([name, value]) => `${name} ${rounded(value)}`);
+    console.error(`  ${labels.join("  ")}`);
+    const exceeded = figures.filter((name) => (last[name] ?? 0) > limits[name]);
+    isWithin &&= exceeded.length === 0;
     if (isWithin) within = count;
-    if (broken.some((name) => name !== "failover_ms")) break;
+    if (exceeded.some((name) => name !== "failover_ms")) break;
     withoutFailover = count;
   }
   return { ...last, partitions: within, partitions_without_failover: withoutFailover };
@@ -145,18 +144,18 @@ export async function benchCarried(given: Options, command: string): Promise<voi
   const options = { ...given, nodes: clusterNodes, copies: clusterNodes };
   const { durability, settings, nodes, copies, peers } = options;
   const clusters = new FreshClusters();
-  const side = (name: Strategy | PeerName, ofPeer: PeerName, strategy: Strategy | null): Side => {
+  const side = (name: Strategy | PeerName, systemName: PeerName, strategy: Strategy | null): Side => {
     const own = strategy === null ? {} : { "pyralog.copyset.strategy": strategy };
-    const start = () => startPeer(ofPeer, { durability, settings, nodes, copies });
-    const one = async (count: number): Promise<Figures> => {
+    const start = () => startPeer(systemName, { durability, settings, nodes, copies });
+    const measureCount = async (count: number): Promise<Figures> => {
       const measure = (peer: Peer) =>
-        pointOf(peer, count, { ...peer.topicConfigs, ...own }, options);
+        measurePoint(peer, count, { ...peer.topicConfigs, ...own }, options);
       const cluster = clusters.side({ name, start, measure });
       await cluster.prepare(count);
       return cluster.measure(count);
     };
-    const most = options.partitions ?? partitionsMost;
-    return { name, prepare: () => Promise.resolve(), measure: () => carried(most, one) };
+    const max = options.partitions ?? partitionsMax;
+    return { name, prepare: () => Promise.resolve(), measure: () => findCapacity(max, measureCount) };
   };
   const own = [subject, ...strategies.filter((name) => name !== subject)];
   const sides = [

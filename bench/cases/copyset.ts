@@ -1,8 +1,7 @@
-// Where the bytes of one hot partition go in each copyset strategy, on the disks of a cluster: what its
-// leader writes, what all of them write, how even that is, and what the leader's CPU has to do with it.
-// What each process has made the system write is read from /proc, and what the disk wrote for all of
-// them from the disk, both against the batches that clients have sent. Zeros are told apart: a node writes
-// them into each new segment file once, and into none that it uses again.
+// Measures how each copyset strategy spreads one hot partition: the leader's disk writes and CPU,
+// the cluster's write amplification, and the imbalance between nodes. Per-node writes come from
+// /proc and the total from the block device, both relative to the bytes produced. Zero-filling is
+// reported separately, because it happens once per new segment file and never for recycled ones.
 
 import { consume, produce } from "../load/rdkafka.ts";
 import { KafkaClient } from "../kafka_client.ts";
@@ -24,7 +23,7 @@ const bytesPerRun = 300_000_000;
 const zeros = "pyralog_filled_bytes_total";
 const received = "pyralog_received_bytes_total";
 
-/** Of all nodes together, since their start. */
+/** Counters since startup: zero-filled bytes per node, and bytes received by all nodes. */
 interface Bytes {
   readonly zeros: readonly number[];
   readonly received: number;
@@ -43,8 +42,8 @@ async function bytesOf(members: readonly Member[]): Promise<Bytes> {
   };
 }
 
-/** What the disk under the folder has written once nothing waits for it. */
-async function settled(folder: string): Promise<number> {
+/** Flushes the page cache and returns the total bytes written to the device. */
+async function flushedBytes(folder: string): Promise<number> {
   await Bun.spawn(["sync"]).exited;
   return deviceWrittenBytes(folder);
 }
@@ -63,28 +62,28 @@ function strategySide(name: Strategy, { peer }: Server, shape: Shape): Side {
       const topic = topicOf(round);
       const leader = await leaderOf(peer, topic);
       const written = () => peer.members.map((member) => member.io().diskWrittenBytes);
-      const diskBefore = await settled(peer.folder);
-      const [before, toldBefore] = [written(), await bytesOf(peer.members)];
+      const diskBefore = await flushedBytes(peer.folder);
+      const [before, countersBefore] = [written(), await bytesOf(peer.members)];
       const [cpuBefore, leaderBefore] = [peer.cpuSeconds(), leader.cpuSeconds()];
       const { address } = peer;
       await produce({ ...loadOf(shape, true), address, topic });
       const [cpu, leaderCpu] = [peer.cpuSeconds() - cpuBefore, leader.cpuSeconds() - leaderBefore];
-      const told = await bytesOf(peer.members);
-      const bytes = told.received - toldBefore.received;
-      const filling = told.zeros.map((now, index) => now - (toldBefore.zeros[index] ?? 0));
+      const counters = await bytesOf(peer.members);
+      const bytes = counters.received - countersBefore.received;
+      const filling = counters.zeros.map((now, index) => now - (countersBefore.zeros[index] ?? 0));
       const filled = filling.reduce((sum, one) => sum + one, 0);
       const each = written().map(
         (now, index) => now - (before[index] ?? 0) - (filling[index] ?? 0),
       );
       const total = each.reduce((sum, one) => sum + one, 0);
-      const ofLeader = each[peer.members.indexOf(leader)] ?? 0;
-      const disk = (await settled(peer.folder)) - diskBefore;
+      const leaderBytes = each[peer.members.indexOf(leader)] ?? 0;
+      const disk = (await flushedBytes(peer.folder)) - diskBefore;
       const rest = each.filter((_, index) => peer.members[index] !== leader);
-      const mean = (total - ofLeader) / rest.length;
+      const mean = (total - leaderBytes) / rest.length;
       const readFrom = leader.cpuSeconds();
       await consume({ address, topic, partition: 0, count: shape.count });
       return {
-        leader_written_share: ofLeader / bytes,
+        leader_written_share: leaderBytes / bytes,
         amplification: (disk - filled) / bytes,
         zeros: filled / bytes,
         unevenness: Math.max(...rest.map((one) => Math.abs(one / mean - 1))),

@@ -1,7 +1,6 @@
-// Very many partitions in one process (shape S8), each written and read: what a partition costs in
-// resident bytes and descriptors, what a produce costs beside one with a single partition, and how long
-// a restart takes. Topics are added one after the other, so that the cost of a partition is a slope over
-// ten points and no difference of two.
+// Writes and reads 100,000 partitions on one node (shape S8). Measures memory and file descriptors
+// per partition, produce latency compared with a single partition, and restart time. Ten topics are
+// added in turn, so the per-partition cost is a slope over ten points.
 
 import { removeScratchDir } from "../../test/harness/child.ts";
 import { startUntilAcknowledged } from "../harness/first_ack.ts";
@@ -21,7 +20,7 @@ const topicPrefix = "density-";
 const topics = 10;
 const partitionsDefault = 100_000;
 const sizeDefaultBytes = 100;
-/** Between the last answer and a sample of memory. */
+/** The pause before sampling memory. */
 const restMs = 2_000;
 const secondsPerRun = 10;
 const quickSecondsPerRun = 2;
@@ -86,7 +85,7 @@ function latencySide(
   };
 }
 
-/** Restart to the first acknowledged record: after a clean stop, and after kill -9. */
+/** Measures the time to the first acknowledged record after a clean stop and after kill -9. */
 async function restarts(prepared: Prepared, stop: () => Promise<unknown>) {
   await stop();
   const clean = await startUntilAcknowledged(prepared, `${topicPrefix}0`);
@@ -105,7 +104,7 @@ async function restarts(prepared: Prepared, stop: () => Promise<unknown>) {
 export async function benchDensity(options: Options, command: string): Promise<void> {
   if (options.shape === "D1") return benchCarried(options, command);
   if (options.peers.length > 0)
-    throw new UsageError("S8 knows our own node only; --shape D1 compares");
+    throw new UsageError("S8 supports only Pyralog; use --shape D1 to compare systems");
   const { durability, settings, sizeBytes = sizeDefaultBytes } = options;
   const perTopic = Math.ceil((options.partitions ?? partitionsDefault) / topics);
   const prepared = preparePeer(options.subject, { durability, settings }, true);

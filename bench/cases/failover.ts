@@ -1,14 +1,14 @@
-// What clients notice when a node of three goes: each round starts a new cluster, writes at a steady
-// rate and strikes the node that leads what is written.
+// Measures unavailability when one of three nodes fails. Each round starts a new cluster, produces at
+// a steady rate, and injects a fault into the partition leader.
 //
-//   F1  kill -9 of the partition's leader, which does not lead the metadata
-//   F2  kill -9 of the node that leads both
-//   F3  SIGSTOP of the partition's leader: it falls silent, and its connections stay open
-//   F4  SIGSTOP of the node that leads both
-//   F5  nothing happens, and nobody may be taken for gone (false_alarms.ts)
+//   F1  kill -9 of a leader that is not the controller
+//   F2  kill -9 of a leader that is also the controller
+//   F3  like F1 with SIGSTOP, so the node's connections stay open
+//   F4  like F2 with SIGSTOP
+//   F5  no fault; counts false failure detections (false_alarms.ts)
 //
-// F1 and F2 are what an unmodified client sees. After SIGSTOP that would be the client's own time limit,
-// so F3 and F4 are measured at the servers: until a write over a new connection is acknowledged.
+// F1 and F2 use an unmodified client. After SIGSTOP that would only measure the client's timeout, so
+// F3 and F4 measure the time until a write on a new connection is acknowledged.
 
 import { tmpdir } from "node:os";
 import { FreshClusters } from "../harness/fresh_clusters.ts";
@@ -26,7 +26,7 @@ import { falseAlarms } from "./false_alarms.ts";
 
 const topic = "failover";
 const recoveredMsMax = 60_000;
-/** Between two tries of a new connection: the resolution of F3 and F4. */
+/** The retry interval, which is the resolution of F3 and F4. */
 const pauseMs = 5;
 
 interface Target {
@@ -40,16 +40,16 @@ function memberOf(peer: Peer, node: number): Member {
   return member;
 }
 
-/** A partition whose leader leads the metadata, or does not. */
-async function kafkaTarget(peer: Peer, leadsBoth: boolean): Promise<Target> {
+/** Picks a partition whose leader is, or is not, the controller. */
+async function kafkaTarget(peer: Peer, isController: boolean): Promise<Target> {
   const client = await KafkaClient.connect(peer.address);
   try {
     await client.createTopic(topic, peer.members.length, peer.topicConfigs, peer.copies);
     const { leaders = [] } = (await client.metadata([topic])).topics[0] ?? {};
     const controller = metadataLeader(peer);
-    const partition = leaders.findIndex((leader) => (leader === controller) === leadsBoth);
+    const partition = leaders.findIndex((leader) => (leader === controller) === isController);
     if (partition < 0)
-      throw new Error(`no partition fits: ${leaders.join()} lead, ${controller} the metadata`);
+      throw new Error(`no suitable partition: leaders are ${leaders.join()}, controller is ${controller}`);
     return { partition, victim: memberOf(peer, leaders[partition] ?? 0) };
   } finally {
     client.close();
@@ -63,18 +63,18 @@ async function etcdTarget(peer: Peer): Promise<Member> {
     const [, own] = /"member_id":"(\d+)"/.exec(answer) ?? [];
     if (answer.includes(`"leader":"${own}"`)) return member;
   }
-  throw new Error("no member of etcd leads");
+  throw new Error("etcd has no leader");
 }
 
-/** A write over a new connection to each of the others, again and again, until one is acknowledged. */
+/** Retries a write on each surviving node and returns the ms until one is acknowledged. */
 async function firstWrite(peer: Peer, { partition, victim }: Target): Promise<number> {
   const startMs = performance.now();
   const batch = singleRecordBatch(new Uint8Array(100), Date.now());
-  let isOver = false;
+  let isDone = false;
   const tries = peer.members
     .filter((member) => member !== victim)
     .map(async ({ address }) => {
-      while (!isOver && performance.now() < startMs + recoveredMsMax) {
+      while (!isDone && performance.now() < startMs + recoveredMsMax) {
         const client = await KafkaClient.connect(address);
         const { errorCode } = await client.produce(topic, partition, batch);
         client.close();
@@ -84,11 +84,11 @@ async function firstWrite(peer: Peer, { partition, victim }: Target): Promise<nu
       throw new Error("no write was acknowledged");
     });
   const millis = await Promise.any(tries);
-  isOver = true;
+  isDone = true;
   return millis;
 }
 
-async function strike(name: PeerName, peer: Peer, options: Options): Promise<number> {
+async function measureGap(name: PeerName, peer: Peer, options: Options): Promise<number> {
   const kill = (victim: Member) => () => victim.kill("SIGKILL");
   const survivor = (victim: Member) =>
     peer.members.find((member) => member !== victim)?.address ?? "";
@@ -116,20 +116,20 @@ async function strike(name: PeerName, peer: Peer, options: Options): Promise<num
 export async function benchFailover(options: Options, command: string): Promise<void> {
   const { subject, shape, peers, durability, settings, nodes, copies } = options;
   const clusters = new FreshClusters();
-  const looksForAlarms = shape === "F5";
+  const isFalseAlarmTest = shape === "F5";
   const side = (name: PeerName): Side => {
     const start = () => startPeer(name, { durability, settings, nodes, copies });
-    if (looksForAlarms) return clusters.side({ name, start, ...falseAlarms(options) });
-    const measure = async (peer: Peer) => ({ gap_ms: await strike(name, peer, options) });
+    if (isFalseAlarmTest) return clusters.side({ name, start, ...falseAlarms(options) });
+    const measure = async (peer: Peer) => ({ gap_ms: await measureGap(name, peer, options) });
     return clusters.side({ name, start, measure });
   };
-  const names = looksForAlarms ? [subject] : [subject, ...peers];
-  const rounds = looksForAlarms ? { ...options, pairs: 1 } : options;
+  const names = isFalseAlarmTest ? [subject] : [subject, ...peers];
+  const rounds = isFalseAlarmTest ? { ...options, pairs: 1 } : options;
   const runs = await runRounds(names.map(side), rounds);
   const gaps = (runs.get(subject) ?? []).map(({ figures }) => figures["gap_ms"] ?? Number.NaN);
-  const almostAll = rounded(almostAllOf(gaps));
-  if (!looksForAlarms)
-    console.error(`${shape}: median ${rounded(median(gaps))} ms, 19 of 20 within ${almostAll} ms`);
+  const gapP95 = rounded(almostAllOf(gaps));
+  if (!isFalseAlarmTest)
+    console.error(`${shape}: median ${rounded(median(gaps))} ms, p95 ${gapP95} ms`);
   publish({
     options,
     folder: tmpdir(),
@@ -137,7 +137,7 @@ export async function benchFailover(options: Options, command: string): Promise<
     ours: clusters.report(subject, runs),
     others: names.slice(1).map((name) => clusters.report(name, runs)),
     compared: { gap_ms: "cost" },
-    extra: looksForAlarms ? {} : { gap_ms_19_of_20: almostAll },
+    extra: isFalseAlarmTest ? {} : { gap_ms_p95: gapP95 },
     command,
   });
 }

@@ -1,6 +1,5 @@
-// F5 of failover: a healthy cluster while programs that do nothing but compute want all cores, and a
-// client writes. Nobody has to be fenced and no leader of the metadata replaced: each would be a pause
-// for nothing.
+// Failover shape F5: produces to a healthy cluster while busy loops saturate every core. Any fenced
+// node or controller election is a false positive of the failure detector.
 
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
@@ -14,15 +13,15 @@ import { steadyRate } from "../load/steady.ts";
 import type { Figures } from "../harness/rounds.ts";
 
 const topic = "load";
-/** The cluster comes to rest before it is watched. */
+/** Lets the cluster stabilize before measuring. */
 const restMs = 3_000;
 
-function counted(peer: Peer, event: string): number {
+function countEvents(peer: Peer, event: string): number {
   return peer.log().split(`"event":"${event}"`).length - 1;
 }
 
-/** So many programs per core that each core always has one to run. */
-function busyCores(folder: string): readonly Child[] {
+/** Starts one busy loop per core. */
+function saturateCores(folder: string): readonly Child[] {
   const command = ["sh", "-c", "while :; do :; done"];
   return Array.from({ length: availableParallelism() }, (_, index) => {
     return new Child({ command, logPath: join(folder, `busy-${index}.log`) });
@@ -40,13 +39,13 @@ export function falseAlarms(options: Options): Pick<Fresh, "settle" | "measure">
     },
     async measure(peer): Promise<Figures> {
       const folder = scratchDir("busy");
-      const events = () => [counted(peer, "raft-leader"), counted(peer, "node-fenced")] as const;
+      const events = () => [countEvents(peer, "raft-leader"), countEvents(peer, "node-fenced")] as const;
       const [electionsBefore, fencedBefore] = events();
       const count = steadyRate * 60 * (minutes + 1);
       const shape = { sizeBytes: 100, count, lingerMs: 0, batchRecords: 10_000 };
       const load = { ...shape, address: peer.address, topic, rate: steadyRate };
       const producer = backgroundProducer(load);
-      const busy = busyCores(folder);
+      const busy = saturateCores(folder);
       try {
         await Bun.sleep(minutes * 60_000);
         const [elections, fenced] = events();

@@ -1,9 +1,8 @@
-// How fast one native consumer reads what is there, and what that costs the server; and what a consumer
-// that keeps up with a producer makes the node read from its files.
+// Measures the throughput of one native consumer, its server CPU cost, and the tail cache hit rate.
 //
-// B1: one partition in batches of about a megabyte, so that the consumer and not the request rate is
-// measured. S5: a backlog of 2 GiB whose partitions lie scattered in the shared log, read by the one
-// member of a group after the page cache was dropped (as root).
+// B1 reads one partition in batches of about 1 MB, so the request rate is not the bottleneck. S5
+// has one group member read a 2 GiB backlog of interleaved partitions, after dropping the page
+// cache (if run as root).
 
 import { writeFileSync } from "node:fs";
 import { removeScratchDir, scratchDir, waitUntil } from "../../test/harness/child.ts";
@@ -36,7 +35,7 @@ async function fill({ name, peer }: Server, shape: Shape): Promise<void> {
   await produceTogether({ ...loadOf(shape, false), address, topic }, 1);
 }
 
-/** Seconds in which one member of a fresh group reads it all. */
+/** Returns the seconds that the only member of a new group takes to read the topic. */
 async function groupSeconds(address: string, shape: Shape, group: string): Promise<number> {
   const folder = scratchDir("group");
   const member = new Member(address, topic, group, folder, shape.count);
@@ -45,7 +44,7 @@ async function groupSeconds(address: string, shape: Shape, group: string): Promi
       member.running ? undefined : true,
     );
     const { records, seconds } = member.consumed();
-    if (records < shape.count) throw new Error("the member of the group ended early");
+    if (records < shape.count) throw new Error("the consumer exited early");
     return seconds;
   } finally {
     await member.stop();
@@ -92,8 +91,8 @@ const hits = "pyralog_tail_cache_hits_total";
 const misses = "pyralog_tail_cache_misses_total";
 
 /**
- * A consumer that waits at the end while a producer writes at a steady rate, on a node of its own: the
- * share of reads that its tail cache answers, and what it reads from files and disk meanwhile.
+ * Runs a tailing consumer and a steady producer on a separate node. Returns the tail cache hit rate
+ * and the bytes read from files and from disk.
  */
 async function nearTail(options: Options, { sizeBytes }: Shape): Promise<Figures> {
   const { port, setting } = metricsPort();

@@ -1,5 +1,5 @@
-// Produce over HTTP: H1 and H2 are requests of one record each, 128 in flight, over HTTP/1.1 and
-// HTTP/2; H3 is one upload of lines, each of which is answered while it goes on. Native clients.
+// Measures HTTP produce with native clients. H1 and H2 send one record per request with 128 in
+// flight, over HTTP/1.1 and HTTP/2. H3 streams one NDJSON upload that is acknowledged line by line.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -21,7 +21,7 @@ import { UsageError } from "../harness/usage_error.ts";
 const inFlight = 128;
 const topic = "http";
 const readyDeadlineMs = 30_000;
-/** Bytes of a line beside its value. */
+/** The size of an NDJSON line without its value. */
 const lineExtra = '{"value":""}\n'.length;
 
 interface Load {
@@ -30,32 +30,32 @@ interface Load {
   readonly count: number;
 }
 
-/** Requests of a record each; figures are per request. */
-async function singles(address: string, http1: boolean, load: Load): Promise<number> {
-  const how = http1
+/** Sends one record per request and returns requests per second. */
+async function postRecords(address: string, http1: boolean, load: Load): Promise<number> {
+  const concurrency = http1
     ? ["--h1", "-c", `${inFlight}`, "-m", "1"]
     : ["-c", "4", "-m", `${inFlight / 4}`];
   const body = ["-d", join(load.folder, "record"), "-H", "content-type: application/json"];
   const url = `http://${address}/v1/topics/${topic}/records`;
   const program = needTool("h2load", "nghttp2-client");
-  const text = await output([program, ...how, "-n", `${load.count}`, ...body, url]);
+  const text = await output([program, ...concurrency, "-n", `${load.count}`, ...body, url]);
   const rate = Number(/, ([0-9.]+) req\/s/.exec(text)?.[1]);
   if (!text.includes(`${load.count} 2xx`) || !(rate > 0)) throw new Error(`h2load: ${text}`);
   return rate;
 }
 
-async function lines(address: string, path: string, load: Load): Promise<number> {
+async function uploadLines(address: string, path: string, load: Load): Promise<number> {
   const media = "application/x-ndjson";
   const headers = ["-H", `content-type: ${media}`, "-H", `accept: ${media}`, "-H", "expect:"];
   const url = `http://${address}/v1/topics/${topic}/${path}`;
-  const answers = join(load.folder, "answers");
-  const upload = ["-sS", "-N", "-X", "POST", "-T", join(load.folder, "lines"), "-o", answers];
+  const responses = join(load.folder, "responses");
+  const upload = ["-sS", "-N", "-X", "POST", "-T", join(load.folder, "lines"), "-o", responses];
   const start = performance.now();
   await output([needTool("curl", "curl"), ...headers, ...upload, url]);
   const seconds = (performance.now() - start) / 1000;
-  const told = await Bun.file(answers).text();
+  const body = await Bun.file(responses).text();
   const last = `{"done":true,"lines":${load.count},"failed":0}\n`;
-  if (!told.endsWith(last)) throw new Error(`the last line is ${told.slice(-200)}`);
+  if (!body.endsWith(last)) throw new Error(`the last line is ${body.slice(-200)}`);
   return load.count / seconds;
 }
 
@@ -70,8 +70,8 @@ function sideOf({ name, peer }: Server, address: string, shape: string, load: Lo
       const path = name === "bare" ? "lines" : "records";
       const rate =
         shape === "H3"
-          ? await lines(address, path, load)
-          : await singles(address, shape === "H1", load);
+          ? await uploadLines(address, path, load)
+          : await postRecords(address, shape === "H1", load);
       return {
         records_per_s: rate,
         cpu_us_per_record: ((peer.cpuSeconds() - start) * 1e6) / load.count,
@@ -82,7 +82,7 @@ function sideOf({ name, peer }: Server, address: string, shape: string, load: Lo
 }
 
 export async function benchHttp(options: Options, command: string): Promise<void> {
-  if (options.subject !== "pyralog") throw new UsageError("only our node has these routes");
+  if (options.subject !== "pyralog") throw new UsageError("the http case supports only Pyralog");
   const port = freePort();
   const { shape, sizeBytes = 100, quick } = options;
   const full = options.count ?? (shape === "H3" ? 1_000_000 : 200_000);
@@ -95,7 +95,7 @@ export async function benchHttp(options: Options, command: string): Promise<void
   try {
     await withServers({ ...options, settings }, async (ours, others) => {
       const address = `127.0.0.1:${port}`;
-      await waitUntil("the node answers over HTTP", undefined, readyDeadlineMs, async () => {
+      await waitUntil("the HTTP listener is ready", undefined, readyDeadlineMs, async () => {
         const response = await fetch(`http://${address}/readyz`).catch(() => null);
         return response?.ok === true ? true : undefined;
       });

@@ -1,5 +1,4 @@
-// A node with many partitions, each written once, and nothing to do: the CPU that it takes and the
-// bytes that it sends to the disk.
+// Measures the CPU use and disk writes of an idle node with many partitions, each written once.
 
 import { KafkaClient, singleRecordBatch } from "../kafka_client.ts";
 import type { Options } from "../harness/options.ts";
@@ -10,8 +9,8 @@ import { type Server, withServers } from "../harness/servers.ts";
 const topic = "idle";
 const partitionsDefault = 10_000;
 /**
- * Long enough for everything that a load leaves to be done: flushes, filling ahead, collections, and
- * a last checkpoint, which comes within a minute.
+ * Long enough for flushes, preallocation, garbage collection and the last checkpoint, which is
+ * written within a minute.
  */
 const restMs = 70_000;
 const windowMs = 60_000;

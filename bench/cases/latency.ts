@@ -20,7 +20,7 @@ const secondsPerRun = 5;
 const warmupSeconds = 1;
 
 interface Schedule {
-  /** Requests of a run, those of the warm-up included. */
+  /** Requests per run, including the warm-up. */
   readonly count: number;
   readonly warmupCount: number;
 }
@@ -34,7 +34,7 @@ function scheduleOf(options: Options): Schedule {
   };
 }
 
-function sideOf({ name, peer }: Server, options: Options, kept: Latency[]): Side {
+function sideOf({ name, peer }: Server, options: Options, samples: Latency[]): Side {
   const { count, warmupCount } = scheduleOf(options);
   const { sizeBytes = sizeDefaultBytes, rate: requestsPerSecond } = options;
   const nats = name === "nats";
@@ -50,7 +50,7 @@ function sideOf({ name, peer }: Server, options: Options, kept: Latency[]): Side
       const start = peer.cpuSeconds();
       const load = { address, topic, sizeBytes, requestsPerSecond, count, warmupCount, nats };
       const result = await measureLatency(load);
-      if (round >= 0) kept.push(result);
+      if (round >= 0) samples.push(result);
       return {
         ...latencyFigures(result),
         send_late_p99_us: result.send_late_p99_us,
@@ -70,20 +70,20 @@ export async function benchLatency(options: Options, command: string): Promise<v
   const { count, warmupCount } = scheduleOf(options);
   await withServers(options, async (ours, others) => {
     const servers = [ours, ...others];
-    const kept = new Map<string, Latency[]>();
-    const keptOf = (name: string) => {
+    const samples = new Map<string, Latency[]>();
+    const samplesOf = (name: string) => {
       const list: Latency[] = [];
-      kept.set(name, list);
+      samples.set(name, list);
       return list;
     };
-    const sides = servers.map((server) => sideOf(server, options, keptOf(server.name)));
+    const sides = servers.map((server) => sideOf(server, options, samplesOf(server.name)));
     for (const limit of options.limits) {
-      sides.push(fdatasyncSide(options.rate, count, warmupCount, keptOf(limit)));
+      sides.push(fdatasyncSide(options.rate, count, warmupCount, samplesOf(limit)));
     }
     for (const side of sides) {
       console.error(`warming ${side.name} up ...`);
       await side.prepare(-1);
-      // Engines compile what is called often: after some ten thousand requests.
+      // Warm up the JIT, which takes tens of thousands of requests.
       for (let run = 0; run < (options.quick ? 1 : 3); run += 1) {
         await side.measure(-1);
       }
@@ -102,7 +102,7 @@ export async function benchLatency(options: Options, command: string): Promise<v
       ours: sideReport(ours, runs),
       others: [...others.map((other) => sideReport(other, runs)), ...limitReports(options, runs)],
       compared: { p50_us: "cost", p99_us: "cost" },
-      extra: { merged: Object.fromEntries([...kept].map(([name, all]) => [name, merged(all)])) },
+      extra: { merged: Object.fromEntries([...samples].map(([name, all]) => [name, merged(all)])) },
       command,
     });
   });

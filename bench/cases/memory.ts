@@ -1,5 +1,5 @@
-// Resident bytes of a fresh server that has acknowledged one record and waits, and their peak while it
-// takes the shape's load. A fresh process in each round: memory that a load left behind is not idle.
+// Measures a server's RSS when idle after one record, and its peak RSS under load. Each round
+// starts a new process, so memory left over from a load does not count as idle.
 
 import { removeScratchDir } from "../../test/harness/child.ts";
 import { startUntilAcknowledged } from "../harness/first_ack.ts";
@@ -15,12 +15,12 @@ import { type Shape, shapeFields, shapeOf } from "../harness/workloads.ts";
 import { loadOf } from "./produce.ts";
 
 const topic = "memory";
-/** Long enough for what the start left behind to be given back. */
+/** Lets the process release the memory used during startup. */
 const restMs = 5_000;
 const sampleMs = 50;
 const stopDeadlineMs = 20_000;
 
-/** The highest of samples taken until `work` has ended. */
+/** Samples RSS until `work` completes and returns the maximum. */
 async function peakBytes(pid: number, work: Promise<unknown>): Promise<number> {
   let peak = treeRssBytes(pid);
   let working = true;

@@ -1,4 +1,4 @@
-// How many records per second native producers get acknowledged, and what they cost the server.
+// Measures acknowledged records per second from native producers, and the server's CPU per GB.
 
 import { removeScratchDir, scratchDir, waitUntil } from "../../test/harness/child.ts";
 import { fioSide, floorSide, limitReports } from "../harness/limits.ts";
@@ -14,7 +14,7 @@ import { UsageError } from "../harness/usage_error.ts";
 
 const consumersDeadlineMs = 60_000;
 
-/** The members of the shape's group: they join before the load starts and stop when they have it all. */
+/** A consumer group that joins before the load starts and stops after reading all of it. */
 class Group {
   readonly #members: readonly Member[];
   readonly #folder: string;
@@ -78,7 +78,7 @@ export function produceSide({ name, peer }: Server, shape: Shape, idempotent = f
   };
 }
 
-/** Its own tool publishes to one stream, without waiting for each answer. */
+/** Publishes asynchronously to one stream with the NATS CLI. */
 function natsSide({ name, peer }: Server, { sizeBytes, count }: Shape): Side {
   const topic = "produce";
   return {
@@ -99,11 +99,11 @@ function natsSide({ name, peer }: Server, { sizeBytes, count }: Shape): Side {
   };
 }
 
-/** The first run of an engine that compiles costs two to three times the CPU of one after so many. */
+/** Until the JIT has seen about this many records, a run costs two to three times the CPU. */
 const warmRecords = 3_000_000;
 const warmRunsMax = 4;
 
-/** Runs that are not counted. */
+/** Performs unmeasured runs. */
 async function warmUp(sides: readonly Side[], count: number, quick: boolean): Promise<void> {
   const runs = quick ? 1 : Math.min(warmRunsMax, Math.ceil(warmRecords / count));
   for (const side of sides) {
@@ -147,7 +147,7 @@ export async function benchProduce(options: Options, command: string): Promise<v
   });
 }
 
-/** The price of the sync: our node at fsync beside itself at os. */
+/** Measures the cost of syncing by comparing durability `fsync` with `os`. */
 export function benchDurability(options: Options, command: string): Promise<void> {
   return benchProduce({ ...options, peers: ["os"], durability: "fsync" }, command);
 }

@@ -1,6 +1,5 @@
-// How long a node with much data is gone after kill -9 under load: from exec to the first acknowledged
-// record. In every second run the page cache is dropped before the restart, as after a reboot; that
-// takes root, and the line says how many runs were cold.
+// Measures the time from exec to the first acknowledged record after kill -9 under load, with a
+// large log. If run as root, every second run drops the page cache first to simulate a reboot.
 
 import { writeFileSync } from "node:fs";
 import type { Child } from "../../test/harness/child.ts";
@@ -19,14 +18,14 @@ import { UsageError } from "../harness/usage_error.ts";
 
 const topic = "recovery";
 const gib = 2 ** 30;
-/** Of one run of the load program, which has a time limit. */
+/** Bytes per run of the load generator, which has a timeout. */
 const fillBytes = gib / 2;
 const defaultSizeBytes = 1024;
-/** Records that a node takes under load before it is killed, at this rate. */
+/** The node is killed after this many records, produced at this rate per second. */
 const loadRecords = 20_000;
 const loadRate = 20_000;
 const ackedDeadlineMs = 60_000;
-/** Free space beyond the data itself: segments are filled ahead, and every run adds a little. */
+/** Extra free space for preallocated segments and the records that each run adds. */
 const spareBytes = 3 * gib;
 
 async function endOf(address: string): Promise<number> {
@@ -45,7 +44,7 @@ function dropPageCache(): boolean {
   return true;
 }
 
-class Recovering implements Side {
+class RecoverySide implements Side {
   readonly name = "pyralog";
   readonly #prepared: Prepared;
   readonly #sizeBytes: number;
@@ -61,16 +60,16 @@ class Recovering implements Side {
     return this.#prepared.address ?? "";
   }
 
-  /** The kill hits a node that has just acknowledged and has requests on the way. */
+  /** Kills the node while requests are in flight. */
   async prepare(): Promise<void> {
     const load = backgroundProducer({
       ...{ address: this.#address, topic, sizeBytes: this.#sizeBytes, count: 2 ** 31 - 1 },
       ...{ lingerMs: 5, batchRecords: 10_000, rate: loadRate },
     });
     try {
-      const enough = (await endOf(this.#address)) + loadRecords;
+      const targetOffset = (await endOf(this.#address)) + loadRecords;
       await waitUntil("the load is acknowledged", this.#node, ackedDeadlineMs, async () =>
-        (await endOf(this.#address)) >= enough ? true : undefined,
+        (await endOf(this.#address)) >= targetOffset ? true : undefined,
       );
       this.#node.kill("SIGKILL");
       await this.#node.exited;
@@ -101,9 +100,9 @@ function medianOf(runs: readonly Run[], cold: number): number | null {
 export async function benchRecovery(options: Options, command: string): Promise<void> {
   const { durability, settings, sizeBytes = defaultSizeBytes } = options;
   const prepared = preparePeer(options.subject, { durability, settings }, true);
-  const wanted = options.gib * gib + spareBytes;
-  if (freeBytes(prepared.folder) < wanted) {
-    throw new UsageError(`recovery needs ${wanted / gib} GiB free in ${prepared.folder}`);
+  const requiredBytes = options.gib * gib + spareBytes;
+  if (freeBytes(prepared.folder) < requiredBytes) {
+    throw new UsageError(`recovery needs ${requiredBytes / gib} GiB free in ${prepared.folder}`);
   }
   const { child, address } = await startUntilAcknowledged(prepared);
   const client = await KafkaClient.connect(address);
@@ -115,7 +114,7 @@ export async function benchRecovery(options: Options, command: string): Promise<
     const count = Math.ceil(Math.min(fillBytes, bytes - written) / sizeBytes);
     await produce({ address, topic, sizeBytes, count, lingerMs: 5, batchRecords: 10_000 });
   }
-  const side = new Recovering(prepared, child, sizeBytes);
+  const side = new RecoverySide(prepared, child, sizeBytes);
   try {
     const runs = await runRounds([side], options);
     const ours = runs.get("pyralog") ?? [];

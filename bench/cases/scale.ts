@@ -1,8 +1,8 @@
-// What a produced gigabyte costs all nodes together, in a small cluster and in larger ones: nodes that
-// are added should add nothing to it. Rates say little here, because all nodes share the cores.
+// Measures total CPU per produced GB as the cluster grows. Ideally it stays constant. Throughput
+// means little here, because all nodes share the same cores.
 //
-// The topic is the same everywhere, and so are its batches: more partitions would make them smaller.
-// Each cluster takes the same load once before, so that what is counted is not the compiler's work.
+// Every cluster has the same partition count, because more partitions would shrink the batches.
+// Each cluster runs the load once beforehand to warm up the JIT.
 
 import { tmpdir } from "node:os";
 import { FreshClusters } from "../harness/fresh_clusters.ts";
@@ -16,9 +16,9 @@ import { shapeFields, shapeOf } from "../harness/workloads.ts";
 import { loadOf } from "./produce.ts";
 
 const topic = "scale";
-/** As many leaders on each node in clusters of 3, 5 and 10. */
+/** Divides evenly among 3, 5 and 10 nodes. */
 const partitions = 30;
-/** Time for the nodes of a new cluster to come to rest. */
+/** Lets a new cluster stabilize. */
 const restMs = 2_000;
 
 export async function benchScale(options: Options, command: string): Promise<void> {

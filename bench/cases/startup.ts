@@ -1,5 +1,5 @@
-// From exec to the first acknowledged Produce, on an empty directory and on the one it leaves behind.
-// One process measures: it starts the server, tries to connect, makes a topic, sends one record.
+// Measures the time from exec to the first acknowledged Produce, on an empty data directory and
+// then on an existing one.
 
 import { removeScratchDir } from "../../test/harness/child.ts";
 import { startUntilAcknowledged } from "../harness/first_ack.ts";
@@ -21,14 +21,14 @@ async function startOnce(prepared: Prepared): Promise<{ millis: number; rssBytes
   }
 }
 
-function sideOf(name: PeerName, options: Options, described: Map<string, Prepared>): Side {
+function sideOf(name: PeerName, options: Options, systems: Map<string, Prepared>): Side {
   let prepared: Prepared | undefined;
   return {
     name,
     prepare() {
       const { durability, settings } = options;
       prepared = preparePeer(name, { durability, settings }, true);
-      described.set(name, prepared);
+      systems.set(name, prepared);
       return Promise.resolve();
     },
     async measure(): Promise<Figures> {
@@ -42,9 +42,9 @@ function sideOf(name: PeerName, options: Options, described: Map<string, Prepare
 }
 
 export async function benchStartup(options: Options, command: string): Promise<void> {
-  const described = new Map<string, Prepared>();
+  const systems = new Map<string, Prepared>();
   const names = [options.subject, ...options.peers];
-  const sides = names.map((name) => sideOf(name, options, described));
+  const sides = names.map((name) => sideOf(name, options, systems));
   for (const side of sides) {
     console.error(`warming ${side.name} up ...`);
     await side.prepare(-1);
@@ -52,7 +52,7 @@ export async function benchStartup(options: Options, command: string): Promise<v
   }
   const runs = await runRounds(sides, options);
   const [ours, ...others] = names.map((name) => {
-    const peer = described.get(name);
+    const peer = systems.get(name);
     if (peer === undefined) throw new Error(`${name} was not prepared`);
     return { ...sideReport({ name, peer }, runs), folder: peer.folder };
   });

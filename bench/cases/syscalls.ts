@@ -1,5 +1,5 @@
-// System calls of the server per batch while it takes the shape's load. Under strace the server is
-// slow, so more records share a batch than else and times say nothing; counts do.
+// Counts the server's system calls per batch under load. strace slows the server and makes batches
+// larger, so only the counts are meaningful, not the times.
 
 import { KafkaClient } from "../kafka_client.ts";
 import { produceTogether } from "../load/rdkafka.ts";
@@ -13,16 +13,16 @@ import { rounded } from "../harness/stats.ts";
 import { type Calls, groupsOf, traceCalls } from "../harness/strace.ts";
 import { loadOf } from "./produce.ts";
 
-/** strace makes every call some ten times as dear, so a run has fewer records. */
+/** strace makes each call about ten times slower, so runs are shorter. */
 const recordsMax = 200_000;
-/** Of the node's counters: frames written with one call, and zeros written ahead of the log. */
+/** Metrics for group commits and for bytes zero-filled ahead of the log. */
 const groupsName = "pyralog_commit_groups_total";
 const filledName = "pyralog_filled_bytes_total";
 const filledPauseMs = 1000;
 const filledTriesMax = 60;
 
-/** The node writes its segments ahead, once: that is no call of any batch. */
-async function filledAhead(port: number): Promise<void> {
+/** Waits until segment preallocation ends, so that its writes are not charged to batches. */
+async function waitForPreallocation(port: number): Promise<void> {
   let before = -1;
   for (let tries = 0; tries < filledTriesMax; tries += 1) {
     const filled = (await readMetrics(port, [filledName]))(filledName);
@@ -30,7 +30,7 @@ async function filledAhead(port: number): Promise<void> {
     before = filled;
     await Bun.sleep(filledPauseMs);
   }
-  throw new Error(`the node still fills its segments after ${filledTriesMax} s`);
+  throw new Error(`the node is still preallocating segments after ${filledTriesMax} s`);
 }
 
 async function batchesOf({ peer }: Server, topic: string, partitions: number): Promise<number> {
@@ -61,7 +61,7 @@ function sideOf(
   shape: Shape,
   { idempotent }: Options,
   port: number,
-  kept: Calls[],
+  samples: Calls[],
 ): Side {
   const { name, peer } = server;
   let topic: string | undefined;
@@ -71,7 +71,7 @@ function sideOf(
       const next = `syscalls-${round}`;
       await freshTopic(peer, next, shape.partitions, topic);
       topic = next;
-      await filledAhead(port);
+      await waitForPreallocation(port);
     },
     async measure(round): Promise<Figures> {
       const to = `syscalls-${round}`;
@@ -79,15 +79,15 @@ function sideOf(
       const before = await readMetrics(port, [groupsName]);
       const { calls } = await traceCalls(peer.pid, () => produceTogether(load, shape.producers));
       const after = await readMetrics(port, [groupsName]);
-      kept.push(calls);
+      samples.push(calls);
       const batches = await batchesOf(server, to, shape.partitions);
       return callFigures(calls, batches, after(groupsName) - before(groupsName));
     },
   };
 }
 
-/** Every call by name, over all runs, the most frequent first. */
-function listed(all: readonly Calls[], batches: number): Record<string, number> {
+/** Returns calls per batch by name over all runs, most frequent first. */
+function callsPerBatch(all: readonly Calls[], batches: number): Record<string, number> {
   const sums = new Map<string, number>();
   for (const calls of all) {
     for (const [name, count] of calls) sums.set(name, (sums.get(name) ?? 0) + count);
@@ -102,8 +102,8 @@ export async function benchSyscalls(options: Options, command: string): Promise<
   const { port, setting } = metricsPort();
   const settings = [...options.settings, setting];
   await withServers({ ...options, settings }, async (ours) => {
-    const kept: Calls[] = [];
-    const runs = await runRounds([sideOf(ours, shape, options, port, kept)], options);
+    const samples: Calls[] = [];
+    const runs = await runRounds([sideOf(ours, shape, options, port, samples)], options);
     const batches = (runs.get(ours.name) ?? []).reduce(
       (sum, run) => sum + (run.figures["batches"] ?? 0),
       0,
@@ -115,7 +115,7 @@ export async function benchSyscalls(options: Options, command: string): Promise<
       ours: sideReport(ours, runs),
       others: [],
       compared: {},
-      extra: { calls_per_batch: listed(kept, batches) },
+      extra: { calls_per_batch: callsPerBatch(samples, batches) },
       command,
     });
   });

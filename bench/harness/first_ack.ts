@@ -1,4 +1,4 @@
-// Starting a server by hand: from exec to the first acknowledged record, as one client sees it.
+// Starts a server and measures the time from exec to the first acknowledged record.
 
 import { join } from "node:path";
 import { Child } from "../../test/harness/child.ts";
@@ -6,11 +6,11 @@ import { KafkaClient, singleRecordBatch } from "../kafka_client.ts";
 import type { Prepared } from "../systems/system.ts";
 
 const deadlineMs = 120_000;
-/** Between two tries; the resolution of the result. */
+/** The retry interval, which is the resolution of the result. */
 const pauseMs = 1;
 
-/** One try: undefined while the server does not acknowledge yet. */
-async function acknowledged(
+/** Tries to produce one record. Returns undefined if the server is not ready. */
+async function tryProduce(
   address: string,
   topic: string,
   batch: Uint8Array,
@@ -21,7 +21,7 @@ async function acknowledged(
     await client.requestTopic(topic, 1);
     const deadline = performance.now() + deadlineMs;
     while (performance.now() < deadline) {
-      // after CreateTopics a leader may need a moment: Kafka answers error 3 or 6 until then
+      // Kafka returns error 3 or 6 until the new partition has a leader.
       const { errorCode } = await client.produce(topic, 0, batch);
       if (errorCode === 0) return true;
       await Bun.sleep(pauseMs);
@@ -34,20 +34,20 @@ async function acknowledged(
   }
 }
 
-export interface Started {
+export interface StartedServer {
   readonly child: Child;
   readonly address: string;
   /** From exec to the first acknowledged record. */
   readonly millis: number;
 }
 
-/** The caller stops the child. A server that does not come is stopped here, with its last words. */
+/** The caller must stop the child. If the server never acknowledges, throws with its log. */
 export async function startUntilAcknowledged(
   prepared: Prepared,
   topic = "startup",
-): Promise<Started> {
+): Promise<StartedServer> {
   const { command, env, folder, address } = prepared;
-  if (address === undefined) throw new Error("this needs an address that is known before");
+  if (address === undefined) throw new Error("measuring startup requires a fixed port");
   const batch = singleRecordBatch(crypto.getRandomValues(new Uint8Array(100)), Date.now());
   const startMs = performance.now();
   const child = new Child({
@@ -57,7 +57,7 @@ export async function startUntilAcknowledged(
     guarded: false,
     ...(env === undefined ? {} : { env }),
   });
-  while ((await acknowledged(address, topic, batch)) === undefined) {
+  while ((await tryProduce(address, topic, batch)) === undefined) {
     if (!child.running || performance.now() - startMs > deadlineMs) {
       await child.stop();
       throw new Error(`${prepared.name} did not acknowledge:\n${child.log().slice(-3000)}`);

@@ -1,4 +1,4 @@
-// Sides that get a new cluster for each round: what a round leaves behind would be measured in the next.
+// Sides of a comparison that start a new cluster for each round, so that rounds are independent.
 
 import type { Description, Peer } from "../systems/system.ts";
 import type { SideName } from "../systems/systems.ts";
@@ -11,13 +11,13 @@ export interface Fresh {
   readonly name: SideName;
   readonly fillsBytes?: number;
   readonly start: () => Promise<Peer>;
-  /** Everything that must not count. */
+  /** Unmeasured setup. */
   readonly settle?: (peer: Peer) => Promise<void>;
   readonly measure: (peer: Peer) => Promise<Figures>;
 }
 
 export class FreshClusters {
-  readonly #seen = new Map<string, Description>();
+  readonly #descriptions = new Map<string, Description>();
 
   side({ name, fillsBytes = 0, start, settle, measure }: Fresh): Side {
     let peer: Peer | undefined;
@@ -26,11 +26,11 @@ export class FreshClusters {
       fillsBytes,
       prepare: async () => {
         peer = await start();
-        this.#seen.set(name, peer);
+        this.#descriptions.set(name, peer);
         await settle?.(peer);
       },
       async measure() {
-        if (peer === undefined) throw new Error("a round begins with a cluster");
+        if (peer === undefined) throw new Error("call prepare before measure");
         try {
           return await measure(peer);
         } catch (error) {
@@ -44,7 +44,7 @@ export class FreshClusters {
   }
 
   report(name: SideName, runs: ReadonlyMap<string, readonly Run[]>): SideReport {
-    const { version = "", config = "" } = this.#seen.get(name) ?? {};
+    const { version = "", config = "" } = this.#descriptions.get(name) ?? {};
     return { name, description: { version, config }, runs: runs.get(name) ?? [] };
   }
 }

@@ -1,5 +1,4 @@
-// Physical limits as sides of a comparison: what the machine itself allows, measured by a native
-// program in the same rounds as the servers.
+// Hardware limits to compare servers with. Native programs measure them in the same rounds.
 
 import { output, scratchDir } from "../../test/harness/child.ts";
 import { type Latency, latencyFigures } from "../load/open_loop.ts";
@@ -12,13 +11,13 @@ import { needTool } from "../../test/harness/tools.ts";
 
 const frameBytes = 1024 * 1024;
 
-const meanings: Readonly<Record<LimitName, string>> = {
-  floor: "the bytes alone: receive + CRC-32C + write to the page cache, or send from memory",
+const descriptions: Readonly<Record<LimitName, string>> = {
+  floor: "raw I/O: receive + CRC-32C + write to the page cache, or send from memory",
   fdatasync: "one 4 KiB pwrite per tick of the same schedule, one fdatasync for all that are due",
   fio: "buffered writes of 1 MiB over a file that was written before, fdatasync after each",
 };
 
-interface Streamed {
+interface StreamResult {
   readonly bytes: number;
   readonly seconds: number;
   readonly cpu_s: number;
@@ -38,7 +37,7 @@ export function floorSide(mode: "receive" | "send", count: number, sizeBytes: nu
     async measure() {
       const where = mode === "receive" ? [folder] : [];
       const text = await runFloor([mode, ...where, count * sizeBytes, frameBytes]);
-      const result = JSON.parse(text) as Streamed; // proof: floor.zig prints these fields
+      const result = JSON.parse(text) as StreamResult; // proof: floor.zig prints these fields
       return {
         records_per_s: result.bytes / sizeBytes / result.seconds,
         mb_per_s: result.bytes / 1e6 / result.seconds,
@@ -52,7 +51,7 @@ export function fdatasyncSide(
   rate: number,
   count: number,
   warmupCount: number,
-  kept: Latency[],
+  samples: Latency[],
 ): Side {
   const folder = scratchDir("sync");
   return {
@@ -61,25 +60,25 @@ export function fdatasyncSide(
     async measure(round) {
       const text = await runFloor(["sync", folder, rate, count, warmupCount]);
       const result = JSON.parse(text) as Latency; // proof: floor.zig prints its percentiles
-      if (round >= 0) kept.push(result);
+      if (round >= 0) samples.push(result);
       return latencyFigures(result);
     },
   };
 }
 
 const fioSeconds = 4;
-/** Of a log that recycles its segments: large enough for the cache of a disk not to matter. */
+/** Large enough that the disk's own cache does not matter. */
 const fioFileMib = 256;
 
 interface FioJob {
-  /** Percent of the time of the job. */
+  /** Percent of the job's run time. */
   readonly usr_cpu: number;
   readonly sys_cpu: number;
   readonly job_runtime: number;
   readonly write: { readonly io_bytes: number; readonly runtime: number };
 }
 
-/** What the disk takes when every group of a mebibyte is synced. */
+/** Measures disk throughput with a sync after every MiB. */
 export function fioSide(sizeBytes: number): Side {
   const folder = scratchDir("fio");
   const fio = needTool("fio", "fio");
@@ -114,7 +113,7 @@ export function limitReports(
 ): readonly SideReport[] {
   return options.limits.map((name) => ({
     name,
-    description: { version: "native", config: meanings[name] },
+    description: { version: "native", config: descriptions[name] },
     runs: runs.get(name) ?? [],
   }));
 }

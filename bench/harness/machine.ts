@@ -1,4 +1,4 @@
-// What a result line says about where it was taken: without it a figure is worth nothing.
+// Describes the machine and commit that a measurement was taken on.
 
 import { readFileSync, statfsSync } from "node:fs";
 import { arch, cpus, release, totalmem } from "node:os";
@@ -7,7 +7,7 @@ import { root } from "../../test/harness/tools.ts";
 
 export interface Machine {
   readonly at: string;
-  /** Short commit; `+` = the tree has changes that are not committed. */
+  /** The short commit hash, followed by `+` if there are uncommitted changes. */
   readonly commit: string;
   readonly bun: string;
   readonly zig: string;
@@ -46,9 +46,9 @@ export function freeBytes(folder: string): number {
 
 export function describeMachine(folder: string): Machine {
   const [processor] = cpus();
-  // What was measured before is no change of what is measured.
-  const others = ["--untracked-files=no", "--", ":/", ":!/bench/results", ":!/docs"];
-  const changed = git("status", "--porcelain", ...others) === "" ? "" : "+";
+  // New results and documentation do not change the code being measured.
+  const pathspec = ["--untracked-files=no", "--", ":/", ":!/bench/results", ":!/docs"];
+  const changed = git("status", "--porcelain", ...pathspec) === "" ? "" : "+";
   return {
     at: new Date().toISOString(),
     commit: `${git("rev-parse", "--short=12", "HEAD")}${changed}`,

@@ -1,4 +1,4 @@
-// Counters of our running node, by the names of its /metrics page.
+// Reads counters from a running node's /metrics endpoint.
 
 import { freePort } from "../../test/harness/child.ts";
 
@@ -8,13 +8,13 @@ export function metricsPort(): { readonly port: number; readonly setting: string
   return { port, setting: `observability.metrics_port=${port}` };
 }
 
-/** Lines `name value` without labels (Prometheus' text format). */
+/** Parses the unlabeled samples of the Prometheus text format. */
 export function parseMetrics(text: string): ReadonlyMap<string, number> {
   const lines = [...text.matchAll(/^([a-zA-Z_:][\w:]*) (\S+)$/gm)];
   return new Map(lines.map(([, name = "", value]) => [name, Number(value)]));
 }
 
-/** The named counters; a name that the node does not have is an error, never 0. */
+/** Returns a lookup for the named counters. Throws if the node lacks one of them. */
 export async function readMetrics<Name extends string>(
   port: number,
   names: readonly Name[],

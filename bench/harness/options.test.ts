@@ -10,7 +10,7 @@ function optionsOf(args: readonly string[]): Options {
 }
 
 describe("options", () => {
-  test("options: without any, our node at fsync beside the null broker, nine pairs", () => {
+  test("options: defaults to nine pairs of Pyralog at fsync against the null broker", () => {
     const options = optionsOf(["produce"]);
     expect(options).toMatchObject({
       caseName: "produce",
@@ -70,7 +70,7 @@ describe("options", () => {
     });
   });
 
-  test("options: a quick run has two pairs, one try of the gate and a tenth of the records", () => {
+  test("options: --quick uses two pairs, one quiet check and a tenth of the records", () => {
     const full = optionsOf(["produce", "--vs", "none"]);
     const quick = optionsOf(["produce", "--vs", "none", "--quick"]);
     expect(quick).toMatchObject({ pairs: 2, gateTries: 1, peers: [] });
@@ -85,7 +85,7 @@ describe("options", () => {
     [["produce", "--shape", "B1,B9"], "--shape is one of"],
     [["produce", "--durability", "none"], "--durability is one of"],
     [["produce", "--colour", "blue"], "--colour is unknown"],
-  ])("options: %p is refused in words", (args, words) => {
+  ])("options: %p is a usage error", (args, words) => {
     expect(() => optionsOf(args)).toThrow(UsageError);
     expect(() => optionsOf(args)).toThrow(words);
   });
@@ -107,7 +107,7 @@ describe("shapes", () => {
     expect(shape("--size", "1024").count).toBe(976_562);
   });
 
-  test("shapes: a size on the command line wins over the shape's, a rate bounds the records", () => {
+  test("shapes: --size overrides the shape, and a rate limits the record count", () => {
     const shape = (...args: readonly string[]) => shapeOf(optionsOf(["produce", ...args]));
     expect(shape("--shape", "S2")).toMatchObject({ partitions: 16, sizeBytes: 1024 });
     expect(shape("--shape", "S2", "--size", "200").sizeBytes).toBe(200);
@@ -120,10 +120,9 @@ describe("shapes", () => {
 
   test.each([
     ["S6", "bench latency"],
-    ["S7", "settling"],
     ["S8", "bench density"],
   ])(
-    "shapes: %s is no load of one producer, and the refusal says where it is measured",
+    "shapes: produce rejects %s and names the case that measures it",
     (name, where) => {
       expect(() => shapeOf(optionsOf(["produce", "--shape", name]))).toThrow(where);
     },

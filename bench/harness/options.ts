@@ -10,19 +10,19 @@ export interface Options {
   readonly caseName: string;
   /** Absolute path of another Pyralog executable to compare with. */
   readonly baseline: string | undefined;
-  /** What is measured; normally our node. */
+  /** The system under test, normally Pyralog. */
   readonly subject: PeerName;
-  /** Servers beside it. */
+  /** The systems to compare with. */
   readonly peers: readonly PeerName[];
-  /** Physical limits beside it. */
+  /** The hardware limits to compare with. */
   readonly limits: readonly LimitName[];
-  /** The shape of this run; `shapes` are all that the command line asks for, one run each. */
+  /** The shape of this run. `shapes` lists all requested shapes, which run one after another. */
   readonly shape: ShapeName;
   readonly shapes: readonly ShapeName[];
-  /** undefined = the shape's. */
+  /** Defaults to the shape's record size. */
   readonly sizeBytes: number | undefined;
   readonly partitions: number | undefined;
-  /** Records per run; undefined = what the case finds right for the shape. */
+  /** Records per run. The default depends on the case and shape. */
   readonly count: number | undefined;
   /** Requests per second of the open-loop cases. */
   readonly rate: number;
@@ -30,63 +30,65 @@ export interface Options {
   readonly gib: number;
   /** Minutes under load, F5 of failover only. */
   readonly minutes: number;
-  /** Members of the cluster, and copies of a topic. */
+  /** The cluster size. */
   readonly nodes: number;
   readonly copies: number;
   readonly durability: Durability;
   readonly pairs: number;
   readonly idempotent: boolean;
-  /** Tries of the pressure gate before each run. */
+  /** How many times to check for a quiet machine before each run. */
   readonly gateTries: number;
-  /** Two pairs and a tenth of the records: does it work, not how fast is it. */
+  /** A smoke test: two pairs and a tenth of the records. */
   readonly quick: boolean;
   readonly settings: readonly string[];
 }
 
-/** What a case is measured with where the command line does not say. */
+/** A case's defaults for options that the command line omits. */
 export interface Defaults {
   readonly vs: string;
   readonly defaultShapes: readonly ShapeName[];
   readonly pairs: number;
-  /** Members of a cluster; undefined where the case knows one node only. */
+  /** The cluster size, or undefined if the case supports only one node. */
   readonly nodes?: number;
 }
 
-export const optionsUsage = `  --shape A,B          shapes of produce, one line each: B1 (Kafka's best case), B2 (the everyday
-                       case), S1 to S4; fetch also has S5, a backlog of 2 GiB;
-                       http has H1 and H2, records one by one over HTTP/1.1 and 2, and H3, lines;
-                       failover: F1 kill -9 of the leader, F2 of one that leads the metadata too,
-                       F3 and F4 the same with SIGSTOP, F5 false alarms under load;
-                       density: S8 many partitions in one process, D1 how many three nodes carry
-  --size BYTES         bytes of a record, instead of the shape's
-  --partitions N       instead of the shape's
-  --count N            records of a run, instead of the shape's
-  --rate N             requests per second, latency and density (1000)
-  --gib N              GiB of records before the kill, recovery (10)
-  --nodes N            members of each cluster: produce, durability, latency, scale (1)
-  --rf N               copies of a topic (one on each of up to three nodes)
-  --minutes N          how long F5 of failover looks for false alarms (4)
-  --durability fsync|os    when our node acknowledges; Kafka flushes each batch or not alike (fsync)
-  --vs A,B             null: a broker that parses and acknowledges only; kafka: Apache Kafka;
-                       nats: NATS JetStream (produce, fetch, latency, failover); etcd (failover); os: our node at os;
-                       floor: receive, CRC and write, or send, without a broker (produce, fetch);
-                       fdatasync: a sync per tick (latency); fio: synced writes of 1 MiB (produce);
-                       bare: the HTTP routes without a log (http); none
+export const optionsUsage = `  --shape A,B          workloads to run, with one result line each
+                       produce: B1 (Kafka's best case), B2 (typical), S1 to S4
+                       fetch: B1, S5 (a 2 GiB backlog)
+                       http: H1 and H2 (single records over HTTP/1.1 and 2), H3 (NDJSON)
+                       failover: F1 (kill -9 a leader), F2 (the leader is also the controller),
+                       F3 and F4 (the same with SIGSTOP), F5 (false alarms under load)
+                       density: S8 (many partitions on one node), D1 (capacity of three nodes)
+  --size BYTES         override the shape's record size
+  --partitions N       override the shape's partition count
+  --count N            override the shape's records per run
+  --rate N             requests per second for latency and density (1000)
+  --gib N              log size in GiB for recovery (10)
+  --nodes N            cluster size for produce, durability, latency and scale (1)
+  --rf N               replication factor (the node count, at most 3)
+  --minutes N          duration of failover shape F5 (4)
+  --durability fsync|os    whether Pyralog and Kafka sync before acknowledging (fsync)
+  --vs A,B             what to compare with, or none
+                       kafka, nats (JetStream), etcd: other systems
+                       os: Pyralog with durability os
+                       null: a broker that only parses and acknowledges
+                       bare: the HTTP routes without a log
+                       floor: raw socket and file I/O; fdatasync, fio: raw synced writes
   --baseline PATH      compare with another Pyralog executable; the result is not saved
   --pairs N            interleaved rounds
   --idempotent         an idempotent producer
-  --set KEY=VALUE      a setting of our node, may be repeated
-  --subject NAME       what is measured instead of our node
-  --gate N             tries to find a quiet moment before each run (10)
-  --quick              two rounds, a tenth of the records, no gate`;
+  --set KEY=VALUE      a Pyralog setting; may be repeated
+  --subject NAME       measure this system instead of Pyralog
+  --gate N             checks for a quiet machine before each run (10)
+  --quick              two rounds and a tenth of the records`;
 
-const single = [
+const valueOptions = [
   ...["shape", "size", "partitions", "count", "rate", "gib", "durability", "vs", "pairs"],
   ...["nodes", "rf", "minutes"],
   ...["subject", "gate", "baseline"],
 ];
 const pairsWhenQuick = 2;
-const copiesDefaultMax = 3;
+const defaultReplicationFactorMax = 3;
 
 function number(text: string, name: string): number {
   const value = Number(text);
@@ -100,14 +102,14 @@ function choice<T extends string>(text: string, name: string, choices: readonly 
   throw new UsageError(`${name} is one of ${choices.join(", ")}, not ${text}`);
 }
 
-/** What follows each name, as it was written. */
-interface Words {
+/** The unvalidated command line. */
+interface RawArguments {
   readonly values: ReadonlyMap<string, string>;
   readonly flags: ReadonlySet<string>;
   readonly settings: readonly string[];
 }
 
-function wordsOf(args: readonly string[]): Words {
+function splitArguments(args: readonly string[]): RawArguments {
   const values = new Map<string, string>();
   const settings: string[] = [];
   const flags = new Set<string>();
@@ -121,7 +123,7 @@ function wordsOf(args: readonly string[]): Words {
     const value = args[index];
     if (value === undefined) throw new UsageError(`--${name} needs a value`);
     if (name === "set") settings.push(value);
-    else if (single.includes(name)) values.set(name, value);
+    else if (valueOptions.includes(name)) values.set(name, value);
     else throw new UsageError(`--${name} is unknown`);
   }
   return { values, flags, settings };
@@ -132,7 +134,7 @@ export function parseOptions(
   args: readonly string[],
   defaults: Defaults,
 ): Options {
-  const { values, flags, settings } = wordsOf(args);
+  const { values, flags, settings } = splitArguments(args);
   const numeric = (name: string) => {
     const text = values.get(name);
     return text === undefined ? undefined : number(text, `--${name}`);
@@ -144,9 +146,9 @@ export function parseOptions(
     .map((each) => choice(each, "--vs", [...peerNames, ...limitNames]));
   const baseline = values.get("baseline");
   if (baseline !== undefined) sides.push("baseline");
-  const named = values.get("shape")?.split(",");
+  const shapeArgs = values.get("shape")?.split(",");
   const shapes =
-    named?.map((each) => choice(each, "--shape", shapeNames)) ?? defaults.defaultShapes;
+    shapeArgs?.map((each) => choice(each, "--shape", shapeNames)) ?? defaults.defaultShapes;
   const [shape = "B1"] = shapes;
   const nodes = numeric("nodes") ?? defaults.nodes ?? 1;
   return {
@@ -164,7 +166,7 @@ export function parseOptions(
     gib: numeric("gib") ?? (quick ? 1 : 10),
     minutes: numeric("minutes") ?? 4,
     nodes,
-    copies: numeric("rf") ?? Math.min(nodes, copiesDefaultMax),
+    copies: numeric("rf") ?? Math.min(nodes, defaultReplicationFactorMax),
     durability: choice(values.get("durability") ?? "fsync", "--durability", ["fsync", "os"]),
     pairs: numeric("pairs") ?? (quick ? pairsWhenQuick : defaults.pairs),
     idempotent: flags.has("idempotent"),

@@ -25,20 +25,20 @@ describe("gate", () => {
     });
   });
 
-  test("gate: after the last try a run starts all the same and is marked", async () => {
+  test("gate: after the last attempt the run starts anyway and is marked as contended", async () => {
     expect(await waitForQuiet(3, samples(0.5, 0.4, 0.3, 0))).toEqual({
       pressure: 0.3,
       quiet: false,
     });
   });
 
-  test("gate: the foreign share is busy time that is not ours, over the time passed", () => {
+  test("gate: the foreign share is other processes' CPU time over elapsed time", () => {
     const start = { wallSeconds: 10, busySeconds: 100, stealSeconds: 1, ownSeconds: 50 };
     const end = { wallSeconds: 12, busySeconds: 103, stealSeconds: 1.5, ownSeconds: 52 };
     expect(watch(start, end)).toEqual({ foreign: 0.5, steal: 0.25 });
   });
 
-  test("gate: the rounding of clock ticks never makes a negative share", () => {
+  test("gate: clock tick rounding never yields a negative share", () => {
     const start = { wallSeconds: 0, busySeconds: 0, stealSeconds: 0, ownSeconds: 0 };
     const end = { wallSeconds: 1, busySeconds: 0.99, stealSeconds: 0, ownSeconds: 1 };
     expect(watch(start, end).foreign).toBe(0);
@@ -46,7 +46,7 @@ describe("gate", () => {
 });
 
 describe("proc", () => {
-  test("proc: busy time is all but idle and waiting for a disk; guest time counts once", () => {
+  test("proc: busy time excludes idle and iowait, and counts guest time once", () => {
     const text = "cpu  100 20 30 4000 500 6 7 80 90 10\ncpu0 1 2 3 4\n";
     expect(parseMachineTimes(text)).toEqual({ busySeconds: 1.63, stealSeconds: 0.8 });
   });
@@ -59,7 +59,7 @@ describe("proc", () => {
     expect(() => parsePressureTotal("")).toThrow("total");
   });
 
-  test("proc: the CPU time of a tree holds children that live and children that ended", async () => {
+  test("proc: a tree's CPU time includes running and exited children", async () => {
     const spin = (seconds: number) =>
       `let end = ${seconds} * 1e6; while (process.cpuUsage().user < end);`;
     const before = treeCpuSeconds(process.pid);
@@ -72,7 +72,7 @@ describe("proc", () => {
     expect(treeOf(process.pid)).not.toContain(child.pid);
   });
 
-  test("proc: a process that has gone costs nothing and holds nothing", async () => {
+  test("proc: an exited process reports no CPU, memory or descriptors", async () => {
     const child = Bun.spawn(["true"]);
     await child.exited;
     expect(treeCpuSeconds(child.pid)).toBe(0);

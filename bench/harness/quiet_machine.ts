@@ -1,12 +1,12 @@
-// Is the machine quiet enough to measure, and did it stay so? Wall clock on a shared machine says
-// little: the same binary with the same input varied 2.2 times. So every run waits for a quiet moment
-// before it starts, and is judged afterwards by how much CPU others took while it ran.
+// Detects interference from other processes. On a shared machine, identical runs have varied by a
+// factor of 2.2. Each run therefore waits for low CPU pressure first, and records how much CPU
+// other processes used while it ran.
 
 import { cpuPressureMicros, machineTimes, treeCpuSeconds } from "../../test/harness/proc.ts";
 
-/** Share of the time in which some task waits for a CPU; above it a run does not start. */
+/** A run waits while tasks are stalled on CPU for more than this fraction of the time. */
 export const pressureShareMax = 0.08;
-/** CPUs taken by others during a run; above it the run counts as contended. */
+/** A run is contended if other processes used more than this many CPUs. */
 export const foreignShareMax = 0.12;
 const sampleMs = 800;
 
@@ -16,7 +16,7 @@ export interface Gate {
   readonly quiet: boolean;
 }
 
-/** Samples until one is quiet, at most `triesMax` times, then lets the run start all the same. */
+/** Samples CPU pressure until it is low, giving up after `triesMax` samples. */
 export async function waitForQuiet(
   triesMax: number,
   sample: () => Promise<number> = samplePressure,
@@ -36,7 +36,7 @@ async function samplePressure(): Promise<number> {
   return (cpuPressureMicros() - startMicros) / 1000 / (performance.now() - startMs);
 }
 
-/** CPU seconds at one moment. `own` is this process, its servers and its load generators. */
+/** Cumulative CPU seconds. `ownSeconds` covers this process, its servers and load generators. */
 export interface Moment {
   readonly wallSeconds: number;
   readonly busySeconds: number;
@@ -53,9 +53,9 @@ export function moment(): Moment {
 }
 
 export interface Watch {
-  /** CPUs that others kept busy, 0 = none, 1 = one whole CPU. */
+  /** The average number of CPUs used by other processes. */
   readonly foreign: number;
-  /** CPUs that the host took away. */
+  /** The average number of CPUs stolen by the hypervisor. */
   readonly steal: number;
 }
 

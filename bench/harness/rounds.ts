@@ -1,5 +1,5 @@
-// Interleaved rounds: in each round every side runs once, in alternating order (A B, B A, A B, ...), so
-// that a slow drift of the machine hits all sides alike. Nothing is discarded.
+// Runs interleaved rounds. Each side of the comparison runs once per round, in alternating order (A
+// B, B A, ...), so that slow drift affects all sides equally. No run is discarded.
 
 import { closeSync, openSync, writeSync } from "node:fs";
 import { join } from "node:path";
@@ -7,7 +7,7 @@ import { removeScratchDir, scratchDir } from "../../test/harness/child.ts";
 import { moment, waitForQuiet, watch, type Watch, foreignShareMax } from "./quiet_machine.ts";
 import { type Interval, medianInterval, median, pairRatios, rounded } from "./stats.ts";
 
-/** Figures of one run by the name that the result line uses, with the unit at the end. */
+/** The measurements of one run. Each name ends with its unit. */
 export type Figures = Readonly<Record<string, number>>;
 
 export interface Run extends Watch {
@@ -16,11 +16,12 @@ export interface Run extends Watch {
   readonly quiet: boolean;
 }
 
+/** One system or configuration in a comparison. */
 export interface Side {
   readonly name: string;
-  /** Memory that a run fills: pages of files, records that wait in a client. */
+  /** The memory that a run touches, in the page cache and in client queues. */
   readonly fillsBytes?: number;
-  /** Everything that must not count: topics, deleted files. Runs before the gate. */
+  /** Unmeasured setup, such as creating topics. Runs before waiting for a quiet machine. */
   prepare(round: number): Promise<void>;
   measure(round: number): Promise<Figures>;
 }
@@ -40,25 +41,25 @@ export async function runRounds(
     const order = round % 2 === 0 ? sides : [...sides].reverse();
     for (const side of order) {
       await side.prepare(round);
-      // What the last one has written is not for the next one to wait for.
+      // Flush the previous run's dirty pages so that this run does not pay for them.
       await Bun.spawn(["sync"]).exited;
       const gate = await waitForQuiet(options.gateTries);
       warmMemory(side.fillsBytes ?? 0);
       const start = moment();
       const figures = await side.measure(round);
-      const taken = watch(start, moment());
-      const quiet = gate.quiet && taken.foreign <= foreignShareMax;
-      runs.get(side.name)?.push({ ...taken, figures, quiet, pressure: gate.pressure });
-      console.error(`round ${round + 1} ${side.name.padEnd(8)} ${progress(figures, taken, quiet)}`);
+      const contention = watch(start, moment());
+      const quiet = gate.quiet && contention.foreign <= foreignShareMax;
+      runs.get(side.name)?.push({ ...contention, figures, quiet, pressure: gate.pressure });
+      console.error(`round ${round + 1} ${side.name.padEnd(8)} ${progress(figures, contention, quiet)}`);
     }
   }
   return runs;
 }
 
 /**
- * Writes and deletes as much as the run will. A virtual machine gives free memory back to its host
- * within seconds, and the first touch of a page costs some 20 times the CPU of the second: whoever ran
- * behind a large run would pay less than the others.
+ * Writes and deletes as many bytes as the run will. A VM returns free memory to its host within
+ * seconds, and first touching a page then costs about 20 times the CPU. Without this step, a run
+ * that follows a large run would have an advantage.
  */
 function warmMemory(bytes: number): void {
   if (bytes === 0) return;
@@ -77,7 +78,7 @@ function progress(figures: Figures, { foreign }: Watch, quiet: boolean): string 
 }
 
 export interface Ratio extends Interval {
-  /** What is divided by what. */
+  /** The numerator and denominator, such as "ours/kafka". */
   readonly of: string;
   /** Median over the pairs in which both runs were quiet; null without such a pair. */
   readonly quiet: number | null;
@@ -87,8 +88,8 @@ export interface Ratio extends Interval {
 export type Direction = "rate" | "cost";
 
 /**
- * A control is a limit: ours / control for every figure. A rival's ratios are turned so that above 1
- * always means that we are better: ours / rival for a rate, rival / ours for a cost.
+ * Returns the median of the paired ratios. Against a control it is always ours / control. Against a
+ * competitor, costs are inverted so that a value above 1 always favors Pyralog.
  */
 export function ratio(
   name: string,
@@ -99,13 +100,13 @@ export function ratio(
   theirs: readonly Run[],
 ): Ratio {
   const value = (run: Run) => run.figures[figure] ?? Number.NaN;
-  const turned = !isControl && direction === "cost";
-  const [upper, lower] = turned ? [theirs, ours] : [ours, theirs];
+  const isInverted = !isControl && direction === "cost";
+  const [upper, lower] = isInverted ? [theirs, ours] : [ours, theirs];
   const ratios = pairRatios(upper.map(value), lower.map(value));
   const quiet = ratios.filter((_, index) => ours[index]?.quiet && theirs[index]?.quiet);
   const interval = medianInterval(ratios);
   return {
-    of: turned ? `${name}/ours` : `ours/${name}`,
+    of: isInverted ? `${name}/ours` : `ours/${name}`,
     median: rounded(interval.median),
     low: rounded(interval.low),
     high: rounded(interval.high),

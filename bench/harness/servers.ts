@@ -1,5 +1,5 @@
-// The servers of a case: all of them run through all rounds, because a fresh JVM or a cold page cache
-// would be measured instead of the server; only one of them has work at a time.
+// Starts the servers of a case. They stay up through all rounds, so that JVM warm-up and a cold
+// page cache are not measured. Only one is under load at a time.
 
 import { KafkaClient } from "../kafka_client.ts";
 import type { Options } from "./options.ts";
@@ -14,7 +14,7 @@ export interface Server {
 
 const logTailCharacters = 3_000;
 
-/** Starts the subject and its peers, runs `body`, stops them all whatever happened. */
+/** Starts the subject and the systems it is compared with, runs `body`, and always stops them. */
 export async function withServers<T>(
   options: Options,
   body: (ours: Server, others: readonly Server[]) => Promise<T>,
@@ -39,8 +39,8 @@ export async function withServers<T>(
 }
 
 /**
- * Makes `topic` anew and removes `previous`. The sync afterwards keeps the write-back of one side's
- * dirty pages out of the next side's run.
+ * Creates `topic` and deletes `previous`, then syncs so that one side's dirty pages are not written
+ * back during the next side's run.
  */
 export async function freshTopic(
   peer: Peer,
@@ -81,7 +81,7 @@ async function partitionLeader(peer: Peer, topic: string): Promise<Member | unde
   }
 }
 
-/** Who leads the metadata, by what the nodes have said of the newest term. */
+/** Returns the ID of the controller with the highest term in the nodes' logs, or 0. */
 export function metadataLeader(peer: Peer): number {
   let found = { node: 0, term: 0 };
   for (const [index, member] of peer.members.entries()) {

@@ -11,7 +11,7 @@ describe("stats", () => {
     expect(median([])).toBeNaN();
   });
 
-  test("stats: as many values lie below the median as above it", () => {
+  test("stats: at most half of the values are on either side of the median", () => {
     fc.assert(
       fc.property(fc.array(positive, { minLength: 1, maxLength: 40 }), (values) => {
         const middle = median(values);
@@ -23,7 +23,7 @@ describe("stats", () => {
     );
   });
 
-  test("stats: an interval holds the median and stays within the values", () => {
+  test("stats: an interval contains the median and stays within the values", () => {
     fc.assert(
       fc.property(fc.array(positive, { minLength: 1, maxLength: 12 }), (values) => {
         const { low, high, median: middle } = medianInterval(values);
@@ -49,12 +49,12 @@ describe("stats", () => {
     expect(medianInterval(values).high).toBeLessThanOrEqual(1.3);
   });
 
-  test("stats: pairs are divided one by one and need two lists of one length", () => {
+  test("stats: pairs are divided element by element and must have equal length", () => {
     expect(pairRatios([2, 9], [1, 3])).toEqual([2, 3]);
-    expect(() => pairRatios([1], [1, 2])).toThrow("one length");
+    expect(() => pairRatios([1], [1, 2])).toThrow("equal length");
   });
 
-  test("stats: the slope of a line is its factor, whatever a few outliers do", () => {
+  test("stats: the slope ignores a few outliers", () => {
     const times = [0, 1, 2, 5, 9, 11, 14];
     const line = times.map((time) => 4 + 3 * time);
     expect(slope(times, line)).toBeCloseTo(3);

@@ -10,7 +10,7 @@ export interface Interval {
 
 const resampleCount = 4_000;
 
-/** Of an even number of values the mean of the two in the middle. NaN for none. */
+/** Averages the two middle values of an even-sized list. Returns NaN for an empty list. */
 export function median(values: readonly number[]): number {
   const sorted = [...values].sort((left, right) => left - right);
   const middle = Math.floor(sorted.length / 2);
@@ -19,15 +19,15 @@ export function median(values: readonly number[]): number {
   return ((sorted[middle - 1] ?? Number.NaN) + upper) / 2;
 }
 
-/** `ours[i] / theirs[i]` for each pair; the lists have one length. */
+/** Returns `ours[i] / theirs[i]`. The lists must have equal length. */
 export function pairRatios(ours: readonly number[], theirs: readonly number[]): number[] {
-  if (ours.length !== theirs.length) throw new Error("pairs need two lists of one length");
+  if (ours.length !== theirs.length) throw new Error("pairs need two lists of equal length");
   return ours.map((value, index) => value / (theirs[index] ?? Number.NaN));
 }
 
 /**
- * Median with the percentile bootstrap interval (Efron): medians of samples drawn with replacement,
- * their 2.5 and 97.5 percentiles. With few pairs it is wide, and that is the message.
+ * Returns the median with its 95% percentile bootstrap interval (Efron). Few samples give a wide
+ * interval.
  */
 export function medianInterval(values: readonly number[]): Interval {
   const random = xorshift32(0x9e3779b9);
@@ -75,13 +75,12 @@ export function rounded(value: number): number {
   return Number(value.toPrecision(3));
 }
 
-/** What such a share of the values stays within. */
+/** Returns the nearest-rank percentile. `share` is between 0 and 1. */
 export function shareWithin(values: readonly number[], share: number): number {
   const sorted = [...values].sort((left, right) => left - right);
   return sorted[Math.ceil(sorted.length * share) - 1] ?? Number.NaN;
 }
 
-/** What 19 of 20 stay within. */
 export function almostAllOf(values: readonly number[]): number {
   return shareWithin(values, 0.95);
 }

@@ -10,7 +10,7 @@ export type Calls = ReadonlyMap<string, number>;
 
 const attachDeadlineMs = 20_000;
 
-/** Calls of `pid` while `work` runs. */
+/** Counts the system calls of `pid` while `work` runs. */
 export async function traceCalls<T>(
   pid: number,
   work: () => Promise<T>,
@@ -60,8 +60,8 @@ export interface CallGroups {
 }
 
 /**
- * What moves data: receive and send on sockets, write and sync on files. `read` and `write` also count
- * here, although a thread that wakes another uses them on an eventfd: a cost of the batch like any.
+ * Groups calls into socket and file I/O. `read` and `write` also cover eventfd wakeups between
+ * threads, which are part of a batch's cost.
  */
 export function groupsOf(calls: Calls): CallGroups {
   const sum = (names: readonly string[]) =>

@@ -1,4 +1,4 @@
-// A command line that asks for something that does not exist: said with the usage, exit code 2.
+// An invalid command line. It is printed with the usage text, and the exit code is 2.
 
 export class UsageError extends Error {
   override readonly name = "UsageError";

@@ -1,5 +1,5 @@
-// The shapes of load by name. B1 is Kafka's best case, B2 the everyday case; S1 to S5 stand for the
-// shapes of the OpenMessaging Benchmark, scaled to a machine of two cores.
+// The named workload shapes. B1 is Kafka's best case and B2 is a typical workload. S1 to S5 follow
+// the OpenMessaging Benchmark, scaled down to two cores.
 
 import type { Options } from "./options.ts";
 import { UsageError } from "./usage_error.ts";
@@ -13,7 +13,6 @@ export const shapeNames = [
   "S4",
   "S5",
   "S6",
-  "S7",
   "S8",
   "H1",
   "H2",
@@ -37,12 +36,12 @@ export interface Shape {
   readonly name: ShapeName;
   readonly partitions: number;
   readonly sizeBytes: number;
-  /** Records of a run, of all producers together. */
+  /** Records per run, across all producers. */
   readonly count: number;
   readonly producers: number;
   /** Members of one group, reading while the producers write. */
   readonly consumers: number;
-  /** Records per second of all producers together; undefined = as fast as they may. */
+  /** Records per second across all producers, or undefined for no limit. */
   readonly rate: number | undefined;
   readonly lingerMs: number;
   readonly batchRecords: number;
@@ -50,41 +49,40 @@ export interface Shape {
   readonly batchBytes: number | undefined;
 }
 
-interface Row {
+interface Preset {
   readonly partitions: number;
   readonly sizeBytes: number;
   readonly producers?: number;
   readonly consumers?: number;
   readonly rate?: number;
   readonly batchBytes?: number;
-  /** Most records and most bytes of a run: about 20 s on the slowest side. */
-  readonly most: readonly [records: number, bytes: number];
+  /** Limits that keep a run to about 20 s on the slowest system. */
+  readonly max: readonly [records: number, bytes: number];
 }
 
 /** Kafka's default batch.size. */
-const everydayBatchBytes = 16_384;
-/** A shape with a rate runs for so long. */
+const defaultBatchBytes = 16_384;
+/** The duration of a rate-limited shape. */
 const secondsAtRate = 10;
 
-const rows: Readonly<Partial<Record<ShapeName, Row>>> = {
-  B1: { partitions: 1, sizeBytes: 100, most: [5e6, 1e9] },
-  B2: { partitions: 100, sizeBytes: 100, batchBytes: everydayBatchBytes, most: [2e6, 3e8] },
-  S1: { partitions: 1, sizeBytes: 100, most: [5e6, 1e9] },
-  S2: { partitions: 16, sizeBytes: 1024, most: [5e6, 1e9] },
+const presets: Readonly<Partial<Record<ShapeName, Preset>>> = {
+  B1: { partitions: 1, sizeBytes: 100, max: [5e6, 1e9] },
+  B2: { partitions: 100, sizeBytes: 100, batchBytes: defaultBatchBytes, max: [2e6, 3e8] },
+  S1: { partitions: 1, sizeBytes: 100, max: [5e6, 1e9] },
+  S2: { partitions: 16, sizeBytes: 1024, max: [5e6, 1e9] },
   S3: {
     ...{ partitions: 100, sizeBytes: 1024, producers: 4, consumers: 4, rate: 100_000 },
-    most: [5e6, 5e9],
+    max: [5e6, 5e9],
   },
-  S4: { partitions: 10_000, sizeBytes: 1024, rate: 50_000, most: [5e6, 5e9] },
-  S5: { partitions: 16, sizeBytes: 1024, most: [2 ** 21, 2 ** 31] },
+  S4: { partitions: 10_000, sizeBytes: 1024, rate: 50_000, max: [5e6, 5e9] },
+  S5: { partitions: 16, sizeBytes: 1024, max: [2 ** 21, 2 ** 31] },
 };
 
 const compression = "`bun run bench compression`";
 const failover = "`bun run bench failover`";
-/** Where the shapes are measured that are no load of one producer. */
-const elsewhere: Readonly<Partial<Record<ShapeName, string>>> = {
+/** The case that measures each of the remaining shapes. */
+const measuredBy: Readonly<Partial<Record<ShapeName, string>>> = {
   S6: "`bun run bench latency`",
-  S7: "nothing yet: it compares settling on and off, and the node has no settling",
   S8: "`bun run bench density`",
   H1: "`bun run bench http`",
   H2: "`bun run bench http`",
@@ -99,33 +97,33 @@ const elsewhere: Readonly<Partial<Record<ShapeName, string>>> = {
   ...{ F1: failover, F2: failover, F3: failover, F4: failover, F5: failover },
 };
 
-/** Kafka that syncs every batch takes a tenth of the records at many small batches. */
-const flushedMost = [1e6, 1e8] as const;
+/** Kafka is about ten times slower when it syncs each small batch, so those runs are shorter. */
+const flushedMax = [1e6, 1e8] as const;
 
 export function shapeOf(options: Options): Shape {
   const { shape: name, durability, peers, quick } = options;
-  const row = rows[name];
-  if (row === undefined) throw new UsageError(`${name} is measured by ${elsewhere[name]}`);
-  const sizeBytes = options.sizeBytes ?? row.sizeBytes;
+  const preset = presets[name];
+  if (preset === undefined) throw new UsageError(`${name} is measured by ${measuredBy[name]}`);
+  const sizeBytes = options.sizeBytes ?? preset.sizeBytes;
   const flushing = name === "B2" && durability === "fsync" && peers.includes("kafka");
-  const [recordsMax, bytesMax] = flushing ? flushedMost : row.most;
-  const atRate = row.rate === undefined ? recordsMax : row.rate * secondsAtRate;
+  const [recordsMax, bytesMax] = flushing ? flushedMax : preset.max;
+  const atRate = preset.rate === undefined ? recordsMax : preset.rate * secondsAtRate;
   const full = options.count ?? Math.min(atRate, recordsMax, Math.floor(bytesMax / sizeBytes));
   return {
     name,
-    partitions: options.partitions ?? row.partitions,
+    partitions: options.partitions ?? preset.partitions,
     sizeBytes,
     count: quick && options.count === undefined ? Math.ceil(full / 10) : full,
-    producers: row.producers ?? 1,
-    consumers: row.consumers ?? 0,
-    rate: row.rate,
+    producers: preset.producers ?? 1,
+    consumers: preset.consumers ?? 0,
+    rate: preset.rate,
     lingerMs: 5,
     batchRecords: 10_000,
-    batchBytes: row.batchBytes,
+    batchBytes: preset.batchBytes,
   };
 }
 
-/** The fields of a result line that say what the load was. */
+/** Describes the workload for the result line. */
 export function shapeFields(
   shape: Shape,
   options: Options,

@@ -1,11 +1,10 @@
-// A NATS client with just what a bench needs before its load starts: is JetStream there, make a
-// stream. The load itself comes from native programs.
+// A minimal NATS client for readiness checks and stream setup. Native programs generate the load.
 
 import { waitUntil } from "../../test/harness/child.ts";
 import { parseAddress } from "../kafka_client.ts";
 
 const inbox = "_INBOX.bench";
-const answerMsMax = 5_000;
+const requestTimeoutMs = 5_000;
 const leaderMsMax = 30_000;
 
 export class NatsClient {
@@ -21,7 +20,7 @@ export class NatsClient {
       hostname,
       port,
       socket: {
-        data: (_, chunk) => client.#take(chunk.toString("latin1")),
+        data: (_, chunk) => client.#onData(chunk.toString("latin1")),
         close: () => client.#fail(new Error(`${address} closed the connection`)),
         error: (_, error) => client.#fail(error),
       },
@@ -34,21 +33,21 @@ export class NatsClient {
     this.#socket?.end();
   }
 
-  /** One request and its answer; answers come in the order of the requests. */
+  /** Sends a request and returns the reply. Replies arrive in request order. */
   async request(subject: string, body: string): Promise<string> {
     const waiting = Promise.withResolvers<string>();
     this.#waiting.push(waiting);
     this.#socket?.write(`PUB ${subject} ${inbox} ${body.length}\r\n${body}\r\n`);
-    // A cluster that has no leader yet says nothing at all.
-    const late = setTimeout(() => this.#fail(new Error(`${subject}: no answer`)), answerMsMax);
+    // A cluster without a leader does not reply.
+    const timer = setTimeout(() => this.#fail(new Error(`${subject}: timed out`)), requestTimeoutMs);
     try {
       return await waiting.promise;
     } finally {
-      clearTimeout(late);
+      clearTimeout(timer);
     }
   }
 
-  #take(chunk: string): void {
+  #onData(chunk: string): void {
     this.#received += chunk;
     for (;;) {
       const end = this.#received.indexOf("\r\n");
@@ -71,20 +70,20 @@ export class NatsClient {
   }
 }
 
-/** Makes the stream `name` of the subject `name` anew, in files, without limits. */
+/** Recreates an unlimited file-backed stream whose name and subject are `name`. */
 export async function freshStream(address: string, name: string, copies = 1): Promise<void> {
   const client = await NatsClient.connect(address);
   try {
     await client.request(`$JS.API.STREAM.DELETE.${name}`, "");
     const config = { name, subjects: [name], storage: "file", num_replicas: copies };
     const answer = await client.request(`$JS.API.STREAM.CREATE.${name}`, JSON.stringify(config));
-    if (answer.includes('"error"')) throw new Error(`nats made no stream ${name}: ${answer}`);
+    if (answer.includes('"error"')) throw new Error(`could not create NATS stream ${name}: ${answer}`);
   } finally {
     client.close();
   }
 }
 
-/** Number of the server that leads a stream of a cluster; they are named n1, n2 and so on. */
+/** Returns the number of the stream's leader. Servers are named n1, n2 and so on. */
 export async function streamLeader(address: string, name: string): Promise<number> {
   const client = await NatsClient.connect(address);
   try {

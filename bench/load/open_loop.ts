@@ -11,7 +11,7 @@ export interface LatencyOptions {
   readonly count: number;
   /** Requests at the start that are sent but not counted. */
   readonly warmupCount: number;
-  /** Spread over so many partitions of so many topics; `topic` is then the name of the first. */
+  /** Spreads requests over several topics and partitions. `topic` names the first topic. */
   readonly spread?: { readonly topics: number; readonly partitions: number };
   /** Publish to NATS JetStream, to the subject `topic`. */
   readonly nats?: boolean;
@@ -25,7 +25,7 @@ export interface Latency {
   readonly p99_us: number;
   readonly p999_us: number;
   readonly max_us: number;
-  /** What the generator itself was late with: part of every latency, the same for every peer. */
+  /** The generator's own send delay. It is included in every latency, equally for all systems. */
   readonly send_late_p50_us: number;
   readonly send_late_p99_us: number;
   /** [largest value of the bucket, count], ascending; histograms of several runs may be added. */
@@ -55,7 +55,7 @@ export function latencyFigures(result: Latency): Record<string, number> {
   return { p50_us, p90_us, p99_us, p999_us, max_us };
 }
 
-/** Percentile of several runs together; `share` in 0..1, the answer in microseconds. */
+/** Returns a percentile over several runs, in microseconds. `share` is between 0 and 1. */
 export function mergedPercentileMicros(runs: readonly Latency[], share: number): number {
   const buckets = new Map<number, number>();
   let total = 0;

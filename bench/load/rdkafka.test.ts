@@ -2,7 +2,7 @@ import { describe, expect, test } from "bun:test";
 import { consumedIn } from "./rdkafka.ts";
 
 describe("rdkafka_performance", () => {
-  test("rdkafka_performance: the newest interval line counts, before the first nothing is read", () => {
+  test("rdkafka_performance: parses the last progress line, or zero if there is none", () => {
     expect(consumedIn("% Waiting for group rebalance\n")).toEqual({ records: 0, seconds: 0 });
     const log = [
       "% 82820 messages (8282000 bytes) consumed in 3247ms: 25503 msgs/s (2.55 MB/s)",

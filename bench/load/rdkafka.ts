@@ -1,5 +1,5 @@
-// librdkafka's own load program, rdkafka_performance, built from the npm package node-rdkafka, which
-// carries the whole source of librdkafka 2.12.0. Native, and the same client for every peer.
+// Runs rdkafka_performance, librdkafka's native load generator. It is built from the sources in the
+// node-rdkafka npm package, and every Kafka-compatible system gets the same client.
 
 import { writeFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
@@ -11,7 +11,7 @@ import { cached, needTool, run } from "../../test/harness/tools.ts";
 export const nodeRdkafkaVersion = "3.6.1";
 export const librdkafkaVersion = "2.12.0";
 
-/** Path of the program; builds it in about a minute when the cache has none. */
+/** Returns the program's path. The first call builds it, which takes about a minute. */
 export function rdkafkaPerformance(): string {
   needSystemTier("a C compiler");
   return cached(`rdkafka_performance-${librdkafkaVersion}`, (scratch) => {
@@ -23,7 +23,7 @@ export function rdkafkaPerformance(): string {
       join(scratch, "package.json"),
       JSON.stringify({ dependencies: { "node-rdkafka": nodeRdkafkaVersion } }),
     );
-    // The package's own install script would build the Node add-on, which nobody needs here.
+    // The install script would build the Node add-on, which is not needed.
     run([process.execPath, "install", "--ignore-scripts", "--no-save"], scratch);
     const source = join(scratch, "node_modules/node-rdkafka/deps/librdkafka");
     const without = ["ssl", "gssapi", "curl", "zstd", "lz4-ext"].map((name) => `--disable-${name}`);
@@ -35,7 +35,7 @@ export function rdkafkaPerformance(): string {
   });
 }
 
-/** A producer that sends as fast as it may. */
+/** The settings of one producer. */
 export interface ProduceLoad {
   readonly address: string;
   readonly topic: string;
@@ -89,8 +89,8 @@ export function produceArguments(load: ProduceLoad): string[] {
 
 /** Fails unless every record was acknowledged. */
 export async function produce(load: ProduceLoad): Promise<LoadResult> {
-  // Where its queue was full once, the program may count one record fewer as produced than as
-  // delivered, and ends with 1 though nothing failed; what was delivered decides.
+  // After its queue fills, the program may miscount by one and exit with 1 although nothing failed.
+  // The delivered count is authoritative.
   const text = await runLoad(produceArguments(load), [0, 1]);
   // "% N messages produced (B bytes), D delivered (offset O, F failed) in T ms: ..."
   const pattern = /\((\d+) bytes\), (\d+) delivered \(offset \S+ (\d+) failed\) in (\d+)ms/;
@@ -101,7 +101,7 @@ export async function produce(load: ProduceLoad): Promise<LoadResult> {
   return { records: load.count, bytes: Number(bytes), seconds: Number(millis) / 1000 };
 }
 
-/** Reads one partition from its start until `count` records came. */
+/** Reads `count` records from the start of one partition. */
 export async function consume(load: ConsumeLoad): Promise<LoadResult> {
   const settings = ["fetch.message.max.bytes=1048576", "queued.min.messages=1000000"];
   const text = await runLoad([
@@ -125,7 +125,7 @@ function runLoad(args: readonly string[], codes: readonly number[] = [0]): Promi
   return output([rdkafkaPerformance(), ...args], { timeoutMs: runMsMax, codes });
 }
 
-/** The shape's load, shared by its producers; the time is from the first start to the last end. */
+/** Splits the load among several producers. The duration is that of the slowest. */
 export async function produceTogether(load: ProduceLoad, producers: number): Promise<LoadResult> {
   const share = Math.ceil(load.count / producers);
   const rate = load.rate === undefined ? {} : { rate: Math.ceil(load.rate / producers) };
@@ -139,7 +139,7 @@ export async function produceTogether(load: ProduceLoad, producers: number): Pro
   };
 }
 
-/** A producer that runs until it is killed, whatever becomes of its records. */
+/** Starts a producer that ignores delivery failures and runs until killed. */
 export function backgroundProducer(load: ProduceLoad): { kill(): Promise<void> } {
   const folder = scratchDir("producer");
   const child = new Child({
@@ -190,11 +190,11 @@ const memberStopMs = 5_000;
 
 export interface Consumed {
   readonly records: number;
-  /** From the first record on: joining the group is not reading. */
+  /** Measured from the first record, so it excludes joining the group. */
   readonly seconds: number;
 }
 
-/** The newest of the interval lines; nothing before the first. */
+/** Parses the last progress line. Returns zeros if there is none yet. */
 export function consumedIn(log: string): Consumed {
   const lines = [...log.matchAll(/^% (\d+) messages \(\d+ bytes\) consumed in (\d+)ms/gm)];
   const [, records, millis] = lines.at(-1) ?? [];

@@ -1,8 +1,8 @@
-"""One idempotent producer at a steady rate, and the longest time in which nothing was acknowledged.
+"""Runs an idempotent producer at a steady rate and reports the longest gap between acknowledgments.
 
-Arguments: bootstrap addresses, topic, partition, records per second. Says "running" once a second's
-worth of records is acknowledged. SIGUSR1 says that the disaster comes now; the first acknowledgement
-two seconds after it ends the run with one line of JSON.
+Arguments: bootstrap servers, topic, partition, records per second. Prints "running" once a second's
+worth of records is acknowledged. SIGUSR1 marks the fault. The first acknowledgment at least two
+seconds later ends the run with one line of JSON.
 """
 
 import json
@@ -16,16 +16,16 @@ bootstrap, topic, partition, rate = sys.argv[1], sys.argv[2], int(sys.argv[3]), 
 settings = {"acks": "all", "enable.idempotence": True, "linger.ms": 0}
 producer = Producer({"bootstrap.servers": bootstrap, **settings})
 payload = bytes(100)
-watched_s = 2
+observe_s = 2
 
 acked = failed = 0
-acked_at = struck_at = float("inf")
+acked_at = fault_at = float("inf")
 longest = 0.0
 
 
-def strike(*_):
-    global struck_at, longest
-    struck_at = time.monotonic()
+def on_fault(*_):
+    global fault_at, longest
+    fault_at = time.monotonic()
     longest = 0.0
 
 
@@ -42,9 +42,9 @@ def delivered(error, _):
         print("running", flush=True)
 
 
-signal.signal(signal.SIGUSR1, strike)
+signal.signal(signal.SIGUSR1, on_fault)
 next_at = time.monotonic()
-while acked_at == float("inf") or acked_at < struck_at + watched_s:
+while acked_at == float("inf") or acked_at < fault_at + observe_s:
     while next_at <= time.monotonic():
         producer.produce(topic, payload, partition=partition, on_delivery=delivered)
         next_at += 1 / rate

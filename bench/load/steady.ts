@@ -1,7 +1,6 @@
-// A client that writes 1,000 records per second while a disaster comes, and the longest time in which
-// none of them was acknowledged. Kafka's peers get an unmodified librdkafka, as Python programs use it.
-// NATS and etcd get bare requests to a member that survives, without anything that a client of theirs
-// would have to find out first: the best that their users can see.
+// Clients that write 1,000 records per second during a fault and report the longest gap between
+// acknowledgments. Kafka-compatible systems get unmodified librdkafka through Python. NATS and etcd
+// get raw requests to a surviving node, without rediscovery, which is their best case.
 
 import { join } from "node:path";
 import { Child, removeScratchDir, scratchDir, waitUntil } from "../../test/harness/child.ts";
@@ -12,20 +11,20 @@ export const steadyRate = 1000;
 const confluentVersion = "2.16.2";
 const runningMsMax = 60_000;
 const recoveredMsMax = 60_000;
-/** The first acknowledgement so long after the disaster ends the run. */
-const watchedMs = 2_000;
+/** The run ends at the first acknowledgment this long after the fault. */
+const observeMs = 2_000;
 
 export interface Steady {
-  /** `strike` must not wait. Returns the longest gap after it, in ms. */
-  gapAfter(strike: () => void): Promise<number>;
+  /** Calls `injectFault`, which must not block, and returns the longest gap after it in ms. */
+  gapAfter(injectFault: () => void): Promise<number>;
 }
 
 /** Folder for PYTHONPATH. */
 function confluentKafka(): string {
   return cached(`confluent-kafka-${confluentVersion}`, (scratch) => {
     const python = needTool("python3", "python3-pip");
-    const wanted = `confluent-kafka==${confluentVersion}`;
-    run([python, "-m", "pip", "install", "-q", "--target", join(scratch, "lib"), wanted], scratch);
+    const requirement = `confluent-kafka==${confluentVersion}`;
+    run([python, "-m", "pip", "install", "-q", "--target", join(scratch, "lib"), requirement], scratch);
     return join(scratch, "lib");
   });
 }
@@ -43,19 +42,19 @@ export async function steadyProducer(
     env: { PYTHONPATH: confluentKafka() },
     logPath: join(folder, "producer.log"),
   });
-  const says = (pattern: RegExp, msMax: number) =>
-    waitUntil(`the producer says ${pattern.source}`, undefined, msMax, () => {
+  const waitForOutput = (pattern: RegExp, msMax: number) =>
+    waitUntil(`the producer prints ${pattern.source}`, undefined, msMax, () => {
       const found = pattern.exec(child.log());
       if (found === null && !child.running) throw new Error(`the producer ended:\n${child.log()}`);
       return found ?? undefined;
     });
-  await says(/running/, runningMsMax);
+  await waitForOutput(/running/, runningMsMax);
   return {
-    async gapAfter(strike) {
+    async gapAfter(injectFault) {
       child.kill("SIGUSR1");
-      strike();
+      injectFault();
       const result = /"gap_ms": ([\d.]+), "failed": (\d+)/;
-      const [, gapMs, failed] = await says(result, recoveredMsMax);
+      const [, gapMs, failed] = await waitForOutput(result, recoveredMsMax);
       await child.exited;
       if (failed !== "0") throw new Error(`${failed} records failed:\n${child.log()}`);
       removeScratchDir(folder);
@@ -64,8 +63,8 @@ export async function steadyProducer(
   };
 }
 
-/** Sends at the steady rate; whoever hears of an acknowledgement calls `acknowledged`. */
-class Requests implements Steady {
+/** Sends at the steady rate. The transport calls `onAck` for each acknowledgment. */
+class SteadySender implements Steady {
   readonly #timer: Timer;
   #sent = 0;
   #ackedAt = Number.POSITIVE_INFINITY;
@@ -80,7 +79,7 @@ class Requests implements Steady {
     }, 1);
   }
 
-  readonly acknowledged = (): void => {
+  readonly onAck = (): void => {
     const now = performance.now();
     this.#longestMs = Math.max(this.#longestMs, now - this.#ackedAt);
     this.#ackedAt = now;
@@ -93,42 +92,42 @@ class Requests implements Steady {
     return this;
   }
 
-  async gapAfter(strike: () => void): Promise<number> {
+  async gapAfter(injectFault: () => void): Promise<number> {
     this.#longestMs = 0;
-    const over = performance.now() + watchedMs;
-    strike();
-    const isOver = () => (this.#ackedAt >= over ? true : undefined);
-    await waitUntil("writes are acknowledged again", undefined, recoveredMsMax, isOver);
+    const endMs = performance.now() + observeMs;
+    injectFault();
+    const isDone = () => (this.#ackedAt >= endMs ? true : undefined);
+    await waitUntil("writes are acknowledged again", undefined, recoveredMsMax, isDone);
     clearInterval(this.#timer);
     return this.#longestMs;
   }
 }
 
-/** Publishes to a JetStream subject; every answer with a sequence is an acknowledgement. */
+/** Publishes to a JetStream subject. A reply with a sequence number is an acknowledgment. */
 export async function steadyNats(address: string, subject: string): Promise<Steady> {
   const { hostname, port } = parseAddress(address);
-  let said = "";
-  let acknowledged = (): void => {};
+  let buffered = "";
+  let onAck = (): void => {};
   const socket = await Bun.connect({
     hostname,
     port,
     socket: {
       data(self, chunk) {
-        const lines = (said + chunk.toString("latin1")).split("\r\n");
-        said = lines.pop() ?? "";
+        const lines = (buffered + chunk.toString("latin1")).split("\r\n");
+        buffered = lines.pop() ?? "";
         for (const line of lines) {
           if (line === "PING") self.write("PONG\r\n");
-          else if (line.startsWith("{") && line.includes('"seq":')) acknowledged();
+          else if (line.startsWith("{") && line.includes('"seq":')) onAck();
         }
       },
     },
   });
   socket.write('CONNECT {"verbose":false}\r\nSUB steady 1\r\n');
   const payload = "x".repeat(100);
-  const requests = new Requests(() => {
+  const requests = new SteadySender(() => {
     socket.write(`PUB ${subject} steady ${payload.length}\r\n${payload}\r\n`);
   });
-  ({ acknowledged } = requests);
+  ({ onAck } = requests);
   return requests.running();
 }
 
@@ -138,19 +137,19 @@ const putMsMax = 500;
 /** Puts over etcd's JSON gateway, as many at a time as it takes to keep up. */
 export async function steadyEtcd(address: string): Promise<Steady> {
   const body = JSON.stringify({ key: btoa("steady"), value: btoa("x".repeat(100)) });
-  let open = 0;
-  const requests: Requests = new Requests(() => {
-    if (open >= putsMax) return;
-    open += 1;
+  let inFlight = 0;
+  const requests: SteadySender = new SteadySender(() => {
+    if (inFlight >= putsMax) return;
+    inFlight += 1;
     const signal = AbortSignal.timeout(putMsMax);
     fetch(`http://${address}/v3/kv/put`, { method: "POST", body, signal })
       .then(async (answer) => {
         await answer.arrayBuffer();
-        if (answer.ok) requests.acknowledged();
+        if (answer.ok) requests.onAck();
       })
-      .catch(() => {}) // without a leader it answers nothing in time: that is the gap
+      .catch(() => {}) // requests time out while there is no leader
       .finally(() => {
-        open -= 1;
+        inFlight -= 1;
       });
   });
   return requests.running();

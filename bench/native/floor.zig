@@ -1,11 +1,11 @@
-//! Physical limits of this machine, measured with as little code as there can be.
+//! Measures this machine's hardware limits with minimal code.
 //!
 //!   floor receive DIR BYTES FRAME_BYTES    take bytes from loopback TCP, CRC-32C, write to a file
 //!   floor send BYTES FRAME_BYTES           send bytes from memory over loopback TCP
 //!   floor sync DIR RATE_PER_S COUNT WARMUP one 4 KiB pwrite per tick, fdatasync, open loop
 //!
-//! One JSON line on stdout. CPU is user + system of the measured end alone; the other end of the
-//! connection is a process of its own.
+//! Prints one JSON line. CPU time is user plus system time of the measured end only. The other end
+//! of the connection runs in a separate process.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -17,14 +17,14 @@ const now_ns = measure.now_ns;
 const ns_per_s = std.time.ns_per_s;
 const frame_size_max = 4 << 20;
 const page_size = 4096;
-/// As much as the log writes before it starts on a segment that was written before.
+/// Matches how much the log writes before it reuses a segment.
 const sync_file_size = 64 << 20;
 const spin_ns = 50 * std.time.ns_per_us;
 
 extern "c" fn dprintf(fd: c_int, format: [*:0]const u8, ...) c_int;
 
-fn fail(words: [*:0]const u8) noreturn {
-    _ = dprintf(2, "floor: %s\n", words);
+fn fail(message: [*:0]const u8) noreturn {
+    _ = dprintf(2, "floor: %s\n", message);
     std.process.exit(1);
 }
 
@@ -34,7 +34,7 @@ const usage = "receive DIR BYTES FRAME_BYTES | send BYTES FRAME_BYTES | " ++
 var frame: [frame_size_max]u8 = undefined;
 
 fn fill_frame() void {
-    // Half random, half constant, as the records of the load generators.
+    // Half random and half constant, like the load generators' records.
     var random = std.Random.DefaultPrng.init(1);
     var start: usize = 0;
     while (start < frame.len) : (start += 128) {
@@ -74,18 +74,18 @@ fn accept(listener: *const Listener) c.fd_t {
 fn send_all(fd: c.fd_t, bytes: []const u8) void {
     var start: usize = 0;
     while (start < bytes.len) {
-        const taken = c.send(fd, bytes[start..].ptr, bytes.len - start, 0);
-        if (taken <= 0) fail("the connection broke");
-        start += @intCast(taken);
+        const transferred = c.send(fd, bytes[start..].ptr, bytes.len - start, 0);
+        if (transferred <= 0) fail("the connection broke");
+        start += @intCast(transferred);
     }
 }
 
 fn receive_all(fd: c.fd_t, bytes: []u8) void {
     var start: usize = 0;
     while (start < bytes.len) {
-        const taken = c.recv(fd, bytes[start..].ptr, bytes.len - start, 0);
-        if (taken <= 0) fail("the connection broke");
-        start += @intCast(taken);
+        const transferred = c.recv(fd, bytes[start..].ptr, bytes.len - start, 0);
+        if (transferred <= 0) fail("the connection broke");
+        start += @intCast(transferred);
     }
 }
 
@@ -93,24 +93,23 @@ fn write_all(fd: c.fd_t, bytes: []const u8, position: u64) void {
     var start: usize = 0;
     while (start < bytes.len) {
         const at: c.off_t = @intCast(position + start);
-        const taken = c.pwrite(fd, bytes[start..].ptr, bytes.len - start, at);
-        if (taken <= 0) fail("cannot write");
-        start += @intCast(taken);
+        const transferred = c.pwrite(fd, bytes[start..].ptr, bytes.len - start, at);
+        if (transferred <= 0) fail("cannot write");
+        start += @intCast(transferred);
     }
 }
 
-/// A new file loses its name at once and is gone when the process is. One that is synced stays for the
-/// next run: where a file system discards what is deleted, that stops every sync of the disk for a while,
-/// and whoever is measured next would pay for it.
-fn scratch_file(dir: []const u8, stays: bool) c.fd_t {
+/// Unsynced files are unlinked at once. A synced file is kept for the next run, because discarding
+/// its blocks can stall all syncs on the device and distort the next measurement.
+fn scratch_file(dir: []const u8, keep: bool) c.fd_t {
     var buffer: [4096]u8 = undefined;
-    const name = if (stays) "synced" else "written";
+    const name = if (keep) "synced" else "written";
     const path = std.fmt.bufPrintSentinel(&buffer, "{s}/{s}", .{ dir, name }, 0) catch
         fail("DIR is too long");
-    const flags: c.O = .{ .ACCMODE = .RDWR, .CREAT = true, .EXCL = !stays, .CLOEXEC = true };
+    const flags: c.O = .{ .ACCMODE = .RDWR, .CREAT = true, .EXCL = !keep, .CLOEXEC = true };
     const fd = c.open(path, flags, @as(c_uint, 0o600));
     if (fd < 0) fail("cannot create a file in DIR");
-    if (!stays) _ = c.unlink(path);
+    if (!keep) _ = c.unlink(path);
     return fd;
 }
 
@@ -166,8 +165,8 @@ fn stream(file: ?c.fd_t, bytes: u64, frame_size: usize) void {
 
 var durable: measure.Histogram = .{};
 
-/// The least that a synced acknowledgement can cost at this rate: the cores sleep between two ticks
-/// as they do under a server. An unpaced loop keeps them awake and flatters.
+/// Measures the minimum latency of a synced write at this rate. Pacing lets the cores sleep between
+/// ticks, as they do under a server. An unpaced loop would give optimistic results.
 fn sync(file: c.fd_t, rate: u64, count: u64, warmup: u64) void {
     if (rate == 0 or count <= warmup) fail(usage);
     fill_frame();

@@ -1,4 +1,4 @@
-//! What the bench's native programs share: the clock, a histogram of times, JSON on stdout.
+//! The clock, latency histogram and JSON output shared by the native benchmark programs.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -42,16 +42,16 @@ pub const Histogram = struct {
 
     /// The smallest value that is not below `share` of all values.
     pub fn percentile(histogram: *const Histogram, share: f64) u64 {
-        const wanted: u64 = @trunc(@ceil(share * @as(f64, @floatFromInt(histogram.total))));
+        const rank: u64 = @trunc(@ceil(share * @as(f64, @floatFromInt(histogram.total))));
         var seen: u64 = 0;
         for (histogram.counts, 0..) |count, index| {
             seen += count;
-            if (seen >= wanted and seen > 0) return @min(value_of(index), histogram.max);
+            if (seen >= rank and seen > 0) return @min(value_of(index), histogram.max);
         }
         return histogram.max;
     }
 
-    /// Fields of a JSON object, each with a comma behind it.
+    /// Prints JSON object fields, each followed by a comma.
     pub fn print_percentiles(histogram: *const Histogram) void {
         print_us("p50_us", histogram.percentile(0.5));
         print_us("p90_us", histogram.percentile(0.9));

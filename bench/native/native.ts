@@ -1,5 +1,4 @@
-// The bench's own native programs: load generators and physical limits, written in Zig. They are
-// built on first use; the cache key is the content of the sources, so a change is never missed.
+// Builds the Zig load generators on first use. The cache key is a hash of their sources.
 
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -8,7 +7,7 @@ import { cacheDir, cached, run } from "../../test/harness/tools.ts";
 
 const folder = import.meta.dir;
 
-/** All sources together: the programs share files. */
+/** Hashes all sources, because the programs share files. */
 function sourceHash(): string {
   const names = readdirSync(folder).filter((name) => name.endsWith(".zig"));
   const texts = names.sort().map((name) => readFileSync(join(folder, name), "utf8"));

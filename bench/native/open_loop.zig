@@ -1,13 +1,13 @@
-//! Latency of single-record Produce requests on one connection, open loop: requests leave on a fixed
-//! schedule whatever the answers do, and a latency counts from the intended time of sending, so a
-//! stall of the server is charged to every request that it delays.
+//! Measures the latency of single-record Produce requests on one connection, open loop. Requests
+//! follow a fixed schedule regardless of responses. Latency counts from the intended send time,
+//! which avoids coordinated omission.
 //!
 //!   open_loop ADDRESS TOPIC SIZE_BYTES RATE_PER_S COUNT WARMUP_COUNT [--spread TOPICS PARTITIONS |
 //!     --nats]
 //!
-//! `--spread`: the last character of TOPIC counts from 0 to TOPICS - 1, and each topic has that many
-//! partitions. Most requests go round all partitions in an order that is far from ascending, one in
-//! five to the hot hundredth of them. `--nats`: publishes to JetStream, subject TOPIC.
+//! `--spread`: the last character of TOPIC runs from 0 to TOPICS - 1, each with PARTITIONS
+//! partitions. Four in five requests cycle through all partitions in scattered order, and the rest
+//! go to the hottest 1%. `--nats`: publishes to the JetStream subject TOPIC.
 //!
 //! One thread sends and receives. It sleeps in ppoll until 50 us before the next request is due and
 //! spins from there, because a sleeping thread wakes up that much late. One JSON line on stdout.
@@ -22,25 +22,25 @@ const printf = measure.printf;
 
 const ns_per_s = std.time.ns_per_s;
 const spin_ns = 50 * std.time.ns_per_us;
-/// Requests on the way; a server that falls further behind is sent to later, and that counts.
+/// At this limit sending pauses, and the delay counts toward latency.
 const in_flight_max = 65_536;
-const answer_wait_ns = 30 * ns_per_s;
+const response_timeout_ns = 30 * ns_per_s;
 const record_size_max = 8_192;
 
 extern "c" fn dprintf(fd: c_int, format: [*:0]const u8, ...) c_int;
 
-fn fail(words: [*:0]const u8) noreturn {
-    _ = dprintf(2, "open_loop: %s\n", words);
+fn fail(message: [*:0]const u8) noreturn {
+    _ = dprintf(2, "open_loop: %s\n", message);
     std.process.exit(1);
 }
 
 var latency: Histogram = .{};
-/// How late a request left: what the generator itself adds.
+/// The send delay that the generator itself adds.
 var lateness: Histogram = .{};
-/// Intended times of the requests on the way, by correlation id modulo the size.
+/// Intended send times of in-flight requests, indexed by correlation ID modulo the size.
 var intended_ns: [in_flight_max]u64 = undefined;
 
-/// Grows from the front; everything on the wire is big-endian.
+/// Appends big-endian values to a buffer.
 const Writer = struct {
     bytes: []u8,
     size: usize = 0,
@@ -78,7 +78,7 @@ fn varint_size(value: usize) usize {
 
 const correlation_at = 8;
 const client_id = "open_loop";
-/// Behind the header: transactional id, acks, timeout, count of topics, the size of the name.
+/// The topic name follows the header, transactional ID, acks, timeout, topic count and name length.
 const topic_at = correlation_at + 4 + 2 + client_id.len + 2 + 2 + 4 + 4 + 2;
 
 /// Half random, half constant: neither a best nor a worst case for anything that compresses.
@@ -145,7 +145,7 @@ fn request_frame(buffer: []u8, topic: []const u8, size: usize) []u8 {
 
 const inbox = "_INBOX.open_loop";
 
-/// One publish; the answer of the stream comes to the inbox, in the order of the publishes.
+/// Encodes one publish. Acknowledgments arrive at the inbox in publish order.
 fn publish_frame(buffer: []u8, subject: []const u8, size: usize) []u8 {
     const head = std.fmt.bufPrint(buffer, "PUB {s} {s} {d}\r\n", .{ subject, inbox, size }) catch
         fail("TOPIC is too long");
@@ -157,11 +157,11 @@ fn publish_frame(buffer: []u8, subject: []const u8, size: usize) []u8 {
 /// Where the requests go.
 const Spread = struct {
     topics: u64,
-    /// Of each topic.
+    /// Partitions per topic.
     partitions: u64,
 
     const hot_share = 5;
-    /// Prime, so that its multiples go round any smaller number of partitions.
+    /// Prime, so its multiples cycle through any smaller number of partitions.
     const stride = 1_000_003;
 
     fn partition_of(spread: Spread, index: u64) u64 {
@@ -171,7 +171,7 @@ const Spread = struct {
     }
 };
 
-test "spread: four of five requests go once round all partitions before any comes again" {
+test "spread: four in five requests visit every partition before repeating" {
     const spread: Spread = .{ .topics = 10, .partitions = 100 };
     var seen: [1000]u8 = @splat(0);
     var hot: u64 = 0;
@@ -217,25 +217,25 @@ const Run = struct {
     spread: Spread,
     nats: bool,
     sent: u64 = 0,
-    answered: u64 = 0,
+    completed: u64 = 0,
     start_ns: u64 = 0,
     input: [64 * 1024]u8 = undefined,
     input_size: usize = 0,
 
-    fn go(run: *Run) void {
+    fn loop(run: *Run) void {
         run.start_ns = now_ns() + std.time.ns_per_ms;
-        var last_answer_ns = run.start_ns;
-        while (run.answered < run.count) {
+        var last_response_ns = run.start_ns;
+        while (run.completed < run.count) {
             const now = now_ns();
-            const full = run.sent - run.answered >= in_flight_max;
+            const full = run.sent - run.completed >= in_flight_max;
             if (run.sent < run.count and !full and now >= run.due_ns()) run.send(now);
-            const answered = run.answered;
+            const completed = run.completed;
             run.receive();
-            if (run.answered > answered) {
-                last_answer_ns = now_ns();
+            if (run.completed > completed) {
+                last_response_ns = now_ns();
                 continue;
             }
-            if (now -| last_answer_ns > answer_wait_ns) fail("no answer for 30 s");
+            if (now -| last_response_ns > response_timeout_ns) fail("no response for 30 s");
             run.wait();
         }
     }
@@ -256,9 +256,9 @@ const Run = struct {
     fn send_all(run: *Run, bytes: []const u8) void {
         var start: usize = 0;
         while (start < bytes.len) {
-            const taken = c.send(run.fd, bytes[start..].ptr, bytes.len - start, 0);
-            if (taken <= 0) fail("the server closed the connection");
-            start += @intCast(taken);
+            const transferred = c.send(run.fd, bytes[start..].ptr, bytes.len - start, 0);
+            if (transferred <= 0) fail("the server closed the connection");
+            start += @intCast(transferred);
         }
     }
 
@@ -274,31 +274,31 @@ const Run = struct {
     }
 
     fn receive(run: *Run) void {
-        const room = run.input[run.input_size..];
-        const taken = c.recv(run.fd, room.ptr, room.len, c.MSG.DONTWAIT);
-        if (taken == 0) fail("the server closed the connection");
-        if (taken < 0) return;
+        const free = run.input[run.input_size..];
+        const transferred = c.recv(run.fd, free.ptr, free.len, c.MSG.DONTWAIT);
+        if (transferred == 0) fail("the server closed the connection");
+        if (transferred < 0) return;
         const now = now_ns();
-        run.input_size += @intCast(taken);
-        const start = if (run.nats) run.take_messages(now) else run.take_answers(now);
+        run.input_size += @intCast(transferred);
+        const start = if (run.nats) run.read_messages(now) else run.read_responses(now);
         std.mem.copyForwards(u8, &run.input, run.input[start..run.input_size]);
         run.input_size -= start;
     }
 
-    /// Bytes of the whole answers at the start of the input.
-    fn take_answers(run: *Run, now: u64) usize {
+    /// Consumes the complete responses in the input and returns their size.
+    fn read_responses(run: *Run, now: u64) usize {
         var start: usize = 0;
         while (run.input_size - start >= 4) {
             const size: usize = std.mem.readInt(u32, run.input[start..][0..4], .big);
             if (run.input_size - start < 4 + size) break;
-            run.take(run.input[start + 4 ..][0..size], now);
+            run.on_response(run.input[start + 4 ..][0..size], now);
             start += 4 + size;
         }
         return start;
     }
 
-    /// NATS: lines, and behind `MSG subject sid size` a body and a line's end.
-    fn take_messages(run: *Run, now: u64) usize {
+    /// Consumes NATS protocol lines. `MSG subject sid size` is followed by a body and CRLF.
+    fn read_messages(run: *Run, now: u64) usize {
         var start: usize = 0;
         while (true) {
             const rest = run.input[start..run.input_size];
@@ -315,32 +315,32 @@ const Run = struct {
             const body = rest[end + 2 ..][0..size];
             if (std.mem.indexOf(u8, body, "\"error\"") != null) fail("nats refused a publish");
             start += size + 2;
-            run.count_answer(now);
+            run.record_latency(now);
         }
     }
 
-    /// Produce v7 answer: correlation id, one topic, one partition, error code, ...
-    fn take(run: *Run, answer: []const u8, now: u64) void {
+    /// Produce v7 response: correlation ID, one topic, one partition, error code, ...
+    fn on_response(run: *Run, response: []const u8, now: u64) void {
         const code_at = 4 + 4 + 2 + run.topic_size + 4 + 4;
-        if (answer.len < code_at + 2) fail("an answer is too short");
-        const id = std.mem.readInt(u32, answer[0..4], .big);
-        if (id != @as(u32, @truncate(run.answered))) fail("an answer is out of order");
-        const code = std.mem.readInt(i16, answer[code_at..][0..2], .big);
+        if (response.len < code_at + 2) fail("response is too short");
+        const id = std.mem.readInt(u32, response[0..4], .big);
+        if (id != @as(u32, @truncate(run.completed))) fail("response is out of order");
+        const code = std.mem.readInt(i16, response[code_at..][0..2], .big);
         if (code != 0) {
             _ = dprintf(2, "open_loop: Produce answered error %d\n", @as(c_int, code));
             std.process.exit(1);
         }
-        run.count_answer(now);
+        run.record_latency(now);
     }
 
-    fn count_answer(run: *Run, now: u64) void {
-        if (run.answered >= run.warmup) {
-            latency.add(now - intended_ns[run.answered % in_flight_max]);
+    fn record_latency(run: *Run, now: u64) void {
+        if (run.completed >= run.warmup) {
+            latency.add(now - intended_ns[run.completed % in_flight_max]);
         }
-        run.answered += 1;
+        run.completed += 1;
     }
 
-    /// Until an answer comes or the next request is nearly due.
+    /// Sleeps until a response arrives or the next request is almost due.
     fn wait(run: *Run) void {
         var pause_ns: u64 = ns_per_s;
         if (run.sent < run.count) {
@@ -414,6 +414,6 @@ pub fn main(init: std.process.Init.Minimal) void {
         .nats = nats,
     };
     if (nats) run_state.send_all("CONNECT {\"verbose\":false}\r\nSUB " ++ inbox ++ " 1\r\n");
-    run_state.go();
+    run_state.loop();
     print_result(&run_state, now_ns() - run_state.start_ns);
 }

@@ -1,19 +1,19 @@
-// The speed goals: which result line shows each, which figure of it, and the bound. They
-// are aims, not gates: times never decide a test.
+// The performance goals, each with the result that measures it and its bound. They are reported in
+// docs/performance.md and never fail a test.
 
 import { lineShape, numberAt, type ResultLine, samplesAt } from "./results.ts";
 import { almostAllOf, median } from "../harness/stats.ts";
 
-/** A figure of a line; `low` and `high` bound it where it is the median of pairs. */
+/** A measured median with its lower and upper bounds. */
 export interface Value {
   readonly median: number;
   readonly low: number;
   readonly high: number;
-  /** Pairs behind a ratio; undefined for a figure of our own runs. */
+  /** The number of pairs in a ratio, or undefined for an absolute figure. */
   readonly pairs?: number;
 }
 
-/** A ratio of fewer pairs claims nothing: its interval says little. */
+/** With fewer pairs, the confidence interval is too unreliable for a verdict. */
 export const pairsMin = 9;
 
 export interface Goal {
@@ -37,7 +37,7 @@ function ratioTo(side: string, figure: string): Goal["value"] {
   };
 }
 
-/** A figure of our own runs: the median, and all runs as its bounds. */
+/** The median of Pyralog's runs, bounded by their minimum and maximum. */
 function ours(figure: string): Goal["value"] {
   return (line) => {
     const samples = samplesAt(line, "ours", figure);
@@ -46,8 +46,8 @@ function ours(figure: string): Goal["value"] {
   };
 }
 
-/** What 19 of 20 runs stay within. */
-function almostAll(figure: string): Goal["value"] {
+/** The p95 over Pyralog's runs. */
+function p95Of(figure: string): Goal["value"] {
   return (line) => {
     const value = almostAllOf(samplesAt(line, "ours", figure));
     return Number.isNaN(value) ? undefined : { median: value, low: value, high: value };
@@ -81,36 +81,36 @@ function goal(
   return { name, what, caseName, shape: { rf: 1, ...shape }, value, bound, limit };
 }
 
-const least = (limit: number): Bound => ["at least", limit];
-const most = (limit: number): Bound => ["at most", limit];
+const atLeast = (limit: number): Bound => ["at least", limit];
+const atMost = (limit: number): Bound => ["at most", limit];
 const fsync = { durability: "fsync" };
 const os = { durability: "os" };
 
-/** Kafka's CPU and rate against ours at one durability: at B1 and at B2. */
-function besideKafka(
+/** CPU and throughput goals against Kafka for shapes B1 and B2 at one durability. */
+function versusKafka(
   level: { readonly durability: string },
   cpuB2: number,
   rateB2: number,
 ): Goal[] {
   const cpu = ratioTo("kafka", "cpu_s_per_gb");
   const rate = ratioTo("kafka", "records_per_s");
-  const words = `Kafka ÷ ours, ${level.durability}`;
+  const label = `Kafka ÷ ours, ${level.durability}`;
   return [100, 1024].flatMap((size) => [
     goal(
       "P4",
-      `CPU, B1, ${size} B, ${words}`,
+      `CPU, B1, ${size} B, ${label}`,
       "produce",
       { ...level, size, name: "B1" },
       cpu,
-      least(1.5),
+      atLeast(1.5),
     ),
     goal(
       "P4",
-      `CPU, B2, ${size} B, ${words}`,
+      `CPU, B2, ${size} B, ${label}`,
       "produce",
       { ...level, size, name: "B2" },
       cpu,
-      least(cpuB2),
+      atLeast(cpuB2),
     ),
     goal(
       "P4",
@@ -118,7 +118,7 @@ function besideKafka(
       "produce",
       { ...level, size, name: "B1" },
       rate,
-      least(1),
+      atLeast(1),
     ),
     goal(
       "P4",
@@ -126,34 +126,34 @@ function besideKafka(
       "produce",
       { ...level, size, name: "B2" },
       rate,
-      least(rateB2),
+      atLeast(rateB2),
     ),
   ]);
 }
 
 const three = { nodes: 3, rf: 3 };
 
-/** Milliseconds without an acknowledgement, in the median and in 19 of 20 rounds. */
-function gap(name: string, shape: string, what: string, medianMs: number, mostMs?: number): Goal[] {
+/** Goals for the median and p95 gap between acknowledgments, in ms. */
+function gap(name: string, shape: string, what: string, medianMs: number, p95Ms?: number): Goal[] {
   const of = { ...three, ...fsync, name: shape };
   const goals = [
-    goal(name, `${what}, median ms`, "failover", of, middle("gap_ms"), most(medianMs)),
+    goal(name, `${what}, median ms`, "failover", of, middle("gap_ms"), atMost(medianMs)),
   ];
-  if (mostMs !== undefined)
+  if (p95Ms !== undefined)
     goals.push(
-      goal(name, `${what}, ms in 19 of 20`, "failover", of, almostAll("gap_ms"), most(mostMs)),
+      goal(name, `${what}, p95 ms`, "failover", of, p95Of("gap_ms"), atMost(p95Ms)),
     );
   return goals;
 }
 
-const ofClusters: readonly Goal[] = [
+const clusterGoals: readonly Goal[] = [
   goal(
     "P3",
     "three nodes: records/s, fsync ÷ os, 100 B",
     "durability",
     { ...three, name: "S1" },
     ratioTo("os", "records_per_s"),
-    least(0.9),
+    atLeast(0.9),
   ),
   goal(
     "P5",
@@ -161,7 +161,7 @@ const ofClusters: readonly Goal[] = [
     "produce",
     { ...three, ...fsync, name: "B1", size: 100 },
     middle("records_per_s"),
-    least(1.5e6),
+    atLeast(1.5e6),
   ),
   goal(
     "P6",
@@ -169,30 +169,30 @@ const ofClusters: readonly Goal[] = [
     "produce",
     { ...three, ...os, size: 1024 },
     ratioTo("nats", "cpu_s_per_gb"),
-    least(6),
+    atLeast(6),
   ),
   ...[
     { name: "B1", level: os, rate: 1.8, cpu: 2.5 },
     { name: "B2", level: os, rate: 8, cpu: 20 },
   ].flatMap(({ name, level, rate, cpu }) => {
     const shape = { ...three, ...level, name, size: 100 };
-    const words = `three nodes: ${name}, 100 B, ${level.durability}`;
+    const label = `three nodes: ${name}, 100 B, ${level.durability}`;
     return [
       goal(
         "P7",
-        `${words}, records/s, ours ÷ Kafka`,
+        `${label}, records/s, ours ÷ Kafka`,
         "produce",
         shape,
         ratioTo("kafka", "records_per_s"),
-        least(rate),
+        atLeast(rate),
       ),
       goal(
         "P7",
-        `${words}, CPU, Kafka ÷ ours`,
+        `${label}, CPU, Kafka ÷ ours`,
         "produce",
         shape,
         ratioTo("kafka", "cpu_s_per_gb"),
-        least(cpu),
+        atLeast(cpu),
       ),
     ];
   }),
@@ -202,7 +202,7 @@ const ofClusters: readonly Goal[] = [
     "latency",
     { ...three, ...os },
     middle("p99_us"),
-    most(1000),
+    atMost(1000),
   ),
   goal(
     "P10",
@@ -210,7 +210,7 @@ const ofClusters: readonly Goal[] = [
     "latency",
     { ...three, ...fsync },
     ratioTo("fdatasync", "p99_us"),
-    most(4),
+    atMost(4),
   ),
   goal(
     "P16",
@@ -218,7 +218,7 @@ const ofClusters: readonly Goal[] = [
     "copyset",
     { rf: 3 },
     middle("leader_written_share"),
-    most(0.01),
+    atMost(0.01),
   ),
   goal(
     "P16",
@@ -226,27 +226,27 @@ const ofClusters: readonly Goal[] = [
     "copyset",
     { rf: 3 },
     middle("amplification"),
-    most(3.15),
+    atMost(3.15),
   ),
   goal(
     "P16",
-    "storage nodes: furthest from even",
+    "storage nodes: maximum imbalance",
     "copyset",
     { rf: 3 },
     middle("unevenness"),
-    most(0.1),
+    atMost(0.1),
   ),
   ...gap("P18", "F1", "kill -9 of a leader", 150, 300),
-  ...gap("P18", "F2", "kill -9, leader of the metadata too", 300),
+  ...gap("P18", "F2", "kill -9 of a leader that is the controller", 300),
   ...gap("P19", "F3", "SIGSTOP of a leader", 450),
-  ...gap("P19", "F4", "SIGSTOP, leader of the metadata too", 1200),
+  ...gap("P19", "F4", "SIGSTOP of a leader that is the controller", 1200),
   goal(
     "P19",
     "false elections under load",
     "failover",
     { ...three, name: "F5" },
     ours("elections"),
-    most(0),
+    atMost(0),
   ),
   goal(
     "P20",
@@ -254,18 +254,18 @@ const ofClusters: readonly Goal[] = [
     "scale",
     { rf: 3 },
     ratioTo("ten", "cpu_s_per_gb"),
-    least(0.9),
+    atLeast(0.9),
   ),
 ];
 
-const ofOneNode: readonly Goal[] = [
+const singleNodeGoals: readonly Goal[] = [
   goal(
     "P1",
     "produce 100 B, records/s ÷ null broker",
     "produce",
     { ...fsync, name: "B1", size: 100 },
     ratioTo("null", "records_per_s"),
-    least(0.9),
+    atLeast(0.9),
   ),
   goal(
     "P2",
@@ -273,7 +273,7 @@ const ofOneNode: readonly Goal[] = [
     "produce",
     { ...os, name: "B1", size: 1024, io: "buffered" },
     ratioTo("floor", "cpu_s_per_gb"),
-    most(1.4),
+    atMost(1.4),
   ),
   goal(
     "P2",
@@ -281,7 +281,7 @@ const ofOneNode: readonly Goal[] = [
     "produce",
     { ...fsync, name: "B1", size: 1024, io: "buffered" },
     ratioTo("floor", "cpu_s_per_gb"),
-    most(1.7),
+    atMost(1.7),
   ),
   goal(
     "P2",
@@ -289,7 +289,7 @@ const ofOneNode: readonly Goal[] = [
     "produce",
     { ...fsync, name: "B1", size: 1024, io: "direct" },
     ratioTo("floor", "cpu_s_per_gb"),
-    most(1.7),
+    atMost(1.7),
   ),
   goal(
     "P3",
@@ -297,7 +297,7 @@ const ofOneNode: readonly Goal[] = [
     "durability",
     { name: "S1" },
     ratioTo("os", "records_per_s"),
-    least(0.9),
+    atLeast(0.9),
   ),
   goal(
     "P3",
@@ -305,7 +305,7 @@ const ofOneNode: readonly Goal[] = [
     "durability",
     { name: "S2" },
     ratioTo("os", "records_per_s"),
-    least(0.75),
+    atLeast(0.75),
   ),
   goal(
     "P1",
@@ -313,17 +313,17 @@ const ofOneNode: readonly Goal[] = [
     "produce",
     { ...os, name: "B2", size: 100 },
     ratioTo("null", "records_per_s"),
-    least(0.9),
+    atLeast(0.9),
   ),
-  ...besideKafka(os, 4, 3),
-  ...besideKafka(fsync, 10, 8),
+  ...versusKafka(os, 4, 3),
+  ...versusKafka(fsync, 10, 8),
   goal(
     "P9",
     "latency p99 of one record, os ÷ null broker",
     "latency",
     os,
     ratioTo("null", "p99_us"),
-    most(2.5),
+    atMost(2.5),
   ),
   goal(
     "P10",
@@ -331,7 +331,7 @@ const ofOneNode: readonly Goal[] = [
     "latency",
     fsync,
     ratioTo("fdatasync", "p99_us"),
-    most(2),
+    atMost(2),
   ),
   goal(
     "P11",
@@ -339,7 +339,7 @@ const ofOneNode: readonly Goal[] = [
     "produce",
     { ...fsync, size: 65_536 },
     ratioTo("fio", "records_per_s"),
-    least(0.5),
+    atLeast(0.5),
   ),
   goal(
     "P12",
@@ -347,7 +347,7 @@ const ofOneNode: readonly Goal[] = [
     "fetch",
     { name: "B1", size: 1024 },
     ratioTo("floor", "cpu_s_per_gb"),
-    most(1.6),
+    atMost(1.6),
   ),
   goal(
     "P12",
@@ -355,7 +355,7 @@ const ofOneNode: readonly Goal[] = [
     "fetch",
     { name: "B1", size: 1024 },
     ratioTo("kafka", "cpu_s_per_gb"),
-    least(1.5),
+    atLeast(1.5),
   ),
   goal(
     "P12",
@@ -363,7 +363,7 @@ const ofOneNode: readonly Goal[] = [
     "fetch",
     { name: "B1", size: 100 },
     ratioTo("kafka", "cpu_s_per_gb"),
-    least(4),
+    atLeast(4),
   ),
   goal(
     "P13",
@@ -371,7 +371,7 @@ const ofOneNode: readonly Goal[] = [
     "fetch",
     { name: "B1", size: 100 },
     ours("records_per_s"),
-    least(3e6),
+    atLeast(3e6),
   ),
   goal(
     "P13",
@@ -379,15 +379,15 @@ const ofOneNode: readonly Goal[] = [
     "fetch",
     { name: "B1", size: 100 },
     ratioTo("null", "records_per_s"),
-    least(0.98),
+    atLeast(0.98),
   ),
   goal(
     "P13",
-    "share read from memory near the tail",
+    "tail cache hit rate",
     "fetch",
     { size: 100 },
     single("tail", "hit_rate"),
-    least(0.99),
+    atLeast(0.99),
   ),
   goal(
     "P17",
@@ -395,7 +395,7 @@ const ofOneNode: readonly Goal[] = [
     "density",
     { partitions: 100_000 },
     single("rss_bytes_per_partition"),
-    most(1024),
+    atMost(1024),
   ),
   goal(
     "P17",
@@ -403,7 +403,7 @@ const ofOneNode: readonly Goal[] = [
     "density",
     { partitions: 100_000 },
     ratioTo("one", "p99_us"),
-    most(1.5),
+    atMost(1.5),
   ),
   goal(
     "P17",
@@ -411,7 +411,7 @@ const ofOneNode: readonly Goal[] = [
     "density",
     { partitions: 100_000 },
     single("restart_killed_ms"),
-    most(10_000),
+    atMost(10_000),
   ),
   goal(
     "P24",
@@ -419,7 +419,7 @@ const ofOneNode: readonly Goal[] = [
     "startup",
     {},
     ours("empty_ms"),
-    most(120),
+    atMost(120),
   ),
   goal(
     "P24",
@@ -427,7 +427,7 @@ const ofOneNode: readonly Goal[] = [
     "startup",
     {},
     ours("existing_ms"),
-    most(120),
+    atMost(120),
   ),
   goal(
     "P25",
@@ -435,17 +435,17 @@ const ofOneNode: readonly Goal[] = [
     "recovery",
     { gib: 10 },
     ours("restart_ms"),
-    most(1000),
+    atMost(1000),
   ),
-  goal("P26", "resident MB, idle", "memory", { name: "S1" }, ours("idle_rss_mb"), most(80)),
-  goal("P26", "resident MB under S1", "memory", { name: "S1" }, ours("load_rss_mb"), most(160)),
+  goal("P26", "resident MB, idle", "memory", { name: "S1" }, ours("idle_rss_mb"), atMost(80)),
+  goal("P26", "resident MB under S1", "memory", { name: "S1" }, ours("load_rss_mb"), atMost(160)),
   goal(
     "P29",
     "data calls per batch at B2",
     "syscalls",
     { ...fsync, name: "B2" },
     ours("data_calls_per_batch"),
-    most(3),
+    atMost(3),
   ),
   goal(
     "P29",
@@ -453,7 +453,7 @@ const ofOneNode: readonly Goal[] = [
     "syscalls",
     { ...fsync, name: "B2" },
     ours("storage_per_group"),
-    most(2),
+    atMost(2),
   ),
   goal(
     "P30",
@@ -461,7 +461,7 @@ const ofOneNode: readonly Goal[] = [
     "idle",
     { partitions: 10_000 },
     ours("cpu_percent"),
-    most(1),
+    atMost(1),
   ),
   goal(
     "P30",
@@ -469,39 +469,39 @@ const ofOneNode: readonly Goal[] = [
     "idle",
     { partitions: 10_000 },
     ours("written_bytes_per_s"),
-    most(0),
+    atMost(0),
   ),
 ];
 
-/** A line that says how many nodes there were is of a cluster. */
-const alone = { nodes: undefined };
+/** Single-node results have no `nodes` field. */
+const singleNode = { nodes: undefined };
 
 export const goals: readonly Goal[] = [
-  ...ofOneNode.map((one) => ({ ...one, shape: { ...one.shape, ...alone } })),
-  ...ofClusters,
+  ...singleNodeGoals.map((one) => ({ ...one, shape: { ...one.shape, ...singleNode } })),
+  ...clusterGoals,
 ];
 
 export type Verdict = "met" | "missed" | "open";
 
-/** Beyond the bound only when the whole interval is; the same for missing it. */
+/** A goal is met or missed only if the whole interval is on one side of the bound. */
 export function verdictOf({ bound, limit }: Goal, { low, high, pairs }: Value): Verdict {
   if (pairs !== undefined && pairs < pairsMin) return "open";
   const [worst, best] = bound === "at least" ? [low, high] : [high, low];
-  const holds = (value: number) => (bound === "at least" ? value >= limit : value <= limit);
-  if (holds(worst)) return "met";
-  return holds(best) ? "open" : "missed";
+  const isMet = (value: number) => (bound === "at least" ? value >= limit : value <= limit);
+  if (isMet(worst)) return "met";
+  return isMet(best) ? "open" : "missed";
 }
 
-/** The newest line that shows the goal; `lines` are in the order in which they were taken. */
+/** Returns the newest result that measures the goal. `lines` must be oldest first. */
 export function evidenceOf(
-  wanted: Goal,
+  target: Goal,
   lines: readonly ResultLine[],
 ): { readonly line: ResultLine; readonly value: Value } | undefined {
   for (const line of [...lines].reverse()) {
     const shape = lineShape(line);
-    const fits = Object.entries(wanted.shape).every(([name, value]) => shape[name] === value);
-    if (line["case"] !== wanted.caseName || !fits) continue;
-    const value = wanted.value(line);
+    const fits = Object.entries(target.shape).every(([name, value]) => shape[name] === value);
+    if (line["case"] !== target.caseName || !fits) continue;
+    const value = target.value(line);
     if (value !== undefined) return { line, value };
   }
   return undefined;

@@ -32,19 +32,19 @@ function fail(): never {
 }
 
 describe("results", () => {
-  test("results: of one measurement the newest line counts, others stay", () => {
+  test("results: keeps only the newest result of each measurement", () => {
     const other = line("3", 0.5, { case: "fetch" });
     const lines = [line("1", 0.8), line("2", 0.95), other];
     expect(newestOf(lines).map((each) => each["at"])).toEqual(["2", "3"]);
   });
 
-  test("results: empty lines and what is no object are left out", () => {
+  test("results: ignores empty lines and non-objects", () => {
     expect(parseLines('{"a":1}\n\n[1]\n7\n{"b":2}\n')).toEqual([{ a: 1 }, { b: 2 }]);
   });
 });
 
 describe("goals", () => {
-  test("goals: the newest line that fits shows a goal, with its interval", () => {
+  test("goals: uses the newest matching result and its interval", () => {
     const value = evidenceOf(first, [line("1", 0.8), line("2", 0.95)])?.value;
     expect(value).toEqual({ median: 0.95, low: 0.94, high: 0.96, pairs: 9 });
     const otherShape = line("3", 1, {
@@ -53,7 +53,7 @@ describe("goals", () => {
     expect(evidenceOf(first, [otherShape])).toBeUndefined();
   });
 
-  test("goals: met and missed need the whole interval, between them it is open", () => {
+  test("goals: the verdict is inconclusive if the interval spans the bound", () => {
     const verdict = (low: number, high: number) => verdictOf(first, { median: 1, low, high });
     expect([verdict(0.9, 1), verdict(0.5, 0.89), verdict(0.8, 1)]).toEqual([
       "met",
@@ -68,7 +68,7 @@ describe("goals", () => {
 });
 
 describe("page", () => {
-  test("page: wins, losses and limits stand apart, with commit and command", () => {
+  test("page: lists wins, losses and controls separately, with commit and command", () => {
     const page = pageOf([line("1", 0.8), line("2", 0.95)]);
     const part = (title: string) => page.split(`## ${title}`)[1]?.split("\n## ")[0] ?? "";
     expect(part("What we win")).toContain(
@@ -82,13 +82,13 @@ describe("page", () => {
     expect(page).not.toContain("bun run bench produce 1");
   });
 
-  test("page: few pairs claim nothing, whatever they show", () => {
+  test("page: too few pairs give no verdict", () => {
     const page = pageOf([line("1", 0.95, { pairs: 8 })]);
     expect(page.split("## What we win")[1]).toContain("Nothing yet.");
     expect(page).toContain("| 0.95 (0.94 to 0.96) | open |");
   });
 
-  test("page: a line without sides, or of another kind, breaks nothing", () => {
+  test("page: renders a result that has no comparison", () => {
     const soak: ResultLine = { case: "soak", at: "1", rounds: 3 };
     expect(comparisons(soak, "peer")).toEqual([]);
     expect(shapeWords(soak)).toBe("soak");

@@ -24,11 +24,11 @@ describe("rounds", () => {
     const order = ["A0", "B0", "B1", "A1", "A2", "B2"];
     expect(calls).toEqual(order.flatMap((name) => [`prepare ${name}`, `measure ${name}`]));
     expect(columns(runs.get("A") ?? [])).toEqual({ records_per_s: [1, 2, 3] });
-    // no try of the gate: nobody looked, so nobody may say that it was quiet
+    // Without a quiet check, no run counts as quiet.
     expect(runs.get("B")?.map((each) => each.quiet)).toEqual([false, false, false]);
   });
 
-  test("rounds: a control is the divisor, a rival's cost is the dividend", () => {
+  test("rounds: cost ratios are inverted for competitors but not for controls", () => {
     const ours = [run({ rate: 2, cost: 1 }), run({ rate: 4, cost: 1 })];
     const theirs = [run({ rate: 1, cost: 4 }), run({ rate: 1, cost: 2 }, false)];
     const against = (isControl: boolean, figure: "rate" | "cost") =>
@@ -84,7 +84,7 @@ describe("report", () => {
     command: "bun run bench produce",
   };
 
-  test("report: controls and rivals stand apart, with ratios to each", () => {
+  test("report: lists controls and competitors separately, with a ratio to each", () => {
     const line = resultLine(report, machine);
     expect(line).toMatchObject({
       case: "produce",
@@ -103,7 +103,7 @@ describe("report", () => {
     });
   });
 
-  test("report: a line is one line and survives JSON", () => {
+  test("report: a result round-trips through one line of JSON", () => {
     const text = JSON.stringify(resultLine(report, machine));
     expect(text).not.toContain("\n");
     expect(JSON.parse(text)).toEqual(resultLine(report, machine));

@@ -1,5 +1,5 @@
-// The result line: one JSON object per run of a case, on stdout and at the end of
-// bench/results/<case>.jsonl. Figures without the machine, the commit and the command are not kept.
+// Builds the result line: one JSON object per run, including the machine, commit and command. It is
+// printed and appended to bench/results/<case>.jsonl.
 
 import { appendFileSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
@@ -63,7 +63,7 @@ function ratiosTo(report: Report, other: SideReport): Record<string, Ratio> {
   return Object.fromEntries(entries);
 }
 
-/** The line as an object; field names are part of what readers of the results rely on. */
+/** Returns the result line as an object. The saved results depend on these field names. */
 export function resultLine(report: Report, machine: Machine): Record<string, unknown> {
   const { options, ours, others } = report;
   const controls = others.filter((side) => controlNames.includes(side.name));
@@ -91,7 +91,7 @@ export function resultLine(report: Report, machine: Machine): Record<string, unk
   };
 }
 
-/** `w`: copies that are there before a record is acknowledged. */
+/** `w` is the write quorum: the replicas that must have a record before it is acknowledged. */
 function clusterFields({ durability, nodes, copies }: Options): Shape {
   const w = Math.floor(copies / 2) + 1;
   return { durability, ...(nodes > 1 ? { nodes } : {}), rf: copies, w };
@@ -101,7 +101,7 @@ function ioOf({ settings }: Options): "buffered" | "direct" {
   return settings.includes("storage.io=direct") ? "direct" : "buffered";
 }
 
-/** A quick run proves that the bench works, and a foreign subject says nothing about us: not kept. */
+/** Prints the result. Saves it only for a full run of Pyralog without `--baseline`. */
 export function publish(report: Report): void {
   const { caseName, quick, subject, baseline } = report.options;
   const line = JSON.stringify(resultLine(report, describeMachine(report.folder)));
@@ -114,7 +114,7 @@ export function publish(report: Report): void {
   console.log(line);
 }
 
-/** Appends to the results of a case, which are committed: they are the source of published figures. */
+/** Appends to the committed results of a case, from which docs/performance.md is generated. */
 export function keep(caseName: string, line: string): void {
   mkdirSync(resultsDir, { recursive: true });
   appendFileSync(join(resultsDir, `${caseName}.jsonl`), `${line}\n`);

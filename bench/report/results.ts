@@ -1,5 +1,5 @@
-// The kept result lines, read back. They were written by many versions of the bench, so nothing is
-// taken for granted but that a line is a JSON object.
+// Reads the saved results. Their fields vary, so accessors assume only that a line is a JSON
+// object.
 
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -42,7 +42,7 @@ export function numberAt(line: ResultLine, ...path: readonly string[]): number |
   return typeof found === "number" ? found : undefined;
 }
 
-/** Empty where there is none. */
+/** Returns an empty string if the field is missing. */
 export function textAt(line: ResultLine, ...path: readonly string[]): string {
   const found = at(line, ...path);
   return typeof found === "string" || typeof found === "number" ? String(found) : "";
@@ -63,10 +63,7 @@ export function lineShape(line: ResultLine): ResultLine {
   return objectAt(line, "shape");
 }
 
-/**
- * The newest line of each measurement: of the same case and shape against the same sides. What a line
- * was superseded by is further down the file.
- */
+/** Returns the newest result for each combination of case, shape and compared systems. */
 export function newestOf(lines: readonly ResultLine[]): readonly ResultLine[] {
   const newest = new Map<string, ResultLine>();
   for (const line of lines) {

@@ -1,4 +1,4 @@
-// Bare routes as a peer of `bun run bench http`.
+// Starts bare_server.ts, the control for `bun run bench http`.
 
 import { join } from "node:path";
 import { freePort, scratchDir } from "../../test/harness/child.ts";

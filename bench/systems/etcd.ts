@@ -1,5 +1,4 @@
-// etcd as a peer, from Debian: what a Raft of its own makes of a leader that dies. It speaks HTTP/JSON
-// beside gRPC, so a case that has it brings a load for it.
+// Runs Debian's etcd as a reference for Raft failover. The load uses its HTTP/JSON gateway.
 
 import { join } from "node:path";
 import { scratchDir } from "../../test/harness/child.ts";
@@ -7,11 +6,11 @@ import { needTool, run } from "../../test/harness/tools.ts";
 import type { Prepared, Seat } from "./system.ts";
 
 function versionOf(server: string): string {
-  const said = Bun.spawnSync([server, "--version"]).stdout.toString();
-  return /etcd Version: (\S+)/.exec(said)?.[1] ?? "unknown";
+  const banner = Bun.spawnSync([server, "--version"]).stdout.toString();
+  return /etcd Version: (\S+)/.exec(banner)?.[1] ?? "unknown";
 }
 
-/** Its defaults: heartbeat 100 ms, election after 1,000 ms; every write is synced at a majority. */
+/** Uses etcd's defaults: 100 ms heartbeat, 1,000 ms election timeout, and a synced majority. */
 export function prepare(seat: Seat): Prepared {
   const server = needTool("etcd", "etcd-server");
   const folder = scratchDir("etcd");

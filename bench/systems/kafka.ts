@@ -1,5 +1,4 @@
-// Apache Kafka as a peer: the jars come from Maven Central, one KRaft node (broker and controller in
-// one) starts on loopback, and it counts as ready when it answers a client.
+// Runs Apache Kafka for benchmarks, as combined broker and controller KRaft nodes on loopback.
 
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -9,7 +8,7 @@ import { type Peer, type Prepared, type Seat, startPrepared } from "./system.ts"
 
 export const kafkaVersion = "4.4.0";
 
-/** kafka-tools brings the command line tools; Kafka logs through slf4j 1.7, so does this back end. */
+/** kafka-tools provides the command line tools. The logging backend matches Kafka's slf4j 1.7. */
 const artifacts = [
   ["org.apache.kafka", "kafka_2.13", kafkaVersion],
   ["org.apache.kafka", "kafka-tools", kafkaVersion],
@@ -29,7 +28,7 @@ const serverFlags = [
   "-Djava.awt.headless=true",
 ];
 
-/** Any 16 bytes in base64url will do as a cluster id; a fixed one saves starting a JVM for it. */
+/** A fixed cluster ID (16 bytes in base64url) saves starting a JVM to generate one. */
 const clusterId = "cHlyYWxvZy1iZW5jaC0xMg";
 
 export interface KafkaOptions {
@@ -41,9 +40,9 @@ export interface KafkaOptions {
   readonly groupInitialRebalanceDelayMs?: number;
   /** JVM heap, -Xms and -Xmx. Kafka's start script uses 1G. */
   readonly heap?: string;
-  /** Further lines of server.properties; they win over the ones of the recipe. */
+  /** Overrides for server.properties. */
   readonly extra?: Readonly<Record<string, string>>;
-  /** Default: a node of its own. */
+  /** Omit for a single node. */
   readonly seat?: Seat;
 }
 
@@ -70,20 +69,20 @@ export function kafkaLibs(): string {
   });
 }
 
-function alone(): Pick<Seat, "id" | "peerPorts" | "copies"> {
+function singleNode(): Pick<Seat, "id" | "peerPorts" | "copies"> {
   return { id: 1, peerPorts: [freePort()], copies: 1 };
 }
 
-/** Copies that a record has to have before it is acknowledged: what our node asks for as well. */
-function copiesMinOf(copies: number): number {
+/** A majority of the replicas, which matches Pyralog's write quorum. */
+function minIsrOf(copies: number): number {
   return Math.floor(copies / 2) + 1;
 }
 
 function properties(options: KafkaOptions, dataDir: string, port: number): string {
-  const { id, peerPorts, copies } = options.seat ?? alone();
+  const { id, peerPorts, copies } = options.seat ?? singleNode();
   const controllerPort = peerPorts[id - 1];
   const voters = peerPorts.map((each, index) => `${index + 1}@127.0.0.1:${each}`);
-  const copiesMin = String(copiesMinOf(copies));
+  const minIsr = String(minIsrOf(copies));
   const settings: Record<string, string> = {
     "process.roles": "broker,controller",
     "node.id": String(id),
@@ -96,12 +95,12 @@ function properties(options: KafkaOptions, dataDir: string, port: number): strin
     "log.dirs": dataDir,
     "num.partitions": String(options.numPartitions ?? 1),
     "default.replication.factor": String(copies),
-    "min.insync.replicas": copiesMin,
+    "min.insync.replicas": minIsr,
     "offsets.topic.replication.factor": String(copies),
     "transaction.state.log.replication.factor": String(copies),
-    "transaction.state.log.min.isr": copiesMin,
+    "transaction.state.log.min.isr": minIsr,
     "share.coordinator.state.topic.replication.factor": String(copies),
-    "share.coordinator.state.topic.min.isr": copiesMin,
+    "share.coordinator.state.topic.min.isr": minIsr,
     "group.initial.rebalance.delay.ms": String(options.groupInitialRebalanceDelayMs ?? 0),
     ...(options.flush ? { "log.flush.interval.messages": "1" } : {}),
     ...options.extra,
@@ -111,7 +110,7 @@ function properties(options: KafkaOptions, dataDir: string, port: number): strin
     .join("");
 }
 
-/** A formatted folder and the command that starts the node on it, as often as wanted. */
+/** Formats a data directory and returns the command that starts Kafka on it. */
 export function prepare(options: KafkaOptions = {}): Prepared {
   const libs = kafkaLibs();
   const java = needJava(17);
@@ -132,7 +131,7 @@ export function prepare(options: KafkaOptions = {}): Prepared {
     version: kafkaVersion,
     config: flush ? "flush.messages=1" : "defaults (page cache)",
     topicConfigs: {
-      "min.insync.replicas": String(copiesMinOf(options.seat?.copies ?? 1)),
+      "min.insync.replicas": String(minIsrOf(options.seat?.copies ?? 1)),
       ...(flush ? { "flush.messages": "1" } : {}),
     },
     copies: options.seat?.copies ?? 1,

@@ -13,7 +13,7 @@ import type { Peer } from "./system.ts";
 
 const key = { produce: 0, fetch: 1, apiVersions: 18 };
 
-/** Frames as they come from one connection, to which bytes are written in pieces as they are. */
+/** A connection that writes arbitrary fragments and reads whole frames. */
 class RawConnection {
   #received = Buffer.alloc(0);
   #wake: () => void = () => {};
@@ -42,7 +42,7 @@ class RawConnection {
     let start = 0;
     while (start < bytes.length) {
       start += Math.max(0, this.#socket?.write(bytes, start, bytes.length - start) ?? 0);
-      await Bun.sleep(0); // lets the bytes out, so that the pieces arrive as pieces
+      await Bun.sleep(0); // flush, so that the fragments arrive separately
     }
   }
 
@@ -95,7 +95,7 @@ describe("null broker", () => {
     await peer.stop();
   });
 
-  test("null broker: offsets count the records that came, by partition", async () => {
+  test("null broker: offsets count the records produced to each partition", async () => {
     await client.createTopic("counts", 3);
     const two = Buffer.concat([batch, batch]);
     expect(await client.produce("counts", 1, batch)).toEqual({ errorCode: 0, baseOffset: 0 });
@@ -105,12 +105,12 @@ describe("null broker", () => {
     expect(await client.listOffsets("counts", 3, earliestTimestamp)).toEqual([0, 0, 0]);
   });
 
-  test("null broker: a partition that the topic does not have is error 3", async () => {
+  test("null broker: an unknown partition returns error 3", async () => {
     await client.createTopic("narrow", 1);
     expect(await client.produce("narrow", 1, batch)).toEqual({ errorCode: 3, baseOffset: -1 });
   });
 
-  test("null broker: requests may be cut anywhere and may come many at a time", async () => {
+  test("null broker: handles fragmented and pipelined requests", async () => {
     await client.createTopic("cut", 1);
     const raw = await new RawConnection().open(peer.address);
     // larger than any chunk that a socket delivers at once
@@ -122,9 +122,9 @@ describe("null broker", () => {
       small(3),
       small(4),
     ]);
-    const cuts = [0, 1, 3, 4, 5, 40, small(1).length + 2, 1_000_000, 2_999_999, stream.length];
-    for (const [index, cut] of cuts.slice(1).entries()) {
-      await raw.write(stream.subarray(cuts[index], cut));
+    const boundaries = [0, 1, 3, 4, 5, 40, small(1).length + 2, 1_000_000, 2_999_999, stream.length];
+    for (const [index, boundary] of boundaries.slice(1).entries()) {
+      await raw.write(stream.subarray(boundaries[index], boundary));
     }
     for (const [index, id] of [1, 2, 3, 4].entries()) {
       const answer = await raw.read();
@@ -135,7 +135,7 @@ describe("null broker", () => {
     raw.end();
   });
 
-  test("null broker: acks 0 gets no answer, an unknown ApiVersions version error 35", async () => {
+  test("null broker: acks=0 gets no response, and an unknown ApiVersions version gets error 35", async () => {
     const raw = await new RawConnection().open(peer.address);
     await raw.write(frame(key.produce, 7, 1, produceBody(0, "silent", 0, batch)));
     await raw.write(frame(key.apiVersions, 99, 2, new Uint8Array(0)));
@@ -145,25 +145,25 @@ describe("null broker", () => {
     raw.end();
   });
 
-  test("null broker: records that are no row of batches end the connection", async () => {
+  test("null broker: a malformed batch closes the connection", async () => {
     const raw = await new RawConnection().open(peer.address);
     const broken = produceBody(-1, "broken", 0, batch.subarray(0, batch.length - 1));
     await raw.write(frame(key.produce, 7, 1, broken));
     expect(await raw.read()).toBeNull();
   });
 
-  test("null broker: a consumer gets the largest batch again and again at rising offsets", async () => {
+  test("null broker: Fetch repeats the largest batch at increasing offsets", async () => {
     await client.createTopic("endless", 1);
     await client.produce("endless", 0, batch);
-    const asked = new BodyWriter().int32(-1).int32(100).int32(1).int32(1_000_000).int8(0);
-    asked
+    const request = new BodyWriter().int32(-1).int32(100).int32(1).int32(1_000_000).int8(0);
+    request
       .int32(1)
       .string("endless")
       .int32(1)
       .int32(0)
       .int64(41)
       .int32(2 * batch.length + 1);
-    const answer = await client.request(key.fetch, 4, asked.done());
+    const answer = await client.request(key.fetch, 4, request.done());
     expect([answer.int32(), answer.int32(), answer.string()]).toEqual([0, 1, "endless"]);
     expect([answer.int32(), answer.int32(), answer.int16()]).toEqual([1, 0, 0]);
     expect([answer.int64(), answer.int64()]).toEqual([2 ** 40, 2 ** 40]);

@@ -1,4 +1,4 @@
-// The null broker as a peer: the ceiling of the client and the machine.
+// Starts the null broker, which shows the limit of the client and the machine.
 
 import { join } from "node:path";
 import { freePort, scratchDir } from "../../test/harness/child.ts";

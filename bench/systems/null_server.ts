@@ -1,7 +1,6 @@
-// The null broker: cuts frames, reads request headers, walks every Produce request down to each batch
-// header, acknowledges, and keeps nothing. What one client reaches here is the most that it could
-// reach with any broker on this machine. For consumers it serves the largest batch that a topic
-// was sent, over and over, at ascending offsets without end.
+// The null broker parses Produce requests down to the batch headers, acknowledges them and stores
+// nothing. Its throughput is an upper bound for any broker on this machine. Fetch returns the
+// topic's largest batch repeatedly, at increasing offsets.
 //
 //   bun bench/systems/null_server.ts [PORT]     prints `listening HOST:PORT`, ends on SIGTERM
 
@@ -35,7 +34,7 @@ const batchHeaderBytes = 61;
 /** What a consumer sees as the end of every partition that was produced to. */
 const endlessOffset = 2 ** 40;
 
-/** A batch that a topic was sent, repeated to `blockBytesMin`, ready to be copied into an answer. */
+/** A produced batch, repeated to at least `blockBytesMin` for copying into Fetch responses. */
 interface Template {
   readonly block: Buffer;
   readonly batchBytes: number;
@@ -56,22 +55,22 @@ const topics = new Map<string, Topic>();
 function topicOf(name: string, partitionCount = partitionsDefault): Topic {
   const known = topics.get(name);
   if (known !== undefined) return known;
-  const made: Topic = {
+  const topic: Topic = {
     partitionCount,
     produced: new Float64Array(partitionCount),
     template: undefined,
   };
-  topics.set(name, made);
-  return made;
+  topics.set(name, topic);
+  return topic;
 }
 
 function templateOf(batch: Buffer): Template {
-  const copies = Math.max(1, Math.ceil(blockBytesMin / batch.length));
-  const block = Buffer.concat(Array.from({ length: copies }, () => batch));
+  const repeats = Math.max(1, Math.ceil(blockBytesMin / batch.length));
+  const block = Buffer.concat(Array.from({ length: repeats }, () => batch));
   return { block, batchBytes: batch.length, recordCount: batch.readInt32BE(57) };
 }
 
-/** One client: bytes of the request that is not complete yet, and answers not sent yet. */
+/** One client connection, with its partial request and unsent responses. */
 class Connection {
   /** Frames that span chunks are put together here; reused, so its pages stay warm. */
   #partial = Buffer.allocUnsafe(2 * 1024 * 1024);
@@ -90,32 +89,32 @@ class Connection {
     while (chunk.length - start >= 4) {
       const end = start + 4 + chunk.readInt32BE(start);
       if (end > chunk.length) break;
-      this.#answer(chunk, start + 4, end);
+      this.#handle(chunk, start + 4, end);
       start = end;
     }
-    if (start < chunk.length && this.#partialSize === 0) this.#keep(chunk, start, chunk.length);
+    if (start < chunk.length && this.#partialSize === 0) this.#buffer(chunk, start, chunk.length);
     this.send(socket);
   }
 
-  /** Moves bytes of `chunk` into the unfinished frame and answers it when it is whole. */
+  /** Appends to the partial frame and handles it once it is complete. */
   #complete(chunk: Buffer, start: number): number {
     let next = start;
     if (this.#partialSize < 4) {
       next = Math.min(chunk.length, start + 4 - this.#partialSize);
-      this.#keep(chunk, start, next);
+      this.#buffer(chunk, start, next);
       if (this.#partialSize < 4) return next;
     }
     const total = 4 + this.#partial.readInt32BE(0);
     const stop = Math.min(chunk.length, next + total - this.#partialSize);
-    this.#keep(chunk, next, stop);
+    this.#buffer(chunk, next, stop);
     if (this.#partialSize === total) {
       this.#partialSize = 0;
-      this.#answer(this.#partial, 4, total);
+      this.#handle(this.#partial, 4, total);
     }
     return stop;
   }
 
-  #keep(chunk: Buffer, start: number, stop: number): void {
+  #buffer(chunk: Buffer, start: number, stop: number): void {
     const needed = this.#partialSize + stop - start;
     if (needed > this.#partial.length) {
       const larger = Buffer.allocUnsafe(Math.max(needed, this.#partial.length * 2));
@@ -128,15 +127,15 @@ class Connection {
 
   send(socket: Bun.Socket<Connection>): void {
     while (this.#outSent < this.#outSize) {
-      const taken = socket.write(this.#out, this.#outSent, this.#outSize - this.#outSent);
-      if (taken <= 0) return;
-      this.#outSent += taken;
+      const written = socket.write(this.#out, this.#outSent, this.#outSize - this.#outSent);
+      if (written <= 0) return;
+      this.#outSent += written;
     }
     this.#outSent = 0;
     this.#outSize = 0;
   }
 
-  #answer(frame: Buffer, start: number, end: number): void {
+  #handle(frame: Buffer, start: number, end: number): void {
     this.#frame = frame;
     this.#at = start;
     this.#end = end;
@@ -147,12 +146,12 @@ class Connection {
     const sizeAt = this.#outSize;
     this.#putInt32(0);
     this.#putInt32(correlationId);
-    const silent = this.#respond(key, version);
-    if (silent) this.#outSize = sizeAt;
+    const skipResponse = this.#respond(key, version);
+    if (skipResponse) this.#outSize = sizeAt;
     else this.#out.writeInt32BE(this.#outSize - sizeAt - 4, sizeAt);
   }
 
-  /** Writes the response body. True when this request gets no answer. */
+  /** Writes the response body. Returns true if no response must be sent (acks=0). */
   #respond(key: number, version: number): boolean {
     switch (key) {
       case requestKey.produce:
@@ -176,7 +175,7 @@ class Connection {
     }
   }
 
-  // Produce: the answer has the order of the request, so both are walked together.
+  // A Produce response mirrors its request, so it is written while the request is read.
 
   #produce(version: number): boolean {
     this.#skipString(); // transactional id
@@ -243,7 +242,7 @@ class Connection {
       }
       this.#at += size;
     }
-    if (this.#at !== stop) throw new Error("records are not a row of batches of format 2");
+    if (this.#at !== stop) throw new Error("records are not a sequence of v2 batches");
     const base = topic.produced[partition];
     if (base !== undefined) topic.produced[partition] = base + count;
     this.#putInt16(base === undefined ? unknownTopicOrPartition : 0);
@@ -310,7 +309,7 @@ class Connection {
   #metadata(version: number): boolean {
     const count = this.#int32();
     const all = count < 0 || (count === 0 && version === 0);
-    const asked = all ? [...topics.keys()] : Array.from({ length: count }, () => this.#string());
+    const names = all ? [...topics.keys()] : Array.from({ length: count }, () => this.#string());
     if (version >= 3) this.#putInt32(0); // throttle time
     this.#putInt32(1);
     this.#putInt32(1); // node id
@@ -319,8 +318,8 @@ class Connection {
     if (version >= 1) this.#putInt16(-1); // rack
     if (version >= 2) this.#putString("null");
     if (version >= 1) this.#putInt32(1); // controller
-    this.#putInt32(asked.length);
-    for (const name of asked) {
+    this.#putInt32(names.length);
+    for (const name of names) {
       this.#putInt16(0);
       this.#putString(name);
       if (version >= 1) this.#putInt8(0); // internal
@@ -390,7 +389,7 @@ class Connection {
     return false;
   }
 
-  /** Passes over `count` bytes of the request and returns where they start. */
+  /** Skips `count` bytes of the request and returns their position. */
   #take(count: number): number {
     const at = this.#at;
     if (count < 0 || at + count > this.#end) throw new Error("the request ends early");
@@ -458,7 +457,7 @@ class Connection {
     return value;
   }
 
-  /** Copies the bytes of a topic's name into the answer; its length is there already. */
+  /** Copies a topic name into the response. Its length has already been written. */
   #copyTopic(size: number): Topic {
     const at = this.#take(size);
     this.#frame.copy(this.#out, this.#reserve(size), at, at + size);

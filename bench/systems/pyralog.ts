@@ -1,5 +1,4 @@
-// Our own node as a peer: the compiled executable when there is one, else the sources under Bun. It
-// chooses its port and says on stderr where it listens.
+// Runs Pyralog for benchmarks: dist/pyralog if it exists, otherwise the sources.
 
 import { existsSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -12,24 +11,24 @@ export interface PyralogOptions {
   readonly executable?: string;
   /** Default: fsync, as in the node itself. */
   readonly durability?: Durability;
-  /** 0 = the node chooses. */
+  /** 0 lets the node pick a port. */
   readonly port?: number;
   /** Further `section.key=value` settings. */
   readonly settings?: readonly string[];
-  /** Undefined: a node of its own. */
+  /** Omit for a single node. */
   readonly seat?: Seat;
 }
 
-let toldOld = false;
+let hasWarnedStale = false;
 
 /** The executable of `bun run build`, else the entry file of the sources. */
 function nodeCommand(): { readonly command: readonly string[]; readonly version: string } {
   const executable = join(root, "dist/pyralog");
   const main = join(root, "src/main.ts");
   if (existsSync(executable)) {
-    if (!toldOld && newestMillis(join(root, "src")) > statSync(executable).mtimeMs) {
-      toldOld = true;
-      console.error("dist/pyralog is older than src/: `bun run build` makes a new one");
+    if (!hasWarnedStale && newestMillis(join(root, "src")) > statSync(executable).mtimeMs) {
+      hasWarnedStale = true;
+      console.error("dist/pyralog is older than src/; rebuild it with `bun run build`");
     }
     return { command: [executable], version: "dist/pyralog" };
   }

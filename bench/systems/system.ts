@@ -1,55 +1,53 @@
-// What a bench knows about a broker under load, whoever made it: one process, or several that are one
-// cluster.
+// The common interface of a benchmarked system, either one process or a cluster.
 
 import { join } from "node:path";
 import { Child, removeScratchDir, waitUntil } from "../../test/harness/child.ts";
 import { answers } from "../kafka_client.ts";
 import { treeCpuSeconds, type TreeIo, treeIo, treeRssBytes } from "../../test/harness/proc.ts";
 
-/** When a peer acknowledges: after a sync, or with the bytes in the operating system's cache. */
+/** Whether a system acknowledges after syncing or after writing to the page cache. */
 export type Durability = "fsync" | "os";
 
 export interface Description {
   /** Short name for the result line: "kafka", "null", "pyralog". */
   readonly name: string;
   readonly version: string;
-  /** What sets this run apart, as in the peer's own configuration. */
+  /** The notable settings of this run, in the system's own syntax. */
   readonly config: string;
-  /** Working directory; holds the server's own output, is removed at the end. */
+  /** The working directory, which holds the server's log and is removed afterward. */
   readonly folder: string;
-  /** Folder of the records; empty for a peer that keeps nothing. */
+  /** Empty for a system that stores nothing. */
   readonly dataDir: string;
-  /** Configs that the bench's topics need so that this peer acknowledges as `config` says. */
+  /** The topic configs needed for the durability described in `config`. */
   readonly topicConfigs: Readonly<Record<string, string>>;
-  /** Copies of the bench's topics; one where nothing is said. */
+  /** Defaults to 1. */
   readonly copies?: number;
 }
 
-/** What a member of a cluster is told of the others. */
+/** The identity and addresses of one cluster node. */
 export interface Seat {
-  /** From 1 on. */
+  /** Starts at 1. */
   readonly id: number;
-  /** Where clients find it. */
+  /** The client port. */
   readonly port: number;
-  /** Where the members talk to each other, in the order of their ids. */
+  /** The peer ports of all nodes, ordered by ID. */
   readonly peerPorts: readonly number[];
-  /** Copies of a topic. */
   readonly copies: number;
 }
 
-/** Everything up to, but without, starting the server. */
+/** A server that is configured but not started. */
 export interface Prepared extends Description {
   readonly command: readonly string[];
   readonly env?: Readonly<Record<string, string>>;
-  /** host:port of the Kafka listener; undefined when the server chooses and says so in its log. */
+  /** host:port of the client listener, or undefined if the server picks a port and logs it. */
   readonly address: string | undefined;
-  /** Finds the address in the log of a server that chooses it. */
+  /** Extracts the address from the log. */
   readonly addressIn?: RegExp;
-  /** True once it takes requests; default: it answers a Kafka client. */
+  /** Resolves to true once the server accepts requests. Defaults to a Kafka Metadata probe. */
   readonly ready?: (address: string) => Promise<true | undefined>;
 }
 
-/** One process of a peer. */
+/** One process of a system. */
 export interface Member {
   readonly address: string;
   readonly dataDir: string;
@@ -57,12 +55,12 @@ export interface Member {
   kill(signal: NodeJS.Signals): void;
   cpuSeconds(): number;
   io(): TreeIo;
-  /** Everything it has written so far. */
+  /** Returns its stdout and stderr. */
   log(): string;
 }
 
 export interface Peer extends Description {
-  /** host:port of the Kafka listener, of the first member. */
+  /** host:port of the first member's client listener. */
   readonly address: string;
   /** The process of the first member. */
   readonly pid: number;
@@ -72,9 +70,9 @@ export interface Peer extends Description {
   /** User + system seconds of the servers and their descendants so far. */
   cpuSeconds(): number;
   rssBytes(): number;
-  /** What the servers and their descendants did with files and disks so far. */
+  /** Cumulative I/O of the servers and their descendants. */
   io(): TreeIo;
-  /** Everything the servers have written so far. */
+  /** Returns the stdout and stderr of all members. */
   log(): string;
 }
 
@@ -85,16 +83,16 @@ function launch({ command, env, folder }: Prepared): Child {
   return new Child({ command, logPath, cwd: folder, ...(env === undefined ? {} : { env }) });
 }
 
-/** Waits until it answers ApiVersions and Metadata, or as it is asked whether it is ready. */
+/** Waits until the server passes its readiness probe. */
 async function whenReady(prepared: Prepared, child: Child, deadlineMs: number): Promise<Member> {
   const { name, addressIn, dataDir } = prepared;
   const address =
     prepared.address ??
-    (await waitUntil(`${name} says where it listens`, child, deadlineMs, () =>
+    (await waitUntil(`${name} logs its address`, child, deadlineMs, () =>
       addressIn === undefined ? undefined : addressIn.exec(child.log())?.[1],
     ));
   const ready = prepared.ready ?? answers;
-  await waitUntil(`${name} answers at ${address}`, child, deadlineMs, () => ready(address));
+  await waitUntil(`${name} is ready at ${address}`, child, deadlineMs, () => ready(address));
   return {
     address,
     dataDir,
@@ -106,7 +104,7 @@ async function whenReady(prepared: Prepared, child: Child, deadlineMs: number): 
   };
 }
 
-/** The members start together: none of a new cluster is ready alone. */
+/** Starts all members at once, because a new cluster needs a quorum to become ready. */
 export async function startTogether(
   first: Prepared,
   others: readonly Prepared[],
@@ -115,7 +113,7 @@ export async function startTogether(
   const all = [first, ...others];
   const children = all.map(launch);
   const stop = async (): Promise<void> => {
-    // One that stands still cannot end by itself.
+    // A process paused with SIGSTOP cannot handle SIGTERM.
     for (const child of children) child.kill("SIGCONT");
     await Promise.all(children.map((child) => child.stop(stopDeadlineMs)));
     for (const { folder } of all) removeScratchDir(folder);

@@ -1,4 +1,4 @@
-// The peers by the names that `--vs` takes.
+// The systems that `--vs` accepts.
 
 import { freePort, freePorts } from "../../test/harness/child.ts";
 import { prepare as prepareBare } from "./bare.ts";
@@ -9,7 +9,7 @@ import { prepare as prepareNull } from "./null.ts";
 import { type Durability, type Peer, type Prepared, type Seat, startTogether } from "./system.ts";
 import { prepare as prepareNode } from "./pyralog.ts";
 
-/** `os` is our own node with the other durability: the price of the sync. */
+/** `os` is Pyralog with durability `os`, and `baseline` is another Pyralog executable. */
 export const peerNames = [
   "pyralog",
   "baseline",
@@ -22,21 +22,21 @@ export const peerNames = [
 ] as const;
 export type PeerName = (typeof peerNames)[number];
 
-/** Physical limits: programs without a server, see limits.ts. */
+/** Hardware limits; see harness/limits.ts. */
 export const limitNames = ["floor", "fdatasync", "fio"] as const;
 export type LimitName = (typeof limitNames)[number];
-/** Our own topics by where their copies lie. */
+/** Pyralog's copyset strategies. */
 export const strategies = ["per_record_coordinator", "per_record_hybrid", "per_partition"] as const;
 export type Strategy = (typeof strategies)[number];
 
-/** Our own cluster in several sizes. */
+/** The cluster sizes of the scale case. */
 export const clusterSizes = { three: 3, five: 5, ten: 10 } as const;
 export type ClusterSize = keyof typeof clusterSizes;
 
-/** `one` is our own node with one partition, the control of density. */
+/** `one` is Pyralog with a single partition, the control of the density case. */
 export type SideName = PeerName | LimitName | Strategy | ClusterSize | "one";
 
-/** Controls show what is possible and come as `ours / control`; the others are rivals. */
+/** Controls are reported as `ours / control`. All other sides are competitors. */
 export const controlNames: readonly SideName[] = [
   ...(["null", "bare", "baseline", "os", "one", "three", "five", "ten"] as const),
   ...strategies,
@@ -47,9 +47,9 @@ export interface PeerOptions {
   /** The executable of the `baseline` system. */
   readonly baseline?: string | undefined;
   readonly durability: Durability;
-  /** `section.key=value` settings for our node. */
+  /** Pyralog settings as `section.key=value`. */
   readonly settings: readonly string[];
-  /** Members of the cluster, and copies of a topic; one of each where nothing is said. */
+  /** The cluster size and replication factor both default to 1. */
   readonly nodes?: number;
   readonly copies?: number;
 }
@@ -59,7 +59,7 @@ const readyDeadlineMs = 90_000;
 /** Kafka's own default leaves deleted files for a minute; here they would pile up between runs. */
 const kafkaExtra = { "log.segment.delete.delay.ms": "1000" };
 
-/** `fixedPort`: also our node listens where the caller can know before it runs. */
+/** With `fixedPort`, Pyralog's address is known before it starts. */
 export function preparePeer(name: PeerName, options: PeerOptions, fixedPort = false): Prepared {
   return prepareMember(name, options, fixedPort ? freePort() : 0);
 }
@@ -68,9 +68,9 @@ function prepareMember(
   name: PeerName,
   { durability, settings, baseline }: PeerOptions,
   port: number,
-  given?: Seat,
+  config?: Seat,
 ): Prepared {
-  const seat = given === undefined ? {} : { seat: given };
+  const seat = config === undefined ? {} : { seat: config };
   switch (name) {
     case "pyralog":
       return prepareNode({ durability, settings, port, ...seat });
@@ -94,22 +94,22 @@ function prepareMember(
     case "nats":
       return prepareNats({ flush: durability === "fsync", ...seat });
     case "etcd":
-      return prepareEtcd(given ?? { id: 1, port: freePort(), peerPorts: [freePort()], copies: 1 });
+      return prepareEtcd(config ?? { id: 1, port: freePort(), peerPorts: [freePort()], copies: 1 });
   }
 }
 
-/** What has no others to talk to: one process stands for all. */
-const alone: readonly PeerName[] = ["null", "bare"];
+/** These systems run as one process regardless of `--nodes`. */
+const singleProcess: readonly PeerName[] = ["null", "bare"];
 
 export function startPeer(name: PeerName, options: PeerOptions): Promise<Peer> {
   const { nodes = 1, copies = 1 } = options;
-  if (nodes === 1 || alone.includes(name))
+  if (nodes === 1 || singleProcess.includes(name))
     return startTogether(preparePeer(name, options), [], readyDeadlineMs);
   const ports = freePorts(2 * nodes);
   const peerPorts = ports.slice(nodes);
   const [first, ...others] = ports.slice(0, nodes).map((port, index) => {
     return prepareMember(name, options, port, { id: index + 1, port, peerPorts, copies });
   });
-  if (first === undefined) throw new Error("a cluster has members");
+  if (first === undefined) throw new Error("a cluster needs at least one node");
   return startTogether(first, others, readyDeadlineMs);
 }

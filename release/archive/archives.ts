@@ -1,6 +1,6 @@
-// dist/release: an archive for each target, and beside them what names or contains the archives.
-// A program of its own, `archives.ts ZIG TARGET...`: it needs the packages, and a process that was
-// there before they were installed does not find them.
+// Writes dist/release: an archive per target, plus checksums and install files. It runs as a
+// separate process (`archives.ts ZIG TARGET...`) because a process that started before the packages
+// were installed cannot import them.
 
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -16,11 +16,11 @@ import { entry } from "../build/toolchain.ts";
 
 const output = join(root, "dist", "release");
 
-/** Everything in an archive has the time of the commit. */
+/** Every file in an archive gets the commit's timestamp. */
 async function commitDate(): Promise<Date> {
-  const given = process.env["SOURCE_DATE_EPOCH"];
+  const override = process.env["SOURCE_DATE_EPOCH"];
   const log = ["git", "log", "-1", "--format=%ct"];
-  const text = given ?? (await checked(log, "reading the time of the commit")).text;
+  const text = override ?? (await checked(log, "reading the time of the commit")).text;
   return new Date(Number(text) * 1000);
 }
 
@@ -28,8 +28,8 @@ function sha256(path: string): string {
   return new Bun.CryptoHasher("sha256").update(readFileSync(path)).digest("hex");
 }
 
-/** Makes the archive of a target; returns what its executable contains. */
-async function make(target: Target, zig: string, date: Date): Promise<readonly Component[]> {
+/** Builds the archive of a target and returns the third-party components in its executable. */
+async function buildArchive(target: Target, zig: string, date: Date): Promise<readonly Component[]> {
   const startMs = performance.now();
   const scratch = join(output, `.${target.name}`);
   const name = `pyralog-v${version}-${target.name}`;
@@ -55,17 +55,17 @@ async function make(target: Target, zig: string, date: Date): Promise<readonly C
   }
 }
 
-/** What names the archives: their hashes, and the recipes that fetch or contain them. */
-function recipes(made: readonly Target[]): void {
+/** Writes SHA256SUMS and the files that install or package the archives. */
+function writeInstallFiles(builtTargets: readonly Target[]): void {
   const hashes = new Map(
-    made.map(({ name }) => [
+    builtTargets.map(({ name }) => [
       `sha256:${name}`,
       sha256(join(output, `pyralog-v${version}-${name}.tar.gz`)),
     ]),
   );
   const files = ["Dockerfile", "compose.yaml", "compose-cluster.yaml", "install.sh"];
-  // The formula names the archives of both systems.
-  if (made.length === targets.length) files.push("pyralog.rb");
+  // The Homebrew formula needs both the Linux and macOS archives.
+  if (builtTargets.length === targets.length) files.push("pyralog.rb");
   for (const file of files) {
     const mode = file.endsWith(".sh") ? 0o755 : 0o644;
     writeFileSync(join(output, file), render(file, hashes), { mode });
@@ -76,17 +76,17 @@ function recipes(made: readonly Target[]): void {
   writeFileSync(join(output, "SHA256SUMS"), sums.join(""));
 }
 
-async function release(chosen: readonly Target[], zig: string): Promise<void> {
+async function release(selected: readonly Target[], zig: string): Promise<void> {
   const date = await commitDate();
-  const steps = chosen.map(({ library }) => `lib-${library}`);
+  const steps = selected.map(({ library }) => `lib-${library}`);
   await checked([zig, "build", ...steps], "building the storage library for every target");
   rmSync(output, { recursive: true, force: true });
   mkdirSync(output, { recursive: true });
   let components: readonly Component[] = [];
-  for (const target of chosen) components = await make(target, zig, date);
-  const bill = `pyralog-v${version}.cdx.json`;
-  writeFileSync(join(output, bill), billOfMaterials(components, version, date));
-  recipes(chosen);
+  for (const target of selected) components = await buildArchive(target, zig, date);
+  const sbom = `pyralog-v${version}.cdx.json`;
+  writeFileSync(join(output, sbom), billOfMaterials(components, version, date));
+  writeInstallFiles(selected);
 }
 
 await entry(async () => {

@@ -1,5 +1,5 @@
-// `bun run client-package`: dist/pyralog-client-VERSION.tgz, the client library for projects on Bun.
-// One bundled module, its type declarations, and the examples with the import that a user writes.
+// `bun run client-package` writes dist/pyralog-client-VERSION.tgz, the client library for Bun: one
+// bundled module, its type declarations and the examples.
 
 import { version, license, engines } from "../../package.json" with { type: "json" };
 import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -25,7 +25,7 @@ A Kafka client for Bun: idempotent producer, consumer by assignment, administrat
       for (const { offset, value } of records) console.log(offset, value?.toString());
     }
 
-\`examples/\` holds programs to begin with; every call is described in its declaration.
+See \`examples/\` for sample programs. The type declarations document every method.
 `;
 
 async function bundle(folder: string): Promise<void> {
@@ -35,7 +35,7 @@ async function bundle(folder: string): Promise<void> {
   );
 }
 
-async function declare(folder: string): Promise<void> {
+async function emitDeclarations(folder: string): Promise<void> {
   const project = join(folder, "tsconfig.json");
   writeFileSync(
     project,
@@ -55,11 +55,11 @@ async function declare(folder: string): Promise<void> {
     }),
   );
   const compiler = join(root, "node_modules/typescript/bin/tsc");
-  await checked([process.execPath, compiler, "-p", project], "declaring the types");
+  await checked([process.execPath, compiler, "-p", project], "generating type declarations");
   rmSync(project);
 }
 
-function examples(folder: string): void {
+function copyExamples(folder: string): void {
   const from = join(root, "src/client/examples");
   mkdirSync(join(folder, "examples"));
   for (const file of readdirSync(from)) {
@@ -74,8 +74,8 @@ await entry(async () => {
   mkdirSync(folder, { recursive: true });
   try {
     await bundle(folder);
-    await declare(folder);
-    examples(folder);
+    await emitDeclarations(folder);
+    copyExamples(folder);
     cpSync(join(root, "LICENSE"), join(folder, "LICENSE"));
     writeFileSync(join(folder, "README.md"), readme.replace("VERSION", version));
     writeFileSync(

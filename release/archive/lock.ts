@@ -1,4 +1,4 @@
-// The lock file as data: which version of a package is meant, by which hash, and what it needs.
+// Parses bun.lock into each package's version, hash and dependencies.
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -12,9 +12,9 @@ export interface Locked {
   readonly needs: readonly string[];
 }
 
-type Data = Readonly<Record<string, unknown>>;
+type JsonObject = Readonly<Record<string, unknown>>;
 
-export function isData(value: unknown): value is Data {
+export function isData(value: unknown): value is JsonObject {
   return typeof value === "object" && value !== null;
 }
 
@@ -22,31 +22,31 @@ function lockText(): string {
   return readFileSync(join(root, "bun.lock"), "utf8");
 }
 
-function lockedOf(place: string, entry: unknown): Locked {
+function parseEntry(key: string, entry: unknown): Locked {
   const parts: readonly unknown[] = Array.isArray(entry) ? entry : [];
-  const [id, , about, integrity] = parts;
-  if (typeof id !== "string" || typeof integrity !== "string" || !isData(about)) {
-    throw new Error(`bun.lock: ${place} is no package of a registry`);
+  const [id, , metadata, integrity] = parts;
+  if (typeof id !== "string" || typeof integrity !== "string" || !isData(metadata)) {
+    throw new Error(`bun.lock: ${key} is not a registry package`);
   }
   const at = id.lastIndexOf("@");
-  const needs = isData(about["dependencies"]) ? Object.keys(about["dependencies"]) : [];
+  const needs = isData(metadata["dependencies"]) ? Object.keys(metadata["dependencies"]) : [];
   return { name: id.slice(0, at), version: id.slice(at + 1), integrity, needs };
 }
 
-/** By place below node_modules: "a", or "a/b" for the b that only a uses. */
+/** Keyed by path under node_modules: "a", or "a/b" for a copy of b that only a uses. */
 export function readLock(): ReadonlyMap<string, Locked> {
-  // JSON with commas at the ends of lists, which JSON5 knows.
+  // The file is JSON with trailing commas, which JSON5 accepts.
   const lock: unknown = Bun.JSON5.parse(lockText());
   const packages = isData(lock) ? lock["packages"] : undefined;
   if (!isData(packages)) throw new Error("bun.lock lists no packages");
-  return new Map(Object.entries(packages).map(([place, entry]) => [place, lockedOf(place, entry)]));
+  return new Map(Object.entries(packages).map(([key, entry]) => [key, parseEntry(key, entry)]));
 }
 
-/** The line of one package, for a lock file that holds it alone. */
-export function lineOf(place: string): string {
+/** Returns one package's line, for building a lock file with only that package. */
+export function lineOf(key: string): string {
   const line = lockText()
     .split("\n")
-    .find((each) => each.trimStart().startsWith(`"${place}": [`));
-  if (line === undefined) throw new Error(`bun.lock does not name ${place}`);
+    .find((each) => each.trimStart().startsWith(`"${key}": [`));
+  if (line === undefined) throw new Error(`bun.lock has no entry for ${key}`);
   return line.trim().replace(/,$/, "");
 }

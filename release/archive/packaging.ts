@@ -1,5 +1,5 @@
-// What goes with the executable. The files of release/packaging are texts with names in double
-// braces; a name that nobody gives a value stops the release.
+// The files that ship with the executable. Those in release/packaging are templates with variables
+// in double braces. An undefined variable fails the release.
 
 import { cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -10,9 +10,9 @@ import { checked, root } from "../build/progress.ts";
 
 export type Values = ReadonlyMap<string, string>;
 
-/** Where the archives will be offered. */
+/** The download site for the archives. */
 const site = "https://pyralog.dev";
-const always: Values = new Map([
+const defaults: Values = new Map([
   ["version", version],
   ["homepage", site],
   ["url", `${site}/releases/v${version}`],
@@ -21,15 +21,15 @@ const always: Values = new Map([
 export function render(file: string, values: Values = new Map()): string {
   const text = readFileSync(join(root, "release", "packaging", file), "utf8");
   return text.replace(/\{\{([^}]*)\}\}/g, (_, name: string) => {
-    const value = values.get(name) ?? always.get(name);
-    if (value === undefined) throw new Error(`release/packaging/${file}: nobody gives {{${name}}}`);
+    const value = values.get(name) ?? defaults.get(name);
+    if (value === undefined) throw new Error(`release/packaging/${file}: no value for {{${name}}}`);
     return value;
   });
 }
 
 const editors = /^# For editors: .*\n#\s+(#:schema .*)\n/m;
 
-/** The file of `pyralog config init`, with its schema beside it instead of a word about it. */
+/** The output of `pyralog config init`, with the editor schema directive enabled. */
 function nodeConfiguration(): string {
   const text = template();
   const line = editors.exec(text)?.[1];
@@ -37,23 +37,23 @@ function nodeConfiguration(): string {
   return `${line}\n${text.replace(editors, "")}`;
 }
 
-/** What a user of the executable needs; links between these lead somewhere. */
+/** The user documentation. Links between these files must resolve inside the archive. */
 const documents = [
   ...["LICENSE", "CHANGELOG.md", "SECURITY.md"],
   ...["docs/operating", "docs/http.md", "docs/http_api.png", "docs/rpc.md", "proto/pyralog"],
 ];
 
-/** The README without the lines that lead to what only the sources have. */
+/** The README without links to files that the archive omits. */
 function readme(): string {
   const text = readFileSync(join(root, "README.md"), "utf8");
-  const shipped = (line: string): boolean => {
+  const isShipped = (line: string): boolean => {
     const link = /^- \[[^\]]*\]\(([^)]*)\)/.exec(line)?.[1];
     return link === undefined || documents.some((each) => link.startsWith(each));
   };
-  return text.split("\n").filter(shipped).join("\n");
+  return text.split("\n").filter(isShipped).join("\n");
 }
 
-/** The nodes of etc/cluster-3; the list of peers in cluster.toml has the same ports. */
+/** Renders one node of etc/cluster-3. The ports must match the peer list in cluster.toml. */
 function clusterConfiguration(node: number): string {
   const ports = { kafka: 9091 + node, http: 8079 + node, peer: 7060 + 10 * node };
   const values = Object.entries({ node, ...ports });
@@ -62,8 +62,10 @@ function clusterConfiguration(node: number): string {
 
 const completions = { bash: "pyralog.bash", zsh: "_pyralog", fish: "pyralog.fish" } as const;
 
-/** The chart for Helm. The braces in its templates are Helm's. */
-function chart(folder: string): void {
+/**
+ * Copies the Helm chart. Its templates are not rendered here, because Helm uses the same braces.
+ */
+function copyChart(folder: string): void {
   cpSync(join(root, "release", "packaging", "chart"), folder, { recursive: true });
   writeFileSync(join(folder, "Chart.yaml"), render("chart/Chart.yaml"));
 }
@@ -84,7 +86,7 @@ export async function furnish(folder: string, notice: string, date: Date): Promi
   write("etc/node.schema.json", `${JSON.stringify(schema(), null, 2)}\n`);
   for (const node of [1, 2, 3]) write(`etc/cluster-3/${node}.toml`, clusterConfiguration(node));
   write("share/k8s/pyralog.yaml", render("pyralog.yaml"));
-  chart(join(folder, "share/helm/pyralog"));
+  copyChart(join(folder, "share/helm/pyralog"));
   write("share/systemd/pyralog.service", render("pyralog.service"));
   write("share/man/man1/pyralog.1", manual(version, date));
   for (const [shell, name] of Object.entries(completions)) {

@@ -1,5 +1,5 @@
-// Bun's executables for other machines, which a release puts its code behind. They are npm packages
-// that the lock file names; Bun's own client fetches them and compares their hashes.
+// Downloads the Bun runtime for each release target. The runtimes are npm packages in bun.lock, so
+// `bun install` verifies their hashes.
 
 import { existsSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
@@ -7,8 +7,8 @@ import { lineOf } from "./lock.ts";
 import { checked, root, say, seconds } from "../build/progress.ts";
 import type { Target } from "./targets.ts";
 
-/** A project with this package alone, locked as it is here. */
-async function project(folder: string, name: string): Promise<void> {
+/** Creates a project that depends only on `name`, with the same lock entry as this repository. */
+async function createProject(folder: string, name: string): Promise<void> {
   const dependencies = { [name]: Bun.version };
   const workspaces = JSON.stringify({ "": { name: "runtime", dependencies } });
   const lock = `{"lockfileVersion":2,"configVersion":1,"workspaces":${workspaces},"packages":{${lineOf(name)}}}`;
@@ -23,7 +23,7 @@ export async function runtimeFor({ name, runtime }: Target): Promise<string> {
   const path = join(folder, "node_modules", "@oven", runtime, "bin", "bun");
   if (existsSync(path)) return path;
   const startMs = performance.now();
-  await project(folder, `@oven/${runtime}`);
+  await createProject(folder, `@oven/${runtime}`);
   const flags = ["--frozen-lockfile", "--ignore-scripts", "--no-progress", "--os=*", "--cpu=*"];
   const install = [process.execPath, `--cwd=${folder}`, "install", ...flags];
   await checked(install, `fetching Bun for ${name}`);

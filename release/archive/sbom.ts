@@ -1,5 +1,5 @@
-// What somebody else wrote and the executable contains: the packages that the bundler has put in, as
-// the lock file names them, Bun and Zig. NOTICE and the SBOM are printed from this list.
+// Lists the third-party software in the executable: Bun, Zig and the bundled packages. NOTICE and
+// the SBOM are generated from this list.
 
 import { existsSync, readdirSync, readFileSync, realpathSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -10,11 +10,11 @@ import { zigVersion } from "../build/toolchain.ts";
 export interface Component {
   readonly name: string;
   readonly version: string;
-  /** Package URL, the name by which scanners know it. */
+  /** The package URL that vulnerability scanners use. */
   readonly purl: string;
   /** SPDX expression. */
   readonly license: string;
-  /** What the licence wants to be passed on, word for word. */
+  /** The license text that must be redistributed verbatim. */
   readonly text: string;
   /** SHA-512 in hexadecimal, where there is one. */
   readonly sha512: string | null;
@@ -24,7 +24,7 @@ export interface Component {
 
 const licenseFile = /^(licen[cs]e|copying|notice)/i;
 
-/** Texts for packages that name a licence and bring none. */
+/** Fallback texts for packages that declare a license but do not include it. */
 const mit = `Permission is hereby granted, free of charge, to any person obtaining a copy of this software and
 associated documentation files (the "Software"), to deal in the Software without restriction,
 including without limitation the rights to use, copy, modify, merge, publish, distribute, sublicense,
@@ -50,8 +50,8 @@ function authorOf(manifest: Readonly<Record<string, unknown>>): string {
   return typeof name === "string" ? name : "its authors";
 }
 
-/** Comments at the heads of files that say whose they are, each once. */
-function claims(files: readonly string[]): readonly string[] {
+/** Returns the distinct copyright headers of `files`. */
+function copyrightHeaders(files: readonly string[]): readonly string[] {
   const comment = /^(?:\/\/.*\n)+|^\/\*[\s\S]*?\*\//;
   const heads = files.map(
     (file) => comment.exec(readFileSync(join(root, file), "utf8"))?.[0] ?? "",
@@ -60,23 +60,25 @@ function claims(files: readonly string[]): readonly string[] {
   return [...new Set(texts.map((text) => text.replace(/^[/* ]+|\*\/$/gm, "").trim()))];
 }
 
-/** The licence in the package's own words; where it brings none, what its files say. */
+/**
+ * Returns the package's license files, or else its copyright headers, or else the standard text.
+ */
 function textOf(folder: string, license: string, author: string, files: readonly string[]): string {
   const names = readdirSync(join(root, folder)).filter((name) => licenseFile.test(name));
   const texts = names.sort().map((name) => readFileSync(join(root, folder, name), "utf8").trim());
   if (texts.length > 0) return texts.join("\n\n");
-  const own = claims(files);
-  if (own.length > 0) return own.join("\n\n");
+  const headers = copyrightHeaders(files);
+  if (headers.length > 0) return headers.join("\n\n");
   const terms = standard.get(license);
-  if (terms === undefined) throw new SetupError(`${folder} brings no text of its licence`);
+  if (terms === undefined) throw new SetupError(`${folder} includes no license text`);
   return `Copyright (c) ${author}\n\n${terms}`;
 }
 
-/** `files` are those that the bundler took. */
+/** `files` are the package's bundled files. */
 function packageOf(folder: string, locked: Locked, files: readonly string[]): Component {
   const manifest: unknown = JSON.parse(readFileSync(join(root, folder, "package.json"), "utf8"));
   if (!isData(manifest) || typeof manifest["license"] !== "string") {
-    throw new SetupError(`${folder} does not say its licence`);
+    throw new SetupError(`${folder} declares no license`);
   }
   if (manifest["version"] !== locked.version) {
     throw new SetupError(`${folder} is not the version of bun.lock; run: bun install`);
@@ -93,7 +95,7 @@ function packageOf(folder: string, locked: Locked, files: readonly string[]): Co
   };
 }
 
-/** Packages of which the bundler took anything, from the metafile that it wrote. */
+/** Returns the packages that contributed to the bundle, according to the bundler's metafile. */
 function bundled(metafile: unknown): readonly Component[] {
   const inputs = isData(metafile) ? metafile["inputs"] : undefined;
   if (!isData(inputs)) throw new Error("the bundler's metafile names no inputs");
@@ -103,24 +105,24 @@ function bundled(metafile: unknown): readonly Component[] {
     (path) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(path)?.[0] ?? "",
   );
   files.delete("");
-  return [...files].sort().map(([folder, taken]) => {
+  return [...files].sort().map(([folder, bundledFiles]) => {
     const locked = lock.get(folder.replaceAll("node_modules/", ""));
     if (locked === undefined) throw new SetupError(`${folder} is not in bun.lock`);
-    return packageOf(folder, locked, taken);
+    return packageOf(folder, locked, bundledFiles);
   });
 }
 
-/** Bun links libraries of many authors; its own page about them is part of its types. */
+/** Bun links many libraries. The bun-types package includes the page that lists their licenses. */
 function bun(): Component {
   const page = join(root, "node_modules/bun-types/docs/project/license.mdx");
   const about = readFileSync(page, "utf8").replace(/^---[\s\S]*?---\s*/, "");
-  const lesser = readFileSync(join(root, "release/licenses/LGPL-2.1.txt"), "utf8");
+  const lgpl = readFileSync(join(root, "release/licenses/LGPL-2.1.txt"), "utf8");
   return {
     name: "bun",
     version: Bun.version,
     purl: `pkg:npm/bun@${Bun.version}`,
     license: "MIT AND LGPL-2.1-or-later",
-    text: `Copyright (c) Oven\n\n${mit}\n\n${about.trim()}\n\n${lesser.trim()}`,
+    text: `Copyright (c) Oven\n\n${mit}\n\n${about.trim()}\n\n${lgpl.trim()}`,
     sha512: null,
     needs: [],
   };
@@ -131,7 +133,7 @@ function zig(compiler: string): Component {
   const license = join(dirname(realpathSync(compiler)), "LICENSE");
   if (!existsSync(license)) {
     throw new SetupError(
-      `there is no licence beside ${compiler}; unset PYRALOG_ZIG to use the compiler as released`,
+      `no LICENSE file next to ${compiler}; unset PYRALOG_ZIG to use the official compiler`,
     );
   }
   return {
@@ -157,7 +159,7 @@ export function notice(components: readonly Component[]): string {
   return `Pyralog contains the software named below, each under its own licence.\n\n${parts.join("\n")}`;
 }
 
-/** A bill of materials in CycloneDX 1.6. It has no serial number: equal releases have equal ones. */
+/** Returns a CycloneDX 1.6 SBOM. It has no serial number, to keep releases reproducible. */
 export function billOfMaterials(
   components: readonly Component[],
   version: string,
@@ -182,11 +184,11 @@ export function billOfMaterials(
         licenses: [{ license: { id: "Apache-2.0" } }],
       },
     },
-    components: components.map(({ name, version: its, purl, license, sha512 }) => ({
+    components: components.map(({ name, version: componentVersion, purl, license, sha512 }) => ({
       type: name === "bun" ? "platform" : "library",
       "bom-ref": purl,
       name,
-      version: its,
+      version: componentVersion,
       ...(sha512 === null ? {} : { hashes: [{ alg: "SHA-512", content: sha512 }] }),
       licenses: [{ expression: license }],
       purl,

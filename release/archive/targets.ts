@@ -1,12 +1,12 @@
-// What a release is made for. Each target has Bun's runtime as an npm package, the storage library
-// that build.zig makes for it, and a condition of its own in package.json that chooses the library.
+// The release targets. Each has a Bun runtime on npm, a library step in build.zig, and an import
+// condition in package.json that selects that library.
 
 export interface Target {
-  /** As in the name of the archive. */
+  /** The suffix of the archive name. */
   readonly name: string;
-  /** Of Bun's runtime, without its scope. */
+  /** The npm package of the Bun runtime, without its scope. */
   readonly runtime: string;
-  /** Step of build.zig, after "lib-"; also the folder below zig-out. */
+  /** The build.zig step without its "lib-" prefix, and the folder under zig-out. */
   readonly library: string;
 }
 

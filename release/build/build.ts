@@ -1,4 +1,5 @@
-// `bun run build`: dist/pyralog, one executable for this machine with the storage library inside.
+// `bun run build` writes dist/pyralog, an executable for this machine with the native library
+// embedded.
 
 import { mkdirSync, statSync } from "node:fs";
 import { join } from "node:path";

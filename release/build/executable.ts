@@ -1,17 +1,19 @@
-// How the executable is bundled and compiled, for this machine and for any target of a release.
+// Bundles and compiles the executable, for this machine or for a release target.
 
 import { mkdirSync, renameSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { checked } from "./progress.ts";
 
-/** Every file that a Worker starts is an entry point of its own. */
+/** Each Worker needs its own entry point. */
 const entries = ["src/main.ts", "src/server/workers/batch.ts", "src/server/workers/control.ts"];
 
 /**
- * Without the two flags the executable would run code from a bunfig.toml or .env of the directory it
- * is started in. The names of folders are defined away, because packages bake them in and builds in
- * two folders would differ. `--splitting` keeps the server out of `pyralog version`. The pieces lie
- * in the folder of the Worker's file, because the server names that file relative to itself.
+ * - Autoloading is off, or the executable would run code from a bunfig.toml or .env in its working
+ *   directory.
+ * - `__dirname` and `__filename` are blanked because packages embed them, which would make builds
+ *   depend on the checkout path.
+ * - `--splitting` keeps `pyralog version` from loading the server.
+ * - Chunks go in the workers' folder because the server resolves worker files relative to itself.
  */
 const flags = [
   ...["--compile", "--minify", "--bytecode", "--format=esm", "--splitting"],
@@ -20,38 +22,38 @@ const flags = [
   ...["--root=./src", "--chunk-naming=server/workers/[name]-[hash].[ext]"],
 ];
 
-export interface Foreign {
+export interface CrossTarget {
   /** Name of a target in targets.ts. */
   readonly target: string;
-  /** Bun's executable for it. */
+  /** Path of the Bun runtime for that target. */
   readonly runtime: string;
-  /** Where the bundler writes what it has put in. */
+  /** Where the bundler writes its list of inputs. */
   readonly metafile: string;
 }
 
-/** Writes the executable to `output`; for this machine where no other is named. */
+/** Writes the executable to `output`. Without `cross`, targets this machine. */
 export async function compile(
   bun: string,
   output: string,
-  foreign: Foreign | null = null,
+  cross: CrossTarget | null = null,
 ): Promise<void> {
-  // The base name is baked in, so it is the final one from the start.
+  // Bun embeds the file name, so the temporary file already has the final name.
   const scratch = join(dirname(output), `.build-${process.pid}`);
-  const fresh = join(scratch, "pyralog");
-  const choice =
-    foreign === null
+  const temporary = join(scratch, "pyralog");
+  const targetFlags =
+    cross === null
       ? []
       : [
-          `--target=bun-${foreign.target}`,
-          `--conditions=pyralog-${foreign.target}`,
-          `--compile-executable-path=${foreign.runtime}`,
-          `--metafile=${foreign.metafile}`,
+          `--target=bun-${cross.target}`,
+          `--conditions=pyralog-${cross.target}`,
+          `--compile-executable-path=${cross.runtime}`,
+          `--metafile=${cross.metafile}`,
         ];
   mkdirSync(scratch, { recursive: true });
   try {
-    const command = [bun, "build", ...flags, ...choice, ...entries, "--outfile", fresh];
-    await checked(command, `building the executable${foreign ? ` for ${foreign.target}` : ""}`);
-    renameSync(fresh, output);
+    const command = [bun, "build", ...flags, ...targetFlags, ...entries, "--outfile", temporary];
+    await checked(command, `building the executable${foreign ? ` for ${cross.target}` : ""}`);
+    renameSync(temporary, output);
   } finally {
     rmSync(scratch, { recursive: true, force: true });
   }

@@ -1,9 +1,7 @@
-// Builds the native library for this machine, when its sources have changed.
+// Builds the native library for this machine if its sources have changed.
 //
-// This calls the compiler directly with the flags that build.zig gives it: `zig build` first compiles
-// its own build runner, which takes minutes of CPU time on a machine that has never built anything,
-// and a first start should not wait for that. test/toolchain.test.ts compares these flags with
-// build.zig's own. The result is byte for byte the same.
+// This calls the compiler directly, because `zig build` first spends minutes compiling its build
+// runner on a new machine. test/toolchain/library.test.ts checks that the flags match build.zig.
 
 import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -12,12 +10,12 @@ import { checked, root, say, seconds } from "./progress.ts";
 
 export const libraryName = process.platform === "darwin" ? "libpyralog.dylib" : "libpyralog.so";
 
-/** What build.zig passes for the `lib` step, without the caches and the path of the output. */
+/** The flags of build.zig's `lib` step, without the cache and output paths. */
 export function libraryFlags(source = "zig/lib.zig"): readonly string[] {
   const [arch, cpu] = process.arch === "x64" ? ["x86_64", "x86_64_v2"] : ["aarch64", "baseline"];
   const target = ["-target", `${arch}-native`, "-mcpu", cpu];
-  const what = [`-Mroot=${source}`, "-lc", "--name", "pyralog", "-dynamic"];
-  return ["build-lib", "-fllvm", "-fstrip", "-Osafe", ...target, ...what];
+  const module = [`-Mroot=${source}`, "-lc", "--name", "pyralog", "-dynamic"];
+  return ["build-lib", "-fllvm", "-fstrip", "-Osafe", ...target, ...module];
 }
 
 function sourcesHash(zig: string, flags: readonly string[]): string {
@@ -31,8 +29,8 @@ function sourcesHash(zig: string, flags: readonly string[]): string {
 }
 
 /**
- * The path of the library. It is replaced by a rename: a running process keeps the file that it has
- * loaded. Tests build others, from another root file.
+ * Builds the library if needed and returns its path. The file is replaced by a rename, so running
+ * processes are unaffected. Tests pass `folder` and `flags` to build other root files.
  */
 export async function buildLibrary(
   zig: string,
@@ -50,13 +48,13 @@ export async function buildLibrary(
   const startMs = performance.now();
   say("library: building");
   mkdirSync(directory, { recursive: true });
-  const fresh = `${output}.${process.pid}`;
-  const caches = ["--cache-dir", join(root, ".zig-cache"), `-femit-bin=${fresh}`];
+  const temporary = `${output}.${process.pid}`;
+  const caches = ["--cache-dir", join(root, ".zig-cache"), `-femit-bin=${temporary}`];
   try {
     await checked([zig, ...flags, ...caches], "building the library");
-    renameSync(fresh, output);
+    renameSync(temporary, output);
   } finally {
-    rmSync(fresh, { force: true });
+    rmSync(temporary, { force: true });
   }
   await Bun.write(stamp, stampOf());
   say(`library: ready in ${seconds(startMs)}`);

@@ -1,5 +1,4 @@
-// Lines of progress on standard error, and child processes that are watched while they run. A step
-// that takes long says every few seconds that it is still alive.
+// Progress output on stderr, and supervised child processes for the build and test scripts.
 
 import { dirname, resolve } from "node:path";
 
@@ -7,12 +6,12 @@ export const root = resolve(dirname(Bun.fileURLToPath(import.meta.url)), "../.."
 const heartbeatMs = 15_000;
 const drainMsMax = 5_000;
 
-/** Something that a person must mend; the message says what and how. */
+/** A problem that the user must fix. The message explains how. */
 export class SetupError extends Error {
   override readonly name = "SetupError";
 }
 
-/** Standard error is for people; standard output stays free for results. */
+/** Prints to stderr, leaving stdout for results. */
 export function say(line: string): void {
   process.stderr.write(`${line}\n`);
 }
@@ -21,7 +20,7 @@ export function seconds(startMs: number): string {
   return `${((performance.now() - startMs) / 1000).toFixed(1)} s`;
 }
 
-/** Says `what` at once and repeats it with the time spent until the returned function is called. */
+/** Prints `what` and the elapsed time every 15 s, until the returned function is called. */
 export function heartbeat(what: () => string): () => void {
   const startMs = performance.now();
   const timer = setInterval(() => say(`  ... ${what()}, ${seconds(startMs)}`), heartbeatMs);
@@ -30,7 +29,7 @@ export function heartbeat(what: () => string): () => void {
 
 export interface RunOptions {
   readonly env?: Readonly<Record<string, string | undefined>>;
-  /** Called with each piece of output as it comes; the whole of it is returned as well. */
+  /** Called with each chunk of output as it arrives. */
   readonly onText?: (text: string) => void;
   /** The process group is killed after this long. */
   readonly limitMs?: number;
@@ -47,7 +46,7 @@ export interface RunResult {
 
 const running = new Set<number>();
 
-/** A child is the leader of its own process group, so that whatever it started ends with it. */
+/** Each child leads its own process group, so this also kills its descendants. */
 function killGroup(pid: number, signal: NodeJS.Signals): void {
   try {
     process.kill(-pid, signal);
@@ -58,31 +57,31 @@ function killGroup(pid: number, signal: NodeJS.Signals): void {
 
 const trapped = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 
-function endChildren(signal: NodeJS.Signals): void {
+function killChildren(signal: NodeJS.Signals): void {
   for (const pid of running) killGroup(pid, "SIGKILL");
   process.exit(signal === "SIGINT" ? 130 : 143);
 }
 
-/** Signals are trapped only while children run: an entry file may have other plans for them. */
+/** Traps signals only while children run, because the calling script may handle them itself. */
 function watch(pid: number): void {
-  if (running.size === 0) for (const signal of trapped) process.on(signal, endChildren);
+  if (running.size === 0) for (const signal of trapped) process.on(signal, killChildren);
   running.add(pid);
 }
 
 function unwatch(pid: number): void {
   running.delete(pid);
-  if (running.size === 0) for (const signal of trapped) process.off(signal, endChildren);
+  if (running.size === 0) for (const signal of trapped) process.off(signal, killChildren);
 }
 
 async function drain(
   stream: ReadableStream<Uint8Array>,
-  take: (text: string) => void,
+  onChunk: (text: string) => void,
 ): Promise<void> {
   const decoder = new TextDecoder();
-  for await (const chunk of stream) take(decoder.decode(chunk, { stream: true }));
+  for await (const chunk of stream) onChunk(decoder.decode(chunk, { stream: true }));
 }
 
-/** Runs a command to its end. Nothing that it started outlives it. */
+/** Runs a command to completion, then kills any processes that it left behind. */
 export async function run(
   command: readonly string[],
   options: RunOptions = {},
@@ -103,29 +102,29 @@ export async function run(
           timedOut = true;
           killGroup(child.pid, "SIGKILL");
         }, options.limitMs);
-  const pieces: string[] = [];
-  const take = (text: string): void => {
-    pieces.push(text);
+  const chunks: string[] = [];
+  const onChunk = (text: string): void => {
+    chunks.push(text);
     options.onText?.(text);
   };
-  const drained = Promise.all([drain(child.stdout, take), drain(child.stderr, take)]);
+  const drained = Promise.all([drain(child.stdout, onChunk), drain(child.stderr, onChunk)]);
   await child.exited;
   clearTimeout(limit);
   killGroup(child.pid, "SIGKILL");
-  // A grandchild that left the group may hold the pipes open for ever.
+  // A grandchild that left the process group could hold the pipes open forever.
   await Promise.race([drained, Bun.sleep(drainMsMax)]);
   unwatch(child.pid);
   const signal = child.signalCode === null ? null : String(child.signalCode);
-  return { exitCode: child.exitCode, signal, text: pieces.join(""), timedOut };
+  return { exitCode: child.exitCode, signal, text: chunks.join(""), timedOut };
 }
 
-/** Runs a step of the set-up, alive on the terminal, and stops everything when it fails. */
+/** Runs a setup step with progress output. Throws `SetupError` if it fails. */
 export async function checked(command: readonly string[], what: string): Promise<RunResult> {
   const stop = heartbeat(() => what);
   const result = await run(command);
   stop();
   if (result.exitCode === 0) return result;
   say(result.text.trimEnd());
-  const ended = result.exitCode === null ? `signal ${result.signal}` : `code ${result.exitCode}`;
-  throw new SetupError(`${what} failed (${ended}): ${command.join(" ")}`);
+  const status = result.exitCode === null ? `signal ${result.signal}` : `code ${result.exitCode}`;
+  throw new SetupError(`${what} failed (${status}): ${command.join(" ")}`);
 }

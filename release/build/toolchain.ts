@@ -1,8 +1,8 @@
-// Gets the pinned tools and builds the native library, on a machine that has only Python and either
-// Bun or Node. It runs before anything is installed, so it imports no package.
+// Installs the pinned toolchain and builds the native library, given only Python and either Bun or
+// Node. This file runs before packages are installed, so it must not import any.
 //
-// Each tool is looked for first and fetched only when it is missing, through its ordinary client:
-// packages by `bun install` from the lock file, Zig by pip from the hashes in release/zig.txt.
+// Tools are downloaded only if missing: packages with `bun install` from the lock file, and Zig
+// with pip, verified against the hashes in release/zig.txt.
 
 import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -11,7 +11,7 @@ import { checked, root, run, SetupError, say, seconds } from "./progress.ts";
 
 export const zigVersion = "0.17.0";
 
-/** Runs the body of an entry file. A set-up error is printed as its message, without a stack. */
+/** Runs a script's main function and exits. A `SetupError` prints without a stack trace. */
 export async function entry(body: () => Promise<number>): Promise<never> {
   process.chdir(root);
   try {
@@ -34,37 +34,36 @@ function manifest(): { readonly bun: string } {
   throw new SetupError('package.json does not name the Bun version under "engines"');
 }
 
-/** Older versions crash in what the storage library relies on, so the version is exact. */
+/** Requires the exact version, because older ones crash in features the native library uses. */
 export function checkBun(): void {
-  const wanted = manifest().bun;
-  if (Bun.version === wanted) return;
+  const expected = manifest().bun;
+  if (Bun.version === expected) return;
   throw new SetupError(
-    `Pyralog needs Bun ${wanted}, this is Bun ${Bun.version}.\n` +
-      `  With Node: npx -y bun@${wanted} start     With Bun: bunx bun@${wanted} run start`,
+    `Pyralog needs Bun ${expected}, this is Bun ${Bun.version}.\n` +
+      `  With Node: npx -y bun@${expected} start     With Bun: bunx bun@${expected} run start`,
   );
 }
 
 /**
- * Packages exactly as the lock file says, without their install scripts. The only one whose script
- * matters is Bun's own: without it `node_modules/.bin/bun` is a text that says so and stops every
- * later `bun run`; so it is run by name.
+ * Installs the locked packages without running install scripts. Bun's own script is then run
+ * explicitly: without it, `node_modules/.bin/bun` is a stub that fails every `bun run`.
  */
 async function installPackages(): Promise<void> {
   const stamp = join(root, "node_modules", ".pyralog-installed");
   const lock = readFileSync(join(root, "bun.lock"), "utf8");
-  const wanted = Bun.hash(lock + readFileSync(join(root, "package.json"), "utf8")).toString(16);
-  if (existsSync(stamp) && readFileSync(stamp, "utf8") === wanted) return;
+  const expected = Bun.hash(lock + readFileSync(join(root, "package.json"), "utf8")).toString(16);
+  if (existsSync(stamp) && readFileSync(stamp, "utf8") === expected) return;
   const startMs = performance.now();
   say("packages: installing from bun.lock");
   const install = ["install", "--frozen-lockfile", "--ignore-scripts", "--no-progress"];
   await checked([process.execPath, ...install], "installing packages");
   const local = join(root, "node_modules", "bun", "bin", "bun.exe");
-  const textBytesMax = 1_000_000;
-  if (existsSync(local) && statSync(local).size < textBytesMax) {
+  const stubBytesMax = 1_000_000;
+  if (existsSync(local) && statSync(local).size < stubBytesMax) {
     const script = join(root, "node_modules", "bun", "install.js");
     await checked([process.execPath, script], "completing the Bun package");
   }
-  await Bun.write(stamp, wanted);
+  await Bun.write(stamp, expected);
   say(`packages: ready in ${seconds(startMs)}`);
 }
 
@@ -74,53 +73,53 @@ async function versionOf(zig: string): Promise<string | null> {
   return result.exitCode === 0 ? result.text.trim() : null;
 }
 
-/** Fetched beside the final place and renamed, so that a broken download is never taken for Zig. */
+/** Downloads to a temporary folder and renames it, so a partial download is never used. */
 async function fetchZig(): Promise<string> {
   const manual = "python3 -m pip install --target .zig --require-hashes -r release/zig.txt";
   const python = Bun.which("python3") ?? Bun.which("python");
   if (python === null) {
     throw new SetupError(
-      `Zig ${zigVersion} is not here, and Python, which fetches it, is missing.\n` +
+      `Python is required to download Zig ${zigVersion}, but was not found.\n` +
         "  Debian: apt-get install python3 python3-pip     then run this again,\n" +
-        `  or name a Zig ${zigVersion} of your own: PYRALOG_ZIG=<path to zig>`,
+        `  or use your own Zig ${zigVersion}: PYRALOG_ZIG=<path to zig>`,
     );
   }
   if ((await run([python, "-m", "pip", "--version"])).exitCode !== 0) {
     throw new SetupError(
-      `Zig ${zigVersion} is not here, and pip, which fetches it, is missing.\n` +
+      `pip is required to download Zig ${zigVersion}, but was not found.\n` +
         "  Debian: apt-get install python3-pip     elsewhere: python3 -m ensurepip\n" +
-        `  or name a Zig ${zigVersion} of your own: PYRALOG_ZIG=<path to zig>`,
+        `  or use your own Zig ${zigVersion}: PYRALOG_ZIG=<path to zig>`,
     );
   }
   const startMs = performance.now();
   say(`zig ${zigVersion}: fetching (about 90 MB, once)`);
   const target = join(root, ".zig");
-  const fresh = `${target}.${process.pid}`;
-  rmSync(fresh, { recursive: true, force: true });
+  const temporary = `${target}.${process.pid}`;
+  rmSync(temporary, { recursive: true, force: true });
   const pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"];
-  const what = ["--require-hashes", "--target", fresh, "-r", join(root, "release", "zig.txt")];
+  const requirements = ["--require-hashes", "--target", temporary, "-r", join(root, "release", "zig.txt")];
   try {
-    await checked([python, ...pip, ...what], `fetching Zig ${zigVersion}`);
+    await checked([python, ...pip, ...requirements], `fetching Zig ${zigVersion}`);
     rmSync(target, { recursive: true, force: true });
-    renameSync(fresh, target);
+    renameSync(temporary, target);
   } catch (error) {
     if (!(error instanceof SetupError)) throw error;
-    throw new SetupError(`${error.message}\n  By hand: ${manual}`);
+    throw new SetupError(`${error.message}\n  To install it manually: ${manual}`);
   } finally {
-    rmSync(fresh, { recursive: true, force: true });
+    rmSync(temporary, { recursive: true, force: true });
   }
   say(`zig ${zigVersion}: ready in ${seconds(startMs)}`);
   return join(target, "ziglang", "zig");
 }
 
-/** `PYRALOG_ZIG`, then `zig` on the PATH, then `.zig/` of the repository, then a download. */
+/** Tries `PYRALOG_ZIG`, then the PATH, then `.zig/`, and downloads Zig as a last resort. */
 export async function findZig(): Promise<string> {
-  const named = process.env["PYRALOG_ZIG"];
-  if (named !== undefined && named !== "") {
-    const version = await versionOf(named);
-    if (version === zigVersion) return named;
+  const override = process.env["PYRALOG_ZIG"];
+  if (override !== undefined && override !== "") {
+    const version = await versionOf(override);
+    if (version === zigVersion) return override;
     const found = version === null ? "does not run" : `is Zig ${version}`;
-    throw new SetupError(`PYRALOG_ZIG=${named} ${found}; Pyralog needs Zig ${zigVersion}`);
+    throw new SetupError(`PYRALOG_ZIG=${override} ${found}; Pyralog needs Zig ${zigVersion}`);
   }
   const onPath = Bun.which("zig");
   if (onPath !== null && (await versionOf(onPath)) === zigVersion) return onPath;
@@ -134,7 +133,7 @@ export interface Toolchain {
   readonly zig: string;
 }
 
-/** Packages and compiler: what the suites need that do not load the library. */
+/** Installs the packages and the Zig compiler, without building the library. */
 export async function findTools(): Promise<Toolchain> {
   checkBun();
   mkdirSync(join(root, ".cache"), { recursive: true });
@@ -142,7 +141,7 @@ export async function findTools(): Promise<Toolchain> {
   return { bun: process.execPath, zig: await findZig() };
 }
 
-/** Everything that a node needs to run from its sources. */
+/** Prepares everything needed to run a node from source. */
 export async function setUp(): Promise<Toolchain> {
   const tools = await findTools();
   await buildLibrary(tools.zig);

@@ -1,13 +1,13 @@
-// The two faces of zig/abi/abi.zig, src/storage/abi.gen.ts and zig/include/pyralog.h:
-// `bun run abi` writes them, `bun run abi --check` fails where the checked-in ones are stale.
+// `bun run abi` generates src/storage/abi.gen.ts and zig/include/pyralog.h from zig/abi/abi.zig.
+// With `--check`, it fails if the committed files are stale.
 
 import { join } from "node:path";
 import { checked, root, SetupError, say } from "../build/progress.ts";
 import { entry, findZig } from "../build/toolchain.ts";
 
-const faces = [
-  { fresh: "zig-out/abi/abi.gen.ts", kept: "src/storage/abi.gen.ts" },
-  { fresh: "zig-out/abi/pyralog.h", kept: "zig/include/pyralog.h" },
+const outputs = [
+  { generated: "zig-out/abi/abi.gen.ts", committed: "src/storage/abi.gen.ts" },
+  { generated: "zig-out/abi/pyralog.h", committed: "zig/include/pyralog.h" },
 ] as const;
 
 async function textOf(path: string): Promise<string> {
@@ -22,13 +22,13 @@ await entry(async () => {
   }
   await checked([await findZig(), "build", "abi-output"], "generating the ABI files");
   let stale = 0;
-  for (const { fresh, kept } of faces) {
-    const text = await textOf(fresh);
-    if (text === (await textOf(kept))) continue;
+  for (const { generated, committed } of outputs) {
+    const text = await textOf(generated);
+    if (text === (await textOf(committed))) continue;
     stale += 1;
-    if (options.length === 0) await Bun.write(join(root, kept), text);
-    say(`abi: ${kept} ${options.length === 0 ? "written" : "is stale; run: bun run abi"}`);
+    if (options.length === 0) await Bun.write(join(root, committed), text);
+    say(`abi: ${committed} ${options.length === 0 ? "written" : "is stale; run: bun run abi"}`);
   }
-  if (stale === 0) say("abi: fresh");
+  if (stale === 0) say("abi: up to date");
   return options.length > 0 && stale > 0 ? 1 : 0;
 });

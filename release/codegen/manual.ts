@@ -1,4 +1,4 @@
-// The manual page, from the commands themselves and the table of exit codes.
+// Generates the man page from the command definitions and docs/operating/exit_codes.md.
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -6,8 +6,8 @@ import type { Command } from "commander";
 import { programOf } from "../../src/cli/program.ts";
 import { root } from "../build/progress.ts";
 
-/** Text of a page: no line of it is a request, no character a sequence. */
-function plain(text: string): string {
+/** Escapes text for roff. */
+function escapeRoff(text: string): string {
   return text
     .replaceAll("\\", "\\e")
     .replaceAll("-", "\\-")
@@ -15,14 +15,14 @@ function plain(text: string): string {
 }
 
 function literal(text: string): string {
-  return `.PP\n.nf\n${plain(text)}\n.fi\n`;
+  return `.PP\n.nf\n${escapeRoff(text)}\n.fi\n`;
 }
 
 function definitions(terms: readonly (readonly [string, string])[]): string {
-  return terms.map(([term, text]) => `.TP\n${plain(term)}\n${plain(text)}\n`).join("");
+  return terms.map(([term, text]) => `.TP\n${escapeRoff(term)}\n${escapeRoff(text)}\n`).join("");
 }
 
-/** What the help of a command says before its usage. */
+/** Extracts the examples from a command's help. */
 function examplesOf(command: Command): string {
   let help = "";
   command.configureOutput({ writeOut: (text) => void (help += text) }).outputHelp();
@@ -43,8 +43,8 @@ function sectionsOf(command: Command, path: string): string {
     return children.map((each) => sectionsOf(each, `${path} ${each.name()}`)).join("");
   }
   const usage = [path, ...command.registeredArguments.map(argumentOf)].join(" ");
-  const description = plain(`${command.description()}.`);
-  return `.SS "${plain(usage)}"\n${description}\n${optionsOf(command)}${examplesOf(command)}`;
+  const description = escapeRoff(`${command.description()}.`);
+  return `.SS "${escapeRoff(usage)}"\n${description}\n${optionsOf(command)}${examplesOf(command)}`;
 }
 
 function argumentOf(argument: Command["registeredArguments"][number]): string {
@@ -52,7 +52,7 @@ function argumentOf(argument: Command["registeredArguments"][number]): string {
   return argument.required ? `<${name}>` : `[${name}]`;
 }
 
-/** A part for each table of the document: code and reason of every row. */
+/** Renders each table of exit codes as a subsection. */
 function exitCodes(): string {
   const text = readFileSync(join(root, "docs/operating/exit_codes.md"), "utf8");
   const tables = text.split(/^## /m).slice(1);
@@ -61,20 +61,20 @@ function exitCodes(): string {
       const title = table.slice(0, table.indexOf("\n"));
       const rows = [...table.matchAll(/^\| (\d+) \| ([^|]*) \|/gm)];
       const codes = rows.map(([, code = "", reason = ""]) => [code, reason.trim()] as const);
-      return `.SS "${plain(title)}"\n${definitions(codes)}`;
+      return `.SS "${escapeRoff(title)}"\n${definitions(codes)}`;
     })
     .join("");
 }
 
 export function manual(version: string, date: Date): string {
-  const unused = () => Promise.reject(new Error("the manual starts nothing"));
+  const unused = () => Promise.reject(new Error("generating the man page must not run a command"));
   const program = programOf({ version, serve: unused, configuration: unused, command: [] });
   const day = date.toISOString().slice(0, 10);
   return (
     `.TH PYRALOG 1 "${day}" "pyralog ${version}" "User Commands"\n` +
     `.SH NAME\npyralog \\- a distributed log in one executable\n` +
     `.SH SYNOPSIS\n.B pyralog\n[command] [arguments]\n` +
-    `.SH DESCRIPTION\n${plain(program.description())}\n${examplesOf(program)}` +
+    `.SH DESCRIPTION\n${escapeRoff(program.description())}\n${examplesOf(program)}` +
     `.SH OPTIONS\n${optionsOf(program)}` +
     `.SH COMMANDS\n${sectionsOf(program, "pyralog")}` +
     `.SH "EXIT STATUS"\n${exitCodes()}` +

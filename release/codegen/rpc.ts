@@ -1,5 +1,5 @@
-// src/server/rpc/pyralog.gen.ts from proto/pyralog/v1/pyralog.proto: `bun run rpc` lints the messages
-// and writes it, `bun run rpc --check` fails where the checked-in one is stale.
+// `bun run rpc` lints proto/pyralog/v1/pyralog.proto and generates src/server/rpc/pyralog.gen.ts.
+// With `--check`, it fails if the committed file is stale.
 
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -7,9 +7,9 @@ import { join } from "node:path";
 import { checked, root, SetupError, say } from "../build/progress.ts";
 import { entry } from "../build/toolchain.ts";
 
-const kept = "src/server/rpc/pyralog.gen.ts";
+const committed = "src/server/rpc/pyralog.gen.ts";
 const buf = [process.execPath, join(root, "node_modules/@bufbuild/buf/bin/buf")];
-/** Each as a program of Bun: a machine may have no Node. */
+/** Runs under Bun, because Node may not be installed. */
 const plugin = [
   process.execPath,
   join(root, "node_modules/@bufbuild/protoc-gen-es/bin/protoc-gen-es"),
@@ -29,14 +29,14 @@ await entry(async () => {
     const template = JSON.stringify({ version: "v2", plugins });
     const command = [...buf, "generate", "proto", "--template", template, "-o", scratch];
     await checked(command, "generating the RPC messages");
-    const fresh = await Bun.file(join(scratch, "pyralog/v1/pyralog_pb.ts")).text();
-    const file = Bun.file(join(root, kept));
-    if ((await file.exists()) && (await file.text()) === fresh) {
-      say("rpc: fresh");
+    const generated = await Bun.file(join(scratch, "pyralog/v1/pyralog_pb.ts")).text();
+    const file = Bun.file(join(root, committed));
+    if ((await file.exists()) && (await file.text()) === generated) {
+      say("rpc: up to date");
       return 0;
     }
-    if (options.length === 0) await Bun.write(join(root, kept), fresh);
-    say(`rpc: ${kept} ${options.length === 0 ? "written" : "is stale; run: bun run rpc"}`);
+    if (options.length === 0) await Bun.write(join(root, committed), generated);
+    say(`rpc: ${committed} ${options.length === 0 ? "written" : "is stale; run: bun run rpc"}`);
     return options.length;
   } finally {
     rmSync(scratch, { recursive: true, force: true });

@@ -1,4 +1,4 @@
-# Image of one node, from the archives of a release that lie beside this file:
+# Builds a single-node image from the release archives in this directory:
 #   docker build -t pyralog:{{version}} .
 #   docker run -p 127.0.0.1:9092:9092 -p 127.0.0.1:8080:8080 \
 #     -e PYRALOG_SERVER_ADVERTISED_ADDR=localhost:9092 -v pyralog:/var/lib/pyralog pyralog:{{version}}
@@ -19,8 +19,8 @@ USER 10001:10001
 WORKDIR /var/lib/pyralog
 VOLUME /var/lib/pyralog
 
-# What reaches a container comes from outside of it. There is no password yet: publish the ports on
-# addresses that you trust. The last line goes when security.tls names a certificate.
+# A container must listen on all interfaces. There is no authentication yet, so publish the ports
+# only on trusted addresses. Remove the last line once security.tls has a certificate.
 ENV PYRALOG_SERVER_BIND_ADDR=0.0.0.0:9092 \
     PYRALOG_SERVER_HTTP_ADDR=0.0.0.0:8080 \
     PYRALOG_SERVER_DATA_DIR=/var/lib/pyralog \

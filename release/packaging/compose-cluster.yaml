@@ -1,7 +1,7 @@
-# Three nodes of one cluster, reachable from this machine alone:
+# A three-node cluster, reachable only from this machine:
 #   docker compose -f compose-cluster.yaml up -d
-# They share the network of one container: localhost:9092, 9093 and 9094 are the same nodes for
-# clients on this machine and for each other.
+# The nodes share one network namespace, so localhost:9092, 9093 and 9094 work both for clients on
+# the host and between the nodes.
 name: pyralog-cluster
 
 x-node: &node
@@ -18,7 +18,7 @@ x-node: &node
 
 x-settings: &settings
   PYRALOG_CLUSTER_BOOTSTRAP_SERVERS: 127.0.0.1:7070,127.0.0.1:7080,127.0.0.1:7090
-  # Needed as soon as peer addresses are not on loopback.
+  # Required if the peer addresses are not on loopback.
   PYRALOG_CLUSTER_SECRET: ${PYRALOG_CLUSTER_SECRET:-}
 
 services:
@@ -42,7 +42,7 @@ services:
       PYRALOG_SERVER_HTTP_ADDR: 0.0.0.0:8080
       PYRALOG_SERVER_PEER_ADDR: 127.0.0.1:7070
       PYRALOG_SERVER_ADVERTISED_ADDR: localhost:9092
-      # Whom the health check of the image asks.
+      # The node that the image's health check connects to.
       PYRALOG_BOOTSTRAP: localhost:9092
     volumes:
       - data-1:/var/lib/pyralog

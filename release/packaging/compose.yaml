@@ -1,4 +1,4 @@
-# One node, reachable from this machine alone: docker compose up -d
+# A single node, reachable only from this machine: docker compose up -d
 name: pyralog
 services:
   node:
@@ -8,7 +8,7 @@ services:
       - 127.0.0.1:9092:9092
       - 127.0.0.1:8080:8080
     environment:
-      # Clients outside of the container come back to this address.
+      # The address that clients outside the container connect to.
       PYRALOG_SERVER_ADVERTISED_ADDR: localhost:9092
     volumes:
       - data:/var/lib/pyralog

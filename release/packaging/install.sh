@@ -1,6 +1,6 @@
 #!/bin/sh
-# Installs Pyralog {{version}} below ~/.local, or below PYRALOG_PREFIX. The archive is compared with
-# SHA256SUMS of the release before it is unpacked. PYRALOG_URL names another place of the release.
+# Installs Pyralog {{version}} under ~/.local, or under PYRALOG_PREFIX. The archive is verified against
+# the release's SHA256SUMS. PYRALOG_URL overrides the download location.
 set -eu
 
 version={{version}}
@@ -25,12 +25,12 @@ fetch() {
 case $(uname -s) in
   Linux) system=linux ;;
   Darwin) system=darwin ;;
-  *) fail "there is no Pyralog for $(uname -s); it runs on Linux and macOS" ;;
+  *) fail "Pyralog is not available for $(uname -s); it runs on Linux and macOS" ;;
 esac
 case $(uname -m) in
   x86_64 | amd64) machine=x64 ;;
   aarch64 | arm64) machine=arm64 ;;
-  *) fail "there is no Pyralog for $(uname -m); it runs on x86-64 and arm64" ;;
+  *) fail "Pyralog is not available for $(uname -m); it runs on x86-64 and arm64" ;;
 esac
 libc=
 if [ "$system" = linux ] && ldd --version 2>&1 | grep -qi musl; then
@@ -43,23 +43,23 @@ trap 'rm -rf "$scratch"' EXIT
 fetch "$url/$name.tar.gz" "$scratch/$name.tar.gz"
 fetch "$url/SHA256SUMS" "$scratch/SHA256SUMS"
 cd "$scratch"
-grep " $name.tar.gz\$" SHA256SUMS > expected || fail "SHA256SUMS does not name $name.tar.gz"
+grep " $name.tar.gz\$" SHA256SUMS > expected || fail "SHA256SUMS has no entry for $name.tar.gz"
 if command -v sha256sum > /dev/null; then
   sha256sum -c expected > /dev/null 2>&1
 else
   shasum -a 256 -c expected > /dev/null 2>&1
-fi || fail "$name.tar.gz is not what SHA256SUMS says; nothing was installed"
+fi || fail "$name.tar.gz does not match SHA256SUMS; nothing was installed"
 tar xzf "$name.tar.gz"
 
 mkdir -p "$prefix/bin" "$prefix/share/man/man1"
-# By a rename: a node that runs keeps its own file.
+# Replace by rename, so that a running node is unaffected.
 cp "$name/pyralog" "$prefix/bin/.pyralog.$$"
 mv "$prefix/bin/.pyralog.$$" "$prefix/bin/pyralog"
 cp "$name/share/man/man1/pyralog.1" "$prefix/share/man/man1/"
 
-said=$("$prefix/bin/pyralog" version 2> /dev/null) ||
-  fail "$prefix/bin/pyralog is there and does not run; on Alpine it needs: apk add libstdc++"
-echo "$said is in $prefix/bin"
+installed=$("$prefix/bin/pyralog" version 2> /dev/null) ||
+  fail "$prefix/bin/pyralog was installed but does not run; on Alpine, run: apk add libstdc++"
+echo "$installed is in $prefix/bin"
 case ":$PATH:" in
   *":$prefix/bin:"*) ;;
   *) echo "that folder is not on your PATH yet: export PATH=\"$prefix/bin:\$PATH\"" ;;

@@ -1,4 +1,4 @@
-# Formula of Homebrew for Pyralog {{version}}.
+# Homebrew formula for Pyralog {{version}}.
 class Pyralog < Formula
   desc "Distributed log in one executable that speaks the Kafka protocol"
   homepage "{{homepage}}"

@@ -1,15 +1,15 @@
-# Three nodes on Kubernetes 1.28 or later, with the image of the release's Dockerfile. The secret that
-# the nodes know each other by is made once, and no later apply changes it:
+# Three nodes on Kubernetes 1.28 or later, using the image built from the release's Dockerfile.
+# Create the secret that authenticates the nodes to each other once, then apply this file:
 #   kubectl create secret generic pyralog --from-literal=secret="$(openssl rand -hex 32)"
 #   kubectl apply -f pyralog.yaml
-# Clients inside of the cluster begin with pyralog-clients:9092. There is no password yet: a
-# NetworkPolicy says who may connect.
+# Clients inside Kubernetes bootstrap from pyralog-clients:9092. There is no client authentication
+# yet, so restrict access with a NetworkPolicy.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: pyralog
 data:
-  # What the image and the pod set in the environment wins over this file.
+  # Environment variables from the image and the pod override this file.
   node.toml: |
     [server]
     peer_addr = "0.0.0.0:7070"
@@ -17,7 +17,7 @@ data:
     [cluster]
     bootstrap_servers = ["pyralog-0.pyralog:7070", "pyralog-1.pyralog:7070", "pyralog-2.pyralog:7070"]
 ---
-# The names of the nodes. They have to find each other before any of them is ready.
+# A headless service for the nodes, which must resolve each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -61,7 +61,7 @@ metadata:
 spec:
   serviceName: pyralog
   replicas: 3
-  # No node is ready before all have met.
+  # Bootstrap needs all initial voters, so the pods must start together.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -71,10 +71,10 @@ spec:
       labels:
         app.kubernetes.io/name: pyralog
     spec:
-      # A node tells the others its host name until it knows which of the peer addresses is its own.
-      # This one has at most 64 characters, which leaves 28 for the namespace.
+      # A node advertises its host name until it finds itself among the bootstrap servers. The name
+      # is limited to 64 characters, which leaves 28 for the namespace.
       setHostnameAsFQDN: true
-      # Kubernetes would set variables that begin with PYRALOG_ and are no settings.
+      # Service links would add PYRALOG_ variables that are not settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 120
       securityContext:
@@ -118,7 +118,7 @@ spec:
                 secretKeyRef:
                   name: pyralog
                   key: secret
-            # A pod comes back with another address, and the others would try the old one for 30 s.
+            # A restarted pod has a new IP address, and its peers would cache the old one for 30 s.
             - name: BUN_CONFIG_DNS_TIME_TO_LIVE_SECONDS
               value: "0"
           ports:
@@ -126,8 +126,8 @@ spec:
             - { name: http, containerPort: 8080 }
             - { name: peers, containerPort: 7070 }
             - { name: records, containerPort: 7071 }
-          # The port opens when the disk is read and a majority of the nodes is there; a restart
-          # would hurry neither.
+          # The port opens after log recovery, once a majority of nodes is up. Restarting the pod
+          # would speed up neither.
           startupProbe:
             httpGet: { path: /healthz, port: http }
             periodSeconds: 5

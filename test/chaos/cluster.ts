@@ -1,7 +1,7 @@
-// `bun test/chaos/cluster.ts --nodes 3 --strategy per_partition --faults kill=20,network=10`: a cluster
-// of real processes under load and disasters. Every record that was acknowledged has to be there, once
-// and in order, whoever reads it. Needs root. One line of JSON on stdout; exit code 1 when a promise
-// was broken.
+// `bun test/chaos/cluster.ts --nodes 3 --strategy per_partition --faults kill=20,network=10`
+// injects faults into a cluster of real processes under load. Every acknowledged record must be
+// readable exactly once and in order. Requires root. Prints a JSON summary and exits with 1 on a
+// violation.
 
 import { parseArgs } from "node:util";
 import { exitOnSignals } from "../harness/child.ts";
@@ -13,10 +13,10 @@ import { enterNamespace } from "./cluster/network.ts";
 import { Verdict } from "./history.ts";
 import { Random } from "./payload.ts";
 
-/** Strikes on one topic before everything is read and judged. */
-const strikesPerRound = 10;
-/** Load without a fault at the begin of a round: what the rest is compared with. */
-const calmMs = 2_000;
+/** Faults injected before the topic is read back and verified. */
+const faultsPerRound = 10;
+/** Each round starts with this much fault-free load, to measure baseline throughput. */
+const baselineMs = 2_000;
 const recoveryMsMax = 120_000;
 
 const { values } = parseArgs({
@@ -35,8 +35,8 @@ if (values.help) {
   process.exit(0);
 }
 
-/** The strikes that were asked for, in an order that the seed chooses. */
-function planned(text: string, random: Random): FaultName[] {
+/** Parses `--faults` and shuffles the result by seed. */
+function planFaults(text: string, random: Random): FaultName[] {
   const all: FaultName[] = [];
   for (const part of text.split(",")) {
     const [name, count] = part.split("=");
@@ -59,63 +59,63 @@ await enterNamespace();
 exitOnSignals();
 const seed = Number(values.seed);
 const random = new Random(seed);
-const strikes = planned(values.faults, random);
+const injections = planFaults(values.faults, random);
 const verdict = new Verdict();
 const members = await Members.start(Number(values.nodes), {
   "replication.copyset_strategy": values.strategy,
   "replication.durability": values.durability,
 });
 const faults = new Faults(members, random);
-/** Nobody promises what no node has synced, once the power of all of them is gone. */
-const mayLose = values.durability === "os" && strikes.includes("blackout");
+/** With durability `os`, unsynced records may be lost when all nodes lose power. */
+const mayLose = values.durability === "os" && injections.includes("blackout");
 const gapsMs: number[] = [];
-let [acked, checked, calmRate, stormRate] = [0, 0, 0, 0];
+let [acked, checked, baselineRate, faultRate] = [0, 0, 0, 0];
 
-let announced = 0;
+let lossEvents = 0;
 
-async function round(number: number, some: readonly FaultName[]): Promise<void> {
+async function round(number: number, roundFaults: readonly FaultName[]): Promise<void> {
   const topic = `round-${number}`;
   const wasClean = verdict.clean;
   faults.renew();
-  const unjudged = new Verdict();
-  const judge = mayLose ? unjudged : verdict;
-  const load = await ClusterLoad.start(members.addresses, topic, seed + number, judge);
+  const tolerated = new Verdict();
+  const roundVerdict = mayLose ? tolerated : verdict;
+  const load = await ClusterLoad.start(members.addresses, topic, seed + number, roundVerdict);
   await until("the load runs", () => load.ackedByPartition.every((count) => count > 0));
-  const calmFrom = load.acked;
-  await Bun.sleep(calmMs);
-  calmRate += (load.acked - calmFrom) / (calmMs / 1000);
-  const [stormFrom, since] = [load.acked, performance.now()];
-  for (const name of some) {
+  const baselineStart = load.acked;
+  await Bun.sleep(baselineMs);
+  baselineRate += (load.acked - baselineStart) / (baselineMs / 1000);
+  const [faultStart, since] = [load.acked, performance.now()];
+  for (const name of roundFaults) {
     await faults.strike(name);
-    const mended = performance.now();
+    const healedMs = performance.now();
     const before = load.ackedByPartition;
     await until(
-      `every partition takes records after ${name}`,
+      `every partition accepts records after ${name}`,
       () => {
         if (!mayLose) load.check();
         return load.ackedByPartition.every((count, i) => count > (before[i] ?? 0));
       },
       recoveryMsMax,
     );
-    gapsMs.push(performance.now() - mended);
+    gapsMs.push(performance.now() - healedMs);
   }
-  stormRate += (load.acked - stormFrom) / ((performance.now() - since) / 1000);
+  faultRate += (load.acked - faultStart) / ((performance.now() - since) / 1000);
   if (mayLose) await load.abandon();
   else checked += await load.finish();
-  verdict.fault("reordered", unjudged.words.join(", "), unjudged.faults.reordered);
+  verdict.fault("reordered", tolerated.words.join(", "), tolerated.faults.reordered);
   for (const { server } of members.all)
-    announced += [...server.log().matchAll(/"event":"records-(may-be-)?lost"/g)].length;
+    lossEvents += [...server.log().matchAll(/"event":"records-(may-be-)?lost"/g)].length;
   acked += load.acked;
-  const isNews = wasClean && !verdict.clean;
+  const isFirstViolation = wasClean && !verdict.clean;
   const state = verdict.clean ? "clean" : "FAULTS";
-  console.error(`round ${number}: ${some.join(" ")}: ${load.acked} acknowledged, ${state}`);
-  if (isNews) console.error(`what the nodes said: ${members.keepLogs(`cluster-${seed}`)}`);
+  console.error(`round ${number}: ${roundFaults.join(" ")}: ${load.acked} acknowledged, ${state}`);
+  if (isFirstViolation) console.error(`node logs: ${members.keepLogs(`cluster-${seed}`)}`);
 }
 
 let words = "";
 try {
-  for (let at = 0; at < strikes.length; at += strikesPerRound)
-    await round(at / strikesPerRound + 1, strikes.slice(at, at + strikesPerRound));
+  for (let at = 0; at < injections.length; at += faultsPerRound)
+    await round(at / faultsPerRound + 1, injections.slice(at, at + faultsPerRound));
 } catch (error) {
   words = error instanceof Error ? error.message : String(error);
   members.tellLogs();
@@ -126,12 +126,12 @@ gapsMs.sort((a, b) => a - b);
 const { nodes, strategy, durability } = values;
 const summary = {
   ...{ name: "cluster", seed, nodes: Number(nodes), strategy, durability },
-  strikes: Object.fromEntries(faults.counts),
+  injections: Object.fromEntries(faults.counts),
   ...{
     acked,
     checked,
-    lossesAnnounced: announced,
-    shareOfCalm: Number((stormRate / calmRate).toFixed(2)),
+    lossesLogged: lossEvents,
+    relativeThroughput: Number((faultRate / baselineRate).toFixed(2)),
   },
   recoveredMsMedian: Math.round(gapsMs[Math.floor(gapsMs.length / 2)] ?? 0),
   recoveredMsMax: Math.round(gapsMs.at(-1) ?? 0),

@@ -1,5 +1,4 @@
-// A few rounds of every disaster. The long runs are `bun run powercut`, `bun test/chaos/kill9.ts`
-// and `bun test/chaos/full.ts`.
+// A few rounds of each single-node fault. `bun run test:long` runs many more.
 
 import { expect, test } from "bun:test";
 import { testsKafka } from "../harness/server.ts";
@@ -11,11 +10,11 @@ const controlsMax = 10;
 const testMsMax = 600_000;
 const seed = 20_260_101;
 
-const ways = [
+const variants = [
   ["ext4", "buffered"],
   ["xfs", "direct"],
 ] as const;
-for (const [fs, io] of ways) {
+for (const [fs, io] of variants) {
   test(
     `chaos: power cuts lose nothing that was acknowledged (${fs}, ${io})`,
     async () => {
@@ -41,10 +40,10 @@ test(
   testMsMax,
 );
 
-// Apache Kafka ends when its disk is full: there is nothing to compare with.
+// Apache Kafka exits when its disk is full.
 if (!testsKafka) {
   test(
-    "chaos: a full disk ends nothing, loses nothing, and takes writes again when there is room",
+    "chaos: the node survives a full disk without loss and accepts writes once space is freed",
     async () => {
       const summary = await full(rounds, seed);
       expect(summary.words).toEqual([]);
@@ -60,7 +59,7 @@ if (!testsKafka) {
 test(
   "chaos: power cuts do lose what was acknowledged before it was synced (control)",
   async () => {
-    // A cut may come just after a flush: then there was nothing to lose.
+    // A power loss right after a flush loses nothing, so retry with other seeds.
     let lost = 0;
     for (let attempt = 0; lost === 0 && attempt < controlsMax; attempt += 1)
       ({ lost } = await powercutUnsynced(rounds, seed + attempt, !testsKafka));

@@ -1,5 +1,5 @@
-// Power cuts, kills and full disks as whole runs, with the settings that make them bite: small
-// segments, so that rounds cross them, and an Apache Kafka that syncs as this product does.
+// The single-node fault scenarios: power loss, kill -9 and a full disk. Segments are small so that
+// rounds cross segment boundaries.
 
 import { FullDisks, type FullFigures, Kills, PowerCuts } from "./grounds.ts";
 import { runRounds, type Summary } from "./rounds.ts";
@@ -7,10 +7,12 @@ import type { Drop, FileSystem } from "./volume.ts";
 
 const node = { "storage.segment_max_size": 16 * 1024 * 1024 };
 const kafka = { "group.initial.rebalance.delay.ms": 0 };
-/** Without it Apache Kafka acknowledges from the page cache: a kill spares that, a cut does not. */
+/**
+ * By default Kafka acknowledges from the page cache, which survives a kill but not a power loss.
+ */
 const syncEveryBatch = { "log.flush.interval.messages": 1 };
 
-/** The two ways to lose power in turn. */
+/** Alternates between the two kinds of power loss. */
 function alternating(): () => Drop {
   let cuts = 0;
   return () => {
@@ -19,7 +21,7 @@ function alternating(): () => Drop {
   };
 }
 
-/** How the node writes its log: through the page cache, or past it. */
+/** Whether the log is written through the page cache or with direct I/O. */
 export type Io = "buffered" | "direct";
 
 export function powercut(fs: FileSystem, io: Io, rounds: number, seed: number): Promise<Summary> {
@@ -34,17 +36,17 @@ export function powercut(fs: FileSystem, io: Io, rounds: number, seed: number): 
 }
 
 /**
- * The control: a server that is told to acknowledge before the disk has the bytes. A run that finds
- * nothing lost here would find nothing anywhere.
+ * The control: the server acknowledges before syncing. If this run detects no loss, the other runs
+ * prove nothing.
  */
-export function powercutUnsynced(rounds: number, seed: number, product: boolean): Promise<Summary> {
+export function powercutUnsynced(rounds: number, seed: number, isPyralog: boolean): Promise<Summary> {
   return runRounds({
     name: "powercut-unsynced",
     rounds,
     seed,
     ground: () => new PowerCuts("ext4", () => "everything"),
     server: { kafka, node: { ...node, "storage.cache.flush_interval_ms": 60_000 } },
-    ...(product ? { topicConfigs: { "pyralog.durability": "os" } } : {}),
+    ...(isPyralog ? { topicConfigs: { "pyralog.durability": "os" } } : {}),
   });
 }
 
@@ -58,7 +60,7 @@ export function kills(rounds: number, seed: number): Promise<Summary> {
   });
 }
 
-/** Apache Kafka ends when its disk is full, so this is a promise of this product only. */
+/** Pyralog only, because Apache Kafka exits when its disk is full. */
 export async function full(rounds: number, seed: number): Promise<Summary & FullFigures> {
   const figures: FullFigures = { refusedBatches: 0, fullStarts: 0, recoveryMsMax: 0 };
   const summary = await runRounds({

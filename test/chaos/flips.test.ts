@@ -1,4 +1,4 @@
-// Some flips of every class of bytes. The long run is `bun test/chaos/flips.ts`.
+// A few bit flips in each class of bytes. `bun test/chaos/flips.ts` runs many more.
 
 import { expect, test } from "bun:test";
 import { flips } from "./flips.ts";
@@ -7,7 +7,7 @@ import { classes } from "./image.ts";
 /** Three directories, each class in turn, four times. */
 const count = 3 * classes.length * 4;
 
-test(`chaos: a flipped bit costs a batch that says so, or nothing (${count} flips)`, async () => {
+test(`chaos: a bit flip is harmless or corrupts one batch, which is reported (${count} flips)`, async () => {
   const report = await flips(20_260_101, count);
   for (const each of classes) expect(report.classes[each].flips).toBe(12);
   expect(report.classes.payload.damaged).toBe(12);

@@ -1,31 +1,34 @@
-// Flips bits in the files of data directories, and reads everything that is left.
+// Flips bits in data directories and reads back everything.
 //
 //   bun test/chaos/flips.ts [--count 2000] [--seed N] [--only INDEX]
 //
-// The directories are written and opened by the shipping library: one after a clean stop, one after
-// a kill, one after a power cut whose newest group nothing proves yet. Classes of bytes take turns;
-// within a class the place is random. Every fourth flip strikes a store that is open.
+// The production library writes three directories: after a clean stop, after a kill, and after a
+// power loss whose last commit group has no sync marker yet. Flips rotate through the classes of
+// bytes, at a random position in each. About one in four hits a store that is already open.
 //
-// What must hold: no byte is served that was not written; a batch that is lost answers damage, with
-// the file and the position that was struck, and its stream; a flip costs one batch at most, and in
-// dead bytes nothing. A flip in the group that no mark proves may look like a torn tail: it is
-// a class apart. Prints one line of JSON; the first violation ends with code 1 and its place.
+// Invariants:
+// - Reads return only bytes that were written.
+// - A lost batch is reported as corrupt, with its segment, position and stream.
+// - A flip loses at most one batch, and none if the bytes are unused.
+// - Only a flip in the last, unmarked commit group may be treated as a torn write.
+//
+// Prints a JSON summary. Exits with 1 at the first violation.
 
 import { closeSync, openSync, readSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { exitOnSignals, removeScratchDir, scratchDir } from "../harness/child.ts";
 import { Random } from "./payload.ts";
 import { batchKind, type Class, classes, type Frame, type Image, type Span } from "./image.ts";
-import { Shelf, type Verdict, type Written } from "./shelf.ts";
+import { Shelf, type ReadResult, type Written } from "./shelf.ts";
 
 export interface FlipsReport {
   readonly seed: number;
   readonly count: number;
-  /** By class of the bytes: flips, and batches that answered damage. */
+  /** Flips and corrupt batches for each class of bytes. */
   readonly classes: Readonly<Record<Class, { flips: number; damaged: number }>>;
   readonly images: Readonly<Record<string, number>>;
   readonly whileOpen: number;
-  /** Flips in the last group, which no mark proves, that were cut off as a torn tail. */
+  /** Flips in the last commit group that were truncated as a torn write. */
   readonly torn: number;
 }
 
@@ -58,15 +61,15 @@ interface Flip {
 function choose(subjects: readonly Subject[], seed: number, index: number): Flip {
   const random = new Random(seed, index);
   const subject = subjects[index % subjects.length];
-  const wanted = classes[Math.floor(index / subjects.length) % classes.length];
-  const spans = wanted === undefined ? undefined : subject?.spans.get(wanted);
-  if (subject === undefined || spans === undefined) throw new Error("every class has its bytes");
+  const byteClass = classes[Math.floor(index / subjects.length) % classes.length];
+  const spans = byteClass === undefined ? undefined : subject?.spans.get(byteClass);
+  if (subject === undefined || spans === undefined) throw new Error("no bytes of the selected class");
   let left = random.below(spans.reduce((sum, span) => sum + span.end - span.start, 0));
   const span = spans.find((each) => {
     left -= each.end - each.start;
     return left < 0;
   });
-  if (span === undefined) throw new Error("a place lies in a span");
+  if (span === undefined) throw new Error("position is outside all spans");
   const bit = random.below(8);
   return { subject, span, at: span.end + left, bit, whileOpen: random.chance(25) };
 }
@@ -80,60 +83,60 @@ function flipBit(path: string, at: number, bit: number): void {
   closeSync(fd);
 }
 
-/** What one flip did, judged. Returns the batches that were lost, and whether a tail was cut. */
-function judge(flip: Flip, verdict: Verdict): { damaged: number; torn: boolean } {
+/** Checks the effect of one flip. Returns the batches lost and whether the tail was truncated. */
+function checkFlip(flip: Flip, result: ReadResult): { damaged: number; torn: boolean } {
   const { span } = flip;
   const { frame } = span;
-  if (verdict.refused !== null) throw new Violation(`the directory is refused: ${verdict.refused}`);
-  if (verdict.wrong !== null) throw new Violation(verdict.wrong);
-  if (verdict.missing > 0 && span.class !== "last-group") {
-    throw new Violation(`${verdict.missing} batches are gone without a word`);
+  if (result.openError !== null) throw new Violation(`the directory failed to open: ${result.openError}`);
+  if (result.wrong !== null) throw new Violation(result.wrong);
+  if (result.missing > 0 && span.class !== "last-group") {
+    throw new Violation(`${result.missing} batches were lost silently`);
   }
-  const [lost] = verdict.damaged;
-  if (lost === undefined) return { damaged: 0, torn: verdict.missing > 0 };
-  if (verdict.damaged.length > 1) throw new Violation(`${verdict.damaged.length} batches are lost`);
+  const [lost] = result.damaged;
+  if (lost === undefined) return { damaged: 0, torn: result.missing > 0 };
+  if (result.damaged.length > 1) throw new Violation(`${result.damaged.length} batches are lost`);
   if (frame === null) throw new Violation(`a batch is lost by a flip in ${span.class}`);
-  judgeReport(frame, lost, verdict);
-  return { damaged: 1, torn: verdict.missing > 0 };
+  checkReport(frame, lost, result);
+  return { damaged: 1, torn: result.missing > 0 };
 }
 
-/** Damage is told with file and position, and with the stream that it hit. */
-function judgeReport(frame: Frame, lost: Written, verdict: Verdict): void {
+/** Checks that the corruption report has the right segment, position and stream. */
+function checkReport(frame: Frame, lost: Written, result: ReadResult): void {
   if (frame.kind !== batchKind) throw new Violation("a batch is lost by a flip in another frame");
   if (lost.stream !== frame.stream || lost.base !== frame.base) {
     throw new Violation(`batch ${lost.base} of stream ${lost.stream} is lost by a flip in another`);
   }
-  const told = verdict.reports.find(
+  const match = result.reports.find(
     (report) =>
       report.segment === frame.slot &&
       report.stream === frame.stream &&
       report.position >= frame.position &&
       report.position < frame.position + frame.bytes,
   );
-  if (told === undefined) {
-    const reports = JSON.stringify(verdict.reports);
-    throw new Violation(`not reported at its place: ${reports}`);
+  if (match === undefined) {
+    const reports = JSON.stringify(result.reports);
+    throw new Violation(`corruption was not reported at the flipped position: ${reports}`);
   }
 }
 
-function words(flip: Flip, index: number, seed: number): string {
+function describeFlip(flip: Flip, index: number, seed: number): string {
   const { subject, span, at, bit, whileOpen } = flip;
   const frame = span.frame === null ? "" : ` frame ${JSON.stringify(span.frame)}`;
   return (
     `${subject.name} directory, ${span.file} position ${at} bit ${bit} (${span.class})${frame}` +
     `${whileOpen ? ", while open" : ""}\n` +
-    `again: bun test/chaos/flips.ts --seed ${seed} --only ${index}`
+    `reproduce: bun test/chaos/flips.ts --seed ${seed} --only ${index}`
   );
 }
 
-async function strike(shelf: Shelf, flip: Flip, folder: string): Promise<Verdict> {
+async function flipAndRead(fixture: Shelf, flip: Flip, folder: string): Promise<ReadResult> {
   flip.subject.image.write(folder);
   const hit = (): void => flipBit(join(folder, flip.span.file), flip.at, flip.bit);
   if (!flip.whileOpen) hit();
-  return shelf.read(folder, flip.whileOpen ? hit : () => {});
+  return fixture.read(folder, flip.whileOpen ? hit : () => {});
 }
 
-/** `only`: one flip of the run. */
+/** Runs `count` flips, or just the flip with index `only`. */
 export async function flips(
   seed: number,
   count: number,
@@ -149,25 +152,25 @@ export async function flips(
   let tornTails = 0;
   let whileOpen = 0;
   try {
-    const shelf = new Shelf();
-    const made = await shelf.make(join(folder, "made"), seed);
+    const fixture = new Shelf();
+    const originals = await fixture.make(join(folder, "made"), seed);
     const subjects = [
-      subjectOf("clean", made.clean),
-      subjectOf("killed", made.killed),
-      subjectOf("cut", made.killed.withoutLastMark().afterReboot()),
+      subjectOf("clean", originals.clean),
+      subjectOf("killed", originals.killed),
+      subjectOf("cut", originals.killed.withoutLastMark().afterReboot()),
     ];
     for (const { name, image } of subjects) {
       image.write(join(folder, "whole"));
-      const { refused, wrong, missing, damaged, reports } = await shelf.read(join(folder, "whole"));
-      const sound = refused === null && wrong === null && missing === 0;
-      if (!sound || damaged.length > 0 || reports.length > 0)
-        throw new Error(`the ${name} directory is not sound before any flip: ${wrong ?? refused}`);
+      const { openError, wrong, missing, damaged, reports } = await fixture.read(join(folder, "whole"));
+      const isIntact = openError === null && wrong === null && missing === 0;
+      if (!isIntact || damaged.length > 0 || reports.length > 0)
+        throw new Error(`the ${name} directory is corrupt before any flip: ${wrong ?? openError}`);
     }
     for (let index = only ?? 0; index < (only === null ? count : only + 1); index += 1) {
       const flip = choose(subjects, seed, index);
       try {
-        const verdict = await strike(shelf, flip, join(folder, "struck"));
-        const { damaged, torn } = judge(flip, verdict);
+        const result = await flipAndRead(fixture, flip, join(folder, "flipped"));
+        const { damaged, torn } = checkFlip(flip, result);
         const sum = byClass[flip.span.class];
         sum.flips += 1;
         sum.damaged += damaged;
@@ -176,7 +179,7 @@ export async function flips(
         if (torn) tornTails += 1;
       } catch (error) {
         if (!(error instanceof Violation)) throw error;
-        throw new Violation(`${error.message}\n${words(flip, index, seed)}`);
+        throw new Violation(`${error.message}\n${describeFlip(flip, index, seed)}`);
       }
     }
   } finally {

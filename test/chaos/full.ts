@@ -1,5 +1,5 @@
-// `bun test/chaos/full.ts --rounds N [--seed S]`: a disk that fills up under load and is freed again.
-// Needs root. One line of JSON on stdout; exit code 1 when a promise was broken.
+// `bun test/chaos/full.ts --rounds N [--seed S]` repeatedly fills and frees the disk under load.
+// Requires root. Prints a JSON summary and exits with 1 on a violation.
 
 import { parseArgs } from "node:util";
 import { exitOnSignals } from "../harness/child.ts";

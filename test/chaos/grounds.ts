@@ -1,4 +1,4 @@
-// The disasters that one machine can stage: the power goes, the process is killed, the disk is full.
+// Fault injectors for a single node: power loss, kill -9 and a full disk.
 
 import { join } from "node:path";
 import { removeScratchDir, scratchDir } from "../harness/child.ts";
@@ -13,15 +13,15 @@ import type { Random } from "./payload.ts";
 import type { Ground } from "./rounds.ts";
 import { Volume, type Drop, type FileSystem } from "./volume.ts";
 
-/** How long a server whose disk is gone may go on before it is killed as well. */
+/** How long the server may keep running after its disk fails. */
 const lingerMs = 300;
-/** A start is struck somewhere in its first moments, which a seed chooses. */
+/** Faults during startup are injected within this time. */
 const startMsMax = 250;
-/** A volume is replaced when so much of it is used. */
+/** A volume is replaced when this fraction of it is used. */
 const usedPartMax = 0.7;
-/** A folder that was only killed is replaced after so many strikes, to bound what is read. */
+/** The data directory is replaced after this many kills, to bound verification time. */
 const killsPerFolder = 10;
-/** Topic that is written to in order to see whether writes are taken. */
+/** The topic used to test whether writes are accepted. */
 const probe = "probe";
 
 export class PowerCuts implements Ground {
@@ -35,7 +35,7 @@ export class PowerCuts implements Ground {
     this.dataDir = join(this.#volume.path, "data");
   }
 
-  async #cut(server: Server): Promise<void> {
+  async #killAndRemount(server: Server): Promise<void> {
     await server.kill9();
     await this.#volume.remount();
   }
@@ -43,15 +43,15 @@ export class PowerCuts implements Ground {
   async strike(server: Server, load: Load, random: Random): Promise<void> {
     load.doubtInFlight();
     this.#volume.cutPower(this.#nextDrop());
-    // Half of the time the server lives on without its disk, and must not acknowledge any more.
+    // Half the time, leave the server running without its disk. It must stop acknowledging.
     if (random.chance(50)) await Promise.race([load.settled(), Bun.sleep(lingerMs)]);
-    await this.#cut(server);
+    await this.#killAndRemount(server);
   }
 
   async strikeStart(server: Server, random: Random): Promise<void> {
     await Bun.sleep(random.below(startMsMax));
     this.#volume.cutPower(this.#nextDrop());
-    await this.#cut(server);
+    await this.#killAndRemount(server);
   }
 
   worn(): boolean {
@@ -66,14 +66,14 @@ export class PowerCuts implements Ground {
 export class Kills implements Ground {
   readonly dataDir: string;
   readonly #folder = scratchDir("kills");
-  #strikes = 0;
+  #injections = 0;
 
   constructor() {
     this.dataDir = join(this.#folder, "data");
   }
 
   async strike(server: Server): Promise<void> {
-    this.#strikes += 1;
+    this.#injections += 1;
     await server.kill9();
   }
 
@@ -83,7 +83,7 @@ export class Kills implements Ground {
   }
 
   worn(): boolean {
-    return this.#strikes >= killsPerFolder;
+    return this.#injections >= killsPerFolder;
   }
 
   dispose(): void {
@@ -93,25 +93,25 @@ export class Kills implements Ground {
 
 const storageError = 56; // KAFKA_STORAGE_ERROR
 
-/** What full disks have shown, over all grounds of a run. */
+/** Statistics accumulated over a whole run. */
 export interface FullFigures {
   /** Batches that were refused with KAFKA_STORAGE_ERROR. */
   refusedBatches: number;
   /** Starts after kill -9 on a disk without a free block. */
   fullStarts: number;
-  /** From the moment there is room again to the first write that is taken. */
+  /** The longest time from freeing space to the first accepted write. */
   recoveryMsMax: number;
 }
 
 /**
- * Somebody else's file takes the last block under load, and goes again later. Every second time the
- * server is killed meanwhile.
+ * Fills the disk with an unrelated file under load, and later deletes the file. Every second round
+ * also kills the server while the disk is full.
  */
 export class FullDisks implements Ground {
   readonly #volume = new Volume("ext4");
   readonly #figures: FullFigures;
   readonly dataDir = join(this.#volume.path, "data");
-  #strikes = 0;
+  #injections = 0;
 
   constructor(figures: FullFigures) {
     this.#figures = figures;
@@ -119,9 +119,9 @@ export class FullDisks implements Ground {
 
   async strike(server: Server, load: Load): Promise<void> {
     const connection = await Connection.open(server.address);
-    const made = await createTopic(connection, this.#victim, { partitions: 3 });
-    if (made.error !== code.none) throw new Error(`CreateTopics: ${made.error} ${made.message}`);
-    await this.#writes(connection, this.#victim);
+    const creation = await createTopic(connection, this.#victim, { partitions: 3 });
+    if (creation.error !== code.none) throw new Error(`CreateTopics: ${creation.error} ${creation.message}`);
+    await this.#waitForWrite(connection, this.#victim);
     await until("every writer is refused", () => {
       if (!server.running) throw new Error(`the server ended\n${server.logTail()}`);
       load.check();
@@ -130,10 +130,10 @@ export class FullDisks implements Ground {
     });
     await load.stop();
     for (const [error, batches] of load.troubles) {
-      if (error !== storageError) throw new Error(`a full disk refuses with error ${error}`);
+      if (error !== storageError) throw new Error(`unexpected error ${error} on a full disk`);
       this.#figures.refusedBatches += batches;
     }
-    await this.#logged(server, "disk-full");
+    await this.#waitForEvent(server, "disk-full");
     for (const command of ["health", "doctor"]) {
       const { code: exitCode, out, err } = await cli([command, "-b", server.address]);
       if (exitCode === 0 || !`${out}${err}`.includes("what is produced is refused"))
@@ -143,8 +143,8 @@ export class FullDisks implements Ground {
     if (deleted !== code.none) throw new Error(`DeleteTopics on a full disk: error ${deleted}`);
     connection.close();
     this.#volume.fill();
-    this.#strikes += 1;
-    if (this.#strikes % 2 === 1) return;
+    this.#injections += 1;
+    if (this.#injections % 2 === 1) return;
     this.#figures.fullStarts += 1;
     await server.kill9();
   }
@@ -159,27 +159,27 @@ export class FullDisks implements Ground {
     await createTopic(connection, probe, {});
     const start = performance.now();
     this.#volume.free();
-    await this.#writes(connection, probe);
+    await this.#waitForWrite(connection, probe);
     const spentMs = Math.round(performance.now() - start);
     this.#figures.recoveryMsMax = Math.max(this.#figures.recoveryMsMax, spentMs);
-    await this.#logged(server, "disk-recovered");
+    await this.#waitForEvent(server, "disk-recovered");
     connection.close();
   }
 
   get #victim(): string {
-    return `victim-${this.#strikes}`;
+    return `victim-${this.#injections}`;
   }
 
-  /** A line leaves the node a moment after what it tells of. */
-  #logged(server: Server, event: string): Promise<void> {
+  /** Logging is asynchronous, so poll for the event. */
+  #waitForEvent(server: Server, event: string): Promise<void> {
     return until(`the log has ${event}`, () => server.log().includes(`"${event}"`));
   }
 
-  async #writes(connection: Connection, topic: string): Promise<void> {
+  async #waitForWrite(connection: Connection, topic: string): Promise<void> {
     const bytes = encodeBatch([
       { key: null, value: Buffer.alloc(1000, topic), timestamp: Date.now() },
     ]);
-    await until(`${topic} takes a write`, async () => {
+    await until(`${topic} accepts a write`, async () => {
       return (await produce(connection, topic, 0, bytes)).error === code.none;
     });
   }

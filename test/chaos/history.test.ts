@@ -1,4 +1,4 @@
-// The checker sees each kind of fault: planted in a history that is right otherwise.
+// Plants each kind of violation in an otherwise valid history and expects the checker to find it.
 
 import { expect, test } from "bun:test";
 import type { StoredRecord } from "../harness/batch.ts";
@@ -20,7 +20,7 @@ function stored(offset: number, sequence = offset): StoredRecord {
   return { offset, key, value, headers: headers ?? [], timestamp };
 }
 
-/** Ten acknowledged records, then a batch of three that got no answer. */
+/** Ten acknowledged records, followed by an unacknowledged batch of three. */
 function history(): { verdict: Verdict; partition: PartitionHistory } {
   const verdict = new Verdict();
   const partition = new PartitionHistory(source, verdict);
@@ -48,7 +48,7 @@ test("history: all acknowledged records and none of the unknown ones is clean", 
   expect(faultsOf(reading(range(0, 10)))).toEqual(noFaults());
 });
 
-test("history: records of unknown outcome may be there", () => {
+test("history: records with an unknown outcome may be present", () => {
   expect(faultsOf(reading(range(0, 13)))).toEqual(noFaults());
 });
 
@@ -112,7 +112,7 @@ test("history: a record that was refused or never sent is wrong", () => {
   expect(never).toEqual({ ...noFaults(), wrong: 1 });
 });
 
-test("history: a record that a reader was given must stay", () => {
+test("history: a record that a consumer has read must not disappear", () => {
   const { verdict, partition } = history();
   partition.check(reading(range(0, 12)));
   expect(verdict.clean).toBe(true);
@@ -120,7 +120,7 @@ test("history: a record that a reader was given must stay", () => {
   expect(verdict.faults).toEqual({ ...noFaults(), lost: 2 });
 });
 
-test("history: a record that was not there after a restart must not turn up later", () => {
+test("history: a record that was absent after a restart must not appear later", () => {
   const { verdict, partition } = history();
   partition.check(reading(range(0, 11)));
   partition.giveUp();
@@ -138,7 +138,7 @@ test("history: a lost record is counted once", () => {
   expect(verdict.faults.lost).toBe(1);
 });
 
-test("history: a trim takes records away up to where it was asked for, and no further", () => {
+test("history: DeleteRecords may remove records only up to the requested offset", () => {
   const trim = (partition: PartitionHistory): void => {
     partition.trimAsked = 4;
   };
@@ -148,11 +148,11 @@ test("history: a trim takes records away up to where it was asked for, and no fu
   expect(further).toEqual({ ...noFaults(), gaps: 1, lost: 1 });
 });
 
-test("history: a retried batch keeps the offset of its first try", () => {
+test("history: a retried batch keeps the offset of its first attempt", () => {
   const { verdict, partition } = history();
   partition.check(reading(range(0, 13)));
   const [batch] = partition.unanswered;
-  if (!batch) throw new Error("no batch without an answer");
+  if (!batch) throw new Error("no pending batch");
   partition.acknowledged(batch, 10);
   expect(verdict.clean).toBe(true);
   expect(partition.unanswered).toEqual([]);
@@ -162,7 +162,7 @@ test("history: a retry that was appended again is a duplicate", () => {
   const { verdict, partition } = history();
   partition.check(reading(range(0, 13)));
   const [batch] = partition.unanswered;
-  if (!batch) throw new Error("no batch without an answer");
+  if (!batch) throw new Error("no pending batch");
   partition.acknowledged(batch, 13);
   expect(verdict.faults).toEqual({ ...noFaults(), duplicated: 3 });
 });
@@ -178,7 +178,7 @@ function commits(): { verdict: Verdict; group: CommitHistory } {
   return { verdict, group };
 }
 
-test("history: a committed offset is the acknowledged one or a later try", () => {
+test("history: a committed offset is the last acknowledged one or a later attempt", () => {
   for (const offset of [8, 11]) {
     const { verdict, group } = commits();
     group.check(offset, commitMetadata(offset));
@@ -186,7 +186,7 @@ test("history: a committed offset is the acknowledged one or a later try", () =>
   }
 });
 
-test("history: a commit that is lost or went back is seen", () => {
+test("history: a lost or rewound commit is detected", () => {
   for (const offset of [-1, 5, 9]) {
     const { verdict, group } = commits();
     group.check(offset, commitMetadata(offset));
@@ -194,7 +194,7 @@ test("history: a commit that is lost or went back is seen", () => {
   }
 });
 
-test("history: a try that turned out to be the truth must stay", () => {
+test("history: an unacknowledged commit must persist once it has been read", () => {
   const { verdict, group } = commits();
   group.check(11, commitMetadata(11));
   group.check(8, commitMetadata(8));

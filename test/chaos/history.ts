@@ -1,32 +1,32 @@
-// What was promised and what was found: the history of a run and the checker over it. Pure: no
-// socket, no file, no clock, so that planted faults can prove that it sees each kind.
+// Records what clients sent and observed, and checks it against what the log contains. It does no
+// I/O, so history.test.ts can plant violations.
 //
-// Law of a partition, at every reading after any fault:
-// - a record that was acknowledged, or that a consumer was given, is at its offset, byte for byte;
-// - a record whose outcome is unknown is there once or not at all, whole and in sending order;
-// - a record that was refused is not there, and one that was not found after its sender was gone
-//   does not turn up later;
-// - offsets are dense from the log start offset to the high watermark, and the log start offset is
-//   not above what a trim asked for.
-// Law of a committed offset: it is the last acknowledged one, or a later one of unknown outcome.
+// Invariants of a partition after any fault:
+// - A record that was acknowledged or consumed is at its offset, unchanged.
+// - A record with an unknown outcome appears at most once, intact and in send order.
+// - A rejected record is absent. A record that was absent after its producer stopped stays absent.
+// - Offsets are contiguous from the log start offset to the high watermark, and the log start
+//   offset never exceeds what DeleteRecords requested.
+//
+// A committed offset is the last acknowledged one, or a later one with an unknown outcome.
 
 import type { StoredRecord } from "../harness/batch.ts";
 import { sequenceOf, type Source } from "./payload.ts";
 
 export interface Faults {
-  /** Acknowledged or seen records that are not there. */
+  /** Acknowledged or consumed records that are missing. */
   lost: number;
-  /** Records with other bytes than were sent, or another record than before at an offset. */
+  /** Records whose bytes changed, or offsets whose record changed. */
   wrong: number;
   /** Offsets between the log start offset and the high watermark that hold nothing. */
   gaps: number;
-  /** Records that are there twice. */
+  /** Records that appear twice. */
   duplicated: number;
-  /** Records behind one that was sent later. */
+  /** Records stored after one that was sent later. */
   reordered: number;
   /** Committed offsets that went back or vanished. */
   committedLost: number;
-  /** Well-formed requests that were refused for good. */
+  /** Valid requests that failed with a non-retriable error. */
   refused: number;
 }
 
@@ -42,8 +42,8 @@ export function noFaults(): Faults {
   };
 }
 
-/** Words about the first faults; the counts say the rest. */
-const wordsMax = 20;
+/** Only the first violations are described. The rest are just counted. */
+const messagesMax = 20;
 
 export class Verdict {
   readonly faults = noFaults();
@@ -52,7 +52,7 @@ export class Verdict {
   fault(kind: keyof Faults, words: string, count = 1): void {
     if (count === 0) return;
     this.faults[kind] += count;
-    if (this.words.length < wordsMax) this.words.push(`${kind}: ${words}`);
+    if (this.words.length < messagesMax) this.words.push(`${kind}: ${words}`);
   }
 
   get clean(): boolean {
@@ -65,7 +65,7 @@ export interface SentBatch {
   readonly count: number;
 }
 
-/** One reading of a partition, from its log start offset on. */
+/** The contents of a partition, from its log start offset. */
 export interface Reading {
   readonly logStart: number;
   readonly highWatermark: number;
@@ -82,8 +82,8 @@ export class PartitionHistory {
   /** Sequence number by offset, where it is known. */
   readonly #placed = new Map<number, number>();
   readonly #offsetOf = new Map<number, number>();
-  #unanswered: SentBatch[] = [];
-  /** Highest log start offset that was ever asked for. */
+  #pending: SentBatch[] = [];
+  /** The highest log start offset requested with DeleteRecords. */
   trimAsked = 0;
   acked = 0;
 
@@ -96,42 +96,42 @@ export class PartitionHistory {
     return `${this.source.topic}/${this.source.partition}`;
   }
 
-  /** Batches without an answer, in sending order; an idempotent producer sends them again. */
+  /** Unacknowledged batches in send order. An idempotent producer retries them. */
   get unanswered(): readonly SentBatch[] {
-    return this.#unanswered;
+    return this.#pending;
   }
 
   get unknown(): number {
-    return this.#unanswered.reduce((sum, batch) => sum + batch.count, 0);
+    return this.#pending.reduce((sum, batch) => sum + batch.count, 0);
   }
 
-  /** Call before the bytes leave: from then on the records may be in the log. */
+  /** Call before sending, because the records may be in the log from then on. */
   sending(count: number): SentBatch {
     const batch = { first: this.#outcomes.length, count };
     for (let index = 0; index < count; index += 1) this.#outcomes.push("unknown");
-    this.#unanswered.push(batch);
+    this.#pending.push(batch);
     return batch;
   }
 
   /**
-   * After a reading with no request under way: what got no answer, will not be sent again and was
-   * not found must never turn up.
+   * Call after a full read with no request in flight. Pending records that were not found and will
+   * not be retried must never appear.
    */
   giveUp(): void {
-    for (const batch of this.#unanswered) {
+    for (const batch of this.#pending) {
       for (let index = batch.first; index < batch.first + batch.count; index += 1) {
         if (this.#outcomes[index] === "unknown") this.#outcomes[index] = "absent";
       }
     }
-    this.#unanswered = [];
+    this.#pending = [];
   }
 
-  #answered(batch: SentBatch): void {
-    this.#unanswered = this.#unanswered.filter((each) => each.first !== batch.first);
+  #removePending(batch: SentBatch): void {
+    this.#pending = this.#pending.filter((each) => each.first !== batch.first);
   }
 
   acknowledged(batch: SentBatch, baseOffset: number): void {
-    this.#answered(batch);
+    this.#removePending(batch);
     this.acked += batch.count;
     for (let index = 0; index < batch.count; index += 1) {
       this.#place(baseOffset + index, batch.first + index);
@@ -139,12 +139,12 @@ export class PartitionHistory {
   }
 
   refusedForGood(batch: SentBatch, words: string): void {
-    this.#answered(batch);
+    this.#removePending(batch);
     this.#verdict.fault("refused", `${this.#name} batch at ${batch.first}: ${words}`);
     this.#outcomes.fill("refused", batch.first, batch.first + batch.count);
   }
 
-  /** From now on the record at `offset` is known. */
+  /** Records that `sequence` is stored at `offset`. */
   #place(offset: number, sequence: number): void {
     const before = this.#placed.get(offset);
     const elsewhere = this.#offsetOf.get(sequence);
@@ -164,7 +164,7 @@ export class PartitionHistory {
     }
   }
 
-  /** A record that a reader was given. Returns its sequence number where the bytes are right. */
+  /** Checks a consumed record. Returns its sequence number if its bytes are correct. */
   seen(stored: StoredRecord): number | undefined {
     const sequence = sequenceOf(this.source, stored);
     if (typeof sequence === "string") {
@@ -175,34 +175,34 @@ export class PartitionHistory {
     return sequence;
   }
 
-  /** A reading of everything there is. */
+  /** Checks a full read of the partition. */
   check(reading: Reading): void {
     const { logStart, highWatermark, records } = reading;
     if (logStart > this.trimAsked) {
-      const words = `${this.#name} starts at ${logStart}, asked was ${this.trimAsked}`;
+      const words = `${this.#name} starts at ${logStart}, requested ${this.trimAsked}`;
       this.#verdict.fault("gaps", words, logStart - this.trimAsked);
     }
     const present = new Set<number>();
-    let due = logStart;
+    let expected = logStart;
     let lastSequence = -1;
     for (const stored of records) {
-      if (stored.offset !== due) {
-        const words = `${this.#name} ${due} is due, ${stored.offset} is there`;
-        this.#verdict.fault("gaps", words, Math.max(1, stored.offset - due));
+      if (stored.offset !== expected) {
+        const words = `${this.#name}: expected offset ${expected}, got ${stored.offset}`;
+        this.#verdict.fault("gaps", words, Math.max(1, stored.offset - expected));
       }
-      due = stored.offset + 1;
+      expected = stored.offset + 1;
       present.add(stored.offset);
       const sequence = this.seen(stored);
       if (sequence === undefined) continue;
       if (sequence <= lastSequence) {
-        const words = `${this.#name}@${stored.offset} is ${sequence}, behind ${lastSequence}`;
+        const words = `${this.#name}@${stored.offset} is ${sequence}, after ${lastSequence}`;
         this.#verdict.fault("reordered", words);
       }
       lastSequence = sequence;
     }
-    if (due < highWatermark) {
-      const words = `${this.#name} ends at ${due}, the high watermark is ${highWatermark}`;
-      this.#verdict.fault("gaps", words, highWatermark - due);
+    if (expected < highWatermark) {
+      const words = `${this.#name} ends at ${expected}, the high watermark is ${highWatermark}`;
+      this.#verdict.fault("gaps", words, highWatermark - expected);
     }
     this.#checkNothingLost(present);
   }
@@ -211,7 +211,7 @@ export class PartitionHistory {
     const missing: number[] = [];
     for (const [offset, sequence] of this.#placed) {
       if (present.has(offset)) continue;
-      // A lost record counts once; what lies below a trim is gone as asked.
+      // Count a lost record only once. Records below the requested log start offset are not lost.
       this.#placed.delete(offset);
       this.#offsetOf.delete(sequence);
       if (offset >= this.trimAsked) missing.push(offset);
@@ -248,11 +248,11 @@ export class CommitHistory {
   acknowledged(offset: number): void {
     this.acked += 1;
     this.#acknowledged = offset;
-    // What was sent before cannot come back any more; one connection keeps the order.
+    // Commits on one connection are ordered, so earlier attempts can no longer take effect.
     this.#attempts = this.#attempts.slice(this.#attempts.indexOf(offset) + 1);
   }
 
-  /** What OffsetFetch says, -1 = nothing. It is the truth from now on. */
+  /** Checks the result of OffsetFetch (-1 for none) and adopts it as the expected offset. */
   check(offset: number, metadata: string | null): void {
     const allowed = offset === this.#acknowledged || this.#attempts.includes(offset);
     if (!allowed) {

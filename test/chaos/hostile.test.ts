@@ -1,12 +1,12 @@
-// A small crowd of hostile clients. The large one is `bun test/chaos/hostile.ts`; how much of their
-// speed the good ones keep is judged there, because other work on the machine decides it as well.
+// A small number of hostile clients. Throughput depends on machine load, so only the long run (`bun
+// test/chaos/hostile.ts`) checks it.
 
 import { expect, test } from "bun:test";
 import { growthMbMax, hostile } from "./hostile.ts";
 
 const hostility = { idle: 100, slow: 20, half: 10, deaf: 30, floods: 1, liars: 10 };
 
-test("chaos: good clients get through beside hostile ones, and the node is as before (170 clients)", async () => {
+test("[system] hostile: normal clients make progress among 170 hostile ones, and nothing leaks", async () => {
   const report = await hostile({ seconds: 2, rounds: 1, hostility, settings: [] });
   expect(Math.min(...report.produce_mb_s, ...report.consume_mb_s)).toBeGreaterThan(0);
   expect(report.sockets.most).toBeGreaterThan(report.sockets.before + 100);

@@ -1,12 +1,11 @@
-// Hostile clients beside good ones: what do the good ones keep, and is the node as before afterwards?
+// Measures how hostile clients affect normal ones, and whether the node recovers afterward.
 //
 //   bun test/chaos/hostile.ts [--seconds 8] [--rounds 3] [--idle 10000] [--set section.key=value]...
 //
-// Rounds of the same good work, without and with hostile clients in turn: a native producer and a
-// native consumer, each for about so many seconds. The hostile clients are a process of their own
-// (hostile_clients.ts) that yields the processor to everybody else. Prints one line of JSON; code 0 =
-// at least 0.8 of the throughput was kept, the node's memory grew by at most 256 MB, and its
-// sockets, memory and throughput afterwards are what they were.
+// A native producer and consumer run the same load alternately with and without hostile clients,
+// which run in a separate low-priority process (hostile_clients.ts). Prints a JSON summary. Exits
+// with 0 if throughput stays above 80%, RSS grows by at most 256 MB, and sockets, memory and
+// throughput return to their previous levels.
 
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -22,10 +21,10 @@ import { until } from "../harness/until.ts";
 import type { Hostility } from "./hostile_clients.ts";
 
 const recordBytes = 1024;
-const keptMin = 0.8;
-/** Against the rounds without hostile clients, which take memory as well. */
+const throughputRatioMin = 0.8;
+/** Relative to the rounds without hostile clients. */
 export const growthMbMax = 256;
-/** Sockets of this process and the good clients, and what the collector has not taken yet. */
+/** Allows for the normal clients' sockets and for sockets awaiting garbage collection. */
 const socketsSlack = 8;
 const sampleMs = 100;
 const readyMsMax = 120_000;
@@ -38,8 +37,8 @@ export interface HostileOptions {
   readonly settings: readonly string[];
 }
 
-/** Bytes per second of the good clients. */
-interface Good {
+/** The throughput of the normal clients, in bytes per second. */
+interface Throughput {
   readonly produced: number;
   readonly consumed: number;
 }
@@ -51,23 +50,23 @@ export interface HostileReport {
   readonly after_consume: number;
   readonly produce_mb_s: readonly number[];
   readonly consume_mb_s: readonly number[];
-  /** Most of the rounds without and with hostile clients, and at the end. */
+  /** Peak RSS without and with hostile clients, and the final RSS. */
   readonly rss_mb: { alone: number; beside: number; after: number };
   readonly sockets: { before: number; most: number; after: number };
 }
 
-async function work(peer: Peer, topic: string, count: number): Promise<Good> {
+async function work(peer: Peer, topic: string, count: number): Promise<Throughput> {
   const { address } = peer;
   const client = await KafkaClient.connect(address);
   await client.createTopic(topic, 1, {});
   client.close();
   const load = { address, topic, sizeBytes: recordBytes, count };
-  const made = await produce({ ...load, lingerMs: 5, batchRecords: 10_000, batchBytes: 65_536 });
+  const write = await produce({ ...load, lingerMs: 5, batchRecords: 10_000, batchBytes: 65_536 });
   const read = await consume({ address, topic, partition: 0, count });
-  return { produced: made.bytes / made.seconds, consumed: read.bytes / read.seconds };
+  return { produced: write.bytes / write.seconds, consumed: read.bytes / read.seconds };
 }
 
-/** Runs `during` with the hostile clients at work, and sees them off. */
+/** Runs `during` while the hostile clients are connected, then kills them. */
 async function withHostiles<T>(
   peer: Peer,
   topic: string,
@@ -91,7 +90,7 @@ async function withHostiles<T>(
   }
 }
 
-class Watch {
+class RssSampler {
   readonly #peer: Peer;
   readonly #timer: ReturnType<typeof setInterval>;
   readonly rss = { alone: 0, beside: 0 };
@@ -99,10 +98,10 @@ class Watch {
 
   constructor(peer: Peer) {
     this.#peer = peer;
-    this.#timer = setInterval(() => this.look(), sampleMs);
+    this.#timer = setInterval(() => this.sample(), sampleMs);
   }
 
-  look(): void {
+  sample(): void {
     this.rss[this.phase] = Math.max(this.rss[this.phase], this.#peer.rssBytes());
   }
 
@@ -115,81 +114,81 @@ function mb(bytes: number): number {
   return Math.round(bytes / 1e6);
 }
 
-/** The node serves throughout; throws when it does not. */
+/** Runs the scenario. Throws if the node stops serving. */
 export async function hostile(options: HostileOptions): Promise<HostileReport> {
   const peer = await startNode({ settings: options.settings });
-  const watch = new Watch(peer);
+  const sampler = new RssSampler(peer);
   try {
-    // What the deaf ones ask for; and it warms the node and says how much work fills the time.
+    // This warms up the node, sizes the later runs, and fills the topic that hostile clients fetch.
     const first = await work(peer, "good-0", firstCount);
     const rate = 1 / (recordBytes / first.produced + recordBytes / first.consumed);
     const count = Math.max(firstCount, Math.round(rate * options.seconds));
-    const alone: Good[] = [await work(peer, "good-1", count)];
+    const alone: Throughput[] = [await work(peer, "good-1", count)];
     const before = socketCount(peer.pid);
     let most = before;
-    const beside: Good[] = [];
+    const beside: Throughput[] = [];
     for (let round = 0; round < options.rounds; round += 1) {
       const topic = `beside-${round}`;
-      const busy = (): Promise<Good> => {
+      const busy = (): Promise<Throughput> => {
         most = Math.max(most, socketCount(peer.pid));
         return work(peer, topic, count);
       };
-      watch.phase = "beside";
+      sampler.phase = "beside";
       beside.push(await withHostiles(peer, "good-0", options.hostility, busy));
-      await until("the node has closed what is gone", () => {
+      await until("the node closes the hostile connections", () => {
         return socketCount(peer.pid) <= before + socketsSlack;
       });
-      watch.phase = "alone";
+      sampler.phase = "alone";
       alone.push(await work(peer, `alone-${round}`, count));
     }
-    watch.look();
-    const { rss } = watch;
+    sampler.sample();
+    const { rss } = sampler;
     return summary(alone, beside, {
       rss_mb: { alone: mb(rss.alone), beside: mb(rss.beside), after: mb(peer.rssBytes()) },
       sockets: { before, most, after: socketCount(peer.pid) },
     });
   } finally {
-    watch.stop();
+    sampler.stop();
     await peer.stop();
   }
 }
 
 /** Each round with hostile clients is compared with those before and after it. */
 function summary(
-  alone: readonly Good[],
-  beside: readonly Good[],
+  alone: readonly Throughput[],
+  beside: readonly Throughput[],
   rest: Pick<HostileReport, "rss_mb" | "sockets">,
 ): HostileReport {
-  const kept = (of: (good: Good) => number): number => {
-    const ratios = beside.map((good, round) => {
+  const attackRatio = (of: (throughput: Throughput) => number): number => {
+    const ratios = beside.map((throughput, round) => {
       const around = alone.slice(round, round + 2).map(of);
-      return (of(good) * around.length) / around.reduce((sum, one) => sum + one, 0);
+      return (of(throughput) * around.length) / around.reduce((sum, one) => sum + one, 0);
     });
     return rounded(median(ratios));
   };
-  const afterwards = (of: (good: Good) => number): number => {
+  const recoveryRatio = (of: (throughput: Throughput) => number): number => {
     const [first, ...others] = alone.map(of);
     return rounded(median(others) / (first ?? 1));
   };
-  const produced = (good: Good): number => good.produced;
-  const consumed = (good: Good): number => good.consumed;
-  const inTurn = alone.flatMap((good, round) => [good, ...beside.slice(round, round + 1)]);
+  const produced = (throughput: Throughput): number => throughput.produced;
+  const consumed = (throughput: Throughput): number => throughput.consumed;
+  const interleaved = alone.flatMap((throughput, round) => [throughput, ...beside.slice(round, round + 1)]);
   return {
-    kept_produce: kept(produced),
-    kept_consume: kept(consumed),
-    after_produce: afterwards(produced),
-    after_consume: afterwards(consumed),
-    produce_mb_s: inTurn.map((good) => mb(good.produced)),
-    consume_mb_s: inTurn.map((good) => mb(good.consumed)),
+    kept_produce: attackRatio(produced),
+    kept_consume: attackRatio(consumed),
+    after_produce: recoveryRatio(produced),
+    after_consume: recoveryRatio(consumed),
+    produce_mb_s: interleaved.map((throughput) => mb(throughput.produced)),
+    consume_mb_s: interleaved.map((throughput) => mb(throughput.consumed)),
     ...rest,
   };
 }
 
-function holds(report: HostileReport): boolean {
+function isWithinLimits(report: HostileReport): boolean {
   const { rss_mb, sockets } = report;
   return (
-    Math.min(report.kept_produce, report.kept_consume) >= keptMin &&
-    Math.min(report.after_produce, report.after_consume) >= keptMin &&
+    Math.min(report.kept_produce, report.kept_consume) >= throughputRatioMin &&
+    Math.min(report.after_produce, report.after_consume) >= throughputRatioMin &&
     rss_mb.beside - rss_mb.alone <= growthMbMax &&
     rss_mb.after - rss_mb.alone <= growthMbMax / 4 &&
     sockets.after <= sockets.before + socketsSlack
@@ -206,7 +205,7 @@ function parse(args: readonly string[]): HostileOptions {
     if (name === "--set") settings.push(value);
     else values.set(name, value);
   }
-  const number = (name: string, otherwise: number): number => Number(values.get(name) ?? otherwise);
+  const number = (name: string, fallback: number): number => Number(values.get(name) ?? fallback);
   const hostility = {
     idle: number("--idle", 10_000),
     slow: number("--slow", 300),
@@ -222,18 +221,18 @@ async function main(args: readonly string[]): Promise<number> {
   const options = parse(args);
   rdkafkaPerformance();
   const report = await hostile(options);
-  const held = holds(report);
+  const passed = isWithinLimits(report);
   console.log(
     JSON.stringify({
       case: "hostile",
-      held,
+      passed,
       ...report,
       hostility: options.hostility,
       ...describeMachine(tmpdir()),
       command: ["bun test/chaos/hostile.ts", ...args].join(" "),
     }),
   );
-  return held ? 0 : 1;
+  return passed ? 0 : 1;
 }
 
 if (import.meta.main) {

@@ -1,5 +1,5 @@
-// The hostile side, a process of its own: opens everything, says `ready` on stdout once all of it is
-// connected, and goes on until it is killed. A connection that the node closes is opened again.
+// Opens hostile connections, prints `ready` once all are connected, and runs until killed. It
+// reopens any connection that the node closes.
 //
 //   bun test/chaos/hostile_clients.ts ADDRESS TOPIC '{"idle":100,...}'
 
@@ -8,27 +8,27 @@ import { BodyWriter, parseAddress } from "../../bench/kafka_client.ts";
 
 /** Connections of each kind. */
 export interface Hostility {
-  /** Say nothing. */
+  /** Send nothing. */
   readonly idle: number;
-  /** Name a request of a megabyte and send a byte of it a second. */
+  /** Announce a 1 MB request and send one byte per second. */
   readonly slow: number;
-  /** Ask once, and close the half of the connection that they speak on. */
+  /** Send one request and half-close the connection. */
   readonly half: number;
-  /** Ask for megabytes over and over, and read nothing. */
+  /** Send many large fetches and never read the responses. */
   readonly deaf: number;
-  /** Ask for the metadata of everything as fast as they are answered. */
+  /** Request all metadata as fast as the node responds. */
   readonly floods: number;
-  /** Name a length that is out of bounds, and come back when they are closed. */
+  /** Send an invalid frame length and reconnect. */
   readonly liars: number;
 }
 
 const byteMs = 1000;
-const againMs = 200;
+const reconnectMs = 200;
 /** Requests that a flood has in flight. */
 const depth = 16;
-const deafRequests = 64;
-/** Connections that are opened at a time: the listener's queue is finite. */
-const opening = 128;
+const unreadRequests = 64;
+/** Concurrent connection attempts, limited to fit the listen backlog. */
+const connectBatch = 128;
 
 function framed(key: number, version: number, body: Uint8Array): Uint8Array {
   const head = new BodyWriter().int16(key).int16(version).int32(1).string("hostile").done();
@@ -48,7 +48,7 @@ function fetchOf(topic: string): Uint8Array {
   return framed(1, 5, body.done());
 }
 
-/** What one kind of connection does when it is open, and when it is answered. */
+/** How one kind of connection reacts to opening and to receiving data. */
 interface Behaviour {
   open(socket: Socket<undefined>): void;
   data?(socket: Socket<undefined>, chunk: Uint8Array): void;
@@ -63,7 +63,7 @@ const prefix = (length: number): Uint8Array => new BodyWriter().int32(length).do
 const slowHead = Buffer.concat([prefix(1 << 20), Uint8Array.from([0, 3, 0, 1])]);
 
 function behaviours(topic: string): Readonly<Record<keyof Hostility, Behaviour>> {
-  const requests = times(fetchOf(topic), deafRequests);
+  const requests = times(fetchOf(topic), unreadRequests);
   return {
     idle: { open: () => {} },
     slow: {
@@ -89,7 +89,7 @@ function behaviours(topic: string): Readonly<Record<keyof Hostility, Behaviour>>
     },
     floods: {
       open: (socket) => void socket.write(times(allMetadata, depth)),
-      // As many more as the bytes that came: about one for each answer.
+      // Send roughly one new request per response.
       data: (socket, chunk) => void socket.write(times(allMetadata, 1 + (chunk.length >> 12))),
     },
     liars: {
@@ -103,9 +103,9 @@ function behaviours(topic: string): Readonly<Record<keyof Hostility, Behaviour>>
 
 async function main([address = "", topic = "", counts = "{}"]: readonly string[]): Promise<void> {
   const { hostname, port } = parseAddress(address);
-  const how = behaviours(topic);
+  const byKind = behaviours(topic);
   const connect = async (behaviour: Behaviour): Promise<void> => {
-    const again = (): void => void setTimeout(() => void connect(behaviour), againMs);
+    const reconnect = (): void => void setTimeout(() => void connect(behaviour), reconnectMs);
     try {
       await Bun.connect<undefined>({
         hostname,
@@ -114,20 +114,20 @@ async function main([address = "", topic = "", counts = "{}"]: readonly string[]
         socket: {
           open: (socket) => behaviour.open(socket),
           data: (socket, chunk) => behaviour.data?.(socket, chunk),
-          close: again,
+          close: reconnect,
           error: () => {},
         },
       });
     } catch {
-      again();
+      reconnect();
     }
   };
-  const wanted: Hostility = JSON.parse(counts);
-  const all = Object.entries(how).flatMap(
-    ([kind, behaviour]) => Array.from({ length: wanted[kind as keyof Hostility] }, () => behaviour), // proof: its own keys
+  const hostility: Hostility = JSON.parse(counts);
+  const all = Object.entries(byKind).flatMap(
+    ([kind, behaviour]) => Array.from({ length: hostility[kind as keyof Hostility] }, () => behaviour), // proof: its own keys
   );
-  for (let at = 0; at < all.length; at += opening) {
-    await Promise.all(all.slice(at, at + opening).map(connect));
+  for (let at = 0; at < all.length; at += connectBatch) {
+    await Promise.all(all.slice(at, at + connectBatch).map(connect));
   }
   console.log("ready");
 }

@@ -1,5 +1,5 @@
-// A data directory as bytes, and what each of them means: the format is read here by itself, so that
-// a judge cannot share a mistake with the engine. Layouts: zig/store/format/frame.zig, zig/store/format/blocks.zig.
+// An in-memory copy of a data directory that classifies every byte. It parses the format
+// (zig/store/format) independently, so it cannot share a bug with the engine.
 
 import {
   closeSync,
@@ -27,7 +27,7 @@ export const classes = [
 ] as const;
 export type Class = (typeof classes)[number];
 
-/** Bytes `start` to `end` of a file, all of one meaning. */
+/** A byte range of one class within a file. */
 export interface Span {
   readonly file: string;
   readonly class: Class;
@@ -41,14 +41,14 @@ export interface Frame {
   /** Number of the segment. */
   readonly slot: number;
   readonly offset: number;
-  /** In the log. */
+  /** The log position. */
   readonly position: number;
   readonly bytes: number;
   readonly kind: number;
   readonly stream: number;
   readonly base: number;
   readonly count: number;
-  /** Position up to which a sync had finished when its group closed; -1 = it does not say. */
+  /** The durable position when the frame's commit group closed, or -1 if not recorded. */
   readonly proven: number;
 }
 
@@ -60,7 +60,7 @@ const segmentHeaderBytes = 4096;
 const segmentHeaderUsed = 80;
 const segmentHeaderCopy = 2048;
 const markNone = 0xffffffff;
-/** Cut where a header that ends in zeros is over: behind it there is nothing else. */
+/** `bytes` omits trailing zeros, except for enough to complete a frame header. */
 interface File {
   readonly size: number;
   readonly bytes: Buffer;
@@ -86,7 +86,7 @@ export class Image {
     return new Image(files);
   }
 
-  /** The same with the bytes of one file changed. */
+  /** Returns a copy with one file modified. */
   with(name: string, change: (bytes: Buffer) => void): Image {
     const file = this.files.get(name);
     if (file === undefined) throw new Error(`no file ${name}`);
@@ -107,7 +107,7 @@ export class Image {
     }
   }
 
-  /** As found by the next start after the machine lost its power: another boot of the system. */
+  /** Returns a copy with a different kernel boot ID, as after a power loss. */
   afterReboot(): Image {
     return this.with("boot", (bytes) => {
       for (const start of [0, 4096]) {
@@ -117,10 +117,10 @@ export class Image {
     });
   }
 
-  /** Without the mark frame at the end, as if the process had ended a moment before. */
+  /** Returns a copy without the final sync marker, as if the process had died just before it. */
   withoutLastMark(): Image {
     const last = this.frames().at(-1);
-    if (last === undefined || last.kind !== markKind) throw new Error("the log ends in no mark");
+    if (last === undefined || last.kind !== markKind) throw new Error("the log does not end in a sync marker");
     return this.with(last.file, (bytes) => bytes.fill(0, last.offset, last.offset + last.bytes));
   }
 
@@ -128,7 +128,7 @@ export class Image {
     return [...this.files.keys()].filter((name) => /^log\/\d+\.seg$/.test(name));
   }
 
-  /** Of the record log, in the order of the log. */
+  /** Returns the frames of the record log, ordered by position. */
   frames(): Frame[] {
     const found = this.segments().flatMap((name) => this.#framesOf(name));
     return found.sort((a, b) => a.position - b.position);
@@ -161,12 +161,12 @@ export class Image {
     return frames;
   }
 
-  /** Position from which on no mark proves that a sync had finished. */
+  /** Returns the highest position that a sync marker proves durable. */
   provenTo(): number {
     return Math.max(0, ...this.frames().map((frame) => frame.proven));
   }
 
-  /** What every byte of the files means. Files of the metadata store are left alone. */
+  /** Classifies the bytes of all files except those of the metadata store. */
   spans(): Span[] {
     const spans: Span[] = [];
     const provenTo = this.provenTo();
@@ -190,7 +190,7 @@ export class Image {
           if (frame.kind === paddingKind) end = offset + headerBytes;
           add(proven ? "payload" : "last-group", offset + headerBytes, end, frame);
         }
-        // A start looks for a frame right behind the last one.
+        // Recovery probes for a frame directly after the last one.
         add("dead", end + 2 * headerBytes, size);
       } else if (file.endsWith(".dir") && file.startsWith("log/")) {
         add("directory", 0, bytes.length);

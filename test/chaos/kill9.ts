@@ -1,5 +1,5 @@
-// `bun test/chaos/kill9.ts --rounds N [--seed S]`: kill -9 under load. One line of JSON on stdout;
-// exit code 1 when a promise was broken.
+// `bun test/chaos/kill9.ts --rounds N [--seed S]` kills the node repeatedly under load. Prints a
+// JSON summary and exits with 1 on a violation.
 
 import { parseArgs } from "node:util";
 import { exitOnSignals } from "../harness/child.ts";

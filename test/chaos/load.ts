@@ -1,5 +1,5 @@
-// Load with exact knowledge: producers that write down what they sent before it leaves and what was
-// answered, a reader that checks everything it is given, a group that commits, and trims.
+// Single-node load that records its history: producers, a verifying consumer, offset commits and
+// DeleteRecords.
 
 import { code, deleteRecords, fetchPartition, initProducerId, produce } from "../harness/apis.ts";
 import { encodeBatch, readBatches, readRecords, type Producer } from "../harness/batch.ts";
@@ -22,20 +22,20 @@ import {
 } from "./history.ts";
 import { recordOf, type Random } from "./payload.ts";
 
-/** Requests that one producer keeps in flight: the most with which idempotence keeps the order. */
+/** The maximum at which an idempotent producer preserves order. */
 const inFlightMax = 5;
 const batchRecordsMax = 40;
-/** Records of a partition that trims leave behind the reader. */
-const keptRecords = 2000;
+/** DeleteRecords keeps this many records before the consumer's position. */
+const retainedRecords = 2000;
 const fetchWaitMs = 5;
-/** Commit and trim once in so many fetches that brought something. */
+/** Intervals, counted in non-empty fetches. */
 const commitEvery = 2;
 const trimEvery = 29;
 
-/** OUT_OF_ORDER_SEQUENCE_NUMBER: also for what came behind a batch that has to be sent again. */
+/** OUT_OF_ORDER_SEQUENCE_NUMBER, also returned for batches that follow one needing a retry. */
 const outOfOrder = 45;
-/** Codes that say for certain that the batch is not in the log. Every other one leaves it open. */
-const refusals: ReadonlySet<number> = new Set([
+/** Errors that guarantee the batch was not appended. After any other, the outcome is unknown. */
+const definiteErrors: ReadonlySet<number> = new Set([
   code.corruptMessage,
   code.unknownTopicOrPartition,
   code.messageTooLarge,
@@ -51,20 +51,20 @@ const refusals: ReadonlySet<number> = new Set([
 
 export interface Topic {
   readonly name: string;
-  /** Sent by one idempotent producer that sends again what got no answer. */
+  /** Whether the producer is idempotent and retries unacknowledged batches. */
   readonly idempotent: boolean;
   readonly partitions: readonly PartitionHistory[];
 }
 
 export interface Group {
   readonly name: string;
-  /** A member that joined, or commits from outside any generation. */
+  /** Whether commits come from a group member rather than a standalone consumer. */
   readonly joins: boolean;
   /** By topic name, then partition. */
   readonly commits: ReadonlyMap<string, readonly CommitHistory[]>;
 }
 
-/** What outlives a restart of the server. */
+/** Client state that persists across server restarts. */
 export class Workload {
   readonly topics: readonly Topic[];
   readonly groups: readonly Group[];
@@ -82,7 +82,7 @@ export class Workload {
     return this.topics.flatMap((topic) => topic.partitions);
   }
 
-  /** Where a reader goes on: at the offset that the first group committed. */
+  /** Returns where the consumer resumes: the first group's committed offset. */
   startOf(partition: PartitionHistory): number {
     const { topic, partition: index } = partition.source;
     const committed = this.groups[0]?.commits.get(topic)?.[index]?.position ?? 0;
@@ -90,21 +90,21 @@ export class Workload {
   }
 }
 
-/** One stretch of load, until the server goes away or `stop`. */
+/** One period of load, which lasts until the server dies or `stop` is called. */
 export class Load {
   readonly #workload: Workload;
   readonly #random: Random;
   readonly #connections: Connection[];
   readonly #loops: Promise<void>[];
   #stopping = false;
-  /** Power cuts so far: an answer counts only in the era in which its request was sent. */
-  #era = 0;
+  /** A response counts only if no power loss occurred since its request was sent. */
+  #powerLosses = 0;
   #failure: Error | undefined;
   ackedBytes = 0;
   ackedRecords = 0;
-  /** Loops that write. One ends when its connection does. */
+  /** Active producer loops. A loop ends when its connection closes. */
   writers = 0;
-  /** Batches by the code that refused them and left their sender to try again. */
+  /** Batch counts by retriable error code. */
   readonly troubles = new Map<number, number>();
 
   private constructor(workload: Workload, random: Random, connections: Connection[]) {
@@ -125,7 +125,7 @@ export class Load {
   }
 
   static async start(address: string, workload: Workload, random: Random): Promise<Load> {
-    const count = 2 * workload.topics.length; // one that writes and one that reads for each
+    const count = 2 * workload.topics.length; // a producer and a consumer per topic
     const connections = await Promise.all(
       Array.from({ length: count }, () => Connection.open(address)),
     );
@@ -145,18 +145,18 @@ export class Load {
     this.check();
   }
 
-  /** Throws what went wrong on this side, or what no server may answer. */
+  /** Rethrows a client error or a protocol violation. */
   check(): void {
     if (this.#failure !== undefined) throw this.#failure;
   }
 
   /**
-   * Call right before the power goes. From then on nobody reads, and what is in flight stays of
-   * unknown outcome even when it is answered: its sync may be the one that the cut overtook. What is
-   * sent later counts again, because its sync cannot start before the cut is over, and must fail.
+   * Call just before cutting power. Consumers stop, and in-flight requests keep an unknown outcome
+   * even if acknowledged, because their sync may race with the shutdown. Later requests count
+   * again, because their sync starts after the shutdown and must fail.
    */
   doubtInFlight(): void {
-    this.#era += 1;
+    this.#powerLosses += 1;
   }
 
   /** Sends nothing more and waits for what is in flight. */
@@ -165,26 +165,26 @@ export class Load {
     await this.settled();
   }
 
-  #going(connection: Connection): boolean {
+  #isActive(connection: Connection): boolean {
     return !this.#stopping && !connection.lost;
   }
 
   async #write(topic: Topic, connection: Connection): Promise<void> {
     const identity = topic.idempotent ? await this.#identity(connection) : undefined;
     if (topic.idempotent && identity === undefined) return;
-    const again = topic.idempotent
+    const retries = topic.idempotent
       ? topic.partitions.flatMap((partition) =>
           partition.unanswered.map((batch) => ({ partition, batch })),
         )
       : [];
     const inFlight = new Set<Promise<void>>();
     this.writers += 1;
-    while (this.#going(connection)) {
+    while (this.#isActive(connection)) {
       if (inFlight.size >= inFlightMax) {
         await Promise.race(inFlight);
         continue;
       }
-      const { partition, batch } = again.shift() ?? this.#nextBatch(topic);
+      const { partition, batch } = retries.shift() ?? this.#nextBatch(topic);
       const producer = identity && { ...identity, sequence: batch.first };
       const sent = this.#send(connection, partition, batch, producer).finally(() =>
         inFlight.delete(sent),
@@ -195,7 +195,7 @@ export class Load {
     await Promise.all(inFlight);
   }
 
-  /** The producer id is kept over restarts: the server must know its sequences again. */
+  /** Keeps the producer ID across restarts, so the server must recover its sequence numbers. */
   async #identity(connection: Connection): Promise<{ id: number; epoch: number } | undefined> {
     if (this.#workload.producerId === undefined) {
       try {
@@ -228,23 +228,23 @@ export class Load {
       recordOf(source, batch.first + index),
     );
     const bytes = encodeBatch(records, producer ? { producer } : {});
-    const era = this.#era;
+    const powerLosses = this.#powerLosses;
     try {
       const answer = await produce(connection, source.topic, source.partition, bytes);
-      if (answer.error === code.none && era !== this.#era) return;
+      if (answer.error === code.none && powerLosses !== this.#powerLosses) return;
       if (answer.error === code.none) {
         partition.acknowledged(batch, answer.baseOffset);
         this.ackedBytes += bytes.length;
         this.ackedRecords += batch.count;
       } else if (answer.error === outOfOrder && this.troubles.size > 0) {
         connection.close();
-      } else if (refusals.has(answer.error)) {
+      } else if (definiteErrors.has(answer.error)) {
         partition.refusedForGood(batch, `error ${answer.error}`);
         connection.close();
       } else {
         this.troubles.set(answer.error, (this.troubles.get(answer.error) ?? 0) + 1);
-        // The server is in trouble (a failing or full disk, shutting down); what is sent later must not
-        // overtake what may have to be sent again.
+        // The disk is failing or full, or the server is stopping. Close the connection so that
+        // later batches cannot overtake the one to be retried.
         connection.close();
       }
     } catch (error) {
@@ -252,14 +252,14 @@ export class Load {
     }
   }
 
-  /** Reads every partition in turn, commits what it read in every group, trims behind itself. */
+  /** Consumes each partition in turn, commits in every group, and deletes old records. */
   async #read(topic: Topic, connection: Connection): Promise<void> {
     const positions = topic.partitions.map((each) => this.#workload.startOf(each));
     try {
       if (topic === this.#workload.topics[0]) await this.#join(connection);
       for (let turn = 0; ; ) {
         for (const [index, partition] of topic.partitions.entries()) {
-          if (!this.#going(connection) || this.#era > 0) return;
+          if (!this.#isActive(connection) || this.#powerLosses > 0) return;
           const position = positions[index] ?? 0;
           const next = await this.#readOnce(connection, partition, position);
           positions[index] = next;
@@ -285,23 +285,23 @@ export class Load {
       minBytes: 1,
       partitionMaxBytes: 512 * 1024,
     });
-    if (this.#era > 0) return position;
+    if (this.#powerLosses > 0) return position;
     if (found.error === code.offsetOutOfRange) return found.logStart;
     if (found.error !== code.none) {
-      connection.close(); // the server is in trouble; the reading after the restart is the judge
+      connection.close(); // the full read after the restart verifies the data
       return position;
     }
     let next = position;
     for (const batch of readBatches(found.bytes)) {
-      const words = `${topic}/${index} batch at ${batch.baseOffset}`;
+      const location = `${topic}/${index} batch at ${batch.baseOffset}`;
       if (!batch.crcHolds) {
-        this.#workload.verdict.fault("wrong", `${words}: checksum`);
+        this.#workload.verdict.fault("wrong", `${location}: checksum`);
         continue;
       }
       for (const record of readRecords(batch)) {
         if (record.offset < next) continue; // the batch began before the position
         if (record.offset !== next)
-          this.#workload.verdict.fault("gaps", `${words}: ${next} is due`);
+          this.#workload.verdict.fault("gaps", `${location}: expected offset ${next}`);
         partition.seen(record);
         next = record.offset + 1;
       }
@@ -310,8 +310,8 @@ export class Load {
   }
 
   /**
-   * One reader joins for all. A member keeps its id and generation over restarts, and joins again
-   * where the server does not know it any more: membership is no promise, committed offsets are.
+   * Joins each group, reusing the member ID and generation across restarts. Rejoins if the
+   * coordinator has forgotten the member, since only committed offsets must be durable.
    */
   async #join(connection: Connection): Promise<void> {
     for (const group of this.#workload.groups.filter((each) => each.joins)) {
@@ -357,7 +357,7 @@ export class Load {
       const codes = await offsetCommit(connection, committer, topic.name, [commit]);
       const error = codes.get(index);
       if (error === code.none) {
-        if (this.#era === 0) history.acknowledged(offset);
+        if (this.#powerLosses === 0) history.acknowledged(offset);
       } else if (group.joins) {
         this.#workload.members.delete(group.name);
       }
@@ -369,7 +369,7 @@ export class Load {
     partition: PartitionHistory,
     position: number,
   ): Promise<void> {
-    const offset = position - keptRecords;
+    const offset = position - retainedRecords;
     if (offset <= partition.trimAsked) return;
     partition.trimAsked = offset;
     const { topic, partition: index } = partition.source;

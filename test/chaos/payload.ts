@@ -1,9 +1,9 @@
-// Records that are a function of where they belong, so that a checker needs no copy of what was
-// written to know every byte of it.
+// Generates records from a seed and a sequence number, so the checker can verify every byte without
+// storing them.
 
 import type { NewRecord, StoredRecord } from "../harness/batch.ts";
 
-/** Seeded pseudo-random numbers (sfc32); the same seed gives the same run of numbers. */
+/** A seeded pseudo-random number generator (sfc32). */
 export class Random {
   #a: number;
   #b: number;
@@ -37,7 +37,7 @@ export class Random {
   }
 }
 
-/** Where the records of one partition come from. */
+/** Identifies the record sequence of one partition. */
 export interface Source {
   readonly seed: number;
   readonly topic: string;
@@ -45,8 +45,8 @@ export interface Source {
 }
 
 /**
- * An hour ago, so that no timestamp lies in the future. It must not be much older: Apache Kafka
- * forgets an idempotent producer whose last record is older than a day.
+ * One hour ago, so that no timestamp is in the future. It cannot be much older, because Kafka
+ * expires idempotent producers after a day.
  */
 const firstTimestamp = Date.now() - 3_600_000;
 
@@ -74,8 +74,8 @@ export function recordOf(source: Source, sequence: number): NewRecord {
 }
 
 /**
- * The sequence number of a stored record, or what is wrong with it. Its key says which record it
- * claims to be; every byte is then compared with the one that was sent.
+ * Regenerates the record identified by the key and compares every byte. Returns its sequence
+ * number, or a description of the mismatch.
  */
 export function sequenceOf(source: Source, stored: StoredRecord): number | string {
   const key = Buffer.from(stored.key ?? []).toString("utf8");

@@ -1,5 +1,5 @@
-// `bun run powercut --rounds N --fs ext4|xfs [--io buffered|direct] [--seed S]`: power cuts under
-// load. Needs root. One line of JSON on stdout; exit code 1 when a promise was broken.
+// `bun run powercut --rounds N --fs ext4|xfs [--io buffered|direct] [--seed S]` simulates power
+// loss under load. Requires root. Prints a JSON summary and exits with 1 on a violation.
 
 import { parseArgs } from "node:util";
 import { exitOnSignals } from "../harness/child.ts";

@@ -1,5 +1,4 @@
-// Rounds of one kind of disaster: load, strike, start again, read everything, judge. What power
-// cuts and kills have in common.
+// The loop shared by the single-node scenarios: apply load, inject a fault, restart, and verify.
 
 import {
   code,
@@ -18,16 +17,16 @@ import { CommitHistory, PartitionHistory, Verdict, type Faults, type Reading } f
 import { Load, Workload, type Group, type Topic } from "./load.ts";
 import { Random } from "./payload.ts";
 
-/** Where the server's data lies, and what befalls it there. */
+/** Provides a data directory and injects one kind of fault. */
 export interface Ground {
   readonly dataDir: string;
-  /** Befalls the server under load. Afterwards it is running still, or can be started again. */
+  /** Injects the fault under load. Afterward the server is either running or restartable. */
   strike(server: Server, load: Load, random: Random): Promise<void>;
-  /** Takes a server down that is starting. */
+  /** Injects the fault while the server is starting. */
   strikeStart(server: Server, random: Random): Promise<void>;
-  /** What ends the disaster where a start does not: writes are taken again when it returns. */
+  /** Clears a fault that outlasts a restart. Resolves once writes are accepted again. */
   mend?(server: Server): Promise<void>;
-  /** Not enough room for another round. */
+  /** Whether the data directory must be replaced before the next round. */
   worn(): boolean;
   dispose(): void;
 }
@@ -48,7 +47,7 @@ export interface Summary extends Faults {
   readonly acked: number;
   readonly ackedMiB: number;
   readonly commitsAcked: number;
-  /** Records in flight at a strike, over all rounds: what a strike could have torn. */
+  /** Records that were in flight at a fault, summed over all rounds. */
   readonly unknown: number;
   readonly recordsChecked: number;
   readonly strikesAtStart: number;
@@ -67,10 +66,10 @@ const groupShapes = [
   { name: "auditors", joins: false },
 ] as const;
 
-/** Acknowledged bytes before a strike: from hardly any to more than one segment. */
+/** The range of acknowledged bytes before a fault, up to more than one segment. */
 const loadBytesMin = 64 * 1024;
 const loadBytesMax = 24 * 1024 * 1024;
-const startStrikePercent = 20;
+const startupFaultPercent = 20;
 const loadMsMax = 120_000;
 
 function newWorkload(seed: number, verdict: Verdict): Workload {
@@ -100,10 +99,10 @@ function newWorkload(seed: number, verdict: Verdict): Workload {
   return new Workload(topics, groups, verdict);
 }
 
-/** Every partition answers, and every group has a coordinator that has loaded. */
+/** Waits until every partition and group coordinator is available. */
 async function whenServing(connection: Connection, workload: Workload): Promise<void> {
   for (const { source } of workload.partitions) {
-    await until(`${source.topic}/${source.partition} answers`, async () => {
+    await until(`${source.topic}/${source.partition} is available`, async () => {
       const end = await listOffset(connection, source.topic, source.partition, latest);
       return end.error === code.none;
     });
@@ -130,7 +129,7 @@ async function readPartition(
     const last = batches.at(-1);
     if (found.error !== code.none || last === undefined) {
       if (found.error !== code.none) {
-        verdict.fault("wrong", `${topic}/${index}@${position}: Fetch answers ${found.error}`);
+        verdict.fault("wrong", `${topic}/${index}@${position}: Fetch returned error ${found.error}`);
       }
       return { logStart, highWatermark: found.highWatermark, records };
     }
@@ -144,8 +143,8 @@ async function readPartition(
   }
 }
 
-/** Reads everything there is and judges it. Returns the number of records read. */
-async function judge(address: string, workload: Workload): Promise<number> {
+/** Verifies all records and committed offsets. Returns the number of records read. */
+async function verify(address: string, workload: Workload): Promise<number> {
   const connection = await Connection.open(address);
   let checked = 0;
   try {
@@ -175,7 +174,7 @@ async function judge(address: string, workload: Workload): Promise<number> {
   return checked;
 }
 
-async function makeTopics(
+async function createTopics(
   address: string,
   workload: Workload,
   configs: Readonly<Record<string, string>>,
@@ -183,11 +182,11 @@ async function makeTopics(
   const connection = await Connection.open(address);
   try {
     for (const topic of workload.topics) {
-      const made = await createTopic(connection, topic.name, {
+      const creation = await createTopic(connection, topic.name, {
         partitions: topic.partitions.length,
         configs,
       });
-      if (made.error !== code.none) throw new Error(`CreateTopics: ${made.error} ${made.message}`);
+      if (creation.error !== code.none) throw new Error(`CreateTopics: ${creation.error} ${creation.message}`);
     }
     await whenServing(connection, workload);
   } finally {
@@ -195,20 +194,20 @@ async function makeTopics(
   }
 }
 
-/** One ground with its server and everything that was promised on it. */
-interface Site {
+/** A server with its fault injector and client history. */
+interface Setup {
   readonly ground: Ground;
   readonly server: Server;
   readonly workload: Workload;
 }
 
-async function openSite(options: RoundOptions, round: number, verdict: Verdict): Promise<Site> {
+async function createSetup(options: RoundOptions, round: number, verdict: Verdict): Promise<Setup> {
   const ground = options.ground(round);
   const server = await Server.create({ ...options.server, dataDir: ground.dataDir });
   const workload = newWorkload(options.seed + round, verdict);
   try {
     await server.start();
-    await makeTopics(server.address, workload, options.topicConfigs ?? {});
+    await createTopics(server.address, workload, options.topicConfigs ?? {});
   } catch (error) {
     await server.dispose();
     ground.dispose();
@@ -217,9 +216,9 @@ async function openSite(options: RoundOptions, round: number, verdict: Verdict):
   return { ground, server, workload };
 }
 
-async function closeSite(site: Site): Promise<void> {
-  await site.server.dispose();
-  site.ground.dispose();
+async function disposeSetup(setup: Setup): Promise<void> {
+  await setup.server.dispose();
+  setup.ground.dispose();
 }
 
 class Tally {
@@ -232,16 +231,16 @@ class Tally {
   strikesAtStart = 0;
 }
 
-async function runRound(site: Site, random: Random, tally: Tally): Promise<void> {
-  const { ground, server, workload } = site;
+async function runRound(setup: Setup, random: Random, tally: Tally): Promise<void> {
+  const { ground, server, workload } = setup;
   const target = loadBytesMin + random.below(random.chance(50) ? loadBytesMax : loadBytesMax / 20);
   const load = await Load.start(server.address, workload, random);
   await until(
-    "enough load for a strike",
+    "enough records are acknowledged",
     () => {
       if (!server.running) throw new Error(`the server ended under load\n${server.logTail()}`);
       load.check();
-      // A strike before the first commit would judge no group at all.
+      // Wait for a commit too, or the round would verify no group.
       return load.ackedBytes >= target && commitsOf(workload) > 0;
     },
     loadMsMax,
@@ -251,7 +250,7 @@ async function runRound(site: Site, random: Random, tally: Tally): Promise<void>
   tally.acked += load.ackedRecords;
   tally.ackedBytes += load.ackedBytes;
   tally.unknown += workload.partitions.reduce((sum, each) => sum + each.unknown, 0);
-  if (!server.running && random.chance(startStrikePercent)) {
+  if (!server.running && random.chance(startupFaultPercent)) {
     tally.strikesAtStart += 1;
     await server.launch();
     await ground.strikeStart(server, random);
@@ -261,7 +260,7 @@ async function runRound(site: Site, random: Random, tally: Tally): Promise<void>
     await server.start();
     tally.restartMs.push(performance.now() - start);
   }
-  tally.checked += await judge(server.address, workload);
+  tally.checked += await verify(server.address, workload);
   await ground.mend?.(server);
 }
 
@@ -275,27 +274,27 @@ export async function runRounds(options: RoundOptions): Promise<Summary> {
   const verdict = new Verdict();
   const random = new Random(options.seed);
   const tally = new Tally();
-  let site = await openSite(options, 0, verdict);
+  let setup = await createSetup(options, 0, verdict);
   try {
     for (let round = 1; round <= options.rounds; round += 1) {
       const ackedBefore = tally.acked;
-      await runRound(site, random, tally);
+      await runRound(setup, random, tally);
       console.error(
         `${options.name} ${round}/${options.rounds}: ${tally.acked - ackedBefore} acknowledged, ` +
           `restart ${tally.restartMs.at(-1)?.toFixed(0) ?? "-"} ms, ${verdict.clean ? "clean" : "FAULTS"}`,
       );
-      if (site.ground.worn() && round < options.rounds) {
-        tally.commitsAcked += commitsOf(site.workload);
-        await site.server.stop();
-        await closeSite(site);
-        site = await openSite(options, round, verdict);
+      if (setup.ground.worn() && round < options.rounds) {
+        tally.commitsAcked += commitsOf(setup.workload);
+        await setup.server.stop();
+        await disposeSetup(setup);
+        setup = await createSetup(options, round, verdict);
       }
     }
-    await site.server.stop();
+    await setup.server.stop();
   } finally {
-    await closeSite(site);
+    await disposeSetup(setup);
   }
-  tally.commitsAcked += commitsOf(site.workload);
+  tally.commitsAcked += commitsOf(setup.workload);
   const sorted = tally.restartMs.toSorted((left, right) => left - right);
   return {
     name: options.name,
@@ -314,7 +313,7 @@ export async function runRounds(options: RoundOptions): Promise<Summary> {
   };
 }
 
-/** True when nothing that was promised was broken. */
+/** Whether the run found no violation. */
 export function isClean(summary: Summary): boolean {
   const { lost, wrong, gaps, duplicated, reordered, committedLost, refused } = summary;
   return lost + wrong + gaps + duplicated + reordered + committedLost + refused === 0;

@@ -1,4 +1,4 @@
-// A store filled by the shipping library, and a reader of everything that it still has.
+// Fills a store through the production library, and reads it back after corruption.
 
 import { leaderEpoch, offset, partitionIndex, type TopicId } from "../../src/base/ids.ts";
 import {
@@ -29,13 +29,13 @@ const options: DirectoryOptions = {
   scrubIntervalMs: 0,
 };
 const streams = 6;
-/** Of one life, and how many of them wait for one sync. */
+/** Batches per boot, and batches per sync. */
 const batches = 600;
 const groupBatches = 5;
 const epoch = leaderEpoch(3);
 const time = 1_700_000_000_000;
 
-/** A batch that was acknowledged, as it must be served. */
+/** An acknowledged batch, exactly as a read must return it. */
 export interface Written {
   readonly stream: number;
   readonly base: number;
@@ -43,12 +43,12 @@ export interface Written {
   readonly bytes: Uint8Array;
 }
 
-export interface Verdict {
-  /** The directory does not open, in the library's words. */
-  readonly refused: string | null;
-  /** Something was served that was not written, or a state is not what it was. */
+export interface ReadResult {
+  /** The library's error if the directory failed to open. */
+  readonly openError: string | null;
+  /** Describes wrong data or state returned by the store. */
   readonly wrong: string | null;
-  /** Batches behind an end that is lower than it was. */
+  /** Batches lost because a stream's end offset decreased. */
   readonly missing: number;
   readonly damaged: readonly Written[];
   readonly reports: readonly Completion[];
@@ -72,7 +72,7 @@ function batchOf(random: Random, base: number): { count: number; bytes: Uint8Arr
   return { count, bytes };
 }
 
-interface Open {
+interface OpenStore {
   readonly store: Store;
   readonly events: Completion[];
   readonly poll: () => void;
@@ -89,7 +89,7 @@ export class Shelf {
     this.#library = resolved.path;
   }
 
-  #open(folder: string): Open | OpenFailure {
+  #open(folder: string): OpenStore | OpenFailure {
     const directory = Directory.open(this.#library, folder, options);
     if (!(directory instanceof Directory)) return directory;
     const store = directory.log;
@@ -102,11 +102,13 @@ export class Shelf {
     return { store, events, poll, close: () => directory.close(true) };
   }
 
-  /** A directory with sealed segments, a checkpoint and an open one; before and after its stop. */
+  /**
+   * Builds a directory with sealed segments and a checkpoint. Captures it before and after closing.
+   */
   async make(folder: string, seed: number): Promise<{ clean: Image; killed: Image }> {
     const random = new Random(seed, -1);
     this.#written = Array.from({ length: streams }, () => []);
-    // The checkpoint is of the first life, so the start behind the second has frames to replay.
+    // The checkpoint dates from the first boot, so recovery has to replay the second boot's frames.
     const first = await this.#fill(folder, random);
     first.close();
     const second = await this.#fill(folder, random);
@@ -123,7 +125,7 @@ export class Shelf {
   }
 
   /** Appends to every stream, and waits until all of it is durable. */
-  async #fill(folder: string, random: Random): Promise<Open> {
+  async #fill(folder: string, random: Random): Promise<OpenStore> {
     const opened = this.#open(folder);
     if ("status" in opened) throw new Error(opened.words);
     const { store } = opened;
@@ -135,22 +137,22 @@ export class Shelf {
       const base = written.at(-1)?.end ?? 0;
       const { count, bytes } = batchOf(random, base);
       const mark = offset(base);
-      const ticket = store.append(stream, epoch, offset(base), count, mark, -1, true, bytes);
+      const position = store.append(stream, epoch, offset(base), count, mark, -1, true, bytes);
       stampBatch(new DataView(bytes.buffer), 0, offset(base), epoch);
       written.push({ stream, base, end: base + count, bytes });
       if (i % groupBatches !== 0 && i !== batches - 1) continue;
-      await until("the batch is durable", () => store.poll().durable >= ticket);
+      await until("the batch is durable", () => store.poll().durable >= position);
     }
     return opened;
   }
 
-  /** Opens a directory, lets `hit` happen, and reads all that was ever written to it. */
-  async read(folder: string, hit: () => void = () => {}): Promise<Verdict> {
+  /** Opens a directory, calls `afterOpen`, and reads every batch that was written. */
+  async read(folder: string, afterOpen: () => void = () => {}): Promise<ReadResult> {
     const opened = this.#open(folder);
     if ("status" in opened) {
-      return { refused: opened.words, wrong: null, missing: 0, damaged: [], reports: [] };
+      return { openError: opened.words, wrong: null, missing: 0, damaged: [], reports: [] };
     }
-    hit();
+    afterOpen();
     const damaged: Written[] = [];
     let wrong: string | null = null;
     let missing = 0;
@@ -172,12 +174,12 @@ export class Shelf {
       opened.close();
     }
     const reports = opened.events.filter((event) => event.kind === CompletionKind.damage);
-    return { refused: null, wrong, missing, damaged, reports };
+    return { openError: null, wrong, missing, damaged, reports };
   }
 
-  /** What is wrong with the bytes that are served, or null. */
+  /** Returns a description of the first mismatch, or null. */
   async #readStream(
-    opened: Open,
+    opened: OpenStore,
     written: readonly Written[],
     end: number,
     damaged: Written[],
@@ -185,19 +187,19 @@ export class Shelf {
     for (let i = 0; i < written.length; ) {
       const batch = written[i];
       if (batch === undefined) break;
-      const answer = await this.#ask(opened, batch, end);
-      if (answer.status === Status.damaged) {
+      const result = await this.#readWithRetry(opened, batch, end);
+      if (result.status === Status.damaged) {
         damaged.push(batch);
         i += 1;
         continue;
       }
       const name = `stream ${batch.stream} offset ${batch.base}`;
-      if (answer.status !== Status.ok) return `${name} answers status ${answer.status}`;
-      if (answer.bytes.byteLength === 0) return `${name} answers nothing`;
-      for (let at = 0; at < answer.bytes.byteLength; i += 1) {
+      if (result.status !== Status.ok) return `${name} returned status ${result.status}`;
+      if (result.bytes.byteLength === 0) return `${name} returned no data`;
+      for (let at = 0; at < result.bytes.byteLength; i += 1) {
         const want = written[i]?.bytes;
         if (want === undefined) return `${name}: more is served than was written`;
-        const got = answer.bytes.subarray(at, at + want.byteLength);
+        const got = result.bytes.subarray(at, at + want.byteLength);
         if (Buffer.compare(got, want) !== 0) return `${name}: wrong bytes at batch ${i}`;
         at += want.byteLength;
       }
@@ -206,24 +208,24 @@ export class Shelf {
   }
 
   /**
-   * One read from the files. A sorted directory that is damaged answers damage for all that it
-   * speaks of until it is built again: only what stays is lost.
+   * Reads from disk, retrying on corruption. A corrupt segment index fails reads until it is
+   * rebuilt, so only a persistent error means that the batch is lost.
    */
-  async #ask(
-    opened: Open,
+  async #readWithRetry(
+    opened: OpenStore,
     batch: Written,
     end: number,
   ): Promise<{ status: number; bytes: Uint8Array }> {
-    let answer = await this.#askOnce(opened, batch, end);
-    for (let tries = 0; tries < rebuildTries && answer.status === Status.damaged; tries += 1) {
+    let result = await this.#readOnce(opened, batch, end);
+    for (let tries = 0; tries < rebuildTries && result.status === Status.damaged; tries += 1) {
       await Bun.sleep(rebuildMs);
-      answer = await this.#askOnce(opened, batch, end);
+      result = await this.#readOnce(opened, batch, end);
     }
-    return answer;
+    return result;
   }
 
-  async #askOnce(
-    { store, events, poll }: Open,
+  async #readOnce(
+    { store, events, poll }: OpenStore,
     batch: Written,
     end: number,
   ): Promise<{ status: number; bytes: Uint8Array }> {
@@ -237,14 +239,14 @@ export class Shelf {
       true,
     );
     if (status !== Status.ok) return { status, bytes: noBytes };
-    const isOurs = (event: Completion): boolean => event.kind === CompletionKind.read;
-    for (let spins = 0; !events.some(isOurs); spins += 1) {
+    const isRead = (event: Completion): boolean => event.kind === CompletionKind.read;
+    for (let spins = 0; !events.some(isRead); spins += 1) {
       poll();
       if (spins > 20) await Bun.sleep(0);
     }
-    const at = events.findIndex(isOurs);
+    const at = events.findIndex(isRead);
     const [done] = events.splice(at, 1);
-    if (done === undefined) throw new Error("a read is answered");
+    if (done === undefined) throw new Error("the read did not complete");
     return { status: done.status, bytes: store.takeSlot(done.slot, done.bytes) };
   }
 }

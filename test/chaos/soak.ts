@@ -1,16 +1,16 @@
-// Steady load on topics with a short retention: does disk use, memory or the number of descriptors
-// creep? Samples the node from outside, stops by itself, prints one JSON line.
+// Runs steady load on topics with short retention and checks that disk use, memory and file
+// descriptors do not grow. Prints a JSON summary and exits with 1 if they do.
 //
 //   bun test/chaos/soak.ts [--minutes 15] [--warmup 3] [--mb-per-s 16] [--consumers 1]
 //                          [--record-bytes 1024] [--set section.key=value]...
 //                          [--subject pyralog|kafka]
 //
-// The load: one producer and a group of consumers on a topic with retention by time, one idempotent
-// producer on a topic with retention by size. The offsets that the group commits matter: they live
-// on in whatever space they share with records that are gone. Exit code 0 = flat, 1 = not.
+// One topic has time-based retention, a producer and a consumer group. The other has size-based
+// retention and an idempotent producer. The group matters because its committed offsets outlive the
+// expired records stored alongside them.
 //
-// librdkafka's load program spins between two records that lie closer than a millisecond: on a shared
-// machine a long soak of few large records leaves the processor to others.
+// rdkafka_performance busy-waits at rates above 1,000 records per second. On a shared machine, use
+// fewer, larger records.
 
 import { readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -31,10 +31,10 @@ const retentionSeconds = 60;
 /** Growth over the whole time after the warm-up, as a share of the median, that counts as flat. */
 const driftMax = 0.01;
 
-/** With a retention of a minute, Kafka's default of looking every five would only delay the steady state. */
+/** The default five-minute check interval would delay the steady state. */
 const soakSettings = ["kafka.log_retention_check_interval_ms=10000"];
 
-/** The lows of three windows: fewer make no slope. */
+/** A slope needs at least three windows. */
 const windowSeconds = 120;
 const steadyMinutesMin = (3 * windowSeconds) / 60;
 
@@ -58,7 +58,7 @@ function parse(args: readonly string[]): Options {
     if (name === "--set") settings.push(value);
     else values.set(name, value);
   }
-  const number = (name: string, otherwise: number) => Number(values.get(name) ?? otherwise);
+  const number = (name: string, fallback: number) => Number(values.get(name) ?? fallback);
   const minutes = number("--minutes", 15);
   const warmupMinutes = number("--warmup", 3);
   if (!(minutes - warmupMinutes >= steadyMinutesMin)) {
@@ -85,7 +85,7 @@ interface Sample {
   readonly producedRecords: number;
 }
 
-/** What the files of a folder take on the disk, and which they are (by inode). */
+/** Returns the disk space and inodes of the files in a folder. */
 function diskUse(folder: string): { bytes: number; inodes: Set<number> } {
   let bytes = 0;
   const inodes = new Set<number>();
@@ -99,8 +99,8 @@ function diskUse(folder: string): { bytes: number; inodes: Set<number> } {
 }
 
 /**
- * What the topic with retention by size may keep, in seconds of the wanted rate. Far below the
- * warm-up, because a loaded machine delivers less than that and the limit must be reached in it.
+ * The size limit, in seconds at the target rate. It is far below the warm-up time, so that even a
+ * busy machine reaches the limit during warm-up.
  */
 const sizeSeconds = 20;
 const byTime = "soak-by-time";
@@ -125,7 +125,7 @@ async function createTopics(client: KafkaClient, options: Options): Promise<void
 function startLoad(address: string, folder: string, options: Options): readonly Child[] {
   const { recordBytes } = options;
   const rate = Math.round((options.megabytesPerSecond / 2) * (1e6 / recordBytes));
-  // A little more than the time needs: the soak ends its load, not the other way round.
+  // Allow an extra minute so that the producers outlast the test.
   const count = Math.ceil(rate * (options.minutes * 60 + 60));
   const load = {
     address,
@@ -149,7 +149,7 @@ function startLoad(address: string, folder: string, options: Options): readonly 
   );
 }
 
-/** By a connection of its own: on a stalled machine an older one may have been given up as idle. */
+/** Opens a new connection each time, because a stalled machine could hit the idle timeout. */
 async function recordsOf(address: string): Promise<{ live: number; produced: number }> {
   const client = await KafkaClient.connect(address);
   let live = 0;
@@ -166,9 +166,9 @@ async function recordsOf(address: string): Promise<{ live: number; produced: num
   return { live, produced };
 }
 
-interface Observed {
+interface Observations {
   readonly samples: readonly Sample[];
-  /** Files that appeared after the warm-up, and files that stand there at the end. */
+  /** Files created after the warm-up, and the final file count. */
   readonly newFiles: number;
   readonly files: number;
 }
@@ -179,14 +179,14 @@ async function observe(peer: Peer, options: Options, load: readonly Child[]) {
   let known = new Set<number>();
   let newFiles = 0;
   let files = 0;
-  const passed = () => (performance.now() - startMs) / 1000;
-  while (passed() < options.minutes * 60) {
+  const elapsedSeconds = () => (performance.now() - startMs) / 1000;
+  while (elapsedSeconds() < options.minutes * 60) {
     await Bun.sleep(sampleSeconds * 1000);
-    const ended = load.find((child) => !child.running);
-    if (ended !== undefined) throw new Error(`the load ended early:\n${ended.log().slice(-2000)}`);
+    const exited = load.find((child) => !child.running);
+    if (exited !== undefined) throw new Error(`the load ended early:\n${exited.log().slice(-2000)}`);
     const { bytes, inodes } = diskUse(peer.dataDir);
     const { live, produced } = await recordsOf(peer.address);
-    const seconds = passed();
+    const seconds = elapsedSeconds();
     if (seconds >= options.warmupMinutes * 60) newFiles += inodes.difference(known).size;
     known = known.union(inodes);
     files = inodes.size;
@@ -207,7 +207,7 @@ async function observe(peer: Peer, options: Options, load: readonly Child[]) {
     ];
     console.error(figures.join("  "));
   }
-  return { samples, newFiles, files } satisfies Observed;
+  return { samples, newFiles, files } satisfies Observations;
 }
 
 /** Growth over the samples' whole time, as a share of their median. Negative = shrinking. */
@@ -217,9 +217,9 @@ export function drift(times: readonly number[], values: readonly number[]): numb
 }
 
 /**
- * The lowest value of each two minutes and when its window began. Memory under a collector is a saw:
- * what it falls back to is what is kept, so a leak lifts the lows, and a collection more or less does
- * not. A window with less than half of the samples may have missed its low and does not count.
+ * Returns the minimum of each two-minute window and the window's start. Garbage-collected memory is
+ * a sawtooth, and only a leak raises its minimums. Windows with less than half the samples are
+ * ignored because they may have missed the minimum.
  */
 export function lows(
   times: readonly number[],
@@ -231,14 +231,14 @@ export function lows(
     (windows[window] ??= []).push(values[index] ?? Number.NaN);
   }
   const fullest = Math.max(...windows.map((window) => window.length));
-  const kept = [...windows.entries()].filter(([, window]) => window.length * 2 >= fullest);
+  const complete = [...windows.entries()].filter(([, window]) => window.length * 2 >= fullest);
   return {
-    times: kept.map(([window]) => window * windowSeconds),
-    values: kept.map(([, window]) => Math.min(...window)),
+    times: complete.map(([window]) => window * windowSeconds),
+    values: complete.map(([, window]) => Math.min(...window)),
   };
 }
 
-function judge({ samples, newFiles, files }: Observed, options: Options) {
+function evaluate({ samples, newFiles, files }: Observations, options: Options) {
   const steady = samples.filter(({ seconds }) => seconds >= options.warmupMinutes * 60);
   const last = steady.at(-1);
   const first = steady[0];
@@ -258,7 +258,7 @@ function judge({ samples, newFiles, files }: Observed, options: Options) {
     ),
   };
   const writtenBytes = (last.producedRecords - first.producedRecords) * options.recordBytes;
-  // More was written than the disk ever held: the space of old records was used again.
+  // A ratio above 1 shows that the space of expired records was reused.
   const diskMax = Math.max(...steady.map((sample) => sample.diskBytes));
   const reused = writtenBytes / diskMax;
   const flat = Object.values(drifts).every((value) => value < driftMax);
@@ -297,7 +297,7 @@ async function main(): Promise<number> {
     await createTopics(client, options);
     client.close();
     load = startLoad(address, folder, options);
-    const verdict = judge(await observe(peer, options, load), options);
+    const verdict = evaluate(await observe(peer, options, load), options);
     const { minutes, consumers, recordBytes, megabytesPerSecond: mb_per_s } = options;
     const { name, version, config } = peer;
     const line = JSON.stringify({

@@ -1,7 +1,7 @@
-// `bun test/chaos/split.ts`: five nodes under load are cut into [1, 2] and [3, 4, 5]. What has a write
-// quorum on the larger side goes on there, and its old leader on the smaller side acknowledges nothing
-// more; once they hear each other again all agree, and every acknowledged record is there once. Needs
-// root. One line of JSON on stdout; exit code 1 when a promise was broken.
+// `bun test/chaos/split.ts` partitions five nodes under load into [1, 2] and [3, 4, 5]. Partitions
+// with a write quorum in the majority must stay available, and their old leaders in the minority
+// must stop acknowledging. After healing, all nodes must agree and no acknowledged record may be
+// lost or duplicated. Requires root. Prints a JSON summary and exits with 1 on a violation.
 
 import { exitOnSignals } from "../harness/child.ts";
 import { createTopic, metadata, produce } from "../harness/apis.ts";
@@ -16,97 +16,97 @@ import { Verdict } from "./history.ts";
 const writeQuorum = 2;
 const partitions = 5;
 const seed = 1;
-const patienceMs = 30_000;
-const askedMs = 1_000;
+const timeoutMs = 30_000;
+const produceTimeoutMs = 1_000;
 
 await enterNamespace();
 exitOnSignals();
 const verdict = new Verdict();
 const members = await Members.start(5, {});
-const [smaller, larger] = [members.all.slice(0, 2), members.all.slice(2)];
-const largerIds = new Set(larger.map(({ id }) => id));
+const [minority, majority] = [members.all.slice(0, 2), members.all.slice(2)];
+const majorityIds = new Set(majority.map(({ id }) => id));
 
-interface Home {
+interface Assignment {
   readonly leader: number;
   readonly replicas: readonly number[];
 }
 
-async function homesOf(topic: string, seenBy: string): Promise<readonly Home[]> {
-  const connection = await Connection.open(seenBy);
+async function assignmentsOf(topic: string, observer: string): Promise<readonly Assignment[]> {
+  const connection = await Connection.open(observer);
   const [found] = await metadata(connection, [topic]);
   connection.close();
   return found?.partitions ?? [];
 }
 
-function goesOn({ replicas }: Home): boolean {
-  return replicas.filter((id) => largerIds.has(id)).length >= writeQuorum;
+function hasQuorum({ replicas }: Assignment): boolean {
+  return replicas.filter((id) => majorityIds.has(id)).length >= writeQuorum;
 }
 
-/** What the smaller side says to a producer that insists on leaders which the larger side has replaced. */
-async function askSmaller(topic: string, homes: readonly Home[]): Promise<readonly number[]> {
+/** Produces to the stale leaders in the minority and returns the error codes. */
+async function produceToMinority(topic: string, assignments: readonly Assignment[]): Promise<readonly number[]> {
   const errors: number[] = [];
-  for (const [partition, home] of homes.entries()) {
-    const member = smaller.find(({ id }) => id === home.leader);
-    if (member === undefined || !goesOn(home)) continue;
+  for (const [partition, assignment] of assignments.entries()) {
+    const member = minority.find(({ id }) => id === assignment.leader);
+    if (member === undefined || !hasQuorum(assignment)) continue;
     const connection = await Connection.open(member.address);
     const value = Buffer.from("from the smaller side");
     const batch = encodeBatch([{ timestamp: 0, key: null, value }]);
-    errors.push((await produce(connection, topic, partition, batch, -1, askedMs)).error);
+    errors.push((await produce(connection, topic, partition, batch, -1, produceTimeoutMs)).error);
     connection.close();
   }
   return errors;
 }
 
-async function reach(what: string, check: () => boolean | Promise<boolean>): Promise<void> {
+async function waitFor(what: string, check: () => boolean | Promise<boolean>): Promise<void> {
   console.error(`waiting until ${what} ...`);
-  await until(what, check, patienceMs);
+  await until(what, check, timeoutMs);
 }
 
 let words = "";
 let refusals: readonly number[] = [];
-let [acked, wentOn] = [0, 0];
+let [acked, availableCount] = [0, 0];
 try {
   const [first] = members.addresses;
   if (first === undefined) throw new Error("a cluster has nodes");
   const connection = await Connection.open(first);
-  await createTopic(connection, "asked", { partitions, copies: 3 });
+  await createTopic(connection, "probe", { partitions, copies: 3 });
   connection.close();
   const load = await ClusterLoad.start(members.addresses, "t", seed, verdict);
-  await reach("the load runs", () => load.ackedByPartition.every((count) => count > 0));
-  const [homes, asked] = [await homesOf("t", first), await homesOf("asked", first)];
+  await waitFor("the load runs", () => load.ackedByPartition.every((count) => count > 0));
+  const [assignments, probeAssignments] = [await assignmentsOf("t", first), await assignmentsOf("probe", first)];
 
-  for (const one of smaller)
-    for (const other of larger) {
+  for (const one of minority)
+    for (const other of majority) {
       harm(one, other, "drop");
       harm(other, one, "drop");
     }
-  const seenBy = larger[0]?.address ?? "";
-  await reach("the larger side leads what it can", async () =>
-    (await homesOf("t", seenBy)).every((home) => !goesOn(home) || largerIds.has(home.leader)),
+  const observer = majority[0]?.address ?? "";
+  await waitFor("the majority elects new leaders", async () =>
+    (await assignmentsOf("t", observer)).every((assignment) => !hasQuorum(assignment) || majorityIds.has(assignment.leader)),
   );
-  refusals = await askSmaller("asked", asked);
+  refusals = await produceToMinority("probe", probeAssignments);
   const before = load.ackedByPartition;
-  const going = homes.flatMap((home, i) => (goesOn(home) ? [i] : []));
-  wentOn = going.length;
-  await reach("the larger side takes records", () => {
+  const available = assignments.flatMap((assignment, i) => (hasQuorum(assignment) ? [i] : []));
+  availableCount = available.length;
+  await waitFor("the majority accepts records", () => {
     load.check();
-    return going.every((i) => (load.ackedByPartition[i] ?? 0) > (before[i] ?? 0));
+    return available.every((i) => (load.ackedByPartition[i] ?? 0) > (before[i] ?? 0));
   });
   heal();
 
-  await reach("every partition takes records again", () => {
+  await waitFor("every partition accepts records again", () => {
     load.check();
     return load.ackedByPartition.every((count, i) => count > (before[i] ?? 0));
   });
-  await reach("all nodes name the same leaders", async () => {
-    const seen = await Promise.all(members.addresses.map((address) => homesOf("t", address)));
+  await waitFor("all nodes report the same leaders", async () => {
+    const seen = await Promise.all(members.addresses.map((address) => assignmentsOf("t", address)));
     return new Set(seen.map((each) => JSON.stringify(each))).size === 1;
   });
   acked = load.acked;
   await load.finish();
   if (refusals.length === 0 || refusals.includes(0))
-    throw new Error(`the smaller side answered ${refusals.join()}`);
-  if (wentOn === 0) throw new Error("no partition had a quorum on the larger side");
+    throw new Error(`expected the minority to reject writes, got error codes ${refusals.join()}`);
+  if (availableCount === 0) throw new Error("no partition had a quorum on the larger side");
 } catch (error) {
   words = error instanceof Error ? error.message : String(error);
   members.tellLogs();
@@ -115,5 +115,5 @@ try {
 }
 const { faults, clean } = verdict;
 const all = words === "" ? verdict.words : [words, ...verdict.words];
-console.log(JSON.stringify({ name: "split", acked, wentOn, refusals, ...faults, words: all }));
+console.log(JSON.stringify({ name: "split", acked, availableCount, refusals, ...faults, words: all }));
 process.exit(clean && words === "" ? 0 : 1);

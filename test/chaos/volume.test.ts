@@ -1,5 +1,5 @@
-// The power cut does what the recovery rules count on. Without this the other tests prove nothing:
-// a cut that loses nothing would find no fault anywhere.
+// Checks that the simulated power loss really drops unsynced data. Otherwise the other tests would
+// prove nothing.
 
 import { afterAll, expect, test } from "bun:test";
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, writeSync } from "node:fs";
@@ -23,7 +23,7 @@ function write(path: string, text: string, sync: boolean): void {
 for (const fileSystem of ["ext4", "xfs"] satisfies FileSystem[]) {
   for (const drop of ["everything", "data-only"] satisfies Drop[]) {
     test(
-      `power cut: synced bytes stay and unsynced bytes go (${fileSystem}, ${drop})`,
+      `power cut: synced bytes survive and unsynced bytes are lost (${fileSystem}, ${drop})`,
       async () => {
         const volume = new Volume(fileSystem);
         volumes.push(volume);

@@ -1,5 +1,5 @@
-// A file system on a loop image that can lose its power or its room. The shutdown ioctl of ext4 and
-// XFS drops what was not written to the device and refuses everything afterwards, as a cut does.
+// A loop-mounted file system that can lose power or fill up. The shutdown ioctl of ext4 and XFS
+// discards unwritten data and fails all later I/O, like a power loss.
 
 import { dlopen, ptr } from "bun:ffi";
 import {
@@ -19,18 +19,18 @@ import { until } from "../harness/until.ts";
 
 export type FileSystem = "ext4" | "xfs";
 
-/** What of the unsynced bytes survives. */
+/** Which unsynced changes are lost. */
 export type Drop =
-  /** Nothing: appends, renames and sizes since the last sync are gone. */
+  /** All appends, renames and size changes since the last sync. */
   | "everything"
-  /** The journal is flushed: files and sizes are there, their data is not. */
+  /** Only file data. The journal is flushed, so names and sizes survive. */
   | "data-only";
 
 /** FS_IOC_SHUTDOWN = _IOR('X', 125, u32), and its flags, the same for both file systems. */
 const shutdownRequest = 0x8004587d;
 const dropFlags: Readonly<Record<Drop, number>> = { everything: 2, "data-only": 1 };
 
-/** XFS takes no image below 300 MiB, and half of a small one goes to its log. */
+/** XFS needs at least 300 MiB, and its log takes half of a small image. */
 const imageSize: Readonly<Record<FileSystem, string>> = { ext4: "512M", xfs: "1G" };
 
 const mounted = new Set<Volume>();
@@ -67,15 +67,15 @@ export class Volume {
     this.#isMounted = true;
   }
 
-  /** Every process with a file in it must have ended. */
+  /** Fails if any process still has a file open. */
   unmount(): void {
     run(["umount", this.path], this.#folder);
     this.#isMounted = false;
   }
 
   /**
-   * As a machine does that starts again. A mount namespace that began while the volume was mounted has
-   * a mount of its own, and a file system that has shut down stays so until the last one is gone.
+   * Simulates a reboot. A mount namespace created while the volume was mounted holds its own mount,
+   * and the file system stays shut down until the last mount is gone.
    */
   async remount(): Promise<void> {
     this.unmount();
@@ -86,9 +86,9 @@ export class Volume {
   }
 
   /**
-   * A sync that returned before this call keeps its bytes. One that is under way may report success
-   * and lose them, which no power cut can do: in a loop of 64 KiB writes, each with fdatasync, 28 of
-   * 400 cuts on ext4 and 2 of 100 on XFS (Linux 6.18) ended so. It must not count as a promise.
+   * Data synced before this call survives. A concurrent sync may report success and still lose its
+   * data, which a real power loss cannot cause, so callers must not trust it. With 64 KiB synced
+   * writes on Linux 6.18, that happened in 28 of 400 runs on ext4 and 2 of 100 on XFS.
    */
   cutPower(drop: Drop): void {
     const library = dlopen("libc.so.6", {
@@ -99,10 +99,10 @@ export class Volume {
     const result = library.symbols.ioctl(descriptor, shutdownRequest, ptr(flag));
     closeSync(descriptor);
     library.close();
-    if (result !== 0) throw new Error(`${this.fileSystem} refused to shut down (needs root)`);
+    if (result !== 0) throw new Error(`${this.fileSystem} failed to shut down (needs root)`);
   }
 
-  /** Takes every block that is free, reserved ones included, in a file of our own. */
+  /** Allocates every free block, including reserved ones, to a ballast file. */
   fill(): void {
     const library = dlopen("libc.so.6", {
       fallocate: { args: ["i32", "i32", "i64", "i64"], returns: "i32" },
@@ -124,24 +124,24 @@ export class Volume {
     return join(this.path, "ballast");
   }
 
-  /** Used part of the space, 0 to 1. */
+  /** Returns the used fraction of the volume, from 0 to 1. */
   usedPart(): number {
     const { blocks, bfree } = statfsSync(this.path);
     return 1 - bfree / blocks;
   }
 
   dispose(): void {
-    // Not after a mount that failed: its own words would be lost.
+    // Unmounting after a failed mount would hide the original error.
     if (this.#isMounted) this.unmount();
     mounted.delete(this);
     rmSync(this.#folder, { recursive: true });
   }
 
-  /** At exit: whatever state it is in, nothing stays mounted. */
+  /** Best-effort cleanup at process exit. */
   abandon(): void {
     mounted.delete(this);
     Bun.spawnSync(["umount", "-l", this.path], { stderr: "ignore" });
-    // Removes what lies under a mount only if that mount is gone.
+    // rmdir fails if the volume is still mounted, so it cannot delete its contents.
     Bun.spawnSync(["rmdir", this.path], { stderr: "ignore" });
     Bun.spawnSync(["rm", "-f", this.#image], { stderr: "ignore" });
     Bun.spawnSync(["rmdir", this.#folder], { stderr: "ignore" });

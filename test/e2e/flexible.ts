@@ -1,12 +1,12 @@
-// Three flexible versions by hand, with every tag section of the answer kept: the tags that an
-// older version does not know must not be in it.
+// Hand-encoded flexible versions of three APIs. They return every tagged field of the response, so
+// tests can check that a version omits the tags it does not define.
 
 import { BodyWriter } from "../../bench/kafka_client.ts";
 import { Reader, type Connection } from "../harness/connection.ts";
 
 export type Tags = ReadonlyMap<number, Buffer>;
 
-/** Below 127 bytes or entries: one byte of unsigned varint. */
+/** Writes a compact string shorter than 127 bytes, whose length fits in one varint byte. */
 function compact(body: BodyWriter, text: string): BodyWriter {
   const bytes = Buffer.from(text);
   return body.int8(bytes.length + 1).raw(bytes);
@@ -75,7 +75,7 @@ export async function fetchFlexible(
     .int32(2 ** 20)
     .int8(0)
     .int8(0);
-  compact(body.int8(1), "").int8(0); // nothing forgotten, no rack
+  compact(body.int8(1), "").int8(0); // no forgotten topics, no rack
   const answer = await connection.requestFlexible(1, 12, body);
   answer.int32();
   answer.int16();

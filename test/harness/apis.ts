@@ -1,5 +1,5 @@
-// The requests that the judges send themselves, in old versions that every current broker still
-// takes. One function per API; answers are plain values, error codes included.
+// Kafka requests for tests and benchmarks, in old non-flexible versions that current brokers still
+// accept. There is one function per API. Error codes are returned, not thrown.
 
 import { BodyWriter } from "../../bench/kafka_client.ts";
 import type { Connection } from "./connection.ts";
@@ -28,7 +28,7 @@ function strings(body: BodyWriter, values: readonly string[]): BodyWriter {
   return body;
 }
 
-/** ElectLeaders v1: the partition goes to its preferred leader. */
+/** ElectLeaders v1: moves the partition to its preferred leader. */
 export async function electPreferred(
   connection: Connection,
   topic: string,
@@ -40,7 +40,7 @@ export async function electPreferred(
 
 export interface TopicOptions {
   readonly partitions?: number;
-  /** Replication factor; -1 = the default. */
+  /** -1 selects the broker's default. Defaults to 1. */
   readonly copies?: number;
   readonly configs?: Readonly<Record<string, string>>;
 }
@@ -118,7 +118,7 @@ export async function metadata(
   });
 }
 
-/** CreatePartitions v0, one topic; the whole result array, because it may be wrong itself. */
+/** CreatePartitions v0 for one topic. Returns all results so that tests can check their count. */
 export async function createPartitions(
   connection: Connection,
   name: string,
@@ -143,7 +143,7 @@ export interface ConfigEntry {
   readonly source: number;
 }
 
-/** DescribeConfigs v1 of one resource; `keys` null = all. */
+/** DescribeConfigs v1 for one resource. Null `keys` selects all configs. */
 export async function describeConfigs(
   connection: Connection,
   type: number,
@@ -349,7 +349,7 @@ export async function initProducerId(
   return { error: answer.int16(), id: answer.int64(), epoch: answer.int16() };
 }
 
-/** Keys, lowest and highest versions, from ApiVersions v0. */
+/** ApiVersions v0: maps each API key to its lowest and highest version. */
 export async function apiVersions(
   connection: Connection,
 ): Promise<Map<number, readonly [number, number]>> {

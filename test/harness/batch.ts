@@ -1,4 +1,4 @@
-// Record batches (magic 2) as bytes, made and read by the judges themselves.
+// Encodes and decodes record batches (magic 2) independently of src/wire.
 
 import { gunzipSync, gzipSync, zstdCompressSync, zstdDecompressSync } from "node:zlib";
 import { crc32c } from "@platformatic/wasm-utils";
@@ -24,7 +24,7 @@ export interface StoredRecord {
   readonly headers: readonly Header[];
 }
 
-/** Names in the order of their numbers in the batch attributes. */
+/** Indexed by the compression ID in the batch attributes. */
 export const codecs = ["none", "gzip", "snappy", "lz4", "zstd"] as const;
 export type Codec = (typeof codecs)[number];
 
@@ -35,13 +35,13 @@ export interface Producer {
 }
 
 export interface BatchOptions {
-  /** Snappy and lz4 batches are made by real clients only. */
+  /** Use a real client to produce Snappy or LZ4 batches. */
   readonly codec?: "none" | "gzip" | "zstd";
   readonly producer?: Producer;
 }
 
-/** Bytes before the records; the CRC covers everything from `crcStart` on. */
-const headBytes = 61;
+/** Size of the batch header. The CRC covers everything from `crcStart` on. */
+const headerBytes = 61;
 const crcStart = 21;
 
 function varint(value: number): Buffer {
@@ -73,12 +73,12 @@ function encodeRecord(record: NewRecord, index: number, baseTimestamp: number): 
   return Buffer.concat([varint(body.length), body]);
 }
 
-function compressed(codec: Codec, records: Buffer): Buffer {
+function compress(codec: Codec, records: Buffer): Buffer {
   if (codec === "gzip") return gzipSync(records);
   return codec === "zstd" ? zstdCompressSync(records) : records;
 }
 
-/** At least one record. The base offset is 0, as every producer sends it. */
+/** Encodes one or more records with base offset 0, as producers do. */
 export function encodeBatch(records: readonly NewRecord[], options: BatchOptions = {}): Buffer {
   const codec = options.codec ?? "none";
   const baseTimestamp = records[0]?.timestamp ?? 0;
@@ -94,7 +94,7 @@ export function encodeBatch(records: readonly NewRecord[], options: BatchOptions
     .int16(options.producer?.epoch ?? -1)
     .int32(options.producer?.sequence ?? -1)
     .int32(records.length)
-    .raw(compressed(codec, blob))
+    .raw(compress(codec, blob))
     .done();
   const batch = new BodyWriter().int64(0);
   batch
@@ -105,7 +105,7 @@ export function encodeBatch(records: readonly NewRecord[], options: BatchOptions
   return Buffer.from(batch.done());
 }
 
-/** One batch of a Fetch answer; `bytes` is the whole of it. */
+/** One batch of a Fetch response. `bytes` includes the header. */
 export interface Batch {
   readonly baseOffset: number;
   readonly lastOffset: number;
@@ -119,13 +119,13 @@ export interface Batch {
   readonly bytes: Buffer;
 }
 
-/** The whole batches at the start of `bytes`; a last, cut one is left out, as clients do. */
+/** Decodes the complete batches in `bytes`. Like a real client, ignores a truncated last batch. */
 export function readBatches(bytes: Buffer): Batch[] {
   const found: Batch[] = [];
-  for (let start = 0; start + headBytes <= bytes.length; ) {
+  for (let start = 0; start + headerBytes <= bytes.length; ) {
     const end = start + 12 + bytes.readInt32BE(start + 8);
     if (end > bytes.length) break;
-    if (end < start + headBytes) throw new Error(`a batch of ${end - start} bytes`);
+    if (end < start + headerBytes) throw new Error(`invalid batch size ${end - start}`);
     found.push(readBatch(bytes.subarray(start, end)));
     start = end;
   }
@@ -138,7 +138,7 @@ function readBatch(bytes: Buffer): Batch {
   reader.int32(); // length, known
   const leaderEpoch = reader.int32();
   const magic = reader.int8();
-  if (magic !== 2) throw new Error(`a batch of magic ${magic}`);
+  if (magic !== 2) throw new Error(`unsupported magic ${magic}`);
   const crc = reader.int32();
   const attributes = reader.int16();
   const lastOffset = baseOffset + reader.int32();
@@ -148,7 +148,7 @@ function readBatch(bytes: Buffer): Batch {
   reader.int16(); // producer epoch
   reader.int32(); // base sequence
   const codec = codecs[attributes & 7];
-  if (codec === undefined) throw new Error(`a batch of codec ${attributes & 7}`);
+  if (codec === undefined) throw new Error(`unknown compression codec ${attributes & 7}`);
   return {
     baseOffset,
     lastOffset,
@@ -163,10 +163,10 @@ function readBatch(bytes: Buffer): Batch {
   };
 }
 
-/** Every record of a batch that the judges can open. */
+/** Decodes the records of a batch. Throws for Snappy and LZ4. */
 export function readRecords(batch: Batch): StoredRecord[] {
-  const blob = batch.bytes.subarray(headBytes);
-  const reader = new Reader(opened(batch.codec, blob));
+  const blob = batch.bytes.subarray(headerBytes);
+  const reader = new Reader(decompress(batch.codec, blob));
   const baseTimestamp = new Reader(batch.bytes.subarray(27)).int64();
   const found: StoredRecord[] = [];
   for (let index = 0; index < batch.count; index += 1) {
@@ -183,10 +183,10 @@ export function readRecords(batch: Batch): StoredRecord[] {
     for (let left = reader.varint(); left > 0; left -= 1) {
       headers.push([readSized(reader)?.toString("utf8") ?? "", readSized(reader)]);
     }
-    if (left - reader.remaining !== end) throw new Error("a record longer than it says");
+    if (left - reader.remaining !== end) throw new Error("record length does not match its contents");
     found.push({ offset, timestamp, key, value, headers });
   }
-  if (reader.remaining !== 0) throw new Error(`${reader.remaining} bytes behind the last record`);
+  if (reader.remaining !== 0) throw new Error(`${reader.remaining} bytes after the last record`);
   return found;
 }
 
@@ -195,9 +195,9 @@ function readSized(reader: Reader): Buffer | null {
   return size < 0 ? null : reader.take(size);
 }
 
-function opened(codec: Codec, blob: Buffer): Buffer {
+function decompress(codec: Codec, blob: Buffer): Buffer {
   if (codec === "none") return blob;
   if (codec === "gzip") return gunzipSync(blob);
   if (codec === "zstd") return zstdDecompressSync(blob);
-  throw new Error(`the judges do not open ${codec}; a real client does`);
+  throw new Error(`the test client cannot decompress ${codec}; use a real client`);
 }

@@ -1,5 +1,5 @@
-// How Apache Kafka is started for a test: one KRaft node on loopback that keeps its data directory
-// and port over restarts.
+// Starts Apache Kafka for a test: one KRaft node on loopback that keeps its data directory and port
+// across restarts.
 
 import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -9,7 +9,7 @@ import { kafkaLibs } from "../../bench/systems/kafka.ts";
 import { needJava, run } from "./tools.ts";
 import type { Prepared, ServerKind, ServerOptions } from "./server.ts";
 
-/** Any 16 bytes in base64url will do as a cluster id; a fixed one saves starting a JVM for it. */
+/** A fixed cluster ID (16 bytes in base64url) saves starting a JVM to generate one. */
 const clusterId = "cHlyYWxvZy10ZXN0cy0xMg";
 
 function properties(
@@ -60,7 +60,7 @@ export const broker: ServerKind = {
     return {
       async command(port) {
         writeFileSync(config, properties(options, dataDir, port || firstPort, controllerPort));
-        // A data directory is formatted once; a later start must find it as it was.
+        // Format only before the first start, so that restarts keep the data.
         if (!existsSync(join(dataDir, "meta.properties"))) {
           const format = ["kafka.tools.StorageTool", "format", "-t", clusterId, "-c", config];
           run([java, "-Xmx256M", ...java17, ...format], folder);

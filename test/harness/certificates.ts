@@ -1,4 +1,4 @@
-// Certificates of a test's own, made by openssl: an authority for itself, or one that signs others.
+// Generates self-signed and CA-signed test certificates with openssl.
 
 import { join } from "node:path";
 import { needTool, run } from "./tools.ts";
@@ -10,15 +10,15 @@ export interface Pair {
 }
 
 const curve = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"];
-const here = "subjectAltName=DNS:localhost,IP:127.0.0.1,IP:::1";
+const altNames = "subjectAltName=DNS:localhost,IP:127.0.0.1,IP:::1";
 
-/** For this machine; signed by `by`, or by itself. More arguments of `openssl req` win. */
-export function makePair(folder: string, name: string, by?: Pair, more: string[] = []): Pair {
+/** Creates a localhost certificate, signed by `issuer` or self-signed. */
+export function makePair(folder: string, name: string, issuer?: Pair, extraArgs: string[] = []): Pair {
   const cert = join(folder, `${name}.pem`);
   const key = join(folder, `${name}.key`);
-  const signer = by === undefined ? [] : ["-CA", by.cert, "-CAkey", by.key];
-  const about = ["-subj", `/CN=${name}`, "-addext", here, "-days", "2", ...signer, ...more];
+  const signer = issuer === undefined ? [] : ["-CA", issuer.cert, "-CAkey", issuer.key];
+  const subject = ["-subj", `/CN=${name}`, "-addext", altNames, "-days", "2", ...signer, ...extraArgs];
   const files = ["-out", cert, "-keyout", key];
-  run([needTool("openssl", "openssl"), "req", "-x509", ...curve, ...about, ...files], folder);
+  run([needTool("openssl", "openssl"), "req", "-x509", ...curve, ...subject, ...files], folder);
   return { cert, key };
 }

@@ -1,21 +1,21 @@
-// A server or a load generator as a child process: started, watched, stopped by its pid, and never
-// left behind, not even when this process is killed.
+// Child processes, scratch directories and free ports. Children are killed when this process exits,
+// even if it is killed with SIGKILL.
 
 import { closeSync, mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-const living = new Set<Child>();
+const children = new Set<Child>();
 const running = new Set<Bun.Subprocess>();
 const scratchDirs = new Set<string>();
 
 export interface ChildOptions {
   readonly command: readonly string[];
-  /** Where stdout and stderr go, in the order in which they were written. */
+  /** The file that receives both stdout and stderr. */
   readonly logPath: string;
   readonly env?: Readonly<Record<string, string>>;
   readonly cwd?: string;
-  /** False: start it directly, without the step that lets the kernel end it with us. */
+  /** Set to false to skip the `setpriv --pdeathsig` wrapper, which adds to the startup time. */
   readonly guarded?: boolean;
 }
 
@@ -42,17 +42,17 @@ export class Child {
     }
     this.pid = this.#process.pid;
     this.#logPath = options.logPath;
-    living.add(this);
+    children.add(this);
   }
 
   get running(): boolean {
     return this.#process.exitCode === null && this.#process.signalCode === null;
   }
 
-  /** Exit code; negative numbers never occur, a signal shows as 128 + its number. */
+  /** Resolves to the exit code, or to 128 plus the signal number. */
   get exited(): Promise<number> {
     return this.#process.exited.then((code) => {
-      living.delete(this);
+      children.delete(this);
       return code;
     });
   }
@@ -65,7 +65,7 @@ export class Child {
     if (this.running) this.#process.kill(signal);
   }
 
-  /** Asks with SIGTERM; after `deadlineMs` no longer asks. Returns the exit code. */
+  /** Sends SIGTERM, then SIGKILL after `deadlineMs`. Returns the exit code. */
   async stop(deadlineMs = 10_000): Promise<number> {
     this.kill("SIGTERM");
     const timer = setTimeout(() => this.kill("SIGKILL"), deadlineMs);
@@ -75,14 +75,14 @@ export class Child {
   }
 }
 
-/** Runs to the end beside everything else; its output is what it printed on stdout. */
+/** Runs a command to completion and returns its stdout. Throws on an unexpected exit code. */
 export async function output(
   command: readonly string[],
   options: {
     readonly timeoutMs?: number;
     readonly env?: Readonly<Record<string, string>>;
     readonly cwd?: string;
-    /** Exit codes that are no failure; default: 0 alone. */
+    /** Exit codes that count as success. Defaults to [0]. */
     readonly codes?: readonly number[];
   } = {},
 ): Promise<string> {
@@ -95,24 +95,24 @@ export async function output(
     ...(options.cwd === undefined ? {} : { cwd: options.cwd }),
   });
   running.add(child);
-  const [text, words, code] = await Promise.all([
+  const [text, log, code] = await Promise.all([
     new Response(child.stdout).text(),
     new Response(child.stderr).text(),
     child.exited,
   ]);
   running.delete(child);
   if ((options.codes ?? [0]).includes(code)) return text;
-  const said = `${text}${words}`.slice(-4000);
-  throw new Error(`${command.join(" ")}\nended with ${code}:\n${said}`);
+  const tail = `${text}${log}`.slice(-4000);
+  throw new Error(`${command.join(" ")}\nended with ${code}:\n${tail}`);
 }
 
 process.on("exit", () => {
-  for (const child of living) child.kill("SIGKILL");
+  for (const child of children) child.kill("SIGKILL");
   for (const child of running) child.kill("SIGKILL");
   for (const folder of scratchDirs) rmSync(folder, { recursive: true, force: true });
 });
 
-/** A fresh folder that is gone at the latest when this process ends. */
+/** Creates a temporary directory that is removed when this process exits. */
 export function scratchDir(name: string): string {
   const folder = mkdtempSync(join(tmpdir(), `pyralog-${name}-`));
   scratchDirs.add(folder);
@@ -131,8 +131,8 @@ export function exitOnSignals(): void {
 }
 
 /**
- * Calls `probe` until it returns a value. The pause between two tries is no assumption about how
- * long a server needs; `deadlineMs` is. A child that ends early fails at once with its last words.
+ * Polls `probe` until it returns a value. Throws with the tail of the child's log if the child
+ * exits or `deadlineMs` passes.
  */
 export async function waitUntil<T>(
   what: string,
@@ -144,44 +144,43 @@ export async function waitUntil<T>(
   for (;;) {
     const found = await probe();
     if (found !== undefined) return found;
-    const words = child === undefined ? "" : `\n${child.log().slice(-3000)}`;
-    if (child !== undefined && !child.running) throw new Error(`${what}: the server ended${words}`);
-    if (performance.now() > deadline) throw new Error(`${what}: not in ${deadlineMs} ms${words}`);
+    const log = child === undefined ? "" : `\n${child.log().slice(-3000)}`;
+    if (child !== undefined && !child.running) throw new Error(`${what}: the server exited${log}`);
+    if (performance.now() > deadline) throw new Error(`${what}: timed out after ${deadlineMs} ms${log}`);
     await Bun.sleep(20);
   }
 }
 
 const lowestPort = 20_000;
-/** From here on Linux gives ports to outgoing connections: one could take what is free now. */
+/** Linux assigns ports from here up to outgoing connections, so they are unsafe to reserve. */
 const ephemeralPort = 32_768;
 
-/** Of the tests that run at the same time; each has ports of its own. */
+/** The number of test processes that may run at once. Each lane has its own port range. */
 const lanes = Number(process.env["TEST_LANES"] ?? 1);
 
-/** What this process was given. A server that is not started yet would find its port taken. */
-const given = new Set<number>();
+/** Ports already returned. A server that has not started yet may still need them. */
+const allocatedPorts = new Set<number>();
 
 /**
- * Loopback ports that nobody listens on now, none twice. Servers that cannot bind port 0 and report
- * need them. Between now and their start another process may take one: the tests' runner gives each
- * a lane.
+ * Returns unused loopback ports, never the same one twice, for servers that cannot bind port 0. The
+ * ports come from this process's lane, so a concurrent test cannot take them.
  */
 export function freePorts(count: number): readonly number[] {
   const lane = Number(process.env["TEST_LANE"] ?? 0);
   const ports = Math.floor((ephemeralPort - lowestPort) / lanes);
-  const held: Bun.TCPSocketListener[] = [];
-  while (held.length < count) {
+  const listeners: Bun.TCPSocketListener[] = [];
+  while (listeners.length < count) {
     const port = lowestPort + lane * ports + Math.floor(Math.random() * ports);
-    if (given.has(port)) continue;
+    if (allocatedPorts.has(port)) continue;
     try {
-      held.push(Bun.listen({ hostname: "127.0.0.1", port, socket: { data() {} } }));
+      listeners.push(Bun.listen({ hostname: "127.0.0.1", port, socket: { data() {} } }));
     } catch (error) {
       if (!(error instanceof Error && "code" in error && error.code === "EADDRINUSE")) throw error;
     }
   }
-  const found = held.map((each) => each.port);
-  for (const port of found) given.add(port);
-  for (const each of held) each.stop(true);
+  const found = listeners.map((each) => each.port);
+  for (const port of found) allocatedPorts.add(port);
+  for (const each of listeners) each.stop(true);
   return found;
 }
 

@@ -1,4 +1,4 @@
-// The command line as a process: what it printed where, and how it ended.
+// Runs the `pyralog` command line as a process and captures its output and exit code.
 
 import { nodeCommand } from "./node.ts";
 
@@ -16,19 +16,19 @@ export interface CliOptions {
 
 const runMsMax = 300_000;
 
-/** Environment of a command that must not see the settings of whoever runs the tests. */
+/** Returns the environment without the developer's own Pyralog and color settings. */
 export function cleanEnvironment(
-  more: Readonly<Record<string, string>> = {},
+  overrides: Readonly<Record<string, string>> = {},
 ): Record<string, string> {
-  const kept: Record<string, string> = {};
+  const env: Record<string, string> = {};
   for (const [name, value] of Object.entries(process.env)) {
-    const own = name.startsWith("PYRALOG_") || name === "NO_COLOR" || name === "CLICOLOR_FORCE";
-    if (!own && value !== undefined) kept[name] = value;
+    const isSetting = name.startsWith("PYRALOG_") || name === "NO_COLOR" || name === "CLICOLOR_FORCE";
+    if (!isSetting && value !== undefined) env[name] = value;
   }
-  return { ...kept, XDG_CONFIG_HOME: "/nonexistent", ...more };
+  return { ...env, XDG_CONFIG_HOME: "/nonexistent", ...overrides };
 }
 
-/** A command that goes on while the test does something. */
+/** A command that keeps running in the background. */
 export class RunningCli {
   readonly #child: Bun.Subprocess<"pipe", "pipe", "pipe">;
   readonly #reads: Promise<unknown>;
@@ -49,16 +49,16 @@ export class RunningCli {
     ]);
   }
 
-  async #read(stream: ReadableStream<Uint8Array>, take: (text: string) => void): Promise<void> {
+  async #read(stream: ReadableStream<Uint8Array>, append: (text: string) => void): Promise<void> {
     const decoder = new TextDecoder();
-    for await (const chunk of stream) take(decoder.decode(chunk, { stream: true }));
+    for await (const chunk of stream) append(decoder.decode(chunk, { stream: true }));
   }
 
   get pid(): number {
     return this.#child.pid;
   }
 
-  /** Standard input stays open. */
+  /** Writes to stdin and leaves it open. */
   async type(text: string): Promise<void> {
     await this.#child.stdin.write(text);
     await this.#child.stdin.flush();
@@ -68,7 +68,7 @@ export class RunningCli {
     this.#child.kill(name);
   }
 
-  /** Its exit code, when all that it printed is here. */
+  /** Waits for the process to exit and its output to drain, and returns the exit code. */
   async ended(): Promise<number> {
     await this.#reads;
     return this.#child.exited;

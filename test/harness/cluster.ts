@@ -1,5 +1,4 @@
-// Several nodes of one cluster as real processes on loopback. Each can be started, stopped and killed
-// like any other server under test.
+// A cluster of real processes on loopback. Each node can be started, stopped and killed.
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -10,7 +9,7 @@ import { Server } from "./server.ts";
 export interface ClusterOptions {
   /** Settings of every node, such as "raft.election_timeout_ms". */
   readonly node?: Readonly<Record<string, string | number | boolean>>;
-  /** Each stands in a rack of its own, "r1" and so on. */
+  /** Puts each node in its own rack: "r1", "r2" and so on. */
   readonly hasRacks?: boolean;
   /** Hosts that the listeners bind to, with brackets for IPv6. Default: 127.0.0.1. */
   readonly kafkaHost?: string;
@@ -18,21 +17,21 @@ export interface ClusterOptions {
 }
 
 export class Cluster {
-  /** By node id, from 1 on. */
+  /** By node ID, starting at 1. */
   readonly servers = new Map<number, Server>();
   readonly #peerPorts = new Map<number, number>();
-  readonly #founders: readonly number[];
+  readonly #initialVoters: readonly number[];
   readonly #options: ClusterOptions;
-  /** Those whose node goes on elsewhere, and those that have the id of another. */
-  readonly #aside: Server[] = [];
+  /** Servers that were replaced or that duplicate a node ID. Kept only for cleanup. */
+  readonly #retired: Server[] = [];
 
   private constructor(count: number, options: ClusterOptions) {
     this.#options = options;
     for (const [i, port] of freePorts(count).entries()) this.#peerPorts.set(i + 1, port);
-    this.#founders = [...this.#peerPorts.keys()];
+    this.#initialVoters = [...this.#peerPorts.keys()];
   }
 
-  /** All nodes are ready. */
+  /** Starts a cluster and waits until all nodes are ready. */
   static async start(count: number, options: ClusterOptions = {}): Promise<Cluster> {
     const cluster = new Cluster(count, options);
     try {
@@ -52,12 +51,12 @@ export class Cluster {
     return this.#launch(id, port);
   }
 
-  /** Starts nodes that have ended at new addresses, which the others are not told; on their data. */
+  /** Restarts stopped nodes on their data at new addresses, without reconfiguring their peers. */
   move(...ids: readonly number[]): Promise<void> {
     return this.#moveTo(ids, freePorts(ids.length));
   }
 
-  /** Starts nodes that have ended, each at the address of the next one, on their data. */
+  /** Restarts stopped nodes on their data, each at the address of the next one. */
   rotate(...ids: readonly number[]): Promise<void> {
     const ports = ids.map((id) => this.#peerPorts.get(id) ?? 0);
     return this.#moveTo(ids, [...ports.slice(1), ...ports.slice(0, 1)]);
@@ -67,23 +66,23 @@ export class Cluster {
     for (const [i, id] of ids.entries()) this.#peerPorts.set(id, ports[i] ?? 0);
     for (const id of ids) {
       const old = this.server(id);
-      this.#aside.push(old);
+      this.#retired.push(old);
       await this.#launch(id, this.#peerPorts.get(id) ?? 0, { dataDir: old.dataDir });
     }
   }
 
-  /** Starts a second process with the id of a node, on an empty disk, at another address. */
+  /** Starts a second process with the same node ID, on an empty disk at another address. */
   async double(id: number): Promise<Server> {
     const first = this.server(id);
     const second = await this.#launch(id, freePort());
     this.servers.set(id, first);
-    this.#aside.push(second);
+    this.#retired.push(second);
     return second;
   }
 
-  /** What the configuration of a node that starts now names. */
+  /** The current value of `cluster.bootstrap_servers`. */
   get #peers(): string {
-    return this.#founders.map((id) => `${this.#peerHost}:${this.#peerPorts.get(id)}`).join(",");
+    return this.#initialVoters.map((id) => `${this.#peerHost}:${this.#peerPorts.get(id)}`).join(",");
   }
 
   get #peerHost(): string {
@@ -122,7 +121,7 @@ export class Cluster {
     await Promise.all([...this.servers.values()].map((server) => server.whenReady()));
   }
 
-  /** Who leads the metadata, by what the nodes that run have said of the newest term. */
+  /** The ID of the controller with the highest term in the logs of running nodes, or 0. */
   get leader(): number {
     let found = { node: 0, term: 0 };
     for (const [id, server] of this.servers) {
@@ -135,7 +134,7 @@ export class Cluster {
     return found.node;
   }
 
-  /** Metrics of a node by name with labels, where the options let it serve HTTP. */
+  /** Returns a node's metrics, keyed by name and labels. Requires `server.http_addr`. */
   async metrics(id: number): Promise<ReadonlyMap<string, number>> {
     const [, base = ""] = /HTTP\s+(http:\S+)/.exec(this.server(id).log()) ?? [];
     const lines = (await (await fetch(`${base}/metrics`)).text()).split("\n");
@@ -147,7 +146,7 @@ export class Cluster {
     );
   }
 
-  /** The same node id on an empty disk. */
+  /** Restarts a node on an empty disk. */
   async wipe(id: number): Promise<Server> {
     const old = this.server(id);
     if (old.running) await old.kill9();
@@ -155,7 +154,9 @@ export class Cluster {
     return this.add(id);
   }
 
-  /** Flips a bit of every place where a file of the stopped node's metadata has this text. */
+  /**
+   * Flips a bit in each occurrence of `text` in a stopped node's metadata log. Returns the count.
+   */
   rot(id: number, text: string): number {
     const folder = join(this.server(id).dataDir, "meta");
     let count = 0;
@@ -170,7 +171,7 @@ export class Cluster {
     return count;
   }
 
-  /** True when a node that runs has said so since its last start. */
+  /** Whether any running node has logged `line` since it last started. */
   said(line: string): boolean {
     return [...this.servers.values()].some(
       (server) => server.running && server.log().includes(line),
@@ -178,6 +179,6 @@ export class Cluster {
   }
 
   async dispose(): Promise<void> {
-    await Promise.all([...this.servers.values(), ...this.#aside].map((server) => server.dispose()));
+    await Promise.all([...this.servers.values(), ...this.#retired].map((server) => server.dispose()));
   }
 }

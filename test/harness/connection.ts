@@ -1,20 +1,19 @@
-// A raw Kafka connection that judges while it carries: answers must come in request order, and a
-// closed connection fails everything that still waits. Independent of the product's codecs, so that
-// a judge cannot share a mistake with what it judges.
+// A raw Kafka connection that checks that responses arrive in request order. Closing it fails all
+// pending requests. It shares no code with src/, so a test cannot repeat the server's mistakes.
 
 import { connect, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import { BodyWriter } from "../../bench/kafka_client.ts";
 
-/** The peer closed or the connection broke: the outcome of what was in flight is unknown. */
+/** The connection closed, so the outcome of in-flight requests is unknown. */
 export class ConnectionLost extends Error {
   override readonly name = "ConnectionLost";
 }
 
-/** Its answer always has a header without tags, so that any client can read it. */
+/** ApiVersions responses never have tagged fields in the header (KIP-511). */
 const apiVersionsKey = 18;
 
-interface Waiting {
+interface PendingRequest {
   readonly correlationId: number;
   readonly resolve: (body: Reader) => void;
   readonly reject: (error: Error) => void;
@@ -22,21 +21,21 @@ interface Waiting {
 
 export class Connection {
   readonly #socket: Socket;
-  /** In the order in which they were sent. */
-  readonly #waiting: Waiting[] = [];
+  /** In the order sent. */
+  readonly #pending: PendingRequest[] = [];
   readonly #chunks: Buffer[] = [];
   #chunkBytes = 0;
   #lastCorrelationId = 0;
-  #lost: Error | undefined;
+  #closeError: Error | undefined;
 
   private constructor(socket: Socket) {
     this.#socket = socket;
-    socket.on("data", (chunk: Buffer) => this.#take(chunk));
+    socket.on("data", (chunk: Buffer) => this.#onData(chunk));
     socket.on("close", () => this.#fail(new ConnectionLost("the server closed the connection")));
     socket.on("error", (error: Error) => this.#fail(new ConnectionLost(error.message)));
   }
 
-  /** `ca`: over TLS, trusting this authority. */
+  /** Connects to `host:port`. If `ca` (PEM) is given, uses TLS and trusts that authority. */
   static open(address: string, ca?: string): Promise<Connection> {
     const colon = address.lastIndexOf(":");
     const { promise, resolve, reject } = Promise.withResolvers<Connection>();
@@ -50,7 +49,7 @@ export class Connection {
   }
 
   get lost(): boolean {
-    return this.#lost !== undefined;
+    return this.#closeError !== undefined;
   }
 
   close(): void {
@@ -61,40 +60,40 @@ export class Connection {
   /** Header v1 (key, version, correlation id, client id), for every non-flexible version. */
   request(key: number, version: number, body: BodyWriter): Promise<Reader> {
     const { promise, resolve, reject } = Promise.withResolvers<Reader>();
-    if (this.#lost !== undefined) {
-      reject(this.#lost);
+    if (this.#closeError !== undefined) {
+      reject(this.#closeError);
       return promise;
     }
     const correlationId = this.#send(key, version, body.done());
-    this.#waiting.push({ correlationId, resolve, reject });
+    this.#pending.push({ correlationId, resolve, reject });
     return promise;
   }
 
-  /** Header v2: tags behind the client id. Only ApiVersions answers without tags in the header. */
+  /** Header v2, which has tagged fields after the client ID. */
   async requestFlexible(key: number, version: number, body: BodyWriter): Promise<Reader> {
     const tagged = new BodyWriter().int8(0).raw(body.done());
     const answer = await this.request(key, version, tagged);
     if (key !== apiVersionsKey) {
       const tags = answer.tags();
-      if (tags.size > 0) throw new Error(`${tags.size} tags in the header of an answer`);
+      if (tags.size > 0) throw new Error(`unexpected tagged fields in the response header: ${tags.size}`);
     }
     return answer;
   }
 
-  /** Produce with acks=0 has no answer. */
+  /** Sends a request that gets no response, such as Produce with acks=0. */
   tell(key: number, version: number, body: BodyWriter): void {
-    if (this.#lost !== undefined) throw this.#lost;
+    if (this.#closeError !== undefined) throw this.#closeError;
     this.#send(key, version, body.done());
   }
 
-  /** Bytes as they are, for what a well-behaved client never sends. */
+  /** Sends raw bytes, for malformed requests. */
   raw(bytes: Uint8Array): void {
     this.#socket.write(bytes);
   }
 
   /** Resolves when the server closed the connection. */
   whenClosed(): Promise<void> {
-    if (this.#lost !== undefined) return Promise.resolve();
+    if (this.#closeError !== undefined) return Promise.resolve();
     return new Promise((resolve) => this.#socket.once("close", () => resolve()));
   }
 
@@ -108,22 +107,22 @@ export class Connection {
     return this.#lastCorrelationId;
   }
 
-  #take(chunk: Buffer): void {
+  #onData(chunk: Buffer): void {
     this.#chunks.push(chunk);
     this.#chunkBytes += chunk.length;
     while (this.#chunkBytes >= 4) {
-      const first = this.#joined(4);
+      const first = this.#coalesce(4);
       const end = 4 + first.readInt32BE(0);
       if (this.#chunkBytes < end) return;
-      const all = this.#joined(end);
+      const all = this.#coalesce(end);
       this.#chunks[0] = all.subarray(end);
       this.#chunkBytes -= end;
-      this.#answer(all.subarray(4, end));
+      this.#onResponse(all.subarray(4, end));
     }
   }
 
-  /** The first chunk, grown to at least `size` bytes. The caller knows that they are there. */
-  #joined(size: number): Buffer {
+  /** Merges chunks until the first holds `size` bytes. That many bytes must be buffered. */
+  #coalesce(size: number): Buffer {
     const first = this.#chunks[0];
     if (first !== undefined && first.length >= size) return first;
     const all = Buffer.concat(this.#chunks);
@@ -131,29 +130,29 @@ export class Connection {
     return all;
   }
 
-  #answer(frame: Buffer): void {
-    const waiting = this.#waiting.shift();
+  #onResponse(frame: Buffer): void {
+    const pending = this.#pending.shift();
     const correlationId = frame.readInt32BE(0);
-    if (waiting === undefined) {
-      this.#fail(new Error(`an answer with correlation id ${correlationId} that nobody asked for`));
-    } else if (waiting.correlationId !== correlationId) {
+    if (pending === undefined) {
+      this.#fail(new Error(`unsolicited response with correlation ID ${correlationId}`));
+    } else if (pending.correlationId !== correlationId) {
       const error = new Error(
-        `answer ${correlationId} came where ${waiting.correlationId} was due`,
+        `expected correlation ID ${pending.correlationId}, got ${correlationId}`,
       );
-      waiting.reject(error);
+      pending.reject(error);
       this.#fail(error);
     } else {
-      waiting.resolve(new Reader(frame.subarray(4)));
+      pending.resolve(new Reader(frame.subarray(4)));
     }
   }
 
   #fail(error: Error): void {
-    this.#lost ??= error;
-    for (const waiting of this.#waiting.splice(0)) waiting.reject(error);
+    this.#closeError ??= error;
+    for (const pending of this.#pending.splice(0)) pending.reject(error);
   }
 }
 
-/** Big-endian reader of an answer's body. */
+/** Reads big-endian Kafka primitives from a response body. */
 export class Reader {
   readonly #buffer: Buffer;
   #position = 0;
@@ -211,7 +210,7 @@ export class Reader {
 
   take(count: number): Buffer {
     if (count > this.remaining)
-      throw new RangeError(`${count} bytes asked, ${this.remaining} left`);
+      throw new RangeError(`need ${count} bytes, but ${this.remaining} remain`);
     const start = this.#advance(count);
     return this.#buffer.subarray(start, start + count);
   }
@@ -223,7 +222,7 @@ export class Reader {
 
   string(): string {
     const value = this.nullableString();
-    if (value === null) throw new TypeError("null where a string is due");
+    if (value === null) throw new TypeError("expected a string, got null");
     return value;
   }
 
@@ -253,7 +252,7 @@ export class Reader {
     return size < 0 ? null : this.take(size).toString("utf8");
   }
 
-  /** Tag section of a flexible structure: numbers and bytes, ascending. */
+  /** Reads the tagged fields of a flexible structure. */
   tags(): Map<number, Buffer> {
     const found = new Map<number, Buffer>();
     const count = this.unsigned();

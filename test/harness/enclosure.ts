@@ -1,12 +1,12 @@
-// A place with one folder that can be written and a loopback network of its own: a program that works
-// here needs nothing else, and may take the ports that it has by default.
+// A sandbox with one writable folder and a private loopback network. It proves that a program
+// writes nowhere else, and lets it use its default ports.
 
 import { needRoot } from "./tier.ts";
 import { needTool } from "./tools.ts";
 import { cleanEnvironment } from "./cli.ts";
 
-/** $1 is the folder. A mount that cannot be made read-only ends it. */
-const enclose = `set -e
+/** $1 is the writable folder. The script fails if any other mount cannot be made read-only. */
+const setupScript = `set -e
 ip link set lo up
 mount --make-rprivate /
 mount --bind "$1" "$1"
@@ -21,7 +21,7 @@ exec sleep infinity`;
 
 export interface EnclosedRun {
   readonly code: number | null;
-  /** Of both streams, in order. */
+  /** Interleaved stdout and stderr. */
   readonly text: string;
 }
 
@@ -50,7 +50,7 @@ export class Enclosed {
     return this.#child.exitCode === null && this.#child.signalCode === null;
   }
 
-  /** To everything that the command has started, as a terminal does with Ctrl-C. */
+  /** Signals the whole process group, as a terminal does for Ctrl-C. */
   kill(signal: NodeJS.Signals): void {
     if (this.running) process.kill(-this.#child.pid, signal);
   }
@@ -69,38 +69,38 @@ export class Enclosed {
 
 export class Enclosure {
   readonly folder: string;
-  readonly #holder: Bun.Subprocess;
-  readonly #started: Enclosed[] = [];
+  readonly #init: Bun.Subprocess;
+  readonly #processes: Enclosed[] = [];
 
-  private constructor(folder: string, holder: Bun.Subprocess) {
+  private constructor(folder: string, init: Bun.Subprocess) {
     this.folder = folder;
-    this.#holder = holder;
+    this.#init = init;
   }
 
   static async open(folder: string): Promise<Enclosure> {
     needRoot("create mount and network namespaces");
     needTool("ip", "iproute2");
-    const command = ["unshare", "--mount", "--net", "sh", "-c", enclose, "enclose", folder];
-    const holder = Bun.spawn(command, { stdin: "ignore", stdout: "pipe", stderr: "inherit" });
-    const { value } = await holder.stdout.getReader().read();
+    const command = ["unshare", "--mount", "--net", "sh", "-c", setupScript, "enclose", folder];
+    const init = Bun.spawn(command, { stdin: "ignore", stdout: "pipe", stderr: "inherit" });
+    const { value } = await init.stdout.getReader().read();
     if (!new TextDecoder().decode(value).startsWith("enclosed")) {
-      throw new Error("the place could not be closed off; the reason stands above");
+      throw new Error("could not create the sandbox; see the error above");
     }
-    return new Enclosure(folder, holder);
+    return new Enclosure(folder, init);
   }
 
-  /** Starts a line of shell in `folder`, which lies in the folder of the place. */
+  /** Starts a shell command in `folder`, which must be inside the sandbox's folder. */
   start(line: string, folder = this.folder): Enclosed {
-    const inside = ["nsenter", `--target=${this.#holder.pid}`, "--mount", "--net", "--"];
-    // The shell stays for the exit code of what Ctrl-C ends.
+    const inside = ["nsenter", `--target=${this.#init.pid}`, "--mount", "--net", "--"];
+    // The shell survives SIGINT so that it can report the command's exit code.
     const script = `trap : INT; cd "$0" && { ${line}\n} 2>&1`;
     const command = [...inside, "sh", "-c", script, folder];
     const options = { stdin: "ignore", stdout: "pipe", stderr: "inherit" } as const;
-    const started = new Enclosed(
+    const child = new Enclosed(
       Bun.spawn(command, { ...options, env: cleanEnvironment(), detached: true }),
     );
-    this.#started.push(started);
-    return started;
+    this.#processes.push(child);
+    return child;
   }
 
   run(line: string, folder = this.folder): Promise<EnclosedRun> {
@@ -108,7 +108,7 @@ export class Enclosure {
   }
 
   close(): void {
-    for (const each of this.#started) each.kill("SIGKILL");
-    this.#holder.kill("SIGKILL");
+    for (const each of this.#processes) each.kill("SIGKILL");
+    this.#init.kill("SIGKILL");
   }
 }

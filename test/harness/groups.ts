@@ -1,10 +1,10 @@
-// The classic group APIs as the judges send them, and a member that joins, commits and leaves.
+// Requests of the classic consumer group protocol.
 
 import { BodyWriter } from "../../bench/kafka_client.ts";
 import { code } from "./apis.ts";
 import type { Connection } from "./connection.ts";
 
-/** FindCoordinator v0; the answer is awaited because the offsets topic is made at the first one. */
+/** FindCoordinator v0. The first call creates the offsets topic. Returns the error code. */
 export async function findCoordinator(connection: Connection, group: string): Promise<number> {
   const answer = await connection.request(10, 0, new BodyWriter().string(group));
   return answer.int16();
@@ -33,7 +33,7 @@ export function subscription(topics: readonly string[]): Buffer {
   return Buffer.from(body.int32(-1).done());
 }
 
-/** JoinGroup v2. Answers when the rebalance is over. */
+/** JoinGroup v2. Resolves when the rebalance completes. */
 export async function joinGroup(
   connection: Connection,
   group: string,
@@ -59,7 +59,7 @@ export async function joinGroup(
   return { error, generation, leader, memberId, members };
 }
 
-/** SyncGroup v1. The assignment is null where the wire says null, empty where it has no bytes. */
+/** SyncGroup v1. Distinguishes a null assignment from an empty one. */
 export async function syncGroup(
   connection: Connection,
   group: string,
@@ -105,7 +105,7 @@ export interface Commit {
   readonly metadata: string | null;
 }
 
-/** Who commits; without a member the group must be empty. */
+/** The identity used in OffsetCommit. Committing without a member ID requires an empty group. */
 export interface Committer {
   readonly group: string;
   readonly generation: number;
@@ -137,7 +137,7 @@ export async function offsetCommit(
   return codes;
 }
 
-/** OffsetFetch v2 for partitions of one topic. Nothing committed = offset -1. */
+/** OffsetFetch v2 for partitions of one topic. The offset is -1 if nothing was committed. */
 export async function offsetFetch(
   connection: Connection,
   group: string,

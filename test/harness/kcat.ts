@@ -1,4 +1,4 @@
-// kcat as a child process: one invocation with its input, or one that runs until it is stopped.
+// Runs kcat as a child process.
 
 import { needTool } from "./tools.ts";
 
@@ -8,7 +8,7 @@ export function kcatCommand(address: string, args: readonly string[]): string[] 
   return [needTool("kcat", "kcat"), "-b", address, ...args];
 }
 
-/** Runs kcat to its end and returns stdout. Any exit code but 0 is an error with its words. */
+/** Runs kcat to completion and returns stdout. Throws with stderr on a nonzero exit code. */
 export async function kcat(
   address: string,
   args: readonly string[],

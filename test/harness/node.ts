@@ -1,17 +1,16 @@
-// How this product is started for a test: the compiled executable where there is one, else the
-// sources under Bun. PYRALOG_BIN names another executable.
+// Starts Pyralog for a test. Uses PYRALOG_BIN if set, then dist/pyralog, then the sources.
 
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { root } from "./tools.ts";
 import type { Prepared, ServerKind, ServerOptions } from "./server.ts";
 
-/** Command line of the node without arguments. */
+/** Returns the command that runs Pyralog, without arguments. */
 export function nodeCommand(): readonly string[] {
-  const named = process.env["PYRALOG_BIN"];
-  if (named !== undefined) {
-    if (!existsSync(named)) throw new Error(`PYRALOG_BIN names ${named}, which does not exist`);
-    return [named];
+  const override = process.env["PYRALOG_BIN"];
+  if (override !== undefined) {
+    if (!existsSync(override)) throw new Error(`PYRALOG_BIN names ${override}, which does not exist`);
+    return [override];
   }
   const compiled = join(root, "dist", "pyralog");
   if (existsSync(compiled)) return [compiled];

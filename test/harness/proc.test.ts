@@ -2,7 +2,7 @@ import { describe, expect, test } from "bun:test";
 import { parseIo } from "./proc.ts";
 
 describe("proc", () => {
-  test("proc: of /proc/PID/io the calls on files and both directions of the disk count", () => {
+  test("proc: parses file reads, disk reads and disk writes from /proc/PID/io", () => {
     const text =
       "rchar: 10\nwchar: 20\nsyscr: 1\nsyscw: 2\nread_bytes: 30\nwrite_bytes: 40\n" +
       "cancelled_write_bytes: 50\n";
@@ -10,7 +10,7 @@ describe("proc", () => {
     expect(parseIo(text)).toEqual(expected);
   });
 
-  test("proc: a process that has gone did nothing", () => {
+  test("proc: an exited process reports no I/O", () => {
     expect(parseIo("")).toEqual({ fileReadBytes: 0, diskReadBytes: 0, diskWrittenBytes: 0 });
   });
 });

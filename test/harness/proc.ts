@@ -1,4 +1,4 @@
-// What the kernel knows about a process and its descendants: CPU, memory, descriptors. Linux only.
+// Reads the CPU time, memory, I/O and file descriptors of a process tree from /proc. Linux only.
 
 import { readdirSync, readFileSync, readlinkSync, statSync } from "node:fs";
 
@@ -6,7 +6,7 @@ import { readdirSync, readFileSync, readlinkSync, statSync } from "node:fs";
 const ticksPerSecond = 100;
 const pageBytes = 4096;
 
-/** `undefined` when the process has gone: a normal event, not an error. */
+/** Returns undefined if the process has exited. */
 function readProc(path: string): string | undefined {
   try {
     return readFileSync(path, "utf8");
@@ -15,7 +15,7 @@ function readProc(path: string): string | undefined {
   }
 }
 
-/** The process and all its living descendants. */
+/** Returns the PIDs of the process and its running descendants. */
 export function treeOf(pid: number): readonly number[] {
   const found = [pid];
   for (let index = 0; index < found.length; index += 1) {
@@ -43,8 +43,8 @@ function statFields(pid: number): readonly string[] {
 }
 
 /**
- * User + system seconds of the tree, of all its threads, living or ended, and of descendants that
- * were already waited for. Resolution 10 ms.
+ * Returns the user and system CPU seconds of the process tree, including exited threads and reaped
+ * children. The resolution is 10 ms.
  */
 export function treeCpuSeconds(pid: number): number {
   let ticks = 0;
@@ -66,11 +66,11 @@ export function treeRssBytes(pid: number): number {
 }
 
 export interface TreeIo {
-  /** Bytes of read(2) and its kin on files, from the page cache or the disk; sockets do not count. */
+  /** Bytes read from files, whether cached or not. Excludes sockets. */
   readonly fileReadBytes: number;
   /** Bytes that came from the disk. */
   readonly diskReadBytes: number;
-  /** Bytes sent to the disk: when a page becomes dirty, not when it is written back. */
+  /** Counted when a page becomes dirty, not when it is written back. */
   readonly diskWrittenBytes: number;
 }
 
@@ -98,8 +98,8 @@ export function parseIo(text: string): TreeIo {
 const sectorBytes = 512;
 
 /**
- * What everybody together has made the disk under this folder write. Exact where a process's own count is
- * not: that takes a large page of the cache for written whole when a part of it changes.
+ * Returns the bytes that all processes have written to the device holding `folder`. This is more
+ * exact than the per-process count, which charges a whole large page for a partial write.
  */
 export function deviceWrittenBytes(folder: string): number {
   const { dev } = statSync(folder);
@@ -117,7 +117,7 @@ export function descriptorCount(pid: number): number {
   }
 }
 
-/** Open sockets of one process. Looks at each descriptor, so not to be asked often. */
+/** Counts a process's open sockets. Reads every descriptor, so avoid calling it often. */
 export function socketCount(pid: number): number {
   const folder = `/proc/${pid}/fd`;
   return readdirSync(folder).filter((name) => {

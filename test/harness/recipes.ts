@@ -1,5 +1,5 @@
-// What the suites need from package registries and Debian, built once into `.cache`, keyed by
-// version: librdkafka with its own tests and the Node add-on over it, both from one npm package.
+// Builds librdkafka, its test suite and Confluent's Node add-on from one npm package, into
+// `.cache`.
 
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -18,7 +18,7 @@ export interface ConfluentPackage {
   readonly libraryPath: string;
 }
 
-/** About 350 MB and five minutes of one core, once. */
+/** The first call takes about 350 MB and five CPU-minutes. */
 export function confluentPackage(): ConfluentPackage {
   needSystemTier("a C compiler");
   const home = cached(`confluent-kafka-javascript-${confluentVersion}`, (scratch) => {
@@ -29,14 +29,14 @@ export function confluentPackage(): ConfluentPackage {
       "@confluentinc/kafka-javascript": confluentVersion,
       "node-gyp": nodeGypVersion,
     });
-    const made = layout(scratch);
-    allowOneBroker(join(made.librdkafka, "tests"));
-    // Nothing here waits for this library, and compiling it takes half the time.
+    const paths = layout(scratch);
+    allowOneBroker(join(paths.librdkafka, "tests"));
+    // The tests do not need a fast library, and disabling optimization halves the build time.
     const without = ["curl", "gssapi", "optimization"].map((name) => `--disable-${name}`);
-    run(["./configure", ...without], made.librdkafka);
-    run(["make", "-j2", "libs"], made.librdkafka);
-    run(["make", "-j2", "-C", "tests", "build"], made.librdkafka);
-    buildAddon(made);
+    run(["./configure", ...without], paths.librdkafka);
+    run(["make", "-j2", "libs"], paths.librdkafka);
+    run(["make", "-j2", "-C", "tests", "build"], paths.librdkafka);
+    buildAddon(paths);
     return scratch;
   });
   return layout(home);
@@ -61,7 +61,7 @@ function needCompiler(): void {
   needHeader("rapidjson/document.h", "rapidjson-dev");
 }
 
-/** Installs the Debian package that brings `header` when no include folder has it. */
+/** Installs the Debian package that provides `header` if it is missing. */
 function needHeader(header: string, debianPackage: string): void {
   const triplet = process.arch === "arm64" ? "aarch64-linux-gnu" : "x86_64-linux-gnu";
   const folders = ["/usr/include", `/usr/include/${triplet}`, "/usr/local/include"];
@@ -69,7 +69,7 @@ function needHeader(header: string, debianPackage: string): void {
   installPackages(header, debianPackage);
 }
 
-/** An npm folder of its own: nothing of these suites enters the product's lock file. */
+/** Installs into a separate folder to keep these packages out of bun.lock. */
 function npmInstall(npm: string, folder: string, packages: Readonly<Record<string, string>>): void {
   writeFileSync(
     join(folder, "package.json"),
@@ -80,13 +80,13 @@ function npmInstall(npm: string, folder: string, packages: Readonly<Record<strin
 }
 
 /**
- * Six files ask for three replicas. -1 means the broker's default, and with it these entries run on
- * one node; without it they end in INVALID_REPLICATION_FACTOR.
+ * Six tests create topics with replication factor 3. Patches them to -1 (the broker default) so
+ * that they run on one node instead of failing with INVALID_REPLICATION_FACTOR.
  */
 function allowOneBroker(tests: string): void {
-  const wanted = new Set(["0098", "0103", "0107", "0111", "0126", "0142"]);
+  const remaining = new Set(["0098", "0103", "0107", "0111", "0126", "0142"]);
   for (const name of readdirSync(tests)) {
-    if (!wanted.has(name.slice(0, 4)) || !/\.c(pp)?$/.test(name)) continue;
+    if (!remaining.has(name.slice(0, 4)) || !/\.c(pp)?$/.test(name)) continue;
     const path = join(tests, name);
     const before = readFileSync(path, "utf8");
     const after = before
@@ -98,26 +98,26 @@ function allowOneBroker(tests: string): void {
       )
       .join("\n");
     if (after === before)
-      throw new Error(`${name} asks for no three replicas: the package changed`);
+      throw new Error(`cannot patch ${name}: it no longer uses replication factor 3`);
     writeFileSync(path, after);
-    wanted.delete(name.slice(0, 4));
+    remaining.delete(name.slice(0, 4));
   }
-  if (wanted.size > 0) throw new Error(`librdkafka has no tests ${[...wanted].join(" ")}`);
+  if (remaining.size > 0) throw new Error(`librdkafka has no tests ${[...remaining].join(" ")}`);
 }
 
-/** Linked against the tree that the test suite uses: one build of librdkafka for both. */
-function buildAddon(made: ConfluentPackage): void {
+/** Links against the test suite's librdkafka, so that it is built only once. */
+function buildAddon(paths: ConfluentPackage): void {
   const prefix = join(dirname(needTool("node", "nodejs")), "..");
   const headers = existsSync(join(prefix, "include/node/node.h")) ? [`--nodedir=${prefix}`] : [];
-  const { librdkafka } = made;
+  const { librdkafka } = paths;
   const environment = [
     "BUILD_LIBRDKAFKA=0",
     `CXXFLAGS=-I${join(librdkafka, "src")} -I${join(librdkafka, "src-cpp")}`,
     `LDFLAGS=-L${join(librdkafka, "src")} -L${join(librdkafka, "src-cpp")}`,
   ];
-  const gyp = join(made.home, "node_modules/node-gyp/bin/node-gyp.js");
+  const gyp = join(paths.home, "node_modules/node-gyp/bin/node-gyp.js");
   run(
     ["env", ...environment, "node", gyp, "rebuild", "-j", "2", ...headers],
-    join(made.home, "node_modules/@confluentinc/kafka-javascript"),
+    join(paths.home, "node_modules/@confluentinc/kafka-javascript"),
   );
 }

@@ -1,4 +1,4 @@
-// The error of a promise that must fail; that it does not is an error too.
+// Returns the error of a promise that must reject. Throws if the promise resolves.
 
 export async function rejectionOf(promise: Promise<unknown>): Promise<Error> {
   try {
@@ -7,5 +7,5 @@ export async function rejectionOf(promise: Promise<unknown>): Promise<Error> {
     if (error instanceof Error) return error;
     throw error;
   }
-  throw new Error("it did not fail");
+  throw new Error("expected the promise to reject");
 }

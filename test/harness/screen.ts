@@ -1,5 +1,4 @@
-// A real terminal for a program under test: a tmux server of its own, keys that go in, and the screen
-// that comes out as text.
+// Runs a program in a real terminal (a private tmux server), sends keys and captures the screen.
 
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
@@ -8,7 +7,7 @@ import { cleanEnvironment } from "./cli.ts";
 import { until } from "./until.ts";
 
 export interface ScreenOptions {
-  /** A folder of this screen alone. */
+  /** A folder that only this screen uses. */
   readonly folder: string;
   readonly command: readonly string[];
   readonly env?: Readonly<Record<string, string>>;
@@ -18,7 +17,7 @@ export interface ScreenOptions {
 
 export class Screen {
   readonly #tmux: readonly string[];
-  #ended = false;
+  #isClosed = false;
 
   private constructor(tmux: readonly string[]) {
     this.#tmux = tmux;
@@ -39,7 +38,7 @@ export class Screen {
     return new Screen(tmux);
   }
 
-  /** Text as it is typed; `key` for Tab, Enter, C-c. */
+  /** Types literal text. Use `key` for Tab, Enter or C-c. */
   type(text: string): void {
     run([...this.#tmux, "send-keys", "-l", text], "/");
   }
@@ -58,23 +57,23 @@ export class Screen {
       .trimEnd();
   }
 
-  async shows(wanted: string | RegExp): Promise<string> {
+  async shows(expected: string | RegExp): Promise<string> {
     let text = "";
     try {
-      await until(`the screen shows ${String(wanted)}`, () => {
+      await until(`the screen shows ${String(expected)}`, () => {
         text = this.text();
-        return typeof wanted === "string" ? text.includes(wanted) : wanted.test(text);
+        return typeof expected === "string" ? text.includes(expected) : expected.test(text);
       });
     } catch (error) {
-      const words = error instanceof Error ? error.message : String(error);
-      throw new Error(`${words}; it shows:\n${text}`);
+      const message = error instanceof Error ? error.message : String(error);
+      throw new Error(`${message}; it shows:\n${text}`);
     }
     return text;
   }
 
   close(): void {
-    if (this.#ended) return;
-    this.#ended = true;
+    if (this.#isClosed) return;
+    this.#isClosed = true;
     Bun.spawnSync([...this.#tmux, "kill-server"]);
   }
 }

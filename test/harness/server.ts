@@ -1,5 +1,5 @@
-// The server under test as a child process: this product, or with PYRALOG_TEST_BROKER=kafka the
-// Apache Kafka release whose behaviour it promises. A judge that Kafka does not pass is wrong.
+// The server under test, as a child process. PYRALOG_TEST_BROKER=kafka runs the same tests against
+// Apache Kafka; a test that fails there expects the wrong behavior.
 
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
@@ -8,27 +8,27 @@ import { broker } from "./broker.ts";
 import { node } from "./node.ts";
 
 export interface ServerOptions {
-  /** Kafka's own names, such as "num.partitions"; both kinds of server understand them. */
+  /** Broker configs for both Pyralog and Kafka, such as "num.partitions". */
   readonly kafka?: Readonly<Record<string, string | number | boolean>>;
-  /** Settings that only this product has, such as "storage.segment_max_size". */
+  /** Pyralog-only settings, such as "storage.segment_max_size". */
   readonly node?: Readonly<Record<string, string | number | boolean>>;
   /** Settings that only Apache Kafka has or needs. */
   readonly broker?: Readonly<Record<string, string | number | boolean>>;
-  /** Kept when the server is disposed of; a fresh folder otherwise. */
+  /** Survives `dispose`. Defaults to a temporary folder. */
   readonly dataDir?: string;
 }
 
-/** How one kind of server is started and recognised. */
+/** How to start one kind of server and detect that it is ready. */
 export interface ServerKind {
   readonly name: "pyralog" | "kafka";
-  /** Before the first start; `folder` outlives every start, `dataDir` is where the data goes. */
+  /** Called once, before the first start. `folder` is for configuration files and logs. */
   prepare(options: ServerOptions, folder: string, dataDir: string): Promise<Prepared>;
 }
 
 export interface Prepared {
-  /** `port` is 0 at the first start, and the port found then at every later one. */
+  /** `port` is 0 on the first start, and the previous port on restarts. */
   command(port: number): Promise<readonly string[]>;
-  /** host:port once the server takes requests; undefined while it does not. */
+  /** Returns host:port once the server accepts requests, and undefined until then. */
   ready(log: string, port: number): Promise<string | undefined>;
   /** Exit codes of a clean stop after SIGTERM. */
   readonly cleanExits: readonly number[];
@@ -41,7 +41,7 @@ export const testsKafka = kindUnderTest === broker;
 const startMsMax = 120_000;
 const stopMsMax = 30_000;
 
-/** Start, stop, kill and start again over one data directory; the port stays the same. */
+/** A server that can be stopped, killed and restarted on the same data directory and port. */
 export class Server {
   readonly dataDir: string;
   readonly #kind: ServerKind;
@@ -58,7 +58,7 @@ export class Server {
     this.#prepared = prepared;
   }
 
-  /** A server that is not started yet. */
+  /** Creates a server without starting it. */
   static async create(options: ServerOptions = {}, kind = kindUnderTest): Promise<Server> {
     const folder = scratchDir(kind.name);
     const dataDir = options.dataDir ?? join(folder, "data");
@@ -123,7 +123,7 @@ export class Server {
         this.#port = Number(address.slice(address.lastIndexOf(":") + 1));
         return;
       }
-      if (!child.running) throw new Error(`${this.#kind.name} ended\n${this.logTail()}`);
+      if (!child.running) throw new Error(`${this.#kind.name} exited\n${this.logTail()}`);
       if (performance.now() > deadline) {
         throw new Error(`${this.#kind.name} not ready in ${startMsMax} ms\n${this.logTail()}`);
       }
@@ -131,7 +131,7 @@ export class Server {
     }
   }
 
-  /** SIGTERM; an exit code that is not a clean stop is an error. */
+  /** Sends SIGTERM. Throws unless the server shuts down cleanly. */
   async stop(): Promise<void> {
     const code = await this.#running().stop(stopMsMax);
     if (!this.#prepared.cleanExits.includes(code)) {
@@ -145,12 +145,12 @@ export class Server {
     await child.exited;
   }
 
-  /** Resolves when the process ended by itself or otherwise. */
+  /** Resolves to the exit code. */
   get exited(): Promise<number> {
     return this.#running().exited;
   }
 
-  /** What the process has said since its last start. */
+  /** Returns the output since the last start. */
   log(): string {
     return this.#child?.log() ?? "";
   }
@@ -159,7 +159,7 @@ export class Server {
     return this.#child?.log().slice(-4000) ?? "";
   }
 
-  /** Ends the process in whatever way works and removes the folder that this harness made. */
+  /** Kills the process and removes its temporary folder. */
   async dispose(): Promise<void> {
     if (this.running) await this.kill9();
     removeScratchDir(this.#folder);

@@ -1,6 +1,6 @@
-// A cluster in memory for clients under test: several nodes that move leaders about, cut connections
-// before or after they append, and answer with errors, as a seed says. It judges what arrives as a
-// leader does: a batch of a producer must have the next sequence, or be one of the last five.
+// A fake in-memory cluster for testing the client. Driven by a seed, it moves leaders, drops
+// connections before or after appending, and returns errors. Like a real leader, it accepts a batch
+// only if it has the producer's next sequence number or duplicates one of the last five.
 
 import { ErrorCode } from "../../src/base/error_code.ts";
 import {
@@ -33,20 +33,20 @@ import { Writer } from "../../src/wire/writer.ts";
 
 const topic = "t";
 const frameBytesMax = 2 ** 26;
-const remembered = 5;
+const recentBatchesMax = 5;
 
 export interface Faults {
-  /** Chance of each, for every batch that arrives: 0 to 1. */
+  /** Each field is a probability per batch, from 0 to 1. */
   readonly cutBefore: number;
   readonly cutAfter: number;
   readonly refuse: number;
   readonly move: number;
-  /** The batch is appended, and its leader says that it leads no more. */
+  /** The leader appends the batch but responds NOT_LEADER_OR_FOLLOWER. */
   readonly abandon: number;
 }
 
-/** Errors that say nothing was appended, and one that says it may have been. */
-const refusals = [
+/** Retriable errors that the cluster returns without appending. */
+const retriableErrors = [
   ErrorCode.NOT_LEADER_OR_FOLLOWER,
   ErrorCode.LEADER_NOT_AVAILABLE,
   ErrorCode.KAFKA_STORAGE_ERROR,
@@ -58,7 +58,7 @@ interface Outcome {
   readonly baseOffset: Offset | None;
 }
 
-interface Kept {
+interface RecentBatch {
   readonly sequence: number;
   readonly count: number;
   readonly offset: Offset;
@@ -68,7 +68,7 @@ interface Partition {
   leader: number;
   end: number;
   readonly batches: Uint8Array[];
-  readonly producers: Map<string, Kept[]>;
+  readonly producers: Map<string, RecentBatch[]>;
 }
 
 type Node = Bun.TCPSocketListener;
@@ -77,7 +77,7 @@ export class SmallCluster {
   readonly partitions: readonly Partition[];
   readonly #nodes: readonly Node[];
   readonly #random: () => number;
-  /** Nodes that hear no leader of the metadata: they know of no leaders of partitions. */
+  /** Nodes that have lost contact with the controller and report no partition leaders. */
   readonly deposed = new Set<number>();
   faults: Faults = { cutBefore: 0, cutAfter: 0, refuse: 0, move: 0, abandon: 0 };
   /** Partitions that no node can read. */
@@ -114,20 +114,20 @@ export class SmallCluster {
   }
 
   #listen(id: number): Node {
-    return Bun.listen<{ held: Buffer }>({
+    return Bun.listen<{ buffered: Buffer }>({
       hostname: "127.0.0.1",
       port: 0,
-      data: { held: Buffer.alloc(0) },
+      data: { buffered: Buffer.alloc(0) },
       socket: {
         open(socket) {
-          socket.data = { held: Buffer.alloc(0) };
+          socket.data = { buffered: Buffer.alloc(0) };
         },
         data: (socket, chunk) => {
-          let bytes = Buffer.concat([socket.data.held, chunk]);
+          let bytes = Buffer.concat([socket.data.buffered, chunk]);
           for (;;) {
             const size = frameSize(bytes, 0, bytes.length, frameBytesMax);
             if (size < 4 || size > bytes.length) break;
-            const answer = this.#answer(id, bytes.subarray(4, size));
+            const answer = this.#handle(id, bytes.subarray(4, size));
             bytes = bytes.subarray(size);
             if (answer === "cut") {
               socket.terminate();
@@ -135,15 +135,15 @@ export class SmallCluster {
             }
             socket.write(answer);
           }
-          socket.data.held = bytes;
+          socket.data.buffered = bytes;
         },
       },
     });
   }
 
-  #answer(node: number, frame: Uint8Array): Uint8Array | "cut" {
+  #handle(node: number, frame: Uint8Array): Uint8Array | "cut" {
     const header = decodeRequestHeader(frame, 0, frame.length);
-    if (header instanceof DecodeRefusal) throw new Error("a header that makes no sense");
+    if (header instanceof DecodeRefusal) throw new Error("malformed request header");
     const { apiKey, apiVersion, correlationId, bodyStart } = header;
     const reply = <Q extends Fields, R extends Fields>(
       api: Api<Q, R>,
@@ -164,11 +164,11 @@ export class SmallCluster {
         return reply(apis.InitProducerId, { throttleTimeMs: 0, errorCode: 0, ...id });
       }
       case apis.Produce.key: {
-        const asked = decodeRequest(apis.Produce, apiVersion, frame, bodyStart, frame.length);
-        if (asked instanceof DecodeRefusal) throw new Error("a produce that makes no sense");
-        const [named] = asked.topics;
+        const request = decodeRequest(apis.Produce, apiVersion, frame, bodyStart, frame.length);
+        if (request instanceof DecodeRefusal) throw new Error("malformed Produce request");
+        const [topicData] = request.topics;
         const parts = [];
-        for (const { index, records } of named?.partitions ?? []) {
+        for (const { index, records } of topicData?.partitions ?? []) {
           const code = this.#append(node, index, records ?? new Uint8Array(0));
           if (code === "cut") return "cut";
           parts.push({ index, ...code });
@@ -185,9 +185,9 @@ export class SmallCluster {
         return reply(apis.Produce, { topics, throttleTimeMs: 0, nodeEndpoints: [] });
       }
       case apis.ListOffsets.key: {
-        const asked = decodeRequest(apis.ListOffsets, apiVersion, frame, bodyStart, frame.length);
-        if (asked instanceof DecodeRefusal) throw new Error("offsets that make no sense");
-        const partitions = (asked.topics[0]?.partitions ?? []).map((each) => {
+        const request = decodeRequest(apis.ListOffsets, apiVersion, frame, bodyStart, frame.length);
+        if (request instanceof DecodeRefusal) throw new Error("malformed ListOffsets request");
+        const partitions = (request.topics[0]?.partitions ?? []).map((each) => {
           const end = this.partitions[each.partitionIndex]?.end ?? 0;
           const found = { offset: offset(each.timestamp === -1 ? end : 0), timestamp: -1 };
           const { partitionIndex: index } = each;
@@ -199,28 +199,28 @@ export class SmallCluster {
         });
       }
       case apis.Fetch.key: {
-        const asked = decodeRequest(apis.Fetch, apiVersion, frame, bodyStart, frame.length);
-        if (asked instanceof DecodeRefusal) throw new Error("a fetch that makes no sense");
-        const partitions = (asked.topics[0]?.partitions ?? []).map((each) =>
-          this.#fetched(each.partition, each.fetchOffset),
+        const request = decodeRequest(apis.Fetch, apiVersion, frame, bodyStart, frame.length);
+        if (request instanceof DecodeRefusal) throw new Error("malformed Fetch request");
+        const partitions = (request.topics[0]?.partitions ?? []).map((each) =>
+          this.#fetch(each.partition, each.fetchOffset),
         );
-        const nothing = { throttleTimeMs: 0, errorCode: 0, sessionId: 0, nodeEndpoints: [] };
+        const defaults = { throttleTimeMs: 0, errorCode: 0, sessionId: 0, nodeEndpoints: [] };
         const responses = [{ topic, topicId: noTopicId, partitions }];
-        return reply(apis.Fetch, { ...nothing, responses });
+        return reply(apis.Fetch, { ...defaults, responses });
       }
       default:
-        throw new Error(`nobody should ask for API ${apiKey} here`);
+        throw new Error(`the fake cluster does not implement API ${apiKey}`);
     }
   }
 
   #versions(): ResponseOf<typeof apis.ApiVersions> {
-    const spoken = [
+    const supported = [
       ...[apis.ApiVersions, apis.Metadata, apis.InitProducerId],
       ...[apis.Produce, apis.ListOffsets, apis.Fetch],
     ];
     return {
       errorCode: 0,
-      apiKeys: spoken.map(({ key, versions }) => ({
+      apiKeys: supported.map(({ key, versions }) => ({
         apiKey: key,
         minVersion: versions[0],
         maxVersion: versions[1],
@@ -267,8 +267,8 @@ export class SmallCluster {
     };
   }
 
-  /** All that lies behind the offset, in whole batches. */
-  #fetched(
+  /** Returns all batches from the offset on. */
+  #fetch(
     index: PartitionIndex,
     from: number,
   ): ResponseOf<typeof apis.Fetch>["responses"][number]["partitions"][number] {
@@ -293,7 +293,7 @@ export class SmallCluster {
     };
   }
 
-  #happens(fault: keyof Faults): boolean {
+  #inject(fault: keyof Faults): boolean {
     if (this.#random() >= this.faults[fault]) return false;
     this.counts[fault] += 1;
     return true;
@@ -302,47 +302,47 @@ export class SmallCluster {
   #append(node: number, index: number, batch: Uint8Array): Outcome | "cut" {
     const partition = this.partitions[index];
     if (partition === undefined) return { errorCode: 3, baseOffset: none };
-    if (this.#happens("move")) partition.leader = (partition.leader + 1) % this.#nodes.length;
+    if (this.#inject("move")) partition.leader = (partition.leader + 1) % this.#nodes.length;
     if (partition.leader !== node) {
       return { errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER, baseOffset: none };
     }
-    if (this.#happens("cutBefore")) return "cut";
-    if (this.#happens("refuse")) {
-      const pick = Math.floor(this.#random() * refusals.length);
-      return { errorCode: refusals[pick] ?? 7, baseOffset: none };
+    if (this.#inject("cutBefore")) return "cut";
+    if (this.#inject("refuse")) {
+      const pick = Math.floor(this.#random() * retriableErrors.length);
+      return { errorCode: retriableErrors[pick] ?? 7, baseOffset: none };
     }
-    const outcome = this.#judge(partition, batch);
-    if (this.#happens("abandon"))
+    const outcome = this.#validateAndAppend(partition, batch);
+    if (this.#inject("abandon"))
       return { errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER, baseOffset: none };
-    return this.#happens("cutAfter") ? "cut" : outcome;
+    return this.#inject("cutAfter") ? "cut" : outcome;
   }
 
-  #judge(partition: Partition, batch: Uint8Array): Outcome {
-    const facts = new Float64Array(16);
-    checkBatch(batch, 0, batch.length, facts, 0);
-    if (facts[0] !== 0) return { errorCode: ErrorCode.CORRUPT_MESSAGE, baseOffset: none };
+  #validateAndAppend(partition: Partition, batch: Uint8Array): Outcome {
+    const summary = new Float64Array(16);
+    checkBatch(batch, 0, batch.length, summary, 0);
+    if (summary[0] !== 0) return { errorCode: ErrorCode.CORRUPT_MESSAGE, baseOffset: none };
     const view = new DataView(batch.buffer, batch.byteOffset, batch.byteLength);
     const producer = `${batchProducerId(view, 0)}@${batchProducerEpoch(view, 0)}`;
     const sequence = batchBaseSequence(view, 0);
     const count = batchRecordsCount(view, 0);
-    const kept = partition.producers.get(producer) ?? [];
-    const before = kept.find((each) => each.sequence === sequence && each.count === count);
+    const recent = partition.producers.get(producer) ?? [];
+    const before = recent.find((each) => each.sequence === sequence && each.count === count);
     if (before !== undefined) {
       this.counts.duplicates += 1;
       return { errorCode: 0, baseOffset: before.offset };
     }
-    const last = kept.at(-1);
+    const last = recent.at(-1);
     if (sequence !== (last === undefined ? 0 : last.sequence + last.count)) {
       this.counts.gaps += 1;
       return { errorCode: ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, baseOffset: none };
     }
     const base = offset(partition.end);
     partition.end += count;
-    const stored = new Uint8Array(batch); // `slice` of a Buffer is no copy
+    const stored = new Uint8Array(batch); // Buffer.slice would not copy
     stampBatch(new DataView(stored.buffer), 0, base, 0);
     partition.batches.push(stored);
-    kept.push({ sequence, count, offset: base });
-    partition.producers.set(producer, kept.slice(-remembered));
+    recent.push({ sequence, count, offset: base });
+    partition.producers.set(producer, recent.slice(-recentBatchesMax));
     return { errorCode: 0, baseOffset: base };
   }
 }

@@ -5,7 +5,7 @@ import { existsSync, mkdirSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { needSystemTier, plainPrograms } from "./tier.ts";
 
-/** Top of the checkout. */
+/** The repository root. */
 export const root = join(import.meta.dir, "../..");
 /** Downloads and builds that may be deleted at any time; never committed. */
 export const cacheDir = join(root, ".cache");
@@ -32,17 +32,17 @@ export function needTool(program: string, debianPackages: string): string {
   return path;
 }
 
-/** Java of at least `major`, because Kafka 4 brokers do not start on an older one. */
+/** Returns the path of Java `major` or newer. Kafka 4 brokers require Java 17. */
 export function needJava(major: number): string {
   const java = needTool("java", `openjdk-${major}-jre-headless`);
-  const said = Bun.spawnSync([java, "-version"]).stderr.toString();
-  const found = Number(/version "(\d+)/.exec(said)?.[1] ?? 0);
+  const banner = Bun.spawnSync([java, "-version"]).stderr.toString();
+  const found = Number(/version "(\d+)/.exec(banner)?.[1] ?? 0);
   if (found >= major) return java;
-  const wanted = `apt-get install -y --no-install-recommends openjdk-${major}-jre-headless`;
-  throw new Error(`java ${major} or newer is needed, ${java} is ${found}; get it with: ${wanted}`);
+  const install = `apt-get install -y --no-install-recommends openjdk-${major}-jre-headless`;
+  throw new Error(`java ${major} or newer is needed, ${java} is ${found}; get it with: ${install}`);
 }
 
-/** Runs to the end; its output goes to stderr because stdout belongs to the result line. */
+/** Runs a command to completion. Throws with its output on a nonzero exit code. */
 export function run(command: readonly string[], cwd: string): void {
   const done = Bun.spawnSync([...command], { cwd, stdout: "pipe", stderr: "pipe" });
   if (done.exitCode === 0) return;
@@ -51,9 +51,9 @@ export function run(command: readonly string[], cwd: string): void {
 }
 
 /**
- * The folder or file `.cache/<name>`. `make` fills a scratch folder and returns the path in it that
- * becomes the result. The rename at the end is atomic: two runs at the same time both succeed, and
- * a run that is killed leaves nothing that looks finished.
+ * Returns the path of `.cache/<name>`, building it if missing. `make` fills a scratch folder and
+ * returns the path to keep. The final rename is atomic, so concurrent builds both succeed and an
+ * interrupted build leaves no partial result.
  */
 export function cached(name: string, make: (scratch: string) => string): string {
   const target = join(cacheDir, name);
@@ -61,10 +61,10 @@ export function cached(name: string, make: (scratch: string) => string): string 
   const scratch = join(cacheDir, `scratch-${process.pid}-${crypto.randomUUID().slice(0, 8)}`);
   mkdirSync(scratch, { recursive: true });
   try {
-    const made = make(scratch);
+    const result = make(scratch);
     mkdirSync(join(target, ".."), { recursive: true });
     try {
-      renameSync(made, target);
+      renameSync(result, target);
     } catch (error) {
       if (!existsSync(target)) throw error;
     }

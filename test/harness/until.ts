@@ -1,16 +1,16 @@
-// Waiting for a condition instead of for a time.
+// Waits for a condition instead of sleeping for a fixed time.
 
 const pollMs = 10;
 
-/** Resolves once `holds` is true. The deadline is no expectation about speed: it ends a hang. */
+/** Polls until `condition` is true. The deadline only ends a hang; it does not assert speed. */
 export async function until(
   what: string,
-  holds: () => Promise<boolean> | boolean,
+  condition: () => Promise<boolean> | boolean,
   deadlineMs = 60_000,
 ): Promise<void> {
   const deadline = performance.now() + deadlineMs;
-  while (!(await holds())) {
-    if (performance.now() > deadline) throw new Error(`not within ${deadlineMs} ms: ${what}`);
+  while (!(await condition())) {
+    if (performance.now() > deadline) throw new Error(`timed out after ${deadlineMs} ms waiting until ${what}`);
     await Bun.sleep(pollMs);
   }
 }

@@ -1,5 +1,5 @@
-// Records on a cluster whose nodes come and go: a load that says what it sent, what readers find of it,
-// and which nodes have it, by their files and by what they say.
+// A cluster with a client, for membership tests. It produces records, reads them back, and finds
+// their replicas both in the nodes' files and through the CLI.
 
 import { expect } from "bun:test";
 import { readdirSync, readFileSync } from "node:fs";
@@ -8,7 +8,7 @@ import { Client } from "../../src/client/client.ts";
 import { cli } from "./cli.ts";
 import { Cluster } from "./cluster.ts";
 
-interface NodeRow {
+interface NodeStatus {
   readonly node: number;
   readonly state: string;
   readonly whole: boolean;
@@ -22,7 +22,7 @@ export function valueOf(topic: string, i: number): string {
 export class WatchedCluster {
   readonly cluster: Cluster;
   readonly client: Client;
-  /** Of every topic. */
+  /** The partition count of every topic. */
   readonly partitions: number;
 
   private constructor(cluster: Cluster, partitions: number) {
@@ -32,7 +32,7 @@ export class WatchedCluster {
     this.partitions = partitions;
   }
 
-  /** Nodes that soon give up one that is gone. */
+  /** Starts nodes that rebuild a dead node's replicas after one second. */
   static async start(nodes: number, partitions: number): Promise<WatchedCluster> {
     const node = { "server.http_addr": "127.0.0.1:0", "replication.rebuild_delay_ms": 1000 };
     return new WatchedCluster(await Cluster.start(nodes, { node }), partitions);
@@ -47,19 +47,19 @@ export class WatchedCluster {
     return [...this.cluster.servers].filter(([, { running }]) => running).map(([id]) => id);
   }
 
-  /** The command line tool, sent to a node that runs. */
+  /** Runs the CLI against a running node. */
   async tool(...args: readonly string[]): Promise<{ code: number; out: string; err: string }> {
     const server = this.cluster.server(this.running[0] ?? 0);
     const [, http = ""] = /HTTP\s+(http:\S+)/.exec(server.log()) ?? [];
     return cli([...args, "--http", http, "-o", "json"]);
   }
 
-  async rowOf(node: number): Promise<NodeRow | undefined> {
+  async rowOf(node: number): Promise<NodeStatus | undefined> {
     const { out } = await this.tool("cluster");
-    return (JSON.parse(out) as readonly NodeRow[]).find((row) => row.node === node);
+    return (JSON.parse(out) as readonly NodeStatus[]).find((row) => row.node === node);
   }
 
-  /** The nodes among those that run whose files hold this text. */
+  /** Returns the running nodes whose log files contain `text`. */
   holders(text: string): readonly number[] {
     return this.running.filter((id) => {
       const { dataDir } = this.cluster.server(id);
@@ -70,7 +70,7 @@ export class WatchedCluster {
     });
   }
 
-  /** The nodes that `explain` names for a record of the first partition. */
+  /** Returns the replicas that `pyralog explain` reports for an offset of partition 0. */
   async explained(topic: string, offset: number): Promise<readonly number[]> {
     const { out } = await this.tool("explain", `${topic}/0@${offset}`);
     return (JSON.parse(out) as { readonly nodes: readonly number[] }).nodes.toSorted();
@@ -86,19 +86,19 @@ export class WatchedCluster {
     });
   }
 
-  /** Writes to a topic until it is told to end, and says how much that was. */
+  /** Produces until `end` is called, which returns the number of records sent. */
   load(topic: string): { end(): Promise<number> } {
     const producer = this.client.producer({ lingerMs: 0 });
-    let isOver = false;
+    let isStopped = false;
     let sent = 0;
-    let refused = 0;
+    let failures = 0;
     const work = async (): Promise<void> => {
-      while (!isOver) {
+      while (!isStopped) {
         for (let i = 0; i < 20; i += 1, sent += 1)
           producer.enqueue(
             { topic, partition: sent % this.partitions, value: valueOf(topic, sent) },
             (error) => {
-              if (error !== null) refused += 1;
+              if (error !== null) failures += 1;
             },
           );
         await producer.room();
@@ -108,16 +108,16 @@ export class WatchedCluster {
     const working = work();
     return {
       async end() {
-        isOver = true;
+        isStopped = true;
         await working;
         await producer.close();
-        expect(refused).toBe(0);
+        expect(failures).toBe(0);
         return sent;
       },
     };
   }
 
-  /** A reader finds so many records, each once. */
+  /** Expects the topic to contain exactly `count` distinct records. */
   async expectWhole(topic: string, count: number): Promise<void> {
     const decoder = new TextDecoder();
     const found: string[] = [];

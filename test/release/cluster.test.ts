@@ -1,4 +1,4 @@
-// Three nodes from what a release has for several: they become one cluster, which keeps records.
+// Starts a cluster from each multi-node configuration in the release and produces to it.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
@@ -27,7 +27,7 @@ afterAll(() => {
   removeScratchDir(folder);
 });
 
-/** All are ready, and the one that is asked knows the addresses of all. */
+/** Expects all nodes to become ready, appear in the metadata and accept records. */
 async function expectCluster(
   nodes: readonly Enclosed[],
   addresses: readonly string[],
@@ -37,32 +37,32 @@ async function expectCluster(
     for (const node of nodes) if (!node.running) throw new Error(node.text);
     return nodes.every(({ text }) => text.includes("ready in"));
   });
-  await until("the node that is asked knows all", async () => {
+  await until("the metadata lists all nodes", async () => {
     const { text } = await place.run(`${client} health`, unpacked);
     return addresses.every((address) => text.includes(address));
   });
-  const made = await place.run(`${client} topic create tea --partitions 8`, unpacked);
-  expect(made).toMatchObject({ code: 0 });
+  const creation = await place.run(`${client} topic create tea --partitions 8`, unpacked);
+  expect(creation).toMatchObject({ code: 0 });
   const sent = await place.run(`echo green | ${client} produce tea`, unpacked);
   expect(sent).toMatchObject({ code: 0 });
-  await until("every partition is led and copied", async () => {
+  await until("every partition has a leader and is fully replicated", async () => {
     return (await place.run(`${client} health`, unpacked)).code === 0;
   });
 }
 
 async function stop(nodes: readonly Enclosed[]): Promise<void> {
-  const ends = await Promise.all(nodes.map((node) => node.interrupt()));
-  expect(ends.map(({ code }) => code)).toEqual(nodes.map(() => 0));
+  const exits = await Promise.all(nodes.map((node) => node.interrupt()));
+  expect(exits.map(({ code }) => code)).toEqual(nodes.map(() => 0));
 }
 
-/** As `env` takes them. */
-function words(settings: Readonly<Record<string, string>>): string {
+/** Formats variables as arguments for `env`. */
+function envArgs(settings: Readonly<Record<string, string>>): string {
   return Object.entries(settings)
     .map(([name, value]) => `'${name}=${value}'`)
     .join(" ");
 }
 
-test("release: the files of etc/cluster-3 make one cluster", async () => {
+test("release: the files of etc/cluster-3 form a cluster", async () => {
   const nodes = [1, 2, 3].map((node) =>
     place.start(`exec ./pyralog --config etc/cluster-3/${node}.toml`, unpacked),
   );
@@ -78,7 +78,7 @@ const Compose = Type.Object({
   ),
 });
 
-test("release: the containers of compose-cluster.yaml make one cluster", async () => {
+test("release: the containers of compose-cluster.yaml form a cluster", async () => {
   const text = readFileSync(join(root, "dist/release/compose-cluster.yaml"), "utf8");
   const { services } = Value.Parse(Compose, Bun.YAML.parse(text.replace(/\$\{\w+:-\}/g, "sesame")));
   const settings = Object.values(services).flatMap(({ environment }) =>
@@ -87,13 +87,13 @@ test("release: the containers of compose-cluster.yaml make one cluster", async (
   const nodes = settings.map((each, i) => {
     const image = environmentOfImage().join(" ");
     const volume = `PYRALOG_SERVER_DATA_DIR=${folder}/volume-${i}`;
-    return place.start(`exec env -i ${image} ${words(each)} ${volume} ./pyralog`, unpacked);
+    return place.start(`exec env -i ${image} ${envArgs(each)} ${volume} ./pyralog`, unpacked);
   });
   const addresses = [1, 2, 3].map((node) => `${node} at localhost:${9091 + node}`);
   for (const each of settings) {
-    await until("the health check of the image is content", async () => {
+    await until("the image's health check passes", async () => {
       for (const node of nodes) if (!node.running) throw new Error(node.text);
-      return (await place.run(`env -i ${words(each)} ./pyralog health`, unpacked)).code === 0;
+      return (await place.run(`env -i ${envArgs(each)} ./pyralog health`, unpacked)).code === 0;
     });
   }
   await expectCluster(nodes, addresses, "./pyralog --bootstrap localhost:9093");
@@ -126,7 +126,7 @@ const Pods = Type.Object({
   }),
 });
 
-/** Each pod has a network of its own, and all know the names of all, as Kubernetes has it. */
+/** As in Kubernetes, each pod has its own network namespace and can resolve all other pods. */
 const network = `set -e
 mount -t tmpfs none /run
 mount --bind hosts /etc/hosts
@@ -142,14 +142,14 @@ for pod in 0 1 2 3; do
   ip -n $pod link set lo up
 done`;
 
-test("release: the pods of share/k8s/pyralog.yaml make one cluster", async () => {
+test("release: the pods of share/k8s/pyralog.yaml form a cluster", async () => {
   const text = readFileSync(join(unpacked, "share/k8s/pyralog.yaml"), "utf8");
   const resources = Value.Parse(Type.Array(Resource), Bun.YAML.parse(text));
   const files = resources.find(({ kind }) => kind === "ConfigMap")?.data ?? {};
   writeFileSync(join(folder, "node.toml"), files["node.toml"] ?? "");
   const set = Value.Parse(Pods, resources.find(({ kind }) => kind === "StatefulSet")?.spec);
   const [container] = set.template.spec.containers;
-  // One more than the list of peers names, as after `kubectl scale`.
+  // One pod more than the bootstrap servers list, as after `kubectl scale`.
   const pods = Array.from({ length: set.replicas + 1 }, (_, i) => {
     const name = `pyralog-${i}`;
     const short = `${name}.${set.serviceName}`;
@@ -163,20 +163,20 @@ test("release: the pods of share/k8s/pyralog.yaml make one cluster", async () =>
   expect(await place.run(network)).toEqual({ code: 0, text: "" });
 
   const start = ({ i, name, full }: (typeof pods)[number]): Enclosed => {
-    const given: Readonly<Record<string, string>> = {
+    const podFields: Readonly<Record<string, string>> = {
       PYRALOG_SERVER_NODE_ID: `${i}`,
       PYRALOG_CLUSTER_SECRET: "sesame",
       POD_NAME: name,
       POD_NAMESPACE: "tea",
     };
     const settings = container.env.map(({ name: variable, value }) => {
-      const its = value ?? given[variable];
-      if (its === undefined) throw new Error(`nobody gives ${variable}`);
-      return [variable, its.replace(/\$\((\w+)\)/g, (_, other: string) => given[other] ?? "")];
+      const template = value ?? podFields[variable];
+      if (template === undefined) throw new Error(`no value for ${variable}`);
+      return [variable, template.replace(/\$\((\w+)\)/g, (_, other: string) => podFields[other] ?? "")];
     });
     const image = environmentOfImage().join(" ");
     const volume = `PYRALOG_SERVER_DATA_DIR=${folder}/pod-${i}`;
-    const node = `env -i ${image} ${words(Object.fromEntries(settings))} ${volume} ./pyralog`;
+    const node = `env -i ${image} ${envArgs(Object.fromEntries(settings))} ${volume} ./pyralog`;
     const inside = `hostname ${full}; exec ${node} --config ../node.toml`;
     return place.start(`exec ip netns exec ${i} unshare --uts sh -c "${inside}"`, unpacked);
   };
@@ -192,7 +192,7 @@ test("release: the pods of share/k8s/pyralog.yaml make one cluster", async () =>
   for (const node of nodes) expect(node.text).not.toContain("is no setting");
   await stop(nodes.splice(1, 1));
 
-  // It comes back as Kubernetes does it: with another address.
+  // Restart the pod with a new IP address, as Kubernetes does.
   writeFileSync(join(folder, "hosts"), names.replace("10.0.0.11 ", "10.0.0.21 "));
   const move = "ip -n 1 address flush dev eth0 && ip -n 1 address add 10.0.0.21/24 dev eth0";
   expect(await place.run(move)).toEqual({ code: 0, text: "" });

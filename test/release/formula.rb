@@ -1,5 +1,5 @@
-# Judges a formula without Homebrew: evaluates it for one platform with the words of Homebrew that it
-# may use, installs from an unpacked archive, and runs its test.
+# Tests a formula without Homebrew: evaluates it for one platform against a subset of Homebrew's
+# DSL, installs from an unpacked archive, and runs the formula's test.
 #
 #   ruby formula.rb FORMULA SYSTEM CPU ARCHIVE PREFIX     prints the URL and the hash
 
@@ -40,11 +40,11 @@ class Formula
     def on_intel = CPU == "x64" && yield
     def service(&block) = @service = block
     def test(&block) = @trial = block
-    def run_service(formula) = Judge.new(formula).instance_eval(&@service)
+    def run_service(formula) = ServiceScope.new(formula).instance_eval(&@service)
   end
 
   # The service block sees the paths of its formula.
-  class Judge < Service
+  class ServiceScope < Service
     def initialize(formula) = @formula = formula
     def opt_bin = @formula.bin
     def etc = @formula.etc
@@ -63,7 +63,7 @@ class Formula
   def fish_completion = prefix / "share/fish/vendor_completions.d"
   def version = self.class.version
   def shell_output(command) = `#{command}`.tap { $?.success? || raise("#{command} failed") }
-  def assert_match(wanted, text) = text.include?(wanted) || raise("#{text} lacks #{wanted}")
+  def assert_match(expected, text) = text.include?(expected) || raise("#{text} lacks #{expected}")
 end
 
 load FORMULA

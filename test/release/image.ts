@@ -1,4 +1,4 @@
-// The settings that a container begins with.
+// The default environment of the container image.
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";

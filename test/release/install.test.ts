@@ -1,5 +1,5 @@
-// The ways onto a machine: install.sh as a user runs it, and the node in a root that holds the C
-// library alone, with the settings of the Dockerfile, as a container would have it.
+// Tests install.sh, and runs the node with the Dockerfile's settings in a chroot that contains only
+// the C library.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { chmodSync, cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -30,7 +30,7 @@ afterAll(() => {
   removeScratchDir(folder);
 });
 
-/** install.sh with programs of ours before those of the system. */
+/** Runs install.sh with fake `programs` first on the PATH. */
 function install(
   prefix: string,
   programs: Readonly<Record<string, string>> = {},
@@ -45,38 +45,38 @@ function install(
   return place.run(`env ${settings.join(" ")} PYRALOG_URL=file://${release} sh release/install.sh`);
 }
 
-test("release: install.sh puts the executable where it says", async () => {
+test("release: install.sh installs the executable and the man page", async () => {
   const { code, text } = await install("good");
   expect(text).toStartWith(`pyralog ${version} is in ${folder}/good/bin\n`);
   expect(code).toBe(0);
   expect(existsSync(join(folder, "good/share/man/man1/pyralog.1"))).toBe(true);
 });
 
-test("release: install.sh names what it has nothing for, and takes musl where it is", async () => {
+test("release: install.sh rejects an unsupported system and detects musl", async () => {
   const foreign = await install("foreign", { uname: "echo FreeBSD" });
   expect(foreign).toEqual({
     code: 1,
-    text: "install.sh: there is no Pyralog for FreeBSD; it runs on Linux and macOS\n",
+    text: "install.sh: Pyralog is not available for FreeBSD; it runs on Linux and macOS\n",
   });
   const alpine = await install("alpine", { ldd: "echo 'musl libc (x86_64)' >&2; exit 1" });
   expect(alpine.text).toContain(`cannot fetch file://${release}/${name}-musl.tar.gz`);
   expect(alpine.code).toBe(1);
 });
 
-test("release: install.sh installs nothing that differs from SHA256SUMS", async () => {
+test("release: install.sh rejects an archive with a wrong checksum", async () => {
   const archive = join(release, `${name}.tar.gz`);
   const bytes = readFileSync(archive);
   const middle = Math.floor(bytes.length / 2);
   bytes.writeUInt8(255 - bytes.readUInt8(middle), middle);
   writeFileSync(archive, bytes);
   const { code, text } = await install("changed");
-  expect(text).toContain(`${name}.tar.gz is not what SHA256SUMS says; nothing was installed`);
+  expect(text).toContain(`${name}.tar.gz does not match SHA256SUMS; nothing was installed`);
   expect(code).toBe(1);
   expect(existsSync(join(folder, "changed"))).toBe(false);
 });
 
 test(
-  "release: the node runs as an image has it: the C library, no other file, no rights",
+  "release: the node runs unprivileged in a chroot with only the C library",
   async () => {
     needTool("kcat", "kcat");
     const image = join(folder, "image");
@@ -92,21 +92,21 @@ test(
     run(["chown", "-R", "10001:10001", join(image, "var/lib/pyralog")], root);
     const settings = environmentOfImage();
     expect(settings.length).toBeGreaterThan(3);
-    const inside = `$(command -v chroot) --userspec=10001:10001 ${image} /${name}/pyralog`;
+    const chroot = `$(command -v chroot) --userspec=10001:10001 ${image} /${name}/pyralog`;
     const node = place.start(
       `mkdir ${image}/proc ${image}/dev && mount --bind /proc ${image}/proc && ` +
         `mount --bind /dev ${image}/dev && exec env -i ${settings.join(" ")} ` +
-        `PYRALOG_SERVER_ADVERTISED_ADDR=localhost:9092 ${inside}`,
+        `PYRALOG_SERVER_ADVERTISED_ADDR=localhost:9092 ${chroot}`,
     );
     await until("the node of the image is ready", () => {
       if (!node.running) throw new Error(node.text);
       return node.text.includes("ready in");
     });
-    const { code, text } = await place.run(`env -i ${inside} health`);
+    const { code, text } = await place.run(`env -i ${chroot} health`);
     expect(text).toContain("localhost:9092");
     expect(code).toBe(0);
-    const there = "kcat -b localhost:9092 -t orders";
-    const read = await place.run(`echo tea | ${there} -P && ${there} -C -e -q`);
+    const kcat = "kcat -b localhost:9092 -t orders";
+    const read = await place.run(`echo tea | ${kcat} -P && ${kcat} -C -e -q`);
     expect(read).toEqual({ code: 0, text: "tea\n" });
     expect((await node.interrupt()).code).toBe(0);
   },

@@ -1,5 +1,5 @@
-// Every file that goes with the executable, judged by the tool that knows its kind; the same file with
-// a typo in it must be refused, so that a linter that looks at nothing is noticed.
+// Lints every packaging file with the tool for its format. Each linter must also reject a copy with
+// a typo, which proves that it checks the file.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -29,8 +29,8 @@ beforeAll(async () => {
 
 afterAll(() => removeScratchDir(folder));
 
-/** What a linter has to say; nothing when all is well. */
-async function said(command: readonly string[]): Promise<string> {
+/** Returns a linter's findings, or an empty string if there are none. */
+async function runLinter(command: readonly string[]): Promise<string> {
   const child = Bun.spawn([...command], {
     stdout: "pipe",
     stderr: "pipe",
@@ -44,7 +44,7 @@ async function said(command: readonly string[]): Promise<string> {
   return code === 0 ? err : `ended with ${code}\n${out}${err}`;
 }
 
-const billJudge = `
+const sbomValidator = `
 import sys
 from cyclonedx.schema import SchemaVersion
 from cyclonedx.validation.json import JsonStrictValidator
@@ -55,7 +55,7 @@ sys.exit(str(error) if error else 0)
 interface Case {
   readonly path: string;
   readonly lint: (path: string) => readonly string[];
-  /** A word of the file, and the same word misspelt. */
+  /** A word in the file and its misspelling. */
   readonly typo: readonly [string, string];
 }
 
@@ -87,7 +87,7 @@ const cases: readonly Case[] = [
   },
   {
     path: join(release, `pyralog-v${version}.cdx.json`),
-    lint: (path) => ["python3", "-c", billJudge, path],
+    lint: (path) => ["python3", "-c", sbomValidator, path],
     typo: ['"bomFormat"', '"bomFromat"'],
   },
   {
@@ -119,7 +119,7 @@ const cases: readonly Case[] = [
   },
 ];
 
-/** A copy of its own folder, as a linter may look at the name. */
+/** Copies the file to another folder, keeping its name because linters depend on it. */
 function copy(path: string, as: string, change: (text: string) => string): string {
   const target = join(folder, as, basename(path));
   mkdirSync(dirname(target), { recursive: true });
@@ -138,29 +138,29 @@ for (const { path, lint, typo } of cases) {
   test(
     `release: ${basename(path)} passes its linter, and a typo does not`,
     async () => {
-      expect(await said(lint(copy(path, "good", (text) => text)))).toMatch(good);
+      expect(await runLinter(lint(copy(path, "good", (text) => text)))).toMatch(good);
       const [right, wrong] = typo;
       expect(readFileSync(path, "utf8")).toContain(right);
       const bad = copy(path, "bad", (text) => text.replace(right, wrong));
-      expect(await said(lint(bad))).not.toMatch(good);
+      expect(await runLinter(lint(bad))).not.toMatch(good);
     },
     installMsMax,
   );
 }
 
-test("release: the bill of materials and NOTICE name what the executable is made of", () => {
-  const bill: {
+test("release: the SBOM and NOTICE list the executable's components", () => {
+  const sbom: {
     readonly components: readonly { readonly name: string; readonly version: string }[];
   } = JSON.parse(readFileSync(join(release, `pyralog-v${version}.cdx.json`), "utf8"));
   const notice = readFileSync(join(unpacked, "NOTICE"), "utf8");
-  const names = bill.components.map(({ name }) => name);
+  const names = sbom.components.map(({ name }) => name);
   expect(names).toEqual(expect.arrayContaining(["bun", "zig", ...Object.keys(dependencies)]));
   expect(names).not.toContain("kafkajs");
-  for (const { name, version: its } of bill.components)
-    expect(notice).toContain(`${name} ${its} (`);
+  for (const { name, version: componentVersion } of sbom.components)
+    expect(notice).toContain(`${name} ${componentVersion} (`);
 });
 
-test("release: links between the documents of an archive lead somewhere", () => {
+test("release: the archive's documentation has no dead links", () => {
   const documents = [...new Bun.Glob("**/*.md").scanSync(unpacked)];
   expect(documents).toContain("README.md");
   const dead = documents.flatMap((document) => {
@@ -174,10 +174,10 @@ test("release: links between the documents of an archive lead somewhere", () => 
   expect(dead).toEqual([]);
 });
 
-test("release: the formula installs from the archives that it names, and a typo does not", async () => {
+test("release: the Homebrew formula installs on every platform, and fails with a typo", async () => {
   const text = readFileSync(join(root, "release/packaging/pyralog.rb"), "utf8");
   const formula = join(folder, "pyralog.rb");
-  const judge = [needTool("ruby", "ruby"), join(import.meta.dir, "formula.rb"), formula];
+  const ruby = [needTool("ruby", "ruby"), join(import.meta.dir, "formula.rb"), formula];
   const values = text
     .replaceAll("{{version}}", version)
     .replace(/\{\{sha256:([^}]*)\}\}/g, "hash of $1")
@@ -186,13 +186,13 @@ test("release: the formula installs from the archives that it names, and a typo 
     for (const cpu of ["x64", "arm64"]) {
       writeFileSync(formula, values);
       const prefix = join(folder, "cellar", system, cpu);
-      const printed = await output([...judge, system, cpu, unpacked, prefix]);
+      const printed = await output([...ruby, system, cpu, unpacked, prefix]);
       expect(printed).toBe(
         `https://localhost/pyralog-v${version}-${system}-${cpu}.tar.gz\nhash of ${system}-${cpu}\n`,
       );
       expect(existsSync(join(prefix, "etc/pyralog/node.toml"))).toBe(true);
       writeFileSync(formula, values.replaceAll("sha256 ", "sha265 "));
-      expect(await said([...judge, system, cpu, unpacked, prefix])).toContain("sha265");
+      expect(await runLinter([...ruby, system, cpu, unpacked, prefix])).toContain("sha265");
     }
   }
 }, 60_000);

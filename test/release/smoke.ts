@@ -1,7 +1,6 @@
-// `bun test/release/smoke.ts [TARGET...]`: every archive of dist/release, as far as this machine can
-// tell. Each has the executable format of its system and the storage library of its target inside.
-// Those of Linux with glibc also run, a foreign one under qemu: records go in, the node stops, starts
-// again, and they come out.
+// `bun test/release/smoke.ts [TARGET...]` checks that each archive in dist/release has the right
+// executable format and embeds its target's native library. It also runs the glibc Linux builds
+// (arm64 under QEMU) through a produce, restart and consume.
 
 import { openSync, readFileSync, readSync } from "node:fs";
 import { join } from "node:path";
@@ -11,10 +10,10 @@ import { needTool, root, run } from "../harness/tools.ts";
 import { type Target, targets } from "../../release/archive/targets.ts";
 
 const startMsMax = 120_000;
-/** Where Debian keeps the C library of arm64 on another machine. */
+/** Where Debian installs the arm64 C library for cross-compilation. */
 const arm64 = "/usr/aarch64-linux-gnu";
 
-/** First bytes of an executable: ELF with its machine, Mach-O with its processor. */
+/** Checks the ELF or Mach-O magic number and CPU type. */
 const formats: Readonly<Record<string, (head: Buffer) => boolean>> = {
   "linux-x64": (head) => head.readUInt32BE(0) === 0x7f454c46 && head.readUInt16LE(18) === 62,
   "linux-arm64": (head) => head.readUInt32BE(0) === 0x7f454c46 && head.readUInt16LE(18) === 183,
@@ -23,20 +22,20 @@ const formats: Readonly<Record<string, (head: Buffer) => boolean>> = {
     head.readUInt32LE(0) === 0xfeedfacf && head.readUInt32LE(4) === 0x100000c,
 };
 
-function judgeBytes({ name, library }: Target, executable: string): void {
+function checkBinary({ name, library }: Target, executable: string): void {
   const head = Buffer.alloc(64);
   readSync(openSync(executable, "r"), head);
   if (formats[name.replace("-musl", "")]?.(head) !== true) {
-    throw new Error(`the executable is none for ${name}`);
+    throw new Error(`the executable has the wrong format for ${name}`);
   }
   const file = name.startsWith("darwin") ? "libpyralog.dylib" : "libpyralog.so";
-  const inside = readFileSync(join(root, "zig-out", library, file));
-  if (!readFileSync(executable).includes(inside)) {
+  const libraryBytes = readFileSync(join(root, "zig-out", library, file));
+  if (!readFileSync(executable).includes(libraryBytes)) {
     throw new Error(`the storage library for ${name} is not in the executable`);
   }
 }
 
-/** How this machine runs it; null where it cannot. */
+/** Returns the command that runs the executable on this machine, or null if none can. */
 function runner(name: string, executable: string): readonly string[] | null {
   if (name === `linux-${process.arch}`) return [executable];
   if (name !== "linux-arm64") return null;
@@ -55,13 +54,13 @@ async function roundTrip(command: readonly string[], folder: string): Promise<vo
       const log = child.log();
       return log.includes("ready in") ? /Kafka\s+(\S+:\d+)/.exec(log)?.[1] : undefined;
     });
-    const cli = (...words: string[]) => output([...command, ...words, "-b", address]);
+    const cli = (...args: string[]) => output([...command, ...args, "-b", address]);
     if (start === "first") {
       await cli("topic", "create", "orders");
       await cli("produce", "orders", record);
     }
     const read = await cli("consume", "orders", "--raw");
-    if (read !== `${record}\n`) throw new Error(`after the ${start} start it reads "${read}"`);
+    if (read !== `${record}\n`) throw new Error(`unexpected records after the ${start} start: "${read}"`);
     const exitCode = await child.stop();
     if (exitCode !== 0) throw new Error(`the node ended with ${exitCode}`);
   }
@@ -73,13 +72,13 @@ async function smoke(target: Target): Promise<string> {
     const name = `pyralog-v${version}-${target.name}`;
     run(["tar", "xzf", join(root, "dist/release", `${name}.tar.gz`)], folder);
     const executable = join(folder, name, "pyralog");
-    judgeBytes(target, executable);
+    checkBinary(target, executable);
     const command = runner(target.name, executable);
-    if (command === null) return "the right bytes; this machine cannot run it";
-    const said = await output([...command, "version"]);
-    if (said !== `pyralog ${version}\n`) throw new Error(`it says "${said}"`);
+    if (command === null) return "format is correct; cannot run on this machine";
+    const versionText = await output([...command, "version"]);
+    if (versionText !== `unexpected version: "${versionText}"`) throw new Error(`it says "${versionText}"`);
     await roundTrip(command, folder);
-    return "records in, restart, records out";
+    return "produced, restarted and consumed";
   } finally {
     removeScratchDir(folder);
   }

@@ -1,5 +1,5 @@
-// What the README tells a new user to type, typed: with the archive in an otherwise empty folder that
-// is the only one to be written, and with the answers compared, but for times.
+// Runs the README's quick start in a sandbox that contains only the archive, and compares the
+// output with the README, ignoring times.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { copyFileSync, readFileSync, statSync } from "node:fs";
@@ -21,10 +21,12 @@ let place: Enclosure;
 
 interface Step {
   readonly command: string;
-  readonly answer: string;
+  readonly expected: string;
 }
 
-/** Commands begin with "$ "; what follows is what they answer. */
+/**
+ * Parses the console blocks: a line starting with "$ " is a command, and the rest is its output.
+ */
 function steps(): readonly Step[] {
   const blocks = [...section.matchAll(/```console\n([\s\S]*?)```/g)].map(([, text = ""]) => text);
   return blocks
@@ -33,12 +35,12 @@ function steps(): readonly Step[] {
     .slice(1)
     .map((text) => {
       const end = text.indexOf("\n");
-      return { command: text.slice(0, end), answer: text.slice(end + 1).trimEnd() };
+      return { command: text.slice(0, end), expected: text.slice(end + 1).trimEnd() };
     });
 }
 
-/** Without times, and without the log, which is meant for machines where nobody looks. */
-function timeless(text: string): string {
+/** Masks times and removes JSON log lines. */
+function normalize(text: string): string {
   return text
     .replace(/^\{"level".*\n/gm, "")
     .replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, "TIME")
@@ -60,39 +62,39 @@ afterAll(() => {
   removeScratchDir(folder);
 });
 
-test("release: the place of the transcript can be written in one folder alone", async () => {
+test("release: only one folder of the sandbox is writable", async () => {
   expect((await place.run("touch here && rm here")).code).toBe(0);
   for (const path of [join(tmpdir(), "there"), "$HOME/there", "/dev/shm/there", "/there"]) {
     expect((await place.run(`touch ${path}`)).text).toContain("Read-only file system");
   }
 });
 
-test("release: the archive is small enough to be fetched by anybody", () => {
+test("release: the archive stays within its size budget", () => {
   expect(statSync(join(root, "dist/release", archive)).size).toBeLessThan(archiveBytesMax);
 });
 
 test(
-  "release: the README's first minutes go as it says",
+  "release: the README's quick start produces the output it shows",
   async () => {
     const running: Enclosed[] = [];
-    let here = folder;
-    for (const { command, answer } of steps()) {
-      const moved = /^cd (\S+)$/.exec(command)?.[1];
-      if (moved !== undefined) {
-        here = join(here, moved);
+    let cwd = folder;
+    for (const { command, expected } of steps()) {
+      const directory = /^cd (\S+)$/.exec(command)?.[1];
+      if (directory !== undefined) {
+        cwd = join(cwd, directory);
         continue;
       }
-      const step = place.start(command, here);
-      // What follows a node or a topic goes on until somebody stops it.
+      const step = place.start(command, cwd);
+      // The server and `tail` run until interrupted.
       if (/--config|tail/.test(command)) {
         running.push(step);
-        await until(`the answer of ${command}`, () => {
+        await until(`${command} prints the expected output`, () => {
           if (!step.running) throw new Error(`${command} ended:\n${step.text}`);
-          return timeless(step.text) === timeless(answer);
+          return normalize(step.text) === normalize(expected);
         });
       } else {
         const { code, text } = await step.end();
-        expect(timeless(text)).toBe(timeless(answer));
+        expect(normalize(text)).toBe(normalize(expected));
         expect(code).toBe(0);
       }
     }

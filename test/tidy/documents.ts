@@ -1,9 +1,9 @@
-// Laws about Markdown: titles, links, the parts of an ADR and the way to it.
+// Rules for Markdown: titles, links and the structure of ADRs.
 
 import { posix } from "node:path";
 
 export interface Tree {
-  /** Paths of all files of the repository, relative to its top. */
+  /** All files of the repository, relative to its root. */
   readonly paths: ReadonlySet<string>;
   read(path: string): string;
 }
@@ -12,7 +12,7 @@ function withoutCode(text: string): string {
   return text.replace(/^```[\s\S]*?^```/gm, "").replace(/`[^`\n]*`/g, "");
 }
 
-/** What a heading is called in a link, as GitHub makes it. */
+/** Returns the anchor that GitHub generates for a heading. */
 function anchorOf(heading: string): string {
   const plain = heading.toLowerCase().replace(/[^\p{L}\p{N}\s_-]/gu, "");
   return plain.trim().replace(/\s/g, "-");
@@ -39,10 +39,10 @@ function adrLaws(path: string, text: string, tree: Tree): readonly string[] {
   const name = path.slice(path.lastIndexOf("/") + 1);
   const wrong: string[] = [];
   if (!/^[0-9]{4}-[a-z0-9-]+\.md$/.test(name))
-    wrong.push("an ADR is named 0001-what-it-decides.md");
+    wrong.push("name the ADR like 0001-what-it-decides.md");
   const lines = text.split("\n");
   for (const part of adrParts) {
-    if (!lines.includes(part)) wrong.push(`an ADR has '${part}'`);
+    if (!lines.includes(part)) wrong.push(`the ADR has no '${part}' section`);
   }
   const map = tree.paths.has("ARCHITECTURE.md") ? tree.read("ARCHITECTURE.md") : "";
   if (!map.includes(`(docs/adr/${name})`)) wrong.push("link the ADR from ARCHITECTURE.md");

@@ -1,7 +1,7 @@
-// The rooms of src/ and the laws between them: who may import whom, and what pure means. A change of
-// the table is a change of the architecture; STYLE.md says it in words.
+// The modules of src/, the imports allowed between them, and the definition of purity. Changing the
+// table changes the architecture; keep ARCHITECTURE.md and STYLE.md in step.
 
-/** Room -> rooms that it may import, in dependency order: a room names only rooms above it. */
+/** Maps each module to the modules it may import. A module may list only modules above it. */
 export const rooms: Readonly<Record<string, readonly string[]>> = {
   base: [],
   proto: [],
@@ -17,7 +17,7 @@ export const rooms: Readonly<Record<string, readonly string[]>> = {
   client: ["base", "wire"],
   registry: ["base"],
   tier: ["base"],
-  // cluster: the settings of `[kafka]` are declared there, and the configuration judges them.
+  // metadata declares the `[kafka]` settings that the server's configuration validates.
   server: [...["base", "wire", "metadata", "broker", "node"], ...["storage", "registry", "tier"]],
   cli: ["base", "client"],
   console: ["base"],
@@ -35,18 +35,18 @@ const core = [
   "node",
 ];
 const pure = new Set([...core, "proto", "wire"]);
-/** Rooms of small files that are imported directly. */
+/** Modules without an entry file. Their files are imported directly. */
 const doorless = new Set(["base", "proto", "wire"]);
 /**
- * Doors of their own: the registry imports every API file, and each of those the front door; what
- * reads a configuration must not load the server; what starts a node loads the rest meanwhile.
+ * Files that other modules may import besides the entry file. Going through the entry file would
+ * create a cycle or load code that the importer does not need.
  */
 const sideDoors = new Set([
   "src/core/broker/apis.ts",
   "src/server/config/config_report.ts",
   "src/server/start.ts",
 ]);
-/** Rooms that turn records of our own into bytes and back, from their tables, by `wire`. */
+/** Modules that encode and decode the internal records declared in proto/records. */
 const recordRooms = new Set(["server", "broker", "controller"]);
 
 const ambient =
@@ -60,8 +60,8 @@ export function roomOf(path: string): string {
 }
 
 /**
- * Erased imports: branded ids in proto, message types in every room above base, the types of the
- * HTTP API where HTTP is spoken.
+ * Allows type-only imports of branded IDs in proto, of message types in every module above base,
+ * and of the HTTP API's types in its clients.
  */
 function typeOnly(room: string, target: string): boolean {
   if (room === "proto") return target.startsWith("src/base/");
@@ -69,13 +69,13 @@ function typeOnly(room: string, target: string): boolean {
   return target === "src/server/http/api.ts" && (room === "cli" || room === "console");
 }
 
-/** Loaded by `import()` where it is asked for: neither its start nor an idle node pays for it. */
+/** Loaded only with `import()`, so it costs nothing at startup or on an idle node. */
 const onDemand = "src/server/rpc/";
 
 interface Import {
   readonly spec: string;
   readonly erased: boolean;
-  /** By `import()`. */
+  /** A dynamic `import()`. */
   readonly late: boolean;
 }
 
@@ -123,7 +123,7 @@ function importLaw(path: string, room: string, { spec, erased, late }: Import): 
     : `import ${other} through its front door ${other}/${other}.ts`;
 }
 
-/** Judged on the transpiled text: comments and types do not count, template strings do. */
+/** Checks the transpiled source, so comments and types are ignored but template strings are not. */
 function purityLaw(room: string, text: string): string | null {
   const code = new Bun.Transpiler({ loader: "ts" }).transformSync(text);
   const bare = code.replace(/"(?:\\.|[^"\\])*"/g, '""');
@@ -132,7 +132,7 @@ function purityLaw(room: string, text: string): string | null {
   return `'${token[0]}' in a pure room; take it as an argument, an input or an effect`;
 }
 
-/** What is wrong with one file of src/ or proto/, each with the way out. */
+/** Returns the violations in one file of src/ or proto/. */
 export function roomLaws(path: string, text: string): readonly string[] {
   const room = roomOf(path);
   if (rooms[room] === undefined) {

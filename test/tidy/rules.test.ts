@@ -1,5 +1,4 @@
-// Every law against a sample that breaks it, and beside it one that does not: a law without a bad
-// sample is not tested.
+// Checks every rule against a sample that violates it and a sample that does not.
 
 import { describe, expect, test } from "bun:test";
 import { documentLaws, type Tree } from "./documents.ts";
@@ -51,7 +50,7 @@ describe("tidy: rooms", () => {
     ["proto/kafka/a.ts", 'import { x } from "../../src/base/ids.ts";', "proto may not import base"],
   ];
   for (const [path, text, words] of bad) {
-    test(`tidy: ${path} may not say ${JSON.stringify(text)}`, () => {
+    test(`tidy: ${path} may not contain ${JSON.stringify(text)}`, () => {
       expect(roomLaws(path, text).join("\n")).toContain(words);
     });
   }
@@ -70,7 +69,7 @@ describe("tidy: rooms", () => {
     ["proto/kafka/a.ts", 'import type { Offset } from "../../src/base/ids.ts";'],
   ];
   for (const [path, text] of good) {
-    test(`tidy: ${path} may say ${JSON.stringify(text)}`, () => {
+    test(`tidy: ${path} may contain ${JSON.stringify(text)}`, () => {
       expect(roomLaws(path, text)).toEqual([]);
     });
   }
@@ -89,12 +88,12 @@ describe("tidy: purity", () => {
     "console.log(1);",
   ];
   for (const text of bad) {
-    test(`tidy: a pure room may not say ${text}`, () => {
+    test(`tidy: a pure room may not contain ${text}`, () => {
       expect(roomLaws(node, text).join("\n")).toContain("in a pure room");
     });
   }
 
-  test("tidy: comments, types, strings, members and other rooms may", () => {
+  test("tidy: purity ignores comments, types, strings, properties and impure modules", () => {
     const text =
       '// Date\nexport type A = Promise<Date>;\nexport const s = "process";\nx.fetch();\n';
     expect(roomLaws(node, text)).toEqual([]);
@@ -118,7 +117,7 @@ describe("tidy: code", () => {
     [dotted('x·it("a", () => {});'), "a test runs always"],
   ];
   for (const [text, words] of bad) {
-    test(`tidy: code may not say ${JSON.stringify(text)}`, () => {
+    test(`tidy: code may not contain ${JSON.stringify(text)}`, () => {
       expect(codeLawsOf("src/server/a.ts", head + text).join("\n")).toContain(words);
     });
   }
@@ -139,17 +138,17 @@ describe("tidy: code", () => {
     'test("a.skip", () => {});',
   ];
   for (const text of good) {
-    test(`tidy: code may say ${JSON.stringify(text)}`, () => {
+    test(`tidy: code may contain ${JSON.stringify(text)}`, () => {
       expect(codeLawsOf("src/server/a.ts", head + text)).toEqual([]);
     });
   }
 
-  test("tidy: a file opens with a comment, a test file may open without", () => {
+  test("tidy: every file except a test starts with a header comment", () => {
     expect(codeLawsOf("src/server/a.ts", "const x = 1;").join()).toContain("open the file");
     expect(codeLawsOf("src/server/a.test.ts", "const x = 1;")).toEqual([]);
   });
 
-  test("tidy: files whose purpose is the cast, and tests, need no proof", () => {
+  test("tidy: tests and designated files may cast without a proof comment", () => {
     const text = `${head}const x = y as Offset;`;
     const free = ["src/base/ids.ts", "proto/schema.ts", "src/wire/a.ts", "src/storage/a.ts"];
     for (const path of [...free, "test/e2e/a.ts", "src/server/a.test.ts"]) {
@@ -158,7 +157,7 @@ describe("tidy: code", () => {
   });
 });
 
-test("tidy: code is told from comments, strings, templates and regular expressions", () => {
+test("tidy: codeOf blanks comments, strings, templates and regular expressions", () => {
   const text = [
     "a; // b",
     'c("d\\"e"); /* f',
@@ -172,7 +171,7 @@ test("tidy: code is told from comments, strings, templates and regular expressio
   expect(code.replace(/[^a-z]/g, "")).toBe("achjlmopqrstvwy");
 });
 
-describe("tidy: words", () => {
+describe("tidy: wording", () => {
   const bad = [
     ...[
       "// TO·DO: later",
@@ -191,18 +190,18 @@ describe("tidy: words", () => {
     ],
   ];
   for (const text of bad) {
-    test(`tidy: nothing may say ${text}`, () => {
+    test(`tidy: text may not contain ${text}`, () => {
       expect(wordLawsOf("docs/a.md", dotted(text))).toHaveLength(1);
     });
   }
 
-  test("tidy: other words may", () => {
+  test("tidy: similar but harmless text is allowed", () => {
     const text = "the method works, src/work/x, tests/root/y, an issue, a session, todos\n";
     expect(wordLawsOf("docs/a.md", text)).toEqual([]);
   });
 });
 
-test("tidy: names say something", () => {
+test("tidy: file names must be descriptive", () => {
   expect(nameLawsOf("src/server/utils.ts").join()).toContain("says nothing");
   expect(nameLawsOf("src/server/frameCutter.ts").join()).toContain("snake_case");
   expect(nameLawsOf("src/core/broker/api/00_produce.ts")).toEqual([]);
@@ -219,7 +218,7 @@ test("tidy: an exported name that nobody uses is found", () => {
   expect(laws("export type Used = 1;\nexport const one: Used = 1;\nf(one);\n")).toBe("");
 });
 
-test("tidy: a trap is held by a bug or a test that exists", () => {
+test("tidy: each trap must cite an existing planted bug or test", () => {
   const laws = (proof: string): string => {
     const texts: Readonly<Record<string, string>> = {
       [trapsPath]: `# Traps\n\n| trap | rule | held by |\n|:--|:--|:--|\n| It. | No. | ${proof} |\n`,
@@ -245,13 +244,13 @@ describe("tidy: documents", () => {
   }
   const adr = "# 1. A\n\n## Status\n\n## Context\n\n## Decision\n\n## Consequences\n";
 
-  test("tidy: a document has one title, code apart", () => {
+  test("tidy: a document has one title, ignoring code blocks", () => {
     expect(laws("a.md", { "a.md": "# A\n\n# B\n" })).toContain("2 titles");
     expect(laws("a.md", { "a.md": "text\n" })).toContain("0 titles");
     expect(laws("a.md", { "a.md": "# A\n```sh\n# a comment\n```\n" })).toBe("");
   });
 
-  test("tidy: links are alive, to files, folders and headings", () => {
+  test("tidy: links must resolve to a file, folder or heading", () => {
     expect(laws("a.md", { "a.md": "# A\n[b](b.md)\n" })).toContain("dead link 'b.md'");
     expect(laws("d/a.md", { "d/a.md": "# A\n[b](../b.md)\n" })).toContain("dead link");
     expect(laws("a.md", { "a.md": "# A\n[b](#what)\n" })).toContain("names no heading");
@@ -263,7 +262,7 @@ describe("tidy: documents", () => {
     expect(laws("d/a.md", texts)).toBe("");
   });
 
-  test("tidy: an ADR has its parts, its name and a link from the map", () => {
+  test("tidy: an ADR needs its sections, a numbered name and a link from ARCHITECTURE.md", () => {
     const map = "# Map\n[1](docs/adr/0001-a.md)\n";
     const path = "docs/adr/0001-a.md";
     expect(laws(path, { [path]: adr, "ARCHITECTURE.md": map })).toBe("");

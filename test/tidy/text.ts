@@ -1,8 +1,7 @@
-// Laws about the text of one file: casts and assertions, words of unfinished work, paths of one
-// machine. Words are looked for in everything, casts and assertions in code without its comments and
-// the insides of its strings.
+// Rules for the text of a single file. Wording rules apply to all text. Code rules ignore comments
+// and the contents of strings.
 
-/** A dot in the middle keeps these lists from breaking the laws that they state. */
+/** The middle dots keep these lists from violating their own rules. */
 function words(dotted: readonly string[]): string {
   return dotted.map((each) => each.replaceAll("·", "")).join("|");
 }
@@ -22,14 +21,14 @@ const wordLaws: readonly WordLaw[] = [
   { pattern: new RegExp(`\\b(${unfinished})\\b`, "i"), cure: "finish it or leave it out" },
   {
     pattern: new RegExp(`(^|[^\\w.])(${machine})`),
-    cure: "a path of one machine; use a relative one",
+    cure: "this path is machine-specific; use a relative one",
   },
-  { pattern: new RegExp(registries), cure: "registries are reached through their clients" },
-  { pattern: new RegExp(`\\b(${organisation})\\b`, "i"), cure: "say the reason itself" },
-  { pattern: new RegExp(silenced), cure: "mend what the tool says" },
+  { pattern: new RegExp(registries), cure: "use the package manager, not a registry URL" },
+  { pattern: new RegExp(`\\b(${organisation})\\b`, "i"), cure: "state the reason instead" },
+  { pattern: new RegExp(silenced), cure: "fix the finding instead of suppressing it" },
 ];
 
-/** Laws for every text file of the repository. */
+/** Rules for every text file in the repository. */
 export function wordLawsOf(path: string, text: string): readonly string[] {
   const errors: string[] = [];
   for (const [index, line] of text.split("\n").entries()) {
@@ -43,7 +42,7 @@ export function wordLawsOf(path: string, text: string): readonly string[] {
 
 const regexBefore = /(^|[(,=:[!&|?{};+\n]|\b(?:return|case|of|in))\s*$/;
 
-/** End of the piece that starts at `at` and is no code; `at` itself where code goes on. */
+/** Returns the end of the comment, string or regex starting at `at`, or `at` if there is none. */
 function skip(text: string, at: number): number {
   const two = text.slice(at, at + 2);
   if (two === "//") return ending(text, at, "\n");
@@ -74,12 +73,12 @@ function quoted(text: string, start: number, quote: string): number {
 }
 
 /**
- * The code of a file, line by line as it was: comments and the insides of strings and regular
- * expressions are blank. Of a template only the code in its holes is left, after its back-quote.
+ * Returns the source with comments, strings and regular expressions blanked and line numbers
+ * preserved. Template literals keep only their backticks and substitutions.
  */
 export function codeOf(text: string): string {
   let code = "";
-  /** Depth of braces in each hole of a template that is open, innermost last. */
+  /** The brace depth of each open template substitution, innermost last. */
   const holes: number[] = [];
   let inTemplate = false;
   for (let at = 0; at < text.length; ) {
@@ -112,13 +111,13 @@ export function codeOf(text: string): string {
   return code;
 }
 
-/** Files whose purpose is the cast: brands, the vocabulary of messages, codecs, the door to Zig. */
+/** Files that exist to cast: branded IDs, message schemas, codecs and the FFI boundary. */
 const castFiles = /^(src\/base\/ids\.ts$|proto\/schema\.ts$|src\/(wire|storage)\/)/;
-/** A wrong cast in a test makes a test fail; in these folders it makes a node lie. */
+/** A wrong cast in a test only fails the test. In these folders it produces wrong results. */
 const ships = /^(src|proto|release|bench)\//;
 const cast = /(?<![.\w*])as\s+(?!const\b)[\w"'{[(]/g;
 
-/** `import { a as b }` renames; it casts nothing. */
+/** Removes `import { a as b }`, which is not a cast. */
 function withoutRenames(code: string): string {
   return code.replace(/\b(import|export)\s+(type\s+)?(\{[^}]*\}|\*\s*as\s+\w+)/g, (statement) =>
     statement.replace(/[^\n]/g, " "),
@@ -138,7 +137,7 @@ function castLaw(path: string, text: string, code: string): readonly string[] {
 }
 
 function assertLaw(path: string, code: string): readonly string[] {
-  // The insides of strings are blank, so a message that is left is a template or an expression.
+  // String contents are blanked, so a remaining backtick starts a template literal.
   return [...code.matchAll(/\bassert\(/g)].flatMap(({ index }) => {
     const line = code.slice(0, index).split("\n").length;
     let depth = 0;
@@ -163,10 +162,10 @@ function skippedLaw(path: string, code: string): readonly string[] {
   const found = skippedTest.exec(code);
   if (found === null) return [];
   const line = code.slice(0, found.index).split("\n").length;
-  return [`${path}:${line}: '${found[0]}': a test runs always, or says in words why it fails`];
+  return [`${path}:${line}: '${found[0]}': tests must not be skipped; fail with a reason instead`];
 }
 
-/** Laws for TypeScript. */
+/** Rules for TypeScript source. */
 export function codeLawsOf(path: string, text: string): readonly string[] {
   const code = codeOf(text);
   const headed = path.endsWith(".test.ts") || /^\/[/*]/.test(text);
@@ -183,7 +182,7 @@ const emptyNames = new Set([
   ...["context", "item", "items", "handler", "handlers", "types"],
 ]);
 
-/** Laws for the names of files: one word if possible, and none that says nothing. */
+/** Rules for file names. */
 export function nameLawsOf(path: string): readonly string[] {
   if (!/^(src|proto|zig|test|bench|release)\//.test(path) || !/\.(ts|zig)$/.test(path)) return [];
   const name = path.slice(path.lastIndexOf("/") + 1).replace(/(\.(test|gen|d))?\.(ts|zig)$/, "");

@@ -1,18 +1,17 @@
-// The law of docs/traps.md: every line of its tables names a planted bug or a test, and all that it
-// names exists.
+// Checks that every row of docs/traps.md cites a planted bug or a test, and that it exists.
 
 import { posix } from "node:path";
 import type { Tree } from "./documents.ts";
 
 export const trapsPath = "docs/traps.md";
 
-/** Trap, rule, and what holds it; not the line of the headings. */
+/** Matches a table row (trap, rule, evidence), but not the header row. */
 const row = /^\| (.+) \| .+ \| (.+) \|$(?!\n\|:)/gm;
 const bugNamed = /`([^`]+)`/g;
-/** A link with the words of a test behind it. */
+/** A link followed by a quoted test name. */
 const testNamed = /\]\(([^)]+)\) "([^"]+)"/g;
 
-/** The words stand in the file, and not in a comment. */
+/** Whether the text occurs in the file outside of comments. */
 function isSaid(text: string, words: string): boolean {
   return text.split("\n").some((line) => line.includes(words) && !/^\s*\/\//.test(line));
 }
@@ -22,7 +21,7 @@ export function trapLaws(tree: Tree, bugs: ReadonlySet<string>): readonly string
   for (const [, trap = "", proof = ""] of tree.read(trapsPath).matchAll(row)) {
     const names = [...proof.matchAll(bugNamed)].map(([, name = ""]) => name);
     const tests = [...proof.matchAll(testNamed)];
-    if (names.length + tests.length === 0) wrong.push(`${trap} Neither a bug nor a test holds it`);
+    if (names.length + tests.length === 0) wrong.push(`${trap} Neither a bug nor a test covers it`);
     for (const name of names) if (!bugs.has(name)) wrong.push(`${trap} No bug is named ${name}`);
     for (const [, link = "", words = ""] of tests) {
       const path = posix.join(posix.dirname(trapsPath), link);

@@ -1,4 +1,4 @@
-// The files that git knows or would take, as the laws see them.
+// The files that the tidy rules check: everything that git does not ignore.
 
 import { existsSync, readFileSync, statSync } from "node:fs";
 import { join, resolve } from "node:path";

@@ -1,24 +1,24 @@
-# What a release of this chart may differ in. Its name is the name of everything that it makes.
+# All resources are named after the Helm release.
 image:
   repository: pyralog
-  # Empty: the version of the chart.
+  # Defaults to the chart's version.
   tag: ""
 
-# The first three found the cluster; more of them join it.
+# The first three nodes bootstrap the cluster, and any others join it.
 replicas: 3
 
 storage:
   size: 100Gi
-  # Empty: the default of the cluster.
+  # Defaults to the cluster's default storage class.
   class: ""
 
-# The secret that the nodes know each other by, under the key "secret". Empty: it has the name of the
-# release. Make it once:
+# The Secret whose "secret" key authenticates the nodes to each other. Defaults to the release name.
+# Create it once:
 #   kubectl create secret generic NAME --from-literal=secret="$(openssl rand -hex 32)"
 secret: ""
 
 tls:
-  # A secret of the type kubernetes.io/tls. With it clients speak TLS, and so do the probes.
+  # A Secret of type kubernetes.io/tls. Enables TLS for clients and probes.
   secret: ""
 
 resources:
@@ -26,5 +26,5 @@ resources:
     cpu: "1"
     memory: 1Gi
 
-# More of node.toml, as text; its tables are others than [server], [cluster] and [security].
+# Text appended to node.toml. It must not contain [server], [cluster] or [security].
 configuration: ""

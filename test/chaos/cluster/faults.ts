@@ -1,5 +1,5 @@
-// What befalls a cluster under load, one thing at a time. A fault strikes, lasts for a moment, and is
-// mended by what an unattended cluster would see: the process starts again, the cable is back.
+// The faults injected into a cluster, one at a time. Each lasts briefly and then heals without an
+// operator: the process restarts or the network recovers.
 
 import type { Random } from "../payload.ts";
 import type { Drop } from "../volume.ts";
@@ -9,43 +9,45 @@ import { type Harm, harm, heal } from "./network.ts";
 export const faultNames = ["kill", "pause", "network", "power", "blackout", "rot", "roll"] as const;
 export type FaultName = (typeof faultNames)[number];
 
-/** What each is, for `--help` and for the summary. */
+/** Shown by `--help`. */
 export const faultWords: Readonly<Record<FaultName, string>> = {
   kill: "kill -9 of one node",
-  pause: "one node stands still and goes on",
-  network: "nodes cannot reach each other: cuts, one-way cuts, resets, losses",
+  pause: "SIGSTOP and SIGCONT of one node",
+  network: "two-way and one-way partitions, connection resets, packet loss",
   power: "power cut of one node's volume",
   blackout: "power cut of all nodes at once",
-  rot: "flipped bytes in the log of one node, the same until everything was read",
-  roll: "every node stops and starts again, one after the other",
+  rot: "bit flips in the log of one node per round",
+  roll: "rolling restart",
 };
 
-const lastsMsMax = 2_500;
-/** Bytes that one strike flips. */
+const durationMsMax = 2_500;
+/** Bit flips per `rot` fault. */
 const flips = 10;
 const drops: readonly Drop[] = ["everything", "data-only"];
-const harms: readonly Harm[] = ["drop", "drop", "reset", "lose"];
+const linkFaults: readonly Harm[] = ["drop", "drop", "reset", "lose"];
 
 export class Faults {
   readonly #members: Members;
   readonly #random: Random;
-  /** Where bytes rot. Copies on others are what is left: two nodes at once would be a majority. */
-  #rotten: Member;
-  /** Of the network and of files: how many there were. */
+  /**
+   * The only node that gets bit flips in this round. Corrupting two could destroy a write quorum.
+   */
+  #corruptionTarget: Member;
+  /** Injections by fault. For `rot`, the number of flipped bits. */
   readonly counts = new Map<FaultName, number>();
 
   constructor(members: Members, random: Random) {
     this.#members = members;
     this.#random = random;
-    this.#rotten = this.#one();
+    this.#corruptionTarget = this.#randomMember();
   }
 
-  /** What was written so far has been read and is gone: bytes may rot elsewhere. */
+  /** Picks a new node to corrupt. Call after the previous round's topic is verified and deleted. */
   renew(): void {
-    this.#rotten = this.#one();
+    this.#corruptionTarget = this.#randomMember();
   }
 
-  #one(): Member {
+  #randomMember(): Member {
     const member = this.#members.all[this.#random.below(this.#members.all.length)];
     if (member === undefined) throw new Error("a cluster has nodes");
     return member;
@@ -55,41 +57,41 @@ export class Faults {
     return drops[this.#random.below(drops.length)] ?? "everything";
   }
 
-  async #last(): Promise<void> {
-    await Bun.sleep(this.#random.below(lastsMsMax));
+  async #hold(): Promise<void> {
+    await Bun.sleep(this.#random.below(durationMsMax));
   }
 
-  /** Strikes and mends. */
+  /** Injects a fault and heals it. */
   async strike(name: FaultName): Promise<void> {
-    const count = await this.#strikes[name]();
+    const count = await this.#injectors[name]();
     this.counts.set(name, (this.counts.get(name) ?? 0) + count);
   }
 
-  readonly #strikes: Readonly<Record<FaultName, () => Promise<number>>> = {
+  readonly #injectors: Readonly<Record<FaultName, () => Promise<number>>> = {
     kill: async () => {
-      const member = this.#one();
+      const member = this.#randomMember();
       await member.kill();
-      await this.#last();
+      await this.#hold();
       await member.server.start();
       return 1;
     },
     pause: async () => {
-      const { pid } = this.#one().server;
+      const { pid } = this.#randomMember().server;
       process.kill(pid, "SIGSTOP");
-      await this.#last();
+      await this.#hold();
       process.kill(pid, "SIGCONT");
       return 1;
     },
     network: async () => {
-      this.#cut();
-      await this.#last();
+      this.#partition();
+      await this.#hold();
       heal();
       return 1;
     },
     power: async () => {
-      const member = this.#one();
+      const member = this.#randomMember();
       await member.cutPower(this.#drop());
-      await this.#last();
+      await this.#hold();
       await member.server.start();
       return 1;
     },
@@ -101,7 +103,7 @@ export class Faults {
       return 1;
     },
     rot: async () => {
-      const member = this.#rotten;
+      const member = this.#corruptionTarget;
       await member.kill();
       const count = member.rot(this.#random, flips);
       await member.server.start();
@@ -116,19 +118,19 @@ export class Faults {
     },
   };
 
-  /** Two sides of any size that do not hear each other, or one of them not the other. */
-  #cut(): void {
+  /** Splits the nodes into two random groups and disrupts traffic in one or both directions. */
+  #partition(): void {
     const { all } = this.#members;
-    const how = harms[this.#random.below(harms.length)] ?? "drop";
+    const fault = linkFaults[this.#random.below(linkFaults.length)] ?? "drop";
     const isOneWay = this.#random.chance(30);
     const size = 1 + this.#random.below(all.length - 1);
     const from = this.#random.below(all.length);
-    const here = new Set(Array.from({ length: size }, (_, i) => all[(from + i) % all.length]));
+    const group = new Set(Array.from({ length: size }, (_, i) => all[(from + i) % all.length]));
     for (const one of all)
       for (const other of all) {
-        if (!here.has(one) || here.has(other)) continue;
-        harm(one, other, how);
-        if (!isOneWay) harm(other, one, how);
+        if (!group.has(one) || group.has(other)) continue;
+        harm(one, other, fault);
+        if (!isOneWay) harm(other, one, fault);
       }
   }
 }

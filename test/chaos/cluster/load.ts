@@ -1,5 +1,5 @@
-// Load on a cluster through the client library, with exact knowledge: idempotent producers that write
-// down what they send and what is acknowledged, and a reader that checks what it is given meanwhile.
+// Cluster load through the client library. An idempotent producer records what it sends and what is
+// acknowledged, while a consumer verifies what it reads.
 
 import { Client } from "../../../src/client/client.ts";
 import type { ConsumedRecord, Consumer, Producer } from "../../../src/client/client.ts";
@@ -7,12 +7,12 @@ import type { Header, StoredRecord } from "../../harness/batch.ts";
 import { PartitionHistory, type Verdict } from "../history.ts";
 import { recordOf } from "../payload.ts";
 
-/** Records of one partition without an answer. */
+/** Unacknowledged records per partition. */
 const inFlightMax = 64;
 const partitions = 4;
-const patienceMs = 180_000;
+const timeoutMs = 180_000;
 
-interface Lane {
+interface PartitionLoad {
   readonly history: PartitionHistory;
   next: number;
   inFlight: number;
@@ -22,7 +22,7 @@ export class ClusterLoad {
   readonly #client: Client;
   readonly #topic: string;
   readonly #verdict: Verdict;
-  readonly #lanes: readonly Lane[];
+  readonly #partitions: readonly PartitionLoad[];
   readonly #producer: Producer;
   readonly #consumer: Consumer;
   readonly #loops: Promise<void>[];
@@ -34,13 +34,13 @@ export class ClusterLoad {
     this.#client = client;
     this.#topic = topic;
     this.#verdict = verdict;
-    this.#lanes = Array.from({ length: partitions }, (_, partition) => ({
+    this.#partitions = Array.from({ length: partitions }, (_, partition) => ({
       history: new PartitionHistory({ seed, topic, partition }, verdict),
       next: 0,
       inFlight: 0,
     }));
-    this.#producer = client.producer({ lingerMs: 2, deliveryMs: patienceMs });
-    this.#consumer = client.consumer([{ topic }], { maxWaitMs: 100, retryMs: patienceMs });
+    this.#producer = client.producer({ lingerMs: 2, deliveryMs: timeoutMs });
+    this.#consumer = client.consumer([{ topic }], { maxWaitMs: 100, retryMs: timeoutMs });
     this.#loops = [this.#write(), this.#read()].map((loop) =>
       loop.catch((error: unknown) => {
         this.#failure ??= error instanceof Error ? error : new Error(String(error));
@@ -54,36 +54,36 @@ export class ClusterLoad {
     seed: number,
     verdict: Verdict,
   ): Promise<ClusterLoad> {
-    const client = new Client({ bootstrap, retryMs: patienceMs, connectTimeoutMs: 1000 });
+    const client = new Client({ bootstrap, retryMs: timeoutMs, connectTimeoutMs: 1000 });
     await client.admin.createTopic({ name: topic, partitions });
     return new ClusterLoad(client, topic, seed, verdict);
   }
 
-  /** Throws what went wrong on this side. */
+  /** Rethrows an error from the producer or consumer loop. */
   check(): void {
     if (this.#failure !== null) throw this.#failure;
   }
 
-  /** How much each partition has taken so far. */
+  /** Acknowledged records per partition. */
   get ackedByPartition(): readonly number[] {
-    return this.#lanes.map(({ history }) => history.acked);
+    return this.#partitions.map(({ history }) => history.acked);
   }
 
   async #write(): Promise<void> {
     while (!this.#isStopping) {
-      for (const lane of this.#lanes)
-        for (; lane.inFlight < inFlightMax; lane.next += 1) this.#send(lane, lane.next);
+      for (const state of this.#partitions)
+        for (; state.inFlight < inFlightMax; state.next += 1) this.#send(state, state.next);
       await this.#producer.room();
       await Bun.sleep(1);
     }
   }
 
-  #send(lane: Lane, sequence: number): void {
-    const { history } = lane;
+  #send(state: PartitionLoad, sequence: number): void {
+    const { history } = state;
     const { topic, partition } = history.source;
     const { key, value, headers, timestamp } = recordOf(history.source, sequence);
     const batch = history.sending(1);
-    lane.inFlight += 1;
+    state.inFlight += 1;
     const record = {
       topic,
       partition,
@@ -93,7 +93,7 @@ export class ClusterLoad {
       timestamp,
     };
     this.#producer.enqueue(record, (error, delivered) => {
-      lane.inFlight -= 1;
+      state.inFlight -= 1;
       if (delivered === null) return history.refusedForGood(batch, String(error));
       history.acknowledged(batch, delivered.offset);
       this.acked += 1;
@@ -102,10 +102,10 @@ export class ClusterLoad {
 
   async #read(): Promise<void> {
     for await (const { partition, records } of this.#consumer)
-      for (const record of records) this.#lanes[partition]?.history.seen(stored(record));
+      for (const record of records) this.#partitions[partition]?.history.seen(toStoredRecord(record));
   }
 
-  /** After a loss that was announced: what is left can be read to its end, in order. */
+  /** Stops after a permitted loss, and checks only that the remaining records are in order. */
   async abandon(): Promise<void> {
     this.#isStopping = true;
     this.#consumer.close();
@@ -114,16 +114,16 @@ export class ClusterLoad {
     const all = this.#client.consumer([{ topic: this.#topic }], { untilEnd: true });
     for await (const { partition, records } of all)
       for (const { offset } of records) {
-        const due = next.get(partition) ?? 0;
-        if (offset < due)
-          this.#verdict.fault("reordered", `${partition}: ${offset} is there after ${due - 1}`);
+        const expected = next.get(partition) ?? 0;
+        if (offset < expected)
+          this.#verdict.fault("reordered", `${partition}: ${offset} follows ${expected - 1}`);
         next.set(partition, offset + 1);
       }
     await this.#client.admin.deleteTopic(this.#topic);
     await this.#client.close();
   }
 
-  /** Sends no more, waits for all answers, reads everything again and judges it. */
+  /** Stops producing, drains, and verifies the whole topic. Returns the number of records read. */
   async finish(): Promise<number> {
     this.#isStopping = true;
     await this.#loops[0];
@@ -131,14 +131,14 @@ export class ClusterLoad {
     this.#consumer.close();
     await Promise.all(this.#loops);
     this.check();
-    const found: StoredRecord[][] = this.#lanes.map(() => []);
-    const ends = this.#lanes.map(() => 0);
+    const found: StoredRecord[][] = this.#partitions.map(() => []);
+    const ends = this.#partitions.map(() => 0);
     const all = this.#client.consumer([{ topic: this.#topic }], { untilEnd: true });
     for await (const { partition, records, highWatermark } of all) {
-      found[partition]?.push(...records.map(kept));
+      found[partition]?.push(...records.map(copyRecord));
       ends[partition] = highWatermark;
     }
-    for (const [i, { history }] of this.#lanes.entries())
+    for (const [i, { history }] of this.#partitions.entries())
       history.check({ logStart: 0, highWatermark: ends[i] ?? 0, records: found[i] ?? [] });
     await this.#client.admin.deleteTopic(this.#topic);
     await this.#client.close();
@@ -146,15 +146,15 @@ export class ClusterLoad {
   }
 }
 
-/** A record of its own: what a batch brings is a view of a whole answer. */
-function kept(record: ConsumedRecord): StoredRecord {
-  const own = (bytes: Uint8Array | null) => (bytes === null ? null : new Uint8Array(bytes));
+/** Copies a record, because its fields are views into the Fetch response. */
+function copyRecord(record: ConsumedRecord): StoredRecord {
+  const copy = (bytes: Uint8Array | null) => (bytes === null ? null : new Uint8Array(bytes));
   const { offset, timestamp, key, value, headers } = record;
-  const pairs = headers.map((header): Header => [header.key, own(header.value)]);
-  return { offset, timestamp, key: own(key), value: own(value), headers: pairs };
+  const pairs = headers.map((header): Header => [header.key, copy(header.value)]);
+  return { offset, timestamp, key: copy(key), value: copy(value), headers: pairs };
 }
 
-/** As the history knows records. */
-function stored(record: ConsumedRecord): StoredRecord {
+/** Converts a record to the checker's type. */
+function toStoredRecord(record: ConsumedRecord): StoredRecord {
   return { ...record, headers: record.headers.map(({ key, value }) => [key, value]) };
 }

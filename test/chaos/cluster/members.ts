@@ -1,5 +1,4 @@
-// Nodes of a cluster as processes that disasters can reach one by one: each has a user, an address and
-// a volume of its own.
+// Cluster nodes that can fail independently. Each has its own user, IP address and volume.
 
 import { chmodSync, chownSync, copyFileSync, existsSync, openSync, readSync } from "node:fs";
 import { closeSync, fstatSync, mkdirSync, readdirSync, writeFileSync, writeSync } from "node:fs";
@@ -18,7 +17,7 @@ const segmentBytes = 16 * 1024 * 1024;
 const volumeSize = "2G";
 const unprovenBytes = 1024 * 1024;
 
-/** Another user cannot read this folder, so the executable lies where everybody can. */
+/** Copies the executable to a folder that the nodes' users can read. */
 function sharedExecutable(folder: string): string {
   const built = process.env["PYRALOG_BIN"] ?? join(root, "dist", "pyralog");
   if (!existsSync(built)) throw new Error(`there is no ${built}; build with: bun run build`);
@@ -27,7 +26,7 @@ function sharedExecutable(folder: string): string {
   return shared;
 }
 
-/** What the kernel says which start of the machine this is: by it a node knows that the power was gone. */
+/** A node detects a power loss by a change of the kernel's boot ID. */
 const bootIdPath = "/proc/sys/kernel/random/boot_id";
 
 function kindOf(executable: string, uid: number, bootId: string): ServerKind {
@@ -42,7 +41,7 @@ function kindOf(executable: string, uid: number, bootId: string): ServerKind {
       ];
       return {
         ...prepared,
-        // The first word names the program that this harness would start.
+        // Replace the executable and keep its arguments.
         command: async (port) => [...as, ...(await prepared.command(port)).slice(1)],
       };
     },
@@ -103,8 +102,8 @@ export class Member implements Place {
   }
 
   /**
-   * The process goes first: a sync that is under way while the volume shuts down may report success
-   * and lose its bytes, which no power cut can do.
+   * Kills the process first. A sync in progress during the volume's shutdown could report success
+   * and still lose its data, which a real power loss cannot cause.
    */
   async cutPower(drop: Drop): Promise<void> {
     await this.kill();
@@ -114,8 +113,8 @@ export class Member implements Place {
   }
 
   /**
-   * Flips bytes of the log at rest; the process has ended. Returns how many. The newest bytes are left
-   * alone: before the next group proves them durable, nothing tells rot there from a torn tail.
+   * Flips bits in a stopped node's log and returns how many. Skips the newest bytes, where
+   * corruption looks like a torn write until a later commit group proves them durable.
    */
   rot(random: Random, flips: number): number {
     const folder = join(this.#dataDir, "log");
@@ -125,7 +124,7 @@ export class Member implements Place {
       const name = names[random.below(names.length)];
       if (name === undefined) break;
       const file = openSync(join(folder, name), "r+");
-      const end = writtenOf(file) - unprovenBytes;
+      const end = writtenEnd(file) - unprovenBytes;
       if (end <= 0) {
         closeSync(file);
         continue;
@@ -133,7 +132,7 @@ export class Member implements Place {
       const at = random.below(end);
       const byte = Buffer.alloc(1);
       readSync(file, byte, 0, 1, at);
-      // Zeros are room that was never written: a flip there harms nobody.
+      // Zeros are usually unwritten space, where a flip has no effect.
       if (byte[0] !== 0) {
         byte[0] = (byte[0] ?? 0) ^ (1 << random.below(8));
         writeSync(file, byte, 0, 1, at);
@@ -150,8 +149,8 @@ export class Member implements Place {
   }
 }
 
-/** Where the zeros begin that nobody has written over. */
-function writtenOf(file: number): number {
+/** Returns the end of the last 64 KiB block that contains data. */
+function writtenEnd(file: number): number {
   const block = Buffer.alloc(64 * 1024);
   let end = fstatSync(file).size;
   while (end > 0) {
@@ -183,13 +182,13 @@ export class Members {
     const folder = scratchDir("cluster");
     chmodSync(folder, 0o755);
     const executable = sharedExecutable(folder);
-    const founders = Array.from({ length: count }, (_, i) => `${hostOf(i + 1)}:${ports.peer}`);
+    const initialVoters = Array.from({ length: count }, (_, i) => `${hostOf(i + 1)}:${ports.peer}`);
     const all: Member[] = [];
     const members = new Members(folder, all);
     try {
       for (let id = 1; id <= count; id += 1) {
-        const known = { "cluster.bootstrap_servers": founders.join(","), ...settings };
-        all.push(await Member.create(id, executable, known));
+        const nodeSettings = { "cluster.bootstrap_servers": initialVoters.join(","), ...settings };
+        all.push(await Member.create(id, executable, nodeSettings));
       }
       await members.startAll();
       return members;
@@ -203,19 +202,19 @@ export class Members {
     return this.all.map(({ address }) => address);
   }
 
-  /** Those that have ended, together: one alone may have to wait for the others. */
+  /** Starts all stopped nodes at once, because a node may need a quorum to become ready. */
   async startAll(): Promise<void> {
-    const ended = this.all.filter(({ server }) => !server.running);
-    await Promise.all(ended.map(({ server }) => server.start()));
+    const stopped = this.all.filter(({ server }) => !server.running);
+    await Promise.all(stopped.map(({ server }) => server.start()));
   }
 
-  /** The end of each node's log, for whoever looks for the cause of a failure. */
+  /** Prints the tail of each node's log. */
   tellLogs(): void {
     for (const { id, server } of this.all)
       console.error(`--- node ${id}, running: ${server.running}\n${server.logTail().slice(-1500)}`);
   }
 
-  /** All that the nodes have said, where it stays when they are gone. Returns the folder. */
+  /** Saves the nodes' logs under .cache/test and returns the folder. */
   keepLogs(name: string): string {
     const folder = join(root, ".cache", "test", name);
     mkdirSync(folder, { recursive: true });

@@ -1,6 +1,6 @@
-// Faults of the network between nodes on one machine. Each node runs as a user of its own and listens
-// on an address of its own, so a rule of the packet filter can name who sends and to whom. It all
-// happens in a network namespace that ends with the process.
+// Network faults between nodes on one machine. Each node has its own user and IP address, so an
+// nftables rule can match both sender and receiver. The rules live in a temporary network
+// namespace.
 
 import { needRoot } from "../../harness/tier.ts";
 import { needTool, run } from "../../harness/tools.ts";
@@ -12,7 +12,7 @@ export interface Place {
   readonly host: string;
 }
 
-/** What becomes of packets on the way. */
+/** Drop all packets, reset connections, or lose 30% of packets. */
 export type Harm = "drop" | "reset" | "lose";
 
 const verdicts: Readonly<Record<Harm, string>> = {
@@ -22,15 +22,15 @@ const verdicts: Readonly<Record<Harm, string>> = {
 };
 
 /**
- * Starts this program again in a namespace without any network but loopback, and ends with its exit
- * code. Returns there.
+ * Re-executes this program in a namespace that has only loopback. The call returns in the child;
+ * the parent exits with the child's exit code.
  */
 export async function enterNamespace(): Promise<void> {
   needRoot("filter packets in a network namespace");
   needTool("nft", "nftables");
   if (process.env["CHAOS_NAMESPACE"] === "1") {
     run([needTool("ip", "iproute2"), "link", "set", "lo", "up"], ".");
-    // What is unmounted here is gone for the processes below as well.
+    // Propagate unmounts to the nodes' mount namespaces.
     run(["mount", "--make-rshared", "/"], ".");
     filter(`add table inet ${table}`);
     filter(`add chain inet ${table} out { type filter hook output priority 0; }`);
@@ -48,10 +48,10 @@ function filter(command: string): void {
   run([needTool("nft", "nftables"), command], ".");
 }
 
-/** Harms what `from` sends to `to`; the way back stays as it is. */
-export function harm(from: Place, to: Place, how: Harm): void {
+/** Disrupts packets from `from` to `to`, in that direction only. */
+export function harm(from: Place, to: Place, fault: Harm): void {
   const packets = `meta skuid ${from.uid} ip daddr ${to.host}`;
-  filter(`add rule inet ${table} out ${packets} ${verdicts[how]}`);
+  filter(`add rule inet ${table} out ${packets} ${verdicts[fault]}`);
 }
 
 export function heal(): void {

@@ -3,7 +3,7 @@ kind: ConfigMap
 metadata:
   name: {{ .Release.Name }}
 data:
-  # What the image and the pod set in the environment wins over this file.
+  # Environment variables from the image and the pod override this file.
   node.toml: |
     [server]
     peer_addr = "0.0.0.0:7070"

@@ -1,4 +1,4 @@
-# The names of the nodes. They have to find each other before any of them is ready.
+# A headless service for the nodes, which must resolve each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:

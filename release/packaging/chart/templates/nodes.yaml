@@ -6,7 +6,7 @@ metadata:
 spec:
   serviceName: {{ .Release.Name }}
   replicas: {{ .Values.replicas }}
-  # No node is ready before all have met.
+  # Bootstrap needs all initial voters, so the pods must start together.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -16,10 +16,10 @@ spec:
       labels:
         app.kubernetes.io/name: {{ .Release.Name }}
     spec:
-      # A node tells the others its host name until it knows which of the peer addresses is its own.
-      # This one has at most 64 characters, which leaves 28 for the namespace.
+      # A node advertises its host name until it finds itself among the bootstrap servers. The name
+      # is limited to 64 characters, which leaves 28 for the namespace.
       setHostnameAsFQDN: true
-      # Kubernetes would set variables that begin with PYRALOG_ and are no settings.
+      # Service links would add PYRALOG_ variables that are not settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 120
       securityContext:
@@ -63,7 +63,7 @@ spec:
                 secretKeyRef:
                   name: {{ .Values.secret | default .Release.Name }}
                   key: secret
-            # A pod comes back with another address, and the others would try the old one for 30 s.
+            # A restarted pod has a new IP address, and its peers would cache the old one for 30 s.
             - name: BUN_CONFIG_DNS_TIME_TO_LIVE_SECONDS
               value: "0"
           ports:
@@ -71,8 +71,8 @@ spec:
             - { name: http, containerPort: 8080 }
             - { name: peers, containerPort: 7070 }
             - { name: records, containerPort: 7071 }
-          # The port opens when the disk is read and a majority of the nodes is there; a restart
-          # would hurry neither.
+          # The port opens after log recovery, once a majority of nodes is up. Restarting the pod
+          # would speed up neither.
           startupProbe:
             httpGet: { path: /healthz, port: http{{ $scheme }} }
             periodSeconds: 5
