@@ -19,7 +19,7 @@ import type { SideName } from "./systems/systems.ts";
 import { type ShapeName, shapeNames } from "./harness/workloads.ts";
 
 export interface Case extends Defaults {
-  readonly what: string;
+  readonly description: string;
   readonly run: (options: Options, command: string) => Promise<void>;
   /** Valid values of `--vs`. */
   readonly sides: readonly SideName[];
@@ -31,105 +31,106 @@ const pairs = 9;
 
 export const cases: Readonly<Record<string, Case>> = {
   produce: {
-    what: "records/s and CPU of acknowledged records",
+    description: "records/s and CPU of acknowledged records",
     run: benchProduce,
     sides: ["null", "kafka", "nats", "os", "baseline", "floor", "fio"],
     shapes: shapeNames,
     ...{ vs: "null", defaultShapes: ["B1"], pairs, nodes: 1 },
   },
   compression: {
-    what: "server CPU for JSON records: none, lz4, zstd in 1 MB (C1-C3) and 16 KB (C4-C6) batches",
+    description:
+      "server CPU for JSON records: none, lz4, zstd in 1 MB (C1-C3) and 16 KB (C4-C6) batches",
     run: benchCompression,
     sides: ["kafka", "baseline"],
     shapes: ["C1", "C2", "C3", "C4", "C5", "C6"],
     ...{ vs: "kafka", defaultShapes: ["C1", "C2", "C3"], pairs: 5, nodes: 1 },
   },
   fetch: {
-    what: "records/s and CPU of one consumer, and the tail cache hit rate",
+    description: "records/s and CPU of one consumer, and the tail cache hit rate",
     run: benchFetch,
     sides: ["null", "kafka", "os", "nats", "baseline", "floor"],
     shapes: ["B1", "S5"],
     ...{ vs: "null", defaultShapes: ["B1"], pairs },
   },
   latency: {
-    what: "latency of single-record requests at a fixed rate, open loop",
+    description: "latency of single-record requests at a fixed rate, open loop",
     run: benchLatency,
     sides: ["null", "kafka", "os", "nats", "baseline", "fdatasync"],
     shapes: ["S6"],
     ...{ vs: "null", defaultShapes: ["S6"], pairs, nodes: 1 },
   },
   durability: {
-    what: "the cost of syncing: durability fsync compared with os",
+    description: "the cost of syncing: durability fsync compared with os",
     run: benchDurability,
     sides: ["os"],
     shapes: ["B1", "B2", "S1", "S2", "S3", "S4"],
     ...{ vs: "os", defaultShapes: ["S1", "S2"], pairs, nodes: 1 },
   },
   http: {
-    what: "HTTP produce: single records with 128 in flight, and one NDJSON upload",
+    description: "HTTP produce: single records with 128 in flight, and one NDJSON upload",
     run: benchHttp,
     sides: ["bare"],
     shapes: ["H1", "H2", "H3"],
     ...{ vs: "bare", defaultShapes: ["H1", "H2", "H3"], pairs },
   },
   startup: {
-    what: "from exec to the first acknowledged record",
+    description: "from exec to the first acknowledged record",
     run: benchStartup,
     sides: ["null", "kafka", "os"],
     shapes: ["B1"],
     ...{ vs: "null", defaultShapes: ["B1"], pairs },
   },
   recovery: {
-    what: "restart time after kill -9 under load, with a large log",
+    description: "restart time after kill -9 under load, with a large log",
     run: benchRecovery,
     sides: [],
     shapes: ["B1"],
     ...{ vs: "none", defaultShapes: ["B1"], pairs: 6 },
   },
   density: {
-    what: "100,000 partitions on one node, and the partition capacity of a cluster",
+    description: "100,000 partitions on one node, and the partition capacity of a cluster",
     run: benchDensity,
     sides: ["kafka"],
     shapes: ["S8", "D1"],
     ...{ vs: "none", defaultShapes: ["S8"], pairs },
   },
   failover: {
-    what: "the longest gap between acknowledgments when one of three nodes fails",
+    description: "the longest gap between acknowledgments when one of three nodes fails",
     run: benchFailover,
     sides: ["kafka", "nats", "etcd"],
     shapes: ["F1", "F2", "F3", "F4", "F5"],
     ...{ vs: "none", defaultShapes: ["F1", "F2"], pairs: 20, nodes: 3 },
   },
   copyset: {
-    what: "disk writes and leader CPU for a hot partition, by copyset strategy",
+    description: "disk writes and leader CPU for a hot partition, by copyset strategy",
     run: benchCopyset,
     sides: [],
     shapes: ["B1"],
     ...{ vs: "none", defaultShapes: ["B1"], pairs: 5, nodes: 5 },
   },
   scale: {
-    what: "total CPU per produced GB in clusters of 3, 5 and 10 nodes",
+    description: "total CPU per produced GB in clusters of 3, 5 and 10 nodes",
     run: benchScale,
     sides: [],
     shapes: ["B1", "S1", "S2"],
     ...{ vs: "none", defaultShapes: ["S2"], pairs: 5, nodes: 3 },
   },
   memory: {
-    what: "resident bytes, idle and under load",
+    description: "resident bytes, idle and under load",
     run: benchMemory,
     sides: ["null", "kafka", "os"],
     shapes: ["S1", "S2", "B1", "B2"],
     ...{ vs: "none", defaultShapes: ["S1"], pairs: 3 },
   },
   idle: {
-    what: "CPU and disk writes of an idle node with 10,000 partitions",
+    description: "CPU and disk writes of an idle node with 10,000 partitions",
     run: benchIdle,
     sides: ["os"],
     shapes: ["B1"],
     ...{ vs: "none", defaultShapes: ["B1"], pairs: 3 },
   },
   syscalls: {
-    what: "system calls per batch under strace",
+    description: "system calls per batch under strace",
     run: benchSyscalls,
     sides: [],
     shapes: ["B1", "B2", "S1", "S2"],

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "bun:test";
 import { callFigures } from "./cases/syscalls.ts";
 import { type Counts, deviations } from "./counts.ts";
-import { callsIn, groupsOf } from "./harness/strace.ts";
+import { parseCalls, groupsOf } from "./harness/strace.ts";
 
 const table = `% time     seconds  usecs/call     calls    errors syscall
 ------ ----------- ----------- --------- --------- ----------------
@@ -16,7 +16,7 @@ const table = `% time     seconds  usecs/call     calls    errors syscall
 
 describe("strace", () => {
   test("strace: parses rows with and without errors and ignores the total", () => {
-    const calls = callsIn(table);
+    const calls = parseCalls(table);
     expect(Object.fromEntries(calls)).toEqual({
       ...{ futex: 20, pwrite64: 10, fdatasync: 10, recvfrom: 8, sendto: 12 },
     });
@@ -24,7 +24,7 @@ describe("strace", () => {
   });
 
   test("strace: figures are per batch, storage also per group", () => {
-    expect(callFigures(callsIn(table), 20, 10)).toMatchObject({
+    expect(callFigures(parseCalls(table), 20, 10)).toMatchObject({
       ...{
         data_calls_per_batch: 2,
         storage_per_batch: 1,

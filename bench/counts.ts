@@ -8,7 +8,8 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { findZig } from "../release/build/toolchain.ts";
 import { output } from "../test/harness/child.ts";
-import { KafkaClient, singleRecordBatch } from "./kafka_client.ts";
+import { KafkaClient } from "../test/harness/kafka/client.ts";
+import { singleRecordBatch } from "../test/harness/batch.ts";
 import { start as startNode } from "./systems/pyralog.ts";
 import { type CallGroups, groupsOf, traceCalls } from "./harness/strace.ts";
 import { needTool, root } from "../test/harness/tools.ts";
@@ -55,11 +56,11 @@ async function countCalls(): Promise<Figures> {
   try {
     await client.createTopic("counts", 1);
     const batch = singleRecordBatch(new Uint8Array(100).fill(7), Date.now());
-    await client.produce("counts", 0, batch);
+    await client.produceEach("counts", 1, batch);
     const actual: CallGroups[] = [];
     for (let run = 0; run < callRuns; run += 1) {
       const { calls } = await traceCalls(node.pid, async () => {
-        for (let sent = 0; sent < batches; sent += 1) await client.produce("counts", 0, batch);
+        for (let sent = 0; sent < batches; sent += 1) await client.produceEach("counts", 1, batch);
       });
       actual.push(groupsOf(calls));
     }

@@ -4,7 +4,7 @@ import { cases } from "./cases.ts";
 
 function bench(...args: readonly string[]) {
   const done = Bun.spawnSync([process.execPath, join(import.meta.dir, "main.ts"), ...args]);
-  return { code: done.exitCode, out: done.stdout.toString(), words: done.stderr.toString() };
+  return { code: done.exitCode, out: done.stdout.toString(), message: done.stderr.toString() };
 }
 
 describe("bench", () => {
@@ -16,11 +16,11 @@ describe("bench", () => {
     [["latency", "--shape", "S1"], "latency does not support shape S1; use S6"],
     [["produce", "--shape", "S3"], "--vs none"],
     [["startup", "--vs", "fdatasync"], "startup does not support --vs fdatasync"],
-  ])("bench: %p prints the usage to stderr and exits with code 2", (args, words) => {
+  ])("bench: %p prints the usage to stderr and exits with code 2", (args, message) => {
     const result = bench(...args);
     expect(result).toMatchObject({ code: 2, out: "" });
-    expect(result.words).toContain(words);
-    expect(result.words).toContain("bun run bench CASE [options]");
+    expect(result.message).toContain(message);
+    expect(result.message).toContain("bun run bench CASE [options]");
   });
 
   test("bench: --help names every case on stdout, exit code 0", () => {

@@ -9,7 +9,9 @@ import { writePage } from "./report/page.ts";
 import { UsageError } from "./harness/usage_error.ts";
 
 function usage(): string {
-  const rows = Object.entries(cases).map(([name, { what }]) => `  ${name.padEnd(12)} ${what}`);
+  const rows = Object.entries(cases).map(
+    ([name, { description }]) => `  ${name.padEnd(12)} ${description}`,
+  );
   const tools = [
     "  counts       instructions and system calls per batch against counts.json [--update]",
     "  page         writes docs/performance.md from bench/results/*.jsonl",
@@ -20,7 +22,7 @@ function usage(): string {
 /** Rejects options that the case does not support. */
 function check(options: Options, benchmark: Case): void {
   const { caseName } = options;
-  const sides = [...options.peers, ...options.limits];
+  const sides = [...options.systems, ...options.limits];
   const unsupported = sides.find((name) => !benchmark.sides.includes(name));
   if (unsupported !== undefined)
     throw new UsageError(`${caseName} does not support --vs ${unsupported}`);
@@ -28,7 +30,9 @@ function check(options: Options, benchmark: Case): void {
     throw new UsageError(`${caseName} supports only one node`);
   const shape = options.shapes.find((name) => !benchmark.shapes.includes(name));
   if (shape === undefined) return;
-  throw new UsageError(`${caseName} does not support shape ${shape}; use ${benchmark.shapes.join(", ")}`);
+  throw new UsageError(
+    `${caseName} does not support shape ${shape}; use ${benchmark.shapes.join(", ")}`,
+  );
 }
 
 async function main(args: readonly string[]): Promise<number> {

@@ -15,7 +15,8 @@ function sums(checkout: string): string {
 /** Rebuilds the current commit at a longer path and compares the checksums. */
 async function verifyReproducible(names: readonly string[], zig: string): Promise<void> {
   const changed = (await checked(["git", "status", "--porcelain"], "looking for changes")).text;
-  if (changed !== "") throw new SetupError("commit your changes first; --again rebuilds from a clone");
+  if (changed !== "")
+    throw new SetupError("commit your changes first; --again rebuilds from a clone");
   const scratch = mkdtempSync(join(tmpdir(), "pyralog-release-"));
   const clone = join(scratch, "a", "deeper", "folder", "than", "this");
   try {

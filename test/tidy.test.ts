@@ -13,30 +13,30 @@ import {
   tableIn,
 } from "../release/codegen/documents.ts";
 import { plantedBugs } from "./sim/mutants/catalog.ts";
-import { documentLaws } from "./tidy/documents.ts";
+import { checkDocument } from "./tidy/documents.ts";
 import { unusedLaws } from "./tidy/names.ts";
-import { roomLaws, rooms } from "./tidy/modules.ts";
-import { codeLawsOf, nameLawsOf, wordLawsOf } from "./tidy/text.ts";
-import { trapLaws } from "./tidy/traps.ts";
+import { checkModule, modules } from "./tidy/modules.ts";
+import { checkCode, checkFileName, checkWording } from "./tidy/text.ts";
+import { checkTraps } from "./tidy/traps.ts";
 import { files, typescript } from "./tidy/tree.ts";
 
 const sources = typescript("src", "proto");
 const everything = typescript("src", "proto", "test", "bench", "release");
 
 test("tidy: the module table is in dependency order", () => {
-  const order = Object.keys(rooms);
-  for (const [room, uses] of Object.entries(rooms)) {
-    for (const used of uses) expect(order.indexOf(used)).toBeLessThan(order.indexOf(room));
+  const order = Object.keys(modules);
+  for (const [module, uses] of Object.entries(modules)) {
+    for (const used of uses) expect(order.indexOf(used)).toBeLessThan(order.indexOf(module));
   }
 });
 
 test("tidy: imports follow the module table and pure modules are pure", () => {
   expect(sources.length).toBeGreaterThan(0);
-  expect(sources.flatMap((path) => roomLaws(path, files.read(path)))).toEqual([]);
+  expect(sources.flatMap((path) => checkModule(path, files.read(path)))).toEqual([]);
 });
 
 test("tidy: casts are justified, assert messages are literal, no test is skipped, files have headers", () => {
-  expect(everything.flatMap((path) => codeLawsOf(path, files.read(path)))).toEqual([]);
+  expect(everything.flatMap((path) => checkCode(path, files.read(path)))).toEqual([]);
 });
 
 test("tidy: what is exported is used", () => {
@@ -55,21 +55,23 @@ test("tidy: no unfinished work, machine-specific paths or tracker references", (
   const scripts = files.list.filter(
     (path) => path.startsWith(".ci/") || path.startsWith(".githooks/"),
   );
-  expect([...texts, ...scripts].flatMap((path) => wordLawsOf(path, files.read(path)))).toEqual([]);
+  expect([...texts, ...scripts].flatMap((path) => checkWording(path, files.read(path)))).toEqual(
+    [],
+  );
 });
 
 test("tidy: file names are descriptive and in snake_case", () => {
-  expect(files.list.flatMap((path) => nameLawsOf(path))).toEqual([]);
+  expect(files.list.flatMap((path) => checkFileName(path))).toEqual([]);
 });
 
 test("tidy: Markdown has one title and no dead links, and ADRs have all sections", () => {
   const documents = files.list.filter((path) => path.endsWith(".md"));
-  expect(documents.flatMap((path) => documentLaws(path, files))).toEqual([]);
+  expect(documents.flatMap((path) => checkDocument(path, files))).toEqual([]);
 });
 
 test("tidy: every test and planted bug that docs/traps.md cites exists", () => {
   const named = plantedBugs.map(({ name }) => name);
-  expect(trapLaws(files, new Set(named))).toEqual([]);
+  expect(checkTraps(files, new Set(named))).toEqual([]);
 });
 
 test("tidy: every Kafka schema has a handler, a registry entry and an advertised range", () => {

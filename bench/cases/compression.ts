@@ -8,7 +8,7 @@ import { removeScratchDir, scratchDir } from "../../test/harness/child.ts";
 import { kcat } from "../../test/harness/kcat.ts";
 import type { Options } from "../harness/options.ts";
 import { runRounds, type Side } from "../harness/rounds.ts";
-import { freshTopic, type Server, withServers } from "../harness/servers.ts";
+import { replaceTopic, type Server, withServers } from "../harness/servers.ts";
 import { UsageError } from "../harness/usage_error.ts";
 import type { ShapeName } from "../harness/workloads.ts";
 import { publish, sideReport } from "../report/report.ts";
@@ -50,22 +50,22 @@ function writeEvents(path: string, count: number): void {
     appendFileSync(path, lines.slice(0, left).join(""));
 }
 
-function sideOf({ name, peer }: Server, load: Load, path: string, count: number): Side {
+function sideOf({ name, system }: Server, load: Load, path: string, count: number): Side {
   const bytes = statSync(path).size - count;
   // The long linger fills every batch, so that all servers receive the same requests.
   const settings = ["acks=all", "linger.ms=100", `batch.size=${load.batchBytes}`];
   let previous: string | undefined;
   return {
     name,
-    fillsBytes: bytes * (peer.copies ?? 1),
+    fillsBytes: bytes * (system.replicationFactor ?? 1),
     async prepare(round) {
-      await freshTopic(peer, `events${round}`, 1, previous);
+      await replaceTopic(system, `events${round}`, 1, previous);
       previous = `events${round}`;
     },
     async measure(round) {
-      const [startCpu, startMs] = [peer.cpuSeconds(), performance.now()];
+      const [startCpu, startMs] = [system.cpuSeconds(), performance.now()];
       const flags = settings.flatMap((setting) => ["-X", setting]);
-      await kcat(peer.address, [
+      await kcat(system.address, [
         "-P",
         "-t",
         `events${round}`,
@@ -77,8 +77,8 @@ function sideOf({ name, peer }: Server, load: Load, path: string, count: number)
       ]);
       return {
         records_per_s: (count * 1000) / (performance.now() - startMs),
-        cpu_s_per_gb: (peer.cpuSeconds() - startCpu) / (bytes / 1e9),
-        rss_mb: peer.rssBytes() / 1e6,
+        cpu_s_per_gb: (system.cpuSeconds() - startCpu) / (bytes / 1e9),
+        rss_mb: system.rssBytes() / 1e6,
       };
     },
   };
@@ -104,7 +104,7 @@ export async function benchCompression(options: Options, command: string): Promi
       const runs = await runRounds(sides, options);
       publish({
         options,
-        folder: ours.peer.folder,
+        folder: ours.system.folder,
         shape: { name: options.shape, codec: load.codec, batch_bytes: load.batchBytes, count },
         ours: sideReport(ours, runs),
         others: others.map((other) => sideReport(other, runs)),

@@ -4,7 +4,7 @@
 // reported separately, because it happens once per new segment file and never for recycled ones.
 
 import { consume, produce } from "../load/rdkafka.ts";
-import { KafkaClient } from "../kafka_client.ts";
+import { KafkaClient } from "../../test/harness/kafka/client.ts";
 import type { Options } from "../harness/options.ts";
 import type { Strategy } from "../systems/systems.ts";
 import { readMetrics } from "../harness/metrics.ts";
@@ -48,27 +48,30 @@ async function flushedBytes(folder: string): Promise<number> {
   return deviceWrittenBytes(folder);
 }
 
-function strategySide(name: Strategy, { peer }: Server, shape: Shape): Side {
+function strategySide(name: Strategy, { system }: Server, shape: Shape): Side {
   const topicOf = (round: number) => `${name}-${round}`;
   return {
     name,
     async prepare(round) {
-      const client = await KafkaClient.connect(peer.address);
+      const client = await KafkaClient.connect(system.address);
       const configs = { "pyralog.copyset.strategy": name };
-      await client.createTopic(topicOf(round), 1, configs, peer.copies);
+      await client.createTopic(topicOf(round), 1, configs, system.replicationFactor);
       client.close();
     },
     async measure(round): Promise<Figures> {
       const topic = topicOf(round);
-      const leader = await leaderOf(peer, topic);
-      const written = () => peer.members.map((member) => member.io().diskWrittenBytes);
-      const diskBefore = await flushedBytes(peer.folder);
-      const [before, countersBefore] = [written(), await bytesOf(peer.members)];
-      const [cpuBefore, leaderBefore] = [peer.cpuSeconds(), leader.cpuSeconds()];
-      const { address } = peer;
+      const leader = await leaderOf(system, topic);
+      const written = () => system.members.map((member) => member.io().diskWrittenBytes);
+      const diskBefore = await flushedBytes(system.folder);
+      const [before, countersBefore] = [written(), await bytesOf(system.members)];
+      const [cpuBefore, leaderBefore] = [system.cpuSeconds(), leader.cpuSeconds()];
+      const { address } = system;
       await produce({ ...loadOf(shape, true), address, topic });
-      const [cpu, leaderCpu] = [peer.cpuSeconds() - cpuBefore, leader.cpuSeconds() - leaderBefore];
-      const counters = await bytesOf(peer.members);
+      const [cpu, leaderCpu] = [
+        system.cpuSeconds() - cpuBefore,
+        leader.cpuSeconds() - leaderBefore,
+      ];
+      const counters = await bytesOf(system.members);
       const bytes = counters.received - countersBefore.received;
       const filling = counters.zeros.map((now, index) => now - (countersBefore.zeros[index] ?? 0));
       const filled = filling.reduce((sum, one) => sum + one, 0);
@@ -76,9 +79,9 @@ function strategySide(name: Strategy, { peer }: Server, shape: Shape): Side {
         (now, index) => now - (before[index] ?? 0) - (filling[index] ?? 0),
       );
       const total = each.reduce((sum, one) => sum + one, 0);
-      const leaderBytes = each[peer.members.indexOf(leader)] ?? 0;
-      const disk = (await flushedBytes(peer.folder)) - diskBefore;
-      const rest = each.filter((_, index) => peer.members[index] !== leader);
+      const leaderBytes = each[system.members.indexOf(leader)] ?? 0;
+      const disk = (await flushedBytes(system.folder)) - diskBefore;
+      const rest = each.filter((_, index) => system.members[index] !== leader);
       const mean = (total - leaderBytes) / rest.length;
       const readFrom = leader.cpuSeconds();
       await consume({ address, topic, partition: 0, count: shape.count });
@@ -103,18 +106,18 @@ export async function benchCopyset(options: Options, command: string): Promise<v
   await withServers({ ...options, settings }, async (ours) => {
     const sides = [subject, ...others].map((name) => strategySide(name, ours, shape));
     for (const side of sides) {
-      console.error(`warming ${side.name} up ...`);
+      console.error(`warming up ${side.name} ...`);
       await side.prepare(-1);
       await side.measure(-1);
     }
     const runs = await runRounds(sides, options);
     const report = (name: Strategy): SideReport => {
-      const { version, config } = ours.peer;
+      const { version, config } = ours.system;
       return { name, description: { version, config }, runs: runs.get(name) ?? [] };
     };
     publish({
       options,
-      folder: ours.peer.folder,
+      folder: ours.system.folder,
       shape: { ...shapeFields(shape, { ...options, idempotent: true }), strategy: subject },
       ours: report(subject),
       others: others.map(report),

@@ -4,24 +4,25 @@
 
 import { removeScratchDir } from "../../test/harness/child.ts";
 import { startUntilAcknowledged } from "../harness/first_ack.ts";
-import { KafkaClient, singleRecordBatch } from "../kafka_client.ts";
+import { KafkaClient } from "../../test/harness/kafka/client.ts";
+import { singleRecordBatch } from "../../test/harness/batch.ts";
 import { latencyFigures, measureLatency } from "../load/open_loop.ts";
 import type { Options } from "../harness/options.ts";
-import type { Prepared } from "../systems/system.ts";
-import { preparePeer, startPeer } from "../systems/systems.ts";
+import type { LaunchConfig } from "../systems/system.ts";
+import { prepareSystem, startSystem } from "../systems/systems.ts";
 import { descriptorCount, treeRssBytes } from "../../test/harness/proc.ts";
 import { publish, type SideReport, sideReport } from "../report/report.ts";
 import { runRounds, type Side } from "../harness/rounds.ts";
 import { rounded, slope } from "../harness/stats.ts";
 import { UsageError } from "../harness/usage_error.ts";
-import { benchCarried } from "./carried.ts";
+import { benchPartitionCapacity } from "./partition_capacity.ts";
 
 const topicPrefix = "density-";
 const topics = 10;
 const partitionsDefault = 100_000;
 const sizeDefaultBytes = 100;
 /** The pause before sampling memory. */
-const restMs = 2_000;
+const pauseMs = 2_000;
 const secondsPerRun = 10;
 const quickSecondsPerRun = 2;
 const warmupSeconds = 1;
@@ -55,7 +56,7 @@ async function grow(
   const points: Point[] = [];
   for (let index = 0; index < topics; index += 1) {
     await addTopic(address, `${topicPrefix}${index}`, perTopic, sizeBytes);
-    await Bun.sleep(restMs);
+    await Bun.sleep(pauseMs);
     const partitions = (index + 1) * perTopic;
     const rssBytes = treeRssBytes(pid);
     points.push({ partitions, rssBytes, descriptors: descriptorCount(pid) });
@@ -86,12 +87,12 @@ function latencySide(
 }
 
 /** Measures the time to the first acknowledged record after a clean stop and after kill -9. */
-async function restarts(prepared: Prepared, stop: () => Promise<unknown>) {
+async function restarts(launchConfig: LaunchConfig, stop: () => Promise<unknown>) {
   await stop();
-  const clean = await startUntilAcknowledged(prepared, `${topicPrefix}0`);
+  const clean = await startUntilAcknowledged(launchConfig, `${topicPrefix}0`);
   clean.child.kill("SIGKILL");
   await clean.child.exited;
-  const killed = await startUntilAcknowledged(prepared, `${topicPrefix}0`);
+  const killed = await startUntilAcknowledged(launchConfig, `${topicPrefix}0`);
   const descriptors = descriptorCount(killed.child.pid);
   await killed.child.stop();
   return {
@@ -102,14 +103,14 @@ async function restarts(prepared: Prepared, stop: () => Promise<unknown>) {
 }
 
 export async function benchDensity(options: Options, command: string): Promise<void> {
-  if (options.shape === "D1") return benchCarried(options, command);
-  if (options.peers.length > 0)
+  if (options.shape === "D1") return benchPartitionCapacity(options, command);
+  if (options.systems.length > 0)
     throw new UsageError("S8 supports only Pyralog; use --shape D1 to compare systems");
   const { durability, settings, sizeBytes = sizeDefaultBytes } = options;
   const perTopic = Math.ceil((options.partitions ?? partitionsDefault) / topics);
-  const prepared = preparePeer(options.subject, { durability, settings }, true);
-  const { child, address } = await startUntilAcknowledged(prepared);
-  const one = await startPeer(options.subject, { durability, settings });
+  const launchConfig = prepareSystem(options.subject, { durability, settings }, true);
+  const { child, address } = await startUntilAcknowledged(launchConfig);
+  const one = await startSystem(options.subject, { durability, settings });
   try {
     await addTopic(one.address, `${topicPrefix}0`, 1, sizeBytes);
     const points = await grow(address, child.pid, perTopic, sizeBytes);
@@ -119,29 +120,29 @@ export async function benchDensity(options: Options, command: string): Promise<v
     ];
     for (const side of sides) await side.measure(-1);
     const runs = await runRounds(sides, options);
-    const single: SideReport = { ...sideReport({ name: "one", peer: one }, runs), name: "one" };
+    const single: SideReport = { ...sideReport({ name: "one", system: one }, runs), name: "one" };
     const rssSlope = slope(
       points.map((point) => point.partitions),
       points.map((point) => point.rssBytes),
     );
     publish({
       options,
-      folder: prepared.folder,
+      folder: launchConfig.folder,
       shape: { name: "S8", partitions: perTopic * topics, size: sizeBytes, rate: options.rate },
-      ours: sideReport({ name: "pyralog", peer: prepared }, runs),
+      ours: sideReport({ name: "pyralog", system: launchConfig }, runs),
       others: [single],
       compared: { p50_us: "cost", p99_us: "cost" },
       extra: {
         rss_bytes_per_partition: rounded(rssSlope),
         rss_mb: points.map((point) => rounded(point.rssBytes / 1e6)),
         descriptors: points.map((point) => point.descriptors),
-        ...(await restarts(prepared, () => child.stop())),
+        ...(await restarts(launchConfig, () => child.stop())),
       },
       command,
     });
   } finally {
     await child.stop();
     await one.stop();
-    removeScratchDir(prepared.folder);
+    removeScratchDir(launchConfig.folder);
   }
 }

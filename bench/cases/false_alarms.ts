@@ -4,20 +4,20 @@
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
 import { Child, removeScratchDir, scratchDir } from "../../test/harness/child.ts";
-import type { Fresh } from "../harness/fresh_clusters.ts";
-import { KafkaClient } from "../kafka_client.ts";
+import type { FreshClusterSide } from "../harness/fresh_clusters.ts";
+import { KafkaClient } from "../../test/harness/kafka/client.ts";
 import { backgroundProducer } from "../load/rdkafka.ts";
 import type { Options } from "../harness/options.ts";
-import type { Peer } from "../systems/system.ts";
+import type { System } from "../systems/system.ts";
 import { steadyRate } from "../load/steady.ts";
 import type { Figures } from "../harness/rounds.ts";
 
 const topic = "load";
 /** Lets the cluster stabilize before measuring. */
-const restMs = 3_000;
+const pauseMs = 3_000;
 
-function countEvents(peer: Peer, event: string): number {
-  return peer.log().split(`"event":"${event}"`).length - 1;
+function countEvents(system: System, event: string): number {
+  return system.log().split(`"event":"${event}"`).length - 1;
 }
 
 /** Starts one busy loop per core. */
@@ -28,22 +28,23 @@ function saturateCores(folder: string): readonly Child[] {
   });
 }
 
-export function falseAlarms(options: Options): Pick<Fresh, "settle" | "measure"> {
+export function falseAlarms(options: Options): Pick<FreshClusterSide, "setUp" | "measure"> {
   const { minutes, nodes } = options;
   return {
-    async settle({ address, topicConfigs, copies }) {
+    async setUp({ address, topicConfigs, replicationFactor }) {
       const client = await KafkaClient.connect(address);
-      await client.createTopic(topic, nodes, topicConfigs, copies);
+      await client.createTopic(topic, nodes, topicConfigs, replicationFactor);
       client.close();
-      await Bun.sleep(restMs);
+      await Bun.sleep(pauseMs);
     },
-    async measure(peer): Promise<Figures> {
+    async measure(system): Promise<Figures> {
       const folder = scratchDir("busy");
-      const events = () => [countEvents(peer, "raft-leader"), countEvents(peer, "node-fenced")] as const;
+      const events = () =>
+        [countEvents(system, "raft-leader"), countEvents(system, "node-fenced")] as const;
       const [electionsBefore, fencedBefore] = events();
       const count = steadyRate * 60 * (minutes + 1);
       const shape = { sizeBytes: 100, count, lingerMs: 0, batchRecords: 10_000 };
-      const load = { ...shape, address: peer.address, topic, rate: steadyRate };
+      const load = { ...shape, address: system.address, topic, rate: steadyRate };
       const producer = backgroundProducer(load);
       const busy = saturateCores(folder);
       try {

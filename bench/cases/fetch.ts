@@ -7,15 +7,15 @@
 import { writeFileSync } from "node:fs";
 import { removeScratchDir, scratchDir, waitUntil } from "../../test/harness/child.ts";
 import { floorSide, limitReports } from "../harness/limits.ts";
-import { freshStream } from "../load/nats_client.ts";
-import { consume, Member, produceTogether } from "../load/rdkafka.ts";
+import { recreateStream } from "../load/nats_client.ts";
+import { consume, GroupMember, produceInParallel } from "../load/rdkafka.ts";
 import { metricsPort, readMetrics } from "../harness/metrics.ts";
 import type { Options } from "../harness/options.ts";
 import { natsConsume, natsFill } from "../systems/nats.ts";
-import { startPeer } from "../systems/systems.ts";
+import { startSystem } from "../systems/systems.ts";
 import { publish, sideReport } from "../report/report.ts";
 import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
-import { freshTopic, type Server, withServers } from "../harness/servers.ts";
+import { replaceTopic, type Server, withServers } from "../harness/servers.ts";
 import { type Shape, shapeFields, shapeOf } from "../harness/workloads.ts";
 import { UsageError } from "../harness/usage_error.ts";
 import { loadOf } from "./produce.ts";
@@ -23,24 +23,24 @@ import { loadOf } from "./produce.ts";
 const topic = "fetch";
 const memberMsMax = 180_000;
 
-async function fill({ name, peer }: Server, shape: Shape): Promise<void> {
-  const { address } = peer;
+async function fill({ name, system }: Server, shape: Shape): Promise<void> {
+  const { address } = system;
   console.error(`filling ${name} with ${shape.count} records ...`);
   if (name === "nats") {
-    await freshStream(address, topic);
+    await recreateStream(address, topic);
     await natsFill(address, topic, shape.sizeBytes, shape.count);
     return;
   }
-  await freshTopic(peer, topic, shape.partitions, undefined);
-  await produceTogether({ ...loadOf(shape, false), address, topic }, 1);
+  await replaceTopic(system, topic, shape.partitions, undefined);
+  await produceInParallel({ ...loadOf(shape, false), address, topic }, 1);
 }
 
 /** Returns the seconds that the only member of a new group takes to read the topic. */
 async function groupSeconds(address: string, shape: Shape, group: string): Promise<number> {
   const folder = scratchDir("group");
-  const member = new Member(address, topic, group, folder, shape.count);
+  const member = new GroupMember(address, topic, group, folder, shape.count);
   try {
-    await waitUntil("the group has read it all", undefined, memberMsMax, () =>
+    await waitUntil("the group has consumed all records", undefined, memberMsMax, () =>
       member.running ? undefined : true,
     );
     const { records, seconds } = member.consumed();
@@ -52,8 +52,12 @@ async function groupSeconds(address: string, shape: Shape, group: string): Promi
   }
 }
 
-async function secondsToRead({ name, peer }: Server, shape: Shape, round: number): Promise<number> {
-  const { address } = peer;
+async function secondsToRead(
+  { name, system }: Server,
+  shape: Shape,
+  round: number,
+): Promise<number> {
+  const { address } = system;
   const { count, sizeBytes } = shape;
   if (name === "nats") return natsConsume(address, topic, sizeBytes, count);
   if (shape.partitions > 1) return groupSeconds(address, shape, `${topic}-${round}`);
@@ -61,7 +65,7 @@ async function secondsToRead({ name, peer }: Server, shape: Shape, round: number
 }
 
 function sideOf(server: Server, shape: Shape): Side {
-  const { name, peer } = server;
+  const { name, system } = server;
   const bytes = shape.count * shape.sizeBytes;
   return {
     name,
@@ -72,13 +76,13 @@ function sideOf(server: Server, shape: Shape): Side {
       writeFileSync("/proc/sys/vm/drop_caches", "3");
     },
     async measure(round) {
-      const start = peer.cpuSeconds();
+      const start = system.cpuSeconds();
       const seconds = await secondsToRead(server, shape, round);
       return {
         records_per_s: shape.count / seconds,
         mb_per_s: bytes / 1e6 / seconds,
-        cpu_s_per_gb: (peer.cpuSeconds() - start) / (bytes / 1e9),
-        rss_mb: peer.rssBytes() / 1e6,
+        cpu_s_per_gb: (system.cpuSeconds() - start) / (bytes / 1e9),
+        rss_mb: system.rssBytes() / 1e6,
       };
     },
   };
@@ -99,18 +103,18 @@ async function nearTail(options: Options, { sizeBytes }: Shape): Promise<Figures
   const { durability, quick } = options;
   const count = (tailRate * tailSeconds) / (quick ? 5 : 1);
   const settings = [...options.settings, setting];
-  const peer = await startPeer("pyralog", { durability, settings });
+  const system = await startSystem("pyralog", { durability, settings });
   try {
-    const { address } = peer;
-    await freshTopic(peer, topic, 1, undefined);
+    const { address } = system;
+    await replaceTopic(system, topic, 1, undefined);
     const before = await readMetrics(port, [hits, misses]);
-    const start = peer.io();
+    const start = system.io();
     const load = { address, topic, sizeBytes, count };
     await Promise.all([
       consume({ ...load, partition: 0 }),
-      produceTogether({ ...load, lingerMs: 5, batchRecords: 10_000, rate: tailRate }, 1),
+      produceInParallel({ ...load, lingerMs: 5, batchRecords: 10_000, rate: tailRate }, 1),
     ]);
-    const end = peer.io();
+    const end = system.io();
     const after = await readMetrics(port, [hits, misses]);
     const hit = after(hits) - before(hits);
     const missed = after(misses) - before(misses);
@@ -123,13 +127,13 @@ async function nearTail(options: Options, { sizeBytes }: Shape): Promise<Figures
       disk_read_bytes: end.diskReadBytes - start.diskReadBytes,
     };
   } finally {
-    await peer.stop();
+    await system.stop();
   }
 }
 
 export async function benchFetch(options: Options, command: string): Promise<void> {
   const shape = shapeOf(options);
-  if (shape.partitions > 1 && options.peers.some((name) => name === "null" || name === "nats")) {
+  if (shape.partitions > 1 && options.systems.some((name) => name === "null" || name === "nats")) {
     throw new UsageError(`${shape.name} is read by a Kafka consumer group: --vs none, os or kafka`);
   }
   await withServers(options, async (ours, others) => {
@@ -139,14 +143,14 @@ export async function benchFetch(options: Options, command: string): Promise<voi
     for (const _ of options.limits) sides.push(floorSide("send", shape.count, shape.sizeBytes));
     for (const side of sides) {
       await side.prepare(-1);
-      // Engines compile what is called often: a run has some hundred fetches.
+      // Warm up the JIT. One run has only a few hundred fetches.
       for (let run = 0; run < (options.quick ? 1 : 3); run += 1) await side.measure(-1);
     }
     const runs = await runRounds(sides, options);
     const tail = options.subject === "pyralog" ? await nearTail(options, shape) : undefined;
     publish({
       options,
-      folder: ours.peer.folder,
+      folder: ours.system.folder,
       shape: { ...shapeFields(shape, options), consumers: 1, group: shape.partitions > 1 },
       ours: sideReport(ours, runs),
       others: [...others.map((other) => sideReport(other, runs)), ...limitReports(options, runs)],

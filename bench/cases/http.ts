@@ -14,7 +14,7 @@ import type { Options } from "../harness/options.ts";
 import { publish, sideReport } from "../report/report.ts";
 import type { Figures, Side } from "../harness/rounds.ts";
 import { runRounds } from "../harness/rounds.ts";
-import { freshTopic, type Server, withServers } from "../harness/servers.ts";
+import { replaceTopic, type Server, withServers } from "../harness/servers.ts";
 import { needTool } from "../../test/harness/tools.ts";
 import { UsageError } from "../harness/usage_error.ts";
 
@@ -59,14 +59,14 @@ async function uploadLines(address: string, path: string, load: Load): Promise<n
   return load.count / seconds;
 }
 
-function sideOf({ name, peer }: Server, address: string, shape: string, load: Load): Side {
+function sideOf({ name, system }: Server, address: string, shape: string, load: Load): Side {
   return {
     name,
     async prepare(round) {
-      if (name !== "bare" && round < 0) await freshTopic(peer, topic, 1, undefined);
+      if (name !== "bare" && round < 0) await replaceTopic(system, topic, 1, undefined);
     },
     async measure(): Promise<Figures> {
-      const start = peer.cpuSeconds();
+      const start = system.cpuSeconds();
       const path = name === "bare" ? "lines" : "records";
       const rate =
         shape === "H3"
@@ -74,8 +74,8 @@ function sideOf({ name, peer }: Server, address: string, shape: string, load: Lo
           : await postRecords(address, shape === "H1", load);
       return {
         records_per_s: rate,
-        cpu_us_per_record: ((peer.cpuSeconds() - start) * 1e6) / load.count,
-        rss_mb: peer.rssBytes() / 1e6,
+        cpu_us_per_record: ((system.cpuSeconds() - start) * 1e6) / load.count,
+        rss_mb: system.rssBytes() / 1e6,
       };
     },
   };
@@ -101,17 +101,17 @@ export async function benchHttp(options: Options, command: string): Promise<void
       });
       const sides = [
         sideOf(ours, address, shape, load),
-        ...others.map((other) => sideOf(other, other.peer.address, shape, load)),
+        ...others.map((other) => sideOf(other, other.system.address, shape, load)),
       ];
       for (const side of sides) {
-        console.error(`warming ${side.name} up ...`);
+        console.error(`warming up ${side.name} ...`);
         await side.prepare(-1);
         await side.measure(-1);
       }
       const runs = await runRounds(sides, options);
       publish({
         options,
-        folder: ours.peer.folder,
+        folder: ours.system.folder,
         shape: { name: shape, size: sizeBytes, partitions: 1, count: load.count, acks: -1 },
         ours: sideReport(ours, runs),
         others: others.map((other) => sideReport(other, runs)),

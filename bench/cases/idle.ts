@@ -1,6 +1,7 @@
 // Measures the CPU use and disk writes of an idle node with many partitions, each written once.
 
-import { KafkaClient, singleRecordBatch } from "../kafka_client.ts";
+import { KafkaClient } from "../../test/harness/kafka/client.ts";
+import { singleRecordBatch } from "../../test/harness/batch.ts";
 import type { Options } from "../harness/options.ts";
 import { publish, sideReport } from "../report/report.ts";
 import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
@@ -12,7 +13,7 @@ const partitionsDefault = 10_000;
  * Long enough for flushes, preallocation, garbage collection and the last checkpoint, which is
  * written within a minute.
  */
-const restMs = 70_000;
+const pauseMs = 70_000;
 const windowMs = 60_000;
 const quickWindowMs = 10_000;
 
@@ -27,19 +28,19 @@ async function writeEach(address: string, partitions: number): Promise<void> {
   }
 }
 
-function sideOf({ name, peer }: Server, millis: number): Side {
+function sideOf({ name, system }: Server, millis: number): Side {
   return {
     name,
     prepare: () => Promise.resolve(),
     async measure(): Promise<Figures> {
-      const start = { cpu: peer.cpuSeconds(), io: peer.io(), ms: performance.now() };
+      const start = { cpu: system.cpuSeconds(), io: system.io(), ms: performance.now() };
       await Bun.sleep(millis);
       const seconds = (performance.now() - start.ms) / 1000;
-      const written = peer.io().diskWrittenBytes - start.io.diskWrittenBytes;
+      const written = system.io().diskWrittenBytes - start.io.diskWrittenBytes;
       return {
-        cpu_percent: ((peer.cpuSeconds() - start.cpu) / seconds) * 100,
+        cpu_percent: ((system.cpuSeconds() - start.cpu) / seconds) * 100,
         written_bytes_per_s: written / seconds,
-        rss_mb: peer.rssBytes() / 1e6,
+        rss_mb: system.rssBytes() / 1e6,
       };
     },
   };
@@ -50,15 +51,15 @@ export async function benchIdle(options: Options, command: string): Promise<void
   const millis = options.quick ? quickWindowMs : windowMs;
   await withServers(options, async (ours, others) => {
     const servers = [ours, ...others];
-    for (const { peer } of servers) await writeEach(peer.address, partitions);
-    await Bun.sleep(options.quick ? quickWindowMs : restMs);
+    for (const { system } of servers) await writeEach(system.address, partitions);
+    await Bun.sleep(options.quick ? quickWindowMs : pauseMs);
     const runs = await runRounds(
       servers.map((server) => sideOf(server, millis)),
       options,
     );
     publish({
       options,
-      folder: ours.peer.folder,
+      folder: ours.system.folder,
       shape: { partitions, window_s: millis / 1000 },
       ours: sideReport(ours, runs),
       others: others.map((other) => sideReport(other, runs)),

@@ -7,11 +7,11 @@ import {
   measureLatency,
   mergedPercentileMicros,
 } from "../load/open_loop.ts";
-import { freshStream } from "../load/nats_client.ts";
+import { recreateStream } from "../load/nats_client.ts";
 import type { Options } from "../harness/options.ts";
 import { publish, sideReport } from "../report/report.ts";
 import { runRounds, type Side } from "../harness/rounds.ts";
-import { freshTopic, leaderOf, type Server, withServers } from "../harness/servers.ts";
+import { replaceTopic, leaderOf, type Server, withServers } from "../harness/servers.ts";
 import { rounded } from "../harness/stats.ts";
 
 const topic = "latency";
@@ -34,7 +34,7 @@ function scheduleOf(options: Options): Schedule {
   };
 }
 
-function sideOf({ name, peer }: Server, options: Options, samples: Latency[]): Side {
+function sideOf({ name, system }: Server, options: Options, samples: Latency[]): Side {
   const { count, warmupCount } = scheduleOf(options);
   const { sizeBytes = sizeDefaultBytes, rate: requestsPerSecond } = options;
   const nats = name === "nats";
@@ -42,19 +42,19 @@ function sideOf({ name, peer }: Server, options: Options, samples: Latency[]): S
     name,
     async prepare(round) {
       if (round >= 0) return;
-      if (nats) await freshStream(peer.address, topic, peer.copies);
-      else await freshTopic(peer, topic, 1, undefined);
+      if (nats) await recreateStream(system.address, topic, system.replicationFactor);
+      else await replaceTopic(system, topic, 1, undefined);
     },
     async measure(round) {
-      const { address } = await leaderOf(peer, topic);
-      const start = peer.cpuSeconds();
+      const { address } = await leaderOf(system, topic);
+      const start = system.cpuSeconds();
       const load = { address, topic, sizeBytes, requestsPerSecond, count, warmupCount, nats };
       const result = await measureLatency(load);
       if (round >= 0) samples.push(result);
       return {
         ...latencyFigures(result),
         send_late_p99_us: result.send_late_p99_us,
-        cpu_us_per_request: ((peer.cpuSeconds() - start) * 1e6) / count,
+        cpu_us_per_request: ((system.cpuSeconds() - start) * 1e6) / count,
       };
     },
   };
@@ -81,7 +81,7 @@ export async function benchLatency(options: Options, command: string): Promise<v
       sides.push(fdatasyncSide(options.rate, count, warmupCount, samplesOf(limit)));
     }
     for (const side of sides) {
-      console.error(`warming ${side.name} up ...`);
+      console.error(`warming up ${side.name} ...`);
       await side.prepare(-1);
       // Warm up the JIT, which takes tens of thousands of requests.
       for (let run = 0; run < (options.quick ? 1 : 3); run += 1) {
@@ -91,7 +91,7 @@ export async function benchLatency(options: Options, command: string): Promise<v
     const runs = await runRounds(sides, options);
     publish({
       options,
-      folder: ours.peer.folder,
+      folder: ours.system.folder,
       shape: {
         name: "S6",
         size: options.sizeBytes ?? sizeDefaultBytes,

@@ -3,11 +3,11 @@
 
 import { removeScratchDir } from "../../test/harness/child.ts";
 import { startUntilAcknowledged } from "../harness/first_ack.ts";
-import { KafkaClient } from "../kafka_client.ts";
-import { produceTogether } from "../load/rdkafka.ts";
+import { KafkaClient } from "../../test/harness/kafka/client.ts";
+import { produceInParallel } from "../load/rdkafka.ts";
 import type { Options } from "../harness/options.ts";
-import type { Prepared } from "../systems/system.ts";
-import { type PeerName, preparePeer } from "../systems/systems.ts";
+import type { LaunchConfig } from "../systems/system.ts";
+import { type SystemName, prepareSystem } from "../systems/systems.ts";
 import { treeRssBytes } from "../../test/harness/proc.ts";
 import { publish, sideReport } from "../report/report.ts";
 import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
@@ -16,7 +16,7 @@ import { loadOf } from "./produce.ts";
 
 const topic = "memory";
 /** Lets the process release the memory used during startup. */
-const restMs = 5_000;
+const pauseMs = 5_000;
 const sampleMs = 50;
 const stopDeadlineMs = 20_000;
 
@@ -35,26 +35,31 @@ async function peakBytes(pid: number, work: Promise<unknown>): Promise<number> {
   return peak;
 }
 
-function sideOf(name: PeerName, options: Options, shape: Shape, prepared: Prepared[]): Side {
+function sideOf(
+  name: SystemName,
+  options: Options,
+  shape: Shape,
+  launchConfig: LaunchConfig[],
+): Side {
   const { durability, settings } = options;
   return {
     name,
     prepare() {
-      prepared.push(preparePeer(name, { durability, settings }, true));
+      launchConfig.push(prepareSystem(name, { durability, settings }, true));
       return Promise.resolve();
     },
     async measure(): Promise<Figures> {
-      const now = prepared.at(-1);
-      if (now === undefined) throw new Error("prepare comes first");
+      const now = launchConfig.at(-1);
+      if (now === undefined) throw new Error("call prepare before measure");
       const { child, address } = await startUntilAcknowledged(now);
       try {
-        await Bun.sleep(restMs);
+        await Bun.sleep(pauseMs);
         const idle = treeRssBytes(child.pid);
         const client = await KafkaClient.connect(address);
         await client.createTopic(topic, shape.partitions, now.topicConfigs);
         client.close();
         const load = { ...loadOf(shape, options.idempotent), address, topic };
-        const peak = await peakBytes(child.pid, produceTogether(load, shape.producers));
+        const peak = await peakBytes(child.pid, produceInParallel(load, shape.producers));
         return { idle_rss_mb: idle / 1e6, load_rss_mb: peak / 1e6 };
       } finally {
         await child.stop(stopDeadlineMs);
@@ -66,14 +71,14 @@ function sideOf(name: PeerName, options: Options, shape: Shape, prepared: Prepar
 
 export async function benchMemory(options: Options, command: string): Promise<void> {
   const shape = shapeOf(options);
-  const names = [options.subject, ...options.peers];
-  const prepared = new Map<PeerName, Prepared[]>(names.map((name) => [name, []]));
-  const sides = names.map((name) => sideOf(name, options, shape, prepared.get(name) ?? []));
+  const names = [options.subject, ...options.systems];
+  const launchConfig = new Map<SystemName, LaunchConfig[]>(names.map((name) => [name, []]));
+  const sides = names.map((name) => sideOf(name, options, shape, launchConfig.get(name) ?? []));
   const runs = await runRounds(sides, options);
   const [ours, ...others] = names.map((name) => {
-    const peer = prepared.get(name)?.at(-1);
-    if (peer === undefined) throw new Error(`${name} was not prepared`);
-    return { ...sideReport({ name, peer }, runs), folder: peer.folder };
+    const system = launchConfig.get(name)?.at(-1);
+    if (system === undefined) throw new Error(`${name} was not prepared`);
+    return { ...sideReport({ name, system }, runs), folder: system.folder };
   });
   if (ours === undefined) throw new Error("no server was started");
   publish({

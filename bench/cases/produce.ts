@@ -2,13 +2,13 @@
 
 import { removeScratchDir, scratchDir, waitUntil } from "../../test/harness/child.ts";
 import { fioSide, floorSide, limitReports } from "../harness/limits.ts";
-import { Member, type ProduceLoad, produceTogether } from "../load/rdkafka.ts";
-import { freshStream } from "../load/nats_client.ts";
+import { GroupMember, type ProduceLoad, produceInParallel } from "../load/rdkafka.ts";
+import { recreateStream } from "../load/nats_client.ts";
 import type { Options } from "../harness/options.ts";
 import { natsFill } from "../systems/nats.ts";
 import { publish, sideReport } from "../report/report.ts";
 import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
-import { freshTopic, type Server, withServers } from "../harness/servers.ts";
+import { replaceTopic, type Server, withServers } from "../harness/servers.ts";
 import { type Shape, shapeFields, shapeOf } from "../harness/workloads.ts";
 import { UsageError } from "../harness/usage_error.ts";
 
@@ -16,14 +16,14 @@ const consumersDeadlineMs = 60_000;
 
 /** A consumer group that joins before the load starts and stops after reading all of it. */
 class Group {
-  readonly #members: readonly Member[];
+  readonly #members: readonly GroupMember[];
   readonly #folder: string;
 
   constructor(address: string, topic: string, count: number) {
     this.#folder = scratchDir("group");
     this.#members = Array.from(
       { length: count },
-      () => new Member(address, topic, topic, this.#folder),
+      () => new GroupMember(address, topic, topic, this.#folder),
     );
   }
 
@@ -32,7 +32,7 @@ class Group {
       this.#members.reduce((sum, member) => sum + member.consumed().records, 0);
     try {
       if (this.#members.length === 0) return;
-      await waitUntil("the group has read it all", undefined, consumersDeadlineMs, () =>
+      await waitUntil("the group has consumed all records", undefined, consumersDeadlineMs, () =>
         consumed() >= records ? true : undefined,
       );
     } finally {
@@ -51,49 +51,49 @@ export function loadOf(shape: Shape, idempotent: boolean): Omit<ProduceLoad, "ad
   };
 }
 
-export function produceSide({ name, peer }: Server, shape: Shape, idempotent = false): Side {
-  const { address } = peer;
+export function produceSide({ name, system }: Server, shape: Shape, idempotent = false): Side {
+  const { address } = system;
   let topic: string | undefined;
   return {
     name,
-    fillsBytes: shape.count * shape.sizeBytes * (peer.copies ?? 1),
+    fillsBytes: shape.count * shape.sizeBytes * (system.replicationFactor ?? 1),
     async prepare(round) {
       const next = `produce-${round}`;
-      await freshTopic(peer, next, shape.partitions, topic);
+      await replaceTopic(system, next, shape.partitions, topic);
       topic = next;
     },
     async measure(round): Promise<Figures> {
-      const start = peer.cpuSeconds();
+      const start = system.cpuSeconds();
       const load = { ...loadOf(shape, idempotent), address, topic: `produce-${round}` };
       const group = new Group(address, load.topic, shape.consumers);
-      const result = await produceTogether(load, shape.producers);
+      const result = await produceInParallel(load, shape.producers);
       await group.finish(result.records);
       return {
         records_per_s: result.records / result.seconds,
         mb_per_s: result.bytes / 1e6 / result.seconds,
-        cpu_s_per_gb: (peer.cpuSeconds() - start) / (result.bytes / 1e9),
-        rss_mb: peer.rssBytes() / 1e6,
+        cpu_s_per_gb: (system.cpuSeconds() - start) / (result.bytes / 1e9),
+        rss_mb: system.rssBytes() / 1e6,
       };
     },
   };
 }
 
 /** Publishes asynchronously to one stream with the NATS CLI. */
-function natsSide({ name, peer }: Server, { sizeBytes, count }: Shape): Side {
+function natsSide({ name, system }: Server, { sizeBytes, count }: Shape): Side {
   const topic = "produce";
   return {
     name,
-    fillsBytes: count * sizeBytes * (peer.copies ?? 1),
-    prepare: () => freshStream(peer.address, topic, peer.copies),
+    fillsBytes: count * sizeBytes * (system.replicationFactor ?? 1),
+    prepare: () => recreateStream(system.address, topic, system.replicationFactor),
     async measure(): Promise<Figures> {
-      const [start, startMs] = [peer.cpuSeconds(), performance.now()];
-      await natsFill(peer.address, topic, sizeBytes, count);
+      const [start, startMs] = [system.cpuSeconds(), performance.now()];
+      await natsFill(system.address, topic, sizeBytes, count);
       const [seconds, bytes] = [(performance.now() - startMs) / 1000, sizeBytes * count];
       return {
         records_per_s: count / seconds,
         mb_per_s: bytes / 1e6 / seconds,
-        cpu_s_per_gb: (peer.cpuSeconds() - start) / (bytes / 1e9),
-        rss_mb: peer.rssBytes() / 1e6,
+        cpu_s_per_gb: (system.cpuSeconds() - start) / (bytes / 1e9),
+        rss_mb: system.rssBytes() / 1e6,
       };
     },
   };
@@ -108,7 +108,7 @@ async function warmUp(sides: readonly Side[], count: number, quick: boolean): Pr
   const runs = quick ? 1 : Math.min(warmRunsMax, Math.ceil(warmRecords / count));
   for (const side of sides) {
     for (let run = 0; run < runs; run += 1) {
-      console.error(`warming ${side.name} up ...`);
+      console.error(`warming up ${side.name} ...`);
       await side.prepare(-1 - run);
       await side.measure(-1 - run);
     }
@@ -117,7 +117,7 @@ async function warmUp(sides: readonly Side[], count: number, quick: boolean): Pr
 
 export async function benchProduce(options: Options, command: string): Promise<void> {
   const shape = shapeOf(options);
-  if (shape.consumers > 0 && options.peers.includes("null")) {
+  if (shape.consumers > 0 && options.systems.includes("null")) {
     throw new UsageError(
       `${shape.name} has a consumer group, which null does not serve: --vs none`,
     );
@@ -137,7 +137,7 @@ export async function benchProduce(options: Options, command: string): Promise<v
     const runs = await runRounds(sides, options);
     publish({
       options,
-      folder: ours.peer.folder,
+      folder: ours.system.folder,
       shape: shapeFields(shape, options),
       ours: sideReport(ours, runs),
       others: [...others.map((other) => sideReport(other, runs)), ...limitReports(options, runs)],
@@ -149,5 +149,5 @@ export async function benchProduce(options: Options, command: string): Promise<v
 
 /** Measures the cost of syncing by comparing durability `fsync` with `os`. */
 export function benchDurability(options: Options, command: string): Promise<void> {
-  return benchProduce({ ...options, peers: ["os"], durability: "fsync" }, command);
+  return benchProduce({ ...options, systems: ["os"], durability: "fsync" }, command);
 }

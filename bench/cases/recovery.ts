@@ -5,12 +5,13 @@ import { writeFileSync } from "node:fs";
 import type { Child } from "../../test/harness/child.ts";
 import { removeScratchDir, waitUntil } from "../../test/harness/child.ts";
 import { startUntilAcknowledged } from "../harness/first_ack.ts";
-import { KafkaClient, latestTimestamp } from "../kafka_client.ts";
+import { KafkaClient } from "../../test/harness/kafka/client.ts";
+import { latest } from "../../test/harness/apis.ts";
 import { backgroundProducer, produce } from "../load/rdkafka.ts";
-import { freeBytes } from "../harness/machine.ts";
+import { freeBytes } from "../../test/harness/process/machine.ts";
 import type { Options } from "../harness/options.ts";
-import type { Prepared } from "../systems/system.ts";
-import { preparePeer } from "../systems/systems.ts";
+import type { LaunchConfig } from "../systems/system.ts";
+import { prepareSystem } from "../systems/systems.ts";
 import { publish, sideReport } from "../report/report.ts";
 import { type Figures, type Run, runRounds, type Side } from "../harness/rounds.ts";
 import { median, rounded } from "../harness/stats.ts";
@@ -31,7 +32,7 @@ const spareBytes = 3 * gib;
 async function endOf(address: string): Promise<number> {
   const client = await KafkaClient.connect(address);
   try {
-    const [end = 0] = await client.listOffsets(topic, 1, latestTimestamp);
+    const [end = 0] = await client.listOffsets(topic, 1, latest);
     return end;
   } finally {
     client.close();
@@ -46,18 +47,18 @@ function dropPageCache(): boolean {
 
 class RecoverySide implements Side {
   readonly name = "pyralog";
-  readonly #prepared: Prepared;
+  readonly #launchConfig: LaunchConfig;
   readonly #sizeBytes: number;
   #node: Child;
 
-  constructor(prepared: Prepared, node: Child, sizeBytes: number) {
-    this.#prepared = prepared;
+  constructor(launchConfig: LaunchConfig, node: Child, sizeBytes: number) {
+    this.#launchConfig = launchConfig;
     this.#node = node;
     this.#sizeBytes = sizeBytes;
   }
 
   get #address(): string {
-    return this.#prepared.address ?? "";
+    return this.#launchConfig.address ?? "";
   }
 
   /** Kills the node while requests are in flight. */
@@ -81,7 +82,7 @@ class RecoverySide implements Side {
   async measure(round: number): Promise<Figures> {
     await Bun.spawn(["sync"]).exited;
     const cold = round % 2 === 1 && dropPageCache();
-    const { child, millis } = await startUntilAcknowledged(this.#prepared);
+    const { child, millis } = await startUntilAcknowledged(this.#launchConfig);
     this.#node = child;
     return { restart_ms: millis, cold: cold ? 1 : 0 };
   }
@@ -99,12 +100,14 @@ function medianOf(runs: readonly Run[], cold: number): number | null {
 
 export async function benchRecovery(options: Options, command: string): Promise<void> {
   const { durability, settings, sizeBytes = defaultSizeBytes } = options;
-  const prepared = preparePeer(options.subject, { durability, settings }, true);
+  const launchConfig = prepareSystem(options.subject, { durability, settings }, true);
   const requiredBytes = options.gib * gib + spareBytes;
-  if (freeBytes(prepared.folder) < requiredBytes) {
-    throw new UsageError(`recovery needs ${requiredBytes / gib} GiB free in ${prepared.folder}`);
+  if (freeBytes(launchConfig.folder) < requiredBytes) {
+    throw new UsageError(
+      `recovery needs ${requiredBytes / gib} GiB free in ${launchConfig.folder}`,
+    );
   }
-  const { child, address } = await startUntilAcknowledged(prepared);
+  const { child, address } = await startUntilAcknowledged(launchConfig);
   const client = await KafkaClient.connect(address);
   await client.createTopic(topic, 1);
   client.close();
@@ -114,15 +117,15 @@ export async function benchRecovery(options: Options, command: string): Promise<
     const count = Math.ceil(Math.min(fillBytes, bytes - written) / sizeBytes);
     await produce({ address, topic, sizeBytes, count, lingerMs: 5, batchRecords: 10_000 });
   }
-  const side = new RecoverySide(prepared, child, sizeBytes);
+  const side = new RecoverySide(launchConfig, child, sizeBytes);
   try {
     const runs = await runRounds([side], options);
     const ours = runs.get("pyralog") ?? [];
     publish({
       options,
-      folder: prepared.folder,
+      folder: launchConfig.folder,
       shape: { gib: options.gib, size: sizeBytes, partitions: 1, signal: "SIGKILL" },
-      ours: sideReport({ name: options.subject, peer: prepared }, runs),
+      ours: sideReport({ name: options.subject, system: launchConfig }, runs),
       others: [],
       compared: {},
       extra: { warm_ms: medianOf(ours, 0), cold_ms: medianOf(ours, 1) },
@@ -130,6 +133,6 @@ export async function benchRecovery(options: Options, command: string): Promise<
     });
   } finally {
     await side.stop();
-    removeScratchDir(prepared.folder);
+    removeScratchDir(launchConfig.folder);
   }
 }

@@ -6,12 +6,12 @@
 
 import { tmpdir } from "node:os";
 import { FreshClusters } from "../harness/fresh_clusters.ts";
-import { produceTogether } from "../load/rdkafka.ts";
+import { produceInParallel } from "../load/rdkafka.ts";
 import type { Options } from "../harness/options.ts";
-import { type ClusterSize, clusterSizes, startPeer } from "../systems/systems.ts";
+import { type ClusterSize, clusterSizes, startSystem } from "../systems/systems.ts";
 import { publish } from "../report/report.ts";
 import { runRounds, type Side } from "../harness/rounds.ts";
-import { freshTopic } from "../harness/servers.ts";
+import { replaceTopic } from "../harness/servers.ts";
 import { shapeFields, shapeOf } from "../harness/workloads.ts";
 import { loadOf } from "./produce.ts";
 
@@ -19,10 +19,10 @@ const topic = "scale";
 /** Divides evenly among 3, 5 and 10 nodes. */
 const partitions = 30;
 /** Lets a new cluster stabilize. */
-const restMs = 2_000;
+const pauseMs = 2_000;
 
 export async function benchScale(options: Options, command: string): Promise<void> {
-  const { subject, durability, settings, copies } = options;
+  const { subject, durability, settings, replicationFactor } = options;
   const shape = shapeOf(options);
   const clusters = new FreshClusters();
   const loadAt = (address: string) => ({ ...loadOf(shape, true), address, topic });
@@ -30,17 +30,17 @@ export async function benchScale(options: Options, command: string): Promise<voi
     const nodes = clusterSizes[name];
     return clusters.side({
       name,
-      fillsBytes: shape.count * shape.sizeBytes * copies,
-      start: () => startPeer(subject, { durability, settings, nodes, copies }),
-      async settle(peer) {
-        await freshTopic(peer, topic, partitions, undefined);
-        await produceTogether(loadAt(peer.address), shape.producers);
-        await Bun.sleep(restMs);
+      fillsBytes: shape.count * shape.sizeBytes * replicationFactor,
+      start: () => startSystem(subject, { durability, settings, nodes, replicationFactor }),
+      async setUp(system) {
+        await replaceTopic(system, topic, partitions, undefined);
+        await produceInParallel(loadAt(system.address), shape.producers);
+        await Bun.sleep(pauseMs);
       },
       async measure({ address, members }) {
         const before = members.map((member) => member.cpuSeconds());
         const load = loadAt(address);
-        const { bytes, records, seconds } = await produceTogether(load, shape.producers);
+        const { bytes, records, seconds } = await produceInParallel(load, shape.producers);
         const each = members.map((member, index) => member.cpuSeconds() - (before[index] ?? 0));
         const total = each.reduce((sum, one) => sum + one, 0);
         return {

@@ -1,13 +1,13 @@
 // Counts the server's system calls per batch under load. strace slows the server and makes batches
 // larger, so only the counts are meaningful, not the times.
 
-import { KafkaClient } from "../kafka_client.ts";
-import { produceTogether } from "../load/rdkafka.ts";
+import { KafkaClient } from "../../test/harness/kafka/client.ts";
+import { produceInParallel } from "../load/rdkafka.ts";
 import { metricsPort, readMetrics } from "../harness/metrics.ts";
 import type { Options } from "../harness/options.ts";
 import { publish, sideReport } from "../report/report.ts";
 import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
-import { freshTopic, type Server, withServers } from "../harness/servers.ts";
+import { replaceTopic, type Server, withServers } from "../harness/servers.ts";
 import { type Shape, shapeFields, shapeOf } from "../harness/workloads.ts";
 import { rounded } from "../harness/stats.ts";
 import { type Calls, groupsOf, traceCalls } from "../harness/strace.ts";
@@ -33,8 +33,8 @@ async function waitForPreallocation(port: number): Promise<void> {
   throw new Error(`the node is still preallocating segments after ${filledTriesMax} s`);
 }
 
-async function batchesOf({ peer }: Server, topic: string, partitions: number): Promise<number> {
-  const client = await KafkaClient.connect(peer.address);
+async function batchesOf({ system }: Server, topic: string, partitions: number): Promise<number> {
+  const client = await KafkaClient.connect(system.address);
   try {
     return await client.countBatches(topic, partitions);
   } finally {
@@ -63,21 +63,23 @@ function sideOf(
   port: number,
   samples: Calls[],
 ): Side {
-  const { name, peer } = server;
+  const { name, system } = server;
   let topic: string | undefined;
   return {
     name,
     async prepare(round) {
       const next = `syscalls-${round}`;
-      await freshTopic(peer, next, shape.partitions, topic);
+      await replaceTopic(system, next, shape.partitions, topic);
       topic = next;
       await waitForPreallocation(port);
     },
     async measure(round): Promise<Figures> {
       const to = `syscalls-${round}`;
-      const load = { ...loadOf(shape, idempotent), address: peer.address, topic: to };
+      const load = { ...loadOf(shape, idempotent), address: system.address, topic: to };
       const before = await readMetrics(port, [groupsName]);
-      const { calls } = await traceCalls(peer.pid, () => produceTogether(load, shape.producers));
+      const { calls } = await traceCalls(system.pid, () =>
+        produceInParallel(load, shape.producers),
+      );
       const after = await readMetrics(port, [groupsName]);
       samples.push(calls);
       const batches = await batchesOf(server, to, shape.partitions);
@@ -110,7 +112,7 @@ export async function benchSyscalls(options: Options, command: string): Promise<
     );
     publish({
       options,
-      folder: ours.peer.folder,
+      folder: ours.system.folder,
       shape: shapeFields(shape, options),
       ours: sideReport(ours, runs),
       others: [],

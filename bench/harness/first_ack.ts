@@ -2,8 +2,10 @@
 
 import { join } from "node:path";
 import { Child } from "../../test/harness/child.ts";
-import { KafkaClient, singleRecordBatch } from "../kafka_client.ts";
-import type { Prepared } from "../systems/system.ts";
+import { Connection } from "../../test/harness/connection.ts";
+import { createTopic, produce } from "../../test/harness/apis.ts";
+import { singleRecordBatch } from "../../test/harness/batch.ts";
+import type { LaunchConfig } from "../systems/system.ts";
 
 const deadlineMs = 120_000;
 /** The retry interval, which is the resolution of the result. */
@@ -15,22 +17,22 @@ async function tryProduce(
   topic: string,
   batch: Uint8Array,
 ): Promise<true | undefined> {
-  let client: KafkaClient | undefined;
+  let connection: Connection | undefined;
   try {
-    client = await KafkaClient.connect(address);
-    await client.requestTopic(topic, 1);
+    connection = await Connection.open(address);
+    await createTopic(connection, topic);
     const deadline = performance.now() + deadlineMs;
     while (performance.now() < deadline) {
       // Kafka returns error 3 or 6 until the new partition has a leader.
-      const { errorCode } = await client.produce(topic, 0, batch);
-      if (errorCode === 0) return true;
+      const { error } = await produce(connection, topic, 0, batch);
+      if (error === 0) return true;
       await Bun.sleep(pauseMs);
     }
     return undefined;
   } catch {
     return undefined; // not listening yet, or closed while starting
   } finally {
-    client?.close();
+    connection?.close();
   }
 }
 
@@ -43,10 +45,10 @@ export interface StartedServer {
 
 /** The caller must stop the child. If the server never acknowledges, throws with its log. */
 export async function startUntilAcknowledged(
-  prepared: Prepared,
+  launchConfig: LaunchConfig,
   topic = "startup",
 ): Promise<StartedServer> {
-  const { command, env, folder, address } = prepared;
+  const { command, env, folder, address } = launchConfig;
   if (address === undefined) throw new Error("measuring startup requires a fixed port");
   const batch = singleRecordBatch(crypto.getRandomValues(new Uint8Array(100)), Date.now());
   const startMs = performance.now();
@@ -60,7 +62,7 @@ export async function startUntilAcknowledged(
   while ((await tryProduce(address, topic, batch)) === undefined) {
     if (!child.running || performance.now() - startMs > deadlineMs) {
       await child.stop();
-      throw new Error(`${prepared.name} did not acknowledge:\n${child.log().slice(-3000)}`);
+      throw new Error(`${launchConfig.name} did not acknowledge:\n${child.log().slice(-3000)}`);
     }
     await Bun.sleep(pauseMs);
   }

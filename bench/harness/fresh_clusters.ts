@@ -1,43 +1,43 @@
 // Sides of a comparison that start a new cluster for each round, so that rounds are independent.
 
-import type { Description, Peer } from "../systems/system.ts";
+import type { Description, System } from "../systems/system.ts";
 import type { SideName } from "../systems/systems.ts";
 import type { SideReport } from "../report/report.ts";
 import type { Figures, Run, Side } from "./rounds.ts";
 
 const logTailCharacters = 3_000;
 
-export interface Fresh {
+export interface FreshClusterSide {
   readonly name: SideName;
   readonly fillsBytes?: number;
-  readonly start: () => Promise<Peer>;
+  readonly start: () => Promise<System>;
   /** Unmeasured setup. */
-  readonly settle?: (peer: Peer) => Promise<void>;
-  readonly measure: (peer: Peer) => Promise<Figures>;
+  readonly setUp?: (system: System) => Promise<void>;
+  readonly measure: (system: System) => Promise<Figures>;
 }
 
 export class FreshClusters {
   readonly #descriptions = new Map<string, Description>();
 
-  side({ name, fillsBytes = 0, start, settle, measure }: Fresh): Side {
-    let peer: Peer | undefined;
+  side({ name, fillsBytes = 0, start, setUp, measure }: FreshClusterSide): Side {
+    let system: System | undefined;
     return {
       name,
       fillsBytes,
       prepare: async () => {
-        peer = await start();
-        this.#descriptions.set(name, peer);
-        await settle?.(peer);
+        system = await start();
+        this.#descriptions.set(name, system);
+        await setUp?.(system);
       },
       async measure() {
-        if (peer === undefined) throw new Error("call prepare before measure");
+        if (system === undefined) throw new Error("call prepare before measure");
         try {
-          return await measure(peer);
+          return await measure(system);
         } catch (error) {
-          console.error(`last words of ${name}:\n${peer.log().slice(-logTailCharacters)}`);
+          console.error(`log of ${name}:\n${system.log().slice(-logTailCharacters)}`);
           throw error;
         } finally {
-          await peer.stop();
+          await system.stop();
         }
       },
     };

@@ -19,9 +19,9 @@ export async function readMetrics<Name extends string>(
   port: number,
   names: readonly Name[],
 ): Promise<(name: Name) => number> {
-  const answer = await fetch(`http://127.0.0.1:${port}/metrics`);
-  if (!answer.ok) throw new Error(`/metrics answered ${answer.status}`);
-  const found = parseMetrics(await answer.text());
+  const response = await fetch(`http://127.0.0.1:${port}/metrics`);
+  if (!response.ok) throw new Error(`/metrics returned ${response.status}`);
+  const found = parseMetrics(await response.text());
   const missing = names.find((name) => !found.has(name));
   if (missing !== undefined) throw new Error(`/metrics has no ${missing}`);
   return (name) => found.get(name) ?? Number.NaN;

@@ -15,7 +15,7 @@ describe("options", () => {
     expect(options).toMatchObject({
       caseName: "produce",
       subject: "pyralog",
-      peers: ["null"],
+      systems: ["null"],
       shape: "B1",
       shapes: ["B1"],
       sizeBytes: undefined,
@@ -49,14 +49,14 @@ describe("options", () => {
       caseName: "latency",
       baseline: "/old/pyralog",
       subject: "kafka",
-      peers: ["baseline", "null", "kafka"],
+      systems: ["baseline", "null", "kafka"],
       limits: ["floor"],
       shape: "B2",
       shapes: ["B2", "S2"],
       gib: 3,
       minutes: 6,
       nodes: 5,
-      copies: 2,
+      replicationFactor: 2,
       sizeBytes: 1024,
       partitions: 7,
       count: 11,
@@ -73,7 +73,7 @@ describe("options", () => {
   test("options: --quick uses two pairs, one quiet check and a tenth of the records", () => {
     const full = optionsOf(["produce", "--vs", "none"]);
     const quick = optionsOf(["produce", "--vs", "none", "--quick"]);
-    expect(quick).toMatchObject({ pairs: 2, gateTries: 1, peers: [] });
+    expect(quick).toMatchObject({ pairs: 2, gateTries: 1, systems: [] });
     expect(shapeOf(quick).count * 10).toBe(shapeOf(full).count);
   });
 
@@ -85,9 +85,9 @@ describe("options", () => {
     [["produce", "--shape", "B1,B9"], "--shape is one of"],
     [["produce", "--durability", "none"], "--durability is one of"],
     [["produce", "--colour", "blue"], "--colour is unknown"],
-  ])("options: %p is a usage error", (args, words) => {
+  ])("options: %p is a usage error", (args, message) => {
     expect(() => optionsOf(args)).toThrow(UsageError);
-    expect(() => optionsOf(args)).toThrow(words);
+    expect(() => optionsOf(args)).toThrow(message);
   });
 });
 
@@ -121,10 +121,7 @@ describe("shapes", () => {
   test.each([
     ["S6", "bench latency"],
     ["S8", "bench density"],
-  ])(
-    "shapes: produce rejects %s and names the case that measures it",
-    (name, where) => {
-      expect(() => shapeOf(optionsOf(["produce", "--shape", name]))).toThrow(where);
-    },
-  );
+  ])("shapes: produce rejects %s and names the case that measures it", (name, where) => {
+    expect(() => shapeOf(optionsOf(["produce", "--shape", name]))).toThrow(where);
+  });
 });

@@ -2,7 +2,7 @@
 
 import { resolve } from "node:path";
 import type { Durability } from "../systems/system.ts";
-import { type LimitName, limitNames, type PeerName, peerNames } from "../systems/systems.ts";
+import { type LimitName, limitNames, type SystemName, systemNames } from "../systems/systems.ts";
 import { type ShapeName, shapeNames } from "./workloads.ts";
 import { UsageError } from "./usage_error.ts";
 
@@ -11,9 +11,9 @@ export interface Options {
   /** Absolute path of another Pyralog executable to compare with. */
   readonly baseline: string | undefined;
   /** The system under test, normally Pyralog. */
-  readonly subject: PeerName;
+  readonly subject: SystemName;
   /** The systems to compare with. */
-  readonly peers: readonly PeerName[];
+  readonly systems: readonly SystemName[];
   /** The hardware limits to compare with. */
   readonly limits: readonly LimitName[];
   /** The shape of this run. `shapes` lists all requested shapes, which run one after another. */
@@ -32,7 +32,7 @@ export interface Options {
   readonly minutes: number;
   /** The cluster size. */
   readonly nodes: number;
-  readonly copies: number;
+  readonly replicationFactor: number;
   readonly durability: Durability;
   readonly pairs: number;
   readonly idempotent: boolean;
@@ -143,7 +143,7 @@ export function parseOptions(
   const sides = (values.get("vs") ?? (values.has("baseline") ? "none" : defaults.vs))
     .split(",")
     .filter((each) => each !== "none")
-    .map((each) => choice(each, "--vs", [...peerNames, ...limitNames]));
+    .map((each) => choice(each, "--vs", [...systemNames, ...limitNames]));
   const baseline = values.get("baseline");
   if (baseline !== undefined) sides.push("baseline");
   const shapeArgs = values.get("shape")?.split(",");
@@ -154,8 +154,8 @@ export function parseOptions(
   return {
     caseName,
     baseline: baseline && resolve(baseline),
-    subject: choice(values.get("subject") ?? "pyralog", "--subject", peerNames),
-    peers: peerNames.filter((each) => sides.includes(each)),
+    subject: choice(values.get("subject") ?? "pyralog", "--subject", systemNames),
+    systems: systemNames.filter((each) => sides.includes(each)),
     limits: limitNames.filter((each) => sides.includes(each)),
     shape,
     shapes,
@@ -166,7 +166,7 @@ export function parseOptions(
     gib: numeric("gib") ?? (quick ? 1 : 10),
     minutes: numeric("minutes") ?? 4,
     nodes,
-    copies: numeric("rf") ?? Math.min(nodes, defaultReplicationFactorMax),
+    replicationFactor: numeric("rf") ?? Math.min(nodes, defaultReplicationFactorMax),
     durability: choice(values.get("durability") ?? "fsync", "--durability", ["fsync", "os"]),
     pairs: numeric("pairs") ?? (quick ? pairsWhenQuick : defaults.pairs),
     idempotent: flags.has("idempotent"),

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "bun:test";
-import { waitForQuiet, watch } from "./quiet_machine.ts";
+import { waitForQuiet, contentionBetween } from "./quiet_machine.ts";
 import {
   descriptorCount,
   parseMachineTimes,
@@ -35,13 +35,13 @@ describe("gate", () => {
   test("gate: the foreign share is other processes' CPU time over elapsed time", () => {
     const start = { wallSeconds: 10, busySeconds: 100, stealSeconds: 1, ownSeconds: 50 };
     const end = { wallSeconds: 12, busySeconds: 103, stealSeconds: 1.5, ownSeconds: 52 };
-    expect(watch(start, end)).toEqual({ foreign: 0.5, steal: 0.25 });
+    expect(contentionBetween(start, end)).toEqual({ foreign: 0.5, steal: 0.25 });
   });
 
   test("gate: clock tick rounding never yields a negative share", () => {
     const start = { wallSeconds: 0, busySeconds: 0, stealSeconds: 0, ownSeconds: 0 };
     const end = { wallSeconds: 1, busySeconds: 0.99, stealSeconds: 0, ownSeconds: 1 };
-    expect(watch(start, end).foreign).toBe(0);
+    expect(contentionBetween(start, end).foreign).toBe(0);
   });
 });
 

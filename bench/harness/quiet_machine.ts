@@ -37,14 +37,14 @@ async function samplePressure(): Promise<number> {
 }
 
 /** Cumulative CPU seconds. `ownSeconds` covers this process, its servers and load generators. */
-export interface Moment {
+export interface CpuSample {
   readonly wallSeconds: number;
   readonly busySeconds: number;
   readonly stealSeconds: number;
   readonly ownSeconds: number;
 }
 
-export function moment(): Moment {
+export function sampleCpu(): CpuSample {
   return {
     ...machineTimes(),
     wallSeconds: performance.now() / 1000,
@@ -52,14 +52,14 @@ export function moment(): Moment {
   };
 }
 
-export interface Watch {
+export interface Contention {
   /** The average number of CPUs used by other processes. */
   readonly foreign: number;
   /** The average number of CPUs stolen by the hypervisor. */
   readonly steal: number;
 }
 
-export function watch(start: Moment, end: Moment): Watch {
+export function contentionBetween(start: CpuSample, end: CpuSample): Contention {
   const elapsed = end.wallSeconds - start.wallSeconds;
   const busy = end.busySeconds - start.busySeconds;
   const own = end.ownSeconds - start.ownSeconds;

@@ -4,13 +4,19 @@
 import { closeSync, openSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { removeScratchDir, scratchDir } from "../../test/harness/child.ts";
-import { moment, waitForQuiet, watch, type Watch, foreignShareMax } from "./quiet_machine.ts";
+import {
+  sampleCpu,
+  waitForQuiet,
+  contentionBetween,
+  type Contention,
+  foreignShareMax,
+} from "./quiet_machine.ts";
 import { type Interval, medianInterval, median, pairRatios, rounded } from "./stats.ts";
 
 /** The measurements of one run. Each name ends with its unit. */
 export type Figures = Readonly<Record<string, number>>;
 
-export interface Run extends Watch {
+export interface Run extends Contention {
   readonly figures: Figures;
   readonly pressure: number;
   readonly quiet: boolean;
@@ -45,12 +51,14 @@ export async function runRounds(
       await Bun.spawn(["sync"]).exited;
       const gate = await waitForQuiet(options.gateTries);
       warmMemory(side.fillsBytes ?? 0);
-      const start = moment();
+      const start = sampleCpu();
       const figures = await side.measure(round);
-      const contention = watch(start, moment());
+      const contention = contentionBetween(start, sampleCpu());
       const quiet = gate.quiet && contention.foreign <= foreignShareMax;
       runs.get(side.name)?.push({ ...contention, figures, quiet, pressure: gate.pressure });
-      console.error(`round ${round + 1} ${side.name.padEnd(8)} ${progress(figures, contention, quiet)}`);
+      console.error(
+        `round ${round + 1} ${side.name.padEnd(8)} ${progress(figures, contention, quiet)}`,
+      );
     }
   }
   return runs;
@@ -72,7 +80,7 @@ function warmMemory(bytes: number): void {
   removeScratchDir(folder);
 }
 
-function progress(figures: Figures, { foreign }: Watch, quiet: boolean): string {
+function progress(figures: Figures, { foreign }: Contention, quiet: boolean): string {
   const parts = Object.entries(figures).map(([name, value]) => `${name} ${rounded(value)}`);
   return `${parts.join("  ")}  foreign ${rounded(foreign)}${quiet ? "" : "  contended"}`;
 }

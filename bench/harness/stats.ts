@@ -76,11 +76,11 @@ export function rounded(value: number): number {
 }
 
 /** Returns the nearest-rank percentile. `share` is between 0 and 1. */
-export function shareWithin(values: readonly number[], share: number): number {
+export function percentile(values: readonly number[], share: number): number {
   const sorted = [...values].sort((left, right) => left - right);
   return sorted[Math.ceil(sorted.length * share) - 1] ?? Number.NaN;
 }
 
-export function almostAllOf(values: readonly number[]): number {
-  return shareWithin(values, 0.95);
+export function p95(values: readonly number[]): number {
+  return percentile(values, 0.95);
 }

@@ -27,7 +27,7 @@ export async function traceCalls<T>(
     const result = await work();
     tracer.kill("SIGINT");
     await tracer.exited;
-    return { calls: callsIn(readFileSync(table, "utf8")), result };
+    return { calls: parseCalls(readFileSync(table, "utf8")), result };
   } finally {
     await tracer.stop();
     removeScratchDir(folder);
@@ -35,7 +35,7 @@ export async function traceCalls<T>(
 }
 
 /** Rows of `strace -c`: % time, seconds, usecs/call, calls, errors where there were any, name. */
-export function callsIn(table: string): Calls {
+export function parseCalls(table: string): Calls {
   const calls = new Map<string, number>();
   for (const line of table.split("\n")) {
     const [, , , count, ...rest] = line.trim().split(/\s+/);

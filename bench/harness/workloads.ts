@@ -101,11 +101,11 @@ const measuredBy: Readonly<Partial<Record<ShapeName, string>>> = {
 const flushedMax = [1e6, 1e8] as const;
 
 export function shapeOf(options: Options): Shape {
-  const { shape: name, durability, peers, quick } = options;
+  const { shape: name, durability, systems, quick } = options;
   const preset = presets[name];
   if (preset === undefined) throw new UsageError(`${name} is measured by ${measuredBy[name]}`);
   const sizeBytes = options.sizeBytes ?? preset.sizeBytes;
-  const flushing = name === "B2" && durability === "fsync" && peers.includes("kafka");
+  const flushing = name === "B2" && durability === "fsync" && systems.includes("kafka");
   const [recordsMax, bytesMax] = flushing ? flushedMax : preset.max;
   const atRate = preset.rate === undefined ? recordsMax : preset.rate * secondsAtRate;
   const full = options.count ?? Math.min(atRate, recordsMax, Math.floor(bytesMax / sizeBytes));

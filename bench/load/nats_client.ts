@@ -1,7 +1,7 @@
 // A minimal NATS client for readiness checks and stream setup. Native programs generate the load.
 
 import { waitUntil } from "../../test/harness/child.ts";
-import { parseAddress } from "../kafka_client.ts";
+import { parseAddress } from "../../test/harness/connection.ts";
 
 const inbox = "_INBOX.bench";
 const requestTimeoutMs = 5_000;
@@ -39,7 +39,10 @@ export class NatsClient {
     this.#waiting.push(waiting);
     this.#socket?.write(`PUB ${subject} ${inbox} ${body.length}\r\n${body}\r\n`);
     // A cluster without a leader does not reply.
-    const timer = setTimeout(() => this.#fail(new Error(`${subject}: timed out`)), requestTimeoutMs);
+    const timer = setTimeout(
+      () => this.#fail(new Error(`${subject}: timed out`)),
+      requestTimeoutMs,
+    );
     try {
       return await waiting.promise;
     } finally {
@@ -71,13 +74,18 @@ export class NatsClient {
 }
 
 /** Recreates an unlimited file-backed stream whose name and subject are `name`. */
-export async function freshStream(address: string, name: string, copies = 1): Promise<void> {
+export async function recreateStream(
+  address: string,
+  name: string,
+  replicationFactor = 1,
+): Promise<void> {
   const client = await NatsClient.connect(address);
   try {
     await client.request(`$JS.API.STREAM.DELETE.${name}`, "");
-    const config = { name, subjects: [name], storage: "file", num_replicas: copies };
-    const answer = await client.request(`$JS.API.STREAM.CREATE.${name}`, JSON.stringify(config));
-    if (answer.includes('"error"')) throw new Error(`could not create NATS stream ${name}: ${answer}`);
+    const config = { name, subjects: [name], storage: "file", num_replicas: replicationFactor };
+    const response = await client.request(`$JS.API.STREAM.CREATE.${name}`, JSON.stringify(config));
+    if (response.includes('"error"'))
+      throw new Error(`could not create NATS stream ${name}: ${response}`);
   } finally {
     client.close();
   }
@@ -88,8 +96,8 @@ export async function streamLeader(address: string, name: string): Promise<numbe
   const client = await NatsClient.connect(address);
   try {
     return await waitUntil(`${name} has a leader`, undefined, leaderMsMax, async () => {
-      const answer = await client.request(`$JS.API.STREAM.INFO.${name}`, "");
-      const leader = /"leader":\s*"n(\d+)"/.exec(answer)?.[1];
+      const response = await client.request(`$JS.API.STREAM.INFO.${name}`, "");
+      const leader = /"leader":\s*"n(\d+)"/.exec(response)?.[1];
       return leader === undefined ? undefined : Number(leader);
     });
   } finally {

@@ -126,7 +126,7 @@ function runLoad(args: readonly string[], codes: readonly number[] = [0]): Promi
 }
 
 /** Splits the load among several producers. The duration is that of the slowest. */
-export async function produceTogether(load: ProduceLoad, producers: number): Promise<LoadResult> {
+export async function produceInParallel(load: ProduceLoad, producers: number): Promise<LoadResult> {
   const share = Math.ceil(load.count / producers);
   const rate = load.rate === undefined ? {} : { rate: Math.ceil(load.rate / producers) };
   const results = await Promise.all(
@@ -156,7 +156,7 @@ export function backgroundProducer(load: ProduceLoad): { kill(): Promise<void> }
 }
 
 /** One member of a group that reads a topic from its start until it is stopped. */
-export class Member {
+export class GroupMember {
   readonly #child: Child;
 
   constructor(address: string, topic: string, group: string, folder: string, count?: number) {
@@ -176,8 +176,8 @@ export class Member {
     return this.#child.running;
   }
 
-  consumed(): Consumed {
-    return consumedIn(this.#child.log());
+  consumed(): ConsumerProgress {
+    return parseProgress(this.#child.log());
   }
 
   async stop(): Promise<void> {
@@ -188,14 +188,14 @@ export class Member {
 
 const memberStopMs = 5_000;
 
-export interface Consumed {
+export interface ConsumerProgress {
   readonly records: number;
   /** Measured from the first record, so it excludes joining the group. */
   readonly seconds: number;
 }
 
 /** Parses the last progress line. Returns zeros if there is none yet. */
-export function consumedIn(log: string): Consumed {
+export function parseProgress(log: string): ConsumerProgress {
   const lines = [...log.matchAll(/^% (\d+) messages \(\d+ bytes\) consumed in (\d+)ms/gm)];
   const [, records, millis] = lines.at(-1) ?? [];
   return { records: Number(records ?? 0), seconds: Number(millis ?? 0) / 1000 };

@@ -4,7 +4,7 @@
 
 import { join } from "node:path";
 import { Child, removeScratchDir, scratchDir, waitUntil } from "../../test/harness/child.ts";
-import { parseAddress } from "../kafka_client.ts";
+import { parseAddress } from "../../test/harness/connection.ts";
 import { cached, needTool, run } from "../../test/harness/tools.ts";
 
 export const steadyRate = 1000;
@@ -14,7 +14,7 @@ const recoveredMsMax = 60_000;
 /** The run ends at the first acknowledgment this long after the fault. */
 const observeMs = 2_000;
 
-export interface Steady {
+export interface SteadyLoad {
   /** Calls `injectFault`, which must not block, and returns the longest gap after it in ms. */
   gapAfter(injectFault: () => void): Promise<number>;
 }
@@ -24,7 +24,10 @@ function confluentKafka(): string {
   return cached(`confluent-kafka-${confluentVersion}`, (scratch) => {
     const python = needTool("python3", "python3-pip");
     const requirement = `confluent-kafka==${confluentVersion}`;
-    run([python, "-m", "pip", "install", "-q", "--target", join(scratch, "lib"), requirement], scratch);
+    run(
+      [python, "-m", "pip", "install", "-q", "--target", join(scratch, "lib"), requirement],
+      scratch,
+    );
     return join(scratch, "lib");
   });
 }
@@ -33,7 +36,7 @@ export async function steadyProducer(
   addresses: readonly string[],
   topic: string,
   partition: number,
-): Promise<Steady> {
+): Promise<SteadyLoad> {
   const folder = scratchDir("steady");
   const program = join(import.meta.dir, "steady.py");
   const args = [addresses.join(","), topic, String(partition), String(steadyRate)];
@@ -64,7 +67,7 @@ export async function steadyProducer(
 }
 
 /** Sends at the steady rate. The transport calls `onAck` for each acknowledgment. */
-class SteadySender implements Steady {
+class SteadySender implements SteadyLoad {
   readonly #timer: Timer;
   #sent = 0;
   #ackedAt = Number.POSITIVE_INFINITY;
@@ -104,7 +107,7 @@ class SteadySender implements Steady {
 }
 
 /** Publishes to a JetStream subject. A reply with a sequence number is an acknowledgment. */
-export async function steadyNats(address: string, subject: string): Promise<Steady> {
+export async function steadyNats(address: string, subject: string): Promise<SteadyLoad> {
   const { hostname, port } = parseAddress(address);
   let buffered = "";
   let onAck = (): void => {};
@@ -135,7 +138,7 @@ const putsMax = 64;
 const putMsMax = 500;
 
 /** Puts over etcd's JSON gateway, as many at a time as it takes to keep up. */
-export async function steadyEtcd(address: string): Promise<Steady> {
+export async function steadyEtcd(address: string): Promise<SteadyLoad> {
   const body = JSON.stringify({ key: btoa("steady"), value: btoa("x".repeat(100)) });
   let inFlight = 0;
   const requests: SteadySender = new SteadySender(() => {
@@ -143,9 +146,9 @@ export async function steadyEtcd(address: string): Promise<Steady> {
     inFlight += 1;
     const signal = AbortSignal.timeout(putMsMax);
     fetch(`http://${address}/v3/kv/put`, { method: "POST", body, signal })
-      .then(async (answer) => {
-        await answer.arrayBuffer();
-        if (answer.ok) requests.onAck();
+      .then(async (response) => {
+        await response.arrayBuffer();
+        if (response.ok) requests.onAck();
       })
       .catch(() => {}) // requests time out while there is no leader
       .finally(() => {

@@ -11,8 +11,8 @@ describe("native programs", () => {
       const source = join(import.meta.dir, name);
       const cache = ["--cache-dir", join(root, ".zig-cache")];
       const done = Bun.spawnSync([zig, "test", "-lc", "-fllvm", ...cache, source]);
-      const words = done.stderr.toString();
-      expect(words).toMatch(/All [1-9]\d* tests passed/);
+      const message = done.stderr.toString();
+      expect(message).toMatch(/All [1-9]\d* tests passed/);
       expect(done.exitCode).toBe(0);
     },
   );

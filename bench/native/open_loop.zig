@@ -305,7 +305,7 @@ const Run = struct {
             const end = std.mem.indexOf(u8, rest, "\r\n") orelse return start;
             const line = rest[0..end];
             if (std.mem.startsWith(u8, line, "PING")) run.send_all("PONG\r\n");
-            if (std.mem.startsWith(u8, line, "-ERR")) fail("nats answered an error");
+            if (std.mem.startsWith(u8, line, "-ERR")) fail("NATS returned an error");
             start += end + 2;
             if (!std.mem.startsWith(u8, line, "MSG ")) continue;
             const space = std.mem.lastIndexOfScalar(u8, line, ' ') orelse unreachable;
@@ -313,7 +313,7 @@ const Run = struct {
                 fail("nats sent no size");
             if (rest.len < end + 2 + size + 2) return start - (end + 2);
             const body = rest[end + 2 ..][0..size];
-            if (std.mem.indexOf(u8, body, "\"error\"") != null) fail("nats refused a publish");
+            if (std.mem.indexOf(u8, body, "\"error\"") != null) fail("NATS rejected a publish");
             start += size + 2;
             run.record_latency(now);
         }
@@ -327,7 +327,7 @@ const Run = struct {
         if (id != @as(u32, @truncate(run.completed))) fail("response is out of order");
         const code = std.mem.readInt(i16, response[code_at..][0..2], .big);
         if (code != 0) {
-            _ = dprintf(2, "open_loop: Produce answered error %d\n", @as(c_int, code));
+            _ = dprintf(2, "open_loop: Produce returned error %d\n", @as(c_int, code));
             std.process.exit(1);
         }
         run.record_latency(now);

@@ -2,7 +2,7 @@
 // docs/performance.md and never fail a test.
 
 import { lineShape, numberAt, type ResultLine, samplesAt } from "./results.ts";
-import { almostAllOf, median } from "../harness/stats.ts";
+import { p95, median } from "../harness/stats.ts";
 
 /** A measured median with its lower and upper bounds. */
 export interface Value {
@@ -18,7 +18,7 @@ export const pairsMin = 9;
 
 export interface Goal {
   readonly name: string;
-  readonly what: string;
+  readonly description: string;
   readonly caseName: string;
   /** Fields that the shape must have; absent ones may be anything. */
   readonly shape: Readonly<Record<string, string | number | undefined>>;
@@ -49,7 +49,7 @@ function ours(figure: string): Goal["value"] {
 /** The p95 over Pyralog's runs. */
 function p95Of(figure: string): Goal["value"] {
   return (line) => {
-    const value = almostAllOf(samplesAt(line, "ours", figure));
+    const value = p95(samplesAt(line, "ours", figure));
     return Number.isNaN(value) ? undefined : { median: value, low: value, high: value };
   };
 }
@@ -72,13 +72,13 @@ type Bound = readonly ["at least" | "at most", number];
 
 function goal(
   name: string,
-  what: string,
+  description: string,
   caseName: string,
   shape: Goal["shape"],
   value: Goal["value"],
   [bound, limit]: Bound,
 ): Goal {
-  return { name, what, caseName, shape: { rf: 1, ...shape }, value, bound, limit };
+  return { name, description, caseName, shape: { rf: 1, ...shape }, value, bound, limit };
 }
 
 const atLeast = (limit: number): Bound => ["at least", limit];
@@ -134,14 +134,20 @@ function versusKafka(
 const three = { nodes: 3, rf: 3 };
 
 /** Goals for the median and p95 gap between acknowledgments, in ms. */
-function gap(name: string, shape: string, what: string, medianMs: number, p95Ms?: number): Goal[] {
+function gap(
+  name: string,
+  shape: string,
+  description: string,
+  medianMs: number,
+  p95Ms?: number,
+): Goal[] {
   const of = { ...three, ...fsync, name: shape };
   const goals = [
-    goal(name, `${what}, median ms`, "failover", of, middle("gap_ms"), atMost(medianMs)),
+    goal(name, `${description}, median ms`, "failover", of, middle("gap_ms"), atMost(medianMs)),
   ];
   if (p95Ms !== undefined)
     goals.push(
-      goal(name, `${what}, p95 ms`, "failover", of, p95Of("gap_ms"), atMost(p95Ms)),
+      goal(name, `${description}, p95 ms`, "failover", of, p95Of("gap_ms"), atMost(p95Ms)),
     );
   return goals;
 }
@@ -481,15 +487,15 @@ export const goals: readonly Goal[] = [
   ...clusterGoals,
 ];
 
-export type Verdict = "met" | "missed" | "open";
+export type Verdict = "met" | "missed" | "inconclusive";
 
 /** A goal is met or missed only if the whole interval is on one side of the bound. */
 export function verdictOf({ bound, limit }: Goal, { low, high, pairs }: Value): Verdict {
-  if (pairs !== undefined && pairs < pairsMin) return "open";
+  if (pairs !== undefined && pairs < pairsMin) return "inconclusive";
   const [worst, best] = bound === "at least" ? [low, high] : [high, low];
   const isMet = (value: number) => (bound === "at least" ? value >= limit : value <= limit);
   if (isMet(worst)) return "met";
-  return isMet(best) ? "open" : "missed";
+  return isMet(best) ? "inconclusive" : "missed";
 }
 
 /** Returns the newest result that measures the goal. `lines` must be oldest first. */

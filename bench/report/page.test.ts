@@ -1,6 +1,6 @@
 import { describe, expect, test } from "bun:test";
 import { evidenceOf, type Goal, goals, verdictOf } from "./goals.ts";
-import { comparisons, pageOf, shapeWords } from "./page.ts";
+import { comparisons, pageOf, describeWorkload } from "./page.ts";
 import { newestOf, parseLines, type ResultLine } from "./results.ts";
 
 function line(
@@ -13,7 +13,7 @@ function line(
     shape: { name: "B1", size: 100, partitions: 1, durability: "fsync", rf: 1 },
     ours: { name: "pyralog", records_per_s: [1, 3, 2] },
     control: { null: {} },
-    peer: { kafka: {} },
+    competitor: { kafka: {} },
     ratio: {
       null: { records_per_s: { of: "ours/null", median, low: median - 0.01, high: median + 0.01 } },
       kafka: {
@@ -58,11 +58,11 @@ describe("goals", () => {
     expect([verdict(0.9, 1), verdict(0.5, 0.89), verdict(0.8, 1)]).toEqual([
       "met",
       "missed",
-      "open",
+      "inconclusive",
     ]);
     const most: Goal = { ...first, bound: "at most", limit: 2 };
     expect(verdictOf(most, { median: 1, low: 1, high: 2 })).toBe("met");
-    expect(verdictOf(most, { median: 2, low: 1, high: 3 })).toBe("open");
+    expect(verdictOf(most, { median: 2, low: 1, high: 3 })).toBe("inconclusive");
     expect(verdictOf(most, { median: 3, low: 2.5, high: 4 })).toBe("missed");
   });
 });
@@ -71,27 +71,29 @@ describe("page", () => {
   test("page: lists wins, losses and controls separately, with commit and command", () => {
     const page = pageOf([line("1", 0.8), line("2", 0.95)]);
     const part = (title: string) => page.split(`## ${title}`)[1]?.split("\n## ")[0] ?? "";
-    expect(part("What we win")).toContain(
+    expect(part("Where Pyralog is faster")).toContain(
       "| kafka | records_per_s | ours/kafka | 1.5 | 1.2 to 2 |",
     );
-    expect(part("Where we lose")).toContain("| kafka | cpu_s_per_gb | kafka/ours | 0.8 |");
-    expect(part("Beside what is possible")).toContain("| null | records_per_s |");
+    expect(part("Where Pyralog is slower")).toContain(
+      "| kafka | cpu_s_per_gb | kafka/ours | 0.8 |",
+    );
+    expect(part("Compared with controls")).toContain("| null | records_per_s |");
     expect(part("Goals")).toContain("| P1 |");
     expect(part("Goals")).toContain("| 0.95 (0.94 to 0.96) | met |");
-    expect(part("Every measurement")).toContain("`bun run bench produce 2`");
+    expect(part("All measurements")).toContain("`bun run bench produce 2`");
     expect(page).not.toContain("bun run bench produce 1");
   });
 
   test("page: too few pairs give no verdict", () => {
     const page = pageOf([line("1", 0.95, { pairs: 8 })]);
-    expect(page.split("## What we win")[1]).toContain("Nothing yet.");
-    expect(page).toContain("| 0.95 (0.94 to 0.96) | open |");
+    expect(page.split("## Where Pyralog is faster")[1]).toContain("Nothing yet.");
+    expect(page).toContain("| 0.95 (0.94 to 0.96) | inconclusive |");
   });
 
   test("page: renders a result that has no comparison", () => {
     const soak: ResultLine = { case: "soak", at: "1", rounds: 3 };
-    expect(comparisons(soak, "peer")).toEqual([]);
-    expect(shapeWords(soak)).toBe("soak");
-    expect(pageOf([soak])).toContain("Nothing that was measured.");
+    expect(comparisons(soak, "competitor")).toEqual([]);
+    expect(describeWorkload(soak)).toBe("soak");
+    expect(pageOf([soak])).toContain("None measured.");
   });
 });

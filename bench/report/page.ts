@@ -64,15 +64,16 @@ function machines(lines: readonly ResultLine[]): string {
 function goalRow(goal: Goal, lines: readonly ResultLine[]): readonly string[] {
   const bound = `${goal.bound} ${goal.limit.toLocaleString("en-US")}`;
   const found = evidenceOf(goal, lines);
-  if (found === undefined) return [goal.name, goal.what, bound, "", "not measured"];
+  if (found === undefined) return [goal.name, goal.description, bound, "", "not measured"];
   const { value } = found;
   const middle = formatNumber(value.median);
-  const spread = value.low === value.high ? "" : ` (${formatNumber(value.low)} to ${formatNumber(value.high)})`;
-  return [goal.name, goal.what, bound, `${middle}${spread}`, verdictOf(goal, value)];
+  const spread =
+    value.low === value.high ? "" : ` (${formatNumber(value.low)} to ${formatNumber(value.high)})`;
+  return [goal.name, goal.description, bound, `${middle}${spread}`, verdictOf(goal, value)];
 }
 
 /** Describes the workload of a result. */
-export function shapeWords(line: ResultLine): string {
+export function describeWorkload(line: ResultLine): string {
   const shape = lineShape(line);
   const parts = [textAt(line, "case"), textAt(shape, "name")];
   if (shape["size"] !== undefined) parts.push(`${textAt(shape, "size")} B`);
@@ -104,12 +105,15 @@ function formatRatio(value: number): string {
 }
 
 /** Every ratio of a line to the sides in `group`: controls or peers. */
-export function comparisons(line: ResultLine, group: "control" | "peer"): readonly Comparison[] {
+export function comparisons(
+  line: ResultLine,
+  group: "control" | "competitor",
+): readonly Comparison[] {
   return Object.keys(objectAt(line, group)).flatMap((side) =>
     Object.keys(objectAt(line, "ratio", side)).map((figureName) => {
       const part = (name: string) => numberAt(line, "ratio", side, figureName, name) ?? Number.NaN;
       return {
-        workload: shapeWords(line),
+        workload: describeWorkload(line),
         side,
         figureName,
         of: textAt(line, "ratio", side, figureName, "of"),
@@ -130,7 +134,7 @@ function comparisonTable(all: readonly Comparison[], none: string): string {
     Number.isNaN(each.quiet) ? "" : formatNumber(each.quiet),
     `${each.quietPairs} of ${each.pairs}`,
   ]);
-  const head = ["workload", "compared with", "metric", "ratio", "median", "95 % interval"];
+  const head = ["workload", "compared with", "metric", "ratio", "median", "95% interval"];
   return table([...head, "median of quiet pairs", "quiet"], rows);
 }
 
@@ -147,7 +151,7 @@ function ourFigures(line: ResultLine): string {
 
 function runTable(lines: readonly ResultLine[]): string {
   const rows = lines.map((line) => [
-    ...[textAt(line, "at").slice(0, 10), textAt(line, "commit"), shapeWords(line)],
+    ...[textAt(line, "at").slice(0, 10), textAt(line, "commit"), describeWorkload(line)],
     ...[ourFigures(line), `\`${textAt(line, "command")}\``],
   ]);
   return table(["date", "commit", "workload", "Pyralog medians", "command"], rows);
@@ -156,7 +160,7 @@ function runTable(lines: readonly ResultLine[]): string {
 /** The whole page; `lines` are oldest first. */
 export function pageOf(lines: readonly ResultLine[]): string {
   const newest = newestOf(lines);
-  const competitors = newest.flatMap((line) => comparisons(line, "peer"));
+  const competitors = newest.flatMap((line) => comparisons(line, "competitor"));
   const won = competitors.filter(({ low, pairs }) => low > 1 && pairs >= pairsMin);
   const lost = competitors.filter(({ high, pairs }) => high < 1 && pairs >= pairsMin);
   const even = competitors.filter((each) => !won.includes(each) && !lost.includes(each));
@@ -167,11 +171,11 @@ export function pageOf(lines: readonly ResultLine[]): string {
     introduction,
     `## Machine\n\n${machines(newest)}`,
     `## Goals\n\n${goalNote}\n\n${table(["", "figure", "goal", "measured", ""], goalRows)}`,
-    `## What we win\n\nA ratio above 1 always favors Pyralog.\n\n${comparisonTable(won, "Nothing yet.")}`,
-    `## Where we lose\n\nThese are comparisons with other systems. Missed goals are listed above.\n\n${comparisonTable(lost, "Nothing that was measured.")}`,
+    `## Where Pyralog is faster\n\nA ratio above 1 always favors Pyralog.\n\n${comparisonTable(won, "Nothing yet.")}`,
+    `## Where Pyralog is slower\n\nThese are comparisons with other systems. Missed goals are listed above.\n\n${comparisonTable(lost, "None measured.")}`,
     `## No significant difference\n\n${comparisonTable(even, "Nothing.")}`,
-    `## Beside what is possible\n\nPyralog divided by a control: the null broker, raw system calls, or Pyralog in another configuration. Higher is better for a rate, and lower for a cost.\n\n${comparisonTable(limits, "Nothing yet.")}`,
-    `## Every measurement\n\n${runTable(newest)}`,
+    `## Compared with controls\n\nPyralog divided by a control: the null broker, raw system calls, or Pyralog in another configuration. Higher is better for a rate, and lower for a cost.\n\n${comparisonTable(limits, "Nothing yet.")}`,
+    `## All measurements\n\n${runTable(newest)}`,
     "",
   ].join("\n\n");
 }
@@ -182,5 +186,5 @@ export function writePage(): string {
   if (lines.length === 0) throw new UsageError(`there are no results in ${resultsDir} yet`);
   const path = join(root, "docs/performance.md");
   writeFileSync(path, `${pageOf(lines).trimEnd()}\n`);
-  return `written: ${path} from ${lines.length} lines`;
+  return `wrote ${path} from ${lines.length} lines`;
 }

@@ -92,7 +92,7 @@ describe("report", () => {
       shape: { name: "B1", size: 100, durability: "os", rf: 1, w: 1 },
       ours: { name: "pyralog", records_per_s: [2], cpu_s_per_gb: [1] },
       control: { null: { records_per_s: [4] } },
-      peer: { kafka: { version: "4", cpu_s_per_gb: [5] } },
+      competitor: { kafka: { version: "4", cpu_s_per_gb: [5] } },
       ratio: {
         null: { records_per_s: { of: "ours/null", median: 0.5, quiet: 0.5 } },
         kafka: { cpu_s_per_gb: { of: "kafka/ours", median: 5, quiet: null } },

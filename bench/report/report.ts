@@ -3,7 +3,7 @@
 
 import { appendFileSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
-import { describeMachine, type Machine } from "../harness/machine.ts";
+import { describeMachine, type Machine } from "../../test/harness/process/machine.ts";
 import type { Options } from "../harness/options.ts";
 import type { Description } from "../systems/system.ts";
 import { controlNames, type SideName } from "../systems/systems.ts";
@@ -36,14 +36,14 @@ export interface Report {
 export function sideReport(
   {
     name,
-    peer,
+    system,
   }: {
     readonly name: SideName;
-    readonly peer: Pick<Description, "version" | "config">;
+    readonly system: Pick<Description, "version" | "config">;
   },
   runs: ReadonlyMap<string, readonly Run[]>,
 ): SideReport {
-  const { version, config } = peer;
+  const { version, config } = system;
   return { name, description: { version, config }, runs: runs.get(name) ?? [] };
 }
 
@@ -67,7 +67,7 @@ function ratiosTo(report: Report, other: SideReport): Record<string, Ratio> {
 export function resultLine(report: Report, machine: Machine): Record<string, unknown> {
   const { options, ours, others } = report;
   const controls = others.filter((side) => controlNames.includes(side.name));
-  const rivals = others.filter((side) => !controlNames.includes(side.name));
+  const competitors = others.filter((side) => !controlNames.includes(side.name));
   const all = [ours, ...others].flatMap((side) => side.runs);
   const quietPairs = ours.runs.filter(
     (run, round) => run.quiet && others.every((side) => side.runs[round]?.quiet),
@@ -78,7 +78,7 @@ export function resultLine(report: Report, machine: Machine): Record<string, unk
     shape: { ...report.shape, ...clusterFields(options), io: ioOf(options) },
     ours: { name: ours.name, ...sideFields(ours) },
     control: Object.fromEntries(controls.map((side) => [side.name, sideFields(side)])),
-    peer: Object.fromEntries(rivals.map((side) => [side.name, sideFields(side)])),
+    competitor: Object.fromEntries(competitors.map((side) => [side.name, sideFields(side)])),
     ratio: Object.fromEntries(others.map((side) => [side.name, ratiosTo(report, side)])),
     pairs: ours.runs.length,
     quiet_pairs: quietPairs.length,
@@ -92,9 +92,9 @@ export function resultLine(report: Report, machine: Machine): Record<string, unk
 }
 
 /** `w` is the write quorum: the replicas that must have a record before it is acknowledged. */
-function clusterFields({ durability, nodes, copies }: Options): Shape {
-  const w = Math.floor(copies / 2) + 1;
-  return { durability, ...(nodes > 1 ? { nodes } : {}), rf: copies, w };
+function clusterFields({ durability, nodes, replicationFactor }: Options): Shape {
+  const w = Math.floor(replicationFactor / 2) + 1;
+  return { durability, ...(nodes > 1 ? { nodes } : {}), rf: replicationFactor, w };
 }
 
 function ioOf({ settings }: Options): "buffered" | "direct" {
@@ -105,7 +105,7 @@ function ioOf({ settings }: Options): "buffered" | "direct" {
 export function publish(report: Report): void {
   const { caseName, quick, subject, baseline } = report.options;
   const line = JSON.stringify(resultLine(report, describeMachine(report.folder)));
-  if (!quick && subject === "pyralog" && baseline === undefined) keep(caseName, line);
+  if (!quick && subject === "pyralog" && baseline === undefined) saveResult(caseName, line);
   for (const other of report.others) {
     for (const [metric, { of, median, low, high }] of Object.entries(ratiosTo(report, other))) {
       console.error(`${metric} ${of}: ${median} (95% interval ${low} to ${high})`);
@@ -115,7 +115,7 @@ export function publish(report: Report): void {
 }
 
 /** Appends to the committed results of a case, from which docs/performance.md is generated. */
-export function keep(caseName: string, line: string): void {
+export function saveResult(caseName: string, line: string): void {
   mkdirSync(resultsDir, { recursive: true });
   appendFileSync(join(resultsDir, `${caseName}.jsonl`), `${line}\n`);
 }

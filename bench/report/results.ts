@@ -69,7 +69,7 @@ export function newestOf(lines: readonly ResultLine[]): readonly ResultLine[] {
   for (const line of lines) {
     const sides = [
       ...Object.keys(objectAt(line, "control")),
-      ...Object.keys(objectAt(line, "peer")),
+      ...Object.keys(objectAt(line, "competitor")),
     ];
     const identity = JSON.stringify([textAt(line, "case"), lineShape(line), sides]);
     newest.delete(identity);

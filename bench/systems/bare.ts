@@ -2,9 +2,9 @@
 
 import { join } from "node:path";
 import { freePort, scratchDir } from "../../test/harness/child.ts";
-import type { Prepared } from "./system.ts";
+import type { LaunchConfig } from "./system.ts";
 
-export function prepare(): Prepared {
+export function prepare(): LaunchConfig {
   const port = freePort();
   return {
     name: "bare",
@@ -20,7 +20,7 @@ export function prepare(): Prepared {
         await fetch(`http://${address}/`);
         return true;
       } catch {
-        return undefined; // refused: the caller has a deadline
+        return undefined; // not listening yet; the caller has a deadline
       }
     },
   };

@@ -3,7 +3,7 @@
 import { join } from "node:path";
 import { scratchDir } from "../../test/harness/child.ts";
 import { needTool, run } from "../../test/harness/tools.ts";
-import type { Prepared, Seat } from "./system.ts";
+import type { LaunchConfig, NodeConfig } from "./system.ts";
 
 function versionOf(server: string): string {
   const banner = Bun.spawnSync([server, "--version"]).stdout.toString();
@@ -11,13 +11,13 @@ function versionOf(server: string): string {
 }
 
 /** Uses etcd's defaults: 100 ms heartbeat, 1,000 ms election timeout, and a synced majority. */
-export function prepare(seat: Seat): Prepared {
+export function prepare(node: NodeConfig): LaunchConfig {
   const server = needTool("etcd", "etcd-server");
   const folder = scratchDir("etcd");
   const dataDir = join(folder, "log");
   run(["mkdir", "-m", "700", dataDir], folder);
-  const { id, peerPorts } = seat;
-  const client = `http://127.0.0.1:${seat.port}`;
+  const { id, peerPorts } = node;
+  const client = `http://127.0.0.1:${node.port}`;
   const peers = peerPorts.map((port) => `http://127.0.0.1:${port}`);
   const own = peers[id - 1] ?? "";
   const flags = {
@@ -34,7 +34,7 @@ export function prepare(seat: Seat): Prepared {
     version: versionOf(server),
     config: "defaults",
     topicConfigs: {},
-    copies: seat.copies,
+    replicationFactor: node.replicationFactor,
     dataDir,
     command: [server, ...Object.entries(flags).map(([name, value]) => `--${name}=${value}`)],
     folder,
@@ -45,8 +45,8 @@ export function prepare(seat: Seat): Prepared {
 
 async function isHealthy(address: string): Promise<true | undefined> {
   try {
-    const answer = await fetch(`http://${address}/health`);
-    return (await answer.text()).includes('"true"') ? true : undefined;
+    const response = await fetch(`http://${address}/health`);
+    return (await response.text()).includes('"true"') ? true : undefined;
   } catch {
     return undefined; // not listening yet: the caller has a deadline
   }

@@ -3,17 +3,9 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { freePort, scratchDir } from "../../test/harness/child.ts";
-import { cached, needJava, needTool, run } from "../../test/harness/tools.ts";
-import { type Peer, type Prepared, type Seat, startPrepared } from "./system.ts";
-
-export const kafkaVersion = "4.4.0";
-
-/** kafka-tools provides the command line tools. The logging backend matches Kafka's slf4j 1.7. */
-const artifacts = [
-  ["org.apache.kafka", "kafka_2.13", kafkaVersion],
-  ["org.apache.kafka", "kafka-tools", kafkaVersion],
-  ["org.slf4j", "slf4j-simple", "1.7.36"],
-] as const;
+import { kafkaLibs, kafkaVersion } from "../../test/harness/tools/kafka_jars.ts";
+import { needJava, run } from "../../test/harness/tools.ts";
+import { type System, type LaunchConfig, type NodeConfig, startServer } from "./system.ts";
 
 const quiet = ["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"];
 
@@ -43,46 +35,23 @@ export interface KafkaOptions {
   /** Overrides for server.properties. */
   readonly extra?: Readonly<Record<string, string>>;
   /** Omit for a single node. */
-  readonly seat?: Seat;
+  readonly node?: NodeConfig;
 }
 
-/** Folder with the jars of the broker, its tools and the Java client. Fetched once. */
-export function kafkaLibs(): string {
-  return cached(`kafka-${kafkaVersion}/libs`, (scratch) => {
-    needJava(17);
-    const maven = needTool("mvn", "maven");
-    console.error(`fetching Apache Kafka ${kafkaVersion} from Maven Central (54 MB) ...`);
-    const dependencies = artifacts.map(
-      ([group, artifact, version]) =>
-        `<dependency><groupId>${group}</groupId><artifactId>${artifact}</artifactId>` +
-        `<version>${version}</version></dependency>`,
-    );
-    writeFileSync(
-      join(scratch, "pom.xml"),
-      `<project><modelVersion>4.0.0</modelVersion><groupId>peers</groupId>` +
-        `<artifactId>kafka</artifactId><version>1</version><packaging>pom</packaging>` +
-        `<dependencies>${dependencies.join("")}</dependencies></project>`,
-    );
-    const libs = join(scratch, "libs");
-    run([maven, "-q", "-B", "dependency:copy-dependencies", `-DoutputDirectory=${libs}`], scratch);
-    return libs;
-  });
-}
-
-function singleNode(): Pick<Seat, "id" | "peerPorts" | "copies"> {
-  return { id: 1, peerPorts: [freePort()], copies: 1 };
+function singleNode(): Pick<NodeConfig, "id" | "peerPorts" | "replicationFactor"> {
+  return { id: 1, peerPorts: [freePort()], replicationFactor: 1 };
 }
 
 /** A majority of the replicas, which matches Pyralog's write quorum. */
-function minIsrOf(copies: number): number {
-  return Math.floor(copies / 2) + 1;
+function minIsrOf(replicationFactor: number): number {
+  return Math.floor(replicationFactor / 2) + 1;
 }
 
 function properties(options: KafkaOptions, dataDir: string, port: number): string {
-  const { id, peerPorts, copies } = options.seat ?? singleNode();
+  const { id, peerPorts, replicationFactor } = options.node ?? singleNode();
   const controllerPort = peerPorts[id - 1];
   const voters = peerPorts.map((each, index) => `${index + 1}@127.0.0.1:${each}`);
-  const minIsr = String(minIsrOf(copies));
+  const minIsr = String(minIsrOf(replicationFactor));
   const settings: Record<string, string> = {
     "process.roles": "broker,controller",
     "node.id": String(id),
@@ -94,12 +63,12 @@ function properties(options: KafkaOptions, dataDir: string, port: number): strin
     "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
     "log.dirs": dataDir,
     "num.partitions": String(options.numPartitions ?? 1),
-    "default.replication.factor": String(copies),
+    "default.replication.factor": String(replicationFactor),
     "min.insync.replicas": minIsr,
-    "offsets.topic.replication.factor": String(copies),
-    "transaction.state.log.replication.factor": String(copies),
+    "offsets.topic.replication.factor": String(replicationFactor),
+    "transaction.state.log.replication.factor": String(replicationFactor),
     "transaction.state.log.min.isr": minIsr,
-    "share.coordinator.state.topic.replication.factor": String(copies),
+    "share.coordinator.state.topic.replication.factor": String(replicationFactor),
     "share.coordinator.state.topic.min.isr": minIsr,
     "group.initial.rebalance.delay.ms": String(options.groupInitialRebalanceDelayMs ?? 0),
     ...(options.flush ? { "log.flush.interval.messages": "1" } : {}),
@@ -111,13 +80,13 @@ function properties(options: KafkaOptions, dataDir: string, port: number): strin
 }
 
 /** Formats a data directory and returns the command that starts Kafka on it. */
-export function prepare(options: KafkaOptions = {}): Prepared {
+export function prepare(options: KafkaOptions = {}): LaunchConfig {
   const libs = kafkaLibs();
   const java = needJava(17);
   const folder = scratchDir("kafka");
   const dataDir = join(folder, "log");
   mkdirSync(dataDir);
-  const port = options.seat?.port ?? freePort();
+  const port = options.node?.port ?? freePort();
   const config = join(folder, "server.properties");
   writeFileSync(config, properties(options, dataDir, port));
   const classPath = ["-cp", `${libs}/*`];
@@ -131,10 +100,10 @@ export function prepare(options: KafkaOptions = {}): Prepared {
     version: kafkaVersion,
     config: flush ? "flush.messages=1" : "defaults (page cache)",
     topicConfigs: {
-      "min.insync.replicas": String(minIsrOf(options.seat?.copies ?? 1)),
+      "min.insync.replicas": String(minIsrOf(options.node?.replicationFactor ?? 1)),
       ...(flush ? { "flush.messages": "1" } : {}),
     },
-    copies: options.seat?.copies ?? 1,
+    replicationFactor: options.node?.replicationFactor ?? 1,
     command: [java, ...memory, ...serverFlags, ...quiet, ...classPath, "kafka.Kafka", config],
     folder,
     dataDir,
@@ -142,6 +111,6 @@ export function prepare(options: KafkaOptions = {}): Prepared {
   };
 }
 
-export function start(options: KafkaOptions = {}): Promise<Peer> {
-  return startPrepared(prepare(options), 90_000);
+export function start(options: KafkaOptions = {}): Promise<System> {
+  return startServer(prepare(options), 90_000);
 }

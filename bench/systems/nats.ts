@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { freePort, output, scratchDir } from "../../test/harness/child.ts";
 import { NatsClient } from "../load/nats_client.ts";
 import { cached, needTool, run } from "../../test/harness/tools.ts";
-import type { Prepared, Seat } from "./system.ts";
+import type { LaunchConfig, NodeConfig } from "./system.ts";
 
 export const natsVersion = "2.15.1";
 const toolVersion = "v0.5.1";
@@ -42,34 +42,34 @@ export interface NatsOptions {
   /** Sync after every message; by default it acknowledges from the page cache. */
   readonly flush?: boolean;
   /** Omit for a single server. */
-  readonly seat?: Seat;
+  readonly node?: NodeConfig;
 }
 
-function clusterLines({ id, peerPorts }: Seat): string {
+function clusterLines({ id, peerPorts }: NodeConfig): string {
   const routes = peerPorts.map((port) => `"nats://127.0.0.1:${port}"`).join(", ");
   const listen = `127.0.0.1:${peerPorts[id - 1]}`;
   return `server_name: n${id}\ncluster { name: bench, listen: "${listen}", routes: [${routes}] }\n`;
 }
 
-export function prepare(options: NatsOptions = {}): Prepared {
+export function prepare(options: NatsOptions = {}): LaunchConfig {
   const server = natsServer();
   const folder = scratchDir("nats");
   const dataDir = join(folder, "log");
-  const port = options.seat?.port ?? freePort();
+  const port = options.node?.port ?? freePort();
   const flush = options.flush ?? false;
   const config = join(folder, "nats.conf");
-  const { seat } = options;
+  const { node } = options;
   const sync = flush ? "sync_interval: always" : "";
   writeFileSync(
     config,
-    `listen: "127.0.0.1:${port}"\njetstream { store_dir: "${dataDir}"\n${sync} }\n${seat === undefined ? "" : clusterLines(seat)}`,
+    `listen: "127.0.0.1:${port}"\njetstream { store_dir: "${dataDir}"\n${sync} }\n${node === undefined ? "" : clusterLines(node)}`,
   );
   return {
     name: "nats",
     version: natsVersion,
     config: flush ? "sync_interval: always" : "defaults (page cache)",
     topicConfigs: {},
-    copies: seat?.copies ?? 1,
+    replicationFactor: node?.replicationFactor ?? 1,
     dataDir,
     command: [server, "-c", config],
     folder,
@@ -85,7 +85,7 @@ async function probeJetStream(address: string): Promise<true | undefined> {
     await client.request("$JS.API.INFO", "");
     return true;
   } catch {
-    return undefined; // refused or not serving yet: the caller has a deadline
+    return undefined; // not ready yet; the caller has a deadline
   } finally {
     client?.close();
   }

@@ -2,9 +2,9 @@
 
 import { join } from "node:path";
 import { freePort, scratchDir } from "../../test/harness/child.ts";
-import { type Peer, type Prepared, startPrepared } from "./system.ts";
+import { type System, type LaunchConfig, startServer } from "./system.ts";
 
-export function prepare(): Prepared {
+export function prepare(): LaunchConfig {
   const port = freePort();
   return {
     name: "null",
@@ -18,6 +18,6 @@ export function prepare(): Prepared {
   };
 }
 
-export function start(): Promise<Peer> {
-  return startPrepared(prepare(), 10_000);
+export function start(): Promise<System> {
+  return startServer(prepare(), 10_000);
 }

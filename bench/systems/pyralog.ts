@@ -4,7 +4,13 @@ import { existsSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { scratchDir } from "../../test/harness/child.ts";
 import { root } from "../../test/harness/tools.ts";
-import { type Durability, type Peer, type Prepared, type Seat, startPrepared } from "./system.ts";
+import {
+  type Durability,
+  type System,
+  type LaunchConfig,
+  type NodeConfig,
+  startServer,
+} from "./system.ts";
 
 export interface PyralogOptions {
   /** Path of another Pyralog build to run instead of this checkout. */
@@ -16,7 +22,7 @@ export interface PyralogOptions {
   /** Further `section.key=value` settings. */
   readonly settings?: readonly string[];
   /** Omit for a single node. */
-  readonly seat?: Seat;
+  readonly node?: NodeConfig;
 }
 
 let hasWarnedStale = false;
@@ -43,7 +49,7 @@ function newestMillis(folder: string): number {
     .reduce((newest, name) => Math.max(newest, statSync(join(folder, name)).mtimeMs), 0);
 }
 
-function seatSettings({ id, peerPorts }: Seat): readonly string[] {
+function clusterSettings({ id, peerPorts }: NodeConfig): readonly string[] {
   return [
     `server.node_id=${id}`,
     `server.peer_addr=127.0.0.1:${peerPorts[id - 1]}`,
@@ -52,7 +58,7 @@ function seatSettings({ id, peerPorts }: Seat): readonly string[] {
   ];
 }
 
-export function prepare(options: PyralogOptions = {}): Prepared {
+export function prepare(options: PyralogOptions = {}): LaunchConfig {
   const { executable } = options;
   const { command, version } =
     executable === undefined ? nodeCommand() : { command: [executable], version: executable };
@@ -60,13 +66,13 @@ export function prepare(options: PyralogOptions = {}): Prepared {
   const dataDir = join(folder, "log");
   const port = options.port ?? 0;
   const durability = options.durability ?? "fsync";
-  const { seat } = options;
+  const { node } = options;
   const settings = [
     `server.bind_addr=127.0.0.1:${port}`,
     "server.http_addr=off",
     `server.data_dir=${dataDir}`,
     `replication.durability=${durability}`,
-    ...(seat === undefined ? [] : seatSettings(seat)),
+    ...(node === undefined ? [] : clusterSettings(node)),
     ...(options.settings ?? []),
   ];
   return {
@@ -74,7 +80,7 @@ export function prepare(options: PyralogOptions = {}): Prepared {
     version,
     config: [`durability=${durability}`, ...(options.settings ?? [])].join(" "),
     topicConfigs: {},
-    copies: seat?.copies ?? 1,
+    replicationFactor: node?.replicationFactor ?? 1,
     dataDir,
     command: [...command, ...settings.flatMap((setting) => ["--set", setting])],
     folder,
@@ -83,6 +89,6 @@ export function prepare(options: PyralogOptions = {}): Prepared {
   };
 }
 
-export function start(options: PyralogOptions = {}): Promise<Peer> {
-  return startPrepared(prepare(options), 30_000);
+export function start(options: PyralogOptions = {}): Promise<System> {
+  return startServer(prepare(options), 30_000);
 }

@@ -2,7 +2,7 @@
 
 import { join } from "node:path";
 import { Child, removeScratchDir, waitUntil } from "../../test/harness/child.ts";
-import { answers } from "../kafka_client.ts";
+import { probeBroker } from "../../test/harness/kafka/client.ts";
 import { treeCpuSeconds, type TreeIo, treeIo, treeRssBytes } from "../../test/harness/proc.ts";
 
 /** Whether a system acknowledges after syncing or after writing to the page cache. */
@@ -21,22 +21,22 @@ export interface Description {
   /** The topic configs needed for the durability described in `config`. */
   readonly topicConfigs: Readonly<Record<string, string>>;
   /** Defaults to 1. */
-  readonly copies?: number;
+  readonly replicationFactor?: number;
 }
 
 /** The identity and addresses of one cluster node. */
-export interface Seat {
+export interface NodeConfig {
   /** Starts at 1. */
   readonly id: number;
   /** The client port. */
   readonly port: number;
   /** The peer ports of all nodes, ordered by ID. */
   readonly peerPorts: readonly number[];
-  readonly copies: number;
+  readonly replicationFactor: number;
 }
 
 /** A server that is configured but not started. */
-export interface Prepared extends Description {
+export interface LaunchConfig extends Description {
   readonly command: readonly string[];
   readonly env?: Readonly<Record<string, string>>;
   /** host:port of the client listener, or undefined if the server picks a port and logs it. */
@@ -59,7 +59,7 @@ export interface Member {
   log(): string;
 }
 
-export interface Peer extends Description {
+export interface System extends Description {
   /** host:port of the first member's client listener. */
   readonly address: string;
   /** The process of the first member. */
@@ -78,20 +78,24 @@ export interface Peer extends Description {
 
 const stopDeadlineMs = 20_000;
 
-function launch({ command, env, folder }: Prepared): Child {
+function launch({ command, env, folder }: LaunchConfig): Child {
   const logPath = join(folder, "server.log");
   return new Child({ command, logPath, cwd: folder, ...(env === undefined ? {} : { env }) });
 }
 
 /** Waits until the server passes its readiness probe. */
-async function whenReady(prepared: Prepared, child: Child, deadlineMs: number): Promise<Member> {
-  const { name, addressIn, dataDir } = prepared;
+async function whenReady(
+  launchConfig: LaunchConfig,
+  child: Child,
+  deadlineMs: number,
+): Promise<Member> {
+  const { name, addressIn, dataDir } = launchConfig;
   const address =
-    prepared.address ??
+    launchConfig.address ??
     (await waitUntil(`${name} logs its address`, child, deadlineMs, () =>
       addressIn === undefined ? undefined : addressIn.exec(child.log())?.[1],
     ));
-  const ready = prepared.ready ?? answers;
+  const ready = launchConfig.ready ?? probeBroker;
   await waitUntil(`${name} is ready at ${address}`, child, deadlineMs, () => ready(address));
   return {
     address,
@@ -105,11 +109,11 @@ async function whenReady(prepared: Prepared, child: Child, deadlineMs: number): 
 }
 
 /** Starts all members at once, because a new cluster needs a quorum to become ready. */
-export async function startTogether(
-  first: Prepared,
-  others: readonly Prepared[],
+export async function startCluster(
+  first: LaunchConfig,
+  others: readonly LaunchConfig[],
   readyDeadlineMs: number,
-): Promise<Peer> {
+): Promise<System> {
   const all = [first, ...others];
   const children = all.map(launch);
   const stop = async (): Promise<void> => {
@@ -147,6 +151,6 @@ export async function startTogether(
   }
 }
 
-export function startPrepared(prepared: Prepared, readyDeadlineMs: number): Promise<Peer> {
-  return startTogether(prepared, [], readyDeadlineMs);
+export function startServer(launchConfig: LaunchConfig, readyDeadlineMs: number): Promise<System> {
+  return startCluster(launchConfig, [], readyDeadlineMs);
 }

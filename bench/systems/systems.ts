@@ -6,11 +6,17 @@ import { prepare as prepareEtcd } from "./etcd.ts";
 import { prepare as prepareKafka } from "./kafka.ts";
 import { prepare as prepareNats } from "./nats.ts";
 import { prepare as prepareNull } from "./null.ts";
-import { type Durability, type Peer, type Prepared, type Seat, startTogether } from "./system.ts";
+import {
+  type Durability,
+  type System,
+  type LaunchConfig,
+  type NodeConfig,
+  startCluster,
+} from "./system.ts";
 import { prepare as prepareNode } from "./pyralog.ts";
 
 /** `os` is Pyralog with durability `os`, and `baseline` is another Pyralog executable. */
-export const peerNames = [
+export const systemNames = [
   "pyralog",
   "baseline",
   "os",
@@ -20,7 +26,7 @@ export const peerNames = [
   "nats",
   "etcd",
 ] as const;
-export type PeerName = (typeof peerNames)[number];
+export type SystemName = (typeof systemNames)[number];
 
 /** Hardware limits; see harness/limits.ts. */
 export const limitNames = ["floor", "fdatasync", "fio"] as const;
@@ -34,7 +40,7 @@ export const clusterSizes = { three: 3, five: 5, ten: 10 } as const;
 export type ClusterSize = keyof typeof clusterSizes;
 
 /** `one` is Pyralog with a single partition, the control of the density case. */
-export type SideName = PeerName | LimitName | Strategy | ClusterSize | "one";
+export type SideName = SystemName | LimitName | Strategy | ClusterSize | "one";
 
 /** Controls are reported as `ours / control`. All other sides are competitors. */
 export const controlNames: readonly SideName[] = [
@@ -43,7 +49,7 @@ export const controlNames: readonly SideName[] = [
   ...limitNames,
 ];
 
-export interface PeerOptions {
+export interface SystemOptions {
   /** The executable of the `baseline` system. */
   readonly baseline?: string | undefined;
   readonly durability: Durability;
@@ -51,7 +57,7 @@ export interface PeerOptions {
   readonly settings: readonly string[];
   /** The cluster size and replication factor both default to 1. */
   readonly nodes?: number;
-  readonly copies?: number;
+  readonly replicationFactor?: number;
 }
 
 const readyDeadlineMs = 90_000;
@@ -60,29 +66,33 @@ const readyDeadlineMs = 90_000;
 const kafkaExtra = { "log.segment.delete.delay.ms": "1000" };
 
 /** With `fixedPort`, Pyralog's address is known before it starts. */
-export function preparePeer(name: PeerName, options: PeerOptions, fixedPort = false): Prepared {
+export function prepareSystem(
+  name: SystemName,
+  options: SystemOptions,
+  fixedPort = false,
+): LaunchConfig {
   return prepareMember(name, options, fixedPort ? freePort() : 0);
 }
 
 function prepareMember(
-  name: PeerName,
-  { durability, settings, baseline }: PeerOptions,
+  name: SystemName,
+  { durability, settings, baseline }: SystemOptions,
   port: number,
-  config?: Seat,
-): Prepared {
-  const seat = config === undefined ? {} : { seat: config };
+  config?: NodeConfig,
+): LaunchConfig {
+  const node = config === undefined ? {} : { node: config };
   switch (name) {
     case "pyralog":
-      return prepareNode({ durability, settings, port, ...seat });
+      return prepareNode({ durability, settings, port, ...node });
     case "baseline":
       if (baseline === undefined) throw new Error("pass the executable with --baseline PATH");
       return {
-        ...prepareNode({ executable: baseline, durability, settings, port, ...seat }),
+        ...prepareNode({ executable: baseline, durability, settings, port, ...node }),
         name,
       };
     case "os":
       return {
-        ...prepareNode({ durability: "os", settings, port, ...seat }),
+        ...prepareNode({ durability: "os", settings, port, ...node }),
         name: "os",
       };
     case "null":
@@ -90,26 +100,33 @@ function prepareMember(
     case "bare":
       return prepareBare();
     case "kafka":
-      return prepareKafka({ flush: durability === "fsync", extra: kafkaExtra, ...seat });
+      return prepareKafka({ flush: durability === "fsync", extra: kafkaExtra, ...node });
     case "nats":
-      return prepareNats({ flush: durability === "fsync", ...seat });
+      return prepareNats({ flush: durability === "fsync", ...node });
     case "etcd":
-      return prepareEtcd(config ?? { id: 1, port: freePort(), peerPorts: [freePort()], copies: 1 });
+      return prepareEtcd(
+        config ?? { id: 1, port: freePort(), peerPorts: [freePort()], replicationFactor: 1 },
+      );
   }
 }
 
 /** These systems run as one process regardless of `--nodes`. */
-const singleProcess: readonly PeerName[] = ["null", "bare"];
+const singleProcess: readonly SystemName[] = ["null", "bare"];
 
-export function startPeer(name: PeerName, options: PeerOptions): Promise<Peer> {
-  const { nodes = 1, copies = 1 } = options;
+export function startSystem(name: SystemName, options: SystemOptions): Promise<System> {
+  const { nodes = 1, replicationFactor = 1 } = options;
   if (nodes === 1 || singleProcess.includes(name))
-    return startTogether(preparePeer(name, options), [], readyDeadlineMs);
+    return startCluster(prepareSystem(name, options), [], readyDeadlineMs);
   const ports = freePorts(2 * nodes);
   const peerPorts = ports.slice(nodes);
   const [first, ...others] = ports.slice(0, nodes).map((port, index) => {
-    return prepareMember(name, options, port, { id: index + 1, port, peerPorts, copies });
+    return prepareMember(name, options, port, {
+      id: index + 1,
+      port,
+      peerPorts,
+      replicationFactor,
+    });
   });
   if (first === undefined) throw new Error("a cluster needs at least one node");
-  return startTogether(first, others, readyDeadlineMs);
+  return startCluster(first, others, readyDeadlineMs);
 }

@@ -8,7 +8,7 @@ import { version } from "../../package.json" with { type: "json" };
 import { pack } from "./tar.ts";
 import { billOfMaterials, type Component, componentsOf, notice } from "./sbom.ts";
 import { compile } from "../build/executable.ts";
-import { furnish, render } from "./packaging.ts";
+import { addSupportFiles, render } from "./packaging.ts";
 import { checked, root, say, seconds } from "../build/progress.ts";
 import { runtimeFor } from "./runtimes.ts";
 import { type Target, targets } from "./targets.ts";
@@ -29,7 +29,11 @@ function sha256(path: string): string {
 }
 
 /** Builds the archive of a target and returns the third-party components in its executable. */
-async function buildArchive(target: Target, zig: string, date: Date): Promise<readonly Component[]> {
+async function buildArchive(
+  target: Target,
+  zig: string,
+  date: Date,
+): Promise<readonly Component[]> {
   const startMs = performance.now();
   const scratch = join(output, `.${target.name}`);
   const name = `pyralog-v${version}-${target.name}`;
@@ -44,7 +48,7 @@ async function buildArchive(target: Target, zig: string, date: Date): Promise<re
       metafile,
     });
     const components = componentsOf(JSON.parse(readFileSync(metafile, "utf8")), zig);
-    await furnish(folder, notice(components), date);
+    await addSupportFiles(folder, notice(components), date);
     const archive = join(output, `${name}.tar.gz`);
     await pack(folder, archive, date);
     const megabytes = (Bun.file(archive).size / 1e6).toFixed(1);

@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { root } from "../build/progress.ts";
 
-export interface Locked {
+export interface LockEntry {
   readonly name: string;
   readonly version: string;
   /** "sha512-..." in base 64, as npm writes it. */
@@ -14,7 +14,7 @@ export interface Locked {
 
 type JsonObject = Readonly<Record<string, unknown>>;
 
-export function isData(value: unknown): value is JsonObject {
+export function isJsonObject(value: unknown): value is JsonObject {
   return typeof value === "object" && value !== null;
 }
 
@@ -22,23 +22,23 @@ function lockText(): string {
   return readFileSync(join(root, "bun.lock"), "utf8");
 }
 
-function parseEntry(key: string, entry: unknown): Locked {
+function parseEntry(key: string, entry: unknown): LockEntry {
   const parts: readonly unknown[] = Array.isArray(entry) ? entry : [];
   const [id, , metadata, integrity] = parts;
-  if (typeof id !== "string" || typeof integrity !== "string" || !isData(metadata)) {
+  if (typeof id !== "string" || typeof integrity !== "string" || !isJsonObject(metadata)) {
     throw new Error(`bun.lock: ${key} is not a registry package`);
   }
   const at = id.lastIndexOf("@");
-  const needs = isData(metadata["dependencies"]) ? Object.keys(metadata["dependencies"]) : [];
+  const needs = isJsonObject(metadata["dependencies"]) ? Object.keys(metadata["dependencies"]) : [];
   return { name: id.slice(0, at), version: id.slice(at + 1), integrity, needs };
 }
 
 /** Keyed by path under node_modules: "a", or "a/b" for a copy of b that only a uses. */
-export function readLock(): ReadonlyMap<string, Locked> {
+export function readLock(): ReadonlyMap<string, LockEntry> {
   // The file is JSON with trailing commas, which JSON5 accepts.
   const lock: unknown = Bun.JSON5.parse(lockText());
-  const packages = isData(lock) ? lock["packages"] : undefined;
-  if (!isData(packages)) throw new Error("bun.lock lists no packages");
+  const packages = isJsonObject(lock) ? lock["packages"] : undefined;
+  if (!isJsonObject(packages)) throw new Error("bun.lock lists no packages");
   return new Map(Object.entries(packages).map(([key, entry]) => [key, parseEntry(key, entry)]));
 }
 

@@ -71,7 +71,7 @@ function copyChart(folder: string): void {
 }
 
 /** Fills the folder of an archive with everything but the executable. */
-export async function furnish(folder: string, notice: string, date: Date): Promise<void> {
+export async function addSupportFiles(folder: string, notice: string, date: Date): Promise<void> {
   const write = (path: string, text: string): void => {
     mkdirSync(dirname(join(folder, path)), { recursive: true });
     writeFileSync(join(folder, path), text);

@@ -3,7 +3,7 @@
 
 import { existsSync, readdirSync, readFileSync, realpathSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { isData, type Locked, readLock } from "./lock.ts";
+import { isJsonObject, type LockEntry, readLock } from "./lock.ts";
 import { root, SetupError } from "../build/progress.ts";
 import { zigVersion } from "../build/toolchain.ts";
 
@@ -46,7 +46,7 @@ const standard = new Map([
 
 function authorOf(manifest: Readonly<Record<string, unknown>>): string {
   const author = manifest["author"];
-  const name = isData(author) ? author["name"] : author;
+  const name = isJsonObject(author) ? author["name"] : author;
   return typeof name === "string" ? name : "its authors";
 }
 
@@ -75,9 +75,9 @@ function textOf(folder: string, license: string, author: string, files: readonly
 }
 
 /** `files` are the package's bundled files. */
-function packageOf(folder: string, locked: Locked, files: readonly string[]): Component {
+function packageOf(folder: string, locked: LockEntry, files: readonly string[]): Component {
   const manifest: unknown = JSON.parse(readFileSync(join(root, folder, "package.json"), "utf8"));
-  if (!isData(manifest) || typeof manifest["license"] !== "string") {
+  if (!isJsonObject(manifest) || typeof manifest["license"] !== "string") {
     throw new SetupError(`${folder} declares no license`);
   }
   if (manifest["version"] !== locked.version) {
@@ -97,8 +97,8 @@ function packageOf(folder: string, locked: Locked, files: readonly string[]): Co
 
 /** Returns the packages that contributed to the bundle, according to the bundler's metafile. */
 function bundled(metafile: unknown): readonly Component[] {
-  const inputs = isData(metafile) ? metafile["inputs"] : undefined;
-  if (!isData(inputs)) throw new Error("the bundler's metafile names no inputs");
+  const inputs = isJsonObject(metafile) ? metafile["inputs"] : undefined;
+  if (!isJsonObject(inputs)) throw new Error("the bundler's metafile names no inputs");
   const lock = readLock();
   const files = Map.groupBy(
     Object.keys(inputs),
@@ -156,7 +156,7 @@ export function notice(components: readonly Component[]): string {
   const parts = components.map(
     ({ name, version, license, text }) => `${line}\n${name} ${version} (${license})\n\n${text}\n`,
   );
-  return `Pyralog contains the software named below, each under its own licence.\n\n${parts.join("\n")}`;
+  return `Pyralog contains the software named below, each under its own license.\n\n${parts.join("\n")}`;
 }
 
 /** Returns a CycloneDX 1.6 SBOM. It has no serial number, to keep releases reproducible. */

@@ -11,10 +11,19 @@ const level = 10;
 /** Packs `folder` under its own name into `output`, a .tar.gz. */
 export async function pack(folder: string, output: string, date: Date): Promise<void> {
   const tar = `${output}.tar`;
-  const reproducible = ["--sort=name", "--format=ustar", "--owner=0", "--group=0", "--numeric-owner"];
+  const reproducible = [
+    "--sort=name",
+    "--format=ustar",
+    "--owner=0",
+    "--group=0",
+    "--numeric-owner",
+  ];
   const time = `--mtime=@${Math.floor(date.getTime() / 1000)}`;
   const contents = [`--directory=${dirname(folder)}`, basename(folder)];
-  await checked(["tar", ...reproducible, time, "--mode=u=rwX,go=rX", "-cf", tar, ...contents], "packing");
+  await checked(
+    ["tar", ...reproducible, time, "--mode=u=rwX,go=rX", "-cf", tar, ...contents],
+    "packing",
+  );
   const bytes = readFileSync(tar);
   rmSync(tar);
   await Bun.write(output, Bun.gzipSync(bytes, { library: "libdeflate", level }));

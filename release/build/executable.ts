@@ -52,7 +52,7 @@ export async function compile(
   mkdirSync(scratch, { recursive: true });
   try {
     const command = [bun, "build", ...flags, ...targetFlags, ...entries, "--outfile", temporary];
-    await checked(command, `building the executable${foreign ? ` for ${cross.target}` : ""}`);
+    await checked(command, `building the executable${cross ? ` for ${cross.target}` : ""}`);
     renameSync(temporary, output);
   } finally {
     rmSync(scratch, { recursive: true, force: true });

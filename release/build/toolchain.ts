@@ -97,7 +97,13 @@ async function fetchZig(): Promise<string> {
   const temporary = `${target}.${process.pid}`;
   rmSync(temporary, { recursive: true, force: true });
   const pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"];
-  const requirements = ["--require-hashes", "--target", temporary, "-r", join(root, "release", "zig.txt")];
+  const requirements = [
+    "--require-hashes",
+    "--target",
+    temporary,
+    "-r",
+    join(root, "release", "zig.txt"),
+  ];
   try {
     await checked([python, ...pip, ...requirements], `fetching Zig ${zigVersion}`);
     rmSync(target, { recursive: true, force: true });

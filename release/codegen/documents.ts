@@ -128,5 +128,5 @@ if (import.meta.main) {
   await Bun.write(join(root, configurationPath), configurationDocument());
   await Bun.write(join(root, problemsPath), problemsDocument());
   await Bun.write(join(root, compatibilityPath), compatibilityDocument());
-  say(`written: README.md, ${configurationPath}, ${problemsPath}, ${compatibilityPath}`);
+  say(`wrote README.md, ${configurationPath}, ${problemsPath}, ${compatibilityPath}`);
 }

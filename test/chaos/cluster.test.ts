@@ -25,7 +25,7 @@ test("cluster: acknowledged records survive every minority fault and a full powe
 });
 
 test("cluster: the majority side of a network partition stays available", async () => {
-  const summary = await run("test/chaos/split.ts");
+  const summary = await run("test/chaos/network_partition.ts");
   expect(summary).toMatchObject({ lost: 0, duplicated: 0 });
-  expect(summary.refusals).not.toContain(0);
+  expect(summary.rejections).not.toContain(0);
 });

@@ -6,7 +6,7 @@
 import { parseArgs } from "node:util";
 import { exitOnSignals } from "../harness/child.ts";
 import { until } from "../harness/until.ts";
-import { type FaultName, faultNames, Faults, faultWords } from "./cluster/faults.ts";
+import { type FaultName, faultNames, Faults, faultDescriptions } from "./cluster/faults.ts";
 import { ClusterLoad } from "./cluster/load.ts";
 import { Members } from "./cluster/members.ts";
 import { enterNamespace } from "./cluster/network.ts";
@@ -31,7 +31,7 @@ const { values } = parseArgs({
 });
 
 if (values.help) {
-  for (const name of faultNames) console.log(`${name.padEnd(10)}${faultWords[name]}`);
+  for (const name of faultNames) console.log(`${name.padEnd(10)}${faultDescriptions[name]}`);
   process.exit(0);
 }
 
@@ -76,7 +76,7 @@ let lossEvents = 0;
 async function round(number: number, roundFaults: readonly FaultName[]): Promise<void> {
   const topic = `round-${number}`;
   const wasClean = verdict.clean;
-  faults.renew();
+  faults.startRound();
   const tolerated = new Verdict();
   const roundVerdict = mayLose ? tolerated : verdict;
   const load = await ClusterLoad.start(members.addresses, topic, seed + number, roundVerdict);
@@ -86,7 +86,7 @@ async function round(number: number, roundFaults: readonly FaultName[]): Promise
   baselineRate += (load.acked - baselineStart) / (baselineMs / 1000);
   const [faultStart, since] = [load.acked, performance.now()];
   for (const name of roundFaults) {
-    await faults.strike(name);
+    await faults.inject(name);
     const healedMs = performance.now();
     const before = load.ackedByPartition;
     await until(
@@ -102,23 +102,23 @@ async function round(number: number, roundFaults: readonly FaultName[]): Promise
   faultRate += (load.acked - faultStart) / ((performance.now() - since) / 1000);
   if (mayLose) await load.abandon();
   else checked += await load.finish();
-  verdict.fault("reordered", tolerated.words.join(", "), tolerated.faults.reordered);
+  verdict.addViolation("reordered", tolerated.messages.join(", "), tolerated.violations.reordered);
   for (const { server } of members.all)
     lossEvents += [...server.log().matchAll(/"event":"records-(may-be-)?lost"/g)].length;
   acked += load.acked;
   const isFirstViolation = wasClean && !verdict.clean;
-  const state = verdict.clean ? "clean" : "FAULTS";
+  const state = verdict.clean ? "clean" : "VIOLATIONS";
   console.error(`round ${number}: ${roundFaults.join(" ")}: ${load.acked} acknowledged, ${state}`);
-  if (isFirstViolation) console.error(`node logs: ${members.keepLogs(`cluster-${seed}`)}`);
+  if (isFirstViolation) console.error(`node logs: ${members.saveLogs(`cluster-${seed}`)}`);
 }
 
-let words = "";
+let message = "";
 try {
   for (let at = 0; at < injections.length; at += faultsPerRound)
     await round(at / faultsPerRound + 1, injections.slice(at, at + faultsPerRound));
 } catch (error) {
-  words = error instanceof Error ? error.message : String(error);
-  members.tellLogs();
+  message = error instanceof Error ? error.message : String(error);
+  members.printLogs();
 } finally {
   await members.dispose();
 }
@@ -135,8 +135,8 @@ const summary = {
   },
   recoveredMsMedian: Math.round(gapsMs[Math.floor(gapsMs.length / 2)] ?? 0),
   recoveredMsMax: Math.round(gapsMs.at(-1) ?? 0),
-  ...verdict.faults,
-  words: words === "" ? verdict.words : [words, ...verdict.words],
+  ...verdict.violations,
+  messages: message === "" ? verdict.messages : [message, ...verdict.messages],
 };
 console.log(JSON.stringify(summary));
-process.exit(verdict.clean && words === "" ? 0 : 1);
+process.exit(verdict.clean && message === "" ? 0 : 1);

@@ -18,14 +18,21 @@ import { closeSync, openSync, readSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { exitOnSignals, removeScratchDir, scratchDir } from "../harness/child.ts";
 import { Random } from "./payload.ts";
-import { batchKind, type Class, classes, type Frame, type Image, type Span } from "./image.ts";
-import { Shelf, type ReadResult, type Written } from "./shelf.ts";
+import {
+  batchKind,
+  type ByteClass,
+  classes,
+  type Frame,
+  type Image,
+  type Span,
+} from "./store/image.ts";
+import { StoreFixture, type ReadResult, type StoredBatch } from "./store/fixture.ts";
 
 export interface FlipsReport {
   readonly seed: number;
   readonly count: number;
   /** Flips and corrupt batches for each class of bytes. */
-  readonly classes: Readonly<Record<Class, { flips: number; damaged: number }>>;
+  readonly classes: Readonly<Record<ByteClass, { flips: number; corrupt: number }>>;
   readonly images: Readonly<Record<string, number>>;
   readonly whileOpen: number;
   /** Flips in the last commit group that were truncated as a torn write. */
@@ -39,7 +46,7 @@ export class Violation extends Error {
 interface Subject {
   readonly name: string;
   readonly image: Image;
-  readonly spans: ReadonlyMap<Class, readonly Span[]>;
+  readonly spans: ReadonlyMap<ByteClass, readonly Span[]>;
 }
 
 function subjectOf(name: string, image: Image): Subject {
@@ -63,7 +70,8 @@ function choose(subjects: readonly Subject[], seed: number, index: number): Flip
   const subject = subjects[index % subjects.length];
   const byteClass = classes[Math.floor(index / subjects.length) % classes.length];
   const spans = byteClass === undefined ? undefined : subject?.spans.get(byteClass);
-  if (subject === undefined || spans === undefined) throw new Error("no bytes of the selected class");
+  if (subject === undefined || spans === undefined)
+    throw new Error("no bytes of the selected class");
   let left = random.below(spans.reduce((sum, span) => sum + span.end - span.start, 0));
   const span = spans.find((each) => {
     left -= each.end - each.start;
@@ -84,24 +92,25 @@ function flipBit(path: string, at: number, bit: number): void {
 }
 
 /** Checks the effect of one flip. Returns the batches lost and whether the tail was truncated. */
-function checkFlip(flip: Flip, result: ReadResult): { damaged: number; torn: boolean } {
+function checkFlip(flip: Flip, result: ReadResult): { corrupt: number; torn: boolean } {
   const { span } = flip;
   const { frame } = span;
-  if (result.openError !== null) throw new Violation(`the directory failed to open: ${result.openError}`);
+  if (result.openError !== null)
+    throw new Violation(`the directory failed to open: ${result.openError}`);
   if (result.wrong !== null) throw new Violation(result.wrong);
   if (result.missing > 0 && span.class !== "last-group") {
     throw new Violation(`${result.missing} batches were lost silently`);
   }
-  const [lost] = result.damaged;
-  if (lost === undefined) return { damaged: 0, torn: result.missing > 0 };
-  if (result.damaged.length > 1) throw new Violation(`${result.damaged.length} batches are lost`);
+  const [lost] = result.corrupt;
+  if (lost === undefined) return { corrupt: 0, torn: result.missing > 0 };
+  if (result.corrupt.length > 1) throw new Violation(`${result.corrupt.length} batches are lost`);
   if (frame === null) throw new Violation(`a batch is lost by a flip in ${span.class}`);
   checkReport(frame, lost, result);
-  return { damaged: 1, torn: result.missing > 0 };
+  return { corrupt: 1, torn: result.missing > 0 };
 }
 
 /** Checks that the corruption report has the right segment, position and stream. */
-function checkReport(frame: Frame, lost: Written, result: ReadResult): void {
+function checkReport(frame: Frame, lost: StoredBatch, result: ReadResult): void {
   if (frame.kind !== batchKind) throw new Violation("a batch is lost by a flip in another frame");
   if (lost.stream !== frame.stream || lost.base !== frame.base) {
     throw new Violation(`batch ${lost.base} of stream ${lost.stream} is lost by a flip in another`);
@@ -129,7 +138,7 @@ function describeFlip(flip: Flip, index: number, seed: number): string {
   );
 }
 
-async function flipAndRead(fixture: Shelf, flip: Flip, folder: string): Promise<ReadResult> {
+async function flipAndRead(fixture: StoreFixture, flip: Flip, folder: string): Promise<ReadResult> {
   flip.subject.image.write(folder);
   const hit = (): void => flipBit(join(folder, flip.span.file), flip.at, flip.bit);
   if (!flip.whileOpen) hit();
@@ -143,16 +152,16 @@ export async function flips(
   only: number | null = null,
 ): Promise<FlipsReport> {
   const folder = scratchDir("flips");
-  const zero = (): { flips: number; damaged: number } => ({ flips: 0, damaged: 0 });
+  const zero = (): { flips: number; corrupt: number } => ({ flips: 0, corrupt: 0 });
   const byClass = Object.fromEntries(classes.map((each) => [each, zero()])) as Record<
-    Class,
-    { flips: number; damaged: number }
+    ByteClass,
+    { flips: number; corrupt: number }
   >; // proof: one entry for every class
   const images: Record<string, number> = {};
   let tornTails = 0;
   let whileOpen = 0;
   try {
-    const fixture = new Shelf();
+    const fixture = new StoreFixture();
     const originals = await fixture.make(join(folder, "made"), seed);
     const subjects = [
       subjectOf("clean", originals.clean),
@@ -161,19 +170,21 @@ export async function flips(
     ];
     for (const { name, image } of subjects) {
       image.write(join(folder, "whole"));
-      const { openError, wrong, missing, damaged, reports } = await fixture.read(join(folder, "whole"));
+      const { openError, wrong, missing, corrupt, reports } = await fixture.read(
+        join(folder, "whole"),
+      );
       const isIntact = openError === null && wrong === null && missing === 0;
-      if (!isIntact || damaged.length > 0 || reports.length > 0)
+      if (!isIntact || corrupt.length > 0 || reports.length > 0)
         throw new Error(`the ${name} directory is corrupt before any flip: ${wrong ?? openError}`);
     }
     for (let index = only ?? 0; index < (only === null ? count : only + 1); index += 1) {
       const flip = choose(subjects, seed, index);
       try {
         const result = await flipAndRead(fixture, flip, join(folder, "flipped"));
-        const { damaged, torn } = checkFlip(flip, result);
+        const { corrupt, torn } = checkFlip(flip, result);
         const sum = byClass[flip.span.class];
         sum.flips += 1;
-        sum.damaged += damaged;
+        sum.corrupt += corrupt;
         images[flip.subject.name] = (images[flip.subject.name] ?? 0) + 1;
         if (flip.whileOpen) whileOpen += 1;
         if (torn) tornTails += 1;

@@ -13,7 +13,7 @@
 import type { StoredRecord } from "../harness/batch.ts";
 import { sequenceOf, type Source } from "./payload.ts";
 
-export interface Faults {
+export interface Violations {
   /** Acknowledged or consumed records that are missing. */
   lost: number;
   /** Records whose bytes changed, or offsets whose record changed. */
@@ -27,10 +27,10 @@ export interface Faults {
   /** Committed offsets that went back or vanished. */
   committedLost: number;
   /** Valid requests that failed with a non-retriable error. */
-  refused: number;
+  rejected: number;
 }
 
-export function noFaults(): Faults {
+export function noViolations(): Violations {
   return {
     lost: 0,
     wrong: 0,
@@ -38,7 +38,7 @@ export function noFaults(): Faults {
     duplicated: 0,
     reordered: 0,
     committedLost: 0,
-    refused: 0,
+    rejected: 0,
   };
 }
 
@@ -46,17 +46,17 @@ export function noFaults(): Faults {
 const messagesMax = 20;
 
 export class Verdict {
-  readonly faults = noFaults();
-  readonly words: string[] = [];
+  readonly violations = noViolations();
+  readonly messages: string[] = [];
 
-  fault(kind: keyof Faults, words: string, count = 1): void {
+  addViolation(kind: keyof Violations, message: string, count = 1): void {
     if (count === 0) return;
-    this.faults[kind] += count;
-    if (this.words.length < messagesMax) this.words.push(`${kind}: ${words}`);
+    this.violations[kind] += count;
+    if (this.messages.length < messagesMax) this.messages.push(`${kind}: ${message}`);
   }
 
   get clean(): boolean {
-    return Object.values(this.faults).every((count) => count === 0);
+    return Object.values(this.violations).every((count) => count === 0);
   }
 }
 
@@ -66,13 +66,13 @@ export interface SentBatch {
 }
 
 /** The contents of a partition, from its log start offset. */
-export interface Reading {
+export interface PartitionContents {
   readonly logStart: number;
   readonly highWatermark: number;
   readonly records: readonly StoredRecord[];
 }
 
-type Outcome = "unknown" | "refused" | "absent" | "placed";
+type Outcome = "unknown" | "rejected" | "absent" | "placed";
 
 export class PartitionHistory {
   readonly source: Source;
@@ -84,7 +84,7 @@ export class PartitionHistory {
   readonly #offsetOf = new Map<number, number>();
   #pending: SentBatch[] = [];
   /** The highest log start offset requested with DeleteRecords. */
-  trimAsked = 0;
+  requestedLogStart = 0;
   acked = 0;
 
   constructor(source: Source, verdict: Verdict) {
@@ -97,7 +97,7 @@ export class PartitionHistory {
   }
 
   /** Unacknowledged batches in send order. An idempotent producer retries them. */
-  get unanswered(): readonly SentBatch[] {
+  get pending(): readonly SentBatch[] {
     return this.#pending;
   }
 
@@ -106,7 +106,7 @@ export class PartitionHistory {
   }
 
   /** Call before sending, because the records may be in the log from then on. */
-  sending(count: number): SentBatch {
+  recordSend(count: number): SentBatch {
     const batch = { first: this.#outcomes.length, count };
     for (let index = 0; index < count; index += 1) this.#outcomes.push("unknown");
     this.#pending.push(batch);
@@ -117,7 +117,7 @@ export class PartitionHistory {
    * Call after a full read with no request in flight. Pending records that were not found and will
    * not be retried must never appear.
    */
-  giveUp(): void {
+  abandonPending(): void {
     for (const batch of this.#pending) {
       for (let index = batch.first; index < batch.first + batch.count; index += 1) {
         if (this.#outcomes[index] === "unknown") this.#outcomes[index] = "absent";
@@ -130,7 +130,7 @@ export class PartitionHistory {
     this.#pending = this.#pending.filter((each) => each.first !== batch.first);
   }
 
-  acknowledged(batch: SentBatch, baseOffset: number): void {
+  recordAck(batch: SentBatch, baseOffset: number): void {
     this.#removePending(batch);
     this.acked += batch.count;
     for (let index = 0; index < batch.count; index += 1) {
@@ -138,10 +138,10 @@ export class PartitionHistory {
     }
   }
 
-  refusedForGood(batch: SentBatch, words: string): void {
+  recordRejection(batch: SentBatch, message: string): void {
     this.#removePending(batch);
-    this.#verdict.fault("refused", `${this.#name} batch at ${batch.first}: ${words}`);
-    this.#outcomes.fill("refused", batch.first, batch.first + batch.count);
+    this.#verdict.addViolation("rejected", `${this.#name} batch at ${batch.first}: ${message}`);
+    this.#outcomes.fill("rejected", batch.first, batch.first + batch.count);
   }
 
   /** Records that `sequence` is stored at `offset`. */
@@ -149,14 +149,20 @@ export class PartitionHistory {
     const before = this.#placed.get(offset);
     const elsewhere = this.#offsetOf.get(sequence);
     if (before !== undefined && before !== sequence) {
-      this.#verdict.fault("wrong", `${this.#name}@${offset} was ${before}, now ${sequence}`);
+      this.#verdict.addViolation("wrong", `${this.#name}@${offset} was ${before}, now ${sequence}`);
     } else if (elsewhere !== undefined && elsewhere !== offset) {
-      this.#verdict.fault("duplicated", `${this.#name} ${sequence} at ${elsewhere} and ${offset}`);
+      this.#verdict.addViolation(
+        "duplicated",
+        `${this.#name} ${sequence} at ${elsewhere} and ${offset}`,
+      );
     } else if (this.#outcomes[sequence] === undefined) {
-      this.#verdict.fault("wrong", `${this.#name}@${offset} is ${sequence}, which was never sent`);
-    } else if (this.#outcomes[sequence] === "refused" || this.#outcomes[sequence] === "absent") {
-      const words = `${this.#name}@${offset} is ${sequence}, which was ${this.#outcomes[sequence]}`;
-      this.#verdict.fault("wrong", words);
+      this.#verdict.addViolation(
+        "wrong",
+        `${this.#name}@${offset} is ${sequence}, which was never sent`,
+      );
+    } else if (this.#outcomes[sequence] === "rejected" || this.#outcomes[sequence] === "absent") {
+      const message = `${this.#name}@${offset} is ${sequence}, which was ${this.#outcomes[sequence]}`;
+      this.#verdict.addViolation("wrong", message);
     } else {
       this.#outcomes[sequence] = "placed";
       this.#placed.set(offset, sequence);
@@ -165,10 +171,10 @@ export class PartitionHistory {
   }
 
   /** Checks a consumed record. Returns its sequence number if its bytes are correct. */
-  seen(stored: StoredRecord): number | undefined {
+  recordRead(stored: StoredRecord): number | undefined {
     const sequence = sequenceOf(this.source, stored);
     if (typeof sequence === "string") {
-      this.#verdict.fault("wrong", `${this.#name}@${stored.offset}: ${sequence}`);
+      this.#verdict.addViolation("wrong", `${this.#name}@${stored.offset}: ${sequence}`);
       return undefined;
     }
     this.#place(stored.offset, sequence);
@@ -176,33 +182,33 @@ export class PartitionHistory {
   }
 
   /** Checks a full read of the partition. */
-  check(reading: Reading): void {
-    const { logStart, highWatermark, records } = reading;
-    if (logStart > this.trimAsked) {
-      const words = `${this.#name} starts at ${logStart}, requested ${this.trimAsked}`;
-      this.#verdict.fault("gaps", words, logStart - this.trimAsked);
+  check(contents: PartitionContents): void {
+    const { logStart, highWatermark, records } = contents;
+    if (logStart > this.requestedLogStart) {
+      const message = `${this.#name} starts at ${logStart}, requested ${this.requestedLogStart}`;
+      this.#verdict.addViolation("gaps", message, logStart - this.requestedLogStart);
     }
     const present = new Set<number>();
     let expected = logStart;
     let lastSequence = -1;
     for (const stored of records) {
       if (stored.offset !== expected) {
-        const words = `${this.#name}: expected offset ${expected}, got ${stored.offset}`;
-        this.#verdict.fault("gaps", words, Math.max(1, stored.offset - expected));
+        const message = `${this.#name}: expected offset ${expected}, got ${stored.offset}`;
+        this.#verdict.addViolation("gaps", message, Math.max(1, stored.offset - expected));
       }
       expected = stored.offset + 1;
       present.add(stored.offset);
-      const sequence = this.seen(stored);
+      const sequence = this.recordRead(stored);
       if (sequence === undefined) continue;
       if (sequence <= lastSequence) {
-        const words = `${this.#name}@${stored.offset} is ${sequence}, after ${lastSequence}`;
-        this.#verdict.fault("reordered", words);
+        const message = `${this.#name}@${stored.offset} is ${sequence}, after ${lastSequence}`;
+        this.#verdict.addViolation("reordered", message);
       }
       lastSequence = sequence;
     }
     if (expected < highWatermark) {
-      const words = `${this.#name} ends at ${expected}, the high watermark is ${highWatermark}`;
-      this.#verdict.fault("gaps", words, highWatermark - expected);
+      const message = `${this.#name} ends at ${expected}, the high watermark is ${highWatermark}`;
+      this.#verdict.addViolation("gaps", message, highWatermark - expected);
     }
     this.#checkNothingLost(present);
   }
@@ -214,12 +220,12 @@ export class PartitionHistory {
       // Count a lost record only once. Records below the requested log start offset are not lost.
       this.#placed.delete(offset);
       this.#offsetOf.delete(sequence);
-      if (offset >= this.trimAsked) missing.push(offset);
+      if (offset >= this.requestedLogStart) missing.push(offset);
     }
     const [first] = missing;
     if (first === undefined) return;
-    const words = `${this.#name} ${missing.length} records from ${first} to ${missing.at(-1)}`;
-    this.#verdict.fault("lost", words, missing.length);
+    const message = `${this.#name} ${missing.length} records from ${first} to ${missing.at(-1)}`;
+    this.#verdict.addViolation("lost", message, missing.length);
   }
 }
 
@@ -241,11 +247,11 @@ export class CommitHistory {
     return this.#acknowledged;
   }
 
-  sending(offset: number): void {
+  recordSend(offset: number): void {
     this.#attempts.push(offset);
   }
 
-  acknowledged(offset: number): void {
+  recordAck(offset: number): void {
     this.acked += 1;
     this.#acknowledged = offset;
     // Commits on one connection are ordered, so earlier attempts can no longer take effect.
@@ -256,10 +262,10 @@ export class CommitHistory {
   check(offset: number, metadata: string | null): void {
     const allowed = offset === this.#acknowledged || this.#attempts.includes(offset);
     if (!allowed) {
-      const words = `${this.#name} has ${offset}, acknowledged is ${this.#acknowledged}`;
-      this.#verdict.fault("committedLost", words);
+      const message = `${this.#name} has ${offset}, acknowledged is ${this.#acknowledged}`;
+      this.#verdict.addViolation("committedLost", message);
     } else if (offset >= 0 && metadata !== commitMetadata(offset)) {
-      this.#verdict.fault("wrong", `${this.#name} metadata "${metadata}" at ${offset}`);
+      this.#verdict.addViolation("wrong", `${this.#name} metadata "${metadata}" at ${offset}`);
     }
     this.#acknowledged = offset;
     this.#attempts = [];

@@ -3,8 +3,8 @@
 
 import { parseArgs } from "node:util";
 import { exitOnSignals } from "../harness/child.ts";
-import { kills } from "./disasters.ts";
-import { isClean } from "./rounds.ts";
+import { kills } from "./node/scenarios.ts";
+import { isClean } from "./node/rounds.ts";
 
 const { values } = parseArgs({
   options: {

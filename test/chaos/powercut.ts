@@ -3,8 +3,8 @@
 
 import { parseArgs } from "node:util";
 import { exitOnSignals } from "../harness/child.ts";
-import { powercut } from "./disasters.ts";
-import { isClean } from "./rounds.ts";
+import { powercut } from "./node/scenarios.ts";
+import { isClean } from "./node/rounds.ts";
 
 const { values } = parseArgs({
   options: {

@@ -4,7 +4,7 @@
 import { afterAll, expect, test } from "bun:test";
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
-import { Volume, type Drop, type FileSystem } from "./volume.ts";
+import { Volume, type LossMode, type FileSystem } from "./volume.ts";
 
 const testMsMax = 60_000;
 const volumes: Volume[] = [];
@@ -21,7 +21,7 @@ function write(path: string, text: string, sync: boolean): void {
 }
 
 for (const fileSystem of ["ext4", "xfs"] satisfies FileSystem[]) {
-  for (const drop of ["everything", "data-only"] satisfies Drop[]) {
+  for (const drop of ["everything", "data-only"] satisfies LossMode[]) {
     test(
       `power cut: synced bytes survive and unsynced bytes are lost (${fileSystem}, ${drop})`,
       async () => {

@@ -20,7 +20,7 @@ import { until } from "../harness/until.ts";
 export type FileSystem = "ext4" | "xfs";
 
 /** Which unsynced changes are lost. */
-export type Drop =
+export type LossMode =
   /** All appends, renames and size changes since the last sync. */
   | "everything"
   /** Only file data. The journal is flushed, so names and sizes survive. */
@@ -28,7 +28,7 @@ export type Drop =
 
 /** FS_IOC_SHUTDOWN = _IOR('X', 125, u32), and its flags, the same for both file systems. */
 const shutdownRequest = 0x8004587d;
-const dropFlags: Readonly<Record<Drop, number>> = { everything: 2, "data-only": 1 };
+const dropFlags: Readonly<Record<LossMode, number>> = { everything: 2, "data-only": 1 };
 
 /** XFS needs at least 300 MiB, and its log takes half of a small image. */
 const imageSize: Readonly<Record<FileSystem, string>> = { ext4: "512M", xfs: "1G" };
@@ -90,7 +90,7 @@ export class Volume {
    * data, which a real power loss cannot cause, so callers must not trust it. With 64 KiB synced
    * writes on Linux 6.18, that happened in 28 of 400 runs on ext4 and 2 of 100 on XFS.
    */
-  cutPower(drop: Drop): void {
+  cutPower(drop: LossMode): void {
     const library = dlopen("libc.so.6", {
       ioctl: { args: ["i32", "u64", "ptr"], returns: "i32" },
     });
@@ -125,7 +125,7 @@ export class Volume {
   }
 
   /** Returns the used fraction of the volume, from 0 to 1. */
-  usedPart(): number {
+  usedFraction(): number {
     const { blocks, bfree } = statfsSync(this.path);
     return 1 - bfree / blocks;
   }

@@ -1,14 +1,13 @@
 // The client side of one sequence against one server. Requests are encoded from the message tables,
 // which is safe here: Apache Kafka decodes the same bytes, so a wrong table cannot go unnoticed.
 
-import { BodyWriter } from "../../bench/kafka_client.ts";
+import { BodyWriter, Connection, ConnectionLost } from "../harness/connection.ts";
 import type { FieldSpec, RequestOf, ResponseOf } from "../../proto/schema.ts";
 import { type AnyApi, type ApiName, apis } from "../../src/wire/apis.ts";
 import { decodeResponse, encodeRequest } from "../../src/wire/codec.ts";
 import { defaultOf, elementOf, isLive, isNullable, membersOf } from "../../src/wire/layout.ts";
 import { DecodeRefusal } from "../../src/wire/refusal.ts";
 import { Writer } from "../../src/wire/writer.ts";
-import { Connection, ConnectionLost } from "../harness/connection.ts";
 
 /** A message without brands in which every field is optional. */
 type Loose<T> = T extends number

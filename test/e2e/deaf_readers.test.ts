@@ -3,10 +3,9 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { connect, type Socket } from "node:net";
-import { BodyWriter } from "../../bench/kafka_client.ts";
+import { BodyWriter, Connection } from "../harness/connection.ts";
 import { createTopic, fetchPartition, produce } from "../harness/apis.ts";
 import { encodeBatch } from "../harness/batch.ts";
-import { Connection } from "../harness/connection.ts";
 import { Server } from "../harness/server.ts";
 import { until } from "../harness/until.ts";
 

@@ -2,11 +2,10 @@
 // costs its neighbours nothing.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { BodyWriter } from "../../bench/kafka_client.ts";
+import { BodyWriter, Connection } from "../harness/connection.ts";
 import { apiVersions, createTopic, listOffset, produce } from "../harness/apis.ts";
 import { stampCrc } from "../../src/wire/batch.ts";
 import { encodeBatch } from "../harness/batch.ts";
-import { Connection } from "../harness/connection.ts";
 import { Server } from "../harness/server.ts";
 
 let server: Server;

@@ -2,9 +2,8 @@
 // the log.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { BodyWriter } from "../../bench/kafka_client.ts";
+import { BodyWriter, Connection } from "../harness/connection.ts";
 import { apiVersions, code, createTopic, latest, listOffset } from "../harness/apis.ts";
-import { Connection } from "../harness/connection.ts";
 import { alone, findCoordinator, offsetCommit } from "../harness/groups.ts";
 import { Server } from "../harness/server.ts";
 import { until } from "../harness/until.ts";

@@ -1,7 +1,7 @@
 // What other new brokers got wrong about topics, records and offsets, each as a test of its own.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { BodyWriter } from "../../bench/kafka_client.ts";
+import { BodyWriter, Connection } from "../harness/connection.ts";
 import {
   alterConfigs,
   apiVersions,
@@ -22,11 +22,10 @@ import {
   type TopicOptions,
 } from "../harness/apis.ts";
 import { encodeBatch, readBatches, readRecords, type NewRecord } from "../harness/batch.ts";
-import { Connection } from "../harness/connection.ts";
 import { kcat } from "../harness/kcat.ts";
 import { Server } from "../harness/server.ts";
 import { until } from "../harness/until.ts";
-import { apiVersionsFlexible, fetchFlexible, produceFlexible } from "./flexible.ts";
+import { apiVersionsFlexible, fetchFlexible, produceFlexible } from "../harness/kafka/flexible.ts";
 
 const testMsMax = 120_000;
 const defaultPartitions = 3;

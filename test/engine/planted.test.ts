@@ -32,7 +32,8 @@ const bugs: readonly PlantedBug[] = [
     name: "treats the sync of one group as covering all earlier groups",
     file: "zig/store/write/writer.zig",
     original: "writer.file_synced and store.durable.load(.monotonic) == start;",
-    replacement: "writer.file_synced and (if (BUG) store.durable.load(.monotonic) <= start else store.durable.load(.monotonic) == start);",
+    replacement:
+      "writer.file_synced and (if (BUG) store.durable.load(.monotonic) <= start else store.durable.load(.monotonic) == start);",
   },
   {
     name: "rolls to the next segment before syncing the current one",
@@ -82,12 +83,17 @@ beforeAll(async () => {
     const source = readFileSync(join(copy, file), "utf8");
     expect(source.split(original).length - 1, `occurrences of ${original} in ${file}`).toBe(1);
     const isEnabled = `(@import("std").c.getenv("PLANTED_BUG_${index}") != null)`;
-    writeFileSync(join(copy, file), source.replace(original, replacement.replace("BUG", isEnabled)));
+    writeFileSync(
+      join(copy, file),
+      source.replace(original, replacement.replace("BUG", isEnabled)),
+    );
   }
   const flags = ["-fllvm", "-lc", "-mcpu", "baseline", "--test-no-exec"];
   const paths = ["--cache-dir", join(copy, "cache"), `-femit-bin=${binary}`];
   const filter = ["--test-filter", "model: the store"];
-  await output([await findZig(), "test", "zig/tests.zig", ...flags, ...filter, ...paths], { cwd: copy });
+  await output([await findZig(), "test", "zig/tests.zig", ...flags, ...filter, ...paths], {
+    cwd: copy,
+  });
 }, testMsMax);
 
 async function passes(seed: number, bug: number | "NONE"): Promise<boolean> {

@@ -1,8 +1,7 @@
 // Kafka requests for tests and benchmarks, in old non-flexible versions that current brokers still
 // accept. There is one function per API. Error codes are returned, not thrown.
 
-import { BodyWriter } from "../../bench/kafka_client.ts";
-import type { Connection } from "./connection.ts";
+import { BodyWriter, type Connection, type Reader } from "./connection.ts";
 
 export const code = {
   none: 0,
@@ -59,22 +58,22 @@ export async function createTopic(
   const configs = Object.entries(options.configs ?? {});
   body.int32(0).int32(configs.length);
   for (const [key, value] of configs) body.string(key).string(value);
-  const answer = await connection.request(19, 2, body.int32(timeoutMs).int8(0));
-  answer.int32();
-  const [created] = answer.array(() => {
-    answer.string();
-    return { error: answer.int16(), message: answer.nullableString() };
+  const response = await connection.request(19, 2, body.int32(timeoutMs).int8(0));
+  response.int32();
+  const [created] = response.array(() => {
+    response.string();
+    return { error: response.int16(), message: response.nullableString() };
   });
-  if (created === undefined) throw new Error("CreateTopics answered no topic");
+  if (created === undefined) throw new Error("CreateTopics returned no topic");
   return created;
 }
 
 /** DeleteTopics v1, one topic. */
 export async function deleteTopic(connection: Connection, name: string): Promise<number> {
   const body = strings(new BodyWriter(), [name]).int32(timeoutMs);
-  const answer = await connection.request(20, 1, body);
-  answer.int32();
-  return answer.array(() => [answer.string(), answer.int16()] as const)[0]?.[1] ?? -1;
+  const response = await connection.request(20, 1, body);
+  response.int32();
+  return response.array(() => [response.string(), response.int16()] as const)[0]?.[1] ?? -1;
 }
 
 export interface TopicState {
@@ -89,33 +88,47 @@ export interface PartitionState {
   readonly replicas: readonly number[];
 }
 
-/** Metadata v4. */
+/** Returns only the topics of `clusterMetadata`. */
 export async function metadata(
   connection: Connection,
   topics: readonly string[],
   autoCreate = false,
 ): Promise<TopicState[]> {
+  return (await clusterMetadata(connection, topics, autoCreate)).topics;
+}
+
+/** Metadata v4. `nodes` maps each broker ID to host:port. An empty topic list returns no topics. */
+export async function clusterMetadata(
+  connection: Connection,
+  topics: readonly string[],
+  autoCreate = false,
+): Promise<{ nodes: ReadonlyMap<number, string>; topics: TopicState[] }> {
   const body = strings(new BodyWriter(), topics).int8(autoCreate ? 1 : 0);
-  const answer = await connection.request(3, 4, body);
-  answer.int32();
-  answer.array(() => [answer.int32(), answer.string(), answer.int32(), answer.nullableString()]);
-  answer.nullableString(); // cluster id
-  answer.int32(); // controller
-  return answer.array(() => {
-    const error = answer.int16();
-    const name = answer.string();
-    answer.boolean(); // internal
+  const response = await connection.request(3, 4, body);
+  response.int32();
+  const nodes = new Map<number, string>();
+  response.array(() => {
+    nodes.set(response.int32(), `${response.string()}:${response.int32()}`);
+    response.nullableString(); // rack
+  });
+  response.nullableString(); // cluster id
+  response.int32(); // controller
+  const states = response.array(() => {
+    const error = response.int16();
+    const name = response.string();
+    response.boolean(); // internal
     const partitions: PartitionState[] = [];
-    answer.array(() => {
-      const partitionError = answer.int16();
-      const index = answer.int32();
-      const leader = answer.int32();
-      const replicas = answer.array(() => answer.int32());
+    response.array(() => {
+      const partitionError = response.int16();
+      const index = response.int32();
+      const leader = response.int32();
+      const replicas = response.array(() => response.int32());
       partitions[index] = { error: partitionError, leader, replicas };
-      answer.array(() => answer.int32()); // in sync
+      response.array(() => response.int32()); // in sync
     });
     return { error, name, partitions };
   });
+  return { nodes, topics: states };
 }
 
 /** CreatePartitions v0 for one topic. Returns all results so that tests can check their count. */
@@ -125,12 +138,12 @@ export async function createPartitions(
   count: number,
 ): Promise<{ name: string; error: number; message: string | null }[]> {
   const body = new BodyWriter().int32(1).string(name).int32(count).int32(-1);
-  const answer = await connection.request(37, 0, body.int32(timeoutMs).int8(0));
-  answer.int32();
-  return answer.array(() => ({
-    name: answer.string(),
-    error: answer.int16(),
-    message: answer.nullableString(),
+  const response = await connection.request(37, 0, body.int32(timeoutMs).int8(0));
+  response.int32();
+  return response.array(() => ({
+    name: response.string(),
+    error: response.int16(),
+    message: response.nullableString(),
   }));
 }
 
@@ -153,25 +166,25 @@ export async function describeConfigs(
   const body = new BodyWriter().int32(1).int8(type).string(name);
   if (keys === null) body.int32(-1);
   else strings(body, keys);
-  const answer = await connection.request(32, 1, body.int8(0));
-  answer.int32();
-  const [result] = answer.array(() => {
-    const error = answer.int16();
-    answer.nullableString();
-    answer.int8();
-    answer.string();
+  const response = await connection.request(32, 1, body.int8(0));
+  response.int32();
+  const [result] = response.array(() => {
+    const error = response.int16();
+    response.nullableString();
+    response.int8();
+    response.string();
     const configs = new Map<string, ConfigEntry>();
-    answer.array(() => {
-      const key = answer.string();
-      const value = answer.nullableString();
-      answer.boolean(); // read-only
-      configs.set(key, { value, source: answer.int8() });
-      answer.boolean(); // sensitive
-      answer.array(() => [answer.string(), answer.nullableString(), answer.int8()]);
+    response.array(() => {
+      const key = response.string();
+      const value = response.nullableString();
+      response.boolean(); // read-only
+      configs.set(key, { value, source: response.int8() });
+      response.boolean(); // sensitive
+      response.array(() => [response.string(), response.nullableString(), response.int8()]);
     });
     return { error, configs };
   });
-  if (result === undefined) throw new Error("DescribeConfigs answered no resource");
+  if (result === undefined) throw new Error("DescribeConfigs returned no resource");
   return result;
 }
 
@@ -192,15 +205,15 @@ export async function alterConfigs(
   for (const [key, operation, value] of changes) {
     body.string(key).int8(["set", "delete", "append", "subtract"].indexOf(operation)).string(value);
   }
-  const answer = await connection.request(44, 0, body.int8(0));
-  answer.int32();
-  const [result] = answer.array(() => {
-    const found = { error: answer.int16(), message: answer.nullableString() };
-    answer.int8();
-    answer.string();
+  const response = await connection.request(44, 0, body.int8(0));
+  response.int32();
+  const [result] = response.array(() => {
+    const found = { error: response.int16(), message: response.nullableString() };
+    response.int8();
+    response.string();
     return found;
   });
-  if (result === undefined) throw new Error("IncrementalAlterConfigs answered no resource");
+  if (result === undefined) throw new Error("IncrementalAlterConfigs returned no resource");
   return result;
 }
 
@@ -209,18 +222,53 @@ export interface Produced {
   readonly baseOffset: number;
 }
 
+/** Reads a one-topic response into a map by partition. `read` decodes what follows the index. */
+function readPartitions<T>(response: Reader, read: () => T): Map<number, T> {
+  const results = new Map<number, T>();
+  response.array(() => {
+    response.string(); // topic
+    response.array(() => results.set(response.int32(), read()));
+  });
+  return results;
+}
+
+/** Returns the result for `partition`, and throws if the response omitted it. */
+export function resultFor<T>(results: ReadonlyMap<number, T>, partition: number): T {
+  const result = results.get(partition);
+  if (result === undefined) throw new Error(`the response omits partition ${partition}`);
+  return result;
+}
+
+/** Encodes a Produce v7 request that sends the same batch to one or more partitions. */
 export function produceBody(
   topic: string,
-  partition: number,
+  partitions: number | readonly number[],
   batch: Uint8Array,
   acks: number,
   waitMs = timeoutMs,
 ): BodyWriter {
+  const indexes = [partitions].flat();
   const body = new BodyWriter().string(null).int16(acks).int32(waitMs);
-  return body.int32(1).string(topic).int32(1).int32(partition).bytes(batch);
+  body.int32(1).string(topic).int32(indexes.length);
+  for (const index of indexes) body.int32(index).bytes(batch);
+  return body;
 }
 
-/** Produce v7 of one batch with acks=all or 1. */
+/** Sends a `produceBody` with acks=all or 1. */
+export async function sendProduce(
+  connection: Connection,
+  body: BodyWriter,
+): Promise<Map<number, Produced>> {
+  const response = await connection.request(0, 7, body);
+  return readPartitions(response, () => {
+    const result = { error: response.int16(), baseOffset: response.int64() };
+    response.int64(); // log append time
+    response.int64(); // log start offset
+    return result;
+  });
+}
+
+/** Produces one batch to one partition. */
 export async function produce(
   connection: Connection,
   topic: string,
@@ -230,21 +278,7 @@ export async function produce(
   waitMs = timeoutMs,
 ): Promise<Produced> {
   const body = produceBody(topic, partition, batch, acks, waitMs);
-  const answer = await connection.request(0, 7, body);
-  const [found] = answer.array(() => {
-    answer.string();
-    return answer.array(() => {
-      answer.int32();
-      const error = answer.int16();
-      const baseOffset = answer.int64();
-      answer.int64(); // append time
-      answer.int64(); // log start offset
-      return { error, baseOffset };
-    });
-  });
-  const [result] = found ?? [];
-  if (result === undefined) throw new Error("Produce answered no partition");
-  return result;
+  return resultFor(await sendProduce(connection, body), partition);
 }
 
 export interface Fetched {
@@ -260,7 +294,7 @@ export interface FetchOptions {
   readonly partitionMaxBytes?: number;
 }
 
-/** Fetch v5 of one partition, without a session. */
+/** Fetches from one partition. */
 export async function fetchPartition(
   connection: Connection,
   topic: string,
@@ -268,54 +302,67 @@ export async function fetchPartition(
   offset: number,
   options: FetchOptions = {},
 ): Promise<Fetched> {
+  const offsets = new Map([[partition, offset]]);
+  return resultFor(await fetchPartitions(connection, topic, offsets, options), partition);
+}
+
+/** Fetch v5 without a session. `offsets` maps each partition to its fetch offset. */
+export async function fetchPartitions(
+  connection: Connection,
+  topic: string,
+  offsets: ReadonlyMap<number, number>,
+  options: FetchOptions = {},
+): Promise<Map<number, Fetched>> {
   const body = new BodyWriter().int32(-1).int32(options.maxWaitMs ?? 0);
   body
     .int32(options.minBytes ?? 0)
     .int32(50 * 1024 * 1024)
     .int8(0);
-  body.int32(1).string(topic).int32(1).int32(partition).int64(offset).int64(-1);
-  body.int32(options.partitionMaxBytes ?? 4 * 1024 * 1024);
-  const answer = await connection.request(1, 5, body);
-  answer.int32();
-  const [found] = answer.array(() => {
-    answer.string();
-    return answer.array(() => {
-      answer.int32();
-      const error = answer.int16();
-      const highWatermark = answer.int64();
-      answer.int64(); // last stable offset
-      const logStart = answer.int64();
-      answer.array(() => [answer.int64(), answer.int64()]);
-      return { error, highWatermark, logStart, bytes: answer.nullableBytes() ?? Buffer.alloc(0) };
-    });
+  body.int32(1).string(topic).int32(offsets.size);
+  const { partitionMaxBytes = 4 * 1024 * 1024 } = options;
+  for (const [partition, offset] of offsets) {
+    body.int32(partition).int64(offset).int64(-1).int32(partitionMaxBytes);
+  }
+  const response = await connection.request(1, 5, body);
+  response.int32(); // throttle time
+  return readPartitions(response, () => {
+    const error = response.int16();
+    const highWatermark = response.int64();
+    response.int64(); // last stable offset
+    const logStart = response.int64();
+    response.array(() => [response.int64(), response.int64()]); // aborted transactions
+    return { error, highWatermark, logStart, bytes: response.nullableBytes() ?? Buffer.alloc(0) };
   });
-  const [result] = found ?? [];
-  if (result === undefined) throw new Error("Fetch answered no partition");
-  return result;
 }
 
 export const latest = -1;
 export const earliest = -2;
 
-/** ListOffsets v1 of one partition. */
+/** ListOffsets v1. */
+export async function listOffsets(
+  connection: Connection,
+  topic: string,
+  partitions: readonly number[],
+  timestamp: number,
+): Promise<Map<number, { error: number; timestamp: number; offset: number }>> {
+  const body = new BodyWriter().int32(-1).int32(1).string(topic).int32(partitions.length);
+  for (const partition of partitions) body.int32(partition).int64(timestamp);
+  const response = await connection.request(2, 1, body);
+  return readPartitions(response, () => ({
+    error: response.int16(),
+    timestamp: response.int64(),
+    offset: response.int64(),
+  }));
+}
+
+/** Looks up an offset in one partition. */
 export async function listOffset(
   connection: Connection,
   topic: string,
   partition: number,
   timestamp: number,
 ): Promise<{ error: number; timestamp: number; offset: number }> {
-  const body = new BodyWriter().int32(-1).int32(1).string(topic).int32(1).int32(partition);
-  const answer = await connection.request(2, 1, body.int64(timestamp));
-  const [found] = answer.array(() => {
-    answer.string();
-    return answer.array(() => {
-      answer.int32();
-      return { error: answer.int16(), timestamp: answer.int64(), offset: answer.int64() };
-    });
-  });
-  const [result] = found ?? [];
-  if (result === undefined) throw new Error("ListOffsets answered no partition");
-  return result;
+  return resultFor(await listOffsets(connection, topic, [partition], timestamp), partition);
 }
 
 /** DeleteRecords v0 of one partition: raises the log start offset. */
@@ -326,37 +373,34 @@ export async function deleteRecords(
   offset: number,
 ): Promise<{ error: number; logStart: number }> {
   const body = new BodyWriter().int32(1).string(topic).int32(1).int32(partition).int64(offset);
-  const answer = await connection.request(21, 0, body.int32(timeoutMs));
-  answer.int32();
-  const [found] = answer.array(() => {
-    answer.string();
-    return answer.array(() => {
-      answer.int32();
-      return { logStart: answer.int64(), error: answer.int16() };
-    });
-  });
-  const [result] = found ?? [];
-  if (result === undefined) throw new Error("DeleteRecords answered no partition");
-  return result;
+  const response = await connection.request(21, 0, body.int32(timeoutMs));
+  response.int32();
+  const results = readPartitions(response, () => ({
+    logStart: response.int64(),
+    error: response.int16(),
+  }));
+  return resultFor(results, partition);
 }
 
 /** InitProducerId v0 without a transactional id. */
 export async function initProducerId(
   connection: Connection,
 ): Promise<{ error: number; id: number; epoch: number }> {
-  const answer = await connection.request(22, 0, new BodyWriter().string(null).int32(timeoutMs));
-  answer.int32();
-  return { error: answer.int16(), id: answer.int64(), epoch: answer.int16() };
+  const response = await connection.request(22, 0, new BodyWriter().string(null).int32(timeoutMs));
+  response.int32();
+  return { error: response.int16(), id: response.int64(), epoch: response.int16() };
 }
 
 /** ApiVersions v0: maps each API key to its lowest and highest version. */
 export async function apiVersions(
   connection: Connection,
 ): Promise<Map<number, readonly [number, number]>> {
-  const answer = await connection.request(18, 0, new BodyWriter());
-  const error = answer.int16();
-  if (error !== code.none) throw new Error(`ApiVersions answered error ${error}`);
+  const response = await connection.request(18, 0, new BodyWriter());
+  const error = response.int16();
+  if (error !== code.none) throw new Error(`ApiVersions returned error ${error}`);
   return new Map(
-    answer.array(() => [answer.int16(), [answer.int16(), answer.int16()] as const] as const),
+    response.array(
+      () => [response.int16(), [response.int16(), response.int16()] as const] as const,
+    ),
   );
 }

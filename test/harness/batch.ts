@@ -2,8 +2,7 @@
 
 import { gunzipSync, gzipSync, zstdCompressSync, zstdDecompressSync } from "node:zlib";
 import { crc32c } from "@platformatic/wasm-utils";
-import { BodyWriter } from "../../bench/kafka_client.ts";
-import { Reader } from "./connection.ts";
+import { BodyWriter, Reader } from "./connection.ts";
 
 export type Header = readonly [key: string, value: Uint8Array | null];
 
@@ -105,6 +104,11 @@ export function encodeBatch(records: readonly NewRecord[], options: BatchOptions
   return Buffer.from(batch.done());
 }
 
+/** Encodes a batch with one record that has no key or headers. */
+export function singleRecordBatch(value: Uint8Array, timestamp: number): Buffer {
+  return encodeBatch([{ key: null, value, timestamp }]);
+}
+
 /** One batch of a Fetch response. `bytes` includes the header. */
 export interface Batch {
   readonly baseOffset: number;
@@ -183,7 +187,8 @@ export function readRecords(batch: Batch): StoredRecord[] {
     for (let left = reader.varint(); left > 0; left -= 1) {
       headers.push([readSized(reader)?.toString("utf8") ?? "", readSized(reader)]);
     }
-    if (left - reader.remaining !== end) throw new Error("record length does not match its contents");
+    if (left - reader.remaining !== end)
+      throw new Error("record length does not match its contents");
     found.push({ offset, timestamp, key, value, headers });
   }
   if (reader.remaining !== 0) throw new Error(`${reader.remaining} bytes after the last record`);

@@ -4,8 +4,8 @@
 import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { freePort } from "./child.ts";
-import { answers } from "../../bench/kafka_client.ts";
-import { kafkaLibs } from "../../bench/systems/kafka.ts";
+import { probeBroker } from "./kafka/client.ts";
+import { kafkaLibs } from "./tools/kafka_jars.ts";
 import { needJava, run } from "./tools.ts";
 import type { Prepared, ServerKind, ServerOptions } from "./server.ts";
 
@@ -69,7 +69,7 @@ export const broker: ServerKind = {
       },
       async ready(_log, port) {
         const address = `127.0.0.1:${port || firstPort}`;
-        return (await answers(address)) ? address : undefined;
+        return (await probeBroker(address)) ? address : undefined;
       },
       cleanExits: [0, 143],
     };

@@ -13,11 +13,25 @@ const curve = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-no
 const altNames = "subjectAltName=DNS:localhost,IP:127.0.0.1,IP:::1";
 
 /** Creates a localhost certificate, signed by `issuer` or self-signed. */
-export function makePair(folder: string, name: string, issuer?: Pair, extraArgs: string[] = []): Pair {
+export function makePair(
+  folder: string,
+  name: string,
+  issuer?: Pair,
+  extraArgs: string[] = [],
+): Pair {
   const cert = join(folder, `${name}.pem`);
   const key = join(folder, `${name}.key`);
   const signer = issuer === undefined ? [] : ["-CA", issuer.cert, "-CAkey", issuer.key];
-  const subject = ["-subj", `/CN=${name}`, "-addext", altNames, "-days", "2", ...signer, ...extraArgs];
+  const subject = [
+    "-subj",
+    `/CN=${name}`,
+    "-addext",
+    altNames,
+    "-days",
+    "2",
+    ...signer,
+    ...extraArgs,
+  ];
   const files = ["-out", cert, "-keyout", key];
   run([needTool("openssl", "openssl"), "req", "-x509", ...curve, ...subject, ...files], folder);
   return { cert, key };

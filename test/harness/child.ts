@@ -146,7 +146,8 @@ export async function waitUntil<T>(
     if (found !== undefined) return found;
     const log = child === undefined ? "" : `\n${child.log().slice(-3000)}`;
     if (child !== undefined && !child.running) throw new Error(`${what}: the server exited${log}`);
-    if (performance.now() > deadline) throw new Error(`${what}: timed out after ${deadlineMs} ms${log}`);
+    if (performance.now() > deadline)
+      throw new Error(`${what}: timed out after ${deadlineMs} ms${log}`);
     await Bun.sleep(20);
   }
 }

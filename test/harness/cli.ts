@@ -22,7 +22,8 @@ export function cleanEnvironment(
 ): Record<string, string> {
   const env: Record<string, string> = {};
   for (const [name, value] of Object.entries(process.env)) {
-    const isSetting = name.startsWith("PYRALOG_") || name === "NO_COLOR" || name === "CLICOLOR_FORCE";
+    const isSetting =
+      name.startsWith("PYRALOG_") || name === "NO_COLOR" || name === "CLICOLOR_FORCE";
     if (!isSetting && value !== undefined) env[name] = value;
   }
   return { ...env, XDG_CONFIG_HOME: "/nonexistent", ...overrides };

@@ -82,7 +82,9 @@ export class Cluster {
 
   /** The current value of `cluster.bootstrap_servers`. */
   get #peers(): string {
-    return this.#initialVoters.map((id) => `${this.#peerHost}:${this.#peerPorts.get(id)}`).join(",");
+    return this.#initialVoters
+      .map((id) => `${this.#peerHost}:${this.#peerPorts.get(id)}`)
+      .join(",");
   }
 
   get #peerHost(): string {
@@ -179,6 +181,8 @@ export class Cluster {
   }
 
   async dispose(): Promise<void> {
-    await Promise.all([...this.servers.values(), ...this.#retired].map((server) => server.dispose()));
+    await Promise.all(
+      [...this.servers.values(), ...this.#retired].map((server) => server.dispose()),
+    );
   }
 }

@@ -3,7 +3,6 @@
 
 import { connect, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
-import { BodyWriter } from "../../bench/kafka_client.ts";
 
 /** The connection closed, so the outcome of in-flight requests is unknown. */
 export class ConnectionLost extends Error {
@@ -17,6 +16,13 @@ interface PendingRequest {
   readonly correlationId: number;
   readonly resolve: (body: Reader) => void;
   readonly reject: (error: Error) => void;
+}
+
+/** Splits `host:port` or `[ipv6]:port`. */
+export function parseAddress(address: string): { hostname: string; port: number } {
+  const colon = address.lastIndexOf(":");
+  const hostname = address.slice(0, colon).replace(/^\[|\]$/g, "");
+  return { hostname, port: Number(address.slice(colon + 1)) };
 }
 
 export class Connection {
@@ -37,9 +43,9 @@ export class Connection {
 
   /** Connects to `host:port`. If `ca` (PEM) is given, uses TLS and trusts that authority. */
   static open(address: string, ca?: string): Promise<Connection> {
-    const colon = address.lastIndexOf(":");
     const { promise, resolve, reject } = Promise.withResolvers<Connection>();
-    const at = { port: Number(address.slice(colon + 1)), host: address.slice(0, colon) };
+    const { hostname: host, port } = parseAddress(address);
+    const at = { host, port };
     const socket = ca === undefined ? connect(at) : connectTls({ ...at, ca });
     socket.setNoDelay(true);
     socket.once("error", (error: Error) => reject(new ConnectionLost(error.message)));
@@ -72,12 +78,13 @@ export class Connection {
   /** Header v2, which has tagged fields after the client ID. */
   async requestFlexible(key: number, version: number, body: BodyWriter): Promise<Reader> {
     const tagged = new BodyWriter().int8(0).raw(body.done());
-    const answer = await this.request(key, version, tagged);
+    const response = await this.request(key, version, tagged);
     if (key !== apiVersionsKey) {
-      const tags = answer.tags();
-      if (tags.size > 0) throw new Error(`unexpected tagged fields in the response header: ${tags.size}`);
+      const tags = response.tags();
+      if (tags.size > 0)
+        throw new Error(`unexpected tagged fields in the response header: ${tags.size}`);
     }
-    return answer;
+    return response;
   }
 
   /** Sends a request that gets no response, such as Produce with acks=0. */
@@ -100,7 +107,7 @@ export class Connection {
   #send(key: number, version: number, body: Uint8Array): number {
     this.#lastCorrelationId += 1;
     const header = new BodyWriter();
-    header.int16(key).int16(version).int32(this.#lastCorrelationId).string("pyralog-judge");
+    header.int16(key).int16(version).int32(this.#lastCorrelationId).string("pyralog-tests");
     const head = header.done();
     const size = new BodyWriter().int32(head.length + body.length).done();
     this.#socket.write(Buffer.concat([size, head, body]));
@@ -261,5 +268,63 @@ export class Reader {
       found.set(tag, this.take(this.unsigned()));
     }
     return found;
+  }
+}
+
+/** Writes big-endian Kafka primitives into a growing buffer. */
+export class BodyWriter {
+  #buffer = Buffer.alloc(512);
+  #size = 0;
+
+  #reserve(count: number): number {
+    const start = this.#size;
+    if (start + count > this.#buffer.length) {
+      this.#buffer = Buffer.concat([this.#buffer], Math.max(start + count, start * 2));
+    }
+    this.#size = start + count;
+    return start;
+  }
+
+  int8(value: number): this {
+    const at = this.#reserve(1);
+    this.#buffer.writeInt8(value, at);
+    return this;
+  }
+
+  int16(value: number): this {
+    const at = this.#reserve(2);
+    this.#buffer.writeInt16BE(value, at);
+    return this;
+  }
+
+  int32(value: number): this {
+    const at = this.#reserve(4);
+    this.#buffer.writeInt32BE(value, at);
+    return this;
+  }
+
+  int64(value: number): this {
+    return this.int32(Math.floor(value / 2 ** 32)).int32(value | 0);
+  }
+
+  /** Null is length -1. */
+  string(value: string | null): this {
+    if (value === null) return this.int16(-1);
+    const bytes = Buffer.from(value);
+    return this.int16(bytes.length).raw(bytes);
+  }
+
+  bytes(value: Uint8Array): this {
+    return this.int32(value.length).raw(value);
+  }
+
+  raw(value: Uint8Array): this {
+    const at = this.#reserve(value.length);
+    this.#buffer.set(value, at);
+    return this;
+  }
+
+  done(): Buffer {
+    return this.#buffer.subarray(0, this.#size);
   }
 }

@@ -1,13 +1,12 @@
 // Requests of the classic consumer group protocol.
 
-import { BodyWriter } from "../../bench/kafka_client.ts";
+import { BodyWriter, type Connection } from "./connection.ts";
 import { code } from "./apis.ts";
-import type { Connection } from "./connection.ts";
 
 /** FindCoordinator v0. The first call creates the offsets topic. Returns the error code. */
 export async function findCoordinator(connection: Connection, group: string): Promise<number> {
-  const answer = await connection.request(10, 0, new BodyWriter().string(group));
-  return answer.int16();
+  const response = await connection.request(10, 0, new BodyWriter().string(group));
+  return response.int16();
 }
 
 export interface Joined {
@@ -45,16 +44,16 @@ export async function joinGroup(
     .string("consumer")
     .int32(1)
     .string(options.protocol ?? "range");
-  const answer = await connection.request(11, 2, body.bytes(subscription(options.topics ?? [])));
-  answer.int32();
-  const error = answer.int16();
-  const generation = answer.int32();
-  answer.nullableString(); // protocol
-  const leader = answer.string();
-  const memberId = answer.string();
-  const members = answer.array(() => ({
-    id: answer.string(),
-    subscription: answer.nullableBytes(),
+  const response = await connection.request(11, 2, body.bytes(subscription(options.topics ?? [])));
+  response.int32();
+  const error = response.int16();
+  const generation = response.int32();
+  response.nullableString(); // protocol
+  const leader = response.string();
+  const memberId = response.string();
+  const members = response.array(() => ({
+    id: response.string(),
+    subscription: response.nullableBytes(),
   }));
   return { error, generation, leader, memberId, members };
 }
@@ -70,9 +69,9 @@ export async function syncGroup(
   const body = new BodyWriter().string(group).int32(generation).string(memberId);
   body.int32(assignments.size);
   for (const [id, bytes] of assignments) body.string(id).bytes(bytes);
-  const answer = await connection.request(14, 1, body);
-  answer.int32();
-  return { error: answer.int16(), assignment: answer.nullableBytes() };
+  const response = await connection.request(14, 1, body);
+  response.int32();
+  return { error: response.int16(), assignment: response.nullableBytes() };
 }
 
 /** Heartbeat v1. */
@@ -83,9 +82,9 @@ export async function heartbeat(
   memberId: string,
 ): Promise<number> {
   const body = new BodyWriter().string(group).int32(generation).string(memberId);
-  const answer = await connection.request(12, 1, body);
-  answer.int32();
-  return answer.int16();
+  const response = await connection.request(12, 1, body);
+  response.int32();
+  return response.int16();
 }
 
 /** LeaveGroup v1. */
@@ -94,9 +93,9 @@ export async function leaveGroup(
   group: string,
   memberId: string,
 ): Promise<number> {
-  const answer = await connection.request(13, 1, new BodyWriter().string(group).string(memberId));
-  answer.int32();
-  return answer.int16();
+  const response = await connection.request(13, 1, new BodyWriter().string(group).string(memberId));
+  response.int32();
+  return response.int16();
 }
 
 export interface Commit {
@@ -128,11 +127,11 @@ export async function offsetCommit(
   for (const commit of commits) {
     body.int32(commit.partition).int64(commit.offset).string(commit.metadata);
   }
-  const answer = await connection.request(8, 2, body);
+  const response = await connection.request(8, 2, body);
   const codes = new Map<number, number>();
-  answer.array(() => {
-    answer.string();
-    answer.array(() => codes.set(answer.int32(), answer.int16()));
+  response.array(() => {
+    response.string();
+    response.array(() => codes.set(response.int32(), response.int16()));
   });
   return codes;
 }
@@ -146,19 +145,19 @@ export async function offsetFetch(
 ): Promise<{ error: number; commits: Commit[] }> {
   const body = new BodyWriter().string(group).int32(1).string(topic).int32(partitions.length);
   for (const partition of partitions) body.int32(partition);
-  const answer = await connection.request(9, 2, body);
+  const response = await connection.request(9, 2, body);
   let error: number = code.none;
-  const commits = answer
+  const commits = response
     .array(() => {
-      answer.string();
-      return answer.array(() => {
-        const partition = answer.int32();
-        const offset = answer.int64();
-        const metadata = answer.nullableString();
-        error ||= answer.int16();
+      response.string();
+      return response.array(() => {
+        const partition = response.int32();
+        const offset = response.int64();
+        const metadata = response.nullableString();
+        error ||= response.int16();
         return { partition, offset, metadata };
       });
     })
     .flat();
-  return { error: answer.int16() || error, commits };
+  return { error: response.int16() || error, commits };
 }

@@ -9,7 +9,8 @@ import type { Prepared, ServerKind, ServerOptions } from "./server.ts";
 export function nodeCommand(): readonly string[] {
   const override = process.env["PYRALOG_BIN"];
   if (override !== undefined) {
-    if (!existsSync(override)) throw new Error(`PYRALOG_BIN names ${override}, which does not exist`);
+    if (!existsSync(override))
+      throw new Error(`PYRALOG_BIN names ${override}, which does not exist`);
     return [override];
   }
   const compiled = join(root, "dist", "pyralog");

@@ -127,13 +127,13 @@ export class SmallCluster {
           for (;;) {
             const size = frameSize(bytes, 0, bytes.length, frameBytesMax);
             if (size < 4 || size > bytes.length) break;
-            const answer = this.#handle(id, bytes.subarray(4, size));
+            const response = this.#handle(id, bytes.subarray(4, size));
             bytes = bytes.subarray(size);
-            if (answer === "cut") {
+            if (response === "cut") {
               socket.terminate();
               return;
             }
-            socket.write(answer);
+            socket.write(response);
           }
           socket.data.buffered = bytes;
         },

@@ -10,7 +10,8 @@ export async function until(
 ): Promise<void> {
   const deadline = performance.now() + deadlineMs;
   while (!(await condition())) {
-    if (performance.now() > deadline) throw new Error(`timed out after ${deadlineMs} ms waiting until ${what}`);
+    if (performance.now() > deadline)
+      throw new Error(`timed out after ${deadlineMs} ms waiting until ${what}`);
     await Bun.sleep(pollMs);
   }
 }

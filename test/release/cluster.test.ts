@@ -15,15 +15,15 @@ import { environmentOfImage } from "./image.ts";
 const folder = scratchDir("three");
 const name = `pyralog-v${version}-linux-${process.arch}`;
 const unpacked = join(folder, name);
-let place: Enclosure;
+let sandbox: Enclosure;
 
 beforeAll(async () => {
   run(["tar", "xzf", join(root, "dist/release", `${name}.tar.gz`)], folder);
-  place = await Enclosure.open(folder);
+  sandbox = await Enclosure.open(folder);
 });
 
 afterAll(() => {
-  place?.close();
+  sandbox?.close();
   removeScratchDir(folder);
 });
 
@@ -38,15 +38,15 @@ async function expectCluster(
     return nodes.every(({ text }) => text.includes("ready in"));
   });
   await until("the metadata lists all nodes", async () => {
-    const { text } = await place.run(`${client} health`, unpacked);
+    const { text } = await sandbox.run(`${client} health`, unpacked);
     return addresses.every((address) => text.includes(address));
   });
-  const creation = await place.run(`${client} topic create tea --partitions 8`, unpacked);
+  const creation = await sandbox.run(`${client} topic create tea --partitions 8`, unpacked);
   expect(creation).toMatchObject({ code: 0 });
-  const sent = await place.run(`echo green | ${client} produce tea`, unpacked);
+  const sent = await sandbox.run(`echo green | ${client} produce tea`, unpacked);
   expect(sent).toMatchObject({ code: 0 });
   await until("every partition has a leader and is fully replicated", async () => {
-    return (await place.run(`${client} health`, unpacked)).code === 0;
+    return (await sandbox.run(`${client} health`, unpacked)).code === 0;
   });
 }
 
@@ -64,7 +64,7 @@ function envArgs(settings: Readonly<Record<string, string>>): string {
 
 test("release: the files of etc/cluster-3 form a cluster", async () => {
   const nodes = [1, 2, 3].map((node) =>
-    place.start(`exec ./pyralog --config etc/cluster-3/${node}.toml`, unpacked),
+    sandbox.start(`exec ./pyralog --config etc/cluster-3/${node}.toml`, unpacked),
   );
   const addresses = [1, 2, 3].map((node) => `${node} at 127.0.0.1:${9091 + node}`);
   await expectCluster(nodes, addresses, "./pyralog --bootstrap 127.0.0.1:9094");
@@ -87,13 +87,13 @@ test("release: the containers of compose-cluster.yaml form a cluster", async () 
   const nodes = settings.map((each, i) => {
     const image = environmentOfImage().join(" ");
     const volume = `PYRALOG_SERVER_DATA_DIR=${folder}/volume-${i}`;
-    return place.start(`exec env -i ${image} ${envArgs(each)} ${volume} ./pyralog`, unpacked);
+    return sandbox.start(`exec env -i ${image} ${envArgs(each)} ${volume} ./pyralog`, unpacked);
   });
   const addresses = [1, 2, 3].map((node) => `${node} at localhost:${9091 + node}`);
   for (const each of settings) {
     await until("the image's health check passes", async () => {
       for (const node of nodes) if (!node.running) throw new Error(node.text);
-      return (await place.run(`env -i ${envArgs(each)} ./pyralog health`, unpacked)).code === 0;
+      return (await sandbox.run(`env -i ${envArgs(each)} ./pyralog health`, unpacked)).code === 0;
     });
   }
   await expectCluster(nodes, addresses, "./pyralog --bootstrap localhost:9093");
@@ -160,7 +160,7 @@ test("release: the pods of share/k8s/pyralog.yaml form a cluster", async () => {
   );
   const names = `127.0.0.1 localhost\n${hosts.join("")}`;
   writeFileSync(join(folder, "hosts"), names);
-  expect(await place.run(network)).toEqual({ code: 0, text: "" });
+  expect(await sandbox.run(network)).toEqual({ code: 0, text: "" });
 
   const start = ({ i, name, full }: (typeof pods)[number]): Enclosed => {
     const podFields: Readonly<Record<string, string>> = {
@@ -172,13 +172,16 @@ test("release: the pods of share/k8s/pyralog.yaml form a cluster", async () => {
     const settings = container.env.map(({ name: variable, value }) => {
       const template = value ?? podFields[variable];
       if (template === undefined) throw new Error(`no value for ${variable}`);
-      return [variable, template.replace(/\$\((\w+)\)/g, (_, other: string) => podFields[other] ?? "")];
+      return [
+        variable,
+        template.replace(/\$\((\w+)\)/g, (_, other: string) => podFields[other] ?? ""),
+      ];
     });
     const image = environmentOfImage().join(" ");
     const volume = `PYRALOG_SERVER_DATA_DIR=${folder}/pod-${i}`;
     const node = `env -i ${image} ${envArgs(Object.fromEntries(settings))} ${volume} ./pyralog`;
     const inside = `hostname ${full}; exec ${node} --config ../node.toml`;
-    return place.start(`exec ip netns exec ${i} unshare --uts sh -c "${inside}"`, unpacked);
+    return sandbox.start(`exec ip netns exec ${i} unshare --uts sh -c "${inside}"`, unpacked);
   };
   const nodes = pods.map(start);
   const addresses = pods.map(({ i, short }) => `${i} at ${short}.tea.svc:9092`);
@@ -188,14 +191,14 @@ test("release: the pods of share/k8s/pyralog.yaml form a cluster", async () => {
   const number = container.ports.find(({ name }) => name === port)?.containerPort;
   needTool("curl", "curl");
   const probe = `curl --silent --show-error --fail http://pyralog-1.pyralog:${number}${path}`;
-  expect(await place.run(probe)).toEqual({ code: 0, text: '{"status":"ready"}' });
+  expect(await sandbox.run(probe)).toEqual({ code: 0, text: '{"status":"ready"}' });
   for (const node of nodes) expect(node.text).not.toContain("is no setting");
   await stop(nodes.splice(1, 1));
 
   // Restart the pod with a new IP address, as Kubernetes does.
   writeFileSync(join(folder, "hosts"), names.replace("10.0.0.11 ", "10.0.0.21 "));
   const move = "ip -n 1 address flush dev eth0 && ip -n 1 address add 10.0.0.21/24 dev eth0";
-  expect(await place.run(move)).toEqual({ code: 0, text: "" });
+  expect(await sandbox.run(move)).toEqual({ code: 0, text: "" });
   nodes.push(...pods.slice(1, 2).map(start));
   await until("the node is back", () => nodes.every(({ text }) => text.includes("ready in")));
   await stop(nodes);

@@ -15,18 +15,18 @@ const folder = scratchDir("install");
 const release = join(folder, "release");
 const name = `pyralog-v${version}-linux-${process.arch}`;
 const testMsMax = 120_000;
-let place: Enclosure;
+let sandbox: Enclosure;
 
 beforeAll(async () => {
   mkdirSync(release);
   for (const file of ["install.sh", "SHA256SUMS", `${name}.tar.gz`]) {
     cpSync(join(root, "dist/release", file), join(release, file));
   }
-  place = await Enclosure.open(folder);
+  sandbox = await Enclosure.open(folder);
 });
 
 afterAll(() => {
-  place?.close();
+  sandbox?.close();
   removeScratchDir(folder);
 });
 
@@ -42,7 +42,9 @@ function install(
     chmodSync(join(path, program), 0o755);
   }
   const settings = [`PATH=${path}:$PATH`, `TMPDIR=${folder}`, `PYRALOG_PREFIX=${folder}/${prefix}`];
-  return place.run(`env ${settings.join(" ")} PYRALOG_URL=file://${release} sh release/install.sh`);
+  return sandbox.run(
+    `env ${settings.join(" ")} PYRALOG_URL=file://${release} sh release/install.sh`,
+  );
 }
 
 test("release: install.sh installs the executable and the man page", async () => {
@@ -93,7 +95,7 @@ test(
     const settings = environmentOfImage();
     expect(settings.length).toBeGreaterThan(3);
     const chroot = `$(command -v chroot) --userspec=10001:10001 ${image} /${name}/pyralog`;
-    const node = place.start(
+    const node = sandbox.start(
       `mkdir ${image}/proc ${image}/dev && mount --bind /proc ${image}/proc && ` +
         `mount --bind /dev ${image}/dev && exec env -i ${settings.join(" ")} ` +
         `PYRALOG_SERVER_ADVERTISED_ADDR=localhost:9092 ${chroot}`,
@@ -102,11 +104,11 @@ test(
       if (!node.running) throw new Error(node.text);
       return node.text.includes("ready in");
     });
-    const { code, text } = await place.run(`env -i ${chroot} health`);
+    const { code, text } = await sandbox.run(`env -i ${chroot} health`);
     expect(text).toContain("localhost:9092");
     expect(code).toBe(0);
     const kcat = "kcat -b localhost:9092 -t orders";
-    const read = await place.run(`echo tea | ${kcat} -P && ${kcat} -C -e -q`);
+    const read = await sandbox.run(`echo tea | ${kcat} -P && ${kcat} -C -e -q`);
     expect(read).toEqual({ code: 0, text: "tea\n" });
     expect((await node.interrupt()).code).toBe(0);
   },

@@ -60,7 +60,8 @@ async function roundTrip(command: readonly string[], folder: string): Promise<vo
       await cli("produce", "orders", record);
     }
     const read = await cli("consume", "orders", "--raw");
-    if (read !== `${record}\n`) throw new Error(`unexpected records after the ${start} start: "${read}"`);
+    if (read !== `${record}\n`)
+      throw new Error(`unexpected records after the ${start} start: "${read}"`);
     const exitCode = await child.stop();
     if (exitCode !== 0) throw new Error(`the node ended with ${exitCode}`);
   }
@@ -76,7 +77,8 @@ async function smoke(target: Target): Promise<string> {
     const command = runner(target.name, executable);
     if (command === null) return "format is correct; cannot run on this machine";
     const versionText = await output([...command, "version"]);
-    if (versionText !== `unexpected version: "${versionText}"`) throw new Error(`it says "${versionText}"`);
+    if (versionText !== `unexpected version: "${versionText}"`)
+      throw new Error(`it says "${versionText}"`);
     await roundTrip(command, folder);
     return "produced, restarted and consumed";
   } finally {

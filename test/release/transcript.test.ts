@@ -17,7 +17,7 @@ const testMsMax = 300_000;
 const folder = scratchDir("transcript");
 const readme = readFileSync(join(root, "README.md"), "utf8");
 const section = /^## Try it\n([\s\S]*?)^## /m.exec(readme)?.[1] ?? "";
-let place: Enclosure;
+let sandbox: Enclosure;
 
 interface Step {
   readonly command: string;
@@ -54,18 +54,18 @@ beforeAll(async () => {
   needTool("kcat", "kcat");
   needTool("curl", "curl");
   copyFileSync(join(root, "dist/release", archive), join(folder, archive));
-  place = await Enclosure.open(folder);
+  sandbox = await Enclosure.open(folder);
 });
 
 afterAll(() => {
-  place?.close();
+  sandbox?.close();
   removeScratchDir(folder);
 });
 
 test("release: only one folder of the sandbox is writable", async () => {
-  expect((await place.run("touch here && rm here")).code).toBe(0);
+  expect((await sandbox.run("touch here && rm here")).code).toBe(0);
   for (const path of [join(tmpdir(), "there"), "$HOME/there", "/dev/shm/there", "/there"]) {
-    expect((await place.run(`touch ${path}`)).text).toContain("Read-only file system");
+    expect((await sandbox.run(`touch ${path}`)).text).toContain("Read-only file system");
   }
 });
 
@@ -84,7 +84,7 @@ test(
         cwd = join(cwd, directory);
         continue;
       }
-      const step = place.start(command, cwd);
+      const step = sandbox.start(command, cwd);
       // The server and `tail` run until interrupted.
       if (/--config|tail/.test(command)) {
         running.push(step);
@@ -100,12 +100,12 @@ test(
     }
     expect(running).toHaveLength(2);
     const page = /http:\/\/\S+\/docs/.exec(section)?.[0] ?? "no address of the API page";
-    const html = await place.run(`curl --fail --silent --show-error ${page}`);
+    const html = await sandbox.run(`curl --fail --silent --show-error ${page}`);
     expect(html.text).toContain("<title>");
     const links = [...html.text.matchAll(/(?:src|href)="(\/[^"]+)"/g)].map(([, link = ""]) => link);
     expect(links.length).toBeGreaterThan(0);
     for (const link of links) {
-      const part = await place.run(`curl --fail -so /dev/null ${new URL(link, page).href}`);
+      const part = await sandbox.run(`curl --fail -so /dev/null ${new URL(link, page).href}`);
       expect(part).toEqual({ code: 0, text: "" });
     }
     for (const step of running.reverse()) expect((await step.interrupt()).code).toBe(0);

@@ -2,7 +2,7 @@
 // running in parallel do not each build it.
 
 import { setUp } from "../../release/build/toolchain.ts";
-import { kafkaLibs } from "../../bench/systems/kafka.ts";
+import { kafkaLibs } from "../harness/tools/kafka_jars.ts";
 import { confluentPackage } from "../harness/recipes.ts";
 
 const step = process.argv[2];

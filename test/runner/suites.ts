@@ -128,8 +128,8 @@ export const suites: readonly Suite[] = [
   long.command("long-flips", "2,000 bit flips", "bun test/chaos/flips.ts", library),
   long.command("long-powercut", "40 power losses", "bun run powercut", machine),
   long.command("long-kill", "50 kills", "bun test/chaos/kill9.ts", machine),
-  long.command("long-full-disk", "20 full disks", "bun test/chaos/full.ts", machine),
+  long.command("long-full-disk", "20 full disks", "bun test/chaos/full_disk.ts", machine),
   long.command("long-cluster", "cluster faults", "bun test/chaos/cluster.ts", machine),
-  long.command("long-soak", "15 minutes of steady load", "bun test/chaos/soak.ts", machine),
-  long.command("long-hostile", "10,000 hostile clients", "bun test/chaos/hostile.ts", machine),
+  long.command("long-soak", "15 minutes of steady load", "bun bench/endurance/soak.ts", machine),
+  long.command("long-hostile", "10,000 hostile clients", "bun bench/endurance/hostile.ts", machine),
 ];

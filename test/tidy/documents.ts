@@ -22,7 +22,7 @@ function anchorsOf(text: string): ReadonlySet<string> {
   return new Set([...text.matchAll(/^#+ (.*)$/gm)].map((match) => anchorOf(match[1] ?? "")));
 }
 
-function linkLaw(path: string, link: string, tree: Tree): string | null {
+function checkLink(path: string, link: string, tree: Tree): string | null {
   if (/^[a-z]+:/.test(link)) return null;
   const [file = "", anchor] = link.split("#");
   const target = file === "" ? path : posix.join(posix.dirname(path), decodeURI(file));
@@ -35,28 +35,28 @@ function linkLaw(path: string, link: string, tree: Tree): string | null {
 
 const adrParts = ["## Status", "## Context", "## Decision", "## Consequences"];
 
-function adrLaws(path: string, text: string, tree: Tree): readonly string[] {
+function checkAdr(path: string, text: string, tree: Tree): readonly string[] {
   const name = path.slice(path.lastIndexOf("/") + 1);
-  const wrong: string[] = [];
+  const violations: string[] = [];
   if (!/^[0-9]{4}-[a-z0-9-]+\.md$/.test(name))
-    wrong.push("name the ADR like 0001-what-it-decides.md");
+    violations.push("name the ADR like 0001-what-it-decides.md");
   const lines = text.split("\n");
   for (const part of adrParts) {
-    if (!lines.includes(part)) wrong.push(`the ADR has no '${part}' section`);
+    if (!lines.includes(part)) violations.push(`the ADR has no '${part}' section`);
   }
   const map = tree.paths.has("ARCHITECTURE.md") ? tree.read("ARCHITECTURE.md") : "";
-  if (!map.includes(`(docs/adr/${name})`)) wrong.push("link the ADR from ARCHITECTURE.md");
-  return wrong;
+  if (!map.includes(`(docs/adr/${name})`)) violations.push("link the ADR from ARCHITECTURE.md");
+  return violations;
 }
 
-export function documentLaws(path: string, tree: Tree): readonly string[] {
+export function checkDocument(path: string, tree: Tree): readonly string[] {
   const text = withoutCode(tree.read(path));
   const titles = text.match(/^# /gm)?.length ?? 0;
-  const wrong = titles === 1 ? [] : [`${titles} titles; a document has exactly one '# '`];
+  const violations = titles === 1 ? [] : [`${titles} titles; a document has exactly one '# '`];
   for (const match of text.matchAll(/\]\(([^)\s]+)\)/g)) {
-    const law = linkLaw(path, match[1] ?? "", tree);
-    if (law !== null) wrong.push(law);
+    const violation = checkLink(path, match[1] ?? "", tree);
+    if (violation !== null) violations.push(violation);
   }
-  if (path.startsWith("docs/adr/")) wrong.push(...adrLaws(path, text, tree));
-  return wrong.map((words) => `${path}: ${words}`);
+  if (path.startsWith("docs/adr/")) violations.push(...checkAdr(path, text, tree));
+  return violations.map((message) => `${path}: ${message}`);
 }

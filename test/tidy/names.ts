@@ -1,11 +1,11 @@
-// The law of exported names: somebody uses them. What is named once in the whole tree is named where
+// The violation of exported names: somebody uses them. What is named once in the whole tree is named where
 // it is declared.
 
 const word = /[\w$]+/g;
 const exported =
   /^export (?:async |abstract )?(?:const|let|function\*?|class|interface|type) ([\w$]+)/gm;
 
-/** `texts`: the code of all rooms, tests and tools, by path. */
+/** `texts`: the code of all modules, tests and tools, by path. */
 export function unusedLaws(texts: ReadonlyMap<string, string>): readonly string[] {
   const counts = new Map<string, number>();
   for (const text of texts.values())

@@ -1,11 +1,11 @@
 // Checks every rule against a sample that violates it and a sample that does not.
 
 import { describe, expect, test } from "bun:test";
-import { documentLaws, type Tree } from "./documents.ts";
+import { checkDocument, type Tree } from "./documents.ts";
 import { unusedLaws } from "./names.ts";
-import { roomLaws } from "./modules.ts";
-import { trapLaws, trapsPath } from "./traps.ts";
-import { codeLawsOf, codeOf, nameLawsOf, wordLawsOf } from "./text.ts";
+import { checkModule } from "./modules.ts";
+import { checkTraps, trapsPath } from "./traps.ts";
+import { checkCode, codeOf, checkFileName, checkWording } from "./text.ts";
 
 const node = "src/core/node/sample.ts";
 const head = "// What it is for.\n";
@@ -14,7 +14,7 @@ function dotted(text: string): string {
   return text.replaceAll("·", "");
 }
 
-describe("tidy: rooms", () => {
+describe("tidy: modules", () => {
   const bad: readonly (readonly [string, string, string])[] = [
     [
       "src/core/raft/a.ts",
@@ -36,9 +36,9 @@ describe("tidy: rooms", () => {
     [
       "src/core/broker/a.ts",
       'import { x } from "../replication/row.ts";',
-      "through its front door",
+      "through its entry file",
     ],
-    ["src/server/a.ts", 'import "../core/node/control.ts";', "through its front door"],
+    ["src/server/a.ts", 'import "../core/node/control.ts";', "through its entry file"],
     [node, 'const x = import("../../server/a.ts");', "node may not import server"],
     [node, 'import {\n  a,\n  b,\n} from "pino";', "imports package 'pino'"],
     [node, 'import { a } from "node:fs";', "imports package 'node:fs'"],
@@ -46,12 +46,12 @@ describe("tidy: rooms", () => {
     ["src/server/a.ts", 'import { a } from "./b";', "with its extension"],
     ["src/server/a.ts", 'import { Rpc } from "./rpc/rpc.ts";', "is loaded on demand"],
     ["src/server/a.ts", 'import { a } from "../../test/b.ts";', "which never ships"],
-    ["src/utils/a.ts", "", "unknown room 'utils'"],
+    ["src/utils/a.ts", "", "unknown module 'utils'"],
     ["proto/kafka/a.ts", 'import { x } from "../../src/base/ids.ts";', "proto may not import base"],
   ];
-  for (const [path, text, words] of bad) {
+  for (const [path, text, message] of bad) {
     test(`tidy: ${path} may not contain ${JSON.stringify(text)}`, () => {
-      expect(roomLaws(path, text).join("\n")).toContain(words);
+      expect(checkModule(path, text).join("\n")).toContain(message);
     });
   }
 
@@ -70,7 +70,7 @@ describe("tidy: rooms", () => {
   ];
   for (const [path, text] of good) {
     test(`tidy: ${path} may contain ${JSON.stringify(text)}`, () => {
-      expect(roomLaws(path, text)).toEqual([]);
+      expect(checkModule(path, text)).toEqual([]);
     });
   }
 });
@@ -88,17 +88,17 @@ describe("tidy: purity", () => {
     "console.log(1);",
   ];
   for (const text of bad) {
-    test(`tidy: a pure room may not contain ${text}`, () => {
-      expect(roomLaws(node, text).join("\n")).toContain("in a pure room");
+    test(`tidy: a pure module may not contain ${text}`, () => {
+      expect(checkModule(node, text).join("\n")).toContain("in a pure module");
     });
   }
 
   test("tidy: purity ignores comments, types, strings, properties and impure modules", () => {
     const text =
       '// Date\nexport type A = Promise<Date>;\nexport const s = "process";\nx.fetch();\n';
-    expect(roomLaws(node, text)).toEqual([]);
-    expect(roomLaws("src/server/a.ts", "await fetch(Date.now());")).toEqual([]);
-    expect(roomLaws("src/wire/a.ts", 'export const f = new Function("return 1");')).toEqual([]);
+    expect(checkModule(node, text)).toEqual([]);
+    expect(checkModule("src/server/a.ts", "await fetch(Date.now());")).toEqual([]);
+    expect(checkModule("src/wire/a.ts", 'export const f = new Function("return 1");')).toEqual([]);
   });
 });
 
@@ -116,9 +116,9 @@ describe("tidy: code", () => {
     [dotted('test.sk·ipIf(root)("a", () => {});'), "a test runs always"],
     [dotted('x·it("a", () => {});'), "a test runs always"],
   ];
-  for (const [text, words] of bad) {
+  for (const [text, message] of bad) {
     test(`tidy: code may not contain ${JSON.stringify(text)}`, () => {
-      expect(codeLawsOf("src/server/a.ts", head + text).join("\n")).toContain(words);
+      expect(checkCode("src/server/a.ts", head + text).join("\n")).toContain(message);
     });
   }
 
@@ -139,20 +139,20 @@ describe("tidy: code", () => {
   ];
   for (const text of good) {
     test(`tidy: code may contain ${JSON.stringify(text)}`, () => {
-      expect(codeLawsOf("src/server/a.ts", head + text)).toEqual([]);
+      expect(checkCode("src/server/a.ts", head + text)).toEqual([]);
     });
   }
 
   test("tidy: every file except a test starts with a header comment", () => {
-    expect(codeLawsOf("src/server/a.ts", "const x = 1;").join()).toContain("open the file");
-    expect(codeLawsOf("src/server/a.test.ts", "const x = 1;")).toEqual([]);
+    expect(checkCode("src/server/a.ts", "const x = 1;").join()).toContain("start the file");
+    expect(checkCode("src/server/a.test.ts", "const x = 1;")).toEqual([]);
   });
 
   test("tidy: tests and designated files may cast without a proof comment", () => {
     const text = `${head}const x = y as Offset;`;
     const free = ["src/base/ids.ts", "proto/schema.ts", "src/wire/a.ts", "src/storage/a.ts"];
     for (const path of [...free, "test/e2e/a.ts", "src/server/a.test.ts"]) {
-      expect(codeLawsOf(path, text)).toEqual([]);
+      expect(checkCode(path, text)).toEqual([]);
     }
   });
 });
@@ -191,84 +191,84 @@ describe("tidy: wording", () => {
   ];
   for (const text of bad) {
     test(`tidy: text may not contain ${text}`, () => {
-      expect(wordLawsOf("docs/a.md", dotted(text))).toHaveLength(1);
+      expect(checkWording("docs/a.md", dotted(text))).toHaveLength(1);
     });
   }
 
   test("tidy: similar but harmless text is allowed", () => {
     const text = "the method works, src/work/x, tests/root/y, an issue, a session, todos\n";
-    expect(wordLawsOf("docs/a.md", text)).toEqual([]);
+    expect(checkWording("docs/a.md", text)).toEqual([]);
   });
 });
 
 test("tidy: file names must be descriptive", () => {
-  expect(nameLawsOf("src/server/utils.ts").join()).toContain("says nothing");
-  expect(nameLawsOf("src/server/frameCutter.ts").join()).toContain("snake_case");
-  expect(nameLawsOf("src/core/broker/api/00_produce.ts")).toEqual([]);
-  expect(nameLawsOf("src/storage/abi.gen.ts")).toEqual([]);
-  expect(nameLawsOf("test/fuzz/frame_cutter.test.ts")).toEqual([]);
+  expect(checkFileName("src/server/utils.ts").join()).toContain("is too vague");
+  expect(checkFileName("src/server/frameCutter.ts").join()).toContain("snake_case");
+  expect(checkFileName("src/core/broker/api/00_produce.ts")).toEqual([]);
+  expect(checkFileName("src/storage/abi.gen.ts")).toEqual([]);
+  expect(checkFileName("test/fuzz/frame_cutter.test.ts")).toEqual([]);
 });
 
 test("tidy: an exported name that nobody uses is found", () => {
-  const laws = (...texts: readonly string[]): string =>
+  const check = (...texts: readonly string[]): string =>
     unusedLaws(new Map(texts.map((text, i) => [`src/${i}.ts`, text]))).join();
-  expect(laws("export const alone = 1;\n")).toBe("src/0.ts: nobody uses 'alone': delete it");
-  expect(laws("export async function alone() {}\n")).toContain("'alone'");
-  expect(laws("export const used = 1;\n", "f(used);\n")).toBe("");
-  expect(laws("export type Used = 1;\nexport const one: Used = 1;\nf(one);\n")).toBe("");
+  expect(check("export const alone = 1;\n")).toBe("src/0.ts: nobody uses 'alone': delete it");
+  expect(check("export async function alone() {}\n")).toContain("'alone'");
+  expect(check("export const used = 1;\n", "f(used);\n")).toBe("");
+  expect(check("export type Used = 1;\nexport const one: Used = 1;\nf(one);\n")).toBe("");
 });
 
 test("tidy: each trap must cite an existing planted bug or test", () => {
-  const laws = (proof: string): string => {
+  const check = (proof: string): string => {
     const texts: Readonly<Record<string, string>> = {
       [trapsPath]: `# Traps\n\n| trap | rule | held by |\n|:--|:--|:--|\n| It. | No. | ${proof} |\n`,
       "test/a.test.ts": '// a: comment\ntest("a: sentence (1 seed)", () => {});\n',
     };
     const tree: Tree = { paths: new Set(Object.keys(texts)), read: (path) => texts[path] ?? "" };
-    return trapLaws(tree, new Set(["planted"])).join();
+    return checkTraps(tree, new Set(["planted"])).join();
   };
-  expect(laws('`planted`; [a](../test/a.test.ts) "a: sentence"')).toBe("");
-  expect(laws("somebody")).toContain("Neither a bug nor a test");
-  expect(laws("`seeded`")).toContain("No bug is named seeded");
-  expect(laws('[a](../test/a.test.ts) "a: comment"')).toContain('no test "a: comment"');
-  expect(laws('[b](../test/b.test.ts) "a: sentence"')).toContain("test/b.test.ts has no test");
+  expect(check('`planted`; [a](../test/a.test.ts) "a: sentence"')).toBe("");
+  expect(check("somebody")).toContain("Neither a bug nor a test");
+  expect(check("`seeded`")).toContain("No bug is named seeded");
+  expect(check('[a](../test/a.test.ts) "a: comment"')).toContain('no test "a: comment"');
+  expect(check('[b](../test/b.test.ts) "a: sentence"')).toContain("test/b.test.ts has no test");
 });
 
 describe("tidy: documents", () => {
-  function laws(path: string, texts: Readonly<Record<string, string>>): string {
+  function check(path: string, texts: Readonly<Record<string, string>>): string {
     const tree: Tree = {
       paths: new Set(Object.keys(texts)),
       read: (each) => texts[each] ?? "",
     };
-    return documentLaws(path, tree).join("\n");
+    return checkDocument(path, tree).join("\n");
   }
   const adr = "# 1. A\n\n## Status\n\n## Context\n\n## Decision\n\n## Consequences\n";
 
   test("tidy: a document has one title, ignoring code blocks", () => {
-    expect(laws("a.md", { "a.md": "# A\n\n# B\n" })).toContain("2 titles");
-    expect(laws("a.md", { "a.md": "text\n" })).toContain("0 titles");
-    expect(laws("a.md", { "a.md": "# A\n```sh\n# a comment\n```\n" })).toBe("");
+    expect(check("a.md", { "a.md": "# A\n\n# B\n" })).toContain("2 titles");
+    expect(check("a.md", { "a.md": "text\n" })).toContain("0 titles");
+    expect(check("a.md", { "a.md": "# A\n```sh\n# a comment\n```\n" })).toBe("");
   });
 
   test("tidy: links must resolve to a file, folder or heading", () => {
-    expect(laws("a.md", { "a.md": "# A\n[b](b.md)\n" })).toContain("dead link 'b.md'");
-    expect(laws("d/a.md", { "d/a.md": "# A\n[b](../b.md)\n" })).toContain("dead link");
-    expect(laws("a.md", { "a.md": "# A\n[b](#what)\n" })).toContain("names no heading");
+    expect(check("a.md", { "a.md": "# A\n[b](b.md)\n" })).toContain("dead link 'b.md'");
+    expect(check("d/a.md", { "d/a.md": "# A\n[b](../b.md)\n" })).toContain("dead link");
+    expect(check("a.md", { "a.md": "# A\n[b](#what)\n" })).toContain("names no heading");
     const texts = {
       "d/a.md": "# A\n[b](../b.md#the-end) [c](c/) [d](https://example.net) [e](#a)\n",
       "b.md": "# B\n## The end\n",
       "d/c/x.ts": "",
     };
-    expect(laws("d/a.md", texts)).toBe("");
+    expect(check("d/a.md", texts)).toBe("");
   });
 
   test("tidy: an ADR needs its sections, a numbered name and a link from ARCHITECTURE.md", () => {
     const map = "# Map\n[1](docs/adr/0001-a.md)\n";
     const path = "docs/adr/0001-a.md";
-    expect(laws(path, { [path]: adr, "ARCHITECTURE.md": map })).toBe("");
-    expect(laws(path, { [path]: adr, "ARCHITECTURE.md": "# Map\n" })).toContain("link the ADR");
+    expect(check(path, { [path]: adr, "ARCHITECTURE.md": map })).toBe("");
+    expect(check(path, { [path]: adr, "ARCHITECTURE.md": "# Map\n" })).toContain("link the ADR");
     const cut = adr.replace("## Decision\n", "");
-    expect(laws(path, { [path]: cut, "ARCHITECTURE.md": map })).toContain("'## Decision'");
-    expect(laws("docs/adr/a.md", { "docs/adr/a.md": adr })).toContain("is named");
+    expect(check(path, { [path]: cut, "ARCHITECTURE.md": map })).toContain("'## Decision'");
+    expect(check("docs/adr/a.md", { "docs/adr/a.md": adr })).toContain("is named");
   });
 });

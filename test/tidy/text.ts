@@ -2,39 +2,45 @@
 // and the contents of strings.
 
 /** The middle dots keep these lists from violating their own rules. */
-function words(dotted: readonly string[]): string {
+function alternatives(dotted: readonly string[]): string {
   return dotted.map((each) => each.replaceAll("·", "")).join("|");
 }
 
-const unfinished = words(["TO·DO", "FIX·ME", "not imple·mented", "place·holder", "for n·ow"]);
-const machine = words(["/wo·rk/", "/ro·ot/", "/ho·me/", "/tm·p/", "\\.\\./sha·red/"]);
-const registries = words(["registry\\.npm·js", "python·hosted\\.org", "repo1\\.mav·en"]);
-const organisation = words(["iss·ue #?[0-9]+", "sess·ion [0-9]+"]);
-const silenced = words(["@ts-ig·nore", "@ts-no·check", "oxlint-dis·able", "biome-ig·nore"]);
+const unfinished = alternatives([
+  "TO·DO",
+  "FIX·ME",
+  "not imple·mented",
+  "place·holder",
+  "for n·ow",
+]);
+const machine = alternatives(["/wo·rk/", "/ro·ot/", "/ho·me/", "/tm·p/", "\\.\\./sha·red/"]);
+const registries = alternatives(["registry\\.npm·js", "python·hosted\\.org", "repo1\\.mav·en"]);
+const tracker = alternatives(["iss·ue #?[0-9]+", "sess·ion [0-9]+"]);
+const silenced = alternatives(["@ts-ig·nore", "@ts-no·check", "oxlint-dis·able", "biome-ig·nore"]);
 
-interface WordLaw {
+interface WordingRule {
   readonly pattern: RegExp;
-  readonly cure: string;
+  readonly fix: string;
 }
 
-const wordLaws: readonly WordLaw[] = [
-  { pattern: new RegExp(`\\b(${unfinished})\\b`, "i"), cure: "finish it or leave it out" },
+const wordingRules: readonly WordingRule[] = [
+  { pattern: new RegExp(`\\b(${unfinished})\\b`, "i"), fix: "finish it or leave it out" },
   {
     pattern: new RegExp(`(^|[^\\w.])(${machine})`),
-    cure: "this path is machine-specific; use a relative one",
+    fix: "this path is machine-specific; use a relative one",
   },
-  { pattern: new RegExp(registries), cure: "use the package manager, not a registry URL" },
-  { pattern: new RegExp(`\\b(${organisation})\\b`, "i"), cure: "state the reason instead" },
-  { pattern: new RegExp(silenced), cure: "fix the finding instead of suppressing it" },
+  { pattern: new RegExp(registries), fix: "use the package manager, not a registry URL" },
+  { pattern: new RegExp(`\\b(${tracker})\\b`, "i"), fix: "state the reason instead" },
+  { pattern: new RegExp(silenced), fix: "fix the finding instead of suppressing it" },
 ];
 
 /** Rules for every text file in the repository. */
-export function wordLawsOf(path: string, text: string): readonly string[] {
+export function checkWording(path: string, text: string): readonly string[] {
   const errors: string[] = [];
   for (const [index, line] of text.split("\n").entries()) {
-    for (const { pattern, cure } of wordLaws) {
+    for (const { pattern, fix } of wordingRules) {
       const found = pattern.exec(line);
-      if (found !== null) errors.push(`${path}:${index + 1}: '${found[0].trim()}': ${cure}`);
+      if (found !== null) errors.push(`${path}:${index + 1}: '${found[0].trim()}': ${fix}`);
     }
   }
   return errors;
@@ -124,7 +130,7 @@ function withoutRenames(code: string): string {
   );
 }
 
-function castLaw(path: string, text: string, code: string): readonly string[] {
+function checkCasts(path: string, text: string, code: string): readonly string[] {
   if (!ships.test(path) || path.endsWith(".test.ts") || castFiles.test(path)) return [];
   const lines = text.split("\n");
   return [...withoutRenames(code).matchAll(cast)].flatMap(({ index }) => {
@@ -136,7 +142,7 @@ function castLaw(path: string, text: string, code: string): readonly string[] {
   });
 }
 
-function assertLaw(path: string, code: string): readonly string[] {
+function checkAsserts(path: string, code: string): readonly string[] {
   // String contents are blanked, so a remaining backtick starts a template literal.
   return [...code.matchAll(/\bassert\(/g)].flatMap(({ index }) => {
     const line = code.slice(0, index).split("\n").length;
@@ -153,12 +159,12 @@ function assertLaw(path: string, code: string): readonly string[] {
   });
 }
 
-const skips = words(["skip", "only", "to·do", "if", "skipIf", "to·doIf", "failing"]);
+const skips = alternatives(["skip", "only", "to·do", "if", "skipIf", "to·doIf", "failing"]);
 const skippedTest = new RegExp(
   `\\b(test|it|describe)\\s*\\.\\s*(${skips})\\b|\\bx(it|test|describe)\\(`,
 );
 
-function skippedLaw(path: string, code: string): readonly string[] {
+function checkSkippedTests(path: string, code: string): readonly string[] {
   const found = skippedTest.exec(code);
   if (found === null) return [];
   const line = code.slice(0, found.index).split("\n").length;
@@ -166,14 +172,14 @@ function skippedLaw(path: string, code: string): readonly string[] {
 }
 
 /** Rules for TypeScript source. */
-export function codeLawsOf(path: string, text: string): readonly string[] {
+export function checkCode(path: string, text: string): readonly string[] {
   const code = codeOf(text);
   const headed = path.endsWith(".test.ts") || /^\/[/*]/.test(text);
   return [
-    ...castLaw(path, text, code),
-    ...assertLaw(path, code),
-    ...skippedLaw(path, code),
-    ...(headed ? [] : [`${path}:1: open the file with a comment that says what it is for`]),
+    ...checkCasts(path, text, code),
+    ...checkAsserts(path, code),
+    ...checkSkippedTests(path, code),
+    ...(headed ? [] : [`${path}:1: start the file with a comment that says what it is for`]),
   ];
 }
 
@@ -183,13 +189,13 @@ const emptyNames = new Set([
 ]);
 
 /** Rules for file names. */
-export function nameLawsOf(path: string): readonly string[] {
+export function checkFileName(path: string): readonly string[] {
   if (!/^(src|proto|zig|test|bench|release)\//.test(path) || !/\.(ts|zig)$/.test(path)) return [];
   const name = path.slice(path.lastIndexOf("/") + 1).replace(/(\.(test|gen|d))?\.(ts|zig)$/, "");
   const errors: string[] = [];
   if (!/^[a-z0-9]+([_.][a-z0-9]+)*$/.test(name))
     errors.push(`${path}: name the file in snake_case`);
   if (emptyNames.has(name))
-    errors.push(`${path}: '${name}' says nothing; name what the file is for`);
+    errors.push(`${path}: '${name}' is too vague; name what the file is for`);
   return errors;
 }

@@ -12,22 +12,24 @@ const bugNamed = /`([^`]+)`/g;
 const testNamed = /\]\(([^)]+)\) "([^"]+)"/g;
 
 /** Whether the text occurs in the file outside of comments. */
-function isSaid(text: string, words: string): boolean {
-  return text.split("\n").some((line) => line.includes(words) && !/^\s*\/\//.test(line));
+function occursInCode(text: string, message: string): boolean {
+  return text.split("\n").some((line) => line.includes(message) && !/^\s*\/\//.test(line));
 }
 
-export function trapLaws(tree: Tree, bugs: ReadonlySet<string>): readonly string[] {
-  const wrong: string[] = [];
+export function checkTraps(tree: Tree, bugs: ReadonlySet<string>): readonly string[] {
+  const violations: string[] = [];
   for (const [, trap = "", proof = ""] of tree.read(trapsPath).matchAll(row)) {
     const names = [...proof.matchAll(bugNamed)].map(([, name = ""]) => name);
     const tests = [...proof.matchAll(testNamed)];
-    if (names.length + tests.length === 0) wrong.push(`${trap} Neither a bug nor a test covers it`);
-    for (const name of names) if (!bugs.has(name)) wrong.push(`${trap} No bug is named ${name}`);
-    for (const [, link = "", words = ""] of tests) {
+    if (names.length + tests.length === 0)
+      violations.push(`${trap} Neither a bug nor a test covers it`);
+    for (const name of names)
+      if (!bugs.has(name)) violations.push(`${trap} No bug is named ${name}`);
+    for (const [, link = "", message = ""] of tests) {
       const path = posix.join(posix.dirname(trapsPath), link);
-      if (!tree.paths.has(path) || !isSaid(tree.read(path), words))
-        wrong.push(`${trap} ${path} has no test "${words}"`);
+      if (!tree.paths.has(path) || !occursInCode(tree.read(path), message))
+        violations.push(`${trap} ${path} has no test "${message}"`);
     }
   }
-  return wrong;
+  return violations;
 }

@@ -28,7 +28,8 @@ async function compilerArguments(): Promise<readonly string[]> {
 
 test("release: the library is built with the flags of build.zig", async () => {
   const flags = (await compilerArguments()).filter(
-    (arg, index, all) => !pathOption.test(arg) && !pathOption.test(all[index - 1] ?? "") && arg !== "--listen=-",
+    (arg, index, all) =>
+      !pathOption.test(arg) && !pathOption.test(all[index - 1] ?? "") && arg !== "--listen=-",
   );
   expect(flags).toEqual([...libraryFlags()]);
 }, 600_000);

@@ -2,29 +2,37 @@
 // operator: the process restarts or the network recovers.
 
 import type { Random } from "../payload.ts";
-import type { Drop } from "../volume.ts";
+import type { LossMode } from "../volume.ts";
 import type { Member, Members } from "./members.ts";
-import { type Harm, harm, heal } from "./network.ts";
+import { type LinkFault, disrupt, heal } from "./network.ts";
 
-export const faultNames = ["kill", "pause", "network", "power", "blackout", "rot", "roll"] as const;
+export const faultNames = [
+  "kill",
+  "pause",
+  "network",
+  "power",
+  "blackout",
+  "corrupt",
+  "roll",
+] as const;
 export type FaultName = (typeof faultNames)[number];
 
 /** Shown by `--help`. */
-export const faultWords: Readonly<Record<FaultName, string>> = {
+export const faultDescriptions: Readonly<Record<FaultName, string>> = {
   kill: "kill -9 of one node",
   pause: "SIGSTOP and SIGCONT of one node",
   network: "two-way and one-way partitions, connection resets, packet loss",
   power: "power cut of one node's volume",
   blackout: "power cut of all nodes at once",
-  rot: "bit flips in the log of one node per round",
+  corrupt: "bit flips in the log of one node per round",
   roll: "rolling restart",
 };
 
 const durationMsMax = 2_500;
-/** Bit flips per `rot` fault. */
+/** Bit flips per `corrupt` fault. */
 const flips = 10;
-const drops: readonly Drop[] = ["everything", "data-only"];
-const linkFaults: readonly Harm[] = ["drop", "drop", "reset", "lose"];
+const drops: readonly LossMode[] = ["everything", "data-only"];
+const linkFaults: readonly LinkFault[] = ["drop", "drop", "reset", "lose"];
 
 export class Faults {
   readonly #members: Members;
@@ -33,7 +41,7 @@ export class Faults {
    * The only node that gets bit flips in this round. Corrupting two could destroy a write quorum.
    */
   #corruptionTarget: Member;
-  /** Injections by fault. For `rot`, the number of flipped bits. */
+  /** Injections by fault. For `corrupt`, the number of flipped bits. */
   readonly counts = new Map<FaultName, number>();
 
   constructor(members: Members, random: Random) {
@@ -43,17 +51,17 @@ export class Faults {
   }
 
   /** Picks a new node to corrupt. Call after the previous round's topic is verified and deleted. */
-  renew(): void {
+  startRound(): void {
     this.#corruptionTarget = this.#randomMember();
   }
 
   #randomMember(): Member {
     const member = this.#members.all[this.#random.below(this.#members.all.length)];
-    if (member === undefined) throw new Error("a cluster has nodes");
+    if (member === undefined) throw new Error("the cluster is empty");
     return member;
   }
 
-  #drop(): Drop {
+  #drop(): LossMode {
     return drops[this.#random.below(drops.length)] ?? "everything";
   }
 
@@ -62,7 +70,7 @@ export class Faults {
   }
 
   /** Injects a fault and heals it. */
-  async strike(name: FaultName): Promise<void> {
+  async inject(name: FaultName): Promise<void> {
     const count = await this.#injectors[name]();
     this.counts.set(name, (this.counts.get(name) ?? 0) + count);
   }
@@ -102,10 +110,10 @@ export class Faults {
       await this.#members.startAll();
       return 1;
     },
-    rot: async () => {
+    corrupt: async () => {
       const member = this.#corruptionTarget;
       await member.kill();
-      const count = member.rot(this.#random, flips);
+      const count = member.flipBits(this.#random, flips);
       await member.server.start();
       return count;
     },
@@ -129,8 +137,8 @@ export class Faults {
     for (const one of all)
       for (const other of all) {
         if (!group.has(one) || group.has(other)) continue;
-        harm(one, other, fault);
-        if (!isOneWay) harm(other, one, fault);
+        disrupt(one, other, fault);
+        if (!isOneWay) disrupt(other, one, fault);
       }
   }
 }

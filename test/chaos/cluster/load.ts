@@ -82,7 +82,7 @@ export class ClusterLoad {
     const { history } = state;
     const { topic, partition } = history.source;
     const { key, value, headers, timestamp } = recordOf(history.source, sequence);
-    const batch = history.sending(1);
+    const batch = history.recordSend(1);
     state.inFlight += 1;
     const record = {
       topic,
@@ -94,15 +94,16 @@ export class ClusterLoad {
     };
     this.#producer.enqueue(record, (error, delivered) => {
       state.inFlight -= 1;
-      if (delivered === null) return history.refusedForGood(batch, String(error));
-      history.acknowledged(batch, delivered.offset);
+      if (delivered === null) return history.recordRejection(batch, String(error));
+      history.recordAck(batch, delivered.offset);
       this.acked += 1;
     });
   }
 
   async #read(): Promise<void> {
     for await (const { partition, records } of this.#consumer)
-      for (const record of records) this.#partitions[partition]?.history.seen(toStoredRecord(record));
+      for (const record of records)
+        this.#partitions[partition]?.history.recordRead(toStoredRecord(record));
   }
 
   /** Stops after a permitted loss, and checks only that the remaining records are in order. */
@@ -116,7 +117,10 @@ export class ClusterLoad {
       for (const { offset } of records) {
         const expected = next.get(partition) ?? 0;
         if (offset < expected)
-          this.#verdict.fault("reordered", `${partition}: ${offset} follows ${expected - 1}`);
+          this.#verdict.addViolation(
+            "reordered",
+            `${partition}: ${offset} follows ${expected - 1}`,
+          );
         next.set(partition, offset + 1);
       }
     await this.#client.admin.deleteTopic(this.#topic);

@@ -8,8 +8,8 @@ import { root } from "../../harness/tools.ts";
 import { node } from "../../harness/node.ts";
 import { Server, type ServerKind } from "../../harness/server.ts";
 import type { Random } from "../payload.ts";
-import { type Drop, Volume } from "../volume.ts";
-import type { Place } from "./network.ts";
+import { type LossMode, Volume } from "../volume.ts";
+import type { Endpoint } from "./network.ts";
 
 const firstUid = 20_000;
 const ports = { kafka: 9092, peer: 7070, data: 7071 } as const;
@@ -48,7 +48,7 @@ function kindOf(executable: string, uid: number, bootId: string): ServerKind {
   };
 }
 
-export class Member implements Place {
+export class Member implements Endpoint {
   readonly id: number;
   readonly uid: number;
   readonly host: string;
@@ -105,7 +105,7 @@ export class Member implements Place {
    * Kills the process first. A sync in progress during the volume's shutdown could report success
    * and still lose its data, which a real power loss cannot cause.
    */
-  async cutPower(drop: Drop): Promise<void> {
+  async cutPower(drop: LossMode): Promise<void> {
     await this.kill();
     this.#volume.cutPower(drop);
     await this.#volume.remount();
@@ -116,7 +116,7 @@ export class Member implements Place {
    * Flips bits in a stopped node's log and returns how many. Skips the newest bytes, where
    * corruption looks like a torn write until a later commit group proves them durable.
    */
-  rot(random: Random, flips: number): number {
+  flipBits(random: Random, flips: number): number {
     const folder = join(this.#dataDir, "log");
     const names = readdirSync(folder).filter((name) => name.endsWith(".seg"));
     let flipped = 0;
@@ -209,13 +209,13 @@ export class Members {
   }
 
   /** Prints the tail of each node's log. */
-  tellLogs(): void {
+  printLogs(): void {
     for (const { id, server } of this.all)
       console.error(`--- node ${id}, running: ${server.running}\n${server.logTail().slice(-1500)}`);
   }
 
   /** Saves the nodes' logs under .cache/test and returns the folder. */
-  keepLogs(name: string): string {
+  saveLogs(name: string): string {
     const folder = join(root, ".cache", "test", name);
     mkdirSync(folder, { recursive: true });
     for (const { id, server } of this.all) writeFileSync(join(folder, `${id}.log`), server.log());

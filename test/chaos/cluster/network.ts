@@ -7,15 +7,15 @@ import { needTool, run } from "../../harness/tools.ts";
 
 const table = "chaos";
 
-export interface Place {
+export interface Endpoint {
   readonly uid: number;
   readonly host: string;
 }
 
 /** Drop all packets, reset connections, or lose 30% of packets. */
-export type Harm = "drop" | "reset" | "lose";
+export type LinkFault = "drop" | "reset" | "lose";
 
-const verdicts: Readonly<Record<Harm, string>> = {
+const verdicts: Readonly<Record<LinkFault, string>> = {
   drop: "drop",
   reset: "ip protocol tcp reject with tcp reset",
   lose: "numgen random mod 100 < 30 drop",
@@ -49,7 +49,7 @@ function filter(command: string): void {
 }
 
 /** Disrupts packets from `from` to `to`, in that direction only. */
-export function harm(from: Place, to: Place, fault: Harm): void {
+export function disrupt(from: Endpoint, to: Endpoint, fault: LinkFault): void {
   const packets = `meta skuid ${from.uid} ip daddr ${to.host}`;
   filter(`add rule inet ${table} out ${packets} ${verdicts[fault]}`);
 }

@@ -1,7 +1,7 @@
 // Java kafka-clients of the Kafka release that the wire promises, as a child process.
 
 import { join } from "node:path";
-import { kafkaLibs } from "../../../bench/systems/kafka.ts";
+import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
 import { cached, needJava, needTool, run } from "../../harness/tools.ts";
 import { lineSession } from "./line_driver.ts";
 import type { Session } from "./scenario.ts";

@@ -83,7 +83,7 @@ const family: Family = {
     setLogger({ debug: quiet, info: quiet, warn: quiet, error: console.error });
     const colon = address.lastIndexOf(":");
     const client = createKafkaClient({
-      clientId: "pyralog-judge",
+      clientId: "pyralog-tests",
       bootstrapServers: [{ host: address.slice(0, colon), port: Number(address.slice(colon + 1)) }],
     });
     const producer = client.createProducer({});

@@ -28,7 +28,7 @@ async function consume(
   if (group === null) throw new Error("consume() always joins a group");
   const consumer = new Consumer<Buffer | null, Buffer | null, Buffer, Buffer>({
     groupId: group,
-    clientId: "pyralog-judge",
+    clientId: "pyralog-tests",
     bootstrapBrokers: [address],
     maxWaitTime: 200,
     autocommit: false,
@@ -71,7 +71,7 @@ const family: Family = {
   shape,
   async open(address) {
     const producer = new Producer<Buffer | null, Buffer | null, Buffer, Buffer>({
-      clientId: "pyralog-judge",
+      clientId: "pyralog-tests",
       bootstrapBrokers: [address],
     });
     return {

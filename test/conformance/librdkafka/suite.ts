@@ -12,7 +12,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
-import { kafkaLibs, kafkaVersion } from "../../../bench/systems/kafka.ts";
+import { kafkaLibs, kafkaVersion } from "../../harness/tools/kafka_jars.ts";
 import { removeScratchDir, scratchDir } from "../../harness/child.ts";
 import { cached, needJava, needTool, run } from "../../harness/tools.ts";
 import { confluentPackage } from "../../harness/recipes.ts";

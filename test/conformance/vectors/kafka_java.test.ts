@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import fc from "fast-check";
-import { kafkaLibs } from "../../../bench/systems/kafka.ts";
+import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
 import { cached, needJava, needTool, run } from "../../harness/tools.ts";
 import type { FieldSpec } from "../../../proto/schema.ts";
 import { encodeMessage } from "../../../src/wire/codec.ts";

@@ -1,13 +1,13 @@
 // Opens hostile connections, prints `ready` once all are connected, and runs until killed. It
 // reopens any connection that the node closes.
 //
-//   bun test/chaos/hostile_clients.ts ADDRESS TOPIC '{"idle":100,...}'
+//   bun bench/endurance/hostile_clients.ts ADDRESS TOPIC '{"idle":100,...}'
 
 import type { Socket } from "bun";
-import { BodyWriter, parseAddress } from "../../bench/kafka_client.ts";
+import { BodyWriter, parseAddress } from "../../test/harness/connection.ts";
 
 /** Connections of each kind. */
-export interface Hostility {
+export interface HostileCounts {
   /** Send nothing. */
   readonly idle: number;
   /** Announce a 1 MB request and send one byte per second. */
@@ -15,11 +15,11 @@ export interface Hostility {
   /** Send one request and half-close the connection. */
   readonly half: number;
   /** Send many large fetches and never read the responses. */
-  readonly deaf: number;
+  readonly unread: number;
   /** Request all metadata as fast as the node responds. */
   readonly floods: number;
   /** Send an invalid frame length and reconnect. */
-  readonly liars: number;
+  readonly malformed: number;
 }
 
 const byteMs = 1000;
@@ -49,7 +49,7 @@ function fetchOf(topic: string): Uint8Array {
 }
 
 /** How one kind of connection reacts to opening and to receiving data. */
-interface Behaviour {
+interface Behavior {
   open(socket: Socket<undefined>): void;
   data?(socket: Socket<undefined>, chunk: Uint8Array): void;
   readonly halfOpen?: boolean;
@@ -62,7 +62,7 @@ function times(bytes: Uint8Array, count: number): Uint8Array {
 const prefix = (length: number): Uint8Array => new BodyWriter().int32(length).done();
 const slowHead = Buffer.concat([prefix(1 << 20), Uint8Array.from([0, 3, 0, 1])]);
 
-function behaviours(topic: string): Readonly<Record<keyof Hostility, Behaviour>> {
+function behaviors(topic: string): Readonly<Record<keyof HostileCounts, Behavior>> {
   const requests = times(fetchOf(topic), unreadRequests);
   return {
     idle: { open: () => {} },
@@ -81,7 +81,7 @@ function behaviours(topic: string): Readonly<Record<keyof Hostility, Behaviour>>
         socket.shutdown();
       },
     },
-    deaf: {
+    unread: {
       open: (socket) => {
         socket.pause();
         socket.write(requests);
@@ -92,7 +92,7 @@ function behaviours(topic: string): Readonly<Record<keyof Hostility, Behaviour>>
       // Send roughly one new request per response.
       data: (socket, chunk) => void socket.write(times(allMetadata, 1 + (chunk.length >> 12))),
     },
-    liars: {
+    malformed: {
       open: (socket) => {
         const lengths = [0x7fffffff, -1, 0, 0x7f000000];
         socket.write(prefix(lengths[Math.floor(Math.random() * lengths.length)] ?? 0));
@@ -103,17 +103,17 @@ function behaviours(topic: string): Readonly<Record<keyof Hostility, Behaviour>>
 
 async function main([address = "", topic = "", counts = "{}"]: readonly string[]): Promise<void> {
   const { hostname, port } = parseAddress(address);
-  const byKind = behaviours(topic);
-  const connect = async (behaviour: Behaviour): Promise<void> => {
-    const reconnect = (): void => void setTimeout(() => void connect(behaviour), reconnectMs);
+  const byKind = behaviors(topic);
+  const connect = async (behavior: Behavior): Promise<void> => {
+    const reconnect = (): void => void setTimeout(() => void connect(behavior), reconnectMs);
     try {
       await Bun.connect<undefined>({
         hostname,
         port,
-        allowHalfOpen: behaviour.halfOpen === true,
+        allowHalfOpen: behavior.halfOpen === true,
         socket: {
-          open: (socket) => behaviour.open(socket),
-          data: (socket, chunk) => behaviour.data?.(socket, chunk),
+          open: (socket) => behavior.open(socket),
+          data: (socket, chunk) => behavior.data?.(socket, chunk),
           close: reconnect,
           error: () => {},
         },
@@ -122,9 +122,10 @@ async function main([address = "", topic = "", counts = "{}"]: readonly string[]
       reconnect();
     }
   };
-  const hostility: Hostility = JSON.parse(counts);
+  const hostileCounts: HostileCounts = JSON.parse(counts);
   const all = Object.entries(byKind).flatMap(
-    ([kind, behaviour]) => Array.from({ length: hostility[kind as keyof Hostility] }, () => behaviour), // proof: its own keys
+    ([kind, behavior]) =>
+      Array.from({ length: hostileCounts[kind as keyof HostileCounts] }, () => behavior), // proof: its own keys
   );
   for (let at = 0; at < all.length; at += connectBatch) {
     await Promise.all(all.slice(at, at + connectBatch).map(connect));

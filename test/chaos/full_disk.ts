@@ -1,10 +1,10 @@
-// `bun test/chaos/full.ts --rounds N [--seed S]` repeatedly fills and frees the disk under load.
+// `bun test/chaos/full_disk.ts --rounds N [--seed S]` repeatedly fills and frees the disk under load.
 // Requires root. Prints a JSON summary and exits with 1 on a violation.
 
 import { parseArgs } from "node:util";
 import { exitOnSignals } from "../harness/child.ts";
-import { full } from "./disasters.ts";
-import { isClean } from "./rounds.ts";
+import { fullDisk } from "./node/scenarios.ts";
+import { isClean } from "./node/rounds.ts";
 
 const { values } = parseArgs({
   options: {
@@ -14,6 +14,6 @@ const { values } = parseArgs({
 });
 
 exitOnSignals();
-const summary = await full(Number(values.rounds), Number(values.seed));
+const summary = await fullDisk(Number(values.rounds), Number(values.seed));
 console.log(JSON.stringify(summary));
 process.exit(isClean(summary) ? 0 : 1);

@@ -1,9 +1,9 @@
 // A few rounds of each single-node fault. `bun run test:long` runs many more.
 
 import { expect, test } from "bun:test";
-import { testsKafka } from "../harness/server.ts";
-import { full, kills, powercut, powercutUnsynced } from "./disasters.ts";
-import { noFaults } from "./history.ts";
+import { testsKafka } from "../../harness/server.ts";
+import { fullDisk, kills, powercut, powercutUnsynced } from "./scenarios.ts";
+import { noViolations } from "../history.ts";
 
 const rounds = 3;
 const controlsMax = 10;
@@ -19,8 +19,8 @@ for (const [fs, io] of variants) {
     `chaos: power cuts lose nothing that was acknowledged (${fs}, ${io})`,
     async () => {
       const summary = await powercut(fs, io, rounds, seed);
-      expect(summary.words).toEqual([]);
-      expect(summary).toMatchObject(noFaults());
+      expect(summary.messages).toEqual([]);
+      expect(summary).toMatchObject(noViolations());
       expect(summary.acked).toBeGreaterThan(0);
       expect(summary.commitsAcked).toBeGreaterThan(0);
     },
@@ -32,8 +32,8 @@ test(
   "chaos: kill -9 loses nothing that was acknowledged",
   async () => {
     const summary = await kills(rounds, seed);
-    expect(summary.words).toEqual([]);
-    expect(summary).toMatchObject(noFaults());
+    expect(summary.messages).toEqual([]);
+    expect(summary).toMatchObject(noViolations());
     expect(summary.acked).toBeGreaterThan(0);
     expect(summary.commitsAcked).toBeGreaterThan(0);
   },
@@ -45,11 +45,11 @@ if (!testsKafka) {
   test(
     "chaos: the node survives a full disk without loss and accepts writes once space is freed",
     async () => {
-      const summary = await full(rounds, seed);
-      expect(summary.words).toEqual([]);
-      expect(summary).toMatchObject(noFaults());
+      const summary = await fullDisk(rounds, seed);
+      expect(summary.messages).toEqual([]);
+      expect(summary).toMatchObject(noViolations());
       expect(summary.acked).toBeGreaterThan(0);
-      expect(summary.refusedBatches).toBeGreaterThan(0);
+      expect(summary.rejectedBatches).toBeGreaterThan(0);
       expect(summary.fullStarts).toBeGreaterThan(0);
     },
     testMsMax,

@@ -1,7 +1,7 @@
 // Runs steady load on topics with short retention and checks that disk use, memory and file
 // descriptors do not grow. Prints a JSON summary and exits with 1 if they do.
 //
-//   bun test/chaos/soak.ts [--minutes 15] [--warmup 3] [--mb-per-s 16] [--consumers 1]
+//   bun bench/endurance/soak.ts [--minutes 15] [--warmup 3] [--mb-per-s 16] [--consumers 1]
 //                          [--record-bytes 1024] [--set section.key=value]...
 //                          [--subject pyralog|kafka]
 //
@@ -14,16 +14,17 @@
 
 import { readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { Child, exitOnSignals } from "../harness/child.ts";
-import { earliestTimestamp, KafkaClient, latestTimestamp } from "../../bench/kafka_client.ts";
-import { produceArguments, rdkafkaPerformance } from "../../bench/load/rdkafka.ts";
-import { describeMachine } from "../../bench/harness/machine.ts";
-import { start as startKafka } from "../../bench/systems/kafka.ts";
-import type { Peer } from "../../bench/systems/system.ts";
-import { start as startNode } from "../../bench/systems/pyralog.ts";
-import { descriptorCount } from "../harness/proc.ts";
-import { keep } from "../../bench/report/report.ts";
-import { median, rounded, slope } from "../../bench/harness/stats.ts";
+import { Child, exitOnSignals } from "../../test/harness/child.ts";
+import { KafkaClient } from "../../test/harness/kafka/client.ts";
+import { earliest, latest } from "../../test/harness/apis.ts";
+import { produceArguments, rdkafkaPerformance } from "../load/rdkafka.ts";
+import { describeMachine } from "../../test/harness/process/machine.ts";
+import { start as startKafka } from "../systems/kafka.ts";
+import type { System } from "../systems/system.ts";
+import { start as startNode } from "../systems/pyralog.ts";
+import { descriptorCount } from "../../test/harness/proc.ts";
+import { saveResult } from "../report/report.ts";
+import { median, rounded, slope } from "../harness/stats.ts";
 
 const partitions = 6;
 const sampleSeconds = 5;
@@ -155,8 +156,8 @@ async function recordsOf(address: string): Promise<{ live: number; produced: num
   let live = 0;
   let produced = 0;
   for (const topic of [byTime, bySize]) {
-    const starts = await client.listOffsets(topic, partitions, earliestTimestamp);
-    const ends = await client.listOffsets(topic, partitions, latestTimestamp);
+    const starts = await client.listOffsets(topic, partitions, earliest);
+    const ends = await client.listOffsets(topic, partitions, latest);
     for (const [partition, end] of ends.entries()) {
       produced += end;
       live += end - (starts[partition] ?? 0);
@@ -173,7 +174,7 @@ interface Observations {
   readonly files: number;
 }
 
-async function observe(peer: Peer, options: Options, load: readonly Child[]) {
+async function observe(system: System, options: Options, load: readonly Child[]) {
   const startMs = performance.now();
   const samples: Sample[] = [];
   let known = new Set<number>();
@@ -183,9 +184,10 @@ async function observe(peer: Peer, options: Options, load: readonly Child[]) {
   while (elapsedSeconds() < options.minutes * 60) {
     await Bun.sleep(sampleSeconds * 1000);
     const exited = load.find((child) => !child.running);
-    if (exited !== undefined) throw new Error(`the load ended early:\n${exited.log().slice(-2000)}`);
-    const { bytes, inodes } = diskUse(peer.dataDir);
-    const { live, produced } = await recordsOf(peer.address);
+    if (exited !== undefined)
+      throw new Error(`the load ended early:\n${exited.log().slice(-2000)}`);
+    const { bytes, inodes } = diskUse(system.dataDir);
+    const { live, produced } = await recordsOf(system.address);
     const seconds = elapsedSeconds();
     if (seconds >= options.warmupMinutes * 60) newFiles += inodes.difference(known).size;
     known = known.union(inodes);
@@ -193,16 +195,16 @@ async function observe(peer: Peer, options: Options, load: readonly Child[]) {
     samples.push({
       seconds,
       diskBytes: bytes,
-      rssBytes: peer.rssBytes(),
-      descriptors: descriptorCount(peer.pid),
+      rssBytes: system.rssBytes(),
+      descriptors: descriptorCount(system.pid),
       liveRecords: live,
       producedRecords: produced,
     });
     const figures = [
       `${Math.round(seconds)} s`,
       `disk ${Math.round(bytes / 1e6)} MB in ${files} files`,
-      `rss ${Math.round(peer.rssBytes() / 1e6)} MB`,
-      `descriptors ${descriptorCount(peer.pid)}`,
+      `rss ${Math.round(system.rssBytes() / 1e6)} MB`,
+      `descriptors ${descriptorCount(system.pid)}`,
       `records ${live} of ${produced}`,
     ];
     console.error(figures.join("  "));
@@ -221,7 +223,7 @@ export function drift(times: readonly number[], values: readonly number[]): numb
  * a sawtooth, and only a leak raises its minimums. Windows with less than half the samples are
  * ignored because they may have missed the minimum.
  */
-export function lows(
+export function windowMinimums(
   times: readonly number[],
   values: readonly number[],
 ): { times: number[]; values: number[] } {
@@ -245,7 +247,7 @@ function evaluate({ samples, newFiles, files }: Observations, options: Options) 
   if (first === undefined || last === undefined) throw new Error("no sample after the warm-up");
   const times = steady.map(({ seconds }) => seconds);
   const rss = steady.map((sample) => sample.rssBytes);
-  const lowest = lows(times, rss);
+  const lowest = windowMinimums(times, rss);
   const drifts = {
     disk: drift(
       times,
@@ -286,23 +288,23 @@ async function main(): Promise<number> {
   const args = process.argv.slice(2);
   const options = parse(args);
   rdkafkaPerformance();
-  const peer =
+  const system =
     options.subject === "kafka"
       ? await startKafka({ extra: { "log.retention.check.interval.ms": "5000" } })
       : await startNode({ settings: [...soakSettings, ...options.settings] });
-  const { address, folder } = peer;
+  const { address, folder } = system;
   let load: readonly Child[] = [];
   try {
     const client = await KafkaClient.connect(address);
     await createTopics(client, options);
     client.close();
     load = startLoad(address, folder, options);
-    const verdict = evaluate(await observe(peer, options, load), options);
+    const verdict = evaluate(await observe(system, options, load), options);
     const { minutes, consumers, recordBytes, megabytesPerSecond: mb_per_s } = options;
-    const { name, version, config } = peer;
+    const { name, version, config } = system;
     const line = JSON.stringify({
       case: "soak",
-      ...describeMachine(peer.dataDir),
+      ...describeMachine(system.dataDir),
       shape: {
         minutes,
         mb_per_s,
@@ -312,14 +314,14 @@ async function main(): Promise<number> {
       },
       ours: { name, version, config },
       ...verdict,
-      command: ["bun test/chaos/soak.ts", ...args].join(" "),
+      command: ["bun bench/endurance/soak.ts", ...args].join(" "),
     });
-    if (options.subject === "pyralog") keep("soak", line);
+    if (options.subject === "pyralog") saveResult("soak", line);
     console.log(line);
     return verdict.flat ? 0 : 1;
   } finally {
     await Promise.all(load.map((child) => child.stop(2_000)));
-    await peer.stop();
+    await system.stop();
   }
 }
 

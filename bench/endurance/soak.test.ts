@@ -1,5 +1,5 @@
 import { describe, expect, test } from "bun:test";
-import { drift, lows } from "./soak.ts";
+import { drift, windowMinimums } from "./soak.ts";
 
 /** Sample times at five-second intervals. */
 function timesOf(minutes: number): number[] {
@@ -27,7 +27,7 @@ describe("soak", () => {
   test("soak: the minimums of a GC sawtooth are flat for any period", () => {
     const times = timesOf(12);
     for (const period of [3, 7, 13, 19, 23]) {
-      const lowest = lows(
+      const lowest = windowMinimums(
         times,
         times.map((_, index) => sawtooth(index, period)),
       );
@@ -39,8 +39,10 @@ describe("soak", () => {
   test("soak: detects a leak under a sawtooth (2% in 12 minutes)", () => {
     const times = timesOf(12);
     for (const period of [3, 7, 13, 19]) {
-      const leaking = times.map((_, index) => sawtooth(index, period) + (3.6 * index) / times.length);
-      const lowest = lows(times, leaking);
+      const leaking = times.map(
+        (_, index) => sawtooth(index, period) + (3.6 * index) / times.length,
+      );
+      const lowest = windowMinimums(times, leaking);
       expect(drift(lowest.times, lowest.values)).toBeGreaterThan(0.01);
     }
   });
@@ -48,6 +50,6 @@ describe("soak", () => {
   test("soak: ignores a window with too few samples", () => {
     const times = [...timesOf(4), 180 + 240, 180 + 245];
     const values = times.map((_, index) => (index < 48 ? 100 : 130));
-    expect(lows(times, values)).toEqual({ times: [0, 120], values: [100, 100] });
+    expect(windowMinimums(times, values)).toEqual({ times: [0, 120], values: [100, 100] });
   });
 });

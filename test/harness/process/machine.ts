@@ -2,8 +2,8 @@
 
 import { readFileSync, statfsSync } from "node:fs";
 import { arch, cpus, release, totalmem } from "node:os";
-import { zigVersion } from "../../release/build/toolchain.ts";
-import { root } from "../../test/harness/tools.ts";
+import { zigVersion } from "../../../release/build/toolchain.ts";
+import { root } from "../tools.ts";
 
 export interface Machine {
   readonly at: string;

@@ -1,9 +1,9 @@
 // The single-node fault scenarios: power loss, kill -9 and a full disk. Segments are small so that
 // rounds cross segment boundaries.
 
-import { FullDisks, type FullFigures, Kills, PowerCuts } from "./grounds.ts";
+import { FullDisks, type FullDiskStats, Kills, PowerCuts } from "./injectors.ts";
 import { runRounds, type Summary } from "./rounds.ts";
-import type { Drop, FileSystem } from "./volume.ts";
+import type { LossMode, FileSystem } from "../volume.ts";
 
 const node = { "storage.segment_max_size": 16 * 1024 * 1024 };
 const kafka = { "group.initial.rebalance.delay.ms": 0 };
@@ -13,7 +13,7 @@ const kafka = { "group.initial.rebalance.delay.ms": 0 };
 const syncEveryBatch = { "log.flush.interval.messages": 1 };
 
 /** Alternates between the two kinds of power loss. */
-function alternating(): () => Drop {
+function alternating(): () => LossMode {
   let cuts = 0;
   return () => {
     cuts += 1;
@@ -30,7 +30,7 @@ export function powercut(fs: FileSystem, io: Io, rounds: number, seed: number): 
     name: `powercut-${fs}-${io}`,
     rounds,
     seed,
-    ground: () => new PowerCuts(fs, nextDrop),
+    injector: () => new PowerCuts(fs, nextDrop),
     server: { kafka, node: { ...node, "storage.io": io }, broker: syncEveryBatch },
   });
 }
@@ -39,12 +39,16 @@ export function powercut(fs: FileSystem, io: Io, rounds: number, seed: number): 
  * The control: the server acknowledges before syncing. If this run detects no loss, the other runs
  * prove nothing.
  */
-export function powercutUnsynced(rounds: number, seed: number, isPyralog: boolean): Promise<Summary> {
+export function powercutUnsynced(
+  rounds: number,
+  seed: number,
+  isPyralog: boolean,
+): Promise<Summary> {
   return runRounds({
     name: "powercut-unsynced",
     rounds,
     seed,
-    ground: () => new PowerCuts("ext4", () => "everything"),
+    injector: () => new PowerCuts("ext4", () => "everything"),
     server: { kafka, node: { ...node, "storage.cache.flush_interval_ms": 60_000 } },
     ...(isPyralog ? { topicConfigs: { "pyralog.durability": "os" } } : {}),
   });
@@ -55,20 +59,20 @@ export function kills(rounds: number, seed: number): Promise<Summary> {
     name: "kill9",
     rounds,
     seed,
-    ground: () => new Kills(),
+    injector: () => new Kills(),
     server: { kafka, node },
   });
 }
 
 /** Pyralog only, because Apache Kafka exits when its disk is full. */
-export async function full(rounds: number, seed: number): Promise<Summary & FullFigures> {
-  const figures: FullFigures = { refusedBatches: 0, fullStarts: 0, recoveryMsMax: 0 };
+export async function fullDisk(rounds: number, seed: number): Promise<Summary & FullDiskStats> {
+  const stats: FullDiskStats = { rejectedBatches: 0, fullStarts: 0, recoveryMsMax: 0 };
   const summary = await runRounds({
     name: "full",
     rounds,
     seed,
-    ground: () => new FullDisks(figures),
+    injector: () => new FullDisks(stats),
     server: { kafka, node },
   });
-  return { ...summary, ...figures };
+  return { ...summary, ...stats };
 }

@@ -7,27 +7,33 @@ import {
   fetchPartition,
   latest,
   listOffset,
-} from "../harness/apis.ts";
-import { readBatches, readRecords, type StoredRecord } from "../harness/batch.ts";
-import { Connection } from "../harness/connection.ts";
-import { findCoordinator, offsetFetch } from "../harness/groups.ts";
-import { Server, type ServerOptions } from "../harness/server.ts";
-import { until } from "../harness/until.ts";
-import { CommitHistory, PartitionHistory, Verdict, type Faults, type Reading } from "./history.ts";
+} from "../../harness/apis.ts";
+import { readBatches, readRecords, type StoredRecord } from "../../harness/batch.ts";
+import { Connection } from "../../harness/connection.ts";
+import { findCoordinator, offsetFetch } from "../../harness/groups.ts";
+import { Server, type ServerOptions } from "../../harness/server.ts";
+import { until } from "../../harness/until.ts";
+import {
+  CommitHistory,
+  PartitionHistory,
+  Verdict,
+  type Violations,
+  type PartitionContents,
+} from "../history.ts";
 import { Load, Workload, type Group, type Topic } from "./load.ts";
-import { Random } from "./payload.ts";
+import { Random } from "../payload.ts";
 
 /** Provides a data directory and injects one kind of fault. */
-export interface Ground {
+export interface FaultInjector {
   readonly dataDir: string;
   /** Injects the fault under load. Afterward the server is either running or restartable. */
-  strike(server: Server, load: Load, random: Random): Promise<void>;
+  inject(server: Server, load: Load, random: Random): Promise<void>;
   /** Injects the fault while the server is starting. */
-  strikeStart(server: Server, random: Random): Promise<void>;
+  injectAtStartup(server: Server, random: Random): Promise<void>;
   /** Clears a fault that outlasts a restart. Resolves once writes are accepted again. */
-  mend?(server: Server): Promise<void>;
+  heal?(server: Server): Promise<void>;
   /** Whether the data directory must be replaced before the next round. */
-  worn(): boolean;
+  isExhausted(): boolean;
   dispose(): void;
 }
 
@@ -35,12 +41,12 @@ export interface RoundOptions {
   readonly name: string;
   readonly rounds: number;
   readonly seed: number;
-  readonly ground: (round: number) => Ground;
+  readonly injector: (round: number) => FaultInjector;
   readonly server?: ServerOptions;
   readonly topicConfigs?: Readonly<Record<string, string>>;
 }
 
-export interface Summary extends Faults {
+export interface Summary extends Violations {
   readonly name: string;
   readonly seed: number;
   readonly rounds: number;
@@ -50,10 +56,10 @@ export interface Summary extends Faults {
   /** Records that were in flight at a fault, summed over all rounds. */
   readonly unknown: number;
   readonly recordsChecked: number;
-  readonly strikesAtStart: number;
+  readonly startupFaults: number;
   readonly restartMsMedian: number;
   readonly restartMsMax: number;
-  readonly words: readonly string[];
+  readonly messages: readonly string[];
 }
 
 const topicShapes = [
@@ -119,7 +125,7 @@ async function readPartition(
   connection: Connection,
   partition: PartitionHistory,
   verdict: Verdict,
-): Promise<Reading> {
+): Promise<PartitionContents> {
   const { topic, partition: index } = partition.source;
   const logStart = (await listOffset(connection, topic, index, earliest)).offset;
   const records: StoredRecord[] = [];
@@ -129,7 +135,10 @@ async function readPartition(
     const last = batches.at(-1);
     if (found.error !== code.none || last === undefined) {
       if (found.error !== code.none) {
-        verdict.fault("wrong", `${topic}/${index}@${position}: Fetch returned error ${found.error}`);
+        verdict.addViolation(
+          "wrong",
+          `${topic}/${index}@${position}: Fetch returned error ${found.error}`,
+        );
       }
       return { logStart, highWatermark: found.highWatermark, records };
     }
@@ -137,7 +146,8 @@ async function readPartition(
       // A trim may end inside a batch, which is then served whole.
       const visible = (record: StoredRecord): boolean => record.offset >= logStart;
       if (batch.crcHolds) records.push(...readRecords(batch).filter(visible));
-      else verdict.fault("wrong", `${topic}/${index} batch at ${batch.baseOffset}: checksum`);
+      else
+        verdict.addViolation("wrong", `${topic}/${index} batch at ${batch.baseOffset}: checksum`);
     }
     position = last.lastOffset + 1;
   }
@@ -151,10 +161,10 @@ async function verify(address: string, workload: Workload): Promise<number> {
     await whenServing(connection, workload);
     for (const topic of workload.topics) {
       for (const partition of topic.partitions) {
-        const reading = await readPartition(connection, partition, workload.verdict);
-        partition.check(reading);
-        if (!topic.idempotent) partition.giveUp();
-        checked += reading.records.length;
+        const contents = await readPartition(connection, partition, workload.verdict);
+        partition.check(contents);
+        if (!topic.idempotent) partition.abandonPending();
+        checked += contents.records.length;
       }
     }
     for (const group of workload.groups) {
@@ -186,7 +196,8 @@ async function createTopics(
         partitions: topic.partitions.length,
         configs,
       });
-      if (creation.error !== code.none) throw new Error(`CreateTopics: ${creation.error} ${creation.message}`);
+      if (creation.error !== code.none)
+        throw new Error(`CreateTopics: ${creation.error} ${creation.message}`);
     }
     await whenServing(connection, workload);
   } finally {
@@ -196,29 +207,29 @@ async function createTopics(
 
 /** A server with its fault injector and client history. */
 interface Setup {
-  readonly ground: Ground;
+  readonly injector: FaultInjector;
   readonly server: Server;
   readonly workload: Workload;
 }
 
 async function createSetup(options: RoundOptions, round: number, verdict: Verdict): Promise<Setup> {
-  const ground = options.ground(round);
-  const server = await Server.create({ ...options.server, dataDir: ground.dataDir });
+  const injector = options.injector(round);
+  const server = await Server.create({ ...options.server, dataDir: injector.dataDir });
   const workload = newWorkload(options.seed + round, verdict);
   try {
     await server.start();
     await createTopics(server.address, workload, options.topicConfigs ?? {});
   } catch (error) {
     await server.dispose();
-    ground.dispose();
+    injector.dispose();
     throw error;
   }
-  return { ground, server, workload };
+  return { injector, server, workload };
 }
 
 async function disposeSetup(setup: Setup): Promise<void> {
   await setup.server.dispose();
-  setup.ground.dispose();
+  setup.injector.dispose();
 }
 
 class Tally {
@@ -228,11 +239,11 @@ class Tally {
   commitsAcked = 0;
   unknown = 0;
   checked = 0;
-  strikesAtStart = 0;
+  startupFaults = 0;
 }
 
 async function runRound(setup: Setup, random: Random, tally: Tally): Promise<void> {
-  const { ground, server, workload } = setup;
+  const { injector, server, workload } = setup;
   const target = loadBytesMin + random.below(random.chance(50) ? loadBytesMax : loadBytesMax / 20);
   const load = await Load.start(server.address, workload, random);
   await until(
@@ -245,15 +256,15 @@ async function runRound(setup: Setup, random: Random, tally: Tally): Promise<voi
     },
     loadMsMax,
   );
-  await ground.strike(server, load, random);
-  await load.settled();
+  await injector.inject(server, load, random);
+  await load.waitForExit();
   tally.acked += load.ackedRecords;
   tally.ackedBytes += load.ackedBytes;
   tally.unknown += workload.partitions.reduce((sum, each) => sum + each.unknown, 0);
   if (!server.running && random.chance(startupFaultPercent)) {
-    tally.strikesAtStart += 1;
+    tally.startupFaults += 1;
     await server.launch();
-    await ground.strikeStart(server, random);
+    await injector.injectAtStartup(server, random);
   }
   if (!server.running) {
     const start = performance.now();
@@ -261,7 +272,7 @@ async function runRound(setup: Setup, random: Random, tally: Tally): Promise<voi
     tally.restartMs.push(performance.now() - start);
   }
   tally.checked += await verify(server.address, workload);
-  await ground.mend?.(server);
+  await injector.heal?.(server);
 }
 
 function commitsOf(workload: Workload): number {
@@ -281,9 +292,9 @@ export async function runRounds(options: RoundOptions): Promise<Summary> {
       await runRound(setup, random, tally);
       console.error(
         `${options.name} ${round}/${options.rounds}: ${tally.acked - ackedBefore} acknowledged, ` +
-          `restart ${tally.restartMs.at(-1)?.toFixed(0) ?? "-"} ms, ${verdict.clean ? "clean" : "FAULTS"}`,
+          `restart ${tally.restartMs.at(-1)?.toFixed(0) ?? "-"} ms, ${verdict.clean ? "clean" : "VIOLATIONS"}`,
       );
-      if (setup.ground.worn() && round < options.rounds) {
+      if (setup.injector.isExhausted() && round < options.rounds) {
         tally.commitsAcked += commitsOf(setup.workload);
         await setup.server.stop();
         await disposeSetup(setup);
@@ -305,16 +316,16 @@ export async function runRounds(options: RoundOptions): Promise<Summary> {
     commitsAcked: tally.commitsAcked,
     unknown: tally.unknown,
     recordsChecked: tally.checked,
-    strikesAtStart: tally.strikesAtStart,
+    startupFaults: tally.startupFaults,
     restartMsMedian: Math.round(sorted[Math.floor(sorted.length / 2)] ?? 0),
     restartMsMax: Math.round(sorted.at(-1) ?? 0),
-    ...verdict.faults,
-    words: verdict.words,
+    ...verdict.violations,
+    messages: verdict.messages,
   };
 }
 
 /** Whether the run found no violation. */
 export function isClean(summary: Summary): boolean {
-  const { lost, wrong, gaps, duplicated, reordered, committedLost, refused } = summary;
-  return lost + wrong + gaps + duplicated + reordered + committedLost + refused === 0;
+  const { lost, wrong, gaps, duplicated, reordered, committedLost, rejected } = summary;
+  return lost + wrong + gaps + duplicated + reordered + committedLost + rejected === 0;
 }

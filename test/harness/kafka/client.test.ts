@@ -1,35 +1,37 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { Fact, factStride } from "../src/base/batch_summary.ts";
-import { checkBatch } from "../src/wire/batch.ts";
-import { crc32c as productCrc32c } from "../src/wire/crc32c.ts";
-import { readBatch, type StoredRecord } from "../src/wire/records.ts";
-import { batchesIn, BodyReader, BodyWriter, crc32c, singleRecordBatch } from "./kafka_client.ts";
+import { Fact, factStride } from "../../../src/base/batch_summary.ts";
+import { checkBatch } from "../../../src/wire/batch.ts";
+import { crc32c as productCrc32c } from "../../../src/wire/crc32c.ts";
+import { readBatch, type StoredRecord } from "../../../src/wire/records.ts";
+import { crc32c } from "@platformatic/wasm-utils";
+import { readBatches, singleRecordBatch } from "../batch.ts";
+import { BodyWriter, Reader } from "../connection.ts";
 
 describe("kafka client", () => {
-  test("kafka client: CRC-32C of the check string, and as the product computes it", () => {
-    expect(crc32c(Buffer.from("123456789"))).toBe(0xe3069283);
+  test("kafka client: CRC-32C matches the check value and src/wire", () => {
+    expect(crc32c(Buffer.from("123456789")) >>> 0).toBe(0xe3069283);
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 300 }), (bytes) => {
-        expect(crc32c(bytes)).toBe(productCrc32c(bytes));
+        expect(crc32c(Buffer.from(bytes)) >>> 0).toBe(productCrc32c(bytes));
       }),
     );
   });
 
-  test("kafka client: what it writes it reads", () => {
+  test("kafka client: primitives round-trip", () => {
     fc.assert(
       fc.property(fc.maxSafeInteger(), fc.string({ maxLength: 2000 }), (number, text) => {
         const body = new BodyWriter().int64(number).string(text).string(null).int8(-1).done();
-        const reader = new BodyReader(body);
+        const reader = new Reader(body);
         expect(reader.int64()).toBe(number);
         expect(reader.string()).toBe(text);
-        expect(reader.string()).toBeNull();
+        expect(reader.nullableString()).toBeNull();
         expect(reader.int8()).toBe(-1);
       }),
     );
   });
 
-  test("kafka client: its batch is flawless for the product's check and holds the value", () => {
+  test("kafka client: src/wire accepts and decodes its batches", () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 9000 }), (value) => {
         const batch = singleRecordBatch(value, 1_700_000_000_000);
@@ -52,13 +54,14 @@ describe("kafka client", () => {
     );
   });
 
-  test("kafka client: whole batches count, one that is cut off does not", () => {
+  test("kafka client: a truncated last batch is ignored", () => {
     const batch = singleRecordBatch(new Uint8Array(10), 0);
     const second = Buffer.from(batch);
     second.writeBigInt64BE(1n, 0);
     const records = Buffer.concat([batch, second]);
-    expect(batchesIn(records, 0)).toEqual({ batches: 2, nextOffset: 2 });
-    expect(batchesIn(records.subarray(0, -1), 0)).toEqual({ batches: 1, nextOffset: 1 });
-    expect(batchesIn(Buffer.alloc(0), 5)).toEqual({ batches: 0, nextOffset: 5 });
+    const offsets = (bytes: Buffer) => readBatches(bytes).map(({ lastOffset }) => lastOffset);
+    expect(offsets(records)).toEqual([0, 1]);
+    expect(offsets(records.subarray(0, -1))).toEqual([0]);
+    expect(offsets(Buffer.alloc(0))).toEqual([]);
   });
 });

@@ -1,8 +1,7 @@
 // Hand-encoded flexible versions of three APIs. They return every tagged field of the response, so
 // tests can check that a version omits the tags it does not define.
 
-import { BodyWriter } from "../../bench/kafka_client.ts";
-import { Reader, type Connection } from "../harness/connection.ts";
+import { BodyWriter, Reader, type Connection } from "../connection.ts";
 
 export type Tags = ReadonlyMap<number, Buffer>;
 
@@ -32,18 +31,18 @@ export async function apiVersionsFlexible(
   connection: Connection,
   version: 3 | 4,
 ): Promise<{ error: number; keys: number[]; tags: Tags; supported: Feature[] }> {
-  const body = compact(compact(new BodyWriter(), "pyralog-judge"), "1.0.0").int8(0);
-  const answer = await connection.requestFlexible(18, version, body);
-  const error = answer.int16();
-  const keys = answer.compactArray(() => {
-    const key = answer.int16();
-    answer.int16();
-    answer.int16();
-    answer.tags();
+  const body = compact(compact(new BodyWriter(), "pyralog-tests"), "1.0.0").int8(0);
+  const response = await connection.requestFlexible(18, version, body);
+  const error = response.int16();
+  const keys = response.compactArray(() => {
+    const key = response.int16();
+    response.int16();
+    response.int16();
+    response.tags();
     return key;
   });
-  answer.int32(); // throttle time
-  const tags = answer.tags();
+  response.int32(); // throttle time
+  const tags = response.tags();
   const bytes = tags.get(0);
   const supported = bytes === undefined ? [] : features(new Reader(bytes));
   return { error, keys, tags, supported };
@@ -76,26 +75,26 @@ export async function fetchFlexible(
     .int8(0)
     .int8(0);
   compact(body.int8(1), "").int8(0); // no forgotten topics, no rack
-  const answer = await connection.requestFlexible(1, 12, body);
-  answer.int32();
-  answer.int16();
-  answer.int32();
+  const response = await connection.requestFlexible(1, 12, body);
+  response.int32();
+  response.int16();
+  response.int32();
   let error = -1;
   let partition: Tags = new Map();
-  answer.compactArray(() => {
-    answer.compactString();
-    answer.compactArray(() => {
-      answer.int32();
-      error = answer.int16();
-      for (let count = 0; count < 3; count += 1) answer.int64();
-      answer.compactArray(() => [answer.int64(), answer.int64(), answer.tags()]);
-      answer.int32();
-      answer.take(Math.max(0, answer.unsigned() - 1));
-      partition = answer.tags();
+  response.compactArray(() => {
+    response.compactString();
+    response.compactArray(() => {
+      response.int32();
+      error = response.int16();
+      for (let count = 0; count < 3; count += 1) response.int64();
+      response.compactArray(() => [response.int64(), response.int64(), response.tags()]);
+      response.int32();
+      response.take(Math.max(0, response.unsigned() - 1));
+      partition = response.tags();
     });
-    answer.tags();
+    response.tags();
   });
-  return { error, top: answer.tags(), partition };
+  return { error, top: response.tags(), partition };
 }
 
 /** Produce v9 of one batch to partition 0. */
@@ -109,21 +108,21 @@ export async function produceFlexible(
     .int8(0)
     .int8(0)
     .int8(0);
-  const answer = await connection.requestFlexible(0, 9, body);
+  const response = await connection.requestFlexible(0, 9, body);
   let error = -1;
   let partition: Tags = new Map();
-  answer.compactArray(() => {
-    answer.compactString();
-    answer.compactArray(() => {
-      answer.int32();
-      error = answer.int16();
-      for (let count = 0; count < 3; count += 1) answer.int64();
-      answer.compactArray(() => [answer.int32(), answer.compactString(), answer.tags()]);
-      answer.compactString();
-      partition = answer.tags();
+  response.compactArray(() => {
+    response.compactString();
+    response.compactArray(() => {
+      response.int32();
+      error = response.int16();
+      for (let count = 0; count < 3; count += 1) response.int64();
+      response.compactArray(() => [response.int32(), response.compactString(), response.tags()]);
+      response.compactString();
+      partition = response.tags();
     });
-    answer.tags();
+    response.tags();
   });
-  answer.int32();
-  return { error, top: answer.tags(), partition };
+  response.int32();
+  return { error, top: response.tags(), partition };
 }

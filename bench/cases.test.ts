@@ -1,9 +1,9 @@
-// The benches as CI runs them: they work and print one line. How fast is never a test.
+// Smoke tests of the benchmarks: each runs and prints one result line. Speed is never asserted.
 
 import { describe, expect, test } from "bun:test";
 import { join } from "node:path";
 
-const root = join(import.meta.dir, "../..");
+const root = join(import.meta.dir, "..");
 /** The first run builds librdkafka's load program. */
 const limitMs = 900_000;
 
@@ -19,7 +19,7 @@ const twoFigures = [expect.any(Number), expect.any(Number)];
 
 describe("bench", () => {
   test(
-    "[system] bench: produce delivers every record to our node and to the null broker",
+    "[system] bench: produce delivers every record to Pyralog and to the null broker",
     () => {
       const line = quickBench("produce", "--count", "50000");
       expect(line).toMatchObject({
@@ -36,7 +36,7 @@ describe("bench", () => {
   );
 
   test(
-    "[system] bench: http sends records one by one and as lines, to our node and to bare routes",
+    "[system] bench: http sends records one by one and as lines, to Pyralog and to bare routes",
     () => {
       for (const shape of ["H2", "H3"]) {
         const line = quickBench("http", "--shape", shape, "--count", "20000");
@@ -63,7 +63,7 @@ describe("bench", () => {
   );
 
   test(
-    "[system] bench: latency counts every request but those of the warm-up",
+    "[system] bench: latency counts every request except the warm-up",
     () => {
       const line = quickBench("latency", "--count", "500", "--vs", "null,fdatasync");
       expect(line).toMatchObject({

@@ -1,6 +1,6 @@
 // Measures how hostile clients affect normal ones, and whether the node recovers afterward.
 //
-//   bun test/chaos/hostile.ts [--seconds 8] [--rounds 3] [--idle 10000] [--set section.key=value]...
+//   bun bench/endurance/hostile.ts [--seconds 8] [--rounds 3] [--idle 10000] [--set section.key=value]...
 //
 // A native producer and consumer run the same load alternately with and without hostile clients,
 // which run in a separate low-priority process (hostile_clients.ts). Prints a JSON summary. Exits
@@ -9,16 +9,16 @@
 
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { Child, exitOnSignals, waitUntil } from "../harness/child.ts";
-import { KafkaClient } from "../../bench/kafka_client.ts";
-import { consume, produce, rdkafkaPerformance } from "../../bench/load/rdkafka.ts";
-import { describeMachine } from "../../bench/harness/machine.ts";
-import type { Peer } from "../../bench/systems/system.ts";
-import { start as startNode } from "../../bench/systems/pyralog.ts";
-import { socketCount } from "../harness/proc.ts";
-import { median, rounded } from "../../bench/harness/stats.ts";
-import { until } from "../harness/until.ts";
-import type { Hostility } from "./hostile_clients.ts";
+import { Child, exitOnSignals, waitUntil } from "../../test/harness/child.ts";
+import { KafkaClient } from "../../test/harness/kafka/client.ts";
+import { consume, produce, rdkafkaPerformance } from "../load/rdkafka.ts";
+import { describeMachine } from "../../test/harness/process/machine.ts";
+import type { System } from "../systems/system.ts";
+import { start as startNode } from "../systems/pyralog.ts";
+import { socketCount } from "../../test/harness/proc.ts";
+import { median, rounded } from "../harness/stats.ts";
+import { until } from "../../test/harness/until.ts";
+import type { HostileCounts } from "./hostile_clients.ts";
 
 const recordBytes = 1024;
 const throughputRatioMin = 0.8;
@@ -33,7 +33,7 @@ const firstCount = 20_000;
 export interface HostileOptions {
   readonly seconds: number;
   readonly rounds: number;
-  readonly hostility: Hostility;
+  readonly hostileCounts: HostileCounts;
   readonly settings: readonly string[];
 }
 
@@ -44,19 +44,19 @@ interface Throughput {
 }
 
 export interface HostileReport {
-  readonly kept_produce: number;
-  readonly kept_consume: number;
+  readonly attack_produce: number;
+  readonly attack_consume: number;
   readonly after_produce: number;
   readonly after_consume: number;
   readonly produce_mb_s: readonly number[];
   readonly consume_mb_s: readonly number[];
   /** Peak RSS without and with hostile clients, and the final RSS. */
-  readonly rss_mb: { alone: number; beside: number; after: number };
-  readonly sockets: { before: number; most: number; after: number };
+  readonly rss_mb: { baseline: number; attack: number; after: number };
+  readonly sockets: { before: number; peak: number; after: number };
 }
 
-async function work(peer: Peer, topic: string, count: number): Promise<Throughput> {
-  const { address } = peer;
+async function work(system: System, topic: string, count: number): Promise<Throughput> {
+  const { address } = system;
   const client = await KafkaClient.connect(address);
   await client.createTopic(topic, 1, {});
   client.close();
@@ -68,16 +68,16 @@ async function work(peer: Peer, topic: string, count: number): Promise<Throughpu
 
 /** Runs `during` while the hostile clients are connected, then kills them. */
 async function withHostiles<T>(
-  peer: Peer,
+  system: System,
   topic: string,
-  hostility: Hostility,
+  hostileCounts: HostileCounts,
   during: () => Promise<T>,
 ): Promise<T> {
   const program = join(import.meta.dir, "hostile_clients.ts");
-  const args = [peer.address, topic, JSON.stringify(hostility)];
+  const args = [system.address, topic, JSON.stringify(hostileCounts)];
   const child = new Child({
     command: ["nice", "-n", "19", process.execPath, program, ...args],
-    logPath: join(peer.folder, "hostile.log"),
+    logPath: join(system.folder, "hostile.log"),
   });
   try {
     await waitUntil("hostile clients are connected", child, readyMsMax, () =>
@@ -91,13 +91,13 @@ async function withHostiles<T>(
 }
 
 class RssSampler {
-  readonly #peer: Peer;
+  readonly #peer: System;
   readonly #timer: ReturnType<typeof setInterval>;
-  readonly rss = { alone: 0, beside: 0 };
-  phase: "alone" | "beside" = "alone";
+  readonly rss = { baseline: 0, attack: 0 };
+  phase: "baseline" | "attack" = "baseline";
 
-  constructor(peer: Peer) {
-    this.#peer = peer;
+  constructor(system: System) {
+    this.#peer = system;
     this.#timer = setInterval(() => this.sample(), sampleMs);
   }
 
@@ -116,66 +116,69 @@ function mb(bytes: number): number {
 
 /** Runs the scenario. Throws if the node stops serving. */
 export async function hostile(options: HostileOptions): Promise<HostileReport> {
-  const peer = await startNode({ settings: options.settings });
-  const sampler = new RssSampler(peer);
+  const system = await startNode({ settings: options.settings });
+  const sampler = new RssSampler(system);
   try {
     // This warms up the node, sizes the later runs, and fills the topic that hostile clients fetch.
-    const first = await work(peer, "good-0", firstCount);
+    const first = await work(system, "good-0", firstCount);
     const rate = 1 / (recordBytes / first.produced + recordBytes / first.consumed);
     const count = Math.max(firstCount, Math.round(rate * options.seconds));
-    const alone: Throughput[] = [await work(peer, "good-1", count)];
-    const before = socketCount(peer.pid);
-    let most = before;
-    const beside: Throughput[] = [];
+    const baseline: Throughput[] = [await work(system, "good-1", count)];
+    const before = socketCount(system.pid);
+    let peak = before;
+    const attack: Throughput[] = [];
     for (let round = 0; round < options.rounds; round += 1) {
       const topic = `beside-${round}`;
       const busy = (): Promise<Throughput> => {
-        most = Math.max(most, socketCount(peer.pid));
-        return work(peer, topic, count);
+        peak = Math.max(peak, socketCount(system.pid));
+        return work(system, topic, count);
       };
-      sampler.phase = "beside";
-      beside.push(await withHostiles(peer, "good-0", options.hostility, busy));
+      sampler.phase = "attack";
+      attack.push(await withHostiles(system, "good-0", options.hostileCounts, busy));
       await until("the node closes the hostile connections", () => {
-        return socketCount(peer.pid) <= before + socketsSlack;
+        return socketCount(system.pid) <= before + socketsSlack;
       });
-      sampler.phase = "alone";
-      alone.push(await work(peer, `alone-${round}`, count));
+      sampler.phase = "baseline";
+      baseline.push(await work(system, `alone-${round}`, count));
     }
     sampler.sample();
     const { rss } = sampler;
-    return summary(alone, beside, {
-      rss_mb: { alone: mb(rss.alone), beside: mb(rss.beside), after: mb(peer.rssBytes()) },
-      sockets: { before, most, after: socketCount(peer.pid) },
+    return summary(baseline, attack, {
+      rss_mb: { baseline: mb(rss.baseline), attack: mb(rss.attack), after: mb(system.rssBytes()) },
+      sockets: { before, peak, after: socketCount(system.pid) },
     });
   } finally {
     sampler.stop();
-    await peer.stop();
+    await system.stop();
   }
 }
 
 /** Each round with hostile clients is compared with those before and after it. */
 function summary(
-  alone: readonly Throughput[],
-  beside: readonly Throughput[],
+  baseline: readonly Throughput[],
+  attack: readonly Throughput[],
   rest: Pick<HostileReport, "rss_mb" | "sockets">,
 ): HostileReport {
   const attackRatio = (of: (throughput: Throughput) => number): number => {
-    const ratios = beside.map((throughput, round) => {
-      const around = alone.slice(round, round + 2).map(of);
+    const ratios = attack.map((throughput, round) => {
+      const around = baseline.slice(round, round + 2).map(of);
       return (of(throughput) * around.length) / around.reduce((sum, one) => sum + one, 0);
     });
     return rounded(median(ratios));
   };
   const recoveryRatio = (of: (throughput: Throughput) => number): number => {
-    const [first, ...others] = alone.map(of);
+    const [first, ...others] = baseline.map(of);
     return rounded(median(others) / (first ?? 1));
   };
   const produced = (throughput: Throughput): number => throughput.produced;
   const consumed = (throughput: Throughput): number => throughput.consumed;
-  const interleaved = alone.flatMap((throughput, round) => [throughput, ...beside.slice(round, round + 1)]);
+  const interleaved = baseline.flatMap((throughput, round) => [
+    throughput,
+    ...attack.slice(round, round + 1),
+  ]);
   return {
-    kept_produce: attackRatio(produced),
-    kept_consume: attackRatio(consumed),
+    attack_produce: attackRatio(produced),
+    attack_consume: attackRatio(consumed),
     after_produce: recoveryRatio(produced),
     after_consume: recoveryRatio(consumed),
     produce_mb_s: interleaved.map((throughput) => mb(throughput.produced)),
@@ -187,10 +190,10 @@ function summary(
 function isWithinLimits(report: HostileReport): boolean {
   const { rss_mb, sockets } = report;
   return (
-    Math.min(report.kept_produce, report.kept_consume) >= throughputRatioMin &&
+    Math.min(report.attack_produce, report.attack_consume) >= throughputRatioMin &&
     Math.min(report.after_produce, report.after_consume) >= throughputRatioMin &&
-    rss_mb.beside - rss_mb.alone <= growthMbMax &&
-    rss_mb.after - rss_mb.alone <= growthMbMax / 4 &&
+    rss_mb.attack - rss_mb.baseline <= growthMbMax &&
+    rss_mb.after - rss_mb.baseline <= growthMbMax / 4 &&
     sockets.after <= sockets.before + socketsSlack
   );
 }
@@ -206,15 +209,20 @@ function parse(args: readonly string[]): HostileOptions {
     else values.set(name, value);
   }
   const number = (name: string, fallback: number): number => Number(values.get(name) ?? fallback);
-  const hostility = {
+  const hostileCounts = {
     idle: number("--idle", 10_000),
     slow: number("--slow", 300),
     half: number("--half", 100),
-    deaf: number("--deaf", 50),
+    unread: number("--unread", 50),
     floods: number("--floods", 4),
-    liars: number("--liars", 20),
+    malformed: number("--malformed", 20),
   };
-  return { seconds: number("--seconds", 8), rounds: number("--rounds", 3), hostility, settings };
+  return {
+    seconds: number("--seconds", 8),
+    rounds: number("--rounds", 3),
+    hostileCounts,
+    settings,
+  };
 }
 
 async function main(args: readonly string[]): Promise<number> {
@@ -227,9 +235,9 @@ async function main(args: readonly string[]): Promise<number> {
       case: "hostile",
       passed,
       ...report,
-      hostility: options.hostility,
+      hostileCounts: options.hostileCounts,
       ...describeMachine(tmpdir()),
-      command: ["bun test/chaos/hostile.ts", ...args].join(" "),
+      command: ["bun bench/endurance/hostile.ts", ...args].join(" "),
     }),
   );
   return passed ? 0 : 1;

@@ -1,6 +1,6 @@
 // Fills a store through the production library, and reads it back after corruption.
 
-import { leaderEpoch, offset, partitionIndex, type TopicId } from "../../src/base/ids.ts";
+import { leaderEpoch, offset, partitionIndex, type TopicId } from "../../../src/base/ids.ts";
 import {
   type Completion,
   CompletionKind,
@@ -10,12 +10,12 @@ import {
   resolveLibrary,
   Status,
   type Store,
-} from "../../src/storage/storage.ts";
-import { stampBatch } from "../../src/wire/batch.ts";
-import { buildBatch } from "../../src/wire/records.ts";
-import { until } from "../harness/until.ts";
+} from "../../../src/storage/storage.ts";
+import { stampBatch } from "../../../src/wire/batch.ts";
+import { buildBatch } from "../../../src/wire/records.ts";
+import { until } from "../../harness/until.ts";
 import { Image, markKind } from "./image.ts";
-import { Random } from "./payload.ts";
+import { Random } from "../payload.ts";
 
 const options: DirectoryOptions = {
   segmentBytes: 1024 * 1024,
@@ -36,7 +36,7 @@ const epoch = leaderEpoch(3);
 const time = 1_700_000_000_000;
 
 /** An acknowledged batch, exactly as a read must return it. */
-export interface Written {
+export interface StoredBatch {
   readonly stream: number;
   readonly base: number;
   readonly end: number;
@@ -50,7 +50,7 @@ export interface ReadResult {
   readonly wrong: string | null;
   /** Batches lost because a stream's end offset decreased. */
   readonly missing: number;
-  readonly damaged: readonly Written[];
+  readonly corrupt: readonly StoredBatch[];
   readonly reports: readonly Completion[];
 }
 
@@ -79,9 +79,9 @@ interface OpenStore {
   close(): void;
 }
 
-export class Shelf {
+export class StoreFixture {
   readonly #library: string;
-  #written: Written[][] = [];
+  #written: StoredBatch[][] = [];
 
   constructor() {
     const resolved = resolveLibrary(".");
@@ -150,10 +150,10 @@ export class Shelf {
   async read(folder: string, afterOpen: () => void = () => {}): Promise<ReadResult> {
     const opened = this.#open(folder);
     if ("status" in opened) {
-      return { openError: opened.words, wrong: null, missing: 0, damaged: [], reports: [] };
+      return { openError: opened.words, wrong: null, missing: 0, corrupt: [], reports: [] };
     }
     afterOpen();
-    const damaged: Written[] = [];
+    const corrupt: StoredBatch[] = [];
     let wrong: string | null = null;
     let missing = 0;
     try {
@@ -167,29 +167,29 @@ export class Shelf {
         if (end > last.end) wrong ??= `stream ${at} ends at ${end} instead of ${last.end}`;
         const left = written.filter((batch) => batch.end <= end);
         missing += written.length - left.length;
-        wrong ??= await this.#readStream(opened, left, end, damaged);
+        wrong ??= await this.#readStream(opened, left, end, corrupt);
       }
       opened.poll();
     } finally {
       opened.close();
     }
     const reports = opened.events.filter((event) => event.kind === CompletionKind.damage);
-    return { openError: null, wrong, missing, damaged, reports };
+    return { openError: null, wrong, missing, corrupt, reports };
   }
 
   /** Returns a description of the first mismatch, or null. */
   async #readStream(
     opened: OpenStore,
-    written: readonly Written[],
+    written: readonly StoredBatch[],
     end: number,
-    damaged: Written[],
+    corrupt: StoredBatch[],
   ): Promise<string | null> {
     for (let i = 0; i < written.length; ) {
       const batch = written[i];
       if (batch === undefined) break;
       const result = await this.#readWithRetry(opened, batch, end);
       if (result.status === Status.damaged) {
-        damaged.push(batch);
+        corrupt.push(batch);
         i += 1;
         continue;
       }
@@ -213,7 +213,7 @@ export class Shelf {
    */
   async #readWithRetry(
     opened: OpenStore,
-    batch: Written,
+    batch: StoredBatch,
     end: number,
   ): Promise<{ status: number; bytes: Uint8Array }> {
     let result = await this.#readOnce(opened, batch, end);
@@ -226,7 +226,7 @@ export class Shelf {
 
   async #readOnce(
     { store, events, poll }: OpenStore,
-    batch: Written,
+    batch: StoredBatch,
     end: number,
   ): Promise<{ status: number; bytes: Uint8Array }> {
     const request = 1;

@@ -1,9 +1,15 @@
 // Single-node load that records its history: producers, a verifying consumer, offset commits and
 // DeleteRecords.
 
-import { code, deleteRecords, fetchPartition, initProducerId, produce } from "../harness/apis.ts";
-import { encodeBatch, readBatches, readRecords, type Producer } from "../harness/batch.ts";
-import { Connection, ConnectionLost } from "../harness/connection.ts";
+import {
+  code,
+  deleteRecords,
+  fetchPartition,
+  initProducerId,
+  produce,
+} from "../../harness/apis.ts";
+import { encodeBatch, readBatches, readRecords, type Producer } from "../../harness/batch.ts";
+import { Connection, ConnectionLost } from "../../harness/connection.ts";
 import {
   alone,
   heartbeat,
@@ -11,16 +17,16 @@ import {
   offsetCommit,
   syncGroup,
   type Committer,
-} from "../harness/groups.ts";
-import { until } from "../harness/until.ts";
+} from "../../harness/groups.ts";
+import { until } from "../../harness/until.ts";
 import {
   commitMetadata,
   type CommitHistory,
   type PartitionHistory,
   type SentBatch,
   type Verdict,
-} from "./history.ts";
-import { recordOf, type Random } from "./payload.ts";
+} from "../history.ts";
+import { recordOf, type Random } from "../payload.ts";
 
 /** The maximum at which an idempotent producer preserves order. */
 const inFlightMax = 5;
@@ -86,7 +92,7 @@ export class Workload {
   startOf(partition: PartitionHistory): number {
     const { topic, partition: index } = partition.source;
     const committed = this.groups[0]?.commits.get(topic)?.[index]?.position ?? 0;
-    return Math.max(committed, partition.trimAsked);
+    return Math.max(committed, partition.requestedLogStart);
   }
 }
 
@@ -105,7 +111,7 @@ export class Load {
   /** Active producer loops. A loop ends when its connection closes. */
   writers = 0;
   /** Batch counts by retriable error code. */
-  readonly troubles = new Map<number, number>();
+  readonly retriableErrors = new Map<number, number>();
 
   private constructor(workload: Workload, random: Random, connections: Connection[]) {
     this.#workload = workload;
@@ -139,7 +145,7 @@ export class Load {
   }
 
   /** Resolves when every loop has ended: each connection broke, or `stop` was called. */
-  async settled(): Promise<void> {
+  async waitForExit(): Promise<void> {
     await Promise.all(this.#loops);
     for (const connection of this.#connections) connection.close();
     this.check();
@@ -155,14 +161,14 @@ export class Load {
    * even if acknowledged, because their sync may race with the shutdown. Later requests count
    * again, because their sync starts after the shutdown and must fail.
    */
-  doubtInFlight(): void {
+  markInFlightUnknown(): void {
     this.#powerLosses += 1;
   }
 
   /** Sends nothing more and waits for what is in flight. */
   async stop(): Promise<void> {
     this.#stopping = true;
-    await this.settled();
+    await this.waitForExit();
   }
 
   #isActive(connection: Connection): boolean {
@@ -174,7 +180,7 @@ export class Load {
     if (topic.idempotent && identity === undefined) return;
     const retries = topic.idempotent
       ? topic.partitions.flatMap((partition) =>
-          partition.unanswered.map((batch) => ({ partition, batch })),
+          partition.pending.map((batch) => ({ partition, batch })),
         )
       : [];
     const inFlight = new Set<Promise<void>>();
@@ -214,7 +220,7 @@ export class Load {
   #nextBatch(topic: Topic): { partition: PartitionHistory; batch: SentBatch } {
     const partition = topic.partitions[this.#random.below(topic.partitions.length)];
     if (partition === undefined) throw new Error(`${topic.name} has no partitions`);
-    return { partition, batch: partition.sending(1 + this.#random.below(batchRecordsMax)) };
+    return { partition, batch: partition.recordSend(1 + this.#random.below(batchRecordsMax)) };
   }
 
   async #send(
@@ -230,19 +236,22 @@ export class Load {
     const bytes = encodeBatch(records, producer ? { producer } : {});
     const powerLosses = this.#powerLosses;
     try {
-      const answer = await produce(connection, source.topic, source.partition, bytes);
-      if (answer.error === code.none && powerLosses !== this.#powerLosses) return;
-      if (answer.error === code.none) {
-        partition.acknowledged(batch, answer.baseOffset);
+      const response = await produce(connection, source.topic, source.partition, bytes);
+      if (response.error === code.none && powerLosses !== this.#powerLosses) return;
+      if (response.error === code.none) {
+        partition.recordAck(batch, response.baseOffset);
         this.ackedBytes += bytes.length;
         this.ackedRecords += batch.count;
-      } else if (answer.error === outOfOrder && this.troubles.size > 0) {
+      } else if (response.error === outOfOrder && this.retriableErrors.size > 0) {
         connection.close();
-      } else if (definiteErrors.has(answer.error)) {
-        partition.refusedForGood(batch, `error ${answer.error}`);
+      } else if (definiteErrors.has(response.error)) {
+        partition.recordRejection(batch, `error ${response.error}`);
         connection.close();
       } else {
-        this.troubles.set(answer.error, (this.troubles.get(answer.error) ?? 0) + 1);
+        this.retriableErrors.set(
+          response.error,
+          (this.retriableErrors.get(response.error) ?? 0) + 1,
+        );
         // The disk is failing or full, or the server is stopping. Close the connection so that
         // later batches cannot overtake the one to be retried.
         connection.close();
@@ -295,14 +304,14 @@ export class Load {
     for (const batch of readBatches(found.bytes)) {
       const location = `${topic}/${index} batch at ${batch.baseOffset}`;
       if (!batch.crcHolds) {
-        this.#workload.verdict.fault("wrong", `${location}: checksum`);
+        this.#workload.verdict.addViolation("wrong", `${location}: checksum`);
         continue;
       }
       for (const record of readRecords(batch)) {
         if (record.offset < next) continue; // the batch began before the position
         if (record.offset !== next)
-          this.#workload.verdict.fault("gaps", `${location}: expected offset ${next}`);
-        partition.seen(record);
+          this.#workload.verdict.addViolation("gaps", `${location}: expected offset ${next}`);
+        partition.recordRead(record);
         next = record.offset + 1;
       }
     }
@@ -352,12 +361,12 @@ export class Load {
       const committer = group.joins ? this.#workload.members.get(group.name) : alone(group.name);
       const history = group.commits.get(topic.name)?.[index];
       if (committer === undefined || history === undefined) continue;
-      history.sending(offset);
+      history.recordSend(offset);
       const commit = { partition: index, offset, metadata: commitMetadata(offset) };
       const codes = await offsetCommit(connection, committer, topic.name, [commit]);
       const error = codes.get(index);
       if (error === code.none) {
-        if (this.#powerLosses === 0) history.acknowledged(offset);
+        if (this.#powerLosses === 0) history.recordAck(offset);
       } else if (group.joins) {
         this.#workload.members.delete(group.name);
       }
@@ -370,8 +379,8 @@ export class Load {
     position: number,
   ): Promise<void> {
     const offset = position - retainedRecords;
-    if (offset <= partition.trimAsked) return;
-    partition.trimAsked = offset;
+    if (offset <= partition.requestedLogStart) return;
+    partition.requestedLogStart = offset;
     const { topic, partition: index } = partition.source;
     await deleteRecords(connection, topic, index, offset);
   }

@@ -1,4 +1,4 @@
-// `bun test/chaos/split.ts` partitions five nodes under load into [1, 2] and [3, 4, 5]. Partitions
+// `bun test/chaos/network_partition.ts` partitions five nodes under load into [1, 2] and [3, 4, 5]. Partitions
 // with a write quorum in the majority must stay available, and their old leaders in the minority
 // must stop acknowledging. After healing, all nodes must agree and no acknowledged record may be
 // lost or duplicated. Requires root. Prints a JSON summary and exits with 1 on a violation.
@@ -10,7 +10,7 @@ import { Connection } from "../harness/connection.ts";
 import { until } from "../harness/until.ts";
 import { ClusterLoad } from "./cluster/load.ts";
 import { Members } from "./cluster/members.ts";
-import { enterNamespace, harm, heal } from "./cluster/network.ts";
+import { enterNamespace, disrupt, heal } from "./cluster/network.ts";
 import { Verdict } from "./history.ts";
 
 const writeQuorum = 2;
@@ -43,7 +43,10 @@ function hasQuorum({ replicas }: Assignment): boolean {
 }
 
 /** Produces to the stale leaders in the minority and returns the error codes. */
-async function produceToMinority(topic: string, assignments: readonly Assignment[]): Promise<readonly number[]> {
+async function produceToMinority(
+  topic: string,
+  assignments: readonly Assignment[],
+): Promise<readonly number[]> {
   const errors: number[] = [];
   for (const [partition, assignment] of assignments.entries()) {
     const member = minority.find(({ id }) => id === assignment.leader);
@@ -62,29 +65,34 @@ async function waitFor(what: string, check: () => boolean | Promise<boolean>): P
   await until(what, check, timeoutMs);
 }
 
-let words = "";
-let refusals: readonly number[] = [];
+let message = "";
+let rejections: readonly number[] = [];
 let [acked, availableCount] = [0, 0];
 try {
   const [first] = members.addresses;
-  if (first === undefined) throw new Error("a cluster has nodes");
+  if (first === undefined) throw new Error("the cluster is empty");
   const connection = await Connection.open(first);
   await createTopic(connection, "probe", { partitions, copies: 3 });
   connection.close();
   const load = await ClusterLoad.start(members.addresses, "t", seed, verdict);
   await waitFor("the load runs", () => load.ackedByPartition.every((count) => count > 0));
-  const [assignments, probeAssignments] = [await assignmentsOf("t", first), await assignmentsOf("probe", first)];
+  const [assignments, probeAssignments] = [
+    await assignmentsOf("t", first),
+    await assignmentsOf("probe", first),
+  ];
 
   for (const one of minority)
     for (const other of majority) {
-      harm(one, other, "drop");
-      harm(other, one, "drop");
+      disrupt(one, other, "drop");
+      disrupt(other, one, "drop");
     }
   const observer = majority[0]?.address ?? "";
   await waitFor("the majority elects new leaders", async () =>
-    (await assignmentsOf("t", observer)).every((assignment) => !hasQuorum(assignment) || majorityIds.has(assignment.leader)),
+    (await assignmentsOf("t", observer)).every(
+      (assignment) => !hasQuorum(assignment) || majorityIds.has(assignment.leader),
+    ),
   );
-  refusals = await produceToMinority("probe", probeAssignments);
+  rejections = await produceToMinority("probe", probeAssignments);
   const before = load.ackedByPartition;
   const available = assignments.flatMap((assignment, i) => (hasQuorum(assignment) ? [i] : []));
   availableCount = available.length;
@@ -104,16 +112,25 @@ try {
   });
   acked = load.acked;
   await load.finish();
-  if (refusals.length === 0 || refusals.includes(0))
-    throw new Error(`expected the minority to reject writes, got error codes ${refusals.join()}`);
+  if (rejections.length === 0 || rejections.includes(0))
+    throw new Error(`expected the minority to reject writes, got error codes ${rejections.join()}`);
   if (availableCount === 0) throw new Error("no partition had a quorum on the larger side");
 } catch (error) {
-  words = error instanceof Error ? error.message : String(error);
-  members.tellLogs();
+  message = error instanceof Error ? error.message : String(error);
+  members.printLogs();
 } finally {
   await members.dispose();
 }
-const { faults, clean } = verdict;
-const all = words === "" ? verdict.words : [words, ...verdict.words];
-console.log(JSON.stringify({ name: "split", acked, availableCount, refusals, ...faults, words: all }));
-process.exit(clean && words === "" ? 0 : 1);
+const { violations, clean } = verdict;
+const all = message === "" ? verdict.messages : [message, ...verdict.messages];
+console.log(
+  JSON.stringify({
+    name: "split",
+    acked,
+    availableCount,
+    rejections,
+    ...violations,
+    messages: all,
+  }),
+);
+process.exit(clean && message === "" ? 0 : 1);

@@ -12,25 +12,25 @@ import {
   writeSync,
 } from "node:fs";
 import { dirname, join } from "node:path";
-import { crc32c } from "../../src/wire/crc32c.ts";
+import { crc32c } from "../../../src/wire/crc32c.ts";
 
 export const classes = [
   "frame-header",
   "payload",
   "segment-header",
-  "directory",
+  "segment-index",
   "checkpoint",
   "identity",
   "boot",
-  "dead",
+  "unused",
   "last-group",
 ] as const;
-export type Class = (typeof classes)[number];
+export type ByteClass = (typeof classes)[number];
 
 /** A byte range of one class within a file. */
 export interface Span {
   readonly file: string;
-  readonly class: Class;
+  readonly class: ByteClass;
   readonly start: number;
   readonly end: number;
   readonly frame: Frame | null;
@@ -120,7 +120,8 @@ export class Image {
   /** Returns a copy without the final sync marker, as if the process had died just before it. */
   withoutLastMark(): Image {
     const last = this.frames().at(-1);
-    if (last === undefined || last.kind !== markKind) throw new Error("the log does not end in a sync marker");
+    if (last === undefined || last.kind !== markKind)
+      throw new Error("the log does not end in a sync marker");
     return this.with(last.file, (bytes) => bytes.fill(0, last.offset, last.offset + last.bytes));
   }
 
@@ -172,34 +173,39 @@ export class Image {
     const provenTo = this.provenTo();
     const frames = Map.groupBy(this.frames(), (frame) => frame.file);
     for (const [file, { size, bytes }] of this.files) {
-      const add = (kind: Class, start: number, end: number, frame: Frame | null = null): void => {
+      const add = (
+        kind: ByteClass,
+        start: number,
+        end: number,
+        frame: Frame | null = null,
+      ): void => {
         if (end > start) spans.push({ file, class: kind, start, end, frame });
       };
       if (file.endsWith(".seg") && file.startsWith("log/")) {
         add("segment-header", 0, segmentHeaderUsed);
-        add("dead", segmentHeaderUsed, segmentHeaderCopy);
+        add("unused", segmentHeaderUsed, segmentHeaderCopy);
         add("segment-header", segmentHeaderCopy, segmentHeaderCopy + segmentHeaderUsed);
-        add("dead", segmentHeaderCopy + segmentHeaderUsed, segmentHeaderBytes);
+        add("unused", segmentHeaderCopy + segmentHeaderUsed, segmentHeaderBytes);
         let end = segmentHeaderBytes;
         for (const frame of frames.get(file) ?? []) {
           const { offset } = frame;
           const proven = frame.position + frame.bytes <= provenTo;
-          add("dead", end, offset);
+          add("unused", end, offset);
           add(proven ? "frame-header" : "last-group", offset, offset + headerBytes, frame);
           end = offset + frame.bytes;
           if (frame.kind === paddingKind) end = offset + headerBytes;
           add(proven ? "payload" : "last-group", offset + headerBytes, end, frame);
         }
         // Recovery probes for a frame directly after the last one.
-        add("dead", end + 2 * headerBytes, size);
+        add("unused", end + 2 * headerBytes, size);
       } else if (file.endsWith(".dir") && file.startsWith("log/")) {
-        add("directory", 0, bytes.length);
+        add("segment-index", 0, bytes.length);
       } else if (file === "log/checkpoint") add("checkpoint", 0, bytes.length);
       else if (file === "identity" || file === "boot") {
         const used = file === "identity" ? 64 : 80;
         for (const start of [0, 4096]) add(file, start, start + used);
-        add("dead", used, 4096);
-      } else if (file === "LOCK") add("dead", 0, bytes.length);
+        add("unused", used, 4096);
+      } else if (file === "LOCK") add("unused", 0, bytes.length);
     }
     return spans;
   }

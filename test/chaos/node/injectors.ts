@@ -1,35 +1,35 @@
 // Fault injectors for a single node: power loss, kill -9 and a full disk.
 
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
-import { code, createTopic, deleteTopic, produce } from "../harness/apis.ts";
-import { cli } from "../harness/cli.ts";
-import { encodeBatch } from "../harness/batch.ts";
-import { Connection } from "../harness/connection.ts";
-import type { Server } from "../harness/server.ts";
-import { until } from "../harness/until.ts";
+import { removeScratchDir, scratchDir } from "../../harness/child.ts";
+import { code, createTopic, deleteTopic, produce } from "../../harness/apis.ts";
+import { cli } from "../../harness/cli.ts";
+import { encodeBatch } from "../../harness/batch.ts";
+import { Connection } from "../../harness/connection.ts";
+import type { Server } from "../../harness/server.ts";
+import { until } from "../../harness/until.ts";
 import type { Load } from "./load.ts";
-import type { Random } from "./payload.ts";
-import type { Ground } from "./rounds.ts";
-import { Volume, type Drop, type FileSystem } from "./volume.ts";
+import type { Random } from "../payload.ts";
+import type { FaultInjector } from "./rounds.ts";
+import { Volume, type LossMode, type FileSystem } from "../volume.ts";
 
 /** How long the server may keep running after its disk fails. */
 const lingerMs = 300;
 /** Faults during startup are injected within this time. */
 const startMsMax = 250;
 /** A volume is replaced when this fraction of it is used. */
-const usedPartMax = 0.7;
+const usedFractionMax = 0.7;
 /** The data directory is replaced after this many kills, to bound verification time. */
 const killsPerFolder = 10;
 /** The topic used to test whether writes are accepted. */
 const probe = "probe";
 
-export class PowerCuts implements Ground {
+export class PowerCuts implements FaultInjector {
   readonly #volume: Volume;
-  readonly #nextDrop: () => Drop;
+  readonly #nextDrop: () => LossMode;
   readonly dataDir: string;
 
-  constructor(fileSystem: FileSystem, nextDrop: () => Drop) {
+  constructor(fileSystem: FileSystem, nextDrop: () => LossMode) {
     this.#volume = new Volume(fileSystem);
     this.#nextDrop = nextDrop;
     this.dataDir = join(this.#volume.path, "data");
@@ -40,22 +40,22 @@ export class PowerCuts implements Ground {
     await this.#volume.remount();
   }
 
-  async strike(server: Server, load: Load, random: Random): Promise<void> {
-    load.doubtInFlight();
+  async inject(server: Server, load: Load, random: Random): Promise<void> {
+    load.markInFlightUnknown();
     this.#volume.cutPower(this.#nextDrop());
     // Half the time, leave the server running without its disk. It must stop acknowledging.
-    if (random.chance(50)) await Promise.race([load.settled(), Bun.sleep(lingerMs)]);
+    if (random.chance(50)) await Promise.race([load.waitForExit(), Bun.sleep(lingerMs)]);
     await this.#killAndRemount(server);
   }
 
-  async strikeStart(server: Server, random: Random): Promise<void> {
+  async injectAtStartup(server: Server, random: Random): Promise<void> {
     await Bun.sleep(random.below(startMsMax));
     this.#volume.cutPower(this.#nextDrop());
     await this.#killAndRemount(server);
   }
 
-  worn(): boolean {
-    return this.#volume.usedPart() > usedPartMax;
+  isExhausted(): boolean {
+    return this.#volume.usedFraction() > usedFractionMax;
   }
 
   dispose(): void {
@@ -63,7 +63,7 @@ export class PowerCuts implements Ground {
   }
 }
 
-export class Kills implements Ground {
+export class Kills implements FaultInjector {
   readonly dataDir: string;
   readonly #folder = scratchDir("kills");
   #injections = 0;
@@ -72,17 +72,17 @@ export class Kills implements Ground {
     this.dataDir = join(this.#folder, "data");
   }
 
-  async strike(server: Server): Promise<void> {
+  async inject(server: Server): Promise<void> {
     this.#injections += 1;
     await server.kill9();
   }
 
-  async strikeStart(server: Server, random: Random): Promise<void> {
+  async injectAtStartup(server: Server, random: Random): Promise<void> {
     await Bun.sleep(random.below(startMsMax));
     await server.kill9();
   }
 
-  worn(): boolean {
+  isExhausted(): boolean {
     return this.#injections >= killsPerFolder;
   }
 
@@ -94,9 +94,9 @@ export class Kills implements Ground {
 const storageError = 56; // KAFKA_STORAGE_ERROR
 
 /** Statistics accumulated over a whole run. */
-export interface FullFigures {
-  /** Batches that were refused with KAFKA_STORAGE_ERROR. */
-  refusedBatches: number;
+export interface FullDiskStats {
+  /** Batches that were rejected with KAFKA_STORAGE_ERROR. */
+  rejectedBatches: number;
   /** Starts after kill -9 on a disk without a free block. */
   fullStarts: number;
   /** The longest time from freeing space to the first accepted write. */
@@ -107,31 +107,32 @@ export interface FullFigures {
  * Fills the disk with an unrelated file under load, and later deletes the file. Every second round
  * also kills the server while the disk is full.
  */
-export class FullDisks implements Ground {
+export class FullDisks implements FaultInjector {
   readonly #volume = new Volume("ext4");
-  readonly #figures: FullFigures;
+  readonly #stats: FullDiskStats;
   readonly dataDir = join(this.#volume.path, "data");
   #injections = 0;
 
-  constructor(figures: FullFigures) {
-    this.#figures = figures;
+  constructor(stats: FullDiskStats) {
+    this.#stats = stats;
   }
 
-  async strike(server: Server, load: Load): Promise<void> {
+  async inject(server: Server, load: Load): Promise<void> {
     const connection = await Connection.open(server.address);
     const creation = await createTopic(connection, this.#victim, { partitions: 3 });
-    if (creation.error !== code.none) throw new Error(`CreateTopics: ${creation.error} ${creation.message}`);
+    if (creation.error !== code.none)
+      throw new Error(`CreateTopics: ${creation.error} ${creation.message}`);
     await this.#waitForWrite(connection, this.#victim);
-    await until("every writer is refused", () => {
+    await until("every writer is rejected", () => {
       if (!server.running) throw new Error(`the server ended\n${server.logTail()}`);
       load.check();
       this.#volume.fill();
       return load.writers === 0;
     });
     await load.stop();
-    for (const [error, batches] of load.troubles) {
+    for (const [error, batches] of load.retriableErrors) {
       if (error !== storageError) throw new Error(`unexpected error ${error} on a full disk`);
-      this.#figures.refusedBatches += batches;
+      this.#stats.rejectedBatches += batches;
     }
     await this.#waitForEvent(server, "disk-full");
     for (const command of ["health", "doctor"]) {
@@ -145,23 +146,23 @@ export class FullDisks implements Ground {
     this.#volume.fill();
     this.#injections += 1;
     if (this.#injections % 2 === 1) return;
-    this.#figures.fullStarts += 1;
+    this.#stats.fullStarts += 1;
     await server.kill9();
   }
 
-  async strikeStart(server: Server, random: Random): Promise<void> {
+  async injectAtStartup(server: Server, random: Random): Promise<void> {
     await Bun.sleep(random.below(startMsMax));
     await server.kill9();
   }
 
-  async mend(server: Server): Promise<void> {
+  async heal(server: Server): Promise<void> {
     const connection = await Connection.open(server.address);
     await createTopic(connection, probe, {});
     const start = performance.now();
     this.#volume.free();
     await this.#waitForWrite(connection, probe);
     const spentMs = Math.round(performance.now() - start);
-    this.#figures.recoveryMsMax = Math.max(this.#figures.recoveryMsMax, spentMs);
+    this.#stats.recoveryMsMax = Math.max(this.#stats.recoveryMsMax, spentMs);
     await this.#waitForEvent(server, "disk-recovered");
     connection.close();
   }
@@ -184,8 +185,8 @@ export class FullDisks implements Ground {
     });
   }
 
-  worn(): boolean {
-    return this.#volume.usedPart() > usedPartMax;
+  isExhausted(): boolean {
+    return this.#volume.usedFraction() > usedFractionMax;
   }
 
   dispose(): void {

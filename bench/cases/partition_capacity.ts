@@ -10,15 +10,15 @@ import { tmpdir } from "node:os";
 import { Client } from "../../src/client/client.ts";
 import type { Producer } from "../../src/client/producer.ts";
 import { FreshClusters } from "../harness/fresh_clusters.ts";
-import { KafkaClient } from "../kafka_client.ts";
+import { KafkaClient } from "../../test/harness/kafka/client.ts";
 import type { Options } from "../harness/options.ts";
-import type { Peer } from "../systems/system.ts";
-import { type PeerName, startPeer, strategies, type Strategy } from "../systems/systems.ts";
+import type { System } from "../systems/system.ts";
+import { type SystemName, startSystem, strategies, type Strategy } from "../systems/systems.ts";
 import { descriptorCount, treeRssBytes } from "../../test/harness/proc.ts";
 import { publish } from "../report/report.ts";
 import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
-import { metadataLeader } from "../harness/servers.ts";
-import { rounded, shareWithin } from "../harness/stats.ts";
+import { controllerOf } from "../harness/servers.ts";
+import { rounded, percentile } from "../harness/stats.ts";
 
 const subject: Strategy = "per_record_coordinator";
 const topic = "carried";
@@ -73,7 +73,7 @@ async function steadyP99(
     await Bun.sleep(1);
   }
   await producer.flush();
-  return shareWithin(millis, 0.99);
+  return percentile(millis, 0.99);
 }
 
 function descriptorsMax(pid: number): number {
@@ -82,36 +82,36 @@ function descriptorsMax(pid: number): number {
 }
 
 /** Kills a node and returns the ms until all partitions that it led accept records again. */
-async function failover(peer: Peer, producer: Producer): Promise<number> {
-  const client = await KafkaClient.connect(peer.address);
-  const { leaders = [] } = (await client.metadata([topic])).topics[0] ?? {};
+async function failover(system: System, producer: Producer): Promise<number> {
+  const client = await KafkaClient.connect(system.address);
+  const { leaders } = await client.leaders(topic);
   client.close();
-  const victim = [3, 2].find((node) => node !== metadataLeader(peer)) ?? 3;
+  const victim = [3, 2].find((node) => node !== controllerOf(system)) ?? 3;
   const affected = [...leaders.keys()].filter((partition) => leaders[partition] === victim);
   const startMs = performance.now();
-  peer.members[victim - 1]?.kill("SIGKILL");
+  system.members[victim - 1]?.kill("SIGKILL");
   await writeEach(producer, affected);
   return performance.now() - startMs;
 }
 
 async function measurePoint(
-  peer: Peer,
+  system: System,
   partitions: number,
   configs: Readonly<Record<string, string>>,
   options: Options,
 ): Promise<Point> {
-  const bootstrap = peer.members.map(({ address }) => address);
+  const bootstrap = system.members.map(({ address }) => address);
   const client = new Client({ bootstrap, retryMs: 120_000 });
   try {
-    const replicas = peer.copies ?? 1;
+    const replicas = system.replicationFactor ?? 1;
     await client.admin.createTopic({ name: topic, partitions, replicas, configs });
     const producer = client.producer({ lingerMs: 0 });
     await writeEach(producer, [...Array(partitions).keys()]);
     const p99 = await steadyP99(producer, partitions, options);
-    const pids = peer.members.map(({ pid }) => pid);
+    const pids = system.members.map(({ pid }) => pid);
     const rss = Math.max(...pids.map(treeRssBytes));
     const descriptors = Math.max(...pids.map((pid) => descriptorCount(pid) / descriptorsMax(pid)));
-    const failover_ms = await failover(peer, producer);
+    const failover_ms = await failover(system, producer);
     return {
       ...{ partitions, p99_ms: p99, failover_ms, rss_mb: rss / 1e6 },
       descriptors_share: descriptors,
@@ -140,27 +140,35 @@ async function findCapacity(max: number, measure: (count: number) => Promise<Fig
   return { ...last, partitions: within, partitions_without_failover: withoutFailover };
 }
 
-export async function benchCarried(given: Options, command: string): Promise<void> {
-  const options = { ...given, nodes: clusterNodes, copies: clusterNodes };
-  const { durability, settings, nodes, copies, peers } = options;
+export async function benchPartitionCapacity(given: Options, command: string): Promise<void> {
+  const options = { ...given, nodes: clusterNodes, replicationFactor: clusterNodes };
+  const { durability, settings, nodes, replicationFactor, systems } = options;
   const clusters = new FreshClusters();
-  const side = (name: Strategy | PeerName, systemName: PeerName, strategy: Strategy | null): Side => {
+  const side = (
+    name: Strategy | SystemName,
+    systemName: SystemName,
+    strategy: Strategy | null,
+  ): Side => {
     const own = strategy === null ? {} : { "pyralog.copyset.strategy": strategy };
-    const start = () => startPeer(systemName, { durability, settings, nodes, copies });
+    const start = () => startSystem(systemName, { durability, settings, nodes, replicationFactor });
     const measureCount = async (count: number): Promise<Figures> => {
-      const measure = (peer: Peer) =>
-        measurePoint(peer, count, { ...peer.topicConfigs, ...own }, options);
+      const measure = (system: System) =>
+        measurePoint(system, count, { ...system.topicConfigs, ...own }, options);
       const cluster = clusters.side({ name, start, measure });
       await cluster.prepare(count);
       return cluster.measure(count);
     };
     const max = options.partitions ?? partitionsMax;
-    return { name, prepare: () => Promise.resolve(), measure: () => findCapacity(max, measureCount) };
+    return {
+      name,
+      prepare: () => Promise.resolve(),
+      measure: () => findCapacity(max, measureCount),
+    };
   };
   const own = [subject, ...strategies.filter((name) => name !== subject)];
   const sides = [
     ...own.map((name) => side(name, options.subject, name)),
-    ...peers.map((name) => side(name, name, null)),
+    ...systems.map((name) => side(name, name, null)),
   ];
   const runs = await runRounds(sides, options);
   publish({
@@ -168,7 +176,7 @@ export async function benchCarried(given: Options, command: string): Promise<voi
     folder: tmpdir(),
     shape: { name: "D1", size: sizeBytes, rate: options.rate, strategy: subject },
     ours: clusters.report(subject, runs),
-    others: [...own.slice(1), ...peers].map((name) => clusters.report(name, runs)),
+    others: [...own.slice(1), ...systems].map((name) => clusters.report(name, runs)),
     compared: { partitions: "rate", partitions_without_failover: "rate" },
     extra: { limits },
     command,

@@ -1,0 +1,37 @@
+// Downloads Apache Kafka from Maven Central.
+
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { cached, needJava, needTool, run } from "../tools.ts";
+
+export const kafkaVersion = "4.4.0";
+
+/** kafka-tools provides the command line tools. The logging backend matches Kafka's slf4j 1.7. */
+const artifacts = [
+  ["org.apache.kafka", "kafka_2.13", kafkaVersion],
+  ["org.apache.kafka", "kafka-tools", kafkaVersion],
+  ["org.slf4j", "slf4j-simple", "1.7.36"],
+] as const;
+
+/** Folder with the jars of the broker, its tools and the Java client. Fetched once. */
+export function kafkaLibs(): string {
+  return cached(`kafka-${kafkaVersion}/libs`, (scratch) => {
+    needJava(17);
+    const maven = needTool("mvn", "maven");
+    console.error(`fetching Apache Kafka ${kafkaVersion} from Maven Central (54 MB) ...`);
+    const dependencies = artifacts.map(
+      ([group, artifact, version]) =>
+        `<dependency><groupId>${group}</groupId><artifactId>${artifact}</artifactId>` +
+        `<version>${version}</version></dependency>`,
+    );
+    writeFileSync(
+      join(scratch, "pom.xml"),
+      `<project><modelVersion>4.0.0</modelVersion><groupId>peers</groupId>` +
+        `<artifactId>kafka</artifactId><version>1</version><packaging>pom</packaging>` +
+        `<dependencies>${dependencies.join("")}</dependencies></project>`,
+    );
+    const libs = join(scratch, "libs");
+    run([maven, "-q", "-B", "dependency:copy-dependencies", `-DoutputDirectory=${libs}`], scratch);
+    return libs;
+  });
+}
