@@ -1,5 +1,4 @@
-// Kafka's error codes (closed at 136 in Kafka 4.4). Whether a code is retriable is a property of the
-// code as clients know it, never of the place that returns it.
+// The Kafka error codes that Pyralog uses. Clients decide whether to retry from the code alone.
 
 export const ErrorCode = {
   UNKNOWN_SERVER_ERROR: -1,
@@ -43,7 +42,7 @@ export const ErrorCode = {
   INVALID_REQUEST: 42,
   POLICY_VIOLATION: 44,
   OUT_OF_ORDER_SEQUENCE_NUMBER: 45,
-  /** Appended before what the leader remembers: the records are there. */
+  /** The batch is already in the log, but the leader no longer knows its offset. */
   DUPLICATE_SEQUENCE_NUMBER: 46,
   INVALID_PRODUCER_EPOCH: 47,
   INVALID_TXN_STATE: 48,

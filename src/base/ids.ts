@@ -1,5 +1,5 @@
-// Branded numbers and strings: an offset is not an epoch is not a node id. Arithmetic drops the
-// brand, so every sum passes through a named function here.
+// Branded numbers and strings, which keep offsets, epochs and node ids from being mixed up.
+// Arithmetic drops the brand, so results go through the checked constructors here.
 
 import { assert } from "./assert.ts";
 
@@ -15,26 +15,26 @@ export type NodeId = Branded<number, "NodeId">;
 export type PartitionIndex = Branded<number, "PartitionIndex">;
 export type ProducerId = Branded<number, "ProducerId">;
 /**
- * Dense number of a partition within one process, never reused while the process lives. It indexes
- * the typed arrays of every room and never leaves the node.
+ * A node-local partition handle that indexes per-partition arrays. Slots are dense, are not reused
+ * until the process restarts, and are never sent to another node.
  */
 export type Slot = Branded<number, "Slot">;
-/** Log position just behind a frame. "Durable up to ticket n" is the only statement about a disk. */
+/** The position just after a frame in the node's log. The disk reports progress in these. */
 export type Ticket = Branded<number, "Ticket">;
-/** Position in the metadata log, >= 1; 0 = nothing applied. */
+/** Position in the metadata log, starting at 1. Zero means that nothing has been applied. */
 export type MetadataIndex = Branded<number, "MetadataIndex">;
 /**
- * One disk that keeps the metadata log: 16 random bytes as 22 characters of base64url, drawn when
- * the disk is first used and never again (KIP-853 calls it the directory id). A wiped or replaced
- * disk is another member.
+ * Identifies a Raft member by its disk (the directory id of KIP-853): 16 random bytes as 22
+ * base64url characters, generated when the disk is first used. A wiped or replaced disk is a new
+ * member.
  */
 export type MemberId = Branded<string, "MemberId">;
 /** 16 bytes as 22 characters of base64url, the form that Kafka's tools print. */
 export type TopicId = Branded<string, "TopicId">;
 
 /**
- * Producer ids from here on are made of the key of a request, by whoever sends it; below, the cluster
- * hands them out. All lie below 2^53.
+ * Producer ids from here up to 2^53 are derived from an Idempotency-Key. InitProducerId allocates
+ * the lower ones.
  */
 export const keyedProducerIdMin = 2 ** 52;
 
@@ -103,8 +103,8 @@ export function topicId(value: string): TopicId {
   return value as TopicId; // proof: the line above and the caller
 }
 
-/** The caller has drawn it, or read it from where it was kept. */
+/** `value` must be newly generated or read from disk. */
 export function memberId(value: string): MemberId {
-  assert(value.length > 0, "a member has a name");
+  assert(value.length > 0, "member id must not be empty");
   return value as MemberId; // proof: the line above and the caller
 }

@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import { Random } from "./random.ts";
 
-test("base: one seed gives one sequence, another concern another", () => {
+test("random: the output depends only on the seed and the sequence id", () => {
   const a = new Random([1, 2, 3, 4], 1);
   const b = new Random([1, 2, 3, 4], 1);
   const c = new Random([1, 2, 3, 4], 2);

@@ -1,5 +1,5 @@
-// What the configuration tells the core, already validated. Kafka's broker settings keep their own
-// names and their text, because DescribeConfigs must print every digit that was given.
+// The validated configuration that the core uses. Kafka broker configs stay strings, because
+// DescribeConfigs must return int64 values exactly.
 
 import type { CopysetStrategy } from "./copyset.ts";
 import type { NodeId } from "./ids.ts";
@@ -11,7 +11,9 @@ export interface Settings {
   readonly version: string;
   /** There are or may be other nodes: records travel to their copies by messages. */
   readonly isClustered: boolean;
-  /** One life of the process, told from all others by chance: an emptied disk counts its starts anew. */
+  /**
+   * A random id for this run of the process. The boot count is not unique: a wiped disk resets it.
+   */
   readonly life: number;
   /** Size of a segment of the node's log. */
   readonly segmentBytes: number;
@@ -19,9 +21,9 @@ export interface Settings {
   readonly durability: "fsync" | "os";
   readonly replicationFactor: number;
   readonly writeQuorum: number;
-  /** How the nodes that keep a record are chosen, for topics that do not say it. */
+  /** Copyset strategy of topics that do not set their own. */
   readonly copysetStrategy: CopysetStrategy;
-  /** Settings of `[kafka]` that the configuration sets, under Kafka's names ("num.partitions"). */
+  /** The `[kafka]` section, keyed by Kafka's config names ("num.partitions"). */
   readonly kafka: ReadonlyMap<string, string>;
   /** 128 bits for the pseudo-random source. */
   readonly seed: readonly [number, number, number, number];

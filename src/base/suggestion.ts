@@ -1,6 +1,6 @@
-// "Did you mean ...?" for names that a person typed.
+// "Did you mean ...?" suggestions for mistyped names.
 
-/** Edits that turn `a` into `b`: insert, delete, replace, swap of two neighbours. */
+/** Edits that turn `a` into `b`: insertions, deletions, substitutions and adjacent swaps. */
 function distance(a: string, b: string): number {
   let beforeLast: number[] = [];
   let last = Array.from({ length: b.length + 1 }, (_, i) => i);
@@ -23,7 +23,7 @@ function at(row: readonly number[], index: number): number {
   return row[index] ?? Number.POSITIVE_INFINITY;
 }
 
-/** The nearest of `candidates` when it is near enough to be meant; null otherwise. */
+/** Returns the closest candidate, or null if none is close enough to be a likely typo. */
 export function nearest(name: string, candidates: Iterable<string>): string | null {
   let best: string | null = null;
   let bestDistance = Math.max(2, Math.floor(name.length / 4)) + 1;

@@ -1,19 +1,19 @@
-// Classic consumer groups: which member reads which partition, and how far the group has read.
-// Groups are spread over the partitions of `__consumer_offsets`; a `Shard` is the machine of one of
-// them. It is pure: time comes in with each turn, randomness from a seed.
+// The coordinator for classic consumer groups: membership, assignments and committed offsets. A
+// `Shard` is the state machine for the groups of one `__consumer_offsets` partition. It is pure:
+// time comes with each operation, and randomness from a seed.
 //
-// A plan (`join`, `commit`, ...) decides. It changes only what may be lost (who waits, alarms, the
-// picture of a rebalance under way) and leaves records and answers in the turn. `apply` alone changes
-// what is durable: committed offsets and the last metadata record of each group. Whoever carries a
-// turn out appends its records, applies them at once, and lets the answers out when all records up to
-// there are committed. When an append fails, the shard is dropped and built again from the log.
+// An operation (`join`, `commit`, ...) changes only soft state (waiting requests, timers, a
+// rebalance in progress) and emits records and responses. Only `apply` changes durable state: the
+// committed offsets and each group's last metadata record. The runtime appends the records, applies
+// them immediately, and releases the responses once they are committed. If an append fails, it
+// discards the shard and reloads it from the log.
 //
-// Building again: `apply` every record from the log start to the end, then `loaded`. Members found
-// there are alive for one more session timeout.
+// To load a shard, `apply` every record in the log and then call `finishLoading`. The loaded
+// members start a new session timeout.
 //
-// Invariants: the list of each group (group.ts); after `apply` of everything in the log, the durable
-// part of a shard equals that of the shard that wrote it; a group that has nothing durable, no member
-// and no member id given out is forgotten.
+// Invariants, in addition to those in group/group.ts: replaying the log reproduces the durable
+// state of the shard that wrote it, and a group without durable state, members or pending members
+// is removed.
 
 import { assert, assertNever } from "../../base/assert.ts";
 import type { PartitionIndex, TopicId } from "../../base/ids.ts";
@@ -86,22 +86,24 @@ export type {
 export type { GroupSettings, SubscribedTopics } from "./group/state.ts";
 export { type Note, type Settled, Turn, Waiter } from "./group/turn.ts";
 
-/** Partition of `__consumer_offsets` that keeps a group: Java's String.hashCode, made positive. */
+/**
+ * The group's `__consumer_offsets` partition, from the absolute value of Java's String.hashCode.
+ */
 export function shardOf(groupId: string, partitions: number): number {
-  assert(partitions > 0, "there is a partition to choose");
+  assert(partitions > 0, "partition count must be positive");
   let hash = 0;
   for (let at = 0; at < groupId.length; at += 1)
     hash = (Math.imul(hash, 31) + groupId.charCodeAt(at)) | 0;
-  // The one hash without a positive twin counts as 0.
+  // The smallest int32 has no absolute value, and Kafka maps it to 0.
   return (hash === -0x80000000 ? 0 : Math.abs(hash)) % partitions;
 }
 
 export class Shard {
   readonly #state: ShardState;
-  #loaded = false;
-  /** Monotonic ms of the next look for expired offsets. */
+  #isLoaded = false;
+  /** When the next scan for expired offsets starts, in monotonic ms. */
   #nextSweep = Number.POSITIVE_INFINITY;
-  /** The sweep under way: the groups not looked at yet. */
+  /** The groups that the current scan has not visited yet. */
   #sweep: Iterator<Group> | null = null;
 
   constructor(settings: GroupSettings, random: Random, subscribedTopics: SubscribedTopics) {
@@ -114,15 +116,15 @@ export class Shard {
     };
   }
 
-  /** The only thing that changes what is durable. Records come in the order of the log. */
+  /** Applies one record, in log order. This is the only method that changes durable state. */
   apply(record: GroupRecord): void {
     switch (record.kind) {
       case "offset-commit":
-        return this.#keep(record.group, record.topic, record.partition, record.value);
+        return this.#putOffset(record.group, record.topic, record.partition, record.value);
       case "offset-tombstone":
-        return this.#forgetOffset(record.group, record.topic, record.partition);
+        return this.#deleteOffset(record.group, record.topic, record.partition);
       case "group-metadata": {
-        const group = this.#groupOf(record.group);
+        const group = this.#getOrCreateGroup(record.group);
         group.stored = record.value;
         group.storing = false;
         return;
@@ -139,23 +141,23 @@ export class Shard {
     }
   }
 
-  /** The log has been applied to its end: the groups come to life. */
+  /** Restores the groups' members after the whole log has been applied. */
   loaded(turn: Turn): void {
-    assert(!this.#loaded, "a shard is loaded once");
-    this.#loaded = true;
+    assert(!this.#isLoaded, "a shard is loaded once");
+    this.#isLoaded = true;
     this.#nextSweep = turn.now + this.#state.settings.retentionCheckMs;
     for (const group of this.#state.groups.values()) {
-      if (group.stored !== null) this.#revive(turn, group, group.stored);
+      if (group.stored !== null) this.#restore(turn, group, group.stored);
     }
   }
 
   join(turn: Turn, waiter: Waiter<JoinAnswer>, request: JoinRequest): void {
-    assert(this.#loaded, "plans come after the load");
+    assert(this.#isLoaded, "shard must be loaded");
     planJoin(this.#state, turn, waiter, request);
   }
 
   sync(turn: Turn, waiter: Waiter<SyncAnswer>, request: SyncRequest): void {
-    assert(this.#loaded, "plans come after the load");
+    assert(this.#isLoaded, "shard must be loaded");
     planSync(this.#state, turn, waiter, request);
   }
 
@@ -167,13 +169,13 @@ export class Shard {
     return planLeave(this.#state, turn, request);
   }
 
-  /** Kafka's code for each partition of each topic, in the order asked. */
+  /** Returns error codes by topic and partition, in request order. */
   commit(turn: Turn, request: CommitRequest): readonly (readonly number[])[] {
-    assert(this.#loaded, "plans come after the load");
+    assert(this.#isLoaded, "shard must be loaded");
     return planCommit(this.#state, turn, request);
   }
 
-  /** What is committed for a partition of the topic with this id; null = nothing. */
+  /** Returns the committed offset for a partition of the topic with this id, or null. */
   committed(
     groupId: string,
     topic: string,
@@ -200,9 +202,9 @@ export class Shard {
     return describeGroup(this.#state, groupId);
   }
 
-  /** Kafka's code. */
+  /** Deletes an empty group. Returns an error code. */
   delete(turn: Turn, groupId: string): number {
-    assert(this.#loaded, "plans come after the load");
+    assert(this.#isLoaded, "shard must be loaded");
     return planDelete(this.#state, turn, groupId);
   }
 
@@ -210,29 +212,29 @@ export class Shard {
     forgetTopic(this.#state, turn, topic, topicId);
   }
 
-  /** Whatever is late happens now. */
+  /** Fires the timers that are due. */
   tick(turn: Turn): void {
-    assert(this.#loaded, "ticks come after the load");
-    this.#state.alarms.advance(turn.now, (owner) => alarmRang(this.#state, turn, owner));
+    assert(this.#isLoaded, "shard must be loaded");
+    this.#state.alarms.advance(turn.now, (timer) => alarmRang(this.#state, turn, timer));
   }
 
-  /** True when `sweep` has something to look at. */
+  /** Whether `sweep` has work to do. */
   sweepDue(now: number): boolean {
     return this.#sweep !== null || now >= this.#nextSweep;
   }
 
-  /** Looks at some groups for offsets that have expired, and goes on with the next ones when called again. */
+  /** Expires offsets in a bounded number of groups. The next call continues the scan. */
   sweep(turn: Turn): void {
     if (this.#sweep === null) {
       this.#sweep = this.#state.groups.values();
       this.#nextSweep = turn.now + this.#state.settings.retentionCheckMs;
     }
-    this.#sweepOn(turn, this.#sweep);
+    this.#continueSweep(turn, this.#sweep);
   }
 
   /**
-   * Records from which the durable part can be built again, each as it is when it is taken: applying
-   * other records in between is allowed, as long as they come behind those already taken.
+   * Yields records that reproduce the durable state, each current when it is yielded. Other records
+   * may be applied during the iteration if they are appended after those already yielded.
    */
   *liveRecords(): Generator<GroupRecord> {
     for (const group of this.#state.groups.values()) {
@@ -249,14 +251,11 @@ export class Shard {
   invariants(): void {
     for (const group of this.#state.groups.values()) {
       group.invariants();
-      assert(
-        !group.isVoid() || group.state !== "Empty",
-        "a group of which nothing is left is forgotten",
-      );
+      assert(!group.isVoid() || group.state !== "Empty", "an unused group must be removed");
     }
   }
 
-  #groupOf(id: string): Group {
+  #getOrCreateGroup(id: string): Group {
     let group = this.#state.groups.get(id);
     if (group === undefined) {
       group = new Group(id);
@@ -265,14 +264,19 @@ export class Shard {
     return group;
   }
 
-  #keep(groupId: string, topic: string, partition: PartitionIndex, value: CommittedOffset): void {
-    const offsets = this.#groupOf(groupId).offsets;
+  #putOffset(
+    groupId: string,
+    topic: string,
+    partition: PartitionIndex,
+    value: CommittedOffset,
+  ): void {
+    const offsets = this.#getOrCreateGroup(groupId).offsets;
     const partitions = offsets.get(topic);
     if (partitions === undefined) offsets.set(topic, new Map([[partition, value]]));
     else partitions.set(partition, value);
   }
 
-  #forgetOffset(groupId: string, topic: string, partition: PartitionIndex): void {
+  #deleteOffset(groupId: string, topic: string, partition: PartitionIndex): void {
     const group = this.#state.groups.get(groupId);
     const partitions = group?.offsets.get(topic);
     if (group === undefined || partitions === undefined) return;
@@ -281,8 +285,8 @@ export class Shard {
     forgetVoid(this.#state, group);
   }
 
-  /** Members that a record names are alive until their session ends. */
-  #revive(turn: Turn, group: Group, stored: GroupMetadata): void {
+  /** Restores a group's members from its metadata record and starts their session timers. */
+  #restore(turn: Turn, group: Group, stored: GroupMetadata): void {
     group.generation = stored.generation;
     group.protocolType = stored.protocolType;
     group.protocol = stored.protocol;
@@ -310,24 +314,24 @@ export class Shard {
     group.subscribed = subscribedTopicsOf(this.#state, group);
     note(turn, "group-loaded", group, "");
     if (group.members.size > this.#state.settings.groupMembersMax) {
-      // The limit is lower than it was: members get a chance to commit before some find no room.
-      startRebalance(this.#state, turn, group, "the group has more members than allowed");
+      // group.max.size was lowered. Rebalancing lets members commit before some are removed.
+      startRebalance(this.#state, turn, group, "the group exceeds group.max.size");
     }
   }
 
-  #sweepOn(turn: Turn, groups: Iterator<Group>): void {
-    let looked = 0;
-    while (looked < retentionOffsetsPerTick) {
+  #continueSweep(turn: Turn, groups: Iterator<Group>): void {
+    let visited = 0;
+    while (visited < retentionOffsetsPerTick) {
       const next = groups.next();
       if (next.done === true) {
         this.#sweep = null;
         return;
       }
       const group = next.value;
-      for (const partitions of group.offsets.values()) looked += partitions.size;
-      looked += 1;
-      const nothingLeft = expireOffsets(this.#state, turn, group);
-      if (nothingLeft && group.state === "Empty" && group.pending.size === 0)
+      for (const partitions of group.offsets.values()) visited += partitions.size;
+      visited += 1;
+      const hasNoOffsets = expireOffsets(this.#state, turn, group);
+      if (hasNoOffsets && group.state === "Empty" && group.pending.size === 0)
         removeGroup(this.#state, turn, group);
     }
   }

@@ -1,16 +1,14 @@
-// One Kafka connection: frames in, calls to the node, answers out in request order.
+// One Kafka connection: decodes requests, submits them to the node and writes the responses in
+// request order.
 //
-// As in Kafka, a request starts when the one before it was answered, so that it sees what that has
-// done. Only a Produce may follow Produces that still wait for the disk: they are as many as the
-// limits allow, and each stands for itself.
+// As in Kafka, a request starts only after the previous one has completed, so it sees that
+// request's effects. The exception is Produce, which may be pipelined after other Produce requests.
 //
-// Of other requests one starts per turn of the loop: a peer that asks without a pause would keep all
-// others waiting until its last request is answered. Where it goes on like that it gets a turn per
-// millisecond, or it would still take all the time that others leave.
+// At most one other request starts per event loop turn, so a pipelining client cannot starve the
+// rest. A client that keeps it up is throttled to one request per millisecond.
 //
-// Reads pause while the next request has to wait, while the connection has its limit of requests or
-// bytes in flight, while its output is not taken, and while the disk takes no more; nothing is
-// dropped and nothing grows without a bound.
+// Reading pauses while the next request has to wait, the connection is at its in-flight limit, the
+// client is not reading responses, the disk is behind, or the request budget is exhausted.
 
 import type { Socket } from "bun";
 import { unmapAddress } from "../../base/address.ts";
@@ -36,7 +34,7 @@ import { type AssemblyPool, FrameCutter, type FrameSink } from "./frame_decoder.
 import { Output } from "./output.ts";
 import type { RequestBudget } from "./request_budget.ts";
 
-/** Carries its connection once that is made. */
+/** `data` is undefined until the connection is accepted. */
 export type KafkaSocket = Socket<KafkaConnection | undefined>;
 
 const produceKey = 0;
@@ -54,21 +52,21 @@ export class KafkaConnection implements FrameSink {
   readonly #output: Output;
   readonly #advertised: { readonly host: string; readonly port: number };
   readonly peer: string;
-  /** Order of the next request, and of the next answer to leave. */
+  /** Sequence numbers of the next request and the next response. */
   #asked = 0;
   #answered = 0;
-  /** The last request was no Produce: nothing starts before it is answered. */
+  /** The last request was not a Produce, so no request may start until it completes. */
   #alone = false;
-  /** A request other than Produce has started in this turn of the loop; and the next waits. */
+  /** A request other than Produce has started in this event loop turn. */
   #served = false;
   #yields = false;
-  /** Turns that it had to wait for since then, in monotonic ms. */
+  /** Yields in the current throttling window, and the window's start in monotonic ms. */
   #turns = 0;
   #turnsFrom = 0;
-  /** Answers that wait for an earlier one, encoded. */
+  /** Encoded responses that are waiting for an earlier one. */
   readonly #early = new Map<number, Uint8Array>();
   #bytesInFlight = 0;
-  /** Since when the next request, which is there, has waited for the disk; 0: it has not. */
+  /** When the next request began to wait for the disk, or 0 if it has not waited. */
   #heldMs = 0;
   readonly #frameBytes = new Map<number, number>();
   #paused = false;
@@ -79,7 +77,7 @@ export class KafkaConnection implements FrameSink {
   isHandshaking = false;
   /** Since when the connection has held budgeted memory without getting a response, or -1. */
   holdingSince = -1;
-  /** What the peer had taken when it was looked at last, and since when that has not changed. */
+  /** `sentBytes` at the last stall check, and when it last changed. */
   #taken = 0;
   #takenAt: number;
 
@@ -90,7 +88,7 @@ export class KafkaConnection implements FrameSink {
     budget: RequestBudget,
     advertised: { host: string; port: number } | null,
     bytesMax: number,
-    /** What goes over the socket is what is sent and received: no TLS. */
+    /** False with TLS, where the socket cannot be read or written directly. */
     plain: boolean,
   ) {
     this.#host = host;
@@ -123,7 +121,7 @@ export class KafkaConnection implements FrameSink {
     return this.#output.appetite;
   }
 
-  /** How long the peer has taken nothing of what waits for it; looked at now and then. */
+  /** How long the client has read none of its pending output. Must be called periodically. */
   stalledMs(now: number): number {
     if (this.#output.pending === 0 || this.#output.taken !== this.#taken) {
       this.#taken = this.#output.taken;
@@ -132,12 +130,12 @@ export class KafkaConnection implements FrameSink {
     return now - this.#takenAt;
   }
 
-  /** The node stops: no further request starts. */
+  /** Stops starting requests, for shutdown. */
   finish(): void {
     this.#finishing = true;
   }
 
-  /** Records are on their way to the disk, or the answer for them on its way to the peer. */
+  /** Whether a Produce is in flight or a response is unsent. */
   get owes(): boolean {
     if (this.#closed) return false;
     return this.#output.pending > 0 || (this.#asked > this.#answered && !this.#alone);
@@ -148,27 +146,27 @@ export class KafkaConnection implements FrameSink {
     this.lastActive = this.#host.now();
     this.#host.counters.bytesIn += chunk.byteLength;
     this.#served = this.#yields;
-    // Plain from here on: `slice` of a Buffer would not copy.
+    // Convert to a plain Uint8Array, because `slice` on a Buffer does not copy.
     this.#cutter.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength));
     if (this.#plain && this.#cutter.partial && !this.#closed && !this.#budget.isExhausted)
       this.#cutter.pull(this.#read);
     this.updateReading();
   }
 
-  /** The socket takes bytes again. */
+  /** Called when the socket is writable again. */
   drained(): void {
     this.#output.flush();
     this.resume();
   }
 
-  /** Goes on where the cutter stopped, if what stopped it is over. */
+  /** Retries the request that had to wait, if there is one. */
   resume(): void {
     if (this.#closed) return;
     if (this.#cutter.stopped) this.#cutter.resume();
     this.updateReading();
   }
 
-  /** Lets everybody else have a turn first. */
+  /** Defers the next request until the other connections have been served. */
   #yieldTurn(): void {
     if (this.#yields) return;
     this.#yields = true;
@@ -197,7 +195,7 @@ export class KafkaConnection implements FrameSink {
     this.#host.removeConnection(this);
   }
 
-  /** Closes for a reason that is counted and logged. */
+  /** Closes the connection. `reason` is logged and used as a metric label. */
   close(reason: string): void {
     if (this.#closed) return;
     this.#host.refused(reason, this.peer);
@@ -219,7 +217,7 @@ export class KafkaConnection implements FrameSink {
     if (this.#bytesInFlight > 0 && this.#bytesInFlight + (end - start) > connectionBytesInFlightMax)
       return false;
     if (this.#output.pending > this.#host.outputMax) return false;
-    // The smallest batches cost as much again in frame headers as they are long.
+    // For the smallest batches, frame headers double the space needed in the log.
     if (isProduce && !this.#host.takes(2 * (end - start) + frameOverheadBytes)) {
       if (this.#heldMs === 0) this.#heldMs = performance.now();
       this.#host.waitForDisk(this);
@@ -229,7 +227,7 @@ export class KafkaConnection implements FrameSink {
   }
 
   badLength(length: number): void {
-    // Whoever speaks TLS begins like this (RFC 8446, 5.1): a handshake, version 3.x.
+    // A TLS handshake record, version 3.x (RFC 8446, section 5.1).
     if (length >>> 16 === 0x1603) return this.close("TLS where none is spoken");
     this.close(length > 0 ? "request larger than the limit" : "request length below 1");
   }
@@ -248,12 +246,12 @@ export class KafkaConnection implements FrameSink {
     let from = header.bodyStart;
     let to = end;
     if (api.key !== produceKey) {
-      // Only a produce is done with its bytes when the step returns.
+      // The receive buffer is reused, and only Produce is finished with it when the step returns.
       body = bytes.slice(from, to);
       from = 0;
       to = body.byteLength;
     }
-    // ApiVersions in a version of the future: its body cannot be read and need not be.
+    // ApiVersions in an unknown version gets a response without its body being decoded.
     const version = header.versionKnown ? header.apiVersion : 0;
     const request = decodeRequest(api, version, body, from, header.versionKnown ? to : from);
     if (isRefused(request)) return this.close(`malformed ${api.name} request: ${request.refusal}`);
@@ -280,7 +278,7 @@ export class KafkaConnection implements FrameSink {
     });
   }
 
-  /** `null` answers nothing (acks=0) but gives the request's turn away. */
+  /** Encodes a response. A null response (acks=0) sends nothing but still completes the request. */
   answer(call: Call, response: unknown): void {
     if (this.#closed) return;
     const api = apiOf(call.apiKey);
@@ -300,7 +298,7 @@ export class KafkaConnection implements FrameSink {
     this.#host.dirty(this);
   }
 
-  /** Hands what was encoded to the socket. Called once per event, after all answers of it. */
+  /** Writes the encoded responses to the socket. Called once at the end of each event. */
   flush(): void {
     if (this.#closed) return;
     this.#output.flush();
@@ -340,10 +338,10 @@ export class KafkaConnection implements FrameSink {
   }
 }
 
-/** False: the answer is longer than any may be. */
+/** Returns false if the response exceeds `responseBytesMax`. */
 function encode(writer: Writer, api: AnyApi, call: Call, response: unknown): boolean {
-  // An answer to an ApiVersions of the future is in v0 form.
+  // An unknown ApiVersions version gets a v0 response.
   const version = call.version > api.versions[1] ? 0 : call.version;
-  const value = response as Readonly<Record<string, unknown>>; // proof: the API's file made it for this table
+  const value = response as Readonly<Record<string, unknown>>; // proof: built by this API's handler
   return encodeResponseFrame(api, version, call.correlationId, writer, value, responseBytesMax);
 }

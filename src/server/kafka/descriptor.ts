@@ -1,11 +1,11 @@
-// The number that the operating system has for a socket of Bun. With it large records move between a
-// socket and our memory by calls of our own, which copy once; waiting stays with the event loop.
+// Access to the file descriptor of a Bun socket. Large batches use direct system calls on it, which
+// saves a copy. The event loop still does the polling.
 
 import type { Socket } from "bun";
 
-/** -1: there is none, and Bun's calls do it all. */
+/** Returns -1 if there is no descriptor. Callers then use Bun's socket API. */
 export function descriptorOf(socket: Socket<unknown>): number {
-  // proof: Bun's sockets have it since 1.2 and its types do not name it; a wrong one would not be whole
+  // proof: Bun sockets have had an undeclared `fd` since 1.2, and the value is checked below
   const { fd } = socket as unknown as { readonly fd?: unknown };
   return Number.isInteger(fd) ? Number(fd) : -1;
 }

@@ -15,11 +15,11 @@ function framed(bodies: readonly Uint8Array[]): Uint8Array {
 class Collector implements FrameSink {
   readonly frames: Uint8Array[] = [];
   bad: number | null = null;
-  refuseEvery = 0;
-  asked = 0;
+  deferEvery = 0;
+  attempts = 0;
   accepts(): boolean {
-    this.asked += 1;
-    return this.refuseEvery === 0 || this.asked % this.refuseEvery !== 0;
+    this.attempts += 1;
+    return this.deferEvery === 0 || this.attempts % this.deferEvery !== 0;
   }
   frame(bytes: Uint8Array, start: number, end: number): void {
     this.frames.push(bytes.slice(start, end));
@@ -29,20 +29,20 @@ class Collector implements FrameSink {
   }
 }
 
-test("server: frames come out whole and in order, wherever chunks end and however often the sink waits", () => {
+test("frame decoder: frames are complete and in order, for any chunking and backpressure", () => {
   fc.assert(
     fc.property(
       fc.array(fc.uint8Array({ minLength: 1, maxLength: 300 }), { minLength: 1, maxLength: 20 }),
       fc.array(fc.integer({ min: 1, max: 200 }), { minLength: 1, maxLength: 200 }),
       fc.integer({ min: 0, max: 4 }),
-      (bodies, cuts, refuseEvery) => {
+      (bodies, chunkSizes, deferEvery) => {
         const sink = new Collector();
-        sink.refuseEvery = refuseEvery === 1 ? 0 : refuseEvery;
+        sink.deferEvery = deferEvery === 1 ? 0 : deferEvery;
         const cutter = new FrameCutter(sink, new AssemblyPool());
         const stream = framed(bodies);
         let at = 0;
         for (let i = 0; at < stream.byteLength; i += 1) {
-          const size = cuts[i % cuts.length] ?? 1;
+          const size = chunkSizes[i % chunkSizes.length] ?? 1;
           cutter.push(stream.slice(at, at + size));
           at += size;
         }
@@ -54,7 +54,7 @@ test("server: frames come out whole and in order, wherever chunks end and howeve
   );
 });
 
-test("server: a length below 1 or above the limit is refused, whole or in pieces", () => {
+test("frame decoder: a length below 1 or above the limit is rejected, even across chunks", () => {
   for (const length of [0, -1, -2147483648, 101, 2147483647]) {
     const prefix = new Uint8Array(4);
     new DataView(prefix.buffer).setInt32(0, length);
@@ -73,24 +73,24 @@ test("server: a length below 1 or above the limit is refused, whole or in pieces
   }
 });
 
-test("server: a sender that names a large frame and sends little holds little memory", () => {
+test("frame decoder: memory grows with the bytes received, not with the declared length", () => {
   const pool = new AssemblyPool();
-  const taken: number[] = [];
+  const allocations: number[] = [];
   const take = pool.take.bind(pool);
   pool.take = (atLeast: number) => {
-    taken.push(atLeast);
+    allocations.push(atLeast);
     return take(atLeast);
   };
   const cutter = new FrameCutter(new Collector(), pool, 16 * 1024 * 1024);
   const prefix = new Uint8Array(5);
   new DataView(prefix.buffer).setInt32(0, 16 * 1024 * 1024);
   cutter.push(prefix);
-  expect(Math.max(...taken)).toBeLessThanOrEqual(64);
+  expect(Math.max(...allocations)).toBeLessThanOrEqual(64);
   cutter.push(new Uint8Array(1000));
-  expect(Math.max(...taken)).toBeLessThanOrEqual(4 * 1005);
+  expect(Math.max(...allocations)).toBeLessThanOrEqual(4 * 1005);
 });
 
-test("server: a chunk is given back when its last frame is cut, and kept while the sink waits", () => {
+test("frame decoder: a chunk is freed after its last frame and retained under backpressure", () => {
   const sink = new Collector();
   const cutter = new FrameCutter(sink, new AssemblyPool());
   const bodies = [1, 2, 3].map((fill) => new Uint8Array(20_000).fill(fill));
@@ -98,48 +98,48 @@ test("server: a chunk is given back when its last frame is cut, and kept while t
   const whole = chunkOf(0, 60_012);
   cutter.push(whole);
   expect(whole.byteLength).toBe(0);
-  const cut = chunkOf(0, 30_000);
-  cutter.push(cut);
-  expect(cut.byteLength).toBe(0);
-  sink.refuseEvery = 1;
-  const kept = chunkOf(30_000, 60_012);
-  cutter.push(kept);
+  const partial = chunkOf(0, 30_000);
+  cutter.push(partial);
+  expect(partial.byteLength).toBe(0);
+  sink.deferEvery = 1;
+  const retained = chunkOf(30_000, 60_012);
+  cutter.push(retained);
   expect(cutter.stopped).toBe(true);
-  expect(kept.byteLength).toBe(30_012);
-  sink.refuseEvery = 0;
+  expect(retained.byteLength).toBe(30_012);
+  sink.deferEvery = 0;
   cutter.resume();
-  expect(kept.byteLength).toBe(0);
+  expect(retained.byteLength).toBe(0);
   expect(sink.frames).toEqual([...bodies, ...bodies]);
 });
 
-/** A socket that has `waiting`, and gives at most `most` bytes at a time. */
-function socketOf(waiting: Uint8Array, most: number) {
+/** A socket with `available` to read, which returns at most `readBytesMax` per call. */
+function socketOf(available: Uint8Array, readBytesMax: number) {
   let at = 0;
   return {
     get left(): number {
-      return waiting.byteLength - at;
+      return available.byteLength - at;
     },
     read: (target: Uint8Array, start: number, end: number): number => {
       expect(end).toBeLessThanOrEqual(target.byteLength);
-      const count = Math.min(end - start, most, waiting.byteLength - at);
-      target.set(waiting.subarray(at, at + count), start);
+      const count = Math.min(end - start, readBytesMax, available.byteLength - at);
+      target.set(available.subarray(at, at + count), start);
       at += count;
       return count;
     },
   };
 }
 
-test("server: what follows the start of a large frame is taken from the socket, frames after it too", () => {
+test("frame decoder: the rest of a large frame, and later frames, are read directly", () => {
   const sizes = [400_000, 10, 300_000, 1, 500_000];
   const bodies = sizes.map((size, i) => new Uint8Array(size).fill(i + 1));
   const stream = framed(bodies);
   for (const first of [4, 5, 70_000, 399_999]) {
-    for (const most of [65_536, 1_000_000]) {
+    for (const readBytesMax of [65_536, 1_000_000]) {
       const sink = new Collector();
       const cutter = new FrameCutter(sink, new AssemblyPool());
       cutter.push(new Uint8Array(stream.subarray(0, first)));
-      // The last frame is not whole yet.
-      const socket = socketOf(stream.subarray(first, -3), most);
+      // The last frame is incomplete.
+      const socket = socketOf(stream.subarray(first, -3), readBytesMax);
       cutter.pull(socket.read);
       expect(socket.left).toBe(0);
       expect(sink.frames.map((frame) => frame.byteLength)).toEqual(sizes.slice(0, -1));
@@ -154,17 +154,17 @@ test("server: what follows the start of a large frame is taken from the socket, 
   }
 });
 
-test("server: a sink that refuses, a senseless length and a small frame end the taking", () => {
+test("frame decoder: direct reads stop at backpressure or a bad length, and skip small frames", () => {
   const large = framed([new Uint8Array(200_000), new Uint8Array(200_000)]);
   const sink = new Collector();
-  sink.refuseEvery = 1;
+  sink.deferEvery = 1;
   const cutter = new FrameCutter(sink, new AssemblyPool());
   cutter.push(new Uint8Array(large.subarray(0, 100)));
   const socket = socketOf(large.subarray(100), 1_000_000);
   cutter.pull(socket.read);
   expect(cutter.stopped).toBe(true);
   expect(socket.left).toBe(200_004);
-  sink.refuseEvery = 0;
+  sink.deferEvery = 0;
   cutter.resume();
   expect(sink.frames.length).toBe(1);
 

@@ -1,7 +1,7 @@
-// Cuts length-prefixed request frames out of the chunks of one socket. A frame that lies whole in a
-// chunk is a view of it; one that spans chunks is assembled in a pooled buffer. A chunk that is cut
-// is given back at once. So a steady flow of large frames touches the same memory again and again,
-// where waiting for the collector costs a page fault for every 4 KiB received.
+// Splits the chunks of one socket into length-prefixed frames. A frame within one chunk is a view
+// of it, and a frame that spans chunks is assembled in a pooled buffer. Chunks are freed as soon as
+// they are consumed, so a stream of large frames reuses the same memory. Leaving them to the
+// garbage collector costs a page fault for every 4 KiB received.
 
 import { requestBytesMax } from "../../base/limits.ts";
 
@@ -10,7 +10,7 @@ export class AssemblyPool {
   readonly #free: Uint8Array[] = [];
   #bytes = 0;
 
-  /** A buffer of at least `atLeast` bytes, larger where one is at hand; a small one is made to fit. */
+  /** Returns a buffer of at least `atLeast` bytes. Small buffers are allocated to size. */
   take(atLeast: number): Uint8Array {
     if (atLeast < pooledBytesMin) return new Uint8Array(atLeast);
     for (let i = this.#free.length - 1; i >= 0; i -= 1) {
@@ -20,7 +20,7 @@ export class AssemblyPool {
       this.#bytes -= buffer.byteLength;
       return buffer;
     }
-    // A plain array over the memory: `slice` of a Buffer would not copy.
+    // Convert to a plain Uint8Array, because `slice` on a Buffer does not copy.
     return new Uint8Array(Buffer.allocUnsafeSlow(roundUp(atLeast)).buffer);
   }
 
@@ -35,13 +35,13 @@ export class AssemblyPool {
 
 const pooledBytesMax = 32 * 1024 * 1024;
 const pooledBuffersMax = 64;
-/** Below it a buffer is of its frame alone: thousands of peers may send a byte each and wait. */
+/** Smaller buffers are not pooled, because thousands of clients may each send one byte and wait. */
 const pooledBytesMin = 64 * 1024;
-const givenBackBytesMin = 16 * 1024;
-/** Frames from here on are taken from the socket itself, and so much at most in one event. */
+const freedChunkBytesMin = 16 * 1024;
+/** The smallest frame that is read directly from the socket, and the most read in one event. */
 const pulledFrameBytesMin = 128 * 1024;
 const pulledBytesMax = 4 * 1024 * 1024;
-/** First size of a buffer for a frame whose bytes have not arrived yet. */
+/** Initial size of an assembly buffer. */
 const assemblyBytesMin = 64;
 
 function roundUp(bytes: number): number {
@@ -51,11 +51,11 @@ function roundUp(bytes: number): number {
 }
 
 export interface FrameSink {
-  /** False: not now. The frame is kept and the cutter stops until `resume`. */
+  /** Returning false keeps the frame buffered and pauses the decoder until `resume`. */
   accepts(bytes: Uint8Array, start: number, end: number): boolean;
   /** One frame without its length prefix. The bytes are valid during the call only. */
   frame(bytes: Uint8Array, start: number, end: number): void;
-  /** The length prefix is senseless; the connection must be closed. */
+  /** The length prefix is invalid. The sink must close the connection. */
   badLength(length: number): void;
 }
 
@@ -66,11 +66,11 @@ export class FrameCutter {
   /** Bytes of a frame that spans chunks, its prefix included; null between frames. */
   #assembly: Uint8Array | null = null;
   #filled = 0;
-  /** Bytes of the whole frame with its prefix; 0 = the prefix is not complete. */
-  #wanted = 0;
-  /** What is left of chunks that came while stopped. */
-  #rest: Uint8Array[] = [];
-  #stopped = false;
+  /** Size of that frame including its prefix, or 0 while the prefix is incomplete. */
+  #frameBytes = 0;
+  /** Chunks left unconsumed while paused. */
+  #backlog: Uint8Array[] = [];
+  #isPaused = false;
 
   constructor(sink: FrameSink, pool: AssemblyPool, bytesMax = requestBytesMax) {
     this.#sink = sink;
@@ -79,9 +79,9 @@ export class FrameCutter {
   }
 
   get stopped(): boolean {
-    return this.#stopped;
+    return this.#isPaused;
   }
-  /** True in the middle of a frame: the sender owes bytes. */
+  /** Whether a frame is being assembled. */
   get partial(): boolean {
     return this.#assembly !== null;
   }
@@ -91,82 +91,85 @@ export class FrameCutter {
     return Math.max(0, this.#filled - 4);
   }
 
-  /** The chunk, which is all that lies in its memory, is the cutter's from now on. */
+  /** Takes ownership of the chunk and its entire underlying buffer. */
   push(chunk: Uint8Array): void {
-    if (this.#stopped) {
-      this.#rest.push(chunk);
+    if (this.#isPaused) {
+      this.#backlog.push(chunk);
       return;
     }
-    this.#cut(chunk);
+    this.#consume(chunk);
   }
 
   resume(): void {
-    this.#stopped = false;
-    if (this.#wanted > 0 && this.#filled === this.#wanted) this.#deliver();
-    while (!this.#stopped) {
-      const next = this.#rest.shift();
+    this.#isPaused = false;
+    if (this.#frameBytes > 0 && this.#filled === this.#frameBytes) this.#deliver();
+    while (!this.#isPaused) {
+      const next = this.#backlog.shift();
       if (next === undefined) return;
-      this.#cut(next);
+      this.#consume(next);
     }
   }
 
   /**
-   * Behind the start of a large frame: takes what is there straight from the socket, into the buffer
-   * where it is needed. `read` fills a part of a buffer and returns how much came; 0: nothing is there,
-   * or the socket is to be looked at in the usual way.
+   * Once a large frame has started, reads directly from the socket into the assembly buffer. `read`
+   * returns the bytes read, or 0 if there are none or the event loop must handle the socket.
    */
   pull(read: (target: Uint8Array, start: number, end: number) => number): void {
-    if (this.#wanted < pulledFrameBytesMin) return;
+    if (this.#frameBytes < pulledFrameBytesMin) return;
     let left = pulledBytesMax;
-    while (!this.#stopped && left > 0) {
+    while (!this.#isPaused && left > 0) {
       const buffer = this.#assembly ?? this.#pool.take(pooledBytesMin);
       this.#assembly = buffer;
-      const wanted = this.#wanted === 0 ? 4 : this.#wanted;
+      const frameBytes = this.#frameBytes === 0 ? 4 : this.#frameBytes;
       if (this.#filled === buffer.byteLength) this.#grow(this.#filled + 1);
-      const taken = read(this.#assembly, this.#filled, Math.min(wanted, this.#assembly.byteLength));
-      if (taken === 0) break;
-      left -= taken;
-      this.#filled += taken;
-      if (this.#filled < wanted) continue;
-      if (this.#wanted > 0) {
+      const readBytes = read(
+        this.#assembly,
+        this.#filled,
+        Math.min(frameBytes, this.#assembly.byteLength),
+      );
+      if (readBytes === 0) break;
+      left -= readBytes;
+      this.#filled += readBytes;
+      if (this.#filled < frameBytes) continue;
+      if (this.#frameBytes > 0) {
         this.#deliver();
         continue;
       }
       const length = lengthAt(this.#assembly, 0);
-      if (length <= 0 || length > this.#bytesMax) return this.#refuse(length);
-      this.#wanted = 4 + length;
+      if (length <= 0 || length > this.#bytesMax) return this.#reject(length);
+      this.#frameBytes = 4 + length;
     }
     this.#shrink();
   }
 
-  /** A connection that has sent little of its next frame holds little. */
+  /** Swaps a large buffer for a small one if little of the next frame has arrived. */
   #shrink(): void {
     const buffer = this.#assembly;
-    if (buffer === null || this.#filled >= pulledFrameBytesMin || this.#stopped) return;
+    if (buffer === null || this.#filled >= pulledFrameBytesMin || this.#isPaused) return;
     this.#assembly = null;
-    if (this.#filled > 0) this.#begin(buffer.subarray(0, this.#filled), 0, this.#wanted);
+    if (this.#filled > 0) this.#begin(buffer.subarray(0, this.#filled), 0, this.#frameBytes);
     this.#pool.give(buffer);
   }
 
   release(): void {
     if (this.#assembly !== null) this.#pool.give(this.#assembly);
     this.#assembly = null;
-    this.#rest = [];
+    this.#backlog = [];
   }
 
-  #cut(chunk: Uint8Array): void {
+  #consume(chunk: Uint8Array): void {
     let at = this.#assembly === null ? 0 : this.#fill(chunk);
-    while (!this.#stopped && at < chunk.byteLength) at = this.#next(chunk, at);
-    if (at < chunk.byteLength) this.#rest.unshift(chunk.subarray(at));
-    else giveBack(chunk);
+    while (!this.#isPaused && at < chunk.byteLength) at = this.#consumeFrame(chunk, at);
+    if (at < chunk.byteLength) this.#backlog.unshift(chunk.subarray(at));
+    else freeChunk(chunk);
   }
 
-  /** Takes the frame that starts at `at`, or its start; returns where the next one starts. */
-  #next(chunk: Uint8Array, at: number): number {
+  /** Consumes the complete or partial frame at `at` and returns the position after it. */
+  #consumeFrame(chunk: Uint8Array, at: number): number {
     const left = chunk.byteLength - at;
     const length = left < 4 ? 0 : lengthAt(chunk, at);
     if (left >= 4 && (length <= 0 || length > this.#bytesMax)) {
-      this.#refuse(length);
+      this.#reject(length);
       return chunk.byteLength;
     }
     const end = at + 4 + length;
@@ -175,75 +178,75 @@ export class FrameCutter {
       return chunk.byteLength;
     }
     if (!this.#sink.accepts(chunk, at + 4, end)) {
-      this.#stopped = true;
+      this.#isPaused = true;
       return at;
     }
     this.#sink.frame(chunk, at + 4, end);
     return end;
   }
 
-  #refuse(length: number): void {
-    this.#stopped = true;
+  #reject(length: number): void {
+    this.#isPaused = true;
     this.#sink.badLength(length);
   }
 
-  /** Keeps the start of a frame that goes on in the next chunk. */
-  #begin(chunk: Uint8Array, at: number, wanted: number): void {
-    const have = chunk.byteLength - at;
-    // A sender may name a large frame and send nothing: the buffer grows with what arrives.
+  /** Buffers the start of a frame that continues in the next chunk. */
+  #begin(chunk: Uint8Array, at: number, frameBytes: number): void {
+    const available = chunk.byteLength - at;
+    // A client may declare a large frame and send nothing, so the buffer grows as data arrives.
     const buffer = this.#pool.take(
-      Math.min(Math.max(wanted, 4), Math.max(have * 2, assemblyBytesMin)),
+      Math.min(Math.max(frameBytes, 4), Math.max(available * 2, assemblyBytesMin)),
     );
     buffer.set(chunk.subarray(at), 0);
     this.#assembly = buffer;
-    this.#filled = have;
-    this.#wanted = wanted;
+    this.#filled = available;
+    this.#frameBytes = frameBytes;
   }
 
-  /** Adds to the frame under assembly; returns how much of the chunk it took. */
+  /** Continues the frame being assembled. Returns the number of bytes consumed. */
   #fill(chunk: Uint8Array): number {
     let at = 0;
-    if (this.#wanted === 0) {
+    if (this.#frameBytes === 0) {
       const missing = Math.min(4 - this.#filled, chunk.byteLength);
       this.#append(chunk, 0, missing);
       at = missing;
       if (this.#filled < 4) return at;
       const length = this.#assembly === null ? 0 : lengthAt(this.#assembly, 0);
       if (length <= 0 || length > this.#bytesMax) {
-        this.#refuse(length);
+        this.#reject(length);
         return chunk.byteLength;
       }
-      this.#wanted = 4 + length;
+      this.#frameBytes = 4 + length;
     }
-    const take = Math.min(this.#wanted - this.#filled, chunk.byteLength - at);
+    const take = Math.min(this.#frameBytes - this.#filled, chunk.byteLength - at);
     this.#append(chunk, at, take);
     at += take;
-    if (this.#filled === this.#wanted) this.#deliver();
+    if (this.#filled === this.#frameBytes) this.#deliver();
     return at;
   }
 
-  /** The frame under assembly is complete. */
+  /** Passes the fully assembled frame to the sink. */
   #deliver(): void {
-    const whole = this.#assembly;
-    const end = this.#wanted;
-    if (whole === null) return;
-    if (!this.#sink.accepts(whole, 4, end)) {
-      this.#stopped = true;
+    const frame = this.#assembly;
+    const end = this.#frameBytes;
+    if (frame === null) return;
+    if (!this.#sink.accepts(frame, 4, end)) {
+      this.#isPaused = true;
       return;
     }
     this.#assembly = null;
     this.#filled = 0;
-    this.#wanted = 0;
-    this.#sink.frame(whole, 4, end);
-    this.#pool.give(whole);
+    this.#frameBytes = 0;
+    this.#sink.frame(frame, 4, end);
+    this.#pool.give(frame);
   }
 
-  /** Makes room for `atLeast` bytes of the frame under assembly, and for as many again. */
+  /** Grows the assembly buffer to twice `atLeast`, up to the frame's size. */
   #grow(atLeast: number): void {
     const buffer = this.#assembly;
     if (buffer === null) return;
-    const wanted = Math.max(this.#wanted, 4);
-    const larger = this.#pool.take(Math.min(wanted, Math.max(atLeast * 2, assemblyBytesMin)));
+    const frameBytes = Math.max(this.#frameBytes, 4);
+    const larger = this.#pool.take(Math.min(frameBytes, Math.max(atLeast * 2, assemblyBytesMin)));
     larger.set(buffer.subarray(0, this.#filled), 0);
     this.#pool.give(buffer);
     this.#assembly = larger;
@@ -260,10 +263,10 @@ export class FrameCutter {
   }
 }
 
-/** Frees the memory of a chunk now; a small one is left to the collector, which costs less. */
-function giveBack(chunk: Uint8Array): void {
+/** Frees a chunk immediately. For a small one, garbage collection is cheaper. */
+function freeChunk(chunk: Uint8Array): void {
   const { buffer } = chunk;
-  if (buffer.byteLength < givenBackBytesMin || !(buffer instanceof ArrayBuffer)) return;
+  if (buffer.byteLength < freedChunkBytesMin || !(buffer instanceof ArrayBuffer)) return;
   buffer.transfer(0);
 }
 

@@ -20,10 +20,10 @@ export interface KafkaLimits {
 export interface KafkaListenerOptions {
   readonly hostname: string;
   readonly port: number;
-  /** What clients are told to come back to; null = the address that they used. */
+  /** The advertised address. Null advertises the address that the client connected to. */
   readonly advertised: { readonly host: string; readonly port: number } | null;
   readonly limits: KafkaLimits;
-  /** Null: in the clear. */
+  /** Null for plaintext. */
   readonly tls: ServerTls | null;
 }
 
@@ -34,9 +34,9 @@ export class KafkaListener {
   readonly #budget = new RequestBudget();
   readonly #connections = new Set<KafkaConnection>();
   limits: KafkaLimits;
-  /** Connections refused since the last sweep: told once for all of them. */
+  /** Connections rejected since the last sweep, which logs them in one line. */
   #refused = 0;
-  /** More than one where a name means two addresses. */
+  /** One per address family when listening on loopback. */
   readonly #listeners: TCPSocketListener<KafkaConnection | undefined>[];
 
   constructor(host: Host, options: KafkaListenerOptions) {
@@ -45,7 +45,7 @@ export class KafkaListener {
     this.limits = options.limits;
     const first = this.#listen(options.hostname, options.port, options.tls);
     this.#listeners = [first];
-    // `localhost` may mean ::1 to a client: a node on the loopback of one family answers on both.
+    // A client may resolve `localhost` to ::1, so listen on both loopback addresses.
     if (options.hostname !== "127.0.0.1") return;
     try {
       this.#listeners.push(this.#listen("::1", first.port, options.tls));
@@ -57,8 +57,8 @@ export class KafkaListener {
   }
 
   /**
-   * Newcomers are shown these certificates, the connections that are there go on. Bun cannot change
-   * them in a listener, so a new one shares the port for the moment in which the old one goes.
+   * Uses these certificates for new connections and keeps the existing connections. Bun cannot
+   * update a listener's certificates, so a new listener briefly shares the port with the old one.
    */
   renew(tls: ServerTls): void {
     for (const [i, old] of this.#listeners.entries()) {
@@ -101,10 +101,10 @@ export class KafkaListener {
           this.#connections.add(connection);
           connection.isHandshaking = tls !== null;
         },
-        // With this handler a socket is known before its handshake, and counts.
+        // With this handler, Bun calls `open` before the handshake, so the limits apply to it too.
         ...(tls !== null && {
           handshake: (socket: KafkaSocket, success: boolean, problem: Error | null) => {
-            // The problem is that of the client's certificate, which not every node wants.
+            // `problem` is about the client certificate, which matters only if one is required.
             const isIn = success && (problem === null || tls.requestCert !== true);
             if (!isIn) socket.data?.close("TLS handshake failed");
             else if (socket.data !== undefined) socket.data.isHandshaking = false;
@@ -122,7 +122,7 @@ export class KafkaListener {
         },
         close: (socket) => this.#ended(socket.data),
         error: (socket, error) => {
-          // The code, not the words: reasons are counted one by one.
+          // The reason is a metric label, so use the error code rather than the message.
           const code = "code" in error ? String(error.code) : error.name;
           host.refused(`socket error: ${code}`, socket.remoteAddress);
           socket.end();
@@ -174,19 +174,19 @@ export class KafkaListener {
       else if (this.#budget.isExhausted && holdingSince >= 0 && now - holdingSince > frameMsMax)
         connection.close("request memory exhausted");
       else if (now - lastActive > this.limits.idleMsMax) connection.close("idle");
-      // A consumer may be slow for as long as there is memory for what it does not take.
+      // Slow consumers are tolerated as long as there is memory for their responses.
       else if (connection.stalledMs(now) > outputStallMs && this.#host.owed.bytes > outputBytesMax)
         connection.close("answer not taken in time");
       if (connection.closed) this.#connections.delete(connection);
     }
   }
 
-  /** No new connections; the ones that are there go on until `closeAll`. */
+  /** Stops accepting connections. Existing ones stay open until `closeAll`. */
   stopAccepting(): void {
     for (const listener of this.#listeners) listener.stop(false);
   }
 
-  /** No new requests; true once every produce that was taken is answered. */
+  /** Stops starting requests. Returns true once every accepted Produce has its response. */
   finish(): boolean {
     let owes = false;
     for (const connection of this.#connections) {

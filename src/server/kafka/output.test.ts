@@ -1,4 +1,5 @@
-// Over real sockets: what a slow reader gets is what was encoded, whichever way it went.
+// Over real sockets, a slow reader receives exactly what was encoded, with and without direct
+// writes.
 
 import { afterAll, expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -14,10 +15,10 @@ if (library.kind !== "found") throw new Error(library.tried.join("\n"));
 Store.of(library.path, 0); // loads it
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-/** What arrives when answers with records of these sizes are written to a reader that starts late. */
-async function received(sizes: readonly number[], plain: boolean): Promise<boolean> {
-  const wanted: Uint8Array[] = [];
-  const got: Uint8Array[] = [];
+/** Writes responses with records of these sizes. Returns whether a late reader gets them intact. */
+async function isDeliveredIntact(sizes: readonly number[], plain: boolean): Promise<boolean> {
+  const expected: Uint8Array[] = [];
+  const chunks: Uint8Array[] = [];
   let output: Output | undefined;
   const { promise, resolve } = Promise.withResolvers<void>();
   const listener = Bun.listen({
@@ -34,9 +35,13 @@ async function received(sizes: readonly number[], plain: boolean): Promise<boole
           writer.position = writer.sizedBytes(writer.position, Uint8Array.of(i));
           const length = new DataView(new ArrayBuffer(4));
           length.setInt32(0, size);
-          wanted.push(new Uint8Array(length.buffer), records.slice(), Uint8Array.of(0, 0, 0, 1, i));
+          expected.push(
+            new Uint8Array(length.buffer),
+            records.slice(),
+            Uint8Array.of(0, 0, 0, 1, i),
+          );
           output.fill();
-          // From here on the memory is another's.
+          // The caller may reuse this memory now.
           records.fill(0xee);
         }
         output.flush();
@@ -52,7 +57,7 @@ async function received(sizes: readonly number[], plain: boolean): Promise<boole
     port: listener.port,
     socket: {
       data(_socket, chunk) {
-        got.push(new Uint8Array(chunk));
+        chunks.push(new Uint8Array(chunk));
         count += chunk.byteLength;
         if (count >= total) resolve();
       },
@@ -63,13 +68,13 @@ async function received(sizes: readonly number[], plain: boolean): Promise<boole
   listener.stop(true);
   expect(output?.pending).toBe(0);
   expect(output?.taken).toBe(total);
-  return Buffer.concat(got).equals(Buffer.concat(wanted));
+  return Buffer.concat(chunks).equals(Buffer.concat(expected));
 }
 
-test("server: large records arrive whole, small ones and those of a slow reader too", async () => {
+test("output: large and small records arrive intact at a slow reader", async () => {
   const large = 3_000_000;
   for (const plain of [true, false]) {
     for (const sizes of [[100_000], [10, 40_000, 10], [large, large, 5, large, large]])
-      expect(await received(sizes, plain)).toBe(true);
+      expect(await isDeliveredIntact(sizes, plain)).toBe(true);
   }
 });

@@ -1,6 +1,5 @@
-// What a connection has to say and the socket has not taken yet. Answers are encoded one behind the
-// other into a pooled writer and leave by one write per event; a connection that is silent holds no
-// buffer.
+// The unsent responses of one connection. They are encoded into a pooled writer and sent with one
+// write per event. An idle connection holds no buffer.
 
 import type { Socket } from "bun";
 import { connectionOutputBytesMax } from "../../base/limits.ts";
@@ -9,13 +8,13 @@ import { Writer } from "../../wire/writer.ts";
 import { descriptorOf } from "./descriptor.ts";
 
 const writerBytesMin = 16 * 1024;
-/** Larger writers are given to the collector instead of the pool. */
+/** Larger writers are not returned to the pool. */
 const pooledBytesMax = 2 * 1024 * 1024;
 const poolMax = 64;
 const pool: Writer[] = [];
 const nothing = new Uint8Array(0);
 
-/** Memory of all outputs that wait for their sockets. */
+/** Memory held by the unsent responses of all connections. */
 export interface Owed {
   bytes: number;
 }
@@ -25,13 +24,13 @@ export class Output {
   readonly #owed: Owed;
   readonly #plain: boolean;
   #writer: Writer | null = null;
-  /** Bytes of the writer that the socket has taken. */
+  /** Bytes of the current writer that have been sent. */
   #sent = 0;
-  /** What of `#owed` is this output's. */
+  /** This connection's part of the total. */
   #held = 0;
-  /** Bytes that the socket has taken altogether. */
+  /** Bytes sent since the connection opened. */
   taken = 0;
-  /** Twice the most that it has taken of what waited at once, within bounds. */
+  /** Response size that this client is expected to drain: twice its largest so far, up to a cap. */
   appetite = 0;
 
   constructor(socket: Socket<unknown>, owed: Owed, plain: boolean) {
@@ -40,12 +39,12 @@ export class Output {
     this.#owed = owed;
   }
 
-  /** Bytes that wait for the socket. */
+  /** Unsent bytes. */
   get pending(): number {
     return this.#writer === null ? 0 : this.#writer.position - this.#sent;
   }
 
-  /** Where the next answer is encoded. */
+  /** Returns the writer for the next response. */
   writer(): Writer {
     if (this.#writer === null) {
       this.#writer = pool.pop() ?? new Writer(writerBytesMin);
@@ -56,8 +55,9 @@ export class Output {
   }
 
   /**
-   * The answer that was just encoded left room for large records, which lie where they do for this
-   * call only. They go to the socket from there, and what it does not take goes into their room.
+   * Completes the response just encoded, which left holes for large records. Their memory is valid
+   * only during this call, so they are sent directly, and whatever the socket does not accept is
+   * copied into the holes.
    */
   fill(): void {
     const writer = this.writer();
@@ -108,7 +108,7 @@ export class Output {
     if (writer.bytes.byteLength <= pooledBytesMax && pool.length < poolMax) pool.push(writer);
   }
 
-  /** The connection is over: nobody waits for what is left. */
+  /** Discards unsent output after the connection has closed. */
   release(): void {
     this.#hold(0);
     this.#writer = null;

@@ -1,9 +1,9 @@
-// Fetch (1), v4-18: which partitions a request means, alone or through a session (KIP-227). Reading,
-// waiting and answering are in fetches.ts. A partition that is named twice is one, and the last
-// mention holds, as in Kafka.
+// Fetch (1), v4-18: resolves the request's partitions, directly or through a session (KIP-227).
+// fetch/fetches.ts reads, waits and responds. For a repeated partition the last entry wins, as in
+// Kafka.
 //
-// Refusals: 70 unknown session, or it has become too large; 71 wrong session epoch, or the fetch
-// before is not answered yet; per partition 1, 3 / 100, 56, 74, 75.
+// Errors: FETCH_SESSION_ID_NOT_FOUND (also when the session outgrows the cache) and
+// INVALID_FETCH_SESSION_EPOCH (also while the session has a fetch in flight).
 
 import type { FetchRequest, FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -14,7 +14,7 @@ import { FetchPart, type FetchSession, partKey } from "../fetch/fetch_sessions.t
 import type { FetchCall } from "../fetch/fetches.ts";
 
 const topicIdsSince = 13;
-/** Session epochs with a meaning of their own (KIP-227). */
+/** Special session epochs (KIP-227). */
 const sessionless = -1;
 const newSession = 0;
 
@@ -29,12 +29,12 @@ function plan(broker: Broker, call: FetchCall): void {
     return fetches.start(call, parts, session, false);
   }
   const session = sessions.get(sessionId);
-  if (session === undefined) return refuse(broker, call, ErrorCode.FETCH_SESSION_ID_NOT_FOUND);
-  // A client has one fetch of a session under way; after an error it makes a new session.
+  if (session === undefined) return reject(broker, call, ErrorCode.FETCH_SESSION_ID_NOT_FOUND);
+  // A client has one fetch in flight per session, and creates a new session after an error.
   if (session.epoch !== sessionEpoch || session.busy)
-    return refuse(broker, call, ErrorCode.INVALID_FETCH_SESSION_EPOCH);
-  if (!sessions.advance(session, now, (changing) => update(changing, call)))
-    return refuse(broker, call, ErrorCode.FETCH_SESSION_ID_NOT_FOUND);
+    return reject(broker, call, ErrorCode.INVALID_FETCH_SESSION_EPOCH);
+  if (!sessions.advance(session, now, (current) => update(current, call)))
+    return reject(broker, call, ErrorCode.FETCH_SESSION_ID_NOT_FOUND);
   if (session.parts.size === 0) {
     sessions.close(sessionId);
     return fetches.start(call, [], null, false);
@@ -42,54 +42,53 @@ function plan(broker: Broker, call: FetchCall): void {
   fetches.start(call, [...session.parts.values()], session, true);
 }
 
-/** The partitions of the request, each once. */
+/** The request's partitions, without duplicates. */
 function partsOf(call: FetchCall): FetchPart[] {
   const byId = call.version >= topicIdsSince;
   const parts: FetchPart[] = [];
   const topics = new Map<string, Map<number, FetchPart>>();
   for (const topic of call.request.topics) {
     const key = byId ? topic.topicId : topic.topic;
-    const known = topics.get(key) ?? new Map<number, FetchPart>();
-    topics.set(key, known);
-    for (const asked of topic.partitions) {
-      let part = known.get(asked.partition);
+    const byIndex = topics.get(key) ?? new Map<number, FetchPart>();
+    topics.set(key, byIndex);
+    for (const source of topic.partitions) {
+      let part = byIndex.get(source.partition);
       if (part === undefined) {
-        part = new FetchPart(topic.topic, byId ? topic.topicId : noTopicId, asked.partition);
-        known.set(asked.partition, part);
+        part = new FetchPart(topic.topic, byId ? topic.topicId : noTopicId, source.partition);
+        byIndex.set(source.partition, part);
         parts.push(part);
       }
-      ask(part, asked);
+      updatePart(part, source);
     }
   }
   return parts;
 }
 
-type Asked = FetchRequest["topics"][number]["partitions"][number];
+type RequestPartition = FetchRequest["topics"][number]["partitions"][number];
 
-function ask(part: FetchPart, asked: Asked): void {
-  part.fetchOffset = asked.fetchOffset;
-  part.bytesMax = Math.max(0, asked.partitionMaxBytes);
-  part.currentLeaderEpoch = asked.currentLeaderEpoch;
-  part.lastFetchedEpoch = asked.lastFetchedEpoch;
+function updatePart(part: FetchPart, source: RequestPartition): void {
+  part.fetchOffset = source.fetchOffset;
+  part.bytesMax = Math.max(0, source.partitionMaxBytes);
+  part.currentLeaderEpoch = source.currentLeaderEpoch;
+  part.lastFetchedEpoch = source.lastFetchedEpoch;
 }
 
 /**
- * Partitions named in an incremental fetch are added or moved; forgotten ones leave. False: a name
- * that is no topic's, too long to be remembered.
+ * Applies an incremental fetch to its session. Returns false if a topic name is too long to cache.
  */
 function update(session: FetchSession, call: FetchCall): boolean {
   const byId = call.version >= topicIdsSince;
   for (const topic of call.request.topics) {
     if (topic.topic.length > topicNameMax) return false;
     const id = byId ? topic.topicId : noTopicId;
-    for (const asked of topic.partitions) {
-      const key = partKey(topic.topic, id, asked.partition);
+    for (const source of topic.partitions) {
+      const key = partKey(topic.topic, id, source.partition);
       let part = session.parts.get(key);
       if (part === undefined) {
-        part = new FetchPart(topic.topic, id, asked.partition);
+        part = new FetchPart(topic.topic, id, source.partition);
         session.parts.set(key, part);
       }
-      ask(part, asked);
+      updatePart(part, source);
     }
   }
   for (const topic of call.request.forgottenTopicsData) {
@@ -101,7 +100,7 @@ function update(session: FetchSession, call: FetchCall): boolean {
   return true;
 }
 
-function refuse(broker: Broker, call: FetchCall, code: number): void {
+function reject(broker: Broker, call: FetchCall, code: number): void {
   broker.reply(call, {
     throttleTimeMs: 0,
     errorCode: code,

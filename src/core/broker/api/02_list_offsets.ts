@@ -1,10 +1,12 @@
-// ListOffsets (2), v1-11: where a time lies in a partition. Special times: -1 latest (high
-// watermark), -2 earliest, -3 highest timestamp (v7), -4 earliest local (v8), -5 latest tiered (v9),
-// -6 earliest pending upload (v11). Nothing is tiered here, so -5 and -6 have no offset.
+// ListOffsets (2), v1-11: finds the offset for a timestamp. Special timestamps: -1 latest (the high
+// watermark), -2 earliest, -3 max timestamp (v7), -4 earliest local (v8), -5 latest tiered (v9), -6
+// earliest pending upload (v11). There is no tiered storage, so -5 and -6 return no offset.
 //
-// Records below the log start are deleted, also where their batch is still there: no answer names one.
+// A record below the log start offset is never returned, even if its batch is still stored.
 //
-// Refusals per partition: 3 unknown, 35 special time above the version, 42 named twice, 56, 74, 75.
+// Errors per partition: UNKNOWN_TOPIC_OR_PARTITION, UNSUPPORTED_VERSION (special timestamp too new
+// for the version), INVALID_REQUEST (duplicate), KAFKA_STORAGE_ERROR, FENCED_LEADER_EPOCH,
+// UNKNOWN_LEADER_EPOCH.
 
 import type {
   ListOffsetsRequest,
@@ -40,101 +42,101 @@ const Time = {
   latestTiered: -5,
   earliestPending: -6,
 } as const;
-/** Special time -> first version that may ask for it; index = -time. */
+/** The first version that supports each special timestamp, indexed by its negation. */
 const specialSince = [0, 1, 1, 7, 8, 9, 11] as const;
 
-type Answer = ListOffsetsResponse["topics"][number]["partitions"][number];
-type Asked = ListOffsetsRequest["topics"][number]["partitions"][number];
+type PartitionResponse = ListOffsetsResponse["topics"][number]["partitions"][number];
+type RequestPartition = ListOffsetsRequest["topics"][number]["partitions"][number];
 type ListCall = Call<ListOffsetsRequest, ListOffsetsResponse>;
 
-function answer(
+function partitionResponse(
   partitionIndex: PartitionIndex,
   errorCode: number,
   at: Offset | None,
   timestamp: number,
   epoch: LeaderEpoch | None,
-): Answer {
+): PartitionResponse {
   return { partitionIndex, errorCode, timestamp, offset: at, leaderEpoch: epoch };
 }
 
 function plan(broker: Broker, call: ListCall): void {
   const topics = call.request.topics.map((topic) => ({
     name: topic.name,
-    partitions: new Array<Answer>(topic.partitions.length),
+    partitions: new Array<PartitionResponse>(topic.partitions.length),
   }));
-  let open = 1;
-  const finished = (): void => {
-    open -= 1;
-    if (open === 0) broker.reply(call, { throttleTimeMs: 0, topics });
+  let pending = 1;
+  const finishOne = (): void => {
+    pending -= 1;
+    if (pending === 0) broker.reply(call, { throttleTimeMs: 0, topics });
   };
-  const twice = namedTwice(call);
+  const duplicates = duplicatePartitions(call);
   for (const [t, topic] of call.request.topics.entries()) {
-    for (const [p, asked] of topic.partitions.entries()) {
-      if (twice.has(topic.name, asked.partitionIndex)) {
-        const answers = topics[t]?.partitions;
-        if (answers !== undefined) answers[p] = without(asked, ErrorCode.INVALID_REQUEST);
+    for (const [p, query] of topic.partitions.entries()) {
+      if (duplicates.has(topic.name, query.partitionIndex)) {
+        const responses = topics[t]?.partitions;
+        if (responses !== undefined) responses[p] = noOffset(query, ErrorCode.INVALID_REQUEST);
         continue;
       }
-      open += 1;
-      one(broker, call, topic.name, asked, (found) => {
-        const answers = topics[t]?.partitions;
-        if (answers !== undefined) answers[p] = found;
-        finished();
+      pending += 1;
+      listPartition(broker, call, topic.name, query, (found) => {
+        const responses = topics[t]?.partitions;
+        if (responses !== undefined) responses[p] = found;
+        finishOne();
       });
     }
   }
-  finished();
+  finishOne();
 }
 
-function namedTwice(call: ListCall): PartitionSet {
+function duplicatePartitions(call: ListCall): PartitionSet {
   const seen = new PartitionSet();
-  const twice = new PartitionSet();
+  const duplicates = new PartitionSet();
   for (const { name, partitions } of call.request.topics) {
     for (const { partitionIndex } of partitions)
-      if (!seen.add(name, partitionIndex)) twice.add(name, partitionIndex);
+      if (!seen.add(name, partitionIndex)) duplicates.add(name, partitionIndex);
   }
-  return twice;
+  return duplicates;
 }
 
-/** Without an offset: why there is none, or 0 where nothing has that time. */
-function without(asked: Asked, code: number): Answer {
-  return answer(asked.partitionIndex, code, none, -1, none);
+/** A response without an offset. The code is NONE if no record matches. */
+function noOffset(query: RequestPartition, code: number): PartitionResponse {
+  return partitionResponse(query.partitionIndex, code, none, -1, none);
 }
 
-function one(
+function listPartition(
   broker: Broker,
   call: ListCall,
   name: string,
-  asked: Asked,
-  done: (found: Answer) => void,
+  query: RequestPartition,
+  done: (found: PartitionResponse) => void,
 ): void {
-  const refuse = (code: number): void => done(without(asked, code));
-  if (asked.timestamp < 0 && call.version < (specialSince[-asked.timestamp] ?? Infinity))
-    return refuse(ErrorCode.UNSUPPORTED_VERSION);
-  const slot = broker.image.topicByName(name)?.slots[asked.partitionIndex];
-  if (slot === undefined) return refuse(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
-  const known = slot as Slot; // proof: slots of the image
-  broker.whenOpen(known, (code) => {
-    if (code !== ErrorCode.NONE) return refuse(code);
-    const epoch = broker.partitions.epochOf(known);
-    if (asked.currentLeaderEpoch > epoch) return refuse(ErrorCode.UNKNOWN_LEADER_EPOCH);
-    if (asked.currentLeaderEpoch >= 0 && asked.currentLeaderEpoch < broker.image.sinceOf(known))
-      return refuse(ErrorCode.FENCED_LEADER_EPOCH);
-    if (asked.timestamp < 0) return special(broker, known, asked, epoch, done);
-    byTime(broker, known, asked, offset(0), done);
+  const reject = (code: number): void => done(noOffset(query, code));
+  if (query.timestamp < 0 && call.version < (specialSince[-query.timestamp] ?? Infinity))
+    return reject(ErrorCode.UNSUPPORTED_VERSION);
+  const slot = broker.image.topicByName(name)?.slots[query.partitionIndex];
+  if (slot === undefined) return reject(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
+  const knownSlot = slot as Slot; // proof: slots of the image
+  broker.whenOpen(knownSlot, (code) => {
+    if (code !== ErrorCode.NONE) return reject(code);
+    const epoch = broker.partitions.epochOf(knownSlot);
+    if (query.currentLeaderEpoch > epoch) return reject(ErrorCode.UNKNOWN_LEADER_EPOCH);
+    if (query.currentLeaderEpoch >= 0 && query.currentLeaderEpoch < broker.image.sinceOf(knownSlot))
+      return reject(ErrorCode.FENCED_LEADER_EPOCH);
+    if (query.timestamp < 0) return bySpecialTimestamp(broker, knownSlot, query, epoch, done);
+    byTime(broker, knownSlot, query, offset(0), done);
   });
 }
 
-function special(
+function bySpecialTimestamp(
   broker: Broker,
   slot: Slot,
-  asked: Asked,
+  query: RequestPartition,
   epoch: LeaderEpoch,
-  done: (found: Answer) => void,
+  done: (found: PartitionResponse) => void,
 ): void {
   const found = (at: Offset | None, of: LeaderEpoch | None): void =>
-    done(answer(asked.partitionIndex, ErrorCode.NONE, at, -1, of));
-  switch (asked.timestamp) {
+    done(partitionResponse(query.partitionIndex, ErrorCode.NONE, at, -1, of));
+  switch (query.timestamp) {
     case Time.latest:
       return found(broker.partitions.highWatermarkOf(slot), epoch);
     case Time.earliest:
@@ -143,81 +145,81 @@ function special(
       return found(start, epochAt(broker, slot, start));
     }
     case Time.maxTimestamp:
-      return byMaxTimestamp(broker, slot, asked, done);
+      return byMaxTimestamp(broker, slot, query, done);
     default:
       return found(none, none);
   }
 }
 
-/** The first record that is at or above the time, looked for from `from` on. */
+/** Finds the first record, starting at `from`, with the requested timestamp or a later one. */
 function byTime(
   broker: Broker,
   slot: Slot,
-  asked: Asked,
+  query: RequestPartition,
   from: Offset,
-  done: (found: Answer) => void,
+  done: (found: PartitionResponse) => void,
 ): void {
-  lookup(broker, slot, "timestamp", asked, from, (found) => {
-    if (typeof found === "number") return done(without(asked, found));
-    if (found === null) return done(without(asked, ErrorCode.NONE));
-    if (found.record !== null) return done(recordAnswer(asked, found.epoch, found.record));
-    // The record that gave the batch its timestamp is deleted.
-    byTime(broker, slot, asked, found.end, done);
+  lookup(broker, slot, "timestamp", query, from, (found) => {
+    if (typeof found === "number") return done(noOffset(query, found));
+    if (found === null) return done(noOffset(query, ErrorCode.NONE));
+    if (found.record !== null) return done(recordResponse(query, found.epoch, found.record));
+    // The matching record of this batch is below the log start offset.
+    byTime(broker, slot, query, found.end, done);
   });
 }
 
 function byMaxTimestamp(
   broker: Broker,
   slot: Slot,
-  asked: Asked,
-  done: (found: Answer) => void,
+  query: RequestPartition,
+  done: (found: PartitionResponse) => void,
 ): void {
-  lookup(broker, slot, "max-timestamp", asked, offset(0), (found) => {
-    if (typeof found === "number") return done(without(asked, found));
-    if (found === null) return done(without(asked, ErrorCode.NONE));
+  lookup(broker, slot, "max-timestamp", query, offset(0), (found) => {
+    if (typeof found === "number") return done(noOffset(query, found));
+    if (found === null) return done(noOffset(query, ErrorCode.NONE));
     const best = found.record;
-    if (found.whole || best?.timestamp === found.maxTimestamp)
-      return done(recordAnswer(asked, found.epoch, best));
-    // The log starts in the middle of this batch, behind its newest record: that of the batches
-    // behind it may be newer than what is left.
-    lookup(broker, slot, "max-timestamp", asked, found.end, (later) => {
-      if (typeof later === "number") return done(without(asked, later));
+    if (found.isComplete || best?.timestamp === found.maxTimestamp)
+      return done(recordResponse(query, found.epoch, best));
+    // The log starts inside this batch, after its max timestamp record, so a later batch may have a
+    // higher timestamp than the remaining records.
+    lookup(broker, slot, "max-timestamp", query, found.end, (later) => {
+      if (typeof later === "number") return done(noOffset(query, later));
       const newer = later?.record ?? null;
       if (later === null || newer === null || (best !== null && best.timestamp >= newer.timestamp))
-        return done(recordAnswer(asked, found.epoch, best));
-      done(recordAnswer(asked, later.epoch, newer));
+        return done(recordResponse(query, found.epoch, best));
+      done(recordResponse(query, later.epoch, newer));
     });
   });
 }
 
-/** A batch that was looked up. */
+/** The result of a lookup. */
 interface FoundBatch {
-  /** The one that was asked for, among those that are not deleted. */
+  /** The matching record, ignoring those below the log start offset. */
   readonly record: RecordPlace | null;
   /** None of its records is deleted. */
-  readonly whole: boolean;
+  readonly isComplete: boolean;
   readonly maxTimestamp: number;
   readonly epoch: number;
-  /** Behind its last offset. */
+  /** Its last offset plus one. */
   readonly end: Offset;
 }
 
-/** Brings one batch, null when there is none, or the code why it cannot be told. */
+/** Calls `done` with the matching batch, null if there is none, or an error code. */
 function lookup(
   broker: Broker,
   slot: Slot,
   by: "timestamp" | "max-timestamp",
-  asked: Asked,
+  query: RequestPartition,
   from: Offset,
   done: (found: FoundBatch | null | number) => void,
 ): void {
   const { partitions } = broker;
-  // Deleted between two look-ups.
+  // The topic was deleted between two lookups.
   if (!partitions.isOpen(slot)) return done(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
   const limit = partitions.highWatermarkOf(slot);
   const start = offset(Math.max(from, partitions.logStartOf(slot)));
   if (start >= limit) return done(null);
-  const value = by === "timestamp" ? asked.timestamp : -1;
+  const value = by === "timestamp" ? query.timestamp : -1;
   broker.lookup(slot, by, value, start, limit, (outcome) =>
     done(foundBatch(outcome, by, value, start)),
   );
@@ -238,17 +240,21 @@ function foundBatch(
   const base = batchBaseOffset(view, 0);
   return {
     record,
-    whole: base >= logStart,
+    isComplete: base >= logStart,
     maxTimestamp: batchMaxTimestamp(view, 0),
     epoch: batchLeaderEpoch(view, 0),
     end: offset(base + batchLastOffsetDelta(view, 0) + 1),
   };
 }
 
-function recordAnswer(asked: Asked, epoch: number, record: RecordPlace | null): Answer {
-  if (record === null) return without(asked, ErrorCode.NONE);
-  return answer(
-    asked.partitionIndex,
+function recordResponse(
+  query: RequestPartition,
+  epoch: number,
+  record: RecordPlace | null,
+): PartitionResponse {
+  if (record === null) return noOffset(query, ErrorCode.NONE);
+  return partitionResponse(
+    query.partitionIndex,
     ErrorCode.NONE,
     offset(record.offset),
     record.timestamp,

@@ -1,12 +1,12 @@
-// Metadata (3), v0-13: the nodes and the topics with their leaders. A topic that does not exist is
-// created where both the request (v4+, before that always) and auto.create.topics.enable allow it;
-// the answer then waits for it, so that the client need not ask again. A partition whose epoch is
-// still recovering has its leader already: that one parks what comes until the epoch is open. A topic
-// that is asked for twice, by whatever means, is told once, as in Kafka. The answer waits for a word of
-// the leaders that it names (lost_leaders.ts).
+// Metadata (3), v0-13: the brokers, and the topics with their leaders. A missing topic is created
+// if auto.create.topics.enable and the request (always, before v4) allow it, and the response waits
+// for the creation. A recovering partition already has a leader, which parks requests until its
+// epoch opens. A repeated topic is returned once, as in Kafka. The listed leaders are pinged before
+// the response is sent.
 //
-// Refusals per topic: 3 unknown name, 5 creation not done in time, 17 name not allowed, 42 topic id
-// before v12, 100 unknown topic id, and what creation says (38, 44).
+// Errors per topic: UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE (creation timed out),
+// INVALID_TOPIC_EXCEPTION, INVALID_REQUEST (topic id before v12), UNKNOWN_TOPIC_ID, and those of
+// CreateTopics.
 
 import type { MetadataRequest, MetadataResponse } from "../../../../proto/kafka/03_metadata.ts";
 import type { Outcome, TopicToCreate } from "../../../base/commands.ts";
@@ -29,7 +29,7 @@ import {
 } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 
-type TopicAnswer = MetadataResponse["topics"][number];
+type TopicResponse = MetadataResponse["topics"][number];
 type MetadataCall = Call<MetadataRequest, MetadataResponse>;
 
 /** First version whose empty list means "no topic"; before, it means all. */
@@ -37,22 +37,22 @@ const allIsNullSince = 1;
 const topicsByIdSince = 12;
 
 function plan(broker: Broker, call: MetadataCall): void {
-  const wanted = missingToCreate(broker, call);
-  if (wanted.length === 0) return confirm(broker, call, new Map());
-  const topics = wanted.map(newTopic);
+  const missing = topicsToCreate(broker, call);
+  if (missing.length === 0) return confirmLeaders(broker, call, new Map());
+  const topics = missing.map(newTopic);
   broker.propose({ kind: "create-topics", topics, validateOnly: false }, (outcome) => {
-    confirm(broker, call, failedCreations(wanted, outcome));
+    confirmLeaders(broker, call, failedCreations(missing, outcome));
   });
 }
 
-function asksForAll(call: MetadataCall): boolean {
+function isForAllTopics(call: MetadataCall): boolean {
   const { topics } = call.request;
   return topics === null || (topics.length === 0 && call.version < allIsNullSince);
 }
 
-/** Names to create, each once. */
-function missingToCreate(broker: Broker, call: MetadataCall): string[] {
-  if (!call.request.allowAutoTopicCreation || asksForAll(call)) return [];
+/** The topics to auto-create, without duplicates. */
+function topicsToCreate(broker: Broker, call: MetadataCall): string[] {
+  if (!call.request.allowAutoTopicCreation || isForAllTopics(call)) return [];
   if (!broker.image.configs.brokerBoolean("auto.create.topics.enable")) return [];
   const names = new Set<string>();
   for (const { name, topicId } of call.request.topics ?? []) {
@@ -74,14 +74,14 @@ function newTopic(name: string): TopicToCreate {
   };
 }
 
-/** Code by name, for those that the cluster did not create. */
+/** Error codes by name, for the topics that were not created. */
 function failedCreations(
-  wanted: readonly string[],
+  missing: readonly string[],
   outcome: Extract<Outcome, { kind: "create-topics" | "refused" }>,
 ): ReadonlyMap<string, number> {
   const codes = new Map<string, number>();
   if (outcome.kind === "refused") {
-    for (const name of wanted) codes.set(name, ErrorCode.LEADER_NOT_AVAILABLE);
+    for (const name of missing) codes.set(name, ErrorCode.LEADER_NOT_AVAILABLE);
     return codes;
   }
   for (const { name, code } of outcome.topics) {
@@ -90,16 +90,22 @@ function failedCreations(
   return codes;
 }
 
-function confirm(broker: Broker, call: MetadataCall, failed: ReadonlyMap<string, number>): void {
-  const leaders = () => leadersToTell(broker, call);
-  broker.lostLeaders.confirm(leaders, broker.now, () => answer(broker, call, failed));
+function confirmLeaders(
+  broker: Broker,
+  call: MetadataCall,
+  failed: ReadonlyMap<string, number>,
+): void {
+  const leaders = () => remoteLeaders(broker, call);
+  broker.lostLeaders.confirm(leaders, broker.now, () => respond(broker, call, failed));
 }
 
-/** The other nodes that the answer names as leaders, each with a partition that it leads. */
-function leadersToTell(broker: Broker, call: MetadataCall): ReadonlyMap<NodeId, Slot> {
+/** The other nodes that the response lists as leaders, each with one partition that it leads. */
+function remoteLeaders(broker: Broker, call: MetadataCall): ReadonlyMap<NodeId, Slot> {
   const { image } = broker;
   const found = new Map<NodeId, Slot>();
-  for (const topic of asksForAll(call) ? image.topics() : new Set(topicsAsked(broker, call))) {
+  for (const topic of isForAllTopics(call)
+    ? image.topics()
+    : new Set(requestedTopics(broker, call))) {
     for (const each of topic.slots) {
       if (found.size === image.nodeCount - 1) return found;
       const slot = each as Slot; // proof: slots of the image
@@ -111,27 +117,28 @@ function leadersToTell(broker: Broker, call: MetadataCall): ReadonlyMap<NodeId, 
   return found;
 }
 
-function topicsAsked({ image }: Broker, { request }: MetadataCall): readonly Topic[] {
+function requestedTopics({ image }: Broker, { request }: MetadataCall): readonly Topic[] {
   return (request.topics ?? [])
     .map(({ topicId, name }) => image.topicById(topicId) ?? image.topicByName(name ?? ""))
     .filter((topic) => topic !== undefined);
 }
 
-function answer(broker: Broker, call: MetadataCall, failed: ReadonlyMap<string, number>): void {
+function respond(broker: Broker, call: MetadataCall, failed: ReadonlyMap<string, number>): void {
   const { image } = broker;
   const { request } = call;
-  const rows = new Rows(broker);
+  const replicaStates = new Rows(broker);
   const operations = request.includeTopicAuthorizedOperations ? topicOperations : operationsUnknown;
-  const topics: TopicAnswer[] = [];
-  if (asksForAll(call)) {
-    for (const topic of image.topics()) topics.push(describe(broker, topic, rows, operations));
+  const topics: TopicResponse[] = [];
+  if (isForAllTopics(call)) {
+    for (const topic of image.topics())
+      topics.push(describe(broker, topic, replicaStates, operations));
   } else {
-    for (const asked of askedOnce(broker, request.topics ?? []))
-      topics.push(one(broker, call, asked, rows, operations, failed));
+    for (const requested of distinctTopics(broker, request.topics ?? []))
+      topics.push(topicResponse(broker, call, requested, replicaStates, operations, failed));
   }
   broker.reply(call, {
     throttleTimeMs: 0,
-    brokers: namedNodes(broker).map((node) => ({
+    brokers: advertisedNodes(broker).map((node) => ({
       nodeId: node.node,
       ...addressOf(broker, call, node),
     })),
@@ -145,22 +152,25 @@ function answer(broker: Broker, call: MetadataCall, failed: ReadonlyMap<string, 
   });
 }
 
-/** Those that a client can speak to, and those that it could a moment ago. */
-function namedNodes(broker: Broker): readonly Node[] {
+/** Live brokers, and those fenced only recently. */
+function advertisedNodes(broker: Broker): readonly Node[] {
   const up = new Set(upNodes(broker));
   return [...broker.image.nodes()].filter(
     (each) => up.has(each) || broker.lostLeaders.isNamed(each.node, broker.now),
   );
 }
 
-interface Asked {
+interface RequestTopic {
   readonly topicId: TopicId;
   readonly name: string | null;
 }
 
-function askedOnce(broker: Broker, asked: readonly Asked[]): readonly Asked[] {
+function distinctTopics(
+  broker: Broker,
+  requested: readonly RequestTopic[],
+): readonly RequestTopic[] {
   const seen = new Set<Topic | string>();
-  return asked.filter((each) => {
+  return requested.filter((each) => {
     const { topicId, name } = each;
     const topic =
       topicId === noTopicId && name !== null
@@ -171,35 +181,35 @@ function askedOnce(broker: Broker, asked: readonly Asked[]): readonly Asked[] {
   });
 }
 
-function one(
+function topicResponse(
   broker: Broker,
   call: MetadataCall,
-  asked: Asked,
-  rows: Rows,
+  requested: RequestTopic,
+  replicaStates: Rows,
   operations: number,
   failed: ReadonlyMap<string, number>,
-): TopicAnswer {
-  const { topicId, name } = asked;
+): TopicResponse {
+  const { topicId, name } = requested;
   if (topicId !== noTopicId || name === null) {
     if (call.version < topicsByIdSince)
-      return unknown(ErrorCode.INVALID_REQUEST, name ?? "", topicId);
+      return errorResponse(ErrorCode.INVALID_REQUEST, name ?? "", topicId);
     const topic = broker.image.topicById(topicId);
-    if (topic === undefined) return unknown(ErrorCode.UNKNOWN_TOPIC_ID, null, topicId);
-    return describe(broker, topic, rows, operations);
+    if (topic === undefined) return errorResponse(ErrorCode.UNKNOWN_TOPIC_ID, null, topicId);
+    return describe(broker, topic, replicaStates, operations);
   }
   const topic = broker.image.topicByName(name);
-  if (topic !== undefined) return describe(broker, topic, rows, operations);
+  if (topic !== undefined) return describe(broker, topic, replicaStates, operations);
   const invalid =
     topicNameProblem(name) === null
       ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
       : ErrorCode.INVALID_TOPIC_EXCEPTION;
   return {
-    ...unknown(failed.get(name) ?? invalid, name, noTopicId),
+    ...errorResponse(failed.get(name) ?? invalid, name, noTopicId),
     topicAuthorizedOperations: operations,
   };
 }
 
-function unknown(errorCode: number, name: string | null, topicId: TopicId): TopicAnswer {
+function errorResponse(errorCode: number, name: string | null, topicId: TopicId): TopicResponse {
   return {
     errorCode,
     name,
@@ -210,13 +220,18 @@ function unknown(errorCode: number, name: string | null, topicId: TopicId): Topi
   };
 }
 
-function describe(broker: Broker, topic: Topic, rows: Rows, operations: number): TopicAnswer {
+function describe(
+  broker: Broker,
+  topic: Topic,
+  replicaStates: Rows,
+  operations: number,
+): TopicResponse {
   const { image } = broker;
-  const partitions: TopicAnswer["partitions"][number][] = [];
+  const partitions: TopicResponse["partitions"][number][] = [];
   for (const each of topic.slots) {
     const slot = each as Slot; // proof: slots of the image
     partitions.push({
-      ...rows.of(slot),
+      ...replicaStates.of(slot),
       partitionIndex: image.slotPartition(slot),
       leaderEpoch: image.epochOf(slot),
     });

@@ -1,10 +1,11 @@
-// OffsetCommit (8), v2-10: a group stores how far it has read. Members name their generation; anybody
-// may commit to a group without members (generation -1). v2-4 may say how long to keep the offsets,
-// v10 names topics by id.
+// OffsetCommit (8), v2-10: stores a group's offsets. Members must send their generation; any client
+// may commit to an empty group with generation -1. v2-4 carry a retention time, and v10 uses topic
+// ids.
 //
-// Refusals per partition: 3 / 100 unknown topic or partition / topic id, 12 metadata too long, 14, 15,
-// 16, 22 wrong generation, 25 unknown member, 27 the generation has no assignment yet, 69 no such
-// group (v9+), 82 fenced static member.
+// Errors per partition: coordinator errors, UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID,
+// OFFSET_METADATA_TOO_LARGE, INVALID_COMMIT_OFFSET_SIZE, OFFSET_OUT_OF_RANGE (beyond 53 bits),
+// ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, REBALANCE_IN_PROGRESS, GROUP_ID_NOT_FOUND (v9+),
+// FENCED_INSTANCE_ID.
 
 import type {
   OffsetCommitRequest,
@@ -18,29 +19,29 @@ import { type Broker, entry } from "../broker.ts";
 
 /** Topics are named by id from this version on (KIP-848). */
 const topicIdsSince = 10;
-/** GROUP_ID_NOT_FOUND is an answer from this version on. */
+/** The first version that may return GROUP_ID_NOT_FOUND. */
 const groupIdNotFoundSince = 9;
 
-type TopicAsked = OffsetCommitRequest["topics"][number];
+type RequestTopic = OffsetCommitRequest["topics"][number];
 type CommitCall = Call<OffsetCommitRequest, OffsetCommitResponse>;
-type Judge = (topic: number, partition: number) => number;
+type ErrorCodeLookup = (topic: number, partition: number) => number;
 
 function plan(broker: Broker, call: CommitCall): void {
   const { request } = call;
   const byId = call.version >= topicIdsSince;
-  // Only what exists goes to the coordinator: `places` says where each answer of it belongs.
-  const known: CommitTopic[] = [];
-  const refused: Map<PartitionIndex, number>[] = [];
-  const places: (number | null)[] = [];
-  for (const asked of request.topics) {
-    const { topic, codes } = judgeTopic(broker, asked, byId);
-    refused.push(codes);
-    places.push(topic === null ? null : known.length);
-    if (topic !== null) known.push(topic);
+  // Only existing partitions go to the coordinator. `indexes` maps request topics to `existing`.
+  const existing: CommitTopic[] = [];
+  const errors: Map<PartitionIndex, number>[] = [];
+  const indexes: (number | null)[] = [];
+  for (const requestTopic of request.topics) {
+    const { topic, codes } = validateTopic(broker, requestTopic, byId);
+    errors.push(codes);
+    indexes.push(topic === null ? null : existing.length);
+    if (topic !== null) existing.push(topic);
   }
-  const reply = (codeOf: Judge): void =>
-    broker.reply(call, response(request.topics, refused, places, byId, codeOf));
-  if (known.length === 0) return reply(() => ErrorCode.NONE);
+  const reply = (codeOf: ErrorCodeLookup): void =>
+    broker.reply(call, response(request.topics, errors, indexes, byId, codeOf));
+  if (existing.length === 0) return reply(() => ErrorCode.NONE);
   const commit = {
     groupId: request.groupId,
     generation: request.generationIdOrMemberEpoch,
@@ -48,7 +49,7 @@ function plan(broker: Broker, call: CommitCall): void {
     instanceId: request.groupInstanceId,
     retentionMs: request.retentionTimeMs,
     knowsGroupIdNotFound: call.version >= groupIdNotFoundSince,
-    topics: known,
+    topics: existing,
   };
   broker.groups.ask(
     request.groupId,
@@ -57,17 +58,19 @@ function plan(broker: Broker, call: CommitCall): void {
   );
 }
 
-/** The partitions of the topic that exist, or null; and why the others are refused. */
-function judgeTopic(
+/** Splits a request topic into its existing partitions (null if none) and errors for the rest. */
+function validateTopic(
   broker: Broker,
-  asked: TopicAsked,
+  requestTopic: RequestTopic,
   byId: boolean,
 ): { readonly topic: CommitTopic | null; readonly codes: Map<PartitionIndex, number> } {
-  const found = byId ? broker.image.topicById(asked.topicId) : broker.image.topicByName(asked.name);
+  const found = byId
+    ? broker.image.topicById(requestTopic.topicId)
+    : broker.image.topicByName(requestTopic.name);
   const codes = new Map<PartitionIndex, number>();
   const unknownTopic = byId ? ErrorCode.UNKNOWN_TOPIC_ID : ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
   const partitions: CommitTopic["partitions"][number][] = [];
-  for (const each of asked.partitions) {
+  for (const each of requestTopic.partitions) {
     if (found === undefined) codes.set(each.partitionIndex, unknownTopic);
     else if (found.slotOf(each.partitionIndex) === undefined) {
       codes.set(each.partitionIndex, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
@@ -88,26 +91,26 @@ function judgeTopic(
 }
 
 function response(
-  topics: readonly TopicAsked[],
-  refused: readonly Map<PartitionIndex, number>[],
-  places: readonly (number | null)[],
+  topics: readonly RequestTopic[],
+  errors: readonly Map<PartitionIndex, number>[],
+  indexes: readonly (number | null)[],
   byId: boolean,
-  codeOf: Judge,
+  codeOf: ErrorCodeLookup,
 ): OffsetCommitResponse {
   return {
     throttleTimeMs: 0,
-    topics: topics.map((asked, at) => {
-      const place = places[at] ?? null;
+    topics: topics.map((requestTopic, at) => {
+      const index = indexes[at] ?? null;
       let next = 0;
       return {
-        name: byId ? "" : asked.name,
-        topicId: byId ? asked.topicId : noTopicId,
-        partitions: asked.partitions.map(({ partitionIndex }) => {
-          const code = refused[at]?.get(partitionIndex);
-          if (code !== undefined || place === null)
+        name: byId ? "" : requestTopic.name,
+        topicId: byId ? requestTopic.topicId : noTopicId,
+        partitions: requestTopic.partitions.map(({ partitionIndex }) => {
+          const code = errors[at]?.get(partitionIndex);
+          if (code !== undefined || index === null)
             return { partitionIndex, errorCode: code ?? ErrorCode.NONE };
           next += 1;
-          return { partitionIndex, errorCode: codeOf(place, next - 1) };
+          return { partitionIndex, errorCode: codeOf(index, next - 1) };
         }),
       };
     }),

@@ -1,11 +1,11 @@
-// OffsetFetch (9), v1-10: what groups have committed. v2+ null topics = all that the group has; v8+
-// many groups; v9 member id and epoch, which classic groups do not look at; v10 topics by id.
-// A group, or a partition of a group, that is named twice is told once: its metadata may be long.
-// An answer leaves only when the commits that it shows are durable, so require_stable (v7+) changes
-// nothing while there are no transactions.
+// OffsetFetch (9), v1-10: returns committed offsets. Null topics means all topics (v2+). v8 batches
+// groups, v9 adds a member id and epoch that classic groups ignore, and v10 uses topic ids.
+// Repeated groups and partitions are returned once, because their metadata may be large. The
+// response waits until the commits that it shows are durable, so require_stable (v7+) has no effect
+// without transactions.
 //
-// Refusals per group: 14, 15, 16. Per partition: 100 unknown topic id (v10). A partition without an
-// offset is no error: offset -1.
+// Errors: coordinator errors per group, UNKNOWN_TOPIC_ID per partition. A partition without a
+// committed offset returns -1 and no error.
 
 import type {
   OffsetFetchRequest,
@@ -22,27 +22,27 @@ import { PartitionSet } from "./partition_set.ts";
 /** Many groups in one request (KIP-709). */
 const groupsSince = 8;
 const topicIdsSince = 10;
-/** The answer has a code of its own, beside those of the partitions. */
+/** The first version with a group-level error code. */
 const groupCodeSince = 2;
 
 type FetchCall = Call<OffsetFetchRequest, OffsetFetchResponse>;
-type GroupAnswer = OffsetFetchResponse["groups"][number];
-type TopicAnswer = GroupAnswer["topics"][number];
-type PartitionAnswer = TopicAnswer["partitions"][number];
+type GroupResponse = OffsetFetchResponse["groups"][number];
+type TopicResponse = GroupResponse["topics"][number];
+type PartitionResponse = TopicResponse["partitions"][number];
 
-interface TopicAsked {
+interface TopicQuery {
   readonly name: string;
-  /** `noTopicId`: asked by name, and no such topic. */
+  /** `noTopicId` if the topic was requested by name and does not exist. */
   readonly topicId: TopicId;
-  /** Asked by id, and no such topic. */
-  readonly unknown: boolean;
+  /** The topic was requested by id and does not exist. */
+  readonly isUnknown: boolean;
   readonly partitions: readonly PartitionIndex[];
 }
 
-interface GroupAsked {
+interface GroupQuery {
   readonly groupId: string;
   /** Null: all topics. */
-  readonly topics: readonly TopicAsked[] | null;
+  readonly topics: readonly TopicQuery[] | null;
 }
 
 function plan(broker: Broker, call: FetchCall): void {
@@ -51,31 +51,31 @@ function plan(broker: Broker, call: FetchCall): void {
     const seen = new PartitionSet();
     const topics =
       request.topics?.map((topic) =>
-        askedByName(broker, topic.name, once(seen, topic.name, topic.partitionIndexes)),
+        queryByName(broker, topic.name, distinct(seen, topic.name, topic.partitionIndexes)),
       ) ?? null;
-    return one(broker, { groupId: request.groupId, topics }, false, (answer) =>
-      broker.reply(call, single(answer, version)),
+    return fetchGroup(broker, { groupId: request.groupId, topics }, false, (response) =>
+      broker.reply(call, singleGroupResponse(response, version)),
     );
   }
   const byId = version >= topicIdsSince;
   const byGroup = new Map(request.groups.map((group) => [group.groupId, group]));
-  const groups = new Array<GroupAnswer>(byGroup.size);
-  const finished = countdown(groups.length, () => broker.reply(call, many(groups)));
+  const groups = new Array<GroupResponse>(byGroup.size);
+  const finishOne = countdown(groups.length, () => broker.reply(call, batchedResponse(groups)));
   for (const [at, { groupId, topics }] of [...byGroup.values()].entries()) {
     const seen = new PartitionSet();
-    const asked = topics?.map((topic) =>
+    const query = topics?.map((topic) =>
       byId
-        ? askedById(broker, topic.topicId, once(seen, topic.topicId, topic.partitionIndexes))
-        : askedByName(broker, topic.name, once(seen, topic.name, topic.partitionIndexes)),
+        ? queryById(broker, topic.topicId, distinct(seen, topic.topicId, topic.partitionIndexes))
+        : queryByName(broker, topic.name, distinct(seen, topic.name, topic.partitionIndexes)),
     );
-    one(broker, { groupId, topics: asked ?? null }, byId, (answer) => {
-      groups[at] = answer;
-      finished();
+    fetchGroup(broker, { groupId, topics: query ?? null }, byId, (response) => {
+      groups[at] = response;
+      finishOne();
     });
   }
 }
 
-function once(
+function distinct(
   seen: PartitionSet,
   topic: string,
   partitions: readonly PartitionIndex[],
@@ -83,106 +83,106 @@ function once(
   return partitions.filter((partition) => seen.add(topic, partition));
 }
 
-function askedByName(
+function queryByName(
   broker: Broker,
   name: string,
   partitions: readonly PartitionIndex[],
-): TopicAsked {
+): TopicQuery {
   return {
     name,
     topicId: broker.image.topicByName(name)?.id ?? noTopicId,
-    unknown: false,
+    isUnknown: false,
     partitions,
   };
 }
 
-function askedById(
+function queryById(
   broker: Broker,
   topicId: TopicId,
   partitions: readonly PartitionIndex[],
-): TopicAsked {
+): TopicQuery {
   const topic = broker.image.topicById(topicId);
-  return { name: topic?.name ?? "", topicId, unknown: topic === undefined, partitions };
+  return { name: topic?.name ?? "", topicId, isUnknown: topic === undefined, partitions };
 }
 
-function one(
+function fetchGroup(
   broker: Broker,
-  asked: GroupAsked,
+  query: GroupQuery,
   byId: boolean,
-  done: (answer: GroupAnswer) => void,
+  done: (response: GroupResponse) => void,
 ): void {
-  const { groupId, topics } = asked;
+  const { groupId, topics } = query;
   broker.groups.ask(
     groupId,
     (shard) =>
       topics === null
         ? allOffsets(broker, shard, groupId, byId)
         : topics.map((topic) => offsetsOf(shard, groupId, topic, byId)),
-    (code, answers) =>
-      done({ groupId, topics: answers ?? refusedTopics(topics, byId, code), errorCode: code }),
+    (code, responses) =>
+      done({ groupId, topics: responses ?? errorTopics(topics, byId, code), errorCode: code }),
   );
 }
 
-function offsetsOf(shard: Shard, groupId: string, asked: TopicAsked, byId: boolean): TopicAnswer {
-  const partitions = asked.partitions.map((partition) =>
-    asked.unknown
-      ? partitionAnswer(partition, null, ErrorCode.UNKNOWN_TOPIC_ID)
-      : partitionAnswer(
+function offsetsOf(shard: Shard, groupId: string, query: TopicQuery, byId: boolean): TopicResponse {
+  const partitions = query.partitions.map((partition) =>
+    query.isUnknown
+      ? partitionResponse(partition, null, ErrorCode.UNKNOWN_TOPIC_ID)
+      : partitionResponse(
           partition,
-          shard.committed(groupId, asked.name, asked.topicId, partition),
+          shard.committed(groupId, query.name, query.topicId, partition),
           ErrorCode.NONE,
         ),
   );
-  return topicAnswer(asked.name, asked.topicId, byId, partitions);
+  return topicResponse(query.name, query.topicId, byId, partitions);
 }
 
-/** Asked by id, topics that exist no more have no name in the answer and are left out. */
-function allOffsets(broker: Broker, shard: Shard, groupId: string, byId: boolean): TopicAnswer[] {
-  const answers: TopicAnswer[] = [];
+/** Deleted topics have no id, so versions that use topic ids omit them. */
+function allOffsets(broker: Broker, shard: Shard, groupId: string, byId: boolean): TopicResponse[] {
+  const responses: TopicResponse[] = [];
   for (const [name, committed] of shard.allCommitted(groupId)) {
     const topicId = broker.image.topicByName(name)?.id ?? noTopicId;
     if (byId && topicId === noTopicId) continue;
-    const partitions: PartitionAnswer[] = [];
+    const partitions: PartitionResponse[] = [];
     for (const partition of committed.keys()) {
-      // Some may be of a deleted topic that had the name before.
+      // Skip offsets of a deleted topic that had the same name.
       const found = shard.committed(groupId, name, topicId, partition);
-      if (found !== null) partitions.push(partitionAnswer(partition, found, ErrorCode.NONE));
+      if (found !== null) partitions.push(partitionResponse(partition, found, ErrorCode.NONE));
     }
-    if (partitions.length > 0) answers.push(topicAnswer(name, topicId, byId, partitions));
+    if (partitions.length > 0) responses.push(topicResponse(name, topicId, byId, partitions));
   }
-  return answers;
+  return responses;
 }
 
-/** v1 has no code for the group, so each partition bears it; later versions repeat it there for nothing. */
-function refusedTopics(
-  topics: readonly TopicAsked[] | null,
+/** v1 has no group-level error code, so each partition carries the error. */
+function errorTopics(
+  topics: readonly TopicQuery[] | null,
   byId: boolean,
   code: number,
-): TopicAnswer[] {
+): TopicResponse[] {
   return (topics ?? []).map((topic) =>
-    topicAnswer(
+    topicResponse(
       topic.name,
       topic.topicId,
       byId,
-      topic.partitions.map((partition) => partitionAnswer(partition, null, code)),
+      topic.partitions.map((partition) => partitionResponse(partition, null, code)),
     ),
   );
 }
 
-function topicAnswer(
+function topicResponse(
   name: string,
   topicId: TopicId,
   byId: boolean,
-  partitions: PartitionAnswer[],
-): TopicAnswer {
+  partitions: PartitionResponse[],
+): TopicResponse {
   return { name: byId ? "" : name, topicId: byId ? topicId : noTopicId, partitions };
 }
 
-function partitionAnswer(
+function partitionResponse(
   partitionIndex: PartitionIndex,
   found: CommittedOffset | null,
   errorCode: number,
-): PartitionAnswer {
+): PartitionResponse {
   return {
     partitionIndex,
     committedOffset: found?.offset ?? none,
@@ -192,14 +192,14 @@ function partitionAnswer(
   };
 }
 
-function single(answer: GroupAnswer, version: number): OffsetFetchResponse {
-  // A group that fails has no topics where the group's own code can say so.
+function singleGroupResponse(response: GroupResponse, version: number): OffsetFetchResponse {
+  // With a group-level error code, a failed group lists no topics.
   const topics =
-    answer.errorCode !== ErrorCode.NONE && version >= groupCodeSince ? [] : answer.topics;
-  return { throttleTimeMs: 0, topics, errorCode: answer.errorCode, groups: [] };
+    response.errorCode !== ErrorCode.NONE && version >= groupCodeSince ? [] : response.topics;
+  return { throttleTimeMs: 0, topics, errorCode: response.errorCode, groups: [] };
 }
 
-function many(groups: readonly GroupAnswer[]): OffsetFetchResponse {
+function batchedResponse(groups: readonly GroupResponse[]): OffsetFetchResponse {
   return {
     throttleTimeMs: 0,
     topics: [],

@@ -1,8 +1,8 @@
-// DescribeCopysets (1000), v0: where the copies of partitions lie. Any node answers from the metadata
-// that it has; a client that reads by an old answer is served all the same. What is named twice is
-// told once.
+// DescribeCopysets (1000), v0, a Pyralog extension: which nodes store which offset ranges. Any node
+// responds from its own metadata, and a client that acts on a stale response is still served. A
+// repeated topic is returned once.
 //
-// Refusals: per topic 3; more ranges than an answer may have close the connection.
+// Errors per topic: UNKNOWN_TOPIC_OR_PARTITION. Too many ranges close the connection.
 
 import type {
   DescribeCopysetsRequest,
@@ -55,7 +55,7 @@ function rangesOf({ epochs }: PartitionEpochs, numberOf: NumberOf): readonly Ran
   const ranges: Range[] = [];
   let last: EpochRecord | undefined;
   for (const each of epochs) {
-    // Of an epoch that recovers nobody knows yet where it starts.
+    // A recovering epoch has no start offset yet.
     if (each.start < 0) continue;
     if (last !== undefined && samePlacement(last.placement, each.placement)) continue;
     last = each;

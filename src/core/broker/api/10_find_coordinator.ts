@@ -1,8 +1,9 @@
-// FindCoordinator (10), v0-6: which node coordinates a group. v4+ many keys at once. The first one
-// creates the topic that keeps the groups, and waits for it. Key type 0 = group, 1 = transactional id,
-// 2 = share group (v6); types 1 and 2 are features that are off.
+// FindCoordinator (10), v0-6: returns a group's coordinator. v4+ batches keys. The first request
+// creates `__consumer_offsets` and waits for it. Transaction and share coordinators (key types 1
+// and 2) are not supported.
 //
-// Refusals per key: 15 the topic cannot be created now; 35 a feature that is off; 42 unknown key type.
+// Errors per key: COORDINATOR_NOT_AVAILABLE, TRANSACTIONAL_ID_AUTHORIZATION_FAILED (type 1),
+// UNSUPPORTED_VERSION (type 2), INVALID_REQUEST (unknown type).
 
 import type {
   FindCoordinatorRequest,
@@ -13,43 +14,46 @@ import { none, nodeId, type NodeId, type None } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, entry } from "../broker.ts";
 
-const manyKeysSince = 4;
+const batchedKeysSince = 4;
 const shareGroupsSince = 6;
-/** What the field holds in versions that lack it. */
+/** The field's default in versions that lack it. */
 const absentNode = nodeId(0);
 const KeyType = { group: 0, transaction: 1, share: 2 } as const;
 
 type FindCall = Call<FindCoordinatorRequest, FindCoordinatorResponse>;
-type Answer = FindCoordinatorResponse["coordinators"][number];
+type Coordinator = FindCoordinatorResponse["coordinators"][number];
 
 function plan(broker: Broker, call: FindCall): void {
-  // A key that is named twice is answered once: the answer to one is much longer than the key.
+  // Drop duplicates, because a response entry is much larger than its key.
   const keys =
-    call.version >= manyKeysSince ? [...new Set(call.request.coordinatorKeys)] : [call.request.key];
-  const reply = (answers: readonly Answer[]): void =>
-    broker.reply(call, response(call.version, answers));
-  const refusal = keyTypeRefusal(call);
-  if (refusal !== null)
-    return reply(keys.map((key) => refused(key, refusal.code, refusal.message)));
+    call.version >= batchedKeysSince
+      ? [...new Set(call.request.coordinatorKeys)]
+      : [call.request.key];
+  const reply = (entries: readonly Coordinator[]): void =>
+    broker.reply(call, response(call.version, entries));
+  const error = keyTypeError(call);
+  if (error !== null) return reply(keys.map((key) => errorEntry(key, error.code, error.message)));
   broker.groups.whenTopicExists((code) => {
     reply(
       keys.map((key) =>
         code === ErrorCode.NONE
           ? find(broker, call, key)
-          : refused(key, code, "the topic of the groups is not there yet"),
+          : errorEntry(
+              key,
+              code,
+              "__consumer_offsets could not be created yet; see the broker log",
+            ),
       ),
     );
   });
 }
 
-function keyTypeRefusal(
-  call: FindCall,
-): { readonly code: number; readonly message: string } | null {
+function keyTypeError(call: FindCall): { readonly code: number; readonly message: string } | null {
   switch (call.request.keyType) {
     case KeyType.group:
       return null;
     case KeyType.transaction:
-      // Clients take "unsupported version" here for something that passes, and ask for ever.
+      // Clients treat UNSUPPORTED_VERSION here as transient and would retry forever.
       return {
         code: ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
         message: "this version has no transactions: remove transactional.id from the producer",
@@ -64,46 +68,54 @@ function keyTypeRefusal(
   return { code: ErrorCode.INVALID_REQUEST, message: "unknown key type" };
 }
 
-/** The leader of the partition that keeps the group, under the address that the client can use. */
-function find(broker: Broker, call: FindCall, key: string): Answer {
+/** The coordinator is the leader of the group's `__consumer_offsets` partition. */
+function find(broker: Broker, call: FindCall, key: string): Coordinator {
   const slot = broker.groups.slotOf(key);
   const leader = slot === undefined ? undefined : broker.image.leaderOf(slot);
   if (leader === undefined)
-    return refused(key, ErrorCode.COORDINATOR_NOT_AVAILABLE, "the group has no coordinator now");
+    return errorEntry(
+      key,
+      ErrorCode.COORDINATOR_NOT_AVAILABLE,
+      "the group's __consumer_offsets partition has no leader",
+    );
   if (leader === broker.settings.nodeId)
-    return answer(key, leader, call.host, call.port, ErrorCode.NONE, null);
+    return coordinatorEntry(key, leader, call.host, call.port, ErrorCode.NONE, null);
   const node = broker.image.nodeOf(leader);
   if (node === undefined)
-    return refused(key, ErrorCode.COORDINATOR_NOT_AVAILABLE, "the group has no coordinator now");
-  return answer(key, leader, node.host, node.port, ErrorCode.NONE, null);
+    return errorEntry(
+      key,
+      ErrorCode.COORDINATOR_NOT_AVAILABLE,
+      "the group's __consumer_offsets partition has no leader",
+    );
+  return coordinatorEntry(key, leader, node.host, node.port, ErrorCode.NONE, null);
 }
 
-function refused(key: string, code: number, message: string): Answer {
-  return answer(key, none, "", -1, code, message);
+function errorEntry(key: string, code: number, message: string): Coordinator {
+  return coordinatorEntry(key, none, "", -1, code, message);
 }
 
-function answer(
+function coordinatorEntry(
   key: string,
   node: NodeId | None,
   host: string,
   port: number,
   errorCode: number,
   errorMessage: string | null,
-): Answer {
+): Coordinator {
   return { key, nodeId: node, host, port, errorCode, errorMessage };
 }
 
-function response(version: number, answers: readonly Answer[]): FindCoordinatorResponse {
-  const [first] = answers;
-  const many = version >= manyKeysSince;
+function response(version: number, entries: readonly Coordinator[]): FindCoordinatorResponse {
+  const [first] = entries;
+  const isBatched = version >= batchedKeysSince;
   return {
     throttleTimeMs: 0,
-    errorCode: many ? ErrorCode.NONE : (first?.errorCode ?? ErrorCode.NONE),
-    errorMessage: many ? null : (first?.errorMessage ?? null),
-    nodeId: many ? absentNode : (first?.nodeId ?? none),
-    host: many ? "" : (first?.host ?? ""),
-    port: many ? 0 : (first?.port ?? 0),
-    coordinators: many ? answers : [],
+    errorCode: isBatched ? ErrorCode.NONE : (first?.errorCode ?? ErrorCode.NONE),
+    errorMessage: isBatched ? null : (first?.errorMessage ?? null),
+    nodeId: isBatched ? absentNode : (first?.nodeId ?? none),
+    host: isBatched ? "" : (first?.host ?? ""),
+    port: isBatched ? 0 : (first?.port ?? 0),
+    coordinators: isBatched ? entries : [],
   };
 }
 

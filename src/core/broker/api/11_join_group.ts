@@ -1,10 +1,11 @@
-// JoinGroup (11), v0-9: become a member of a classic group, or stay one through a rebalance. The
-// answer comes when the rebalance has chosen a leader. v0 knows one timeout; v4 gets a member id first
-// (KIP-394); v5 static members; v9 a leader may keep the assignment (KIP-814).
+// JoinGroup (11), v0-9: joins or rejoins a classic group. The response is sent when the join phase
+// completes. v0 has no separate rebalance timeout, v4 requires a member id (KIP-394), v5 adds
+// static members, and v9 lets the leader skip assignment (KIP-814).
 //
-// Refusals: 14, 15, 16, 23 no protocol in common, 24 group id empty, 25 unknown member, 26 session
-// timeout, 27 a later request took this one's place, 79 join again with the id given, 81 group full,
-// 82 fenced static member.
+// Errors: coordinator errors, INCONSISTENT_GROUP_PROTOCOL, INVALID_GROUP_ID, UNKNOWN_MEMBER_ID,
+// INVALID_SESSION_TIMEOUT, REBALANCE_IN_PROGRESS (superseded by a later request),
+// MEMBER_ID_REQUIRED, GROUP_MAX_SIZE_REACHED, FENCED_INSTANCE_ID, UNKNOWN_SERVER_ERROR (metadata
+// too large).
 
 import type { JoinGroupRequest, JoinGroupResponse } from "../../../../proto/kafka/11_join_group.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -19,8 +20,8 @@ import { type Broker, entry } from "../broker.ts";
 import { shownReason } from "../../coordinator/groups.ts";
 
 const rebalanceTimeoutSince = 1;
-const memberIdFirstSince = 4;
-/** Below, no protocol is an empty name. */
+const memberIdRequiredSince = 4;
+/** Earlier versions use an empty name for no protocol. */
 const nullProtocolSince = 7;
 const skipAssignmentSince = 9;
 
@@ -28,8 +29,8 @@ type JoinCall = Call<JoinGroupRequest, JoinGroupResponse>;
 
 function plan(broker: Broker, call: JoinCall): void {
   const request = joinRequest(call);
-  const waiter = new Waiter<JoinAnswer>((code, answer) => {
-    broker.reply(call, answer === null ? refusal(call, code) : response(call, answer));
+  const waiter = new Waiter<JoinAnswer>((code, result) => {
+    broker.reply(call, result === null ? errorResponse(call, code) : response(call, result));
   });
   broker.groups.whenTopicExists((code) => {
     if (code !== ErrorCode.NONE) return waiter.settle(code);
@@ -37,7 +38,7 @@ function plan(broker: Broker, call: JoinCall): void {
   });
 }
 
-/** The bytes are copied: the member keeps them longer than the request lives. */
+/** Copies the metadata, which outlives the request buffer. */
 function joinRequest(call: JoinCall): JoinRequest {
   const { request, version } = call;
   const protocols = new Map<string, Protocol>();
@@ -56,22 +57,22 @@ function joinRequest(call: JoinCall): JoinRequest {
     protocolType: request.protocolType,
     protocols: [...protocols.values()],
     reason: shownReason(request.reason),
-    takesMemberId: version >= memberIdFirstSince,
+    takesMemberId: version >= memberIdRequiredSince,
     skipsAssignment: version >= skipAssignmentSince,
   };
 }
 
-function response(call: JoinCall, answer: JoinAnswer): JoinGroupResponse {
+function response(call: JoinCall, result: JoinAnswer): JoinGroupResponse {
   return {
     throttleTimeMs: 0,
-    errorCode: answer.code,
-    generationId: answer.generation,
-    protocolType: answer.protocolType,
-    protocolName: answer.protocol ?? (call.version >= nullProtocolSince ? null : ""),
-    leader: answer.leader,
-    skipAssignment: answer.skipAssignment,
-    memberId: answer.memberId,
-    members: answer.members.map(({ memberId, instanceId, metadata }) => ({
+    errorCode: result.code,
+    generationId: result.generation,
+    protocolType: result.protocolType,
+    protocolName: result.protocol ?? (call.version >= nullProtocolSince ? null : ""),
+    leader: result.leader,
+    skipAssignment: result.skipAssignment,
+    memberId: result.memberId,
+    members: result.members.map(({ memberId, instanceId, metadata }) => ({
       memberId,
       groupInstanceId: instanceId,
       metadata,
@@ -79,7 +80,7 @@ function response(call: JoinCall, answer: JoinAnswer): JoinGroupResponse {
   };
 }
 
-function refusal(call: JoinCall, code: number): JoinGroupResponse {
+function errorResponse(call: JoinCall, code: number): JoinGroupResponse {
   return response(call, {
     code,
     memberId: call.request.memberId,

@@ -1,7 +1,7 @@
-// Heartbeat (12), v0-4: a member of a classic group is alive, and learns of a rebalance.
+// Heartbeat (12), v0-4: keeps a classic group member alive and notifies it of a rebalance.
 //
-// Refusals: 14, 15, 16, 22 wrong generation, 24 group id empty, 25 unknown member, 27 join again, 82
-// fenced static member.
+// Errors: coordinator errors, ILLEGAL_GENERATION, INVALID_GROUP_ID, UNKNOWN_MEMBER_ID,
+// REBALANCE_IN_PROGRESS, FENCED_INSTANCE_ID.
 
 import type { HeartbeatRequest, HeartbeatResponse } from "../../../../proto/kafka/12_heartbeat.ts";
 import type { Call } from "../../../base/node_contract.ts";
@@ -13,7 +13,7 @@ function plan(broker: Broker, call: Call<HeartbeatRequest, HeartbeatResponse>): 
   broker.groups.ask(
     groupId,
     (shard, turn) => shard.heartbeat(turn, heartbeat),
-    (code, answer) => broker.reply(call, { throttleTimeMs: 0, errorCode: answer ?? code }),
+    (code, result) => broker.reply(call, { throttleTimeMs: 0, errorCode: result ?? code }),
   );
 }
 

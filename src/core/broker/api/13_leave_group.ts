@@ -1,7 +1,8 @@
-// LeaveGroup (13), v0-5: members leave a classic group. Up to v2 one member by its id; from v3 on
-// many, and an administrator may name static members by their instance id.
+// LeaveGroup (13), v0-5: removes members from a classic group. v3+ batches members and lets an
+// administrator remove static members by instance id.
 //
-// Refusals: 14, 15, 16, 24 group id empty. Per member (v0-2: of the whole): 25 unknown, 82 fenced.
+// Errors: coordinator errors, INVALID_GROUP_ID. Per member (top-level in v0-2): UNKNOWN_MEMBER_ID,
+// FENCED_INSTANCE_ID.
 
 import type {
   LeaveGroupRequest,
@@ -13,12 +14,12 @@ import type { LeavingMember } from "../../coordinator/coordinator.ts";
 import { type Broker, entry } from "../broker.ts";
 import { shownReason } from "../../coordinator/groups.ts";
 
-const manyMembersSince = 3;
+const batchedMembersSince = 3;
 
 function plan(broker: Broker, call: Call<LeaveGroupRequest, LeaveGroupResponse>): void {
   const { groupId, memberId, members } = call.request;
-  const many = call.version >= manyMembersSince;
-  const leaving: readonly LeavingMember[] = many
+  const isBatched = call.version >= batchedMembersSince;
+  const leaving: readonly LeavingMember[] = isBatched
     ? members.map((each) => ({
         memberId: each.memberId,
         instanceId: each.groupInstanceId,
@@ -28,25 +29,25 @@ function plan(broker: Broker, call: Call<LeaveGroupRequest, LeaveGroupResponse>)
   broker.groups.ask(
     groupId,
     (shard, turn) => shard.leave(turn, { groupId, members: leaving }),
-    (code, answer) => {
-      const whole = answer?.code ?? code;
-      const codes = answer?.codes ?? [];
-      if (!many)
+    (code, result) => {
+      const groupCode = result?.code ?? code;
+      const codes = result?.codes ?? [];
+      if (!isBatched)
         return broker.reply(call, {
           throttleTimeMs: 0,
-          errorCode: whole === 0 ? (codes[0] ?? 0) : whole,
+          errorCode: groupCode === 0 ? (codes[0] ?? 0) : groupCode,
           members: [],
         });
-      const answers =
-        whole !== ErrorCode.NONE
+      const responses =
+        groupCode !== ErrorCode.NONE
           ? []
-          : leaving.map((each, at) => memberAnswer(each, codes[at] ?? 0));
-      broker.reply(call, { throttleTimeMs: 0, errorCode: whole, members: answers });
+          : leaving.map((each, at) => memberResponse(each, codes[at] ?? 0));
+      broker.reply(call, { throttleTimeMs: 0, errorCode: groupCode, members: responses });
     },
   );
 }
 
-function memberAnswer(
+function memberResponse(
   member: LeavingMember,
   errorCode: number,
 ): LeaveGroupResponse["members"][number] {

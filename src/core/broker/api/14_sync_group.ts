@@ -1,8 +1,9 @@
-// SyncGroup (14), v0-5: the leader of a classic group hands in the assignment, every member gets its
-// part. A member without a part gets zero bytes. v5 must name protocol type and protocol (KIP-559).
+// SyncGroup (14), v0-5: the group leader submits the assignment, and each member receives its part,
+// which is empty if the leader omitted it. v5 requires the protocol type and name (KIP-559).
 //
-// Refusals: 14, 15, 16, 10 the group is too large for a record, 22 wrong generation, 23 another
-// protocol, 24 group id empty, 25 unknown member, 27 join again, 82 fenced static member.
+// Errors: coordinator errors, UNKNOWN_SERVER_ERROR (group metadata too large), ILLEGAL_GENERATION,
+// INCONSISTENT_GROUP_PROTOCOL, INVALID_GROUP_ID, UNKNOWN_MEMBER_ID, REBALANCE_IN_PROGRESS,
+// FENCED_INSTANCE_ID.
 
 import type { SyncGroupRequest, SyncGroupResponse } from "../../../../proto/kafka/14_sync_group.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -17,10 +18,10 @@ type SyncCall = Call<SyncGroupRequest, SyncGroupResponse>;
 
 function plan(broker: Broker, call: SyncCall): void {
   const request = syncRequest(call);
-  const waiter = new Waiter<SyncAnswer>((code, answer) => {
+  const waiter = new Waiter<SyncAnswer>((code, result) => {
     broker.reply(
       call,
-      response(answer ?? { code, protocolType: null, protocol: null, assignment: noBytes }),
+      response(result ?? { code, protocolType: null, protocol: null, assignment: noBytes }),
     );
   });
   if (
@@ -32,7 +33,7 @@ function plan(broker: Broker, call: SyncCall): void {
   broker.groups.run(request.groupId, waiter, (shard, turn) => shard.sync(turn, waiter, request));
 }
 
-/** The bytes are copied: the members keep them longer than the request lives. */
+/** Copies the assignments, which outlive the request buffer. */
 function syncRequest({ request }: SyncCall): SyncRequest {
   return {
     groupId: request.groupId,

@@ -1,8 +1,8 @@
-// DescribeGroups (15), v0-6: state and members of classic groups. Protocol and subscriptions are shown
-// while the group is stable. A group that does not exist is "Dead"; from v6 on that is error 69. A
-// group that is named twice is told once: what its members say of themselves may be long.
+// DescribeGroups (15), v0-6: the state and members of classic groups. The protocol and
+// subscriptions are included only for a stable group. An unknown group has state "Dead". A repeated
+// group is returned once, because member metadata may be large.
 //
-// Refusals per group: 14, 15, 16, 69 no such group (v6+).
+// Errors per group: coordinator errors, GROUP_ID_NOT_FOUND (v6+).
 
 import type {
   DescribeGroupsRequest,
@@ -17,34 +17,38 @@ import { countdown, shownGroupId } from "../../coordinator/groups.ts";
 const notFoundSince = 6;
 /** Without access control everything is allowed: read 3, delete 6, describe 8, describe and alter configs 10, 11. */
 const allOperations = (1 << 3) | (1 << 6) | (1 << 8) | (1 << 10) | (1 << 11);
-const operationsNotAsked = -2147483648;
+const operationsOmitted = -2147483648;
 
 type DescribeCall = Call<DescribeGroupsRequest, DescribeGroupsResponse>;
-type GroupAnswer = DescribeGroupsResponse["groups"][number];
+type GroupResponse = DescribeGroupsResponse["groups"][number];
 
 function plan(broker: Broker, call: DescribeCall): void {
   const ids = [...new Set(call.request.groups)];
-  const groups = new Array<GroupAnswer>(ids.length);
-  const finished = countdown(ids.length, () => broker.reply(call, { throttleTimeMs: 0, groups }));
+  const groups = new Array<GroupResponse>(ids.length);
+  const finishOne = countdown(ids.length, () => broker.reply(call, { throttleTimeMs: 0, groups }));
   for (const [at, groupId] of ids.entries()) {
     broker.groups.ask(
       groupId,
-      (shard) => ({ found: shard.describe(groupId) }),
-      (code, answer) => {
+      (shard) => ({ group: shard.describe(groupId) }),
+      (code, result) => {
         groups[at] =
-          answer === null
-            ? dead(call, groupId, code, null)
-            : described(call, groupId, answer.found);
-        finished();
+          result === null
+            ? deadGroup(call, groupId, code, null)
+            : groupResponse(call, groupId, result.group);
+        finishOne();
       },
     );
   }
 }
 
-function described(call: DescribeCall, groupId: string, found: DescribedGroup | null): GroupAnswer {
-  if (found === null) {
-    if (call.version < notFoundSince) return dead(call, groupId, ErrorCode.NONE, null);
-    return dead(
+function groupResponse(
+  call: DescribeCall,
+  groupId: string,
+  group: DescribedGroup | null,
+): GroupResponse {
+  if (group === null) {
+    if (call.version < notFoundSince) return deadGroup(call, groupId, ErrorCode.NONE, null);
+    return deadGroup(
       call,
       groupId,
       ErrorCode.GROUP_ID_NOT_FOUND,
@@ -55,10 +59,10 @@ function described(call: DescribeCall, groupId: string, found: DescribedGroup | 
     errorCode: ErrorCode.NONE,
     errorMessage: null,
     groupId,
-    groupState: found.state,
-    protocolType: found.protocolType,
-    protocolData: found.protocol,
-    members: found.members.map((member) => ({
+    groupState: group.state,
+    protocolType: group.protocolType,
+    protocolData: group.protocol,
+    members: group.members.map((member) => ({
       memberId: member.memberId,
       groupInstanceId: member.instanceId,
       clientId: member.clientId,
@@ -70,13 +74,13 @@ function described(call: DescribeCall, groupId: string, found: DescribedGroup | 
   };
 }
 
-function dead(
+function deadGroup(
   call: DescribeCall,
   groupId: string,
   errorCode: number,
   errorMessage: string | null,
-): GroupAnswer {
-  // Kafka shows no state for a group that it could not ask about.
+): GroupResponse {
+  // Kafka returns an empty state with a coordinator error.
   const groupState =
     errorCode === ErrorCode.NONE || errorCode === ErrorCode.GROUP_ID_NOT_FOUND ? "Dead" : "";
   return {
@@ -87,12 +91,12 @@ function dead(
     protocolType: "",
     protocolData: "",
     members: [],
-    authorizedOperations: errorCode === ErrorCode.NONE ? operations(call) : operationsNotAsked,
+    authorizedOperations: errorCode === ErrorCode.NONE ? operations(call) : operationsOmitted,
   };
 }
 
 function operations(call: DescribeCall): number {
-  return call.request.includeAuthorizedOperations ? allOperations : operationsNotAsked;
+  return call.request.includeAuthorizedOperations ? allOperations : operationsOmitted;
 }
 
 export const describeGroups = entry<DescribeGroupsRequest, DescribeGroupsResponse>(

@@ -1,7 +1,8 @@
-// ListGroups (16), v0-5: the groups that this node coordinates. v4 filters by state, v5 by type; both
-// in any case, and what does not exist matches nothing.
+// ListGroups (16), v0-5: the groups that this node coordinates. v4 filters by state and v5 by type.
+// Filters are case-insensitive, and an unknown value matches nothing.
 //
-// Refusals: 14, 15; the groups that could be asked are there all the same, as in Kafka.
+// Errors: COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE. The groups of the available
+// shards are still listed, as in Kafka.
 
 import type {
   ListGroupsRequest,
@@ -11,7 +12,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, entry } from "../broker.ts";
 
-/** The one type that there is. */
+/** The only supported group type. */
 const groupType = "classic";
 
 function plan(broker: Broker, call: Call<ListGroupsRequest, ListGroupsResponse>): void {
@@ -22,8 +23,8 @@ function plan(broker: Broker, call: Call<ListGroupsRequest, ListGroupsResponse>)
   }
   broker.groups.askAll(
     (shard) => shard.list(states),
-    (errorCode, answers) => {
-      const groups = answers.flat().map(({ groupId, protocolType, state }) => ({
+    (errorCode, results) => {
+      const groups = results.flat().map(({ groupId, protocolType, state }) => ({
         groupId,
         protocolType,
         groupState: state,

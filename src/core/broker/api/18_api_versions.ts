@@ -1,9 +1,8 @@
-// ApiVersions (18), v0-5: the ranges of every API that has a table and a file here, before anything
-// else and before authentication. A version that is not known is answered in v0 form with error 35
-// and the range of ApiVersions itself (the server decodes such a request as v0).
+// ApiVersions (18), v0-5: the supported version range of every API. An unknown request version gets
+// a v0 response with UNSUPPORTED_VERSION and the range of ApiVersions itself.
 //
-// Refusals: 35; 42 a client name or version outside Kafka's pattern, or only one of cluster id and
-// node id (KIP-1242); 129 the client wanted another cluster or node.
+// Other errors: INVALID_REQUEST (invalid client software name or version, or only one of cluster id
+// and node id), REBOOTSTRAP_REQUIRED (the client expected another cluster or node, KIP-1242).
 
 import type {
   ApiVersionsRequest,
@@ -14,14 +13,13 @@ import { none } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, entry } from "../broker.ts";
 
-/** KIP-511: what a client may call itself. */
+/** Valid client software names and versions (KIP-511). */
 const softwareName = /^[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?$/;
-const newest = 5;
+const latestVersion = 5;
 
-/** `version` above the newest: asked in a layout that we do not know. */
 function plan(broker: Broker, call: Call<ApiVersionsRequest, ApiVersionsResponse>): void {
   const { ranges } = broker;
-  if (call.version > newest) {
+  if (call.version > latestVersion) {
     return broker.reply(
       call,
       response(
@@ -30,10 +28,10 @@ function plan(broker: Broker, call: Call<ApiVersionsRequest, ApiVersionsResponse
       ),
     );
   }
-  broker.reply(call, response(judge(broker, call), ranges));
+  broker.reply(call, response(validate(broker, call), ranges));
 }
 
-function judge(broker: Broker, call: Call<ApiVersionsRequest, ApiVersionsResponse>): number {
+function validate(broker: Broker, call: Call<ApiVersionsRequest, ApiVersionsResponse>): number {
   const { request, version } = call;
   if (version >= 3 && !softwareName.test(request.clientSoftwareName))
     return ErrorCode.INVALID_REQUEST;
@@ -42,9 +40,9 @@ function judge(broker: Broker, call: Call<ApiVersionsRequest, ApiVersionsRespons
   if (version < 5) return ErrorCode.NONE;
   if ((request.clusterId === null) !== (request.nodeId === none)) return ErrorCode.INVALID_REQUEST;
   if (request.clusterId === null) return ErrorCode.NONE;
-  const ours =
+  const isThisNode =
     request.clusterId === broker.image.clusterId && request.nodeId === broker.settings.nodeId;
-  return ours ? ErrorCode.NONE : ErrorCode.REBOOTSTRAP_REQUIRED;
+  return isThisNode ? ErrorCode.NONE : ErrorCode.REBOOTSTRAP_REQUIRED;
 }
 
 function response(errorCode: number, apiKeys: ApiVersionsResponse["apiKeys"]): ApiVersionsResponse {

@@ -1,9 +1,10 @@
-// CreateTopics (19), v2-7. Each topic has its own verdict; v5+ tells the counts and settings that
-// the topic got, also with validate_only.
+// CreateTopics (19), v2-7. Topics succeed or fail independently. v5+ returns each topic's partition
+// count, replication factor and configs, also with validate_only.
 //
-// Refusals per topic: 7 the cluster did not take it in time, 17 name, 36 exists, 37 and 38 counts,
-// 39 assignment, 40 setting, 42 named twice, counts beside an assignment, or Kafka's metadata
-// topic, 44 too many partitions.
+// Errors per topic: REQUEST_TIMED_OUT, INVALID_TOPIC_EXCEPTION, TOPIC_ALREADY_EXISTS,
+// INVALID_PARTITIONS, INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT, INVALID_CONFIG,
+// INVALID_REQUEST (duplicate or reserved name, or counts together with an assignment),
+// POLICY_VIOLATION (too many partitions).
 
 import type {
   CreateTopicsRequest,
@@ -17,49 +18,49 @@ import { duplicatesOf, tellOfSetting } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 import { allEntries, topicEntries } from "./config_entries.ts";
 
-type Asked = CreateTopicsRequest["topics"][number];
-type Answer = CreateTopicsResponse["topics"][number];
+type RequestTopic = CreateTopicsRequest["topics"][number];
+type TopicResponse = CreateTopicsResponse["topics"][number];
 
-/** Kafka's own log of metadata, which no client may touch. */
+/** Reserved for Kafka's metadata log. */
 const metadataTopic = "__cluster_metadata";
 
 function plan(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsResponse>): void {
   const { topics, validateOnly } = call.request;
-  const twice = duplicatesOf(topics.map((topic) => topic.name));
-  const refused = new Map<string, Answer>();
-  const asked: Asked[] = [];
+  const duplicates = duplicatesOf(topics.map((topic) => topic.name));
+  const errors = new Map<string, TopicResponse>();
+  const requested: RequestTopic[] = [];
   for (const topic of topics) {
-    const verdict = early(topic.name, twice);
-    if (verdict === null) asked.push(topic);
-    else refused.set(topic.name, failure(topic.name, verdict));
+    const verdict = validateName(topic.name, duplicates);
+    if (verdict === null) requested.push(topic);
+    else errors.set(topic.name, errorResponse(topic.name, verdict));
   }
-  const reply = (answers: readonly Answer[]): void => {
-    broker.reply(call, { throttleTimeMs: 0, topics: [...refused.values(), ...answers] });
+  const reply = (responses: readonly TopicResponse[]): void => {
+    broker.reply(call, { throttleTimeMs: 0, topics: [...errors.values(), ...responses] });
   };
-  if (asked.length === 0) return reply([]);
+  if (requested.length === 0) return reply([]);
   broker.propose(
-    { kind: "create-topics", topics: asked.map(toCreate), validateOnly },
+    { kind: "create-topics", topics: requested.map(toCreate), validateOnly },
     (outcome) => {
       if (outcome.kind === "refused")
-        return reply(asked.map(({ name }) => failure(name, outcome.verdict)));
-      reply(outcome.topics.map((created, i) => answerOf(broker, created, asked[i])));
+        return reply(requested.map(({ name }) => errorResponse(name, outcome.verdict)));
+      reply(outcome.topics.map((created, i) => topicResponse(broker, created, requested[i])));
     },
   );
 }
 
-function early(name: string, twice: ReadonlySet<string>): Verdict | null {
-  if (twice.has(name))
-    return { code: ErrorCode.INVALID_REQUEST, message: "the topic is named twice" };
+function validateName(name: string, duplicates: ReadonlySet<string>): Verdict | null {
+  if (duplicates.has(name))
+    return { code: ErrorCode.INVALID_REQUEST, message: "duplicate topic name in the request" };
   if (name === metadataTopic) {
     return {
       code: ErrorCode.INVALID_REQUEST,
-      message: `${metadataTopic} is no topic of clients`,
+      message: `${metadataTopic} is a reserved topic name`,
     };
   }
   return null;
 }
 
-function toCreate(topic: Asked): TopicToCreate {
+function toCreate(topic: RequestTopic): TopicToCreate {
   return {
     name: topic.name,
     partitions: topic.numPartitions,
@@ -73,7 +74,7 @@ function toCreate(topic: Asked): TopicToCreate {
   };
 }
 
-function failure(name: string, verdict: Verdict): Answer {
+function errorResponse(name: string, verdict: Verdict): TopicResponse {
   return {
     name,
     topicId: noTopicId,
@@ -86,9 +87,15 @@ function failure(name: string, verdict: Verdict): Answer {
   };
 }
 
-function answerOf(broker: Broker, created: CreatedTopic, asked: Asked | undefined): Answer {
-  if (created.code !== ErrorCode.NONE) return failure(created.name, created);
-  const overrides = new Map((asked?.configs ?? []).map(({ name, value }) => [name, value ?? ""]));
+function topicResponse(
+  broker: Broker,
+  created: CreatedTopic,
+  requested: RequestTopic | undefined,
+): TopicResponse {
+  if (created.code !== ErrorCode.NONE) return errorResponse(created.name, created);
+  const overrides = new Map(
+    (requested?.configs ?? []).map(({ name, value }) => [name, value ?? ""]),
+  );
   for (const [name, value] of overrides)
     tellOfSetting(broker, created.name, created.replicationFactor, name, value);
   const entries = topicEntries(broker.image.configs, overrides, allEntries);

@@ -1,9 +1,9 @@
-// DeleteTopics (20), v1-6: by name, from v6 on also by id. The answer comes when the topic is gone
-// from the metadata of this node.
+// DeleteTopics (20), v1-6: deletes topics by name or (v6) by id. The response is sent once this
+// node has applied the deletion.
 //
-// Refusals per topic: 3 unknown name, 7 the cluster did not take it in time, 17 internal topic, 42
-// neither or both of name and id, or named twice (told once), 73 (42 before v3) delete.topic.enable
-// is false, 100 unknown id.
+// Errors per topic: UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID, REQUEST_TIMED_OUT,
+// INVALID_TOPIC_EXCEPTION (internal topic), INVALID_REQUEST (duplicate, or not exactly one of name
+// and id), TOPIC_DELETION_DISABLED (INVALID_REQUEST before v3).
 
 import type {
   DeleteTopicsRequest,
@@ -16,9 +16,9 @@ import type { Call } from "../../../base/node_contract.ts";
 import { duplicatesOf, merged } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 
-type Answer = DeleteTopicsResponse["responses"][number];
+type TopicResponse = DeleteTopicsResponse["responses"][number];
 
-interface Asked {
+interface RequestTopic {
   readonly name: string | null;
   readonly id: TopicId;
 }
@@ -28,13 +28,13 @@ const deletionDisabledSince = 3;
 
 function plan(broker: Broker, call: Call<DeleteTopicsRequest, DeleteTopicsResponse>): void {
   const { request, version } = call;
-  const asked: Asked[] =
+  const requested: RequestTopic[] =
     version <= namesOnlyUntil
       ? request.topicNames.map((name) => ({ name, id: noTopicId }))
       : request.topics.map((topic) => ({ name: topic.name, id: topic.topicId }));
-  const resolved = once(resolve(broker, asked));
+  const resolved = distinct(resolve(broker, requested));
   const reply = (verdicts: readonly Verdict[]): void => {
-    const responses = resolved.map((topic, i) => answerOf(topic, verdicts[i]));
+    const responses = resolved.map((topic, i) => topicResponse(topic, verdicts[i]));
     broker.reply(call, { throttleTimeMs: 0, responses });
   };
   if (!broker.image.configs.brokerBoolean("delete.topic.enable")) {
@@ -44,34 +44,34 @@ function plan(broker: Broker, call: Call<DeleteTopicsRequest, DeleteTopicsRespon
         : ErrorCode.TOPIC_DELETION_DISABLED;
     return reply(resolved.map(() => ({ code, message: "delete.topic.enable is false" })));
   }
-  const early = resolved.map((topic) => topic.verdict);
+  const errors = resolved.map((topic) => topic.verdict);
   const topics = resolved.filter((topic) => topic.verdict === null).map((topic) => topic.id);
-  if (topics.length === 0) return reply(merged(early, []));
+  if (topics.length === 0) return reply(merged(errors, []));
   broker.propose({ kind: "delete-topics", topics }, (outcome) => {
-    const later = outcome.kind === "refused" ? topics.map(() => outcome.verdict) : outcome.topics;
-    reply(merged(early, later));
+    const results = outcome.kind === "refused" ? topics.map(() => outcome.verdict) : outcome.topics;
+    reply(merged(errors, results));
   });
 }
 
-interface Resolved extends Asked {
-  /** Null: to be proposed. */
+interface Resolved extends RequestTopic {
+  /** Null if the deletion is valid and will be proposed. */
   readonly verdict: Verdict | null;
 }
 
-function resolve(broker: Broker, asked: readonly Asked[]): Resolved[] {
-  const named = asked
+function resolve(broker: Broker, requested: readonly RequestTopic[]): Resolved[] {
+  const names = requested
     .map((each) => (each.id === noTopicId ? each.name : null))
     .filter((name) => name !== null);
-  const namesTwice = duplicatesOf(named);
-  const sensible = asked.filter((each) => (each.name === null) !== (each.id === noTopicId));
-  const idsTwice = duplicatesOf(
-    sensible.map((each) => idOf(broker, each)).filter((id) => id !== noTopicId),
+  const duplicateNames = duplicatesOf(names);
+  const wellFormed = requested.filter((each) => (each.name === null) !== (each.id === noTopicId));
+  const duplicateIds = duplicatesOf(
+    wellFormed.map((each) => idOf(broker, each)).filter((id) => id !== noTopicId),
   );
-  return asked.map((each) => resolveOne(broker, each, namesTwice, idsTwice));
+  return requested.map((each) => resolveOne(broker, each, duplicateNames, duplicateIds));
 }
 
-/** What was named twice in the same way is answered once. */
-function once(all: readonly Resolved[]): Resolved[] {
+/** Keeps one response for identical entries. */
+function distinct(all: readonly Resolved[]): Resolved[] {
   const seen = new Set<string>();
   return all.filter(({ name, id, verdict }) => {
     if (verdict?.code !== ErrorCode.INVALID_REQUEST || (name === null && id === noTopicId))
@@ -83,39 +83,42 @@ function once(all: readonly Resolved[]): Resolved[] {
   });
 }
 
-function idOf(broker: Broker, asked: Asked): TopicId {
-  if (asked.id !== noTopicId || asked.name === null) return asked.id;
-  return broker.image.topicByName(asked.name)?.id ?? noTopicId;
+function idOf(broker: Broker, requested: RequestTopic): TopicId {
+  if (requested.id !== noTopicId || requested.name === null) return requested.id;
+  return broker.image.topicByName(requested.name)?.id ?? noTopicId;
 }
 
 function resolveOne(
   broker: Broker,
-  asked: Asked,
-  namesTwice: ReadonlySet<string>,
-  idsTwice: ReadonlySet<TopicId>,
+  requested: RequestTopic,
+  duplicateNames: ReadonlySet<string>,
+  duplicateIds: ReadonlySet<TopicId>,
 ): Resolved {
-  const refused = (code: number, message: string): Resolved => ({
-    ...asked,
+  const reject = (code: number, message: string): Resolved => ({
+    ...requested,
     verdict: { code, message },
   });
-  const { name, id } = asked;
+  const { name, id } = requested;
   const invalid = ErrorCode.INVALID_REQUEST;
   if (name === null && id === noTopicId)
-    return refused(invalid, "the topic has neither name nor id");
-  if (name !== null && id !== noTopicId) return refused(invalid, "the topic has both name and id");
-  if (name !== null && namesTwice.has(name)) return refused(invalid, "the topic is named twice");
-  if (idsTwice.has(idOf(broker, asked))) return refused(invalid, "the topic is named twice");
+    return reject(invalid, "specify a topic name or a topic id");
+  if (name !== null && id !== noTopicId)
+    return reject(invalid, "specify a topic name or a topic id, not both");
+  if (name !== null && duplicateNames.has(name))
+    return reject(invalid, "duplicate topic in the request");
+  if (duplicateIds.has(idOf(broker, requested)))
+    return reject(invalid, "duplicate topic in the request");
   if (name !== null) {
     const topic = broker.image.topicByName(name);
     if (topic !== undefined) return { name, id: topic.id, verdict: null };
-    return refused(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, `there is no topic ${name}`);
+    return reject(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, `topic ${name} does not exist`);
   }
   const topic = broker.image.topicById(id);
   if (topic !== undefined) return { name: topic.name, id, verdict: null };
-  return refused(ErrorCode.UNKNOWN_TOPIC_ID, "there is no topic with this id");
+  return reject(ErrorCode.UNKNOWN_TOPIC_ID, "topic id ${id} does not exist");
 }
 
-function answerOf(topic: Resolved, verdict: Verdict | undefined): Answer {
+function topicResponse(topic: Resolved, verdict: Verdict | undefined): TopicResponse {
   return {
     name: topic.name,
     topicId: topic.id,

@@ -1,12 +1,13 @@
-// DeleteRecords (21), v0-2: raises the log start offset; -1 stands for the high watermark. A trim
-// below the present log start changes nothing and succeeds. The low watermark in the answer is the
-// log start afterwards.
+// DeleteRecords (21), v0-2: advances the log start offset, with -1 meaning the high watermark. An
+// offset below the current log start succeeds without a change. The response's low watermark is the
+// resulting log start offset.
 //
-// The log may start inside a batch. Copies are whole batches, so the metadata says where that one
-// begins: who moves or repairs copies must not take it for trimmed.
+// The log may start inside a batch. Replicas store whole batches, so the metadata also records
+// where that batch begins, and reassignment and repair keep it.
 //
-// Refusals per partition: 1 offset beyond the high watermark or below -1, 3 unknown, 7 the cluster
-// did not take it in time, 17 internal topic, 44 the topic deletes nothing (cleanup.policy), 56.
+// Errors per partition: OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC_OR_PARTITION, REQUEST_TIMED_OUT,
+// INVALID_TOPIC_EXCEPTION (internal topic), POLICY_VIOLATION (cleanup.policy lacks delete),
+// KAFKA_STORAGE_ERROR.
 
 import type {
   DeleteRecordsRequest,
@@ -18,20 +19,20 @@ import type { Call } from "../../../base/node_contract.ts";
 import { batchBaseOffset } from "../../../wire/batch.ts";
 import { type Broker, entry } from "../broker.ts";
 
-type Answer = DeleteRecordsResponse["topics"][number]["partitions"][number];
-type Asked = DeleteRecordsRequest["topics"][number]["partitions"][number];
+type PartitionResponse = DeleteRecordsResponse["topics"][number]["partitions"][number];
+type RequestPartition = DeleteRecordsRequest["topics"][number]["partitions"][number];
 type DeleteCall = Call<DeleteRecordsRequest, DeleteRecordsResponse>;
 
 /** Stands for the high watermark. */
 const highWatermark = -1;
 
-/** One partition on its way; slot -1 = unknown. */
+/** The state of one requested partition. `slot` is -1 if it does not exist. */
 interface Job {
   readonly topic: number;
-  readonly asked: Asked;
+  readonly requested: RequestPartition;
   readonly slot: number;
   code: number;
-  /** Where the log is to start, and how many records lie in front of that in its batch. */
+  /** The new log start offset, and the number of records before it in its batch. */
   to: Offset;
   intoBatch: number;
 }
@@ -40,12 +41,12 @@ function plan(broker: Broker, call: DeleteCall): void {
   // Each job may read a batch, so a repeated partition counts once. The last entry wins, as in Kafka.
   const jobsBySlot = new Map<number, Job>();
   for (const [topic, { name, partitions }] of call.request.topics.entries()) {
-    const known = broker.image.topicByName(name);
-    for (const asked of partitions) {
-      const slot = known?.slotOf(asked.partitionIndex) ?? -1;
+    const topicMetadata = broker.image.topicByName(name);
+    for (const requested of partitions) {
+      const slot = topicMetadata?.slotOf(requested.partitionIndex) ?? -1;
       jobsBySlot.set(slot < 0 ? -1 - jobsBySlot.size : slot, {
         topic,
-        asked,
+        requested,
         slot,
         code: ErrorCode.NONE,
         to: offset(0),
@@ -54,40 +55,40 @@ function plan(broker: Broker, call: DeleteCall): void {
     }
   }
   const jobs = [...jobsBySlot.values()];
-  let open = 1;
-  const opened = (): void => {
-    open -= 1;
-    if (open === 0) trim(broker, call, jobs);
+  let pending = 1;
+  const finishOne = (): void => {
+    pending -= 1;
+    if (pending === 0) trim(broker, call, jobs);
   };
   for (const job of jobs) {
     if (job.slot < 0) {
       job.code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
       continue;
     }
-    open += 1;
+    pending += 1;
     broker.whenOpen(slotOf(job), (code) => {
-      job.code = code === ErrorCode.NONE ? judge(broker, job) : code;
-      if (job.code === ErrorCode.NONE) findBatch(broker, job, opened);
-      else opened();
+      job.code = code === ErrorCode.NONE ? validate(broker, job) : code;
+      if (job.code === ErrorCode.NONE) findBatch(broker, job, finishOne);
+      else finishOne();
     });
   }
-  opened();
+  finishOne();
 }
 
-/** Reads the batch that holds the wanted log start, if there is one. */
-function findBatch(broker: Broker, job: Job, found: () => void): void {
+/** Reads the batch that contains the new log start offset, if there is one. */
+function findBatch(broker: Broker, job: Job, done: () => void): void {
   const { partitions } = broker;
   const slot = slotOf(job);
   const limit = partitions.highWatermarkOf(slot);
-  job.to = job.asked.offset === highWatermark ? limit : offset(job.asked.offset);
-  if (job.to <= partitions.logStartOf(slot) || job.to === limit) return found();
+  job.to = job.requested.offset === highWatermark ? limit : offset(job.requested.offset);
+  if (job.to <= partitions.logStartOf(slot) || job.to === limit) return done();
   broker.read([{ slot, offset: job.to, limit, bytesMax: 1 }], 1, ([outcome]) => {
     const records = outcome?.records;
     if (outcome?.status === "ok" && records !== undefined && records.byteLength > 0) {
       const view = new DataView(records.buffer, records.byteOffset, records.byteLength);
       job.intoBatch = Math.max(0, job.to - batchBaseOffset(view, 0));
     } else job.code = ErrorCode.KAFKA_STORAGE_ERROR;
-    found();
+    done();
   });
 }
 
@@ -107,31 +108,34 @@ function trim(broker: Broker, call: DeleteCall, jobs: readonly Job[]): void {
     else if (to > partitions.logStartOf(slot))
       trims.push({ topic: topic.id, partition: image.slotPartition(slot), offset: to, intoBatch });
   }
-  if (trims.length === 0) return answer(broker, call, jobs);
+  if (trims.length === 0) return respond(broker, call, jobs);
   broker.propose({ kind: "trim", trims }, (outcome) => {
     if (outcome.kind === "refused") {
       for (const job of jobs) if (job.code === ErrorCode.NONE) job.code = outcome.verdict.code;
     }
-    answer(broker, call, jobs);
+    respond(broker, call, jobs);
   });
 }
 
-function judge(broker: Broker, job: Job): number {
+function validate(broker: Broker, job: Job): number {
   const slot = slotOf(job);
   const topic = broker.image.slotTopic(slot);
   if (topic === undefined) return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
   if (topic.internal) return ErrorCode.INVALID_TOPIC_EXCEPTION;
   if (topic.compacts && !topic.deletes) return ErrorCode.POLICY_VIOLATION;
-  const wanted = job.asked.offset;
-  if (wanted < highWatermark || wanted > broker.partitions.highWatermarkOf(slot))
+  const target = job.requested.offset;
+  if (target < highWatermark || target > broker.partitions.highWatermarkOf(slot))
     return ErrorCode.OFFSET_OUT_OF_RANGE;
   return ErrorCode.NONE;
 }
 
-function answer(broker: Broker, call: DeleteCall, jobs: readonly Job[]): void {
-  const topics = call.request.topics.map(({ name }) => ({ name, partitions: new Array<Answer>() }));
-  for (const { topic, asked, slot, code } of jobs) {
-    const { partitionIndex } = asked;
+function respond(broker: Broker, call: DeleteCall, jobs: readonly Job[]): void {
+  const topics = call.request.topics.map(({ name }) => ({
+    name,
+    partitions: new Array<PartitionResponse>(),
+  }));
+  for (const { topic, requested, slot, code } of jobs) {
+    const { partitionIndex } = requested;
     const at = slot as Slot; // proof: of the image where there is no error
     const lowWatermark = code === ErrorCode.NONE ? broker.partitions.logStartOf(at) : none;
     topics[topic]?.partitions.push({ partitionIndex, lowWatermark, errorCode: code });

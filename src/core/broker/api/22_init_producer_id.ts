@@ -1,9 +1,8 @@
-// InitProducerId (22), v0-5: a producer id for the idempotent producer. As in Kafka every call gets
-// a new id at epoch 0, whatever id the producer names: without a transactional id nobody could be
-// fenced by an epoch. Transactions are not offered yet, and the code says so.
+// InitProducerId (22), v0-5: allocates an id for an idempotent producer. As in Kafka, a request
+// without a transactional id always gets a new id with epoch 0. Transactions are not supported.
 //
-// Refusals: 14 no block of ids in time (retriable), 35 with a transactional id, 42 one of producer
-// id and epoch without the other.
+// Errors: COORDINATOR_LOAD_IN_PROGRESS (allocating a block of ids timed out), UNSUPPORTED_VERSION
+// (transactional id), INVALID_REQUEST (only one of producer id and epoch).
 
 import type {
   InitProducerIdRequest,

@@ -1,9 +1,9 @@
-// OffsetForLeaderEpoch (23), v2-4: where an epoch ended, from the epoch chain of the metadata. A
-// consumer asks after a change of leader whether what it has read is still there (KIP-320); the
-// answer is the highest epoch that is not above the one it names, and its end. -1 and -1: nothing
-// is known of such an epoch.
+// OffsetForLeaderEpoch (23), v2-4: consumers use it to detect truncation after a leader change
+// (KIP-320). Returns the highest epoch that is not above the requested one and its end offset, from
+// the metadata's epoch chain, or -1 for both if the epoch is unknown.
 //
-// Refusals per partition: 3 unknown, 56, 74 the client knows an older leader, 75 a newer one.
+// Errors per partition: UNKNOWN_TOPIC_OR_PARTITION, KAFKA_STORAGE_ERROR, FENCED_LEADER_EPOCH,
+// UNKNOWN_LEADER_EPOCH.
 
 import type {
   OffsetForLeaderEpochRequest,
@@ -14,8 +14,8 @@ import { type LeaderEpoch, none, type None, type Offset } from "../../../base/id
 import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, entry } from "../broker.ts";
 
-type Asked = OffsetForLeaderEpochRequest["topics"][number]["partitions"][number];
-type Answer = OffsetForLeaderEpochResponse["topics"][number]["partitions"][number];
+type RequestPartition = OffsetForLeaderEpochRequest["topics"][number]["partitions"][number];
+type PartitionResponse = OffsetForLeaderEpochResponse["topics"][number]["partitions"][number];
 
 function plan(
   broker: Broker,
@@ -23,45 +23,51 @@ function plan(
 ): void {
   const topics = call.request.topics.map(({ topic, partitions }) => ({
     topic,
-    partitions: new Array<Answer>(partitions.length),
+    partitions: new Array<PartitionResponse>(partitions.length),
   }));
-  let open = 1;
-  const finished = (): void => {
-    open -= 1;
-    if (open === 0) broker.reply(call, { throttleTimeMs: 0, topics });
+  let pending = 1;
+  const finishOne = (): void => {
+    pending -= 1;
+    if (pending === 0) broker.reply(call, { throttleTimeMs: 0, topics });
   };
   for (const [t, { topic, partitions }] of call.request.topics.entries()) {
-    for (const [p, asked] of partitions.entries()) {
-      open += 1;
-      one(broker, topic, asked, (answer) => {
-        const answers = topics[t]?.partitions;
-        if (answers !== undefined) answers[p] = answer;
-        finished();
+    for (const [p, query] of partitions.entries()) {
+      pending += 1;
+      findEpochEnd(broker, topic, query, (response) => {
+        const responses = topics[t]?.partitions;
+        if (responses !== undefined) responses[p] = response;
+        finishOne();
       });
     }
   }
-  finished();
+  finishOne();
 }
 
-function one(broker: Broker, topic: string, asked: Asked, done: (answer: Answer) => void): void {
-  const found = (
+function findEpochEnd(
+  broker: Broker,
+  topic: string,
+  query: RequestPartition,
+  done: (response: PartitionResponse) => void,
+): void {
+  const respond = (
     errorCode: number,
     leaderEpoch: LeaderEpoch | None,
     endOffset: Offset | None,
   ): void => {
-    done({ errorCode, partition: asked.partition, leaderEpoch, endOffset });
+    done({ errorCode, partition: query.partition, leaderEpoch, endOffset });
   };
-  const refuse = (code: number): void => found(code, none, none);
-  const slot = broker.image.topicByName(topic)?.slotOf(asked.partition);
-  if (slot === undefined) return refuse(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
+  const reject = (code: number): void => respond(code, none, none);
+  const slot = broker.image.topicByName(topic)?.slotOf(query.partition);
+  if (slot === undefined) return reject(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
   broker.whenOpen(slot, (code) => {
-    if (code !== ErrorCode.NONE) return refuse(code);
+    if (code !== ErrorCode.NONE) return reject(code);
     const { image, partitions } = broker;
-    const known = asked.currentLeaderEpoch;
-    if (known > partitions.epochOf(slot)) return refuse(ErrorCode.UNKNOWN_LEADER_EPOCH);
-    if (known >= 0 && known < image.sinceOf(slot)) return refuse(ErrorCode.FENCED_LEADER_EPOCH);
-    const { epoch, end } = image.epochEnd(slot, asked.leaderEpoch, partitions.endOf(slot));
-    found(ErrorCode.NONE, epoch, end);
+    const clientEpoch = query.currentLeaderEpoch;
+    if (clientEpoch > partitions.epochOf(slot)) return reject(ErrorCode.UNKNOWN_LEADER_EPOCH);
+    if (clientEpoch >= 0 && clientEpoch < image.sinceOf(slot))
+      return reject(ErrorCode.FENCED_LEADER_EPOCH);
+    const { epoch, end } = image.epochEnd(slot, query.leaderEpoch, partitions.endOf(slot));
+    respond(ErrorCode.NONE, epoch, end);
   });
 }
 

@@ -1,6 +1,6 @@
-// DescribeLogDirs (35), v1-5. A node has one directory, and no partition has a file in it: the
-// sizes are the live bytes that the log counts for each. A partition that was not opened since the
-// start counts 0. A partition that is named twice is told once, as in Kafka.
+// DescribeLogDirs (35), v1-5. A node has one log directory. Partitions share segments, so a
+// partition's size is its live bytes in them, or 0 if this node has not opened it. A repeated
+// partition is returned once, as in Kafka.
 
 import type {
   DescribeLogDirsRequest,
@@ -13,22 +13,22 @@ import type { Topic } from "../../metadata/metadata.ts";
 import { type Broker, entry } from "../broker.ts";
 import { PartitionSet } from "./partition_set.ts";
 
-type TopicAnswer = DescribeLogDirsResponse["results"][number]["topics"][number];
+type TopicResponse = DescribeLogDirsResponse["results"][number]["topics"][number];
 
 const unknownBytes = -1;
 
 function plan(broker: Broker, call: Call<DescribeLogDirsRequest, DescribeLogDirsResponse>): void {
-  const { topics: asked } = call.request;
-  const topics: TopicAnswer[] = [];
-  if (asked === null) {
+  const { topics: requested } = call.request;
+  const topics: TopicResponse[] = [];
+  if (requested === null) {
     for (const topic of broker.image.topics())
       topics.push(describe(broker, topic, topic.slots.keys()));
   } else {
     const seen = new PartitionSet();
-    for (const { topic: name, partitions } of asked) {
+    for (const { topic: name, partitions } of requested) {
       const topic = broker.image.topicByName(name);
-      const once = partitions.filter((partition) => seen.add(name, partition));
-      if (topic !== undefined) topics.push(describe(broker, topic, once));
+      const distinct = partitions.filter((partition) => seen.add(name, partition));
+      if (topic !== undefined) topics.push(describe(broker, topic, distinct));
     }
   }
   const directory = {
@@ -42,20 +42,20 @@ function plan(broker: Broker, call: Call<DescribeLogDirsRequest, DescribeLogDirs
   broker.reply(call, { throttleTimeMs: 0, errorCode: ErrorCode.NONE, results: [directory] });
 }
 
-function describe(broker: Broker, topic: Topic, partitions: Iterable<number>): TopicAnswer {
-  const answers: TopicAnswer["partitions"][number][] = [];
+function describe(broker: Broker, topic: Topic, partitions: Iterable<number>): TopicResponse {
+  const responses: TopicResponse["partitions"][number][] = [];
   for (const index of partitions) {
     const slot: Slot | undefined = topic.slotOf(index);
     if (slot === undefined) continue;
     const partitionIndex = broker.image.slotPartition(slot);
-    answers.push({
+    responses.push({
       partitionIndex,
       partitionSize: broker.stores(slot) ? broker.effects.bytesOf(slot) : 0,
       offsetLag: 0,
       isFutureKey: false,
     });
   }
-  return { name: topic.name, partitions: answers };
+  return { name: topic.name, partitions: responses };
 }
 
 export const describeLogDirs = entry("DescribeLogDirs", plan);

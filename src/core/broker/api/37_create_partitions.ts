@@ -1,8 +1,9 @@
-// CreatePartitions (37), v0-3: more partitions for topics that exist. Every topic that is asked for
-// has its result: clients match them by name and wait for all.
+// CreatePartitions (37), v0-3: adds partitions to existing topics. Every requested topic gets a
+// result, because clients match them by name and wait for all.
 //
-// Refusals per topic: 3 unknown, 7 the cluster did not take it in time, 17 internal topic, 37 the
-// count is no increase, 38 too few nodes, 39 assignment, 42 named twice, 44 too many partitions.
+// Errors per topic: UNKNOWN_TOPIC_OR_PARTITION, REQUEST_TIMED_OUT, INVALID_TOPIC_EXCEPTION
+// (internal topic), INVALID_PARTITIONS (not an increase), INVALID_REPLICATION_FACTOR,
+// INVALID_REPLICA_ASSIGNMENT, INVALID_REQUEST (duplicate), POLICY_VIOLATION (too many partitions).
 
 import type {
   CreatePartitionsRequest,
@@ -14,36 +15,36 @@ import type { Call } from "../../../base/node_contract.ts";
 import { duplicatesOf, merged } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 
-const namedTwice: Verdict = {
+const duplicateError: Verdict = {
   code: ErrorCode.INVALID_REQUEST,
-  message: "the topic is named twice",
+  message: "duplicate topic name in the request",
 };
 
 function plan(broker: Broker, call: Call<CreatePartitionsRequest, CreatePartitionsResponse>): void {
   const { validateOnly } = call.request;
-  const twice = duplicatesOf(call.request.topics.map((topic) => topic.name));
+  const duplicates = duplicatesOf(call.request.topics.map((topic) => topic.name));
   // One result for each name, as in Kafka.
-  const asked = [...new Map(call.request.topics.map((topic) => [topic.name, topic])).values()];
-  const early = asked.map((topic) => (twice.has(topic.name) ? namedTwice : null));
+  const requested = [...new Map(call.request.topics.map((topic) => [topic.name, topic])).values()];
+  const errors = requested.map((topic) => (duplicates.has(topic.name) ? duplicateError : null));
   const reply = (verdicts: readonly Verdict[]): void => {
-    const results = asked.map(({ name }, i) => ({
+    const results = requested.map(({ name }, i) => ({
       name,
       errorCode: verdicts[i]?.code ?? ErrorCode.NONE,
       errorMessage: clipped(verdicts[i]?.message ?? null),
     }));
     broker.reply(call, { throttleTimeMs: 0, results });
   };
-  const topics = asked
-    .filter((topic) => !twice.has(topic.name))
+  const topics = requested
+    .filter((topic) => !duplicates.has(topic.name))
     .map(({ name, count, assignments }) => ({
       name,
       count,
       assignments: assignments === null ? null : assignments.map((each) => each.brokerIds),
     }));
-  if (topics.length === 0) return reply(merged(early, []));
+  if (topics.length === 0) return reply(merged(errors, []));
   broker.propose({ kind: "create-partitions", topics, validateOnly }, (outcome) => {
-    const later = outcome.kind === "refused" ? topics.map(() => outcome.verdict) : outcome.topics;
-    reply(merged(early, later));
+    const results = outcome.kind === "refused" ? topics.map(() => outcome.verdict) : outcome.topics;
+    reply(merged(errors, results));
   });
 }
 

@@ -1,6 +1,7 @@
-// DeleteGroups (42), v0-3: forget groups without members, with all that they have committed.
+// DeleteGroups (42), v0-3: deletes empty groups and their committed offsets. v3 adds error
+// messages.
 //
-// Refusals per group: 14, 15, 16, 68 the group has members, 69 no such group; from v3 on in words too.
+// Errors per group: coordinator errors, NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND.
 
 import type {
   DeleteGroupsRequest,
@@ -14,21 +15,21 @@ import { countdown, shownGroupId } from "../../coordinator/groups.ts";
 type Result = DeleteGroupsResponse["results"][number];
 
 function plan(broker: Broker, call: Call<DeleteGroupsRequest, DeleteGroupsResponse>): void {
-  // A group named twice is deleted once.
+  // A repeated group is deleted once.
   const ids = [...new Set(call.request.groupsNames)];
   const results = new Array<Result>(ids.length);
-  const finished = countdown(ids.length, () => broker.reply(call, { throttleTimeMs: 0, results }));
+  const finishOne = countdown(ids.length, () => broker.reply(call, { throttleTimeMs: 0, results }));
   for (const [at, groupId] of ids.entries()) {
     broker.groups.ask(
       groupId,
       (shard, turn) => shard.delete(turn, groupId),
-      (code, answer) => {
+      (code, result) => {
         results[at] = {
           groupId,
-          errorCode: answer ?? code,
-          errorMessage: messageOf(groupId, answer ?? code),
+          errorCode: result ?? code,
+          errorMessage: messageOf(groupId, result ?? code),
         };
-        finished();
+        finishOne();
       },
     );
   }
@@ -43,7 +44,7 @@ function messageOf(groupId: string, code: number): string | null {
     case ErrorCode.NON_EMPTY_GROUP:
       return `Group ${shownGroupId(groupId)} has members.`;
     default:
-      return "The coordinator of the group cannot answer now.";
+      return "The group coordinator is not available; retry.";
   }
 }
 

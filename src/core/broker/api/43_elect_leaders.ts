@@ -1,9 +1,9 @@
-// ElectLeaders (43), v0-2: partitions go to their preferred leader, which is the first of their nodes.
-// The next epoch opens when that node has found the end of the last one, some milliseconds later.
-// Nobody ever leads without what was acknowledged, so an unclean election is a preferred one.
+// ElectLeaders (43), v0-2: moves partitions to their preferred leader, the first replica, which
+// opens a new epoch once it has recovered the previous one. A leader never lacks acknowledged
+// records, so an unclean election is treated as a preferred one.
 //
-// Refusals per partition: 3 unknown, 7 the cluster did not take it in time, 80 the preferred leader is
-// away, 84 it leads already. The answer to a request for all partitions leaves the last ones out.
+// Errors per partition: UNKNOWN_TOPIC_OR_PARTITION, REQUEST_TIMED_OUT,
+// PREFERRED_LEADER_NOT_AVAILABLE, ELECTION_NOT_NEEDED (omitted when all partitions were requested).
 
 import type {
   ElectLeadersRequest,
@@ -18,25 +18,25 @@ import { type AskedPartition, byTopic, proposeFor } from "./partition_commands.t
 
 function plan(broker: Broker, call: Call<ElectLeadersRequest, ElectLeadersResponse>): void {
   const { topicPartitions } = call.request;
-  const asked =
+  const requested =
     topicPartitions?.flatMap(({ topic, partitions }) =>
       partitions.map((partition) => ({ topic, partition })),
-    ) ?? all(broker);
+    ) ?? allPartitions(broker);
   const reply = (verdicts: readonly Verdict[]): void => {
-    const results = asked.map((of, i) => ({
-      ...of,
-      partitionId: of.partition,
+    const results = requested.map((target, i) => ({
+      ...target,
+      partitionId: target.partition,
       errorCode: verdicts[i]?.code ?? ErrorCode.NONE,
       errorMessage: verdicts[i]?.message ?? null,
     }));
-    const told =
+    const reported =
       topicPartitions === null
         ? results.filter(({ errorCode }) => errorCode !== ErrorCode.ELECTION_NOT_NEEDED)
         : results;
     broker.reply(call, {
       throttleTimeMs: 0,
       errorCode: ErrorCode.NONE,
-      replicaElectionResults: byTopic(told).map(([topic, partitionResult]) => ({
+      replicaElectionResults: byTopic(reported).map(([topic, partitionResult]) => ({
         topic,
         partitionResult,
       })),
@@ -44,23 +44,23 @@ function plan(broker: Broker, call: Call<ElectLeadersRequest, ElectLeadersRespon
   };
   proposeFor(
     broker,
-    asked,
-    (known) => ({
+    requested,
+    (existing) => ({
       kind: "transfer",
-      partitions: known.map(({ name }) => ({ ...name, leader: null })),
+      partitions: existing.map(({ name }) => ({ ...name, leader: null })),
     }),
     reply,
   );
 }
 
-function all({ image }: Broker): readonly AskedPartition[] {
-  const asked: AskedPartition[] = [];
+function allPartitions({ image }: Broker): readonly AskedPartition[] {
+  const requested: AskedPartition[] = [];
   for (const topic of image.topics())
     for (const each of topic.slots) {
       const slot = each as Slot; // proof: slots of the image
-      asked.push({ topic: topic.name, partition: image.slotPartition(slot) });
+      requested.push({ topic: topic.name, partition: image.slotPartition(slot) });
     }
-  return asked;
+  return requested;
 }
 
 export const electLeaders = entry("ElectLeaders", plan);

@@ -1,8 +1,9 @@
-// AlterPartitionReassignments (45), v0-1: the nodes that keep a partition. New records go there at
-// once; older ones are read where they are until all of them are there as well.
+// AlterPartitionReassignments (45), v0-1: changes a partition's replicas. New records go to the new
+// replicas immediately. Older records are read from the old replicas until all have been copied.
 //
-// Refusals per partition: 3 unknown, 7 the cluster did not take it in time, 38 another number of copies
-// where the request forbids it, 39 nodes, 85 nothing to take back.
+// Errors per partition: UNKNOWN_TOPIC_OR_PARTITION, REQUEST_TIMED_OUT, INVALID_REPLICATION_FACTOR
+// (the request does not allow changing it), INVALID_REPLICA_ASSIGNMENT,
+// NO_REASSIGNMENT_IN_PROGRESS.
 
 import type {
   AlterPartitionReassignmentsRequest,
@@ -15,15 +16,15 @@ import { type AskedPartition, byTopic, proposeFor } from "./partition_commands.t
 
 type AlterCall = Call<AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse>;
 
-interface Asked extends AskedPartition {
+interface Reassignment extends AskedPartition {
   readonly nodes: readonly number[] | null;
 }
 
 function plan(broker: Broker, call: AlterCall): void {
   const { allowReplicationFactorChange, topics } = call.request;
-  const asked = topics.flatMap(({ name, partitions }) =>
+  const requested = topics.flatMap(({ name, partitions }) =>
     partitions.map(
-      ({ partitionIndex, replicas }): Asked => ({
+      ({ partitionIndex, replicas }): Reassignment => ({
         topic: name,
         partition: partitionIndex,
         nodes: replicas,
@@ -31,23 +32,25 @@ function plan(broker: Broker, call: AlterCall): void {
     ),
   );
   const resized = new Set(
-    allowReplicationFactorChange ? [] : asked.filter((of) => changesCount(broker, of)),
+    allowReplicationFactorChange
+      ? []
+      : requested.filter((target) => isReplicationFactorChanged(broker, target)),
   );
-  const taken = asked.filter((of) => !resized.has(of));
+  const allowed = requested.filter((target) => !resized.has(target));
   proposeFor(
     broker,
-    taken,
-    (known) => ({
+    allowed,
+    (existing) => ({
       kind: "place",
-      partitions: known.map(({ name, nodes }) => ({ ...name, nodes })),
+      partitions: existing.map(({ name, nodes }) => ({ ...name, nodes })),
     }),
     (verdicts) => {
-      const byAsked = new Map(taken.map((of, i) => [of, verdicts[i]]));
-      const results = asked.map((of) => {
-        const verdict = resized.has(of) ? anotherCount : byAsked.get(of);
+      const resultByTarget = new Map(allowed.map((target, i) => [target, verdicts[i]]));
+      const results = requested.map((target) => {
+        const verdict = resized.has(target) ? replicationFactorError : resultByTarget.get(target);
         const errorCode = verdict?.code ?? ErrorCode.NONE;
         const errorMessage = clipped(verdict?.message ?? null);
-        return { ...of, partitionIndex: of.partition, errorCode, errorMessage };
+        return { ...target, partitionIndex: target.partition, errorCode, errorMessage };
       });
       broker.reply(call, {
         throttleTimeMs: 0,
@@ -60,12 +63,15 @@ function plan(broker: Broker, call: AlterCall): void {
   );
 }
 
-const anotherCount = {
+const replicationFactorError = {
   code: ErrorCode.INVALID_REPLICATION_FACTOR,
-  message: "the request forbids another number of copies",
+  message: "the replication factor would change, which the request does not allow",
 };
 
-function changesCount({ image }: Broker, { topic, partition, nodes }: Asked): boolean {
+function isReplicationFactorChanged(
+  { image }: Broker,
+  { topic, partition, nodes }: Reassignment,
+): boolean {
   const slot = image.topicByName(topic)?.slotOf(partition);
   if (slot === undefined || nodes === null) return false;
   return nodes.length !== image.placementOf(slot).table.width;

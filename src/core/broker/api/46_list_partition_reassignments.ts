@@ -1,5 +1,5 @@
-// ListPartitionReassignments (46), v0: partitions with epochs that are not yet where they are to lie,
-// also because a node is drained or lost. New records go there within milliseconds, older ones follow.
+// ListPartitionReassignments (46), v0: the partitions whose older records are still being copied to
+// new replicas, including moves caused by a drained or lost node.
 
 import type {
   ListPartitionReassignmentsRequest,
@@ -12,19 +12,21 @@ import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, entry } from "../broker.ts";
 
 type ListCall = Call<ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse>;
-type Moving = ListPartitionReassignmentsResponse["topics"][number]["partitions"][number];
+type Reassignment = ListPartitionReassignmentsResponse["topics"][number]["partitions"][number];
 
 function plan(broker: Broker, call: ListCall): void {
   const { image } = broker;
-  const { topics: asked } = call.request;
-  const wanted =
-    asked?.map(({ name, partitionIndexes }) => ({
+  const { topics: requested } = call.request;
+  const candidates =
+    requested?.map(({ name, partitionIndexes }) => ({
       name,
       slots: partitionIndexes.flatMap((each) => image.topicByName(name)?.slotOf(each) ?? []),
     })) ?? [...image.topics()].map(({ name, slots }) => ({ name, slots: [...slots] as Slot[] })); // proof: slots of the image
-  const topics = wanted.map(({ name, slots }) => ({
+  const topics = candidates.map(({ name, slots }) => ({
     name,
-    partitions: slots.filter((slot) => image.isMoving(slot)).map((slot) => moving(broker, slot)),
+    partitions: slots
+      .filter((slot) => image.isMoving(slot))
+      .map((slot) => describeReassignment(broker, slot)),
   }));
   broker.reply(call, {
     throttleTimeMs: 0,
@@ -34,7 +36,7 @@ function plan(broker: Broker, call: ListCall): void {
   });
 }
 
-function moving({ image }: Broker, slot: Slot): Moving {
+function describeReassignment({ image }: Broker, slot: Slot): Reassignment {
   const to = nodesetOf(image.placementOf(slot).table);
   const from = nodesetOf(image.formerPlacementOf(slot).table);
   const removingReplicas = from.filter((node) => !to.includes(node));

@@ -1,7 +1,8 @@
-// OffsetDelete (47), v0: forget offsets of a group, except for topics that its members read.
+// OffsetDelete (47), v0: deletes a group's offsets, except for topics that it subscribes to.
 //
-// Refusals: 14, 15, 16, 24 group id empty, 68 members of a protocol that cannot be read, 69 no such
-// group. Per partition: 3 unknown topic or partition, 86 the group reads the topic.
+// Errors: coordinator errors, INVALID_GROUP_ID, NON_EMPTY_GROUP (members do not use the consumer
+// protocol), GROUP_ID_NOT_FOUND. Per partition: UNKNOWN_TOPIC_OR_PARTITION,
+// GROUP_SUBSCRIBED_TO_TOPIC.
 
 import type {
   OffsetDeleteRequest,
@@ -20,34 +21,34 @@ function plan(broker: Broker, call: DeleteCall): void {
   const exists = (name: string, partition: PartitionIndex): boolean =>
     broker.image.topicByName(name)?.slotOf(partition) !== undefined;
   const seen = new PartitionSet();
-  const known = topics.map(({ name, partitions }) => ({
+  const existing = topics.map(({ name, partitions }) => ({
     name,
     partitions: partitions
       .map((each) => each.partitionIndex)
       .filter((partition) => exists(name, partition) && seen.add(name, partition)),
   }));
-  // Judged now: the topic may be gone when the answer comes.
-  const unknown = topics.map(({ name, partitions }) =>
+  // Check now, because the topic may be deleted before the coordinator responds.
+  const isUnknown = topics.map(({ name, partitions }) =>
     partitions.map((each) => !exists(name, each.partitionIndex)),
   );
   broker.groups.ask(
     groupId,
-    (shard, turn) => shard.deleteOffsets(turn, { groupId, topics: known }),
-    (code, answer) => {
-      const whole = answer?.code ?? code;
-      const answers = topics.map((topic, t) => ({
+    (shard, turn) => shard.deleteOffsets(turn, { groupId, topics: existing }),
+    (code, result) => {
+      const groupCode = result?.code ?? code;
+      const responses = topics.map((topic, t) => ({
         name: topic.name,
         partitions: topic.partitions.map(({ partitionIndex }, p) => ({
           partitionIndex,
-          errorCode: unknown[t]?.[p]
+          errorCode: isUnknown[t]?.[p]
             ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-            : (answer?.codes[t] ?? ErrorCode.NONE),
+            : (result?.codes[t] ?? ErrorCode.NONE),
         })),
       }));
       broker.reply(call, {
-        errorCode: whole,
+        errorCode: groupCode,
         throttleTimeMs: 0,
-        topics: whole === ErrorCode.NONE ? answers : [],
+        topics: groupCode === ErrorCode.NONE ? responses : [],
       });
     },
   );

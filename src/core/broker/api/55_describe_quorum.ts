@@ -1,7 +1,8 @@
-// DescribeQuorum (55), v0-2: the leader of the metadata and how far each voter and observer is. The
-// leader answers, whichever node was asked.
+// DescribeQuorum (55), v0-2: the active controller and the progress of each voter and observer. Any
+// node forwards the request to the controller.
 //
-// Refusals: 7 the leader did not answer in time. Per partition: 3 anything but __cluster_metadata, 0.
+// Errors: REQUEST_TIMED_OUT. Per partition: UNKNOWN_TOPIC_OR_PARTITION for anything other than
+// __cluster_metadata-0.
 
 import type {
   DescribeQuorumRequest,
@@ -13,7 +14,7 @@ import { leaderEpoch, none, topicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, entry } from "../broker.ts";
 
-/** The name under which Kafka's tools know the log of the metadata. */
+/** Kafka's name for the metadata log. */
 const metadataTopic = "__cluster_metadata";
 
 type Topic = DescribeQuorumResponse["topics"][number];
@@ -23,34 +24,34 @@ function plan(broker: Broker, call: Call<DescribeQuorumRequest, DescribeQuorumRe
   broker.propose({ kind: "describe-quorum" }, (outcome) => {
     if (outcome.kind === "refused") {
       const { code, message } = outcome.verdict;
-      const refused = { errorCode: code, errorMessage: clipped(message), topics: [], nodes: [] };
-      return broker.reply(call, refused);
+      const response = { errorCode: code, errorMessage: clipped(message), topics: [], nodes: [] };
+      return broker.reply(call, response);
     }
-    const quorum = described(outcome);
+    const quorum = quorumState(outcome);
     const topics = call.request.topics.map(
       ({ topicName, partitions }): Topic => ({
         topicName,
         partitions: partitions.map(({ partitionIndex }) =>
           topicName === metadataTopic && partitionIndex === 0
             ? { partitionIndex, ...quorum }
-            : { partitionIndex, ...unknown },
+            : { partitionIndex, ...unknownPartition },
         ),
       }),
     );
-    const answer = { errorCode: ErrorCode.NONE, errorMessage: null, topics };
-    broker.reply(call, { ...answer, nodes: addresses(broker, outcome) });
+    const response = { errorCode: ErrorCode.NONE, errorMessage: null, topics };
+    broker.reply(call, { ...response, nodes: addresses(broker, outcome) });
   });
 }
 
-type Described = Omit<Topic["partitions"][number], "partitionIndex">;
+type QuorumState = Omit<Topic["partitions"][number], "partitionIndex">;
 
-const unknown: Described = {
+const unknownPartition: QuorumState = {
   errorCode: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
   errorMessage: `only ${metadataTopic}, partition 0, has a quorum`,
   ...{ leaderId: none, leaderEpoch: none, highWatermark: none, currentVoters: [], observers: [] },
 };
 
-function described(quorum: Quorum): Described {
+function quorumState(quorum: Quorum): QuorumState {
   return {
     errorCode: ErrorCode.NONE,
     errorMessage: null,
@@ -62,7 +63,7 @@ function described(quorum: Quorum): Described {
   };
 }
 
-function replica({ member, node, end }: QuorumMember): Described["observers"][number] {
+function replica({ member, node, end }: QuorumMember): QuorumState["observers"][number] {
   return {
     replicaId: node,
     replicaDirectoryId: topicId(member),
@@ -74,10 +75,10 @@ function replica({ member, node, end }: QuorumMember): Described["observers"][nu
 
 function addresses({ image }: Broker, { voters }: Quorum): DescribeQuorumResponse["nodes"] {
   return voters.flatMap(({ node }) => {
-    const known = node === none ? undefined : image.nodeOf(node);
-    if (known === undefined) return [];
-    const { peerHost: host, peerPort: port } = known;
-    return [{ nodeId: known.node, listeners: [{ name: "CONTROLLER", host, port }] }];
+    const voter = node === none ? undefined : image.nodeOf(node);
+    if (voter === undefined) return [];
+    const { peerHost: host, peerPort: port } = voter;
+    return [{ nodeId: voter.node, listeners: [{ name: "CONTROLLER", host, port }] }];
   });
 }
 

@@ -1,6 +1,6 @@
-// DescribeCluster (60), v0-2: the nodes, with the address of the listener that the client used.
+// DescribeCluster (60), v0-2: the brokers and their advertised addresses.
 //
-// Refusals: 114 controllers asked for at a listener of nodes, 115 endpoint type unknown.
+// Errors: MISMATCHED_ENDPOINT_TYPE (controllers were requested), UNSUPPORTED_ENDPOINT_TYPE.
 
 import type {
   DescribeClusterRequest,
@@ -17,7 +17,7 @@ const EndpointType = { brokers: 1, controllers: 2 } as const;
 
 function plan(broker: Broker, call: Call<DescribeClusterRequest, DescribeClusterResponse>): void {
   const { endpointType, includeClusterAuthorizedOperations, includeFencedBrokers } = call.request;
-  if (endpointType !== EndpointType.brokers) return refuse(broker, call, endpointType);
+  if (endpointType !== EndpointType.brokers) return reject(broker, call, endpointType);
   const { image } = broker;
   broker.reply(call, {
     throttleTimeMs: 0,
@@ -37,20 +37,20 @@ function plan(broker: Broker, call: Call<DescribeClusterRequest, DescribeCluster
   });
 }
 
-function refuse(
+function reject(
   broker: Broker,
   call: Call<DescribeClusterRequest, DescribeClusterResponse>,
   endpointType: number,
 ): void {
-  const mismatched = endpointType === EndpointType.controllers;
+  const isMismatched = endpointType === EndpointType.controllers;
   broker.reply(call, {
     throttleTimeMs: 0,
-    errorCode: mismatched
+    errorCode: isMismatched
       ? ErrorCode.MISMATCHED_ENDPOINT_TYPE
       : ErrorCode.UNSUPPORTED_ENDPOINT_TYPE,
-    errorMessage: mismatched
-      ? "this is an endpoint of brokers, not of controllers"
-      : `there is no endpoint type ${endpointType}`,
+    errorMessage: isMismatched
+      ? "this is a broker endpoint, not a controller endpoint"
+      : `unknown endpoint type ${endpointType}`,
     endpointType: EndpointType.brokers,
     clusterId: "",
     controllerId: none,

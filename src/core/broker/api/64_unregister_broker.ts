@@ -1,7 +1,7 @@
-// UnregisterBroker (64), v0: forgets a node that does not come back, once others have what it had.
+// UnregisterBroker (64), v0: permanently removes a node after its data has been re-replicated.
 //
-// Refusals: 7 the cluster did not take it in time, 42 the node is running or needed, 102 it is not
-// registered.
+// Errors: REQUEST_TIMED_OUT, INVALID_REQUEST (the node is running or still has needed replicas),
+// BROKER_ID_NOT_REGISTERED.
 
 import type {
   UnregisterBrokerRequest,
@@ -17,7 +17,7 @@ function plan(broker: Broker, call: Call<UnregisterBrokerRequest, UnregisterBrok
   const reply = (errorCode: number, errorMessage: string | null): void =>
     broker.reply(call, { throttleTimeMs: 0, errorCode, errorMessage });
   if (brokerId < 0)
-    return reply(ErrorCode.BROKER_ID_NOT_REGISTERED, `there is no node ${brokerId}`);
+    return reply(ErrorCode.BROKER_ID_NOT_REGISTERED, `broker ${brokerId} is not registered`);
   broker.propose({ kind: "unregister", node: nodeId(brokerId), force: false }, ({ verdict }) =>
     reply(verdict.code, verdict.message),
   );

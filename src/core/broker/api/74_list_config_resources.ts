@@ -1,7 +1,7 @@
-// ListConfigResources (74), v0-1: what has settings. v0 lists metrics subscriptions only; from v1
-// on an empty list of types means all.
+// ListConfigResources (74), v0-1: the resources that have configs. v0 lists only client metrics
+// subscriptions. In v1, an empty list of types means all types.
 //
-// Refusals: 35 a type that has no list.
+// Errors: UNSUPPORTED_VERSION for an unknown resource type.
 
 import type {
   ListConfigResourcesRequest,
@@ -13,14 +13,14 @@ import { ConfigResource } from "../../metadata/metadata.ts";
 import { ResourceType } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 
-const listed: readonly number[] = Object.values(ResourceType);
+const supportedTypes: readonly number[] = Object.values(ResourceType);
 
 function plan(
   broker: Broker,
   call: Call<ListConfigResourcesRequest, ListConfigResourcesResponse>,
 ): void {
   const types = typesOf(call);
-  if (types.some((type) => !listed.includes(type))) {
+  if (types.some((type) => !supportedTypes.includes(type))) {
     return broker.reply(call, {
       throttleTimeMs: 0,
       errorCode: ErrorCode.UNSUPPORTED_VERSION,
@@ -37,7 +37,7 @@ function typesOf(
   call: Call<ListConfigResourcesRequest, ListConfigResourcesResponse>,
 ): readonly number[] {
   if (call.version === 0) return [ResourceType.clientMetrics];
-  return call.request.resourceTypes.length === 0 ? listed : call.request.resourceTypes;
+  return call.request.resourceTypes.length === 0 ? supportedTypes : call.request.resourceTypes;
 }
 
 function namesOf(broker: Broker, type: number): readonly string[] {

@@ -1,9 +1,9 @@
-// DescribeTopicPartitions (75), v0: topics in the order of their names, in pages (KIP-966). A page
-// holds at most max.request.partition.size.limit partitions; the cursor says where the next one
-// starts. A topic that was deleted between two pages is simply not there any more.
+// DescribeTopicPartitions (75), v0: topics sorted by name, in pages (KIP-966). A page has at most
+// max.request.partition.size.limit partitions and a cursor for the next page. A topic deleted
+// between pages is skipped.
 //
-// Refusals per topic: 3 unknown, 17 name, 42 a cursor with a negative partition, or at a topic that
-// is not among those asked for.
+// Errors per topic: UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION, INVALID_REQUEST (the
+// cursor has a negative partition or a topic that was not requested).
 
 import type {
   DescribeTopicPartitionsRequest,
@@ -16,7 +16,7 @@ import { isInternalTopic, type Topic, topicNameProblem } from "../../metadata/me
 import { noNodes, operationsUnknown, Rows, topicOperations } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 
-type TopicAnswer = DescribeTopicPartitionsResponse["topics"][number];
+type TopicResponse = DescribeTopicPartitionsResponse["topics"][number];
 type Cursor = DescribeTopicPartitionsResponse["nextCursor"];
 
 function plan(
@@ -25,21 +25,23 @@ function plan(
 ): void {
   const { request } = call;
   const { cursor } = request;
-  const reply = (topics: readonly TopicAnswer[], nextCursor: Cursor): void => {
+  const reply = (topics: readonly TopicResponse[], nextCursor: Cursor): void => {
     broker.reply(call, { throttleTimeMs: 0, topics, nextCursor });
   };
-  const asked = new Set(request.topics.map((topic) => topic.name));
-  if (cursor !== null && !isSensible(cursor, asked)) {
+  const requested = new Set(request.topics.map((topic) => topic.name));
+  if (cursor !== null && !isValidCursor(cursor, requested)) {
     return reply(
-      [...asked].map((name) => failed(name, ErrorCode.INVALID_REQUEST, operationsUnknown)),
+      [...requested].map((name) =>
+        errorResponse(name, ErrorCode.INVALID_REQUEST, operationsUnknown),
+      ),
       null,
     );
   }
-  const names = asked.size === 0 ? broker.image.topicNames() : [...asked].sort();
+  const names = requested.size === 0 ? broker.image.topicNames() : [...requested].sort();
   const limit = broker.image.configs.brokerNumber("max.request.partition.size.limit");
-  let left = Math.max(1, Math.min(limit, request.responsePartitionLimit));
-  const rows = new Rows(broker);
-  const topics: TopicAnswer[] = [];
+  let remaining = Math.max(1, Math.min(limit, request.responsePartitionLimit));
+  const replicaStates = new Rows(broker);
+  const topics: TopicResponse[] = [];
   for (
     let i = cursor === null ? 0 : firstAtOrAfter(names, cursor.topicName);
     i < names.length;
@@ -47,26 +49,27 @@ function plan(
   ) {
     const name = names[i] ?? "";
     const from = cursor !== null && cursor.topicName === name ? cursor.partitionIndex : 0;
-    if (left === 0) return reply(topics, { topicName: name, partitionIndex: partitionIndex(from) });
+    if (remaining === 0)
+      return reply(topics, { topicName: name, partitionIndex: partitionIndex(from) });
     const topic = broker.image.topicByName(name);
     if (topic === undefined) {
-      topics.push(failed(name, unknownCode(name), topicOperations));
+      topics.push(errorResponse(name, unknownCode(name), topicOperations));
       continue;
     }
-    const to = Math.min(topic.slots.length, from + left);
-    topics.push(describe(broker, topic, from, to, rows));
-    left -= Math.max(0, to - from);
+    const to = Math.min(topic.slots.length, from + remaining);
+    topics.push(describe(broker, topic, from, to, replicaStates));
+    remaining -= Math.max(0, to - from);
     if (to < topic.slots.length)
       return reply(topics, { topicName: name, partitionIndex: partitionIndex(to) });
   }
   reply(topics, null);
 }
 
-function isSensible(
+function isValidCursor(
   cursor: { topicName: string; partitionIndex: number },
-  asked: ReadonlySet<string>,
+  requested: ReadonlySet<string>,
 ): boolean {
-  return cursor.partitionIndex >= 0 && (asked.size === 0 || asked.has(cursor.topicName));
+  return cursor.partitionIndex >= 0 && (requested.size === 0 || requested.has(cursor.topicName));
 }
 
 /** Index of the first name that is not below `name`. */
@@ -87,7 +90,11 @@ function unknownCode(name: string): number {
     : ErrorCode.INVALID_TOPIC_EXCEPTION;
 }
 
-function failed(name: string, errorCode: number, topicAuthorizedOperations: number): TopicAnswer {
+function errorResponse(
+  name: string,
+  errorCode: number,
+  topicAuthorizedOperations: number,
+): TopicResponse {
   return {
     errorCode,
     name,
@@ -98,13 +105,19 @@ function failed(name: string, errorCode: number, topicAuthorizedOperations: numb
   };
 }
 
-function describe(broker: Broker, topic: Topic, from: number, to: number, rows: Rows): TopicAnswer {
+function describe(
+  broker: Broker,
+  topic: Topic,
+  from: number,
+  to: number,
+  replicaStates: Rows,
+): TopicResponse {
   const { image } = broker;
-  const partitions: TopicAnswer["partitions"][number][] = [];
+  const partitions: TopicResponse["partitions"][number][] = [];
   for (const each of topic.slots.subarray(from, to)) {
     const slot = each as Slot; // proof: slots of the image
     partitions.push({
-      ...rows.of(slot),
+      ...replicaStates.of(slot),
       partitionIndex: image.slotPartition(slot),
       leaderEpoch: image.epochOf(slot),
       eligibleLeaderReplicas: noNodes,

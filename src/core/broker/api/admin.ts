@@ -1,5 +1,5 @@
-// What the administrative APIs share: bits of authorised operations, texts that go to a client, and
-// resource types.
+// Shared by the admin APIs: authorized operations, resource types, broker addresses and replica
+// states.
 
 import { isAway, type Verdict } from "../../../base/commands.ts";
 import { fewestOf, nodesetOf, type Placement } from "../../../base/copyset.ts";
@@ -10,7 +10,7 @@ import type { Call } from "../../../base/node_contract.ts";
 import type { ClusterImage, Node } from "../../metadata/metadata.ts";
 import type { Broker } from "../broker.ts";
 
-/** "Not asked for" in the fields of authorised operations. */
+/** The value of an authorized operations field that was not requested. */
 export const operationsUnknown = -2147483648;
 
 // One bit per operation, by Kafka's number: read 3, write 4, create 5, delete 6, alter 7, describe
@@ -57,33 +57,35 @@ export interface Address {
   readonly rack: string | null;
 }
 
-/** This node is told where the client has found it; others are where they registered. */
+/**
+ * This node advertises the address of the client's listener, and other nodes their registered one.
+ */
 export function addressOf(broker: Broker, call: Call, node: Node): Address {
   if (node.node !== broker.settings.nodeId)
     return { host: node.host, port: node.port, rack: node.rack };
   return { host: call.host, port: call.port, rack: broker.image.configs.brokerText("broker.rack") };
 }
 
-/** Nodes that a client can speak to. */
+/** The brokers that clients can connect to. */
 export function upNodes({ image, settings }: Broker): readonly Node[] {
   return [...image.nodes()].filter(({ node, state }) => !isAway(state) || node === settings.nodeId);
 }
 
-/** Where a partition lies, as clients are told. */
+/** A partition's leader and replicas, as reported to clients. */
 export interface Row {
-  /** -1, and code 5, while nobody can lead. */
+  /** -1, with LEADER_NOT_AVAILABLE, while the leader is offline. */
   readonly leaderId: NodeId | None;
   readonly errorCode: number;
-  /** The preferred leader first. Where copies are striped: all nodes that keep some. */
+  /** The preferred leader comes first. For a striped topic this is the whole nodeset. */
   readonly replicaNodes: readonly NodeId[];
-  /** Those that work and have what they should. */
+  /** Replicas that are online and not in limbo. */
   readonly isrNodes: readonly NodeId[];
   readonly offlineReplicas: readonly NodeId[];
 }
 
 type Nodes = Pick<Row, "replicaNodes" | "isrNodes" | "offlineReplicas">;
 
-/** Rows of partitions, with lists that are shared: an answer may name 100,000 partitions. */
+/** Describes partitions, sharing the replica lists because a response may have 100,000 of them. */
 export class Rows {
   readonly #image: ClusterImage;
   readonly #nodes = new Map<Placement, Nodes>();
@@ -94,11 +96,11 @@ export class Rows {
 
   of(slot: Slot): Row {
     const leader = this.#image.leaderOf(slot);
-    const isLed = this.#isUp(leader);
+    const hasLeader = this.#isUp(leader);
     return {
       ...this.#nodesOf(this.#image.placementOf(slot)),
-      leaderId: isLed ? leader : none,
-      errorCode: isLed ? ErrorCode.NONE : ErrorCode.LEADER_NOT_AVAILABLE,
+      leaderId: hasLeader ? leader : none,
+      errorCode: hasLeader ? ErrorCode.NONE : ErrorCode.LEADER_NOT_AVAILABLE,
     };
   }
 
@@ -124,31 +126,31 @@ export class Rows {
 
 export interface PartitionCounts {
   readonly all: number;
-  /** Nobody leads them. */
+  /** Partitions whose leader is offline. */
   readonly leaderless: number;
-  /** They lack a copy on a node that works. */
+  /** Partitions with a replica outside the ISR. */
   readonly under_replicated: number;
-  /** Some of their records would have fewer copies than min.insync.replicas asks for. */
+  /** Partitions with a copyset that has fewer than min.insync.replicas in the ISR. */
   readonly under_min_isr: number;
 }
 
 export function partitionCounts(broker: Broker): PartitionCounts {
-  const rows = new Rows(broker);
+  const replicaStates = new Rows(broker);
   const counts = { all: 0, leaderless: 0, under_replicated: 0, under_min_isr: 0 };
-  const fewest = new Map<Placement, number>();
+  const inSyncByPlacement = new Map<Placement, number>();
   for (let at = 0; at < broker.image.slotCount; at += 1) {
     const slot = at as Slot; // proof: below slotCount
     const topic = broker.image.slotTopic(slot);
     if (topic === undefined) continue;
     const placement = broker.image.placementOf(slot);
-    const { leaderId, replicaNodes, isrNodes } = rows.of(slot);
+    const { leaderId, replicaNodes, isrNodes } = replicaStates.of(slot);
     counts.all += 1;
     if (leaderId === none) counts.leaderless += 1;
     if (isrNodes.length < replicaNodes.length) counts.under_replicated += 1;
-    let inSync = fewest.get(placement);
+    let inSync = inSyncByPlacement.get(placement);
     if (inSync === undefined) {
       inSync = fewestOf(placement.table, isrNodes);
-      fewest.set(placement, inSync);
+      inSyncByPlacement.set(placement, inSync);
     }
     if (inSync < topic.minInsyncReplicas(placement.table.width)) counts.under_min_isr += 1;
   }
@@ -160,24 +162,27 @@ export const noNodes: readonly NodeId[] = [];
 /** Names that appear more than once. */
 export function duplicatesOf<T>(names: Iterable<T>): ReadonlySet<T> {
   const seen = new Set<T>();
-  const twice = new Set<T>();
+  const duplicates = new Set<T>();
   for (const name of names) {
-    if (seen.has(name)) twice.add(name);
+    if (seen.has(name)) duplicates.add(name);
     seen.add(name);
   }
-  return twice;
+  return duplicates;
 }
 
 /**
- * Puts the verdicts on the requests that were judged worth proposing back among all of them:
- * `early[i]` is the verdict on request i, or null where the next of `later` belongs.
+ * Merges validation errors with the controller's results. Each null in `errors` marks an entry that
+ * was proposed, and is replaced by the next element of `results`.
  */
-export function merged(early: readonly (Verdict | null)[], later: readonly Verdict[]): Verdict[] {
-  const unanswered: Verdict = { code: -1, message: "the cluster gave no answer" };
+export function merged(
+  errors: readonly (Verdict | null)[],
+  results: readonly Verdict[],
+): Verdict[] {
+  const missing: Verdict = { code: -1, message: "the controller returned no result" };
   let next = 0;
-  return early.map((verdict) => {
+  return errors.map((verdict) => {
     if (verdict !== null) return verdict;
-    const outcome = later[next] ?? unanswered;
+    const outcome = results[next] ?? missing;
     next += 1;
     return outcome;
   });

@@ -1,5 +1,5 @@
-// Who leads a partition, told beside the error to a client that asked the wrong node (KIP-951): it
-// goes there at once, without asking for metadata first.
+// Leader hints in error responses (KIP-951), which let a client go straight to the new leader
+// without a Metadata request.
 
 import { type LeaderEpoch, type NodeId, none, type None, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
@@ -15,14 +15,14 @@ export const noHint: LeaderHint = { leaderId: none, leaderEpoch: none };
 
 export function hintOf(broker: Broker, slot: Slot): LeaderHint {
   const { image } = broker;
-  // The topic may have gone meanwhile.
+  // The topic may have been deleted in the meantime.
   if (image.slotTopic(slot) === undefined) return noHint;
   return { leaderId: image.leaderOf(slot), leaderEpoch: image.epochOf(slot) };
 }
 
 type Endpoint = Address & { readonly nodeId: NodeId };
 
-/** Addresses of all leaders that were hinted at, each once. */
+/** The addresses of the hinted leaders, without duplicates. */
 export function endpointsOf(
   broker: Broker,
   call: Call,
@@ -30,10 +30,10 @@ export function endpointsOf(
 ): readonly Endpoint[] {
   const leaders = new Set<NodeId>();
   for (const { leaderId } of hints) if (leaderId !== none) leaders.add(leaderId);
-  const found: Endpoint[] = [];
+  const endpoints: Endpoint[] = [];
   for (const nodeId of leaders) {
     const node = broker.image.nodeOf(nodeId);
-    if (node !== undefined) found.push({ nodeId, ...addressOf(broker, call, node) });
+    if (node !== undefined) endpoints.push({ nodeId, ...addressOf(broker, call, node) });
   }
-  return found;
+  return endpoints;
 }

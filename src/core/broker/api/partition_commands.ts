@@ -1,5 +1,5 @@
-// Requests that want something of single partitions, named by topic and index: those that exist become
-// one command, and every one that was asked for has its verdict.
+// Turns a request about individual partitions into one controller command for those that exist, and
+// returns a result for every requested partition.
 
 import type { Command, PartitionName, Verdict } from "../../../base/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -14,40 +14,40 @@ export interface AskedPartition {
 
 type PartitionCommand = Extract<Command, { kind: "transfer" | "place" }>;
 
-/** `commandOf` is given the partitions that exist, with what was asked for them. */
+/** `commandOf` receives the entries whose partitions exist. Results are in request order. */
 export function proposeFor<T extends AskedPartition>(
   broker: Broker,
-  asked: readonly T[],
-  commandOf: (known: readonly (T & { readonly name: PartitionName })[]) => PartitionCommand,
+  requested: readonly T[],
+  commandOf: (existing: readonly (T & { readonly name: PartitionName })[]) => PartitionCommand,
   reply: (verdicts: readonly Verdict[]) => void,
 ): void {
-  const known: (T & { readonly name: PartitionName })[] = [];
-  const early = asked.map((of): Verdict | null => {
-    const topic = broker.image.topicByName(of.topic);
-    if (topic?.slotOf(of.partition) === undefined) {
+  const existing: (T & { readonly name: PartitionName })[] = [];
+  const errors = requested.map((target): Verdict | null => {
+    const topic = broker.image.topicByName(target.topic);
+    if (topic?.slotOf(target.partition) === undefined) {
       // Quoting the name would repeat up to 32 KB for each partition.
       return { code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, message: "unknown topic or partition" };
     }
-    known.push({ ...of, name: { topic: topic.id, partition: of.partition } });
+    existing.push({ ...target, name: { topic: topic.id, partition: target.partition } });
     return null;
   });
-  if (known.length === 0) return reply(merged(early, []));
-  broker.propose(commandOf(known), (outcome) => {
-    const later =
-      outcome.kind === "refused" ? known.map(() => outcome.verdict) : outcome.partitions;
-    reply(merged(early, later));
+  if (existing.length === 0) return reply(merged(errors, []));
+  broker.propose(commandOf(existing), (outcome) => {
+    const results =
+      outcome.kind === "refused" ? existing.map(() => outcome.verdict) : outcome.partitions;
+    reply(merged(errors, results));
   });
 }
 
-/** In the order of first mention. */
+/** Groups partitions by topic, in order of first appearance. */
 export function byTopic<T extends AskedPartition>(
   partitions: readonly T[],
 ): readonly (readonly [string, readonly T[]])[] {
   const topics = new Map<string, T[]>();
   for (const each of partitions) {
-    const same = topics.get(each.topic);
-    if (same === undefined) topics.set(each.topic, [each]);
-    else same.push(each);
+    const group = topics.get(each.topic);
+    if (group === undefined) topics.set(each.topic, [each]);
+    else group.push(each);
   }
   return [...topics];
 }

@@ -1,10 +1,10 @@
-// Partitions by topic and index, as a request names them. Topics are not joined with indexes into one
-// text: a request may name many partitions of a topic whose name is long.
+// A set of topic partitions. It avoids concatenated string keys, because a request may list many
+// partitions under one very long topic name.
 
 export class PartitionSet {
   readonly #topics = new Map<string, Set<number>>();
 
-  /** False: it was there before. */
+  /** Returns false if the partition was already in the set. */
   add(topic: string, partition: number): boolean {
     let partitions = this.#topics.get(topic);
     if (partitions === undefined) {

@@ -1,10 +1,8 @@
-// Fetch sessions (KIP-227): the partitions that a client fetches again and again, remembered so that
-// it names only what changed.
+// Fetch sessions (KIP-227) cache a client's partitions so that its requests list only changes.
 //
-// A session belongs to no connection and outlives the one that made it, as in Kafka: a client may go
-// on with it over another one. What the sessions hold is bounded by their number and by partitions;
-// where there is no room, the client goes on without a session, and one that was idle for two
-// minutes makes room.
+// As in Kafka, a session is independent of the connection that created it. The cache is bounded in
+// sessions and in partitions. When it is full, sessions idle for two minutes are evicted; if there
+// are none, the client fetches without a session.
 
 import { noTopicId, type PartitionIndex, type TopicId } from "../../../base/ids.ts";
 import {
@@ -16,8 +14,8 @@ import {
 import type { Random } from "../../../base/random.ts";
 
 /**
- * One partition of a fetch; in a session it lives as long as the session. There may be a million: it has
- * sixteen fields, and with more of them it takes more than twice the time to make.
+ * One partition of a fetch or a session. Keep it to 16 fields: with more, construction takes over
+ * twice as long, and there can be hundreds of thousands.
  */
 export class FetchPart {
   readonly name: string;
@@ -34,9 +32,9 @@ export class FetchPart {
   logStart = -1;
   divergingEpoch = -1;
   divergingEnd = -1;
-  /** Set from a read to the end of its step. */
+  /** Valid only during the step that delivers the read. */
   records: Uint8Array | null = null;
-  /** What a session told last; -2 = nothing yet. */
+  /** The values last sent in this session, or -2 before the first response. */
   toldHighWatermark = -2;
   toldLogStart = -2;
 
@@ -55,14 +53,16 @@ export class FetchSession {
   readonly id: number;
   epoch = 1;
   lastUsed = 0;
-  /** A fetch of it is under way and writes what it finds into the parts. */
+  /** A fetch is in flight and is using `parts`. */
   busy = false;
   readonly parts = new Map<string, FetchPart>();
   constructor(id: number) {
     this.id = id;
   }
 
-  /** Partitions that had records go to the end, so that a byte limit starves nobody. */
+  /**
+   * Moves partitions that returned records to the end, so that max_bytes does not starve the rest.
+   */
   rotate(parts: readonly FetchPart[]): void {
     for (const part of parts) {
       if (part.records === null || part.records.byteLength === 0) continue;
@@ -75,9 +75,9 @@ export class FetchSession {
 export class FetchSessions {
   readonly #random: Random;
   readonly #slots: number;
-  /** The one that was not used for longest comes first. */
+  /** Least recently used first. */
   readonly #sessions = new Map<number, FetchSession>();
-  /** Of all sessions. */
+  /** Total over all sessions. */
   #partitions = 0;
 
   constructor(random: Random, slots: number) {
@@ -93,10 +93,10 @@ export class FetchSessions {
     return this.#sessions.get(id);
   }
 
-  /** A new session, or null where there is no room: the client then goes on without one. */
+  /** Creates a session. Returns null if the cache has no space for it. */
   open(parts: readonly FetchPart[], now: number): FetchSession | null {
     if (parts.length > fetchSessionPartitionsMax) return null;
-    // Only a topic that cannot exist has a longer name.
+    // Do not cache names that are too long to be topics.
     if (parts.some((part) => part.name.length > topicNameMax)) return null;
     while (this.#isFull(parts.length)) if (!this.#evict(now)) return null;
     let id = 0;
@@ -110,8 +110,8 @@ export class FetchSessions {
   }
 
   /**
-   * The next fetch of the session begins: `change` adds and removes partitions. False: they have
-   * become more than there is room for, and the session is gone.
+   * Starts the session's next fetch, with `change` adding and removing partitions. Returns false,
+   * and drops the session, if it no longer fits in the cache.
    */
   advance(session: FetchSession, now: number, change: (session: FetchSession) => boolean): boolean {
     session.epoch = session.epoch === 0x7fffffff ? 1 : session.epoch + 1;
@@ -133,7 +133,7 @@ export class FetchSessions {
     this.#partitions -= session.parts.size;
   }
 
-  /** No room for one more session of so many partitions. */
+  /** Whether another session with this many partitions would exceed a limit. */
   #isFull(partitions: number): boolean {
     return (
       this.#sessions.size >= this.#slots ||

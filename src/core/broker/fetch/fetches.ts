@@ -1,8 +1,9 @@
-// Fetches that are under way, and long polls parked on their partitions.
+// In-flight fetches and parked long polls.
 //
-// A fetch is planned against the high watermarks, read in one effect, and answered when it has
-// min_bytes, an error, or no time left; otherwise it is parked and woken by the high watermark.
-// Records are views that are valid during the step that brings them: a parked fetch holds none.
+// A fetch reads all its partitions up to their high watermarks in one effect. It completes when
+// min_bytes are available, a partition fails or max_wait_ms expires. Otherwise it parks until a
+// high watermark advances. Records are valid only during the step that delivers them, so a parked
+// fetch holds none.
 
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -27,26 +28,26 @@ import { type FetchPart, type FetchSession, FetchSessions } from "./fetch_sessio
 export type FetchCall = Call<FetchRequest, FetchResponse>;
 type PartitionAnswer = FetchResponse["responses"][number]["partitions"][number];
 
-/** One Fetch request from its plan to its answer. */
+/** The state of one Fetch request. */
 export class FetchJob {
   cancelled = false;
   readonly call: FetchCall;
   readonly parts: readonly FetchPart[];
   readonly session: FetchSession | null;
-  /** Only what changed is told. */
+  /** The response lists only partitions that changed. */
   readonly incremental: boolean;
   readonly deadline: number;
-  /** Most bytes to bring, and how many are worth an answer. */
+  /** The effective max_bytes and min_bytes. */
   readonly bytesMax: number;
   readonly bytesMin: number;
-  /** Bytes committed since the last read, on top of `found`. */
+  /** Bytes committed since the last read, and bytes available at that read. */
   arrived = 0;
   found = 0;
   parked = false;
   isWatching = false;
-  /** It was parked once. */
+  /** Has been parked at least once. */
   waited = false;
-  /** Partitions that their reader should ask another node for. */
+  /** The preferred read replica of each partition that is redirected (KIP-392). */
   preferred: Map<FetchPart, NodeId> | null = null;
   constructor(
     call: FetchCall,
@@ -61,7 +62,7 @@ export class FetchJob {
     this.incremental = incremental;
     this.deadline = limits.deadline;
     this.bytesMax = limits.bytesMax;
-    // More than fits never comes: the poll would wait for its deadline.
+    // A larger min_bytes could never be satisfied.
     this.bytesMin = Math.min(call.request.minBytes, limits.bytesMax);
   }
 }
@@ -75,12 +76,12 @@ export class Fetches {
   readonly #waiters = new Map<Slot, Map<FetchJob, number>>();
   readonly #byConnection = new Map<number, FetchJob[]>();
   readonly sessions: FetchSessions;
-  /** Records that clients were given: of partitions that are led here, and of others. */
+  /** Record bytes served as the leader and as a follower. */
   ledBytes = 0;
   followedBytes = 0;
-  /** Of one answer, whatever the client asks for. */
+  /** The broker's fetch.max.bytes. */
   readonly #bytesMax: number;
-  /** Partitions of which it was told that records are missing: once is enough. */
+  /** Partitions whose missing records have already been logged. */
   readonly #holed = new Set<Slot>();
 
   constructor(broker: Broker) {
@@ -91,7 +92,7 @@ export class Fetches {
     this.sessions = new FetchSessions(broker.random, Math.min(fetchSessionsMax, slots));
   }
 
-  /** Connections with a fetch under way; each has a bounded number of requests in flight. */
+  /** Connections with a fetch in flight. */
   get busyConnections(): number {
     return this.#byConnection.size;
   }
@@ -113,7 +114,7 @@ export class Fetches {
       bytesMax: Math.min(Math.max(0, maxBytes), this.#bytesMax),
     });
     if (session !== null) session.busy = true;
-    // From here to its answer, parked or not: its connection may go while it reads.
+    // Track it even when it is not parked, because the connection may close during a read.
     const jobs = this.#byConnection.get(call.connection);
     if (jobs === undefined) this.#byConnection.set(call.connection, [job]);
     else jobs.push(job);
@@ -124,12 +125,12 @@ export class Fetches {
     this.#deadlines.advance(now, this.#timeUp);
   }
 
-  /** A long poll is parked on it. */
+  /** Whether a long poll is watching the partition. */
   isAwaited(slot: Slot): boolean {
     return this.#waiters.has(slot);
   }
 
-  /** `bytes` more are committed in this partition. */
+  /** Reports newly committed bytes. Number.MAX_SAFE_INTEGER wakes every fetch of the partition. */
   wake(slot: Slot, bytes: number): void {
     const waiting = this.#waiters.get(slot);
     if (waiting === undefined) return;
@@ -155,8 +156,8 @@ export class Fetches {
   readonly #timeUp = (job: FetchJob): void => this.#read(job);
 
   /**
-   * Its epoch is not open: the end is looked for. Nobody says how long that takes, so a fetch waits for
-   * it as for records, and the other partitions that it names are read meanwhile.
+   * Whether this node leads the partition but is still recovering its log end. That can take any
+   * time, so a fetch treats it like waiting for records and reads its other partitions meanwhile.
    */
   #recovers(slot: Slot): boolean {
     const { replicas, partitions } = this.#broker;
@@ -224,7 +225,7 @@ export class Fetches {
     // The read may find too little, and batches that commit while it runs count toward min_bytes.
     if (job.bytesMin > 1 && !failed) this.#watch(job);
     const found = (outcomes: readonly ReadOutcome[]): void => {
-      // A session's parts may be those of another fetch by now.
+      // The session's partitions may already belong to another fetch.
       if (job.cancelled) return;
       for (const [i, part] of wanted.entries()) failed = this.#found(part, outcomes[i]) || failed;
       job.found = availableBytes(wanted, outcomes);
@@ -234,7 +235,7 @@ export class Fetches {
     broker.read(reads, job.bytesMax, found, job.call.connection);
   }
 
-  /** True when the partition ends in an error. */
+  /** Stores the outcome of a read. Returns true if it is an error. */
   #found(part: FetchPart, outcome: ReadOutcome | undefined): boolean {
     assert(outcome !== undefined, "a read brings an outcome for each part");
     switch (outcome.status) {
@@ -247,7 +248,7 @@ export class Fetches {
       case "absent":
         part.code = this.#missing(part);
         return true;
-      // Kafka's consumers end with it; what is retriable they would ask for again for ever.
+      // Fatal for consumers, which would repeat a retriable error forever.
       case "damaged":
         part.code = ErrorCode.CORRUPT_MESSAGE;
         return true;
@@ -258,9 +259,9 @@ export class Fetches {
   }
 
   /**
-   * Nothing is stored from an offset below the high watermark on. A gap before the next batch would
-   * be passed over, so this is a trim that came between, or committed records that are lost: never
-   * "no data", on which a reader would wait for ever.
+   * The error for an offset below the high watermark that no replica stores. Either a concurrent
+   * trim removed it or committed records are lost. An empty response would leave the consumer
+   * waiting forever.
    */
   #missing(part: FetchPart): number {
     const { effects } = this.#broker;
@@ -294,7 +295,8 @@ export class Fetches {
     }
     if (!partitions.isOpen(slot)) {
       const isLed = this.#broker.leads(slot);
-      // Who names neither its rack nor the leader's epoch has come here by mistake.
+      // A client that sends neither a rack nor a leader epoch did not mean to fetch from a
+      // follower.
       const isMeant = rackId !== "" || part.currentLeaderEpoch >= 0;
       if (isLed || !isMeant || this.#broker.replicas?.keeps(slot) !== true) {
         part.code = isLed ? ErrorCode.KAFKA_STORAGE_ERROR : ErrorCode.NOT_LEADER_OR_FOLLOWER;
@@ -305,7 +307,7 @@ export class Fetches {
       part.code = ErrorCode.UNKNOWN_LEADER_EPOCH;
       return;
     }
-    // An older epoch of the same leader incarnation is served: only a change of leader fences.
+    // Only a leader change fences the client. An older epoch of the same leader is accepted.
     if (part.currentLeaderEpoch >= 0 && part.currentLeaderEpoch < image.sinceOf(slot)) {
       part.code = ErrorCode.FENCED_LEADER_EPOCH;
       return;
@@ -324,7 +326,7 @@ export class Fetches {
     if (near !== none) (job.preferred ??= new Map()).set(part, near);
   }
 
-  /** Above the high watermark that this node knows there may be more: only the leader could deny it. */
+  /** A follower's high watermark lags, so it never reports a higher offset as out of range. */
   #judgeCopy(part: FetchPart, slot: Slot): void {
     const { replicas } = this.#broker;
     assert(replicas !== null, "a node without others leads everything");
@@ -341,13 +343,15 @@ export class Fetches {
     return partitions.isOpen(slot) ? partitions.logStartOf(slot) : image.logStartOf(slot);
   }
 
-  /** The reader has been further than this copy knows of: at the leader, before it came here. */
+  /** Whether the consumer has already read past this follower's high watermark. */
   #isAhead({ slot, code, fetchOffset, highWatermark }: FetchPart): boolean {
     if (code !== ErrorCode.NONE || fetchOffset <= highWatermark) return false;
     return !this.#broker.partitions.isOpen(slot as Slot); // proof: judged without an error
   }
 
-  /** KIP-595: the reader's last epoch ends below what it has read, so it must cut its copy. */
+  /**
+   * Detects that the client has read past the end of its last epoch and must truncate (KIP-595).
+   */
   #diverges(part: FetchPart, slot: Slot, end: Offset): boolean {
     const last = this.#broker.image.epochEnd(slot, part.lastFetchedEpoch, end);
     if (last.epoch === part.lastFetchedEpoch && part.fetchOffset <= last.end) return false;
@@ -508,7 +512,7 @@ function answerOf(part: FetchPart, preferred: NodeId | None, broker: Broker): Pa
   };
 }
 
-/** Codes that Kafka tells the leader beside. */
+/** The errors for which Kafka includes the current leader (KIP-951). */
 function isElsewhere(code: number): boolean {
   return code === ErrorCode.NOT_LEADER_OR_FOLLOWER || code === ErrorCode.FENCED_LEADER_EPOCH;
 }

@@ -1,5 +1,6 @@
-// For tests only: a shard with a clock and a log in memory. A turn's records are logged and applied at
-// once. Its answers leave at once too, unless the log is slow: then they wait for `commit`.
+// A test fixture: a shard with a clock and an in-memory log. Records are logged and applied
+// immediately. Responses are released immediately too, unless commits are delayed until
+// `commitLog`.
 
 import { Random } from "../../../base/random.ts";
 import { none, noTopicId, offset as asOffset, partitionIndex } from "../../../base/ids.ts";
@@ -30,7 +31,7 @@ export const trialSettings: GroupSettings = {
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
 
-/** In trials a subscription is a comma-separated list of topics; "?" cannot be read. */
+/** In these tests a subscription is a comma-separated list of topics, and "?" is malformed. */
 export function subscription(...topics: string[]): Uint8Array {
   return encoder.encode(topics.join(","));
 }
@@ -49,7 +50,7 @@ function readSubscription(bytes: Uint8Array): readonly string[] | null {
   return text === "" ? [] : text.split(",");
 }
 
-/** A request under way; `answer` is null until it leaves. */
+/** An in-flight request. `result` is null until it completes. */
 export class Asked<A> {
   answer: A | null = null;
   readonly waiter = new Waiter<A>((_code, answer) => {
@@ -61,16 +62,16 @@ export class Trial {
   settings: GroupSettings;
   shard: Shard;
   now = 1_000_000;
-  /** Unix ms run apart from the monotonic ones, so that a mix-up shows. */
+  /** Far from `now`, so that confusing the two clocks fails a test. */
   wall = 1_700_000_000_000;
   log: GroupRecord[] = [];
-  /** Answers wait until the log is committed. */
+  /** Responses wait for `commitLog`. */
   slow = false;
-  /** The invariants are checked after every turn; long tests check them once. */
+  /** Whether to check the invariants after every operation. */
   checked = true;
-  /** Records that no power cut can take. */
+  /** The number of records that survive a power failure. */
   durable = 0;
-  readonly #unsettled: Settled[] = [];
+  readonly #uncommitted: Settled[] = [];
   #random = new Random([1, 2, 3, 4], 7);
 
   constructor(settings: Partial<GroupSettings> = {}) {
@@ -78,7 +79,7 @@ export class Trial {
     this.shard = this.reload();
   }
 
-  /** The node starts again: everything that is not in the log is lost. */
+  /** Simulates a restart, which loses everything that is not in the log. */
   reload(): Shard {
     const shard = this.replayed();
     this.shard = shard;
@@ -86,14 +87,14 @@ export class Trial {
     return shard;
   }
 
-  /** A shard that has read the log and is not alive. */
+  /** Returns a shard that has applied the log but has not finished loading. */
   replayed(): Shard {
     const shard = new Shard(this.settings, this.#random, readSubscription);
     for (const record of this.log) shard.apply(record);
     return shard;
   }
 
-  /** Member ids come again in the order of the beginning. */
+  /** Restarts the sequence of generated member ids. */
   reseed(): void {
     this.#random = new Random([1, 2, 3, 4], 7);
   }
@@ -105,7 +106,7 @@ export class Trial {
       this.log.push(record);
       this.shard.apply(record);
     }
-    this.#unsettled.push(...turn.replies);
+    this.#uncommitted.push(...turn.replies);
     if (!this.slow) this.commitLog();
     if (this.checked) this.shard.invariants();
     return result;
@@ -113,18 +114,18 @@ export class Trial {
 
   commitLog(): void {
     this.durable = this.log.length;
-    for (const reply of this.#unsettled.splice(0)) reply.settle(0);
+    for (const reply of this.#uncommitted.splice(0)) reply.settle(0);
   }
 
-  /** The power goes: as many records survive as are durable, and `more` of the others. */
+  /** Simulates a power failure that keeps the durable records and `more` of the rest. */
   powerCut(more: number): void {
     this.log.length = Math.min(this.durable + more, this.log.length);
     this.durable = this.log.length;
-    this.#unsettled.length = 0;
+    this.#uncommitted.length = 0;
     this.reload();
   }
 
-  /** Time passes in ticks of 100 ms. */
+  /** Advances the clocks in ticks of 100 ms. */
   pass(ms: number): void {
     const end = this.now + ms;
     while (this.now < end) {
@@ -142,7 +143,7 @@ export class Trial {
 
   join(request: Partial<JoinRequest> = {}): Asked<JoinAnswer> {
     const asked = new Asked<JoinAnswer>();
-    const whole: JoinRequest = {
+    const fullRequest: JoinRequest = {
       groupId: "g",
       memberId: "",
       instanceId: null,
@@ -157,7 +158,7 @@ export class Trial {
       skipsAssignment: true,
       ...request,
     };
-    this.turn((turn) => this.shard.join(turn, asked.waiter, whole));
+    this.turn((turn) => this.shard.join(turn, asked.waiter, fullRequest));
     return asked;
   }
 
@@ -205,9 +206,9 @@ export class Trial {
     return this.turn((turn) => this.shard.leave(turn, { groupId: "g", members: leaving })).codes;
   }
 
-  /** Commits one offset of topic "t", partition 0, unless told otherwise. Returns its code. */
+  /** Commits an offset, by default for partition 0 of "t". Returns the error code. */
   commit(offset: number, request: Partial<CommitRequest> = {}): number | undefined {
-    const whole: CommitRequest = {
+    const fullRequest: CommitRequest = {
       groupId: "g",
       generation: -1,
       memberId: "",
@@ -230,7 +231,7 @@ export class Trial {
       ],
       ...request,
     };
-    return this.turn((turn) => this.shard.commit(turn, whole))[0]?.[0];
+    return this.turn((turn) => this.shard.commit(turn, fullRequest))[0]?.[0];
   }
 
   committed(topic = "t", partition = 0, groupId = "g"): number | null {
@@ -239,20 +240,20 @@ export class Trial {
     );
   }
 
-  /** A member by the two steps of KIP-394: the id, and the JoinGroup that waits. */
+  /** Joins in the two steps of KIP-394. Returns the member id and the second JoinGroup. */
   member(request: Partial<JoinRequest> = {}): { id: string; asked: Asked<JoinAnswer> } {
     const id = this.join(request).answer?.memberId ?? "";
     return { id, asked: this.join({ ...request, memberId: id }) };
   }
 
-  /** A stable group of as many members, and its generation; the first one leads. */
+  /** Creates a stable group of this size. The first member is the leader. */
   stable(
     members: number,
     request: Partial<JoinRequest> = {},
   ): { ids: string[]; generation: number } {
     const joined = Array.from({ length: members }, () => this.member(request));
     for (let waited = 0; joined.some((each) => each.asked.answer === null); waited += 100) {
-      if (waited > 10 * 60_000) throw new Error("the group does not get stable");
+      if (waited > 10 * 60_000) throw new Error("the group did not become stable");
       this.pass(100);
     }
     const ids = joined.map((each) => each.id);

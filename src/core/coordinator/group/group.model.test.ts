@@ -1,5 +1,5 @@
-// A group against a plain table: clients join, sync, commit, leave and crash, time passes, the power
-// goes at any moment and takes any part of what was not committed.
+// Checks a group against a simple model. Consumers join, sync, commit, leave and crash while time
+// passes, and power failures lose any suffix of the uncommitted records.
 
 import { expect, test } from "bun:test";
 import fc from "fast-check";
@@ -8,14 +8,14 @@ import type { GroupRecord, JoinAnswer, SyncAnswer } from "../coordinator.ts";
 import { type Asked, subscription, textOf, Trial } from "./fixture.ts";
 
 const partitions = 4;
-/** Beside busy neighbours; timing decides nothing here. */
+/** A generous test timeout for busy machines. */
 const longMs = 120_000;
 
 type Step =
   | { readonly kind: "advance" | "leave" | "crash"; readonly client: number }
   | { readonly kind: "commit"; readonly client: number; readonly partition: number }
   | { readonly kind: "pass"; readonly ms: number }
-  /** Everybody goes on for some seconds. */
+  /** All consumers make progress for several seconds. */
   | { readonly kind: "calm" }
   | { readonly kind: "commit-log" }
   | { readonly kind: "power-cut"; readonly more: number }
@@ -49,33 +49,33 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   { weight: 1, arbitrary: fc.constant({ kind: "replay" as const }) },
 );
 
-interface Held {
+interface Ownership {
   readonly generation: number;
   readonly parts: readonly number[];
 }
 
-/** A consumer as clients are written: it does the next thing that the answers so far ask for. */
+/** The client side of the protocol, which takes one step at a time. */
 class Consumer {
   readonly instanceId: string | null;
   memberId = "";
   join: Asked<JoinAnswer> | null = null;
   sync: Asked<SyncAnswer> | null = null;
   joined: JoinAnswer | null = null;
-  held: Held | null = null;
+  ownership: Ownership | null = null;
 
   constructor(instanceId: string | null) {
     this.instanceId = instanceId;
   }
 
-  forget(): void {
+  reset(): void {
     this.memberId = "";
     this.join = null;
     this.sync = null;
     this.joined = null;
-    this.held = null;
+    this.ownership = null;
   }
 
-  /** Connections are gone with the node: what was asked is not answered any more. */
+  /** The coordinator crashed, so in-flight requests get no response. */
   disconnect(): void {
     this.join = null;
     this.sync = null;
@@ -91,10 +91,12 @@ class World {
     new Consumer("static"),
     new Consumer(null),
   ];
-  /** Generation -> partition -> who was told that it owns it. */
+  /** Generation -> partition -> the consumer that was assigned it. */
   readonly owners = new Map<number, Map<number, string>>();
   newest = 0;
-  /** Partition -> offsets that a fetch may show: the last one answered, and those under way. */
+  /**
+   * Partition -> offsets that OffsetFetch may return: the last acknowledged and those in flight.
+   */
   readonly possible = new Map<number, Set<number>>();
   next = 1;
 
@@ -111,10 +113,10 @@ class World {
       case "leave": {
         const consumer = this.consumer(step.client);
         if (consumer.memberId !== "") this.trial.leave({ memberId: consumer.memberId });
-        return consumer.forget();
+        return consumer.reset();
       }
       case "crash":
-        return this.consumer(step.client).forget();
+        return this.consumer(step.client).reset();
       case "pass":
         return this.trial.pass(step.ms);
       case "calm":
@@ -142,29 +144,29 @@ class World {
   }
 
   advance(consumer: Consumer): void {
-    if (consumer.join !== null) return this.joinAnswered(consumer, consumer.join.answer);
-    if (consumer.sync !== null) return this.syncAnswered(consumer, consumer.sync.answer);
+    if (consumer.join !== null) return this.onJoinResult(consumer, consumer.join.answer);
+    if (consumer.sync !== null) return this.onSyncResult(consumer, consumer.sync.answer);
     if (consumer.joined !== null) {
       const { generation, members } = consumer.joined;
-      const shares: Record<string, string> = {};
+      const assignments: Record<string, string> = {};
       for (const [at, member] of members.entries()) {
-        shares[member.memberId] = Array.from({ length: partitions }, (_, part) => part)
+        assignments[member.memberId] = Array.from({ length: partitions }, (_, part) => part)
           .filter((part) => part % members.length === at)
           .join(",");
       }
       const more = consumer.instanceId === null ? {} : { instanceId: consumer.instanceId };
-      consumer.sync = this.trial.sync(consumer.memberId, generation, shares, more);
+      consumer.sync = this.trial.sync(consumer.memberId, generation, assignments, more);
       return;
     }
-    if (consumer.held !== null) {
+    if (consumer.ownership !== null) {
       const code = this.trial.heartbeat(
         consumer.memberId,
-        consumer.held.generation,
+        consumer.ownership.generation,
         consumer.instanceId,
       );
       if (code === 0) return;
-      consumer.held = null;
-      if (code !== 27) consumer.forget();
+      consumer.ownership = null;
+      if (code !== 27) consumer.reset();
     }
     consumer.join = this.trial.join({
       memberId: consumer.memberId,
@@ -174,49 +176,49 @@ class World {
     });
   }
 
-  joinAnswered(consumer: Consumer, answer: JoinAnswer | null): void {
+  onJoinResult(consumer: Consumer, answer: JoinAnswer | null): void {
     if (answer === null) return;
     consumer.join = null;
     if (answer.code === 79) consumer.memberId = answer.memberId;
-    else if (answer.code !== 0) consumer.forget();
+    else if (answer.code !== 0) consumer.reset();
     else {
       consumer.memberId = answer.memberId;
       consumer.joined = answer;
     }
   }
 
-  syncAnswered(consumer: Consumer, answer: SyncAnswer | null): void {
+  onSyncResult(consumer: Consumer, answer: SyncAnswer | null): void {
     if (answer === null) return;
     const generation = consumer.joined?.generation ?? -1;
     consumer.sync = null;
     consumer.joined = null;
     if (answer.code !== 0) {
-      if (answer.code !== 27) consumer.forget();
+      if (answer.code !== 27) consumer.reset();
       return;
     }
     const text = textOf(answer.assignment);
-    consumer.held = { generation, parts: text === "" ? [] : text.split(",").map(Number) };
+    consumer.ownership = { generation, parts: text === "" ? [] : text.split(",").map(Number) };
     this.newest = Math.max(this.newest, generation);
     const owners = this.owners.get(generation) ?? new Map<number, string>();
     this.owners.set(generation, owners);
-    for (const part of consumer.held.parts) {
+    for (const part of consumer.ownership.parts) {
       const owner = owners.get(part);
-      // A static member that came back holds the place of its former self.
-      const own =
+      // A restarted static member inherits its previous assignment.
+      const isOwner =
         owner === undefined || owner === consumer.memberId || owner === consumer.instanceId;
-      expect([part, own]).toEqual([part, true]);
+      expect([part, isOwner]).toEqual([part, true]);
       owners.set(part, consumer.instanceId ?? consumer.memberId);
     }
   }
 
   commit(consumer: Consumer, partition: number): void {
-    const held = consumer.held;
-    if (held === null || !held.parts.includes(partition)) return;
+    const ownership = consumer.ownership;
+    if (ownership === null || !ownership.parts.includes(partition)) return;
     const value = this.next++;
     const code = this.trial.turn((turn) => {
       const codes = this.trial.shard.commit(turn, {
         groupId: "g",
-        generation: held.generation,
+        generation: ownership.generation,
         memberId: consumer.memberId,
         instanceId: consumer.instanceId,
         retentionMs: -1,
@@ -248,12 +250,12 @@ class World {
       }
       return codes[0]?.[0];
     });
-    if (code === 0) expect(held.generation).toBeGreaterThanOrEqual(this.newest);
+    if (code === 0) expect(ownership.generation).toBeGreaterThanOrEqual(this.newest);
   }
 
   readonly acked = new Map<number, number>();
 
-  /** What the log keeps is what the shard keeps. */
+  /** Checks that replaying the log reproduces the shard's durable state. */
   replay(): void {
     const records = [...this.trial.replayed().liveRecords()];
     expect(byKey(records)).toEqual(byKey([...this.trial.shard.liveRecords()]));
@@ -278,7 +280,7 @@ function byKey(records: readonly GroupRecord[]): [string, GroupRecord][] {
 }
 
 test(
-  "coordinator: one owner per partition, no commit lost or taken from an old generation (random histories with power cuts)",
+  "coordinator: partitions have one owner, and commits are never lost or accepted from old generations",
   () => {
     let stable = 0;
     let commits = 0;
@@ -297,7 +299,7 @@ test(
       }),
       { numRuns: 150 },
     );
-    // The histories reach what they are about.
+    // Check that the histories exercise assignments and commits.
     expect(stable).toBeGreaterThan(100);
     expect(commits).toBeGreaterThan(50);
   },

@@ -1,17 +1,17 @@
-// One group and its members: the volatile picture (who waits, who has joined, the state) beside what
-// is durable (committed offsets and the last record of the group's metadata).
+// A classic group and its members: soft state (waiting requests, rebalance progress) and durable
+// state (committed offsets and the last metadata record).
 //
-// States and their ways:
-//   Empty -> PreparingRebalance         a member joins
-//   PreparingRebalance -> CompletingRebalance   everybody has joined, or the time is up
-//   CompletingRebalance -> Stable       the leader has handed in the assignment
-//   CompletingRebalance | Stable -> PreparingRebalance   a member comes, changes, leaves or is silent
-//   PreparingRebalance -> Empty         nobody is left
-// A group that does not exist is shown as "Dead".
+// State transitions:
+//   Empty -> PreparingRebalance                 a member joins
+//   PreparingRebalance -> CompletingRebalance   all members have joined, or the rebalance times out
+//   CompletingRebalance -> Stable               the leader submits the assignment
+//   CompletingRebalance | Stable -> PreparingRebalance   a member joins, changes, leaves or expires
+//   PreparingRebalance -> Empty                 no members remain
+// A group that does not exist is reported as "Dead".
 //
-// Invariants: `awaiting` = members with a JoinGroup waiting; the leader is a member; each static
-// member is a member and owns its instance id; nobody is both pending and a member; `support` counts
-// how many members know each protocol.
+// Invariants: `awaitingJoinCount` counts the members with a JoinGroup in flight; the leader is a
+// member; each instance id maps to one current member; no id is both pending and a member;
+// `#support` counts the members that support each protocol.
 
 import { assert } from "../../../base/assert.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
@@ -30,7 +30,7 @@ export interface Protocol {
   readonly metadata: Uint8Array;
 }
 
-/** What JoinGroup answers; `members` is for the leader only. */
+/** The result of JoinGroup. `members` is empty except for the leader. */
 export interface JoinAnswer {
   readonly code: number;
   readonly memberId: string;
@@ -55,15 +55,15 @@ export interface SyncAnswer {
   readonly assignment: Uint8Array;
 }
 
-/** Who is behind an alarm. */
+/** A timer in the shard's wheel, identified by reference. */
 export type AlarmOwner =
-  /** A member that is silent. */
+  /** A member's session timeout. */
   | { readonly kind: "session"; readonly group: Group; readonly member: Member }
-  /** A member id that was given out and not used. */
+  /** The expiration of a pending member id. */
   | { readonly kind: "pending"; readonly group: Group; readonly memberId: string }
-  /** Members that have not joined again, or the initial delay of a new group. */
+  /** The rebalance timeout of the join phase, or a new group's initial delay. */
   | { readonly kind: "join"; readonly group: Group }
-  /** Members that have joined and do not ask for their assignment. */
+  /** The timeout for members to send SyncGroup. */
   | { readonly kind: "sync"; readonly group: Group };
 
 export interface MemberFields {
@@ -80,38 +80,38 @@ export interface MemberFields {
 
 export class Member {
   readonly id: string;
-  /** Null: not a static member. */
+  /** Null for a dynamic member. */
   readonly instanceId: string | null;
   readonly clientId: string;
   readonly clientHost: string;
   readonly protocolType: string;
   rebalanceTimeoutMs: number;
   sessionTimeoutMs: number;
-  /** Best first. */
+  /** In order of preference. */
   protocols: readonly Protocol[];
   assignment: Uint8Array;
   /** A JoinGroup that waits for the rebalance. */
   joining: Waiter<JoinAnswer> | null = null;
   /** A SyncGroup that waits for the leader. */
   syncing: Waiter<SyncAnswer> | null = null;
-  /** Has not seen its first answer: nothing that waits keeps it alive. */
+  /** Has not completed its first join, so a waiting request does not keep it alive. */
   fresh = false;
   readonly session: AlarmOwner;
 
-  constructor(group: Group, of: MemberFields) {
-    this.id = of.id;
-    this.instanceId = of.instanceId;
-    this.clientId = of.clientId;
-    this.clientHost = of.clientHost;
-    this.protocolType = of.protocolType;
-    this.rebalanceTimeoutMs = of.rebalanceTimeoutMs;
-    this.sessionTimeoutMs = of.sessionTimeoutMs;
-    this.protocols = of.protocols;
-    this.assignment = of.assignment;
+  constructor(group: Group, fields: MemberFields) {
+    this.id = fields.id;
+    this.instanceId = fields.instanceId;
+    this.clientId = fields.clientId;
+    this.clientHost = fields.clientHost;
+    this.protocolType = fields.protocolType;
+    this.rebalanceTimeoutMs = fields.rebalanceTimeoutMs;
+    this.sessionTimeoutMs = fields.sessionTimeoutMs;
+    this.protocols = fields.protocols;
+    this.assignment = fields.assignment;
     this.session = { kind: "session", group, member: this };
   }
 
-  /** The same member under another id; nothing of the new one waits. */
+  /** Copies this member under a new id, without its waiting requests. */
   successor(group: Group, id: string): Member {
     const { instanceId, clientId, clientHost, protocolType, protocols, assignment } = this;
     const { rebalanceTimeoutMs, sessionTimeoutMs } = this;
@@ -129,24 +129,28 @@ export class Member {
   }
 
   metadata(protocol: string | null): Uint8Array {
-    for (const own of this.protocols) if (own.name === protocol) return own.metadata;
+    for (const candidate of this.protocols)
+      if (candidate.name === protocol) return candidate.metadata;
     return noBytes;
   }
 
   /** Same protocols in the same order with the same bytes. */
   matches(protocols: readonly Protocol[]): boolean {
     if (protocols.length !== this.protocols.length) return false;
-    return this.protocols.every((own, at) => {
+    return this.protocols.every((candidate, at) => {
       const other = protocols[at];
       return (
-        other !== undefined && own.name === other.name && sameBytes(own.metadata, other.metadata)
+        other !== undefined &&
+        candidate.name === other.name &&
+        sameBytes(candidate.metadata, other.metadata)
       );
     });
   }
 
-  /** The first of its protocols that all members know. */
+  /** Returns this member's preferred protocol among the candidates. */
   vote(candidates: ReadonlySet<string>): string | null {
-    for (const own of this.protocols) if (candidates.has(own.name)) return own.name;
+    for (const candidate of this.protocols)
+      if (candidates.has(candidate.name)) return candidate.name;
     return null;
   }
 }
@@ -154,7 +158,7 @@ export class Member {
 export class Group {
   readonly id: string;
   state: GroupState = "Empty";
-  /** The state before: a rebalance that started from Empty waits for the initial delay. */
+  /** The previous state. A rebalance that starts from Empty waits for the initial delay. */
   previous: GroupState = "Empty";
   generation = 0;
   protocolType: string | null = null;
@@ -162,23 +166,23 @@ export class Group {
   leader: string | null = null;
   /** Unix ms of the last change of state; -1 = none yet. */
   stateTimestamp = -1;
-  /** Topics that the members read; null = not known. */
+  /** The topics that the members subscribe to, or null if unknown. */
   subscribed: ReadonlySet<string> | null = null;
 
-  /** In the order of joining. */
+  /** In join order. */
   readonly members = new Map<string, Member>();
   /** Instance id -> member id. */
   readonly statics = new Map<string, string>();
-  /** Member ids given out by MEMBER_ID_REQUIRED and not used yet. */
+  /** Member ids returned with MEMBER_ID_REQUIRED that have not joined yet. */
   readonly pending = new Map<string, AlarmOwner>();
-  /** Members of this generation that have not asked for their assignment. */
+  /** Members of this generation that have not sent SyncGroup. */
   readonly unsynced = new Set<string>();
   readonly #support = new Map<string, number>();
   awaiting = 0;
 
-  /** Initial delay: a member came since the alarm was set. */
+  /** Initial delay: a member has joined since the timer was set. */
   memberAdded = false;
-  /** Initial delay: length of the wait under way, and how long it may still be extended. */
+  /** Initial delay: the length of the current wait, and how much longer it may be extended. */
   delayMs = 0;
   delayLeftMs = 0;
   readonly joinAlarm: AlarmOwner = { kind: "join", group: this };
@@ -199,7 +203,7 @@ export class Group {
     return this.stored !== null || this.offsets.size > 0;
   }
 
-  /** Nothing durable, nobody there, and nothing about to be either. */
+  /** Whether the group has no stored or about-to-be-stored state, members or pending members. */
   isVoid(): boolean {
     return !this.isDurable() && !this.storing && this.members.size === 0 && this.pending.size === 0;
   }
@@ -208,15 +212,12 @@ export class Group {
     return this.protocolType === consumerProtocolType;
   }
 
-  /**
-   * Whether the members read `topic`. Where that is not known, a group of consumers is taken to read
-   * everything.
-   */
+  /** A consumer group with unknown subscriptions is assumed to subscribe to every topic. */
   reads(topic: string): boolean {
     return this.subscribed === null ? this.usesConsumerProtocol() : this.subscribed.has(topic);
   }
 
-  /** Whether a member with these protocols and those already here have one in common. */
+  /** Whether a member with these protocols would share one with all current members. */
   supports(protocolType: string, protocols: readonly Protocol[]): boolean {
     if (this.state === "Empty") return protocolType !== "" && protocols.length > 0;
     if (this.protocolType !== protocolType) return false;
@@ -233,29 +234,29 @@ export class Group {
     if (this.leader === null) this.leader = member.id;
     this.members.set(member.id, member);
     this.pending.delete(member.id);
-    this.#count(member.protocols, 1);
+    this.#adjustSupport(member.protocols, 1);
     this.setJoining(member, joining);
   }
 
-  /** The member must have no request waiting: whoever removes it has answered them. */
+  /** The caller must first complete the member's waiting requests. */
   remove(member: Member): void {
-    assert(member.joining === null, "a member that is removed waits for no rebalance");
-    assert(member.syncing === null, "a member that is removed waits for no assignment");
+    assert(member.joining === null, "a removed member must have no waiting JoinGroup");
+    assert(member.syncing === null, "a removed member must have no waiting SyncGroup");
     assert(this.members.delete(member.id), "only a member is removed");
-    this.#count(member.protocols, -1);
+    this.#adjustSupport(member.protocols, -1);
     this.unsynced.delete(member.id);
     if (member.instanceId !== null) this.statics.delete(member.instanceId);
-    if (this.leader === member.id) this.leader = this.#first()?.id ?? null;
+    if (this.leader === member.id) this.leader = this.#firstMember()?.id ?? null;
   }
 
-  /** Puts `next` in the place of `old`, whose instance id it takes over (KIP-345). */
+  /** Replaces a static member with its new incarnation (KIP-345). */
   replace(old: Member, next: Member): void {
-    const leads = this.leader === old.id;
-    const owed = this.unsynced.has(old.id);
+    const isLeader = this.leader === old.id;
+    const mustSync = this.unsynced.has(old.id);
     this.remove(old);
     this.add(next, null);
-    if (leads) this.leader = next.id;
-    if (owed) this.unsynced.add(next.id);
+    if (isLeader) this.leader = next.id;
+    if (mustSync) this.unsynced.add(next.id);
   }
 
   update(
@@ -264,9 +265,9 @@ export class Group {
     rebalanceTimeoutMs: number,
     sessionTimeoutMs: number,
   ): void {
-    this.#count(member.protocols, -1);
+    this.#adjustSupport(member.protocols, -1);
     member.protocols = protocols;
-    this.#count(protocols, 1);
+    this.#adjustSupport(protocols, 1);
     member.rebalanceTimeoutMs = rebalanceTimeoutMs;
     member.sessionTimeoutMs = sessionTimeoutMs;
   }
@@ -289,7 +290,7 @@ export class Group {
     return longest;
   }
 
-  /** False when nobody has joined again: then there is no leader to choose. */
+  /** Ensures that the leader is a member that has rejoined. Returns false if none has. */
   chooseJoinedLeader(): boolean {
     const leader = this.leader === null ? undefined : this.members.get(this.leader);
     if (leader === undefined) return false;
@@ -302,7 +303,9 @@ export class Group {
     return false;
   }
 
-  /** Every member votes for the best of its protocols that all know; a tie goes to the first voter. */
+  /**
+   * Members vote for their preferred protocol among the common ones. The earliest vote wins a tie.
+   */
   chooseProtocol(): string {
     const candidates = new Set<string>();
     for (const [name, count] of this.#support)
@@ -312,15 +315,15 @@ export class Group {
       const vote = member.vote(candidates);
       if (vote !== null) votes.set(vote, (votes.get(vote) ?? 0) + 1);
     }
-    let chosen: string | null = null;
-    let most = 0;
+    let winner: string | null = null;
+    let winningVotes = 0;
     for (const [name, count] of votes) {
-      if (count <= most) continue;
-      chosen = name;
-      most = count;
+      if (count <= winningVotes) continue;
+      winner = name;
+      winningVotes = count;
     }
-    assert(chosen !== null, "members have a protocol in common");
-    return chosen;
+    assert(winner !== null, "members have a protocol in common");
+    return winner;
   }
 
   enter(state: GroupState, wall: number): void {
@@ -337,7 +340,7 @@ export class Group {
     }));
   }
 
-  /** The group as a record keeps it, with the assignments given or those that the members have. */
+  /** Builds the group's metadata record, with `assignments` or, if null, the current ones. */
   asMetadata(assignments: ReadonlyMap<string, Uint8Array> | null): GroupMetadata {
     return {
       protocolType: this.protocolType,
@@ -370,7 +373,7 @@ export class Group {
     let awaiting = 0;
     for (const member of this.members.values()) {
       if (member.joining !== null) awaiting += 1;
-      assert(!this.pending.has(member.id), "nobody is both pending and a member");
+      assert(!this.pending.has(member.id), "a member must not also be pending");
       if (member.instanceId !== null) {
         assert(
           this.statics.get(member.instanceId) === member.id,
@@ -378,7 +381,7 @@ export class Group {
         );
       }
     }
-    assert(awaiting === this.awaiting, "awaiting counts the members that wait for the rebalance");
+    assert(awaiting === this.awaiting, "awaitingJoinCount must match the waiting members");
     assert(this.statics.size <= this.members.size, "static members are members");
     if (this.leader !== null && this.members.size > 0) {
       assert(this.members.has(this.leader), "the leader is a member");
@@ -389,18 +392,18 @@ export class Group {
       assert(this.protocol !== null, "a group in use has a protocol");
     }
     if (this.state === "CompletingRebalance")
-      assert(this.awaiting === 0, "nobody waits for a rebalance that is over");
+      assert(this.awaiting === 0, "no JoinGroup may wait after the join phase");
     for (const partitions of this.offsets.values())
-      assert(partitions.size > 0, "a topic without offsets is forgotten");
+      assert(partitions.size > 0, "a topic without offsets must be removed");
   }
 
-  #first(): Member | undefined {
+  #firstMember(): Member | undefined {
     return this.members.values().next().value;
   }
 
-  #count(protocols: readonly Protocol[], by: 1 | -1): void {
+  #adjustSupport(protocols: readonly Protocol[], delta: 1 | -1): void {
     for (const { name } of protocols) {
-      const count = (this.#support.get(name) ?? 0) + by;
+      const count = (this.#support.get(name) ?? 0) + delta;
       if (count === 0) this.#support.delete(name);
       else this.#support.set(name, count);
     }

@@ -1,4 +1,4 @@
-// ListGroups, DescribeGroups and DeleteGroups: the groups as an administrator sees them.
+// The admin operations on groups: ListGroups, DescribeGroups and DeleteGroups.
 
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type Group, type GroupState, type Member, noBytes } from "./group.ts";
@@ -31,42 +31,42 @@ export interface DescribedMember {
   readonly assignment: Uint8Array;
 }
 
-/** `states` in lower case; empty = all. */
+/** `states` is a lowercase filter. An empty set matches every group. */
 export function listGroups(state: ShardState, states: ReadonlySet<string>): readonly ListedGroup[] {
-  const listed: ListedGroup[] = [];
+  const groups: ListedGroup[] = [];
   for (const group of state.groups.values()) {
     if (states.size > 0 && !states.has(group.state.toLowerCase())) continue;
-    listed.push({ groupId: group.id, protocolType: group.protocolType ?? "", state: group.state });
+    groups.push({ groupId: group.id, protocolType: group.protocolType ?? "", state: group.state });
   }
-  return listed;
+  return groups;
 }
 
-/** Null: no such group. */
+/** Returns null if the group does not exist. */
 export function describeGroup(state: ShardState, groupId: string): DescribedGroup | null {
   const group = state.groups.get(groupId);
   if (group === undefined) return null;
-  const stable = group.state === "Stable";
+  const isStable = group.state === "Stable";
   return {
     groupId,
     state: group.state,
     protocolType: group.protocolType ?? "",
-    protocol: stable ? (group.protocol ?? "") : "",
-    members: [...group.members.values()].map((member) => describeMember(group, member, stable)),
+    protocol: isStable ? (group.protocol ?? "") : "",
+    members: [...group.members.values()].map((member) => describeMember(group, member, isStable)),
   };
 }
 
-function describeMember(group: Group, member: Member, stable: boolean): DescribedMember {
+function describeMember(group: Group, member: Member, isStable: boolean): DescribedMember {
   return {
     memberId: member.id,
     instanceId: member.instanceId,
     clientId: member.clientId,
     clientHost: member.clientHost,
-    metadata: stable ? member.metadata(group.protocol) : noBytes,
+    metadata: isStable ? member.metadata(group.protocol) : noBytes,
     assignment: member.assignment,
   };
 }
 
-/** Kafka's code. A group whose members have all gone is deleted with its offsets. */
+/** Deletes an empty group and its offsets. Returns an error code. */
 export function planDelete(state: ShardState, turn: Turn, groupId: string): number {
   const group = state.groups.get(groupId);
   if (group === undefined) return ErrorCode.GROUP_ID_NOT_FOUND;
@@ -77,8 +77,8 @@ export function planDelete(state: ShardState, turn: Turn, groupId: string): numb
 }
 
 /**
- * The group is empty and its offsets go with this turn. Member ids that were given out are void; the
- * group itself is forgotten when the last record about it is applied.
+ * Removes an empty group whose offsets this operation deletes. Pending member ids become invalid,
+ * and the group is dropped when its last tombstone is applied.
  */
 export function removeGroup(state: ShardState, turn: Turn, group: Group): void {
   group.turnAlarmsOff(state.alarms);

@@ -9,7 +9,7 @@ function codeOf(trial: Trial, request: Partial<JoinRequest>): number | undefined
   return trial.join(request).answer?.code;
 }
 
-test("coordinator: a join is refused with Kafka's code (one row per refusal)", () => {
+test("coordinator: an invalid first join gets Kafka's error code", () => {
   const table: [string, Partial<JoinRequest>, number][] = [
     ["empty group id", { groupId: "" }, ErrorCode.INVALID_GROUP_ID],
     ["session timeout too short", { sessionTimeoutMs: 5_999 }, ErrorCode.INVALID_SESSION_TIMEOUT],
@@ -27,7 +27,7 @@ test("coordinator: a join is refused with Kafka's code (one row per refusal)", (
     expect([name, codeOf(new Trial(), request)]).toEqual([name, code]);
 });
 
-test("coordinator: a join to a group in use is refused with Kafka's code (one row per refusal)", () => {
+test("coordinator: an invalid join to a stable group gets Kafka's error code", () => {
   const table: [string, Partial<JoinRequest>, number][] = [
     ["another protocol type", { protocolType: "connect" }, ErrorCode.INCONSISTENT_GROUP_PROTOCOL],
     [
@@ -45,7 +45,7 @@ test("coordinator: a join to a group in use is refused with Kafka's code (one ro
   }
 });
 
-test("coordinator: a refused first join leaves no group behind", () => {
+test("coordinator: a rejected first join does not create a group", () => {
   const trial = new Trial();
   trial.join({ protocols: [] });
   expect(trial.shard.describe("g")).toBeNull();
@@ -60,7 +60,7 @@ test("coordinator: a member id is the client id and a random UUID", () => {
   expect(first?.memberId).not.toBe(second?.memberId);
 });
 
-test("coordinator: a restart with the same seed gives no member id twice", () => {
+test("coordinator: a restart with the same seed does not reuse member ids", () => {
   const trial = new Trial();
   const { ids } = trial.stable(2);
   trial.reseed();
@@ -69,7 +69,7 @@ test("coordinator: a restart with the same seed gives no member id twice", () =>
   expect(new Set([...ids, ...fresh]).size).toBe(4);
 });
 
-test("coordinator: a client that knows no member id step joins at once (JoinGroup v0-3)", () => {
+test("coordinator: JoinGroup v0-3 joins without MEMBER_ID_REQUIRED", () => {
   const trial = new Trial();
   const asked = trial.join({ takesMemberId: false });
   expect(asked.answer).toBeNull();
@@ -78,7 +78,7 @@ test("coordinator: a client that knows no member id step joins at once (JoinGrou
   expect(asked.answer?.leader).toBe(asked.answer?.memberId ?? "none");
 });
 
-test("coordinator: the first rebalance waits its delay and each newcomer extends it up to the rebalance timeout", () => {
+test("coordinator: each new member extends the initial delay, up to the rebalance timeout", () => {
   const trial = new Trial();
   const first = trial.member({ rebalanceTimeoutMs: 7_000 });
   trial.pass(2_900);
@@ -94,7 +94,7 @@ test("coordinator: the first rebalance waits its delay and each newcomer extends
   expect(trial.state()).toBe("CompletingRebalance");
 });
 
-test("coordinator: without newcomers the first rebalance takes one delay", () => {
+test("coordinator: without further members, the initial delay is not extended", () => {
   const trial = new Trial();
   const { asked } = trial.member();
   trial.pass(2_900);
@@ -115,7 +115,7 @@ test("coordinator: with an initial delay of 0 the first member joins at once", (
   });
 });
 
-test("coordinator: only the leader learns the members and their subscriptions", () => {
+test("coordinator: only the leader receives the members and their subscriptions", () => {
   const trial = new Trial();
   const first = trial.member({ protocols: [{ name: "range", metadata: subscription("a") }] });
   const second = trial.member({ protocols: [{ name: "range", metadata: subscription("b") }] });
@@ -130,35 +130,35 @@ test("coordinator: only the leader learns the members and their subscriptions", 
   expect(second.asked.answer?.leader).toBe(first.id);
 });
 
-test("coordinator: the protocol with most votes among those that all know wins", () => {
+test("coordinator: the common protocol with the most votes is selected", () => {
   const trial = new Trial();
-  const known = (...names: string[]): Partial<JoinRequest> => ({
+  const options = (...names: string[]): Partial<JoinRequest> => ({
     protocols: names.map((name) => ({ name, metadata: subscription("t") })),
   });
   const asked = [
-    trial.member(known("a", "b", "c")),
-    trial.member(known("c", "b")),
-    trial.member(known("c", "a", "b")),
+    trial.member(options("a", "b", "c")),
+    trial.member(options("c", "b")),
+    trial.member(options("c", "a", "b")),
   ];
   trial.pass(10_000);
-  // "a" is unknown to one; of "b" and "c" the first gets one vote and the second two.
+  // One member lacks "a". Of the rest, "b" gets one vote and "c" gets two.
   for (const member of asked) expect(member.asked.answer?.protocol).toBe("c");
 });
 
-test("coordinator: a new member of a stable group makes the others join again", () => {
+test("coordinator: a new member makes a stable group rebalance", () => {
   const trial = new Trial();
   const { ids, generation } = trial.stable(1);
   const [old = ""] = ids;
-  const newcomer = trial.member();
+  const newMember = trial.member();
   expect(trial.state()).toBe("PreparingRebalance");
   expect(trial.heartbeat(old, generation)).toBe(ErrorCode.REBALANCE_IN_PROGRESS);
   const again = trial.join({ memberId: old });
   expect(again.answer?.generation).toBe(generation + 1);
-  expect(newcomer.asked.answer?.generation).toBe(generation + 1);
+  expect(newMember.asked.answer?.generation).toBe(generation + 1);
   expect(again.answer?.leader).toBe(old);
 });
 
-test("coordinator: a rebalance ends at the rebalance timeout without those that did not join again", () => {
+test("coordinator: members that do not rejoin are removed at the rebalance timeout", () => {
   const trial = new Trial();
   const { ids, generation } = trial.stable(2, {
     rebalanceTimeoutMs: 20_000,
@@ -179,7 +179,7 @@ test("coordinator: a rebalance ends at the rebalance timeout without those that 
   expect(trial.heartbeat(second, generation)).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
 });
 
-test("coordinator: when the leader does not join again another member leads", () => {
+test("coordinator: a leader that does not rejoin is replaced", () => {
   const trial = new Trial();
   const { ids } = trial.stable(2, { rebalanceTimeoutMs: 20_000, sessionTimeoutMs: 60_000 });
   const [, second = ""] = ids;
@@ -194,7 +194,7 @@ test("coordinator: when the leader does not join again another member leads", ()
   expect(again.answer?.members.length).toBe(1);
 });
 
-test("coordinator: a follower that joins again unchanged gets its generation, a leader starts a rebalance", () => {
+test("coordinator: an unchanged rejoin starts a rebalance only if it comes from the leader", () => {
   const trial = new Trial();
   const { ids, generation } = trial.stable(2);
   const [leader = "", follower = ""] = ids;
@@ -209,7 +209,7 @@ test("coordinator: a follower that joins again unchanged gets its generation, a 
   expect(trial.state()).toBe("PreparingRebalance");
 });
 
-test("coordinator: a follower that joins again with another subscription starts a rebalance", () => {
+test("coordinator: a follower that rejoins with a new subscription starts a rebalance", () => {
   const trial = new Trial();
   const { ids } = trial.stable(2);
   trial.join({
@@ -219,7 +219,7 @@ test("coordinator: a follower that joins again with another subscription starts 
   expect(trial.state()).toBe("PreparingRebalance");
 });
 
-test("coordinator: a join that is repeated before the assignment gets the same answer", () => {
+test("coordinator: a join retried before the assignment gets the same response", () => {
   const trial = new Trial();
   const { id, asked } = trial.member();
   trial.pass(3_000);
@@ -238,7 +238,7 @@ test("coordinator: a changed join before the assignment starts a rebalance", () 
   expect(again.answer?.generation).toBe(2);
 });
 
-test("coordinator: a repeated join while members join takes the place of the lost one", () => {
+test("coordinator: a join retried during the join phase replaces the earlier request", () => {
   const trial = new Trial();
   const { id, asked } = trial.member();
   const again = trial.join({ memberId: id });
@@ -247,21 +247,21 @@ test("coordinator: a repeated join while members join takes the place of the los
   expect(again.answer?.code).toBe(0);
 });
 
-test("coordinator: a member id that is not used is void after the session timeout and holds nobody up", () => {
+test("coordinator: a pending member expires after the session timeout and unblocks the rebalance", () => {
   const trial = new Trial();
   const { ids, generation } = trial.stable(1);
   const [old = ""] = ids;
   const unused = trial.join().answer?.memberId ?? "";
-  const newcomer = trial.member();
+  const newMember = trial.member();
   const again = trial.join({ memberId: old });
-  expect(newcomer.asked.answer).toBeNull();
+  expect(newMember.asked.answer).toBeNull();
   trial.pass(10_000);
   expect(again.answer?.generation).toBe(generation + 1);
-  expect(newcomer.asked.answer?.generation).toBe(generation + 1);
+  expect(newMember.asked.answer?.generation).toBe(generation + 1);
   expect(trial.join({ memberId: unused }).answer?.code).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
 });
 
-test("coordinator: a member id given out is not for a static member", () => {
+test("coordinator: a pending member id cannot be used with an instance id", () => {
   const trial = new Trial();
   const id = trial.join().answer?.memberId ?? "";
   expect(trial.join({ memberId: id, instanceId: "i" }).answer?.code).toBe(
@@ -269,7 +269,7 @@ test("coordinator: a member id given out is not for a static member", () => {
   );
 });
 
-test("coordinator: a full group refuses newcomers, stable and while members join (group.max.size)", () => {
+test("coordinator: group.max.size is enforced in a stable group and during a rebalance", () => {
   const trial = new Trial({ groupMembersMax: 2 });
   const { ids } = trial.stable(2);
   expect(trial.member().asked.answer?.code).toBe(ErrorCode.GROUP_MAX_SIZE_REACHED);
@@ -332,13 +332,13 @@ test("coordinator: a static member that restarts keeps its assignment without a 
   );
   expect(trial.leave({ memberId: two, instanceId: "two" })).toEqual([ErrorCode.FENCED_INSTANCE_ID]);
   expect(trial.heartbeat(two, generation)).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
-  // What it became survives a restart.
+  // The new member id survives a restart.
   trial.reload();
   expect(trial.members()).toContain(again?.memberId ?? "");
   expect(trial.members()).not.toContain(two);
 });
 
-test("coordinator: a static leader that restarts skips the assignment (v9), an older one believes that it follows", () => {
+test("coordinator: a restarted static leader skips assignment (v9) or is treated as a follower", () => {
   for (const skipsAssignment of [true, false]) {
     const trial = new Trial();
     const first = trial.join({ instanceId: "one", skipsAssignment });
@@ -358,7 +358,7 @@ test("coordinator: a static leader that restarts skips the assignment (v9), an o
   }
 });
 
-test("coordinator: a static member that comes back while another join of it waits fences that one", () => {
+test("coordinator: a static rejoin fences the instance's waiting join", () => {
   const trial = new Trial();
   const first = trial.join({ instanceId: "one" });
   const second = trial.join({ instanceId: "one" });
@@ -368,7 +368,7 @@ test("coordinator: a static member that comes back while another join of it wait
   expect(trial.members().length).toBe(1);
 });
 
-test("coordinator: a static member that comes back before the assignment starts a rebalance", () => {
+test("coordinator: a static rejoin before the assignment starts a rebalance", () => {
   const trial = new Trial();
   const first = trial.join({ instanceId: "one" });
   const second = trial.join({ instanceId: "two" });
@@ -397,26 +397,26 @@ test("coordinator: a static member that restarts with another protocol starts a 
   expect(again).toMatchObject({ code: 0, generation: generation + 1, protocol: "sticky" });
 });
 
-test("coordinator: a static member keeps its place through a rebalance that it misses, until its session ends", () => {
+test("coordinator: a static member that misses a rebalance stays in the group", () => {
   const trial = new Trial();
-  const known = { sessionTimeoutMs: 60_000, rebalanceTimeoutMs: 20_000 };
-  const one = trial.join({ instanceId: "one", ...known });
-  const two = trial.join({ instanceId: "two", ...known });
+  const options = { sessionTimeoutMs: 60_000, rebalanceTimeoutMs: 20_000 };
+  const one = trial.join({ instanceId: "one", ...options });
+  const two = trial.join({ instanceId: "two", ...options });
   trial.pass(6_000);
   const [first = "", second = ""] = [one.answer?.memberId, two.answer?.memberId];
   trial.sync(first, 1, { [first]: "a", [second]: "b" }, { instanceId: "one" });
   trial.sync(second, 1, {}, { instanceId: "two" });
-  const again = trial.join({ instanceId: "one", memberId: first, ...known });
+  const again = trial.join({ instanceId: "one", memberId: first, ...options });
   trial.pass(20_000);
   expect(again.answer?.generation).toBe(2);
   expect(again.answer?.members.map((each) => each.memberId)).toEqual([first, second]);
 });
 
-test("coordinator: when only static members are left and none joins again, the group waits for their sessions", () => {
+test("coordinator: if only static members remain and none rejoins, the group waits for their sessions", () => {
   const trial = new Trial();
-  const known = { sessionTimeoutMs: 60_000, rebalanceTimeoutMs: 10_000 };
-  const one = trial.join({ instanceId: "one", ...known });
-  const dynamic = trial.member(known);
+  const options = { sessionTimeoutMs: 60_000, rebalanceTimeoutMs: 10_000 };
+  const one = trial.join({ instanceId: "one", ...options });
+  const dynamic = trial.member(options);
   trial.pass(6_000);
   const first = one.answer?.memberId ?? "";
   trial.sync(first, 1, {}, { instanceId: "one" });

@@ -1,4 +1,4 @@
-// JoinGroup: who may become a member, who stays one, and when that takes a rebalance.
+// JoinGroup: admits new and returning members, and decides whether the group must rebalance.
 
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -33,22 +33,22 @@ import type { Turn, Waiter } from "./turn.ts";
 
 export interface JoinRequest {
   readonly groupId: string;
-  /** Empty: not a member yet. */
+  /** Empty on the first join. */
   readonly memberId: string;
-  /** Null: not a static member. */
+  /** Null for a dynamic member. */
   readonly instanceId: string | null;
   readonly clientId: string;
   readonly clientHost: string;
   readonly sessionTimeoutMs: number;
   readonly rebalanceTimeoutMs: number;
   readonly protocolType: string;
-  /** Best first, each name once. The bytes belong to the shard from now on. */
+  /** In order of preference, without duplicates. The shard takes ownership of the metadata. */
   readonly protocols: readonly Protocol[];
-  /** Why, in the client's words. */
+  /** The client's reason for joining, for the log. */
   readonly reason: string;
-  /** The client can take a member id first and join with it (KIP-394). */
+  /** The client supports MEMBER_ID_REQUIRED (KIP-394). */
   readonly takesMemberId: boolean;
-  /** The client understands that a leader may keep the assignment (KIP-814). */
+  /** The client supports skip_assignment (KIP-814). */
   readonly skipsAssignment: boolean;
 }
 
@@ -60,14 +60,14 @@ export function planJoin(
   waiter: JoinWaiter,
   request: JoinRequest,
 ): void {
-  const refuse = (code: number): void => turn.reply(waiter, joinRefusal(code, request.memberId));
-  if (request.groupId === "") return refuse(ErrorCode.INVALID_GROUP_ID);
+  const reject = (code: number): void => turn.reply(waiter, joinRefusal(code, request.memberId));
+  if (request.groupId === "") return reject(ErrorCode.INVALID_GROUP_ID);
   const { sessionTimeoutMsMin, sessionTimeoutMsMax } = state.settings;
   if (
     request.sessionTimeoutMs < sessionTimeoutMsMin ||
     request.sessionTimeoutMs > sessionTimeoutMsMax
   ) {
-    return refuse(ErrorCode.INVALID_SESSION_TIMEOUT);
+    return reject(ErrorCode.INVALID_SESSION_TIMEOUT);
   }
   // Metadata that can never be stored must not take memory or disturb the current members.
   const bytes = request.protocols.reduce((sum, { metadata }) => sum + metadata.byteLength, 0);
@@ -79,61 +79,61 @@ export function planJoin(
       state.groups.get(request.groupId) ?? new Group(request.groupId),
       reason,
     );
-    return refuse(ErrorCode.UNKNOWN_SERVER_ERROR);
+    return reject(ErrorCode.UNKNOWN_SERVER_ERROR);
   }
   let group = state.groups.get(request.groupId);
   if (group === undefined) {
-    if (request.memberId !== "") return refuse(ErrorCode.UNKNOWN_MEMBER_ID);
-    if (state.groups.size >= groupsPerShardMax) return refuse(ErrorCode.COORDINATOR_NOT_AVAILABLE);
+    if (request.memberId !== "") return reject(ErrorCode.UNKNOWN_MEMBER_ID);
+    if (state.groups.size >= groupsPerShardMax) return reject(ErrorCode.COORDINATOR_NOT_AVAILABLE);
     group = new Group(request.groupId);
     state.groups.set(group.id, group);
   }
-  if (!hasRoom(state, group, request.memberId)) {
-    putOut(state, turn, group, request.memberId);
+  if (!hasCapacity(state, group, request.memberId)) {
+    evict(state, turn, group, request.memberId);
     turn.reply(waiter, joinRefusal(ErrorCode.GROUP_MAX_SIZE_REACHED, ""));
   } else if (request.memberId === "") {
-    joinAsNew(state, turn, waiter, group, request);
+    joinNewMember(state, turn, waiter, group, request);
   } else {
-    joinAsKnown(state, turn, waiter, group, request);
+    joinExistingMember(state, turn, waiter, group, request);
   }
   forgetVoid(state, group);
 }
 
 /**
- * While members join, those that wait count, not those that are there: the group may already be too
- * large, and then the last to join again are the ones that must go.
+ * Checks group.max.size. During the join phase only members that have rejoined count, so an
+ * oversized group shrinks by rejecting the last ones to rejoin.
  */
-function hasRoom(state: ShardState, group: Group, memberId: string): boolean {
-  const most = state.settings.groupMembersMax;
+function hasCapacity(state: ShardState, group: Group, memberId: string): boolean {
+  const sizeMax = state.settings.groupMembersMax;
   const member = group.members.get(memberId);
   switch (group.state) {
     case "Empty":
       return true;
     case "PreparingRebalance":
-      return (member !== undefined && member.joining !== null) || group.awaiting < most;
+      return (member !== undefined && member.joining !== null) || group.awaiting < sizeMax;
     case "CompletingRebalance":
     case "Stable":
-      return member !== undefined || group.members.size < most;
+      return member !== undefined || group.members.size < sizeMax;
   }
 }
 
-/** Who finds no room any more is no member and not awaited. */
-function putOut(state: ShardState, turn: Turn, group: Group, memberId: string): void {
+/** Removes a member, or pending member, that no longer fits in the group. */
+function evict(state: ShardState, turn: Turn, group: Group, memberId: string): void {
   forgetPending(state, group, memberId);
   const member = group.members.get(memberId);
   if (member !== undefined) removeMember(state, turn, group, member);
   joinedOrWait(state, turn, group);
 }
 
-/** True when the id was given out and is now void. */
+/** Returns true if the id was pending. */
 export function forgetPending(state: ShardState, group: Group, memberId: string): boolean {
-  const alarm = group.pending.get(memberId);
-  if (alarm === undefined) return false;
-  state.alarms.cancel(alarm);
+  const timer = group.pending.get(memberId);
+  if (timer === undefined) return false;
+  state.alarms.cancel(timer);
   return group.pending.delete(memberId);
 }
 
-function joinAsNew(
+function joinNewMember(
   state: ShardState,
   turn: Turn,
   waiter: JoinWaiter,
@@ -143,7 +143,7 @@ function joinAsNew(
   if (!group.supports(request.protocolType, request.protocols)) {
     return turn.reply(waiter, joinRefusal(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, ""));
   }
-  const memberId = unusedId(state.random, group, request.instanceId ?? request.clientId);
+  const memberId = generateMemberId(state.random, group, request.instanceId ?? request.clientId);
   if (request.instanceId !== null) {
     const existing = group.statics.get(request.instanceId);
     if (existing === undefined) return addMember(state, turn, waiter, group, memberId, request);
@@ -153,49 +153,49 @@ function joinAsNew(
   if (group.pending.size >= pendingMembersPerGroupMax) {
     return turn.reply(waiter, joinRefusal(ErrorCode.GROUP_MAX_SIZE_REACHED, ""));
   }
-  const alarm: AlarmOwner = { kind: "pending", group, memberId };
-  group.pending.set(memberId, alarm);
-  state.alarms.set(alarm, turn.now + request.sessionTimeoutMs);
+  const timer: AlarmOwner = { kind: "pending", group, memberId };
+  group.pending.set(memberId, timer);
+  state.alarms.set(timer, turn.now + request.sessionTimeoutMs);
   turn.reply(waiter, joinRefusal(ErrorCode.MEMBER_ID_REQUIRED, memberId));
 }
 
-function joinAsKnown(
+function joinExistingMember(
   state: ShardState,
   turn: Turn,
   waiter: JoinWaiter,
   group: Group,
   request: JoinRequest,
 ): void {
-  const refuse = (code: number): void => turn.reply(waiter, joinRefusal(code, request.memberId));
+  const reject = (code: number): void => turn.reply(waiter, joinRefusal(code, request.memberId));
   if (!group.supports(request.protocolType, request.protocols)) {
-    return refuse(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
+    return reject(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
   }
   if (request.instanceId === null && forgetPending(state, group, request.memberId)) {
     return addMember(state, turn, waiter, group, request.memberId, request);
   }
   const code = memberRefusal(group, request.memberId, request.instanceId);
-  if (code !== ErrorCode.NONE) return refuse(code);
+  if (code !== ErrorCode.NONE) return reject(code);
   const member = memberOf(group, request.memberId);
   switch (group.state) {
     case "PreparingRebalance":
       return updateMember(state, turn, waiter, group, member, request);
     case "CompletingRebalance":
-      // The same again: its first answer was lost.
+      // An identical retry means that the first response was lost.
       if (member.matches(request.protocols))
         return turn.reply(waiter, joinAnswer(group, member.id));
       return updateMember(state, turn, waiter, group, member, request);
     case "Stable":
-      // A leader that joins again wants a rebalance: what it assigns may have changed (new partitions).
+      // The leader rejoins to force a rebalance, for example after partitions were added.
       if (group.leader === member.id || !member.matches(request.protocols)) {
         return updateMember(state, turn, waiter, group, member, request);
       }
       return turn.reply(waiter, joinAnswer(group, member.id));
     case "Empty":
-      return refuse(ErrorCode.UNKNOWN_MEMBER_ID);
+      return reject(ErrorCode.UNKNOWN_MEMBER_ID);
   }
 }
 
-/** 0, or 25 no such member or instance, or 82 the instance id belongs to another member now. */
+/** Returns NONE, UNKNOWN_MEMBER_ID, or FENCED_INSTANCE_ID if another member has the instance id. */
 export function memberRefusal(group: Group, memberId: string, instanceId: string | null): number {
   if (instanceId !== null) {
     const owner = group.statics.get(instanceId);
@@ -205,10 +205,10 @@ export function memberRefusal(group: Group, memberId: string, instanceId: string
   return group.members.has(memberId) ? ErrorCode.NONE : ErrorCode.UNKNOWN_MEMBER_ID;
 }
 
-/** The caller knows that it is one. */
+/** The caller must have validated the member id. */
 export function memberOf(group: Group, memberId: string): Member {
   const member = group.members.get(memberId);
-  assert(member !== undefined, "the member was looked up before");
+  assert(member !== undefined, "member must exist");
   return member;
 }
 
@@ -236,12 +236,12 @@ function updateMember(
   member: Member,
   request: JoinRequest,
 ): void {
-  takeOver(turn, waiter, group, member, request);
-  rebalanceOrGoOn(state, turn, group, `member ${member.id} joins again; ${request.reason}`);
+  replaceJoinRequest(turn, waiter, group, member, request);
+  rebalanceOrGoOn(state, turn, group, `member ${member.id} rejoined; ${request.reason}`);
 }
 
-/** The member waits by this request from now on; an older one of its own can only be a lost one. */
-function takeOver(
+/** Makes this the member's waiting JoinGroup. The client has abandoned any earlier one. */
+function replaceJoinRequest(
   turn: Turn,
   waiter: JoinWaiter,
   group: Group,
@@ -255,8 +255,8 @@ function takeOver(
 }
 
 /**
- * A static member came back without its member id (it restarted): it takes the place of the old one.
- * In a stable group that costs no rebalance unless the choice of protocol changes.
+ * Replaces a static member that has restarted and rejoined without a member id. A stable group
+ * rebalances only if the selected protocol changes or its metadata becomes too large.
  */
 function replaceStatic(
   state: ShardState,
@@ -267,42 +267,44 @@ function replaceStatic(
   memberId: string,
   request: JoinRequest,
 ): void {
-  const leaderBefore = group.leader ?? "";
+  const previousLeader = group.leader ?? "";
   const member = old.successor(group, memberId);
   refuseWaiting(turn, group, old, ErrorCode.FENCED_INSTANCE_ID, old.id);
   state.alarms.cancel(old.session);
   group.replace(old, member);
-  takeOver(turn, waiter, group, member, request);
+  replaceJoinRequest(turn, waiter, group, member, request);
   touch(state, turn, member);
   assert(group.state !== "Empty", "a group with a static member is not empty");
-  const why = `static member ${memberId} came back; ${request.reason}`;
+  const reason = `static member ${memberId} rejoined; ${request.reason}`;
   switch (group.state) {
     case "PreparingRebalance":
       return joinedOrWait(state, turn, group);
     case "CompletingRebalance":
-      // The leader may be assigning to the old member id just now.
-      return startRebalance(state, turn, group, why);
+      // The leader may be computing an assignment for the old member id.
+      return startRebalance(state, turn, group, reason);
     case "Stable": {
-      if (group.chooseProtocol() !== group.protocol) return startRebalance(state, turn, group, why);
+      if (group.chooseProtocol() !== group.protocol)
+        return startRebalance(state, turn, group, reason);
       const value = group.asMetadata(null);
       // A new assignment may be smaller. If it is not, SyncGroup fails.
-      if (!fitsInRecord(state, turn, group, value)) return startRebalance(state, turn, group, why);
+      if (!fitsInRecord(state, turn, group, value))
+        return startRebalance(state, turn, group, reason);
       group.subscribed = subscribedTopicsOf(state, group);
       group.setJoining(member, null);
       store(turn, group, value);
-      const answer = joinAnswer(group, memberId);
-      const leads = group.leader === memberId;
-      // An older client that leads must not assign anew: it is told that the old member id leads.
-      if (request.skipsAssignment) turn.reply(waiter, { ...answer, skipAssignment: leads });
-      else turn.reply(waiter, { ...answer, leader: leaderBefore, members: [] });
+      const result = joinAnswer(group, memberId);
+      const isLeader = group.leader === memberId;
+      // An older client cannot skip assignment, so report the old member id as the leader.
+      if (request.skipsAssignment) turn.reply(waiter, { ...result, skipAssignment: isLeader });
+      else turn.reply(waiter, { ...result, leader: previousLeader, members: [] });
       return;
     }
   }
 }
 
-/** A node that starts with the seed of an earlier one gives out the ids of that one again. */
-function unusedId(random: Random, group: Group, name: string): string {
-  // Cut short, so that the id fits wherever Kafka has a string.
+/** Checks for collisions, because a node restarted with the same seed generates the same ids. */
+function generateMemberId(random: Random, group: Group, name: string): string {
+  // Truncate, so that the id fits in a protocol string.
   const prefix = name.slice(0, memberIdPrefixMax).toWellFormed();
   for (;;) {
     const id = `${prefix}-${uuid(random)}`;

@@ -2,7 +2,7 @@ import { expect, test } from "bun:test";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { subscription, textOf, Trial } from "./fixture.ts";
 
-test("coordinator: each member gets its part when the leader hands in the assignment", () => {
+test("coordinator: members get their assignments when the leader syncs", () => {
   const trial = new Trial();
   const [first, second] = [trial.member(), trial.member()];
   trial.pass(6_000);
@@ -15,7 +15,7 @@ test("coordinator: each member gets its part when the leader hands in the assign
   expect(trial.state()).toBe("Stable");
 });
 
-test("coordinator: a member that the leader does not name gets zero bytes", () => {
+test("coordinator: a member that the leader omits gets an empty assignment", () => {
   const trial = new Trial();
   const [first, second] = [trial.member(), trial.member()];
   trial.pass(6_000);
@@ -25,7 +25,7 @@ test("coordinator: a member that the leader does not name gets zero bytes", () =
   expect(follower.answer?.assignment.byteLength).toBe(0);
 });
 
-test("coordinator: a sync is refused with Kafka's code (one row per refusal)", () => {
+test("coordinator: an invalid sync gets Kafka's error code", () => {
   const trial = new Trial();
   const { ids, generation } = trial.stable(2);
   const [leader = "", follower = ""] = ids;
@@ -47,7 +47,7 @@ test("coordinator: a sync is refused with Kafka's code (one row per refusal)", (
   expect(new Trial().sync("m", 1).answer?.code).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
 });
 
-test("coordinator: an empty group id is refused by every request of a member", () => {
+test("coordinator: an empty group id is rejected", () => {
   const trial = new Trial();
   expect(trial.heartbeat("m", 1, null, "")).toBe(ErrorCode.INVALID_GROUP_ID);
   expect(trial.turn((turn) => trial.shard.leave(turn, { groupId: "", members: [] })).code).toBe(
@@ -59,7 +59,7 @@ test("coordinator: an empty group id is refused by every request of a member", (
   expect(deleted.code).toBe(ErrorCode.INVALID_GROUP_ID);
 });
 
-test("coordinator: a rebalance answers those who wait for the assignment, so that they join again", () => {
+test("coordinator: a new rebalance fails the waiting syncs", () => {
   const trial = new Trial();
   const [, second] = [trial.member(), trial.member()];
   trial.pass(6_000);
@@ -69,7 +69,7 @@ test("coordinator: a rebalance answers those who wait for the assignment, so tha
   expect(trial.state()).toBe("PreparingRebalance");
 });
 
-test("coordinator: a repeated sync takes the place of the lost one", () => {
+test("coordinator: a retried sync replaces the earlier request", () => {
   const trial = new Trial();
   const [first, second] = [trial.member(), trial.member()];
   trial.pass(6_000);
@@ -92,10 +92,10 @@ test("coordinator: a group that is too large for a record gets no assignment and
   expect(trial.sync(id, 2, { [id]: "small" }).answer?.code).toBe(0);
 });
 
-test("coordinator: members that do not sync within the rebalance timeout are out", () => {
+test("coordinator: members that do not sync within the rebalance timeout are removed", () => {
   const trial = new Trial();
-  const known = { rebalanceTimeoutMs: 20_000, sessionTimeoutMs: 60_000 };
-  const [first, second] = [trial.member(known), trial.member(known)];
+  const options = { rebalanceTimeoutMs: 20_000, sessionTimeoutMs: 60_000 };
+  const [first, second] = [trial.member(options), trial.member(options)];
   trial.pass(6_000);
   const leader = trial.sync(first.id, 1, { [first.id]: "a", [second.id]: "b" });
   expect(leader.answer?.code).toBe(0);
@@ -106,20 +106,20 @@ test("coordinator: members that do not sync within the rebalance timeout are out
   expect(trial.heartbeat(first.id, 1)).toBe(ErrorCode.REBALANCE_IN_PROGRESS);
 });
 
-test("coordinator: when the leader does not sync, followers are freed and it is out", () => {
+test("coordinator: a leader that does not sync is removed and its followers rejoin", () => {
   const trial = new Trial();
-  const known = { rebalanceTimeoutMs: 20_000, sessionTimeoutMs: 60_000 };
-  const [first, second] = [trial.member(known), trial.member(known)];
+  const options = { rebalanceTimeoutMs: 20_000, sessionTimeoutMs: 60_000 };
+  const [first, second] = [trial.member(options), trial.member(options)];
   trial.pass(6_000);
   const waiting = trial.sync(second.id, 1);
   trial.pass(20_000);
   expect(waiting.answer?.code).toBe(ErrorCode.REBALANCE_IN_PROGRESS);
   expect(trial.members()).toEqual([second.id]);
   expect(trial.heartbeat(first.id, 1)).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
-  expect(trial.join({ memberId: second.id, ...known }).answer?.leader).toBe(second.id);
+  expect(trial.join({ memberId: second.id, ...options }).answer?.leader).toBe(second.id);
 });
 
-test("coordinator: a heartbeat is refused with Kafka's code (one row per refusal)", () => {
+test("coordinator: an invalid heartbeat gets Kafka's error code", () => {
   const trial = new Trial();
   const { ids, generation } = trial.stable(1);
   const [member = ""] = ids;
@@ -130,7 +130,7 @@ test("coordinator: a heartbeat is refused with Kafka's code (one row per refusal
   expect(trial.heartbeat(member, generation, null, "nobody")).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
 });
 
-test("coordinator: a member that is silent for its session timeout is expelled, each by its own", () => {
+test("coordinator: each member expires after its own session timeout", () => {
   const trial = new Trial();
   const [slow, quick] = [
     trial.member({ sessionTimeoutMs: 30_000 }),
@@ -149,7 +149,7 @@ test("coordinator: a member that is silent for its session timeout is expelled, 
   expect(trial.heartbeat(slow.id, 1)).toBe(ErrorCode.REBALANCE_IN_PROGRESS);
 });
 
-test("coordinator: when the last member is silent the group becomes empty, and that is logged", () => {
+test("coordinator: when the last member expires, the empty group is stored", () => {
   const trial = new Trial();
   const { generation } = trial.stable(1);
   trial.pass(10_100);
@@ -177,30 +177,30 @@ test("coordinator: a commit keeps a member alive", () => {
   expect(trial.state()).toBe("Stable");
 });
 
-test("coordinator: a member that waits for a rebalance needs no heartbeat, one that was never answered is dropped after five minutes", () => {
+test("coordinator: a waiting join replaces heartbeats, but a first join expires after five minutes", () => {
   const trial = new Trial();
-  const known = { rebalanceTimeoutMs: 600_000 };
-  const { ids, generation } = trial.stable(2, known);
+  const options = { rebalanceTimeoutMs: 600_000 };
+  const { ids, generation } = trial.stable(2, options);
   const [first = "", second = ""] = ids;
-  const newcomer = trial.member(known);
-  const waiting = trial.join({ memberId: first, ...known });
+  const newMember = trial.member(options);
+  const waiting = trial.join({ memberId: first, ...options });
   for (let waited = 0; waited < 290_000; waited += 5_000) {
     trial.pass(5_000);
     expect(trial.heartbeat(second, generation)).toBe(ErrorCode.REBALANCE_IN_PROGRESS);
   }
-  expect(newcomer.asked.answer).toBeNull();
+  expect(newMember.asked.answer).toBeNull();
   expect(waiting.answer).toBeNull();
   for (let waited = 0; waited < 15_000; waited += 5_000) {
     trial.pass(5_000);
     trial.heartbeat(second, generation);
   }
-  expect(newcomer.asked.answer?.code).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
+  expect(newMember.asked.answer?.code).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
   expect(waiting.answer).toBeNull();
-  trial.join({ memberId: second, ...known });
+  trial.join({ memberId: second, ...options });
   expect(waiting.answer?.generation).toBe(generation + 1);
 });
 
-test("coordinator: a member leaves at once and the others join again", () => {
+test("coordinator: a leaving member starts a rebalance immediately", () => {
   const trial = new Trial();
   const { ids, generation } = trial.stable(2);
   const [first = "", second = ""] = ids;
@@ -217,7 +217,7 @@ test("coordinator: the last member that leaves empties the group", () => {
   expect(trial.log.at(-1)?.kind).toBe("group-metadata");
 });
 
-test("coordinator: leaving is answered per member (one row per answer)", () => {
+test("coordinator: LeaveGroup returns an error code per member", () => {
   const trial = new Trial();
   const one = trial.join({ instanceId: "one" });
   const dynamic = trial.member();
@@ -256,7 +256,7 @@ test("coordinator: leaving is answered per member (one row per answer)", () => {
   expect(gone).toEqual({ code: 0, codes: [ErrorCode.UNKNOWN_MEMBER_ID] });
 });
 
-test("coordinator: a member id that was given out and leaves disturbs nobody and holds nobody up", () => {
+test("coordinator: a pending member that leaves neither starts nor blocks a rebalance", () => {
   const trial = new Trial();
   const { ids, generation } = trial.stable(1);
   const unused = trial.join().answer?.memberId ?? "";
@@ -269,7 +269,7 @@ test("coordinator: a member id that was given out and leaves disturbs nobody and
   expect(again.answer?.generation).toBe(generation + 1);
 });
 
-test("coordinator: a member that is removed while it waits is told so", () => {
+test("coordinator: removing a member fails its waiting request", () => {
   const trial = new Trial();
   const first = trial.join({ instanceId: "one" });
   const second = trial.join({ instanceId: "two" });
@@ -293,13 +293,13 @@ test("coordinator: cooperative members move partitions in two generations and ke
   trial.sync(first.id, 1, { [first.id]: "0,1" });
   const second = trial.member(owning());
   expect(trial.heartbeat(first.id, 1)).toBe(ErrorCode.REBALANCE_IN_PROGRESS);
-  // Offsets of what it still owns may be committed while members join.
+  // A member may commit during the join phase.
   expect(trial.commit(7, { generation: 1, memberId: first.id })).toBe(0);
   const again = trial.join({ memberId: first.id, ...owning("0", "1") });
   expect(again.answer?.members.map((each) => textOf(each.metadata))).toEqual(["t,0,1", "t"]);
   trial.sync(first.id, 2, { [first.id]: "0" });
   expect(textOf(trial.sync(second.id, 2).answer?.assignment ?? new Uint8Array())).toBe("");
-  // The first gave up a partition and says so: the second may have it.
+  // The first member has revoked partition 1, so it can move to the second.
   trial.join({ memberId: first.id, ...owning("0") });
   const last = trial.join({ memberId: second.id, ...owning() });
   expect(last.answer?.generation).toBe(3);

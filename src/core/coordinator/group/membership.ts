@@ -1,4 +1,4 @@
-// SyncGroup, Heartbeat and LeaveGroup: what members of a generation may ask.
+// SyncGroup, Heartbeat and LeaveGroup.
 
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type Group, noBytes, type SyncAnswer } from "./group.ts";
@@ -12,10 +12,10 @@ export interface SyncRequest {
   readonly generation: number;
   readonly memberId: string;
   readonly instanceId: string | null;
-  /** What the member believes the group uses; null = not said. */
+  /** Checked against the group's values unless null. */
   readonly protocolType: string | null;
   readonly protocol: string | null;
-  /** From the leader. The bytes belong to the shard from now on. */
+  /** Sent by the leader only. The shard takes ownership of the bytes. */
   readonly assignments: readonly { readonly memberId: string; readonly assignment: Uint8Array }[];
 }
 
@@ -32,13 +32,13 @@ export interface LeaveRequest {
 }
 
 export interface LeavingMember {
-  /** Empty: an administrator names the member by its instance id. */
+  /** Empty when an administrator identifies the member by instance id. */
   readonly memberId: string;
   readonly instanceId: string | null;
   readonly reason: string;
 }
 
-/** Code of the whole request, and where that is 0 one code per member. */
+/** The top-level error code and, if that is NONE, one code per member. */
 export interface LeaveAnswer {
   readonly code: number;
   readonly codes: readonly number[];
@@ -52,18 +52,18 @@ export function planSync(
   waiter: SyncWaiter,
   request: SyncRequest,
 ): void {
-  const refuse = (code: number): void => {
+  const reject = (code: number): void => {
     turn.reply(waiter, { code, protocolType: null, protocol: null, assignment: noBytes });
   };
-  if (request.groupId === "") return refuse(ErrorCode.INVALID_GROUP_ID);
+  if (request.groupId === "") return reject(ErrorCode.INVALID_GROUP_ID);
   const group = state.groups.get(request.groupId);
-  if (group === undefined || group.state === "Empty") return refuse(ErrorCode.UNKNOWN_MEMBER_ID);
-  const code = syncRefusal(group, request);
-  if (code !== ErrorCode.NONE) return refuse(code);
+  if (group === undefined || group.state === "Empty") return reject(ErrorCode.UNKNOWN_MEMBER_ID);
+  const code = validateSync(group, request);
+  if (code !== ErrorCode.NONE) return reject(code);
   const member = memberOf(group, request.memberId);
   group.unsynced.delete(member.id);
   if (group.unsynced.size === 0) state.alarms.cancel(group.syncAlarm);
-  if (group.state === "Stable") return turn.reply(waiter, syncAnswer(group, member.assignment));
+  if (group.state === "Stable") return turn.reply(waiter, syncResult(group, member.assignment));
   const older = member.syncing;
   if (older !== null) {
     turn.reply(older, {
@@ -77,7 +77,7 @@ export function planSync(
   if (group.leader === member.id) assign(state, turn, group, request);
 }
 
-function syncRefusal(group: Group, request: SyncRequest): number {
+function validateSync(group: Group, request: SyncRequest): number {
   const code = memberRefusal(group, request.memberId, request.instanceId);
   if (code !== ErrorCode.NONE) return code;
   if (request.generation !== group.generation) return ErrorCode.ILLEGAL_GENERATION;
@@ -89,7 +89,7 @@ function syncRefusal(group: Group, request: SyncRequest): number {
   return group.state === "PreparingRebalance" ? ErrorCode.REBALANCE_IN_PROGRESS : ErrorCode.NONE;
 }
 
-function syncAnswer(group: Group, assignment: Uint8Array): SyncAnswer {
+function syncResult(group: Group, assignment: Uint8Array): SyncAnswer {
   return {
     code: ErrorCode.NONE,
     protocolType: group.protocolType,
@@ -98,15 +98,15 @@ function syncAnswer(group: Group, assignment: Uint8Array): SyncAnswer {
   };
 }
 
-/** The leader's word. Members that it does not name get nothing, which is zero bytes. */
+/** Stores the leader's assignment. Members that it omits get an empty one. */
 function assign(state: ShardState, turn: Turn, group: Group, request: SyncRequest): void {
   const assignments = new Map<string, Uint8Array>();
   for (const each of request.assignments) assignments.set(each.memberId, each.assignment);
   const value = group.asMetadata(assignments);
   if (!fitsInRecord(state, turn, group, value)) {
-    // No record can hold the group: all who wait learn it, and may come back with less.
+    // Fail the waiting members, which may rejoin with less metadata.
     dropAssignments(state, turn, group, ErrorCode.UNKNOWN_SERVER_ERROR);
-    return startRebalance(state, turn, group, "the metadata of the group is too large");
+    return startRebalance(state, turn, group, "the group metadata is too large");
   }
   store(turn, group, value);
   group.enter("Stable", turn.wall);
@@ -115,12 +115,12 @@ function assign(state: ShardState, turn: Turn, group: Group, request: SyncReques
     const syncing = member.syncing;
     if (syncing === null) continue;
     member.syncing = null;
-    turn.reply(syncing, syncAnswer(group, member.assignment));
+    turn.reply(syncing, syncResult(group, member.assignment));
     touch(state, turn, member);
   }
 }
 
-/** Kafka's code; 0 = go on. */
+/** Returns an error code. */
 export function planHeartbeat(state: ShardState, turn: Turn, request: HeartbeatRequest): number {
   if (request.groupId === "") return ErrorCode.INVALID_GROUP_ID;
   const group = state.groups.get(request.groupId);
@@ -149,9 +149,10 @@ export function planLeave(state: ShardState, turn: Turn, request: LeaveRequest):
 function leaveOne(state: ShardState, turn: Turn, group: Group, leaving: LeavingMember): number {
   let memberId = leaving.memberId;
   if (memberId === "") {
-    const named = leaving.instanceId === null ? undefined : group.statics.get(leaving.instanceId);
-    if (named === undefined) return ErrorCode.UNKNOWN_MEMBER_ID;
-    memberId = named;
+    const staticMemberId =
+      leaving.instanceId === null ? undefined : group.statics.get(leaving.instanceId);
+    if (staticMemberId === undefined) return ErrorCode.UNKNOWN_MEMBER_ID;
+    memberId = staticMemberId;
   } else {
     if (forgetPending(state, group, memberId)) return ErrorCode.NONE;
     const code = memberRefusal(group, memberId, leaving.instanceId);

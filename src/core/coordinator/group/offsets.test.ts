@@ -15,7 +15,7 @@ const day = 24 * 3_600_000;
 const first = topicId("AAAAAAAAAAAAAAAAAAAAAQ");
 const second = topicId("AAAAAAAAAAAAAAAAAAAAAg");
 
-function at(
+function offsetsOf(
   topic: string,
   partition: number,
   value: number,
@@ -40,8 +40,7 @@ function at(
   };
 }
 
-/** A group in each state, and what a commit of each kind gets there. */
-test("coordinator: a commit is judged by state, member and generation (one row per case)", () => {
+test("coordinator: a commit is validated against the group state, member and generation", () => {
   type Case = [string, (trial: Trial) => Partial<CommitRequest>, number];
   const stable = (trial: Trial): { memberId: string; generation: number } => {
     const { ids, generation } = trial.stable(1);
@@ -62,12 +61,12 @@ test("coordinator: a commit is judged by state, member and generation (one row p
     ["stable, its member", stable, 0],
     ["stable, no member", (trial) => (stable(trial), {}), ErrorCode.UNKNOWN_MEMBER_ID],
     [
-      "stable, a stranger",
+      "stable, an unknown member",
       (trial) => ({ ...stable(trial), memberId: "stranger" }),
       ErrorCode.UNKNOWN_MEMBER_ID,
     ],
     [
-      "stable, a stranger without generation",
+      "stable, an unknown member without a generation",
       (trial) => (stable(trial), { memberId: "stranger" }),
       ErrorCode.UNKNOWN_MEMBER_ID,
     ],
@@ -82,17 +81,17 @@ test("coordinator: a commit is judged by state, member and generation (one row p
       ErrorCode.ILLEGAL_GENERATION,
     ],
     [
-      "stable, a generation to come",
+      "stable, a future generation",
       (trial) => ({ ...stable(trial), generation: 2 }),
       ErrorCode.ILLEGAL_GENERATION,
     ],
     [
-      "stable, an instance id that nobody has",
+      "stable, an unknown instance id",
       (trial) => ({ ...stable(trial), instanceId: "i" }),
       ErrorCode.UNKNOWN_MEMBER_ID,
     ],
     [
-      "while members join, the generation before",
+      "join phase, the previous generation",
       (trial) => {
         const member = stable(trial);
         trial.member();
@@ -136,11 +135,11 @@ test("coordinator: a commit is judged by state, member and generation (one row p
 
 test("coordinator: commit metadata is kept, up to its limit (offset.metadata.max.bytes)", () => {
   const trial = new Trial();
-  expect(trial.commit(0, at("t", 0, 1, noTopicId, "m".repeat(4_096)))).toBe(0);
-  expect(trial.commit(0, at("t", 0, 2, noTopicId, "m".repeat(4_097)))).toBe(
+  expect(trial.commit(0, offsetsOf("t", 0, 1, noTopicId, "m".repeat(4_096)))).toBe(0);
+  expect(trial.commit(0, offsetsOf("t", 0, 2, noTopicId, "m".repeat(4_097)))).toBe(
     ErrorCode.OFFSET_METADATA_TOO_LARGE,
   );
-  expect(trial.commit(0, at("t", 1, 3, noTopicId, null))).toBe(0);
+  expect(trial.commit(0, offsetsOf("t", 1, 3, noTopicId, null))).toBe(0);
   expect(trial.shard.committed("g", "t", noTopicId, partitionIndex(0))).toMatchObject({
     offset: 1,
     metadata: "m".repeat(4_096),
@@ -148,32 +147,32 @@ test("coordinator: commit metadata is kept, up to its limit (offset.metadata.max
   expect(trial.shard.committed("g", "t", noTopicId, partitionIndex(1))?.metadata).toBe("");
 });
 
-test("coordinator: an offset of a topic that was created anew is not shown for the new one", () => {
+test("coordinator: a recreated topic does not inherit offsets", () => {
   const trial = new Trial();
-  trial.commit(0, at("t", 0, 9, first));
+  trial.commit(0, offsetsOf("t", 0, 9, first));
   expect(trial.shard.committed("g", "t", first, partitionIndex(0))?.offset).toBe(offset(9));
   expect(trial.shard.committed("g", "t", noTopicId, partitionIndex(0))?.offset).toBe(offset(9));
   expect(trial.shard.committed("g", "t", second, partitionIndex(0))).toBeNull();
 });
 
-test("coordinator: the offsets of a deleted topic are forgotten, those of its successor are not", () => {
+test("coordinator: deleting a topic keeps the offsets of a newer topic with its name", () => {
   const trial = new Trial();
-  trial.commit(0, at("t", 0, 1, first));
-  trial.commit(0, at("t", 1, 2, second));
-  trial.commit(0, at("t", 2, 3));
-  trial.commit(0, at("u", 0, 4, first));
+  trial.commit(0, offsetsOf("t", 0, 1, first));
+  trial.commit(0, offsetsOf("t", 1, 2, second));
+  trial.commit(0, offsetsOf("t", 2, 3));
+  trial.commit(0, offsetsOf("u", 0, 4, first));
   trial.turn((turn) => trial.shard.topicDeleted(turn, "t", first));
   expect([0, 1, 2].map((partition) => trial.committed("t", partition))).toEqual([null, 2, null]);
   expect(trial.committed("u")).toBe(4);
 });
 
-test("coordinator: offsets of topics that the group reads are not deleted, others are", () => {
+test("coordinator: OffsetDelete skips subscribed topics", () => {
   const trial = new Trial();
   const { ids, generation } = trial.stable(1, {
     protocols: [{ name: "range", metadata: subscription("read") }],
   });
   for (const topic of ["read", "left"])
-    trial.commit(0, { ...at(topic, 0, 1), generation, memberId: ids[0] ?? "" });
+    trial.commit(0, { ...offsetsOf(topic, 0, 1), generation, memberId: ids[0] ?? "" });
   const topics = ["read", "left", "never"].map((name) => ({
     name,
     partitions: [partitionIndex(0), partitionIndex(1)],
@@ -183,28 +182,31 @@ test("coordinator: offsets of topics that the group reads are not deleted, other
   expect([trial.committed("read"), trial.committed("left")]).toEqual([1, null]);
 });
 
-test("coordinator: deleting offsets is refused with Kafka's code (one row per refusal)", () => {
-  const ask = (trial: Trial) => {
+test("coordinator: an invalid OffsetDelete gets Kafka's error code", () => {
+  const deleteOffset = (trial: Trial) => {
     const topics = [{ name: "t", partitions: [partitionIndex(0)] }];
     return trial.turn((turn) => trial.shard.deleteOffsets(turn, { groupId: "g", topics }));
   };
-  expect(ask(new Trial()).code).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
+  expect(deleteOffset(new Trial()).code).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
   const connect = new Trial();
   connect.stable(1, { protocolType: "connect" });
-  expect(ask(connect).code).toBe(ErrorCode.NON_EMPTY_GROUP);
+  expect(deleteOffset(connect).code).toBe(ErrorCode.NON_EMPTY_GROUP);
   const unreadable = new Trial();
   unreadable.stable(1, { protocols: [{ name: "range", metadata: bytesOf("?") }] });
-  expect(ask(unreadable)).toEqual({ code: 0, codes: [ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC] });
+  expect(deleteOffset(unreadable)).toEqual({
+    code: 0,
+    codes: [ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC],
+  });
   const empty = new Trial();
   empty.leave({ memberId: empty.stable(1).ids[0] ?? "" });
-  expect(ask(empty)).toEqual({ code: 0, codes: [0] });
+  expect(deleteOffset(empty)).toEqual({ code: 0, codes: [0] });
 });
 
 function deleteGroup(trial: Trial, groupId = "g"): number {
   return trial.turn((turn) => trial.shard.delete(turn, groupId));
 }
 
-test("coordinator: a group is deleted with all it keeps, unless it has members", () => {
+test("coordinator: only an empty group can be deleted, together with its offsets", () => {
   const trial = new Trial();
   expect(deleteGroup(trial)).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
   const { ids, generation } = trial.stable(1);
@@ -221,7 +223,7 @@ test("coordinator: a group is deleted with all it keeps, unless it has members",
   expect([trial.state(), trial.committed()]).toEqual(["Dead", null]);
 });
 
-test("coordinator: a group of offsets only is empty, and deleted with its last offset", () => {
+test("coordinator: an offsets-only group is Empty and is removed with its last offset", () => {
   const trial = new Trial();
   trial.commit(1);
   expect(trial.state()).toBe("Empty");
@@ -230,7 +232,7 @@ test("coordinator: a group of offsets only is empty, and deleted with its last o
   expect(trial.log.at(-1)?.kind).toBe("offset-tombstone");
 });
 
-test("coordinator: deleting an empty group voids the member ids given out", () => {
+test("coordinator: deleting an empty group invalidates its pending member ids", () => {
   const trial = new Trial();
   trial.leave({ memberId: trial.stable(1).ids[0] ?? "" });
   const unused = trial.join().answer?.memberId ?? "";
@@ -239,79 +241,79 @@ test("coordinator: deleting an empty group voids the member ids given out", () =
   expect(trial.join({ memberId: unused }).answer?.code).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
 });
 
-/** Time passes without a tick for each step; one sweep looks at the end. */
-function later(trial: Trial, ms: number): void {
+/** Moves the wall clock forward by `ms` and runs one expiration scan. */
+function advanceAndSweep(trial: Trial, ms: number): void {
   trial.wall += ms;
   trial.pass(trial.settings.retentionCheckMs + 200);
 }
 
-test("coordinator: offsets of a group without membership expire a retention time after their commit", () => {
+test("coordinator: retention of a standalone consumer's offsets starts at the commit", () => {
   const trial = new Trial();
-  trial.commit(0, at("old", 0, 1));
-  later(trial, 6 * day);
-  trial.commit(0, at("new", 0, 2));
-  later(trial, day);
+  trial.commit(0, offsetsOf("old", 0, 1));
+  advanceAndSweep(trial, 6 * day);
+  trial.commit(0, offsetsOf("new", 0, 2));
+  advanceAndSweep(trial, day);
   expect([trial.committed("old"), trial.committed("new")]).toEqual([null, 2]);
-  later(trial, 7 * day);
+  advanceAndSweep(trial, 7 * day);
   expect(trial.state()).toBe("Dead");
 });
 
-test("coordinator: offsets of a group with members live until a retention time after it became empty", () => {
+test("coordinator: retention of a group's offsets starts when it becomes empty", () => {
   const trial = new Trial();
   const { ids, generation } = trial.stable(1, { sessionTimeoutMs: 1_800_000 });
   trial.commit(1, { generation, memberId: ids[0] ?? "" });
-  later(trial, 30 * day);
+  advanceAndSweep(trial, 30 * day);
   expect(trial.committed()).toBe(1);
   trial.leave({ memberId: ids[0] ?? "" });
-  later(trial, 6 * day);
+  advanceAndSweep(trial, 6 * day);
   expect(trial.committed()).toBe(1);
-  later(trial, day);
+  advanceAndSweep(trial, day);
   expect(trial.committed()).toBeNull();
   expect(trial.state()).toBe("Dead");
   expect(trial.log.at(-1)?.kind).toBe("group-tombstone");
 });
 
-test("coordinator: offsets of a topic that the members read no more expire while the group lives", () => {
+test("coordinator: offsets of an unsubscribed topic expire in a stable group", () => {
   const trial = new Trial();
   const { ids, generation } = trial.stable(1, { sessionTimeoutMs: 1_800_000 });
   const member = { generation, memberId: ids[0] ?? "" };
-  trial.commit(0, { ...at("t", 0, 1), ...member });
-  trial.commit(0, { ...at("left", 0, 2), ...member });
-  later(trial, 7 * day);
+  trial.commit(0, { ...offsetsOf("t", 0, 1), ...member });
+  trial.commit(0, { ...offsetsOf("left", 0, 2), ...member });
+  advanceAndSweep(trial, 7 * day);
   expect([trial.committed("t"), trial.committed("left")]).toEqual([1, null]);
   expect(trial.state()).toBe("Stable");
 });
 
-test("coordinator: nothing expires while nobody knows what the members read (one row per reason)", () => {
-  for (const known of [
+test("coordinator: offsets do not expire while the subscriptions are unknown", () => {
+  for (const options of [
     { protocolType: "connect" },
     { protocols: [{ name: "range", metadata: bytesOf("?") }] },
   ]) {
     const trial = new Trial();
-    const { ids, generation } = trial.stable(1, { sessionTimeoutMs: 1_800_000, ...known });
-    trial.commit(0, { ...at("left", 0, 2), generation, memberId: ids[0] ?? "" });
-    later(trial, 30 * day);
+    const { ids, generation } = trial.stable(1, { sessionTimeoutMs: 1_800_000, ...options });
+    trial.commit(0, { ...offsetsOf("left", 0, 2), generation, memberId: ids[0] ?? "" });
+    advanceAndSweep(trial, 30 * day);
     expect(trial.committed("left")).toBe(2);
   }
 });
 
-test("coordinator: a retention time of its own expires an offset (OffsetCommit v2-4)", () => {
+test("coordinator: a commit's retention time overrides the broker's (OffsetCommit v2-4)", () => {
   const trial = new Trial();
-  trial.commit(0, { ...at("short", 0, 1), retentionMs: day });
-  trial.commit(0, { ...at("hostile", 0, 2), retentionMs: Number.MAX_SAFE_INTEGER });
-  later(trial, 2 * day);
+  trial.commit(0, { ...offsetsOf("short", 0, 1), retentionMs: day });
+  trial.commit(0, { ...offsetsOf("hostile", 0, 2), retentionMs: Number.MAX_SAFE_INTEGER });
+  advanceAndSweep(trial, 2 * day);
   expect([trial.committed("short"), trial.committed("hostile")]).toEqual([null, 2]);
 });
 
-test("coordinator: an empty group without offsets is forgotten by the next look", () => {
+test("coordinator: the expiration scan removes an empty group without offsets", () => {
   const trial = new Trial();
   trial.leave({ memberId: trial.stable(1).ids[0] ?? "" });
-  later(trial, 0);
+  advanceAndSweep(trial, 0);
   expect(trial.state()).toBe("Dead");
   expect(trial.log.at(-1)?.kind).toBe("group-tombstone");
 });
 
-test("coordinator: a look for expired offsets goes on over several ticks", () => {
+test("coordinator: the expiration scan is spread over several ticks", () => {
   const trial = new Trial();
   const groups = 30;
   const partitions = Array.from({ length: 1_000 }, (_, i) => ({
@@ -333,7 +335,7 @@ test("coordinator: a look for expired offsets goes on over several ticks", () =>
   expect(left()).toBe(0);
 });
 
-test("coordinator: groups are listed by state, in any order of joining", () => {
+test("coordinator: ListGroups filters by state", () => {
   const trial = new Trial();
   trial.stable(1);
   trial.commit(1, { groupId: "offsets" });
@@ -350,7 +352,7 @@ test("coordinator: groups are listed by state, in any order of joining", () => {
   expect(listed("dead")).toEqual([]);
 });
 
-test("coordinator: a stable group shows protocol and subscriptions, another does not", () => {
+test("coordinator: only a stable group reports its protocol and subscriptions", () => {
   const trial = new Trial();
   const { ids } = trial.stable(1);
   const stable = trial.shard.describe("g");

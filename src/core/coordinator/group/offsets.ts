@@ -1,5 +1,4 @@
-// Committed offsets of a group: commit, fetch, delete, and what expires.
-// KIP-211 (offsets live as long as their group, then a retention time), KIP-496 (delete).
+// Committing, fetching, deleting (KIP-496) and expiring (KIP-211) a group's offsets.
 
 import { ErrorCode } from "../../../base/error_code.ts";
 import {
@@ -24,9 +23,9 @@ export interface CommitRequest {
   readonly generation: number;
   readonly memberId: string;
   readonly instanceId: string | null;
-  /** -1 = as long as the group. */
+  /** -1 uses the broker's retention. */
   readonly retentionMs: number;
-  /** The client knows GROUP_ID_NOT_FOUND as an answer to a commit. */
+  /** The request version supports GROUP_ID_NOT_FOUND. */
   readonly knowsGroupIdNotFound: boolean;
   readonly topics: readonly CommitTopic[];
 }
@@ -44,16 +43,16 @@ export interface CommitPartition {
   readonly metadata: string | null;
 }
 
-/** Largest time that a record keeps; hostile retention times end here. */
+/** Cap on the expiration time, which the client controls. */
 const timeMax = Number.MAX_SAFE_INTEGER;
 
-/** Kafka's code for each partition of each topic, in the order asked. */
+/** Returns error codes by topic and partition, in request order. */
 export function planCommit(
   state: ShardState,
   turn: Turn,
   request: CommitRequest,
 ): readonly (readonly number[])[] {
-  const code = commitRefusal(state, turn, request);
+  const code = validateCommit(state, turn, request);
   const expireTimestamp =
     request.retentionMs === -1 ? -1 : Math.min(turn.wall + request.retentionMs, timeMax);
   const records: GroupRecord[] = [];
@@ -90,8 +89,8 @@ export function planCommit(
   return codes;
 }
 
-/** Members commit in their generation; anybody may commit to a group that has no members. */
-function commitRefusal(state: ShardState, turn: Turn, request: CommitRequest): number {
+/** Members must be in the current generation. Any client may commit to an empty group. */
+function validateCommit(state: ShardState, turn: Turn, request: CommitRequest): number {
   const { generation, memberId, instanceId } = request;
   const group = state.groups.get(request.groupId);
   if (group === undefined) {
@@ -121,11 +120,12 @@ export function committedOf(
   topicId: TopicId,
   partition: PartitionIndex,
 ): CommittedOffset | null {
-  const found = state.groups.get(groupId)?.offsets.get(topic)?.get(partition);
-  if (found === undefined) return null;
-  // The topic was deleted and created again: what was committed belongs to the old one.
-  const other = found.topicId !== noTopicId && topicId !== noTopicId && found.topicId !== topicId;
-  return other ? null : found;
+  const committed = state.groups.get(groupId)?.offsets.get(topic)?.get(partition);
+  if (committed === undefined) return null;
+  // If the topic was deleted and recreated, the offset belongs to the old topic.
+  const isStale =
+    committed.topicId !== noTopicId && topicId !== noTopicId && committed.topicId !== topicId;
+  return isStale ? null : committed;
 }
 
 export interface OffsetDeleteRequest {
@@ -136,7 +136,7 @@ export interface OffsetDeleteRequest {
   }[];
 }
 
-/** Code of the whole request, and where that is 0 one code per topic. */
+/** The top-level error code and, if that is NONE, one code per topic. */
 export interface OffsetDeleteAnswer {
   readonly code: number;
   readonly codes: readonly number[];
@@ -163,14 +163,14 @@ export function planOffsetDelete(
   return { code: ErrorCode.NONE, codes };
 }
 
-/** Tombstones for everything that the group keeps. */
+/** Adds a tombstone for each of the group's offsets. */
 export function forgetOffsets(group: Group, records: GroupRecord[]): void {
   for (const [topic, partitions] of group.offsets) {
     for (const partition of partitions.keys()) records.push(tombstone(group, topic, partition));
   }
 }
 
-/** The topic is gone: what any group has committed for it is worthless. */
+/** Deletes every group's offsets for a deleted topic. */
 export function forgetTopic(state: ShardState, turn: Turn, topic: string, topicId: TopicId): void {
   for (const group of state.groups.values()) {
     const partitions = group.offsets.get(topic);
@@ -183,38 +183,38 @@ export function forgetTopic(state: ShardState, turn: Turn, topic: string, topicI
 }
 
 /**
- * Tombstones for what has expired. True when the group has no offsets left after them.
+ * Adds tombstones for expired offsets. Returns true if no offsets will remain.
  *
- * A group of members keeps its offsets while it has members, except for topics that they no longer
- * read (consumers of a stable group only: otherwise nobody knows); then the retention time runs from
- * the moment it became empty. Without membership the time runs from each commit.
+ * A group keeps its offsets while it has members, and retention starts when it becomes empty.
+ * Retention starts at the commit instead for standalone consumers, and for topics that a stable
+ * consumer group no longer subscribes to.
  */
 export function expireOffsets(state: ShardState, turn: Turn, group: Group): boolean {
   if (group.offsets.size === 0) return true;
   const since = retentionStart(group);
   if (since === "never") return false;
-  let left = false;
+  let hasRemaining = false;
   for (const [topic, partitions] of group.offsets) {
-    const read = group.reads(topic);
+    const isSubscribed = group.reads(topic);
     for (const [partition, committed] of partitions) {
       const start = since === "commit" ? committed.commitTimestamp : group.stateTimestamp;
       const end =
         committed.expireTimestamp === -1
           ? start + state.settings.offsetsRetentionMs
           : committed.expireTimestamp;
-      if (!read && turn.wall >= end) turn.records.push(tombstone(group, topic, partition));
-      else left = true;
+      if (!isSubscribed && turn.wall >= end) turn.records.push(tombstone(group, topic, partition));
+      else hasRemaining = true;
     }
   }
-  return !left;
+  return !hasRemaining;
 }
 
 function retentionStart(group: Group): "commit" | "empty" | "never" {
   if (group.protocolType === null) return "commit";
   if (group.state === "Empty") return group.stateTimestamp === -1 ? "commit" : "empty";
-  const known =
+  const hasKnownSubscriptions =
     group.state === "Stable" && group.usesConsumerProtocol() && group.subscribed !== null;
-  return known ? "commit" : "never";
+  return hasKnownSubscriptions ? "commit" : "never";
 }
 
 function tombstone(group: Group, topic: string, partition: PartitionIndex): GroupRecord {

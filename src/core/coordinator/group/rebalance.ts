@@ -1,7 +1,6 @@
-// How a group gets from one generation to the next: the join phase with its delays, the choice of
-// leader and protocol, the assignment phase, and what members that do not keep up cost.
-// Rules as in Kafka's classic groups; KIP-62 (rebalance timeout), KIP-134 (initial delay), KIP-345
-// (static members), KIP-394 (member id required).
+// The rebalance protocol of Kafka's classic groups: the join phase, leader and protocol selection,
+// the sync phase and member expiration. See KIP-62 (rebalance timeout), KIP-134 (initial delay),
+// KIP-345 (static members) and KIP-394 (member id required).
 
 import { assert, assertNever } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -16,12 +15,11 @@ import {
 import { forgetVoid, note, type ShardState, store } from "./state.ts";
 import type { Turn } from "./turn.ts";
 
-/** A member that has not seen its first answer may wait so long; then it is taken for gone. */
+/** A new member is removed if its first join has not completed within this time. */
 export const newMemberJoinTimeoutMs = 5 * 60 * 1000;
 
 const generationMax = 0x7fffffff;
 
-/** An answer of JoinGroup that says only why not. */
 export function joinRefusal(code: number, memberId: string): JoinAnswer {
   return {
     code,
@@ -35,7 +33,7 @@ export function joinRefusal(code: number, memberId: string): JoinAnswer {
   };
 }
 
-/** The generation as its member sees it. */
+/** The JoinGroup result for a member of the current generation. */
 export function joinAnswer(group: Group, memberId: string): JoinAnswer {
   return {
     code: ErrorCode.NONE,
@@ -49,12 +47,12 @@ export function joinAnswer(group: Group, memberId: string): JoinAnswer {
   };
 }
 
-/** The member is alive: its next sign of life is due after its session timeout. */
+/** Restarts the member's session timeout. */
 export function touch(state: ShardState, turn: Turn, member: Member): void {
   state.alarms.set(member.session, turn.now + member.sessionTimeoutMs);
 }
 
-/** Answers whatever of the member waits, with `code`. */
+/** Fails the member's waiting JoinGroup and SyncGroup with `code`. */
 export function refuseWaiting(
   turn: Turn,
   group: Group,
@@ -74,14 +72,16 @@ export function refuseWaiting(
   }
 }
 
-/** Takes the member out; what it waits for is answered UNKNOWN_MEMBER_ID, so that it may come back. */
+/**
+ * Removes the member. Its waiting requests get UNKNOWN_MEMBER_ID, which makes the client rejoin.
+ */
 export function removeMember(state: ShardState, turn: Turn, group: Group, member: Member): void {
   refuseWaiting(turn, group, member, ErrorCode.UNKNOWN_MEMBER_ID, "");
   state.alarms.cancel(member.session);
   group.remove(member);
 }
 
-/** A change of members or of their protocols: starts a rebalance, or lets the one under way go on. */
+/** After a membership or protocol change, starts a rebalance or continues the current one. */
 export function rebalanceOrGoOn(state: ShardState, turn: Turn, group: Group, reason: string): void {
   if (group.state === "PreparingRebalance") joinedOrWait(state, turn, group);
   else startRebalance(state, turn, group, reason);
@@ -93,15 +93,15 @@ export function startRebalance(state: ShardState, turn: Turn, group: Group, reas
     dropAssignments(state, turn, group, ErrorCode.REBALANCE_IN_PROGRESS);
   group.unsynced.clear();
   state.alarms.cancel(group.syncAlarm);
-  const initial = group.state === "Empty";
+  const isInitial = group.state === "Empty";
   note(turn, "group-rebalance", group, reason);
   group.enter("PreparingRebalance", turn.wall);
-  if (initial) return startInitialDelay(state, turn, group);
+  if (isInitial) return startInitialDelay(state, turn, group);
   if (group.allJoined()) return completeJoin(state, turn, group);
   state.alarms.set(group.joinAlarm, turn.now + group.rebalanceTimeoutMs());
 }
 
-/** A group that starts waits for more members, so that they do not cost a rebalance each. */
+/** A new group waits for more members, to avoid one rebalance for each. */
 function startInitialDelay(state: ShardState, turn: Turn, group: Group): void {
   const delay = state.settings.initialRebalanceDelayMs;
   group.memberAdded = false;
@@ -111,8 +111,8 @@ function startInitialDelay(state: ShardState, turn: Turn, group: Group): void {
   state.alarms.set(group.joinAlarm, turn.now + delay);
 }
 
-/** Each newcomer extends the delay, up to the rebalance timeout of the first members. */
-function initialDelayOver(state: ShardState, turn: Turn, group: Group): void {
+/** Each new member extends the delay, up to the first member's rebalance timeout. */
+function onInitialDelayElapsed(state: ShardState, turn: Turn, group: Group): void {
   if (!group.memberAdded || group.delayLeftMs === 0) return completeJoin(state, turn, group);
   group.memberAdded = false;
   const delay = Math.min(state.settings.initialRebalanceDelayMs, group.delayLeftMs);
@@ -121,32 +121,40 @@ function initialDelayOver(state: ShardState, turn: Turn, group: Group): void {
   state.alarms.set(group.joinAlarm, turn.now + delay);
 }
 
-/** The join phase ends when all have joined, except for a new group, which waits its delay out. */
+/**
+ * Ends the join phase if all members have joined. A new group always waits for its initial delay.
+ */
 export function joinedOrWait(state: ShardState, turn: Turn, group: Group): void {
   if (group.state !== "PreparingRebalance" || group.previous === "Empty") return;
   if (group.allJoined()) completeJoin(state, turn, group);
 }
 
-function joinAlarmRang(state: ShardState, turn: Turn, group: Group): void {
+function onJoinTimeout(state: ShardState, turn: Turn, group: Group): void {
   if (group.state !== "PreparingRebalance") return;
-  if (group.previous === "Empty" && group.delayMs > 0) return initialDelayOver(state, turn, group);
+  if (group.previous === "Empty" && group.delayMs > 0)
+    return onInitialDelayElapsed(state, turn, group);
   completeJoin(state, turn, group);
 }
 
 /**
- * The next generation begins. Dynamic members that have not joined again are out; static ones stay
- * until their session ends.
+ * Starts the next generation. Dynamic members that have not rejoined are removed. Static members
+ * stay until their session expires.
  */
 export function completeJoin(state: ShardState, turn: Turn, group: Group): void {
   assert(group.state === "PreparingRebalance", "a join phase completes once");
   state.alarms.cancel(group.joinAlarm);
   for (const member of [...group.members.values()]) {
     if (member.joining !== null || member.instanceId !== null) continue;
-    note(turn, "member-expelled", group, `${member.id} did not join in time`);
+    note(
+      turn,
+      "member-expelled",
+      group,
+      `${member.id} did not rejoin within the rebalance timeout`,
+    );
     removeMember(state, turn, group, member);
   }
   if (!group.chooseJoinedLeader() && group.members.size > 0) {
-    // Only static members are left and none has joined: wait until their sessions end.
+    // Only static members remain and none has rejoined, so wait for their sessions to expire.
     group.delayMs = 0;
     state.alarms.set(group.joinAlarm, turn.now + group.rebalanceTimeoutMs());
     return;
@@ -179,7 +187,7 @@ function becomeEmpty(state: ShardState, turn: Turn, group: Group): void {
   store(turn, group, group.asMetadata(null));
 }
 
-/** All members get no assignment; those that wait for one get `code`. */
+/** Clears all assignments and fails the waiting SyncGroup requests with `code`. */
 export function dropAssignments(state: ShardState, turn: Turn, group: Group, code: number): void {
   for (const member of group.members.values()) {
     member.assignment = noBytes;
@@ -191,70 +199,80 @@ export function dropAssignments(state: ShardState, turn: Turn, group: Group, cod
   }
 }
 
-/** Those who asked for no assignment in time are out, static or not. */
-function syncAlarmRang(state: ShardState, turn: Turn, group: Group): void {
+/** Removes the members, static or dynamic, that did not send SyncGroup in time. */
+function onSyncTimeout(state: ShardState, turn: Turn, group: Group): void {
   if (group.state !== "CompletingRebalance" && group.state !== "Stable") return;
   if (group.unsynced.size === 0) return;
   for (const memberId of [...group.unsynced]) {
     const member = group.members.get(memberId);
-    assert(member !== undefined, "who owes a sync is a member");
-    note(turn, "member-expelled", group, `${memberId} did not sync in time`);
+    assert(member !== undefined, "only members can have a pending sync");
+    note(
+      turn,
+      "member-expelled",
+      group,
+      `${memberId} did not send SyncGroup within the rebalance timeout`,
+    );
     removeMember(state, turn, group, member);
   }
   startRebalance(state, turn, group, "members did not sync in time");
 }
 
-function sessionEnded(state: ShardState, turn: Turn, group: Group, member: Member): void {
+function onSessionTimeout(state: ShardState, turn: Turn, group: Group, member: Member): void {
   if (group.members.get(member.id) !== member) return;
-  // Who waits for the others is alive, unless it has never seen an answer.
+  // A waiting request counts as a heartbeat, except during a member's first join.
   if (!member.fresh && (member.joining !== null || member.syncing !== null)) return;
-  note(turn, "member-expelled", group, `${member.id} was silent`);
+  note(turn, "member-expelled", group, `session of ${member.id} timed out`);
   removeMember(state, turn, group, member);
   if (group.state === "Stable" || group.state === "CompletingRebalance") {
-    startRebalance(state, turn, group, `member ${member.id} was silent`);
+    startRebalance(state, turn, group, `session of member ${member.id} timed out`);
   } else if (group.state === "PreparingRebalance" && group.allJoined()) {
     completeJoin(state, turn, group);
   }
 }
 
-function pendingEnded(state: ShardState, turn: Turn, group: Group, memberId: string): void {
+function onPendingMemberTimeout(
+  state: ShardState,
+  turn: Turn,
+  group: Group,
+  memberId: string,
+): void {
   if (!group.pending.delete(memberId)) return;
   if (group.state === "PreparingRebalance" && group.allJoined()) completeJoin(state, turn, group);
 }
 
-/** Something is late. The group may be gone by now: then nothing happens. */
-export function alarmRang(state: ShardState, turn: Turn, owner: AlarmOwner): void {
-  const group = owner.group;
+/** Handles an expired timer. Does nothing if its group has been removed. */
+export function alarmRang(state: ShardState, turn: Turn, timer: AlarmOwner): void {
+  const group = timer.group;
   if (state.groups.get(group.id) !== group) return;
-  switch (owner.kind) {
+  switch (timer.kind) {
     case "session":
-      sessionEnded(state, turn, group, owner.member);
+      onSessionTimeout(state, turn, group, timer.member);
       break;
     case "pending":
-      pendingEnded(state, turn, group, owner.memberId);
+      onPendingMemberTimeout(state, turn, group, timer.memberId);
       break;
     case "join":
-      joinAlarmRang(state, turn, group);
+      onJoinTimeout(state, turn, group);
       break;
     case "sync":
-      syncAlarmRang(state, turn, group);
+      onSyncTimeout(state, turn, group);
       break;
     default:
-      assertNever(owner);
+      assertNever(timer);
   }
   forgetVoid(state, group);
 }
 
-/** Topics that the members read; null when one of them does not say so in the consumer protocol. */
+/** Returns the union of the members' subscriptions, or null if one cannot be parsed. */
 export function subscribedTopicsOf(state: ShardState, group: Group): ReadonlySet<string> | null {
   if (group.protocolType !== consumerProtocolType) return null;
   const topics = new Set<string>();
   if (group.members.size === 0) return topics;
   if (group.protocol === null) return null;
   for (const member of group.members.values()) {
-    const own = state.subscribedTopics(member.metadata(group.protocol));
-    if (own === null) return null;
-    for (const topic of own) topics.add(topic);
+    const subscription = state.subscribedTopics(member.metadata(group.protocol));
+    if (subscription === null) return null;
+    for (const topic of subscription) topics.add(topic);
   }
   return topics;
 }

@@ -1,18 +1,18 @@
-// What a shard keeps: the typed records that `plan` returns and `apply` takes. The broker writes
-// them as Kafka's keys and values of `__consumer_offsets`. A tombstone ends the life of its key.
+// The records that operations emit and `apply` consumes. They are stored in `__consumer_offsets` in
+// Kafka's format, where a tombstone deletes its key.
 
 import type { LeaderEpoch, None, Offset, PartitionIndex, TopicId } from "../../../base/ids.ts";
 
 /** One committed offset of one group and partition. */
 export interface CommittedOffset {
-  /** The next offset that the group will read, as the client said it. */
+  /** The next offset to consume. Any value is stored, including a negative one. */
   readonly offset: Offset | None;
   /** Epoch of the last record read; -1 = unknown. */
   readonly leaderEpoch: LeaderEpoch | None;
   readonly metadata: string;
   /** Unix ms. */
   readonly commitTimestamp: number;
-  /** Unix ms; -1 = expires with its group (OffsetCommit v2-4 may name a time of its own). */
+  /** Unix ms if OffsetCommit v2-4 set a retention time, otherwise -1. */
   readonly expireTimestamp: number;
   /** `noTopicId` where it is not known. */
   readonly topicId: TopicId;
@@ -20,7 +20,7 @@ export interface CommittedOffset {
 
 export interface MemberMetadata {
   readonly memberId: string;
-  /** Null: not a static member. */
+  /** Null for a dynamic member. */
   readonly instanceId: string | null;
   readonly clientId: string;
   readonly clientHost: string;
@@ -32,7 +32,7 @@ export interface MemberMetadata {
 }
 
 export interface GroupMetadata {
-  /** Null: no member has named one yet. */
+  /** Null until a member has joined. */
   readonly protocolType: string | null;
   readonly generation: number;
   /** Null: the group is empty. */

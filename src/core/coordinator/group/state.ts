@@ -1,4 +1,4 @@
-// What the plans of a shard share: its groups, its alarms and what it was configured with.
+// The state that a shard's operations share: its groups, timers and settings.
 
 import type { Random } from "../../../base/random.ts";
 import type { Deadlines } from "../../../base/deadlines.ts";
@@ -20,13 +20,13 @@ export interface GroupSettings {
   readonly offsetsRetentionMs: number;
   /** Kafka: offsets.retention.check.interval.ms. */
   readonly retentionCheckMs: number;
-  /** Bytes of one record; a group whose metadata is larger cannot go on. */
+  /** Limit for a group metadata record, and for the records of one OffsetCommit. */
   readonly recordBytesMax: number;
 }
 
 /**
- * Topics of a subscription in the consumer protocol; null when the bytes are none. Handed in,
- * because the layout belongs to the clients and the codec to another room.
+ * Parses the topics of a consumer protocol subscription, or returns null if it is malformed. It is
+ * injected to keep the state machine independent of the codecs.
  */
 export type SubscribedTopics = (subscription: Uint8Array) => readonly string[] | null;
 
@@ -53,13 +53,13 @@ export function note(
   });
 }
 
-/** Plans the group's metadata record. */
+/** Emits the group's metadata record. */
 export function store(turn: Turn, group: Group, value: GroupMetadata): void {
   group.storing = true;
   turn.records.push({ kind: "group-metadata", group: group.id, value });
 }
 
-/** Forgets a group of which nothing is left. */
+/** Removes the group if it has no state left. */
 export function forgetVoid(state: ShardState, group: Group): void {
   if (!group.isVoid() || group.state !== "Empty") return;
   group.turnAlarmsOff(state.alarms);

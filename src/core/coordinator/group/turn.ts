@@ -1,24 +1,23 @@
-// One turn of a shard: what a plan decides goes here. Whoever carries the turn out appends and
-// applies the records, and settles the waiters once everything that their answers rest on is
-// committed.
+// The clock and output of one operation on a shard. The runtime appends and applies the records,
+// and completes the waiters once the records that their results depend on are committed.
 
 import type { GroupRecord } from "./records.ts";
 
-/** Something that waits for an answer and learns whether the answer holds. */
+/** A response that is held back until the log is committed. */
 export interface Settled {
   /**
-   * 0: what the answer rests on is committed, the answer may leave. Kafka's code: it is not, and the
-   * answer is void.
+   * With code NONE the records are committed and the result may be sent. Any other code replaces
+   * the result.
    */
   settle(code: number): void;
 }
 
-/** One request that is answered once, in the turn that brings it or in a later one. */
+/** A request that is completed exactly once, by its own operation or a later one. */
 export class Waiter<R> implements Settled {
   #answer: R | null = null;
   readonly #done: (code: number, answer: R | null) => void;
 
-  /** `done` gets code 0 and the answer, or Kafka's code and null. */
+  /** `done` receives NONE and the result, or an error code and null. */
   constructor(done: (code: number, answer: R | null) => void) {
     this.#done = done;
   }
@@ -32,7 +31,7 @@ export class Waiter<R> implements Settled {
   }
 }
 
-/** Something that operators want to read in the log. */
+/** An event for the operator's log. */
 export interface Note {
   readonly event:
     | "group-rebalance"
@@ -49,9 +48,9 @@ export interface Note {
 }
 
 export class Turn {
-  /** Monotonic ms: every timeout. */
+  /** Monotonic ms, for timeouts. */
   readonly now: number;
-  /** Unix ms: timestamps in records, and the retention of offsets. */
+  /** Unix ms, for record timestamps and offset retention. */
   readonly wall: number;
   readonly records: GroupRecord[] = [];
   readonly replies: Settled[] = [];
