@@ -14,13 +14,16 @@ import {
 } from "../release/codegen/documents.ts";
 import { plantedBugs } from "./sim/mutants/catalog.ts";
 import { checkDocument } from "./tidy/documents.ts";
-import { unusedLaws } from "./tidy/names.ts";
-import { checkModule, modules } from "./tidy/modules.ts";
+import { findCycles, submoduleOf } from "./tidy/cycles.ts";
+import { checkModule, importedPaths, modules } from "./tidy/modules.ts";
 import { checkCode, checkFileName, checkWording } from "./tidy/text.ts";
 import { checkTraps } from "./tidy/traps.ts";
 import { files, typescript } from "./tidy/tree.ts";
 
 const sources = typescript("src", "proto");
+const shipped = new Map(
+  sources.filter((path) => !path.endsWith(".test.ts")).map((path) => [path, files.read(path)]),
+);
 const everything = typescript("src", "proto", "test", "bench", "release");
 
 test("tidy: the module table is in dependency order", () => {
@@ -39,8 +42,19 @@ test("tidy: casts are justified, assert messages are literal, no test is skipped
   expect(everything.flatMap((path) => checkCode(path, files.read(path)))).toEqual([]);
 });
 
-test("tidy: what is exported is used", () => {
-  expect(unusedLaws(new Map(everything.map((path) => [path, files.read(path)])))).toEqual([]);
+test("tidy: no import cycles between modules or folders of src/server", () => {
+  expect(findCycles(shipped, submoduleOf)).toEqual([]);
+});
+
+test("tidy: no import cycles between files", () => {
+  expect(findCycles(shipped)).toEqual([]);
+});
+
+test("tidy: nothing outside bench/ imports it", () => {
+  const importers = typescript("src", "test", "release").filter((path) =>
+    importedPaths(path, files.read(path)).some((target) => target.startsWith("bench/")),
+  );
+  expect(importers).toEqual([]);
 });
 
 test("tidy: Zig files start with a header comment", () => {
@@ -104,6 +118,7 @@ test("tidy: the pinned Bun and Zig versions agree everywhere", () => {
   expect(files.read("package.json")).toContain(`"bun": "${bun}"`);
   expect(files.read(".ci/run")).toContain(`bun=${bun}\n`);
   expect(files.read("README.md")).toContain(`npx -y bun@${bun} start`);
+  expect(files.read("README.md")).toContain(`npx -y bun@${bun} run test`);
   expect(files.read("build.zig")).toContain(`"${zig}"`);
   expect(files.read("release/zig.txt")).toContain(`ziglang==${zig} `);
 });

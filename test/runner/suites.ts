@@ -71,6 +71,11 @@ export const suites: readonly Suite[] = [
   plain.command("format", "biome", "bun node_modules/@biomejs/biome/bin/biome format"),
   plain.command("lint", "oxlint", "bun node_modules/oxlint/bin/oxlint --type-aware --quiet"),
   plain.command("types", "tsc", "bun node_modules/typescript/bin/tsc"),
+  plain.command(
+    "knip",
+    "unused files, exports and packages",
+    "bun node_modules/knip/bin/knip-bun.js",
+  ),
   plain.command("zig-format", "zig fmt", "zig fmt --check zig build.zig"),
   plain.files("tidy", "imports, purity and wording", "test/tidy.test.ts test/tidy"),
   plain.command("rpc", "generated RPC code is current", "bun run rpc --check"),

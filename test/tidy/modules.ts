@@ -95,6 +95,16 @@ function importsOf(text: string): readonly Import[] {
   return [...statements, ...calls];
 }
 
+function resolveImport(path: string, spec: string): string {
+  return new URL(spec, `file:///${path}`).pathname.slice(1);
+}
+
+/** Returns the repository files that a file imports, including type-only and dynamic imports. */
+export function importedPaths(path: string, text: string): readonly string[] {
+  const relative = importsOf(text).filter(({ spec }) => spec.startsWith("."));
+  return relative.map(({ spec }) => resolveImport(path, spec));
+}
+
 function checkImport(
   path: string,
   module: string,
@@ -107,7 +117,7 @@ function checkImport(
     return foreign ? `a pure module imports package '${spec}'; move it to server/` : null;
   }
   if (!/\.(ts|tsx|json)$/.test(spec)) return `import '${spec}' with its extension`;
-  const target = new URL(spec, `file:///${path}`).pathname.slice(1);
+  const target = resolveImport(path, spec);
   if (!/^(src|proto)\//.test(target)) {
     return isTest || target === "package.json"
       ? null

@@ -2,7 +2,7 @@
 
 import { describe, expect, test } from "bun:test";
 import { checkDocument, type Tree } from "./documents.ts";
-import { unusedLaws } from "./names.ts";
+import { findCycles, submoduleOf } from "./cycles.ts";
 import { checkModule } from "./modules.ts";
 import { checkTraps, trapsPath } from "./traps.ts";
 import { checkCode, codeOf, checkFileName, checkWording } from "./text.ts";
@@ -65,7 +65,7 @@ describe("tidy: modules", () => {
     ["src/storage/a.ts", 'import { dlopen } from "bun:ffi";'],
     ["src/server/a.ts", 'import pino from "pino";'],
     ["src/cli/a.ts", 'import type { Api } from "../server/http/api.ts";'],
-    ["src/main.ts", 'const { start } = await import("./server/lifecycle/start.ts");'],
+    ["src/main.ts", 'const { start } = await import("./server/start.ts");'],
     ["proto/kafka/a.ts", 'import type { Offset } from "../../src/base/ids.ts";'],
   ];
   for (const [path, text] of good) {
@@ -110,11 +110,11 @@ describe("tidy: code", () => {
     ["const x = `${y as string}`;", "without '// proof:'"],
     ["assert(x > 0, `x is ${x}`);", "a template in assert"],
     ["assert(\n  f(x),\n  `x`,\n);", "a template in assert"],
-    [dotted('test.sk·ip("a", () => {});'), "a test runs always"],
-    [dotted('describe.on·ly("a", () => {});'), "a test runs always"],
-    [dotted('test.to·do("a");'), "a test runs always"],
-    [dotted('test.sk·ipIf(root)("a", () => {});'), "a test runs always"],
-    [dotted('x·it("a", () => {});'), "a test runs always"],
+    [dotted('test.sk·ip("a", () => {});'), "must not be skipped"],
+    [dotted('describe.on·ly("a", () => {});'), "must not be skipped"],
+    [dotted('test.to·do("a");'), "must not be skipped"],
+    [dotted('test.sk·ipIf(root)("a", () => {});'), "must not be skipped"],
+    [dotted('x·it("a", () => {});'), "must not be skipped"],
   ];
   for (const [text, message] of bad) {
     test(`tidy: code may not contain ${JSON.stringify(text)}`, () => {
@@ -209,13 +209,17 @@ test("tidy: file names must be descriptive", () => {
   expect(checkFileName("test/fuzz/frame_cutter.test.ts")).toEqual([]);
 });
 
-test("tidy: an exported name that nobody uses is found", () => {
-  const check = (...texts: readonly string[]): string =>
-    unusedLaws(new Map(texts.map((text, i) => [`src/${i}.ts`, text]))).join();
-  expect(check("export const alone = 1;\n")).toBe("src/0.ts: nobody uses 'alone': delete it");
-  expect(check("export async function alone() {}\n")).toContain("'alone'");
-  expect(check("export const used = 1;\n", "f(used);\n")).toBe("");
-  expect(check("export type Used = 1;\nexport const one: Used = 1;\nf(one);\n")).toBe("");
+test("tidy: import cycles are found between files and between server folders", () => {
+  const sources = new Map([
+    ["src/server/a/one.ts", 'import { x } from "../b/two.ts";'],
+    ["src/server/b/two.ts", ""],
+  ]);
+  expect(findCycles(sources, submoduleOf)).toEqual([]);
+  sources.set("src/server/b/three.ts", 'import type { X } from "../a/one.ts";');
+  expect(findCycles(sources, submoduleOf)).toHaveLength(1);
+  expect(findCycles(sources)).toEqual([]);
+  sources.set("src/server/b/two.ts", 'await import("./three.ts");');
+  expect(findCycles(sources)).toHaveLength(1);
 });
 
 test("tidy: each trap must cite an existing planted bug or test", () => {
@@ -269,6 +273,6 @@ describe("tidy: documents", () => {
     expect(check(path, { [path]: adr, "ARCHITECTURE.md": "# Map\n" })).toContain("link the ADR");
     const cut = adr.replace("## Decision\n", "");
     expect(check(path, { [path]: cut, "ARCHITECTURE.md": map })).toContain("'## Decision'");
-    expect(check("docs/adr/a.md", { "docs/adr/a.md": adr })).toContain("is named");
+    expect(check("docs/adr/a.md", { "docs/adr/a.md": adr })).toContain("name the ADR");
   });
 });
