@@ -20,7 +20,7 @@ const subject: Strategy = "per_record_coordinator";
 const others: readonly Strategy[] = ["per_record_hybrid", "per_partition"];
 const bytesPerRun = 300_000_000;
 
-const zeros = "pyralog_filled_bytes_total";
+const zeros = "pyralog_prezeroed_bytes_total";
 const received = "pyralog_received_bytes_total";
 
 /** Counters since startup: zero-filled bytes per node, and bytes received by all nodes. */

@@ -17,7 +17,7 @@ import { loadOf } from "./produce.ts";
 const recordsMax = 200_000;
 /** Metrics for group commits and for bytes zero-filled ahead of the log. */
 const groupsName = "pyralog_commit_groups_total";
-const filledName = "pyralog_filled_bytes_total";
+const filledName = "pyralog_prezeroed_bytes_total";
 const filledPauseMs = 1000;
 const filledTriesMax = 60;
 

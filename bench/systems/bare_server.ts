@@ -2,16 +2,14 @@
 // schema, lines go through the same code, and nobody keeps them.
 
 import { Elysia } from "elysia";
-import embedded from "#native" with { type: "file" };
 import { noTopicId, offset } from "../../src/base/ids.ts";
 import type { Topic } from "../../src/core/metadata/metadata.ts";
 import type { Session, Produced } from "../../src/server/gateway/session.ts";
-import { produceLines } from "../../src/server/http/ingest/ndjson.ts";
-import { produceQuery } from "../../src/server/http/ingest/produce_target.ts";
-import { recordSchema } from "../../src/server/http/ingest/record_json.ts";
-import { library } from "../../src/storage/library.ts";
-
-library(embedded);
+import { Bodies } from "../../src/server/gateway/bodies.ts";
+import { Spread } from "../../src/server/gateway/record_batcher.ts";
+import { produceNdjson } from "../../src/server/http/ingest/ndjson.ts";
+import { recordSchema } from "../../src/server/http/record_json.ts";
+import { noQuery } from "../../src/server/http/schemas.ts";
 
 const topic = {
   id: noTopicId,
@@ -23,6 +21,7 @@ const topic = {
 /** Takes every batch at once. */
 class NoLog implements Partial<Session> {
   readonly gateway = {
+    bodies: new Bodies(() => 0),
     streams: new Set(),
     now: () => performance.now(),
     wallMs: () => Date.now(),
@@ -48,14 +47,11 @@ const app = new Elysia({ normalize: false, serve: { http2: true } })
       next += 1;
       return { offsets: [{ partition: 0, offset: next, timestamp: new Date().toISOString() }] };
     },
-    { body: recordSchema, query: produceQuery.schema },
+    { body: recordSchema, query: noQuery },
   )
   .post(
     "/v1/topics/:topic/lines",
-    ({ request }) => {
-      const exchange = { request, params: {}, query: {}, patient() {}, upgrade: () => null };
-      return produceLines({ session, topic, query: {}, exchange, acks: -1 });
-    },
+    ({ request }) => produceNdjson(session.gateway, request, new Spread(session, topic, -1), null),
     { parse: "none" },
   )
   .listen({ hostname: "127.0.0.1", port: Number(process.argv[2] ?? 0), reusePort: false });

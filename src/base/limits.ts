@@ -294,8 +294,8 @@ export const httpWaitingBytesMax = 64 * 1024 * 1024;
 export const httpBodiesBytesMax = 64 * 1024 * 1024;
 /** One JSON body, and one line of NDJSON. */
 export const jsonBytesMax = 1024 * 1024;
-/** Largest single-record JSON body that is batched with concurrent requests. */
-export const singleBytesMax = 16 * 1024;
+/** JSON values in the body of an admin request. */
+export const jsonValuesMax = 50_000;
 /** Nesting depth of a JSON document. */
 export const jsonDepthMax = 32;
 /** Records in one JSON or MessagePack body, and headers in one record. */

@@ -2,6 +2,7 @@
 // which nodes hold a record, and why. No Kafka API says these, so they are asked over HTTP.
 
 import { formatAddress } from "../base/address.ts";
+import type { NodeDescription, RecordPlacement } from "../server/http/api.ts";
 import { type Target, tlsOf, type Way, wayOf, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./failure.ts";
 import { bytes } from "./format.ts";
@@ -10,35 +11,6 @@ import { confirm, type Format, paint, show, showOne, talk } from "./terminal.ts"
 export interface ClusterTarget extends Target {
   /** HTTP address of any node. */
   readonly http?: string;
-}
-
-interface NodeRow {
-  readonly node: number;
-  readonly host: string;
-  readonly port: number;
-  readonly rack: string | null;
-  readonly state: string;
-  readonly leads: number;
-  readonly holds: number;
-  readonly replicas: number;
-  readonly whole: boolean;
-  readonly copies: number;
-  readonly copiesBytes: number | null;
-}
-
-interface Copies {
-  readonly topic: string;
-  readonly partition: number;
-  readonly offset: number;
-  readonly nodes: readonly number[];
-  readonly strategy: string;
-  readonly writeQuorum: number;
-  readonly epoch: number;
-  readonly epochLeader: number;
-  readonly firstOffset: number;
-  readonly lastOffset: number;
-  readonly row: number;
-  readonly rows: number;
 }
 
 const httpPort = 8080;
@@ -138,10 +110,10 @@ async function ask<T>(
 }
 
 /** A node that leaves and has nothing left may be stopped and removed. */
-function stateOf({ state, whole, copies }: NodeRow): string {
-  if (!whole) return paint("yellow", `${state}, rebuilding`);
+function stateOf({ state, recovering, replicaCount }: NodeDescription): string {
+  if (recovering) return paint("yellow", `${state}, rebuilding`);
   if (state === "active") return paint("green", state);
-  const isEmpty = copies === 0 && state !== "fenced";
+  const isEmpty = replicaCount === 0 && state !== "fenced";
   return isEmpty ? paint("green", `${state}, empty`) : paint("yellow", state);
 }
 
@@ -155,18 +127,22 @@ export async function nodes(target: ClusterTarget, format: Format): Promise<void
 }
 
 async function showNodes(target: ClusterTarget, address: string, format: Format): Promise<void> {
-  const { items } = await ask<{ readonly items: readonly NodeRow[] }>(target, address, "/v1/nodes");
+  const { items } = await ask<{ readonly items: readonly NodeDescription[] }>(
+    target,
+    address,
+    "/v1/nodes",
+  );
   await show(format, items, items, [
     { head: "NODE", value: ({ node }) => node },
     { head: "ADDRESS", value: ({ host, port }) => formatAddress({ host, port }) },
     { head: "RACK", value: ({ rack }) => rack ?? "", wide: true },
     { head: "STATE", value: stateOf },
-    { head: "LEADS", value: ({ leads }) => leads },
-    { head: "HOLDS", value: ({ holds }) => holds },
-    { head: "COPIES", value: ({ copies }) => copies },
+    { head: "LEADS", value: ({ leaderCount }) => leaderCount },
+    { head: "HOLDS", value: ({ assignedCount }) => assignedCount },
+    { head: "COPIES", value: ({ replicaCount }) => replicaCount },
     {
       head: "TO MOVE",
-      value: ({ copiesBytes }) => (copiesBytes === null ? "" : bytes(copiesBytes)),
+      value: ({ replicaBytes }) => (replicaBytes === null ? "" : bytes(replicaBytes)),
       wide: true,
     },
   ]);
@@ -177,8 +153,8 @@ async function showNodes(target: ClusterTarget, address: string, format: Format)
 }
 
 /** Of a node that is to give away what it has, while too few others are there to take it; else null. */
-function stuck(row: NodeRow, all: readonly NodeRow[]): string | null {
-  const { node, state, replicas } = row;
+function stuck(row: NodeDescription, all: readonly NodeDescription[]): string | null {
+  const { node, state, replicationFactorMax: replicas } = row;
   const others = all.filter((other) => other.node !== node && other.state === "active").length;
   const isLeaving = state === "draining" || state === "retired";
   if (!isLeaving || replicas <= others) return null;
@@ -230,10 +206,15 @@ export async function explain(target: ClusterTarget, format: Format, place: stri
   if (topic === "")
     throw usageError(`"${place}" is no place of a record`, "pyralog explain orders/0@42");
   const records = `/v1/topics/${encodeURIComponent(topic)}/partitions/${partition}/records`;
-  const copies = await ask<Copies>(target, await addressOf(target), `${records}/${offset}/copies`, {
-    next: `see what there is: pyralog topic list · pyralog topic describe ${topic}`,
-  });
-  const { firstOffset, lastOffset, row, rows } = copies;
+  const copies = await ask<RecordPlacement>(
+    target,
+    await addressOf(target),
+    `${records}/${offset}/copies`,
+    {
+      next: `see what there is: pyralog topic list · pyralog topic describe ${topic}`,
+    },
+  );
+  const { firstOffset, lastOffset, copyset, copysetCount } = copies;
   const durable = `committed with ${copies.writeQuorum} of ${copies.nodes.length} copies durable`;
   await showOne(format, copies, [
     ["copies on nodes", copies.nodes.join(", ")],
@@ -241,6 +222,6 @@ export async function explain(target: ClusterTarget, format: Format, place: stri
     ["write quorum", durable],
     ["epoch", `${copies.epoch}, led by node ${copies.epochLeader}`],
     ["batch", `offsets ${firstOffset} to ${lastOffset}`],
-    ["row", `${row + 1} of ${rows}, chosen by offset ${firstOffset}`],
+    ["row", `${copyset + 1} of ${copysetCount}, chosen by offset ${firstOffset}`],
   ]);
 }

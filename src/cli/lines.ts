@@ -4,7 +4,7 @@
 
 import { setImmediate } from "node:timers/promises";
 import type { Bytes, ConsumedRecord } from "../client/client.ts";
-import { JsonScan, known } from "../base/json_text.ts";
+import { JsonScanner } from "../base/json_scanner.ts";
 import { CommandError, CommandExit } from "./failure.ts";
 
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
@@ -66,15 +66,10 @@ function isTable(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-const scan = new JsonScan(known(["key", "value"]));
-
 /** The bytes of a member, as they were written: no number loses a digit. */
 function written(line: Uint8Array, name: string): Uint8Array {
-  let found = line.subarray(0, 0);
-  scan.reset(line, line.indexOf(0x7b)).members((each, start, end) => {
-    if (each === name) found = line.subarray(start, end);
-  });
-  return found;
+  const object = line.subarray(line.indexOf(0x7b));
+  return new JsonScanner([name]).reset(object).readFields()?.[0] ?? object;
 }
 
 /** Years behind 9999 as well, as the HTTP API writes them. */

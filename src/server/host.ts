@@ -25,10 +25,11 @@ import type { Call, Effects, Input, ReadPart } from "../base/node_contract.ts";
 import { DataNode } from "../core/node/node.ts";
 import type { Settings } from "../base/settings.ts";
 import type { Copies } from "./disk/replica_store.ts";
-import { AnswerErrors } from "./observability/response_errors.ts";
+import { ResponseErrors } from "./observability/response_errors.ts";
 import type { Disk } from "./disk/disk.ts";
 import { ExitCode } from "./lifecycle/exit.ts";
-import { Latencies } from "./observability/latencies.ts";
+import { createRequestDuration } from "./observability/request_duration.ts";
+import { apiOf } from "../wire/apis.ts";
 import type { Log } from "./observability/log.ts";
 import type { ProduceRequest } from "../../proto/kafka/00_produce.ts";
 import { ProduceValidator } from "./validation/produce_validator.ts";
@@ -105,9 +106,9 @@ export class Counters {
   steps = 0;
   readonly refusals = new Map<string, number>();
   /** In answers: one may have many, one for each partition. */
-  readonly errors = new AnswerErrors();
+  readonly errors = new ResponseErrors();
   /** Of all requests but those that waited for records: nobody knows how long these take. */
-  readonly latencies = new Latencies();
+  readonly requestDuration = createRequestDuration();
 }
 
 export class Host implements Effects {
@@ -437,7 +438,9 @@ export class Host implements Effects {
     this.counters.errors.add(call.apiKey, response);
     if (waited) return;
     const { receivedMs } = call as ReceivedCall; // proof: calls come in by `request` only
-    this.counters.latencies.add(call.apiKey, performance.now() - receivedMs);
+    const api = apiOf(call.apiKey)?.name;
+    if (api !== undefined)
+      this.counters.requestDuration.observe({ api }, (performance.now() - receivedMs) / 1000);
   }
 
   close(connection: number, reason: string): void {

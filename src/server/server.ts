@@ -30,8 +30,9 @@ import { Host } from "./host.ts";
 import { createLog, type LevelledLog, type Log } from "./observability/log.ts";
 import type { HttpListener } from "./http/listener.ts";
 import type { GrpcListener } from "./rpc/grpc_listener.ts";
-import type { Watch, Watched } from "./http/monitoring.ts";
-import type { Metrics } from "./observability/metrics.ts";
+import type { MetricsListener } from "./http/metrics_listener.ts";
+import type { Monitoring } from "./http/routes/monitoring.ts";
+import type { Registry } from "prom-client";
 import type { Opening } from "./startup.ts";
 import { Pace } from "./lifecycle/ticker.ts";
 import { bindFailure, grpcSetting, httpSetting, metricsSetting } from "./lifecycle/ports.ts";
@@ -85,8 +86,8 @@ class Node {
   #peerRequests: PeerRequests | null = null;
   #http: HttpListener | null = null;
   #grpc: GrpcListener | null = null;
-  #watch: Watch | null = null;
-  #metrics: Promise<Metrics> | null = null;
+  #watch: MetricsListener | null = null;
+  #metrics: Promise<Registry> | null = null;
   readonly #pulse: Pulse;
   readonly #fullCollection = new FullCollection();
   readonly #pace: Pace;
@@ -158,27 +159,31 @@ class Node {
     beats: Record<"data" | "control", Float64Array>,
   ): Promise<void> {
     const { server, observability } = this.#config;
-    const watched: Watched = {
+    const monitoring: Monitoring = {
       metrics: () => (this.#metrics ??= this.#gather(beats)),
-      unready: () => this.#unready(),
+      notReadyReasons: () => this.#unready(),
     };
     if (server.http_addr !== null || server.grpc_addr !== null) {
       const { Gateway } = await import("./gateway/gateway.ts");
       const gateway = new Gateway(this.#host, dispatcher, this.#peerRequests, this.#log);
       if (server.http_addr !== null)
-        this.#http = await this.#listenHttp(gateway, server.http_addr, watched);
+        this.#http = await this.#listenHttp(gateway, server.http_addr, monitoring);
       if (server.grpc_addr !== null) this.#grpc = await this.#listenGrpc(gateway, server.grpc_addr);
     }
     if (observability.metrics_port === null) return;
-    const { startWatch } = await import("./http/monitoring.ts");
+    const { startMetricsListener } = await import("./http/metrics_listener.ts");
     try {
-      this.#watch = startWatch(watched, watchHost, observability.metrics_port);
+      this.#watch = startMetricsListener(monitoring, watchHost, observability.metrics_port);
     } catch (error) {
       throw bindFailure(`${watchHost}:${observability.metrics_port}`, error, metricsSetting);
     }
   }
 
-  async #listenHttp(gateway: Gateway, address: string, watched: Watched): Promise<HttpListener> {
+  async #listenHttp(
+    gateway: Gateway,
+    address: string,
+    monitoring: Monitoring,
+  ): Promise<HttpListener> {
     const { HttpListener } = await import("./http/listener.ts");
     const { advertised_addr } = this.#config.server;
     const names =
@@ -187,11 +192,11 @@ class Node {
       return new HttpListener({
         hostname: parseAddress(address).host,
         port: parseAddress(address).port,
-        names: isLoopback(parseAddress(address).host) ? names : null,
+        allowedHosts: isLoopback(parseAddress(address).host) ? names : null,
         http2: this.#config.server.http2,
         gateway,
         idleMsMax: this.#config.kafka.connections_max_idle_ms,
-        watched,
+        monitoring,
         tls: tlsOf(this.#config),
       });
     } catch (error) {
@@ -215,14 +220,16 @@ class Node {
     }
   }
 
-  async #gather(beats: Record<"data" | "control", Float64Array>): Promise<Metrics> {
-    const { Metrics } = await import("./observability/metrics.ts");
-    return new Metrics({
+  async #gather(beats: Record<"data" | "control", Float64Array>): Promise<Registry> {
+    const { createRegistry } = await import("./observability/metrics.ts");
+    return createRegistry({
       version: this.#version,
-      host: this.#host,
-      log: this.#directory.log,
+      broker: this.#host.node.broker,
+      counters: this.#host.counters,
+      partitionBytes: (slot) => this.#host.bytesOf(slot),
+      storeStats: () => this.#directory.log.stats(),
       connections: () => this.#listener?.connectionCount ?? 0,
-      beats,
+      loopStats: beats,
     });
   }
 

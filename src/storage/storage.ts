@@ -14,13 +14,6 @@ import { type Library, library } from "./library.ts";
 import { bytesOfId, idOfBytes } from "./topic_id_bytes.ts";
 
 export {
-  JsonRecords,
-  JsonTexts,
-  type JsonWanted,
-  placeBlank,
-  placeOther,
-} from "./json_records.ts";
-export {
   nativeCompress,
   nativeCrc32c,
   nativeDecompress,

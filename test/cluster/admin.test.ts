@@ -144,9 +144,9 @@ test.each([...copysetStrategies])(
     await until("the partition has left the node", async () => {
       const rows = (await tool(1, "cluster")) as readonly {
         readonly node: number;
-        readonly holds: number;
+        readonly assignedCount: number;
       }[];
-      return rows.find(({ node }) => node === drained)?.holds === 0;
+      return rows.find(({ node }) => node === drained)?.assignedCount === 0;
     });
     expect(await check(1)).not.toContain(drained);
     await tool(1, "cluster", "undrain", String(drained));

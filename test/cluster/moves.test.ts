@@ -67,7 +67,10 @@ test(
     const counts = await Promise.all(writing.map((each) => each.end()));
     const [lost = 0] = await watched.explained(topics[0] ?? "", 0);
     await watched.cluster.server(lost).kill9();
-    await until("others have what it had", async () => (await watched.rowOf(lost))?.copies === 0);
+    await until(
+      "others have what it had",
+      async () => (await watched.rowOf(lost))?.replicaCount === 0,
+    );
     expect((await watched.rowOf(lost))?.state).toBe("lost");
     for (const [i, topic] of topics.entries()) {
       for (const at of [0, 1, 2, 3, 401])
@@ -99,7 +102,7 @@ test(
     expect((await watched.tool("cluster", "drain", String(drained))).code).toBe(0);
     await until(
       "the node has nothing that is needed",
-      async () => (await watched.rowOf(drained))?.copies === 0,
+      async () => (await watched.rowOf(drained))?.replicaCount === 0,
     );
     // What the operator wants of it outlives its process.
     await watched.cluster.server(drained).kill9();
@@ -107,7 +110,7 @@ test(
     await watched.cluster.server(drained).whenReady();
     await until("the node is drained still", async () => {
       const row = await watched.rowOf(drained);
-      return row?.state === "draining" && row.copies === 0;
+      return row?.state === "draining" && row.replicaCount === 0;
     });
     await watched.cluster.server(drained).kill9();
     await until(

@@ -41,7 +41,7 @@ async function given(): Promise<ReadonlyMap<number, number>> {
   for (const id of ids) {
     const metrics = await cluster.metrics(id);
     const of = (as: string): number =>
-      metrics.get(`pyralog_fetched_bytes_total{as="${as}"}`) ?? Number.NaN;
+      metrics.get(`pyralog_fetched_bytes_total{role="${as}"}`) ?? Number.NaN;
     found.set(id, of("leader") + of("follower"));
   }
   return found;

@@ -42,7 +42,7 @@ test.each([...copysetStrategies])(
     await until("a node on an empty disk has what it had", areWhole);
     await until(
       "the cluster counts on it",
-      async () => (await watched.rowOf(emptied))?.whole === true,
+      async () => (await watched.rowOf(emptied))?.recovering === false,
     );
 
     const lost = await leaderOf(topic);

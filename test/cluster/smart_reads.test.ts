@@ -66,7 +66,7 @@ async function counted(): Promise<readonly [given: number, proxied: number]> {
   const all = await Promise.all(ids.map((id) => cluster.metrics(id)));
   const sum = (name: string): number =>
     all.reduce((bytes, each) => bytes + (each.get(`pyralog_${name}`) ?? Number.NaN), 0);
-  return [sum('fetched_bytes_total{as="leader"}'), sum("proxied_bytes_total")];
+  return [sum('fetched_bytes_total{role="leader"}'), sum("proxied_bytes_total")];
 }
 
 const all = Array.from({ length: count }, (_, i) => i);

@@ -50,7 +50,7 @@ test("[system] e2e: counters move with what they count, and the node is not stop
     expect([name, (after.get(name) ?? 0) > (before.get(name) ?? 0)]).toEqual([name, true]);
   for (const thread of ["writer", "flusher", "settler", "reader"])
     expect(after.has(`pyralog_thread_cpu_seconds_total{thread="pyralog-${thread}"}`)).toBe(true);
-  expect(after.get("pyralog_disk_takes_writes")).toBe(1);
+  expect(after.get("pyralog_disk_writable")).toBe(1);
   expect(after.get('pyralog_partitions{state="all"}')).toBeGreaterThan(0);
   expect(after.get('pyralog_partitions{state="leaderless"}')).toBe(0);
   expect(after.get('pyralog_nodes{state="active"}')).toBe(1);
@@ -64,7 +64,7 @@ test.each([
   const [host = "", port = "0"] = server.address.split(":");
   const socket = await Bun.connect({ hostname: host, port: Number(port), socket: { data() {} } });
   socket.write(Buffer.from(bytes, "hex"));
-  const counted = `pyralog_refusals_total{reason="${reason}"}`;
+  const counted = `pyralog_rejections_total{reason="${reason}"}`;
   await until("the refusal is counted", async () => (await scrape()).get(counted) === 1);
   socket.end();
 });
@@ -80,7 +80,7 @@ test("e2e: an error in an answer is counted by its API", async () => {
 test("[system] e2e: the time of requests is a histogram by API, without fetches that waited for records", async () => {
   await kcat(server.address, ["-P", "-t", "timed"], "one\n");
   const connection = await Connection.open(server.address);
-  const [count, sum] = ["count", "sum"].map((of) => `pyralog_request_seconds_${of}`);
+  const [count, sum] = ["count", "sum"].map((of) => `pyralog_request_duration_seconds_${of}`);
   const before = await scrape();
   const { bytes } = await fetchPartition(connection, "timed", 0, 0);
   expect(bytes.byteLength).toBeGreaterThan(0);
@@ -96,7 +96,7 @@ test("[system] e2e: the time of requests is a histogram by API, without fetches 
   const counts = within.map(([, value]) => value);
   expect(counts).toEqual(counts.toSorted((a, b) => a - b));
   expect(within.at(-1)).toEqual([
-    `pyralog_request_seconds_bucket{le="+Inf",api="Produce"}`,
+    `pyralog_request_duration_seconds_bucket{le="+Inf",api="Produce"}`,
     produces,
   ]);
 });

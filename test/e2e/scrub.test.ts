@@ -67,7 +67,7 @@ test("e2e: the scrub finds a flipped byte that nobody reads, and only its batch 
   await until("the scrub has read a sealed segment", async () => {
     return (await metric("scrubbed_bytes_total")) >= segmentBytes / 2;
   });
-  expect(await metric("scrub_damage_total")).toBe(0);
+  expect(await metric("scrub_corruptions_total")).toBe(0);
 
   const { file, at } = rot(markOf(struck));
   const line = (): string | undefined => /^.*"damaged".*$/m.exec(server.log())?.[0];
@@ -79,7 +79,7 @@ test("e2e: the scrub finds a flipped byte that nobody reads, and only its batch 
   });
   // The frame begins a little before the text.
   expect(told.fileOffset).toBeWithin(at - 500, at);
-  expect(await metric("scrub_damage_total")).toBeGreaterThan(0);
+  expect(await metric("scrub_corruptions_total")).toBeGreaterThan(0);
 
   const answers = [struck - 1, struck, struck + 1].map(async (offset) => {
     const { error, bytes } = await fetchPartition(connection, "kept", 2, offset);

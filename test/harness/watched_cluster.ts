@@ -11,8 +11,8 @@ import { Cluster } from "./cluster.ts";
 interface NodeStatus {
   readonly node: number;
   readonly state: string;
-  readonly whole: boolean;
-  readonly copies: number;
+  readonly recovering: boolean;
+  readonly replicaCount: number;
 }
 
 export function valueOf(topic: string, i: number): string {

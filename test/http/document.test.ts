@@ -15,7 +15,7 @@ afterAll(() => node.server.dispose());
 
 test("http: the document names every route once, with what each may answer", async () => {
   const { body } = await get(`${base}/openapi.json`);
-  expect(body.openapi).toBe("3.0.3");
+  expect(body.openapi).toBe("3.1.0");
   const produce = body.paths["/v1/topics/{topic}/records"].post;
   expect(Object.keys(produce.requestBody.content)).toContain("application/vnd.pyralog.batch");
   expect(Object.keys(produce.responses)).toEqual(expect.arrayContaining(["200", "207", "415"]));
@@ -27,12 +27,11 @@ test("http: the document names every route once, with what each may answer", asy
   expect(body.paths["/docs"]).toBeUndefined();
 });
 
-test("http: the document has only words of OpenAPI 3.0 (no const, no null type, no list of examples)", async () => {
-  const text = JSON.stringify((await get(`${base}/openapi.json`)).body);
-  expect(text).not.toContain('"const"');
-  expect(text).not.toContain('"type":"null"');
-  expect(text).not.toContain('"patternProperties"');
-  expect(text).not.toContain('"examples"');
+test("http: the document lists the media types that routes really use", async () => {
+  const { post } = (await get(`${base}/openapi.json`)).body.paths["/v1/topics"];
+  expect(Object.keys(post.requestBody.content)).toEqual(["application/json"]);
+  expect(Object.keys(post.responses[201].content)).toEqual(["application/json"]);
+  expect(Object.keys(post.responses[409].content)).toEqual(["application/problem+json"]);
 });
 
 test("http: the page and all it loads come from the node itself", async () => {

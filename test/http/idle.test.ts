@@ -36,7 +36,7 @@ test("http: a stream of lines whose client is silent is given up, what it sent i
   expect(said).toContain('{"line":1,"partition":0,"offset":0}');
   expect((await get(`${base}/v1/topics/t/records`)).body.records).toHaveLength(1);
   const metrics = (await get(`${base}/metrics`)).body;
-  expect(metrics).toContain('pyralog_refusals_total{reason="http stream idle"} 1');
+  expect(metrics).toContain('pyralog_rejections_total{reason="http stream idle"} 1');
 });
 
 test("http: a consumer of events may be silent for as long as it likes", async () => {

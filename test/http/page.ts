@@ -8,7 +8,7 @@ import { needTool, root } from "../harness/tools.ts";
 import { until } from "../harness/until.ts";
 import { get, send, startHttp } from "./http.ts";
 
-const operation = "#operations-Records-postV1TopicsTopicRecords";
+const operation = "#operations-Records-postV1TopicsByTopicRecords";
 const answered = `${operation} .live-responses-table tbody .response-col_status`;
 
 export interface PageTried {

@@ -113,7 +113,7 @@ test("http: what those proxies refuse is refused with their codes", async () => 
     [await ask("POST", "/topics/wide", both, '{"records":[{"value":"no base64"}]}'), 422, 422],
     [await ask("POST", "/topics/wide", both, '{"records":'), 422, 422],
     [await ask("POST", "/topics/none", both, body), 404, 40401],
-    [await ask("GET", `${records}?offset=0&max_bytes=9&timeout=1`, { accept: "*/*" }), 406, 406],
+    [await ask("GET", `${records}?offset=0&max_bytes=9&timeout=1`, { accept: "text/*" }), 406, 406],
     [await ask("GET", `${records}?max_bytes=9&timeout=1`, { accept: binary }), 400, 40002],
     [
       await ask("GET", `${records}?offset=99&max_bytes=9&timeout=1`, { accept: binary }),

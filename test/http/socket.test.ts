@@ -129,6 +129,18 @@ test("[system] http: a request that is no WebSocket is told so (HTTP/1.1 and HTT
   }
 });
 
+test("http: reusing a subscription id is an error that leaves the subscription running", async () => {
+  await send(`${base}/v1/topics`, "POST", { name: "twice" });
+  const talk = await Talk.open();
+  for (let i = 0; i < 2; i += 1)
+    talk.say({ op: "consume", id: 1, topic: "twice", from: "earliest" });
+  await talk.until(() => talk.heard.length === 1);
+  await send(`${base}/v1/topics/twice/records`, "POST", { value: 1 });
+  await talk.until(() => talk.heard.length === 2);
+  expect(talk.heard).toMatchObject([{ problem: { status: 422 } }, { record: { value: 1 } }]);
+  talk.close();
+});
+
 test("http: a node that stops sends its sockets away", async () => {
   const talk = await Talk.open();
   talk.say({ op: "consume", id: 1, topic: "talk", from: "latest" });

@@ -170,10 +170,33 @@ test("http: more records than one body may have are 413, and none of them is sto
 });
 
 test("http: a page of records can be sent as it is, a bare list cannot", async () => {
-  await send(records, "POST", { value: 1 }, jsonType);
-  const page = await get(`${records}?limit=1`);
+  await send(records, "POST", { value: 1, partition: 0 }, jsonType);
+  const page = await get(`${records}?partition=0&from=-1`);
   expect((await send(records, "POST", page.body, jsonType)).status).toBe(200);
   const list = await send(records, "POST", page.body.records, jsonType);
   expect([list.status, slugOf(list)]).toEqual([422, "validation"]);
   expect(list.body.detail).toContain('{"records": [...]}');
+});
+
+test("http: integer parameters are range-checked", async () => {
+  for (const query of [
+    "limit=0",
+    "limit=10001",
+    "limit=1.5",
+    "limit=",
+    "partition=-1",
+    "maxBytes=x",
+  ])
+    expect([query, slugOf(await get(`${records}?${query}`))]).toEqual([query, "validation"]);
+  for (const path of ["nodes/2147483648", "nodes/x", "topics/t/partitions/0/records/-1"])
+    expect([path, slugOf(await get(`${base}/v1/${path}`))]).toEqual([path, "not-found"]);
+});
+
+test("http: an admin body that is invalid everywhere gets one error, or is too large to validate", async () => {
+  const url = `${base}/v1/groups/g/offsets`;
+  const small = await send(url, "PUT", { offsets: Array(10_000).fill(1) });
+  expect([slugOf(small), small.body.pointer]).toEqual(["validation", "/offsets/0"]);
+  expect(slugOf(await send(url, "PUT", { offsets: Array(400_000).fill(1) }))).toBe(
+    "body-too-large",
+  );
 });

@@ -1,21 +1,17 @@
 // The records of one request on their way into batches, one at a time for each partition. What was
 // sent in one go becomes one batch per partition, and one produce.
 
-import { type Offset, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
+import { type Offset, type PartitionIndex } from "../../base/ids.ts";
 import { type Topic } from "../../core/metadata/metadata.ts";
-import { JsonRecords, placeBlank } from "../../storage/storage.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { BatchBuilder, type NewRecord } from "../../wire/records.ts";
 import { type Session, partitionOf } from "./session.ts";
 import { Problem } from "./problems.ts";
 
 /** A batch is no larger, whatever its topic takes: neighbours of it want to go on. */
-export const batchBytesWanted = 512 * 1024;
+const batchBytesWanted = 512 * 1024;
 /** Of a record beside its key, value and headers. */
 const recordBytesExtra = 40;
-
-/** Its memory is reserved when the first lines come. */
-let plain: JsonRecords | null = null;
 
 /** What became of records that were sent together, in their order. */
 export class Outcomes {
@@ -127,40 +123,6 @@ export class Spread {
       if (lane.builder.count > 0) sent.push(this.#send(at, lane, outcomes));
     }
     this.#sticky += 1;
-  }
-
-  /**
-   * Sends the lines at the front of `text` that are plain records, one batch per partition; returns
-   * how many bytes they are. `line` is told of each line, and whether it is blank.
-   */
-  takeLines(
-    text: Uint8Array,
-    partition: number | null,
-    line: (blank: boolean) => void,
-    outcomes: Outcomes,
-    sent: Promise<void>[],
-  ): number {
-    const partitions = this.#topic.slots.length;
-    const timestamp = this.#session.gateway.wallMs();
-    const partitionKeyless = this.#sticky % partitions;
-    const batchBytesMax = this.#bytesMax;
-    plain ??= new JsonRecords();
-    plain.takeLines(text, {
-      ...{ timestamp, partitions, partition, partitionKeyless, batchBytesMax },
-    });
-    const { places, texts, batches, textBytes } = plain;
-    const members: number[][] = Array.from({ length: batches }, () => []);
-    for (let i = 0; i < texts; i += 1) {
-      const place = places[i] ?? placeBlank;
-      line(place === placeBlank);
-      if (place === placeBlank) continue;
-      members[place]?.push(outcomes.take(plain.partitionOf(place), timestamp));
-    }
-    for (const [i, each] of members.entries()) {
-      const at = partitionIndex(plain.partitionOf(i));
-      sent.push(this.#produce(at, plain.bytesOf(i), each, outcomes));
-    }
-    return textBytes;
   }
 
   #send(at: PartitionIndex, lane: Lane, outcomes: Outcomes): Promise<void> {

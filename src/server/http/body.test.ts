@@ -1,7 +1,8 @@
 import { expect, test } from "bun:test";
 import { frameMsMax, httpBodiesBytesMax, jsonDepthMax } from "../../base/limits.ts";
 import { Bodies } from "../gateway/bodies.ts";
-import { parseJson, withBody } from "./body.ts";
+import { parseJson } from "./json.ts";
+import { withBody } from "./body.ts";
 import { Problem } from "../gateway/problems.ts";
 
 function post(body: ReadableStream | string, headers: Record<string, string> = {}): Request {
@@ -15,10 +16,12 @@ async function slugOf(run: Promise<unknown>): Promise<string> {
   );
 }
 
-test("server: a body that drips is given up, and its memory is free again", async () => {
+test("http: a slow body times out and releases its memory", async () => {
   const bodies = new Bodies(() => 0);
-  const silent = post(new ReadableStream({ start: (to) => to.enqueue(new Uint8Array(10)) }));
-  const reading = withBody(bodies, silent, httpBodiesBytesMax, () => {});
+  const stalled = post(new ReadableStream({ start: (to) => to.enqueue(new Uint8Array(10)) }), {
+    "content-length": String(httpBodiesBytesMax),
+  });
+  const reading = withBody(bodies, stalled, httpBodiesBytesMax, () => {});
   expect(await slugOf(withBody(bodies, post("more"), 100, () => {}))).toBe("busy");
   bodies.sweep(frameMsMax);
   expect(await Promise.race([slugOf(reading), Bun.sleep(0)])).toBeUndefined();
@@ -27,7 +30,7 @@ test("server: a body that drips is given up, and its memory is free again", asyn
   expect(await slugOf(withBody(bodies, post("more"), 100, () => {}))).toBe("no problem");
 });
 
-test("server: a body is read up to its limit, whether its length is told or not", async () => {
+test("http: the size limit applies with and without Content-Length", async () => {
   const bodies = new Bodies(() => 0);
   for (const [length, slug] of [
     [100, "no problem"],
@@ -35,9 +38,9 @@ test("server: a body is read up to its limit, whether its length is told or not"
     [100_000, "body-too-large"],
   ] as const) {
     const text = "x".repeat(length);
-    const told = post(text, { "content-length": String(length) });
-    const untold = post(new Blob([text]).stream());
-    for (const request of [told, untold])
+    const sized = post(text, { "content-length": String(length) });
+    const chunked = post(new Blob([text]).stream());
+    for (const request of [sized, chunked])
       expect([length, await slugOf(withBody(bodies, request, 100, () => {}))]).toEqual([
         length,
         slug,
@@ -45,7 +48,7 @@ test("server: a body is read up to its limit, whether its length is told or not"
   }
 });
 
-test("server: the depth of a JSON text is judged before it is parsed, brackets in strings aside", () => {
+test("http: JSON depth is checked before parsing, ignoring brackets in strings", () => {
   const nested = (depth: number) => Buffer.from("[".repeat(depth) + "]".repeat(depth));
   expect(parseJson(nested(jsonDepthMax))).toBeArray();
   expect(() => parseJson(nested(jsonDepthMax + 1))).toThrow(Problem);

@@ -1,136 +1,162 @@
-// Bodies of bounded length. What is too long is read on for a while and thrown away, because a client
-// on HTTP/2 sees no answer to a request that it is still sending.
+// Reads request bodies within limits on size, time and node-wide memory, and decodes their
+// `Content-Encoding` (RFC 9110, 8.4). Size limits apply to the decoded bytes.
 
-import { bodyDrainTimes, jsonBytesMax, jsonDepthMax } from "../../base/limits.ts";
-import { JsonScan } from "../../base/json_text.ts";
+import type { Transform } from "node:stream";
+import { bodyDrainTimes } from "../../base/limits.ts";
 import type { Bodies } from "../gateway/bodies.ts";
 import { Problem } from "../gateway/problems.ts";
 
-const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
-const none = new Uint8Array(0);
+type Bytes = Uint8Array<ArrayBuffer>;
 
-/** The media type without its parameters; empty when there is none. */
-export function mediaTypeOf(request: Request): string {
-  const header = request.headers.get("content-type") ?? "";
-  if (header === "application/json") return header;
-  const end = header.indexOf(";");
-  return (end < 0 ? header : header.slice(0, end)).trim().toLowerCase();
+/** The node:zlib function that creates a coding's decoder. */
+type Coding = "createGunzip" | "createInflate";
+
+/** zstd is missing because node:zlib accepts a truncated zstd stream without an error. */
+const codings: ReadonlyMap<string, Coding> = new Map([
+  ["gzip", "createGunzip"],
+  ["x-gzip", "createGunzip"],
+  ["deflate", "createInflate"],
+]);
+const chunkSize = 64 * 1024;
+/** Memory for a decoder's window and output buffers. */
+const decoderBytes = 3 * chunkSize;
+
+/** Null for an unencoded body. Throws a 415 problem for an unknown coding or several stacked ones. */
+function codingOf(request: Request): Coding | null {
+  const header = request.headers.get("content-encoding") ?? "";
+  const names = header
+    .toLowerCase()
+    .split(/[\s,]+/)
+    .filter((name) => name !== "" && name !== "identity");
+  const coding = names.length === 0 ? null : codings.get(names.join());
+  if (coding !== undefined) return coding;
+  const supported = "gzip, deflate";
+  const detail = `Content-Encoding ${header} is not supported. Use one of ${supported}, or no encoding.`;
+  throw new Problem("unsupported-media-type", detail, {}, { "accept-encoding": supported });
 }
 
-/** The problem that names what the route takes instead. */
-export function wrongMediaType(given: string, wanted: readonly string[]): Problem {
-  const was = given === "" ? "there is no content type" : `content type ${given} is not taken here`;
-  const first = wanted[0] ?? "";
-  const rest = wanted.length > 1 ? ` (or ${wanted.slice(1).join(", ")})` : "";
-  return new Problem(
-    "unsupported-media-type",
-    `${was}. Send it with: curl -H 'content-type: ${first}'${rest}`,
-    {},
-    { "accept-post": wanted.join(", ") },
-  );
+/**
+ * The decoded chunks of a body. Decoding runs on zlib's thread pool, and only as fast as the chunks are
+ * read. The caller must call `close`.
+ */
+export class BodyReader {
+  readonly #bodies: Bodies;
+  readonly #coding: Coding | null;
+  readonly #source: ReadableStreamDefaultReader<Bytes> | undefined;
+  #decoder: Transform | undefined;
+  #decoded: AsyncIterator<Bytes> | undefined;
+  #receivedBytes = 0;
+  #reservedBytes = 0;
+  #isClosed = false;
+
+  constructor(bodies: Bodies, request: Request) {
+    this.#bodies = bodies;
+    this.#coding = codingOf(request);
+    this.#source = request.body?.getReader();
+  }
+
+  /** Returns the next chunk, or null at the end of the body and after `close`. */
+  async read(): Promise<Bytes | null> {
+    if (this.#coding === null) return this.#receive();
+    this.#decoded ??= await this.#startDecoder(this.#coding);
+    const next = await this.#decoded.next().catch((error: Error) => {
+      throw new Problem(
+        "bad-parameter",
+        `the body cannot be decompressed: ${error.message}. Check that it is complete and matches its Content-Encoding.`,
+      );
+    });
+    return next.done || this.#isClosed ? null : next.value;
+  }
+
+  /** Returns the whole body, which counts against the node's budget until `close`. */
+  async readAll(bytesMax: number): Promise<Bytes> {
+    const chunks: Bytes[] = [];
+    let length = 0;
+    for (let chunk = await this.read(); chunk !== null; chunk = await this.read()) {
+      length += chunk.byteLength;
+      if (length > bytesMax) {
+        this.#decoder?.destroy();
+        // An HTTP/2 client does not see the response while it is still sending.
+        while (
+          this.#receivedBytes <= bytesMax * bodyDrainTimes &&
+          (await this.#receive()) !== null
+        );
+        throw new Problem(
+          "body-too-large",
+          `the body exceeds ${bytesMax} bytes. Send one large record as application/octet-stream (up to the topic's max.message.bytes), or many records as application/x-ndjson, which has no limit.`,
+          { bytesMax },
+        );
+      }
+      this.#reserve(chunk.byteLength);
+      chunks.push(chunk);
+    }
+    return new Uint8Array(Bun.concatArrayBuffers(chunks));
+  }
+
+  close(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#bodies.release(this.#reservedBytes);
+    this.#decoder?.destroy();
+    // Canceling fails only if the client has already disconnected.
+    this.#source?.cancel().catch(() => {});
+  }
+
+  #reserve(bytes: number): void {
+    if (this.#isClosed) return;
+    this.#bodies.reserve(bytes);
+    this.#reservedBytes += bytes;
+  }
+
+  async #receive(): Promise<Bytes | null> {
+    const chunk = (await this.#source?.read())?.value ?? null;
+    this.#receivedBytes += chunk?.byteLength ?? 0;
+    return chunk;
+  }
+
+  async #startDecoder(coding: Coding): Promise<AsyncIterator<Bytes>> {
+    this.#reserve(decoderBytes);
+    const decoder = (await import("node:zlib"))[coding]({ chunkSize });
+    this.#decoder = decoder;
+    // `read` receives errors through the iterator. An error event without a listener ends the process.
+    decoder.on("error", () => {});
+    this.#feed(decoder).catch((error: Error) => decoder.destroy(error));
+    return decoder[Symbol.asyncIterator]();
+  }
+
+  async #feed(decoder: Transform): Promise<void> {
+    while (!decoder.destroyed) {
+      const chunk = await this.#receive();
+      if (chunk === null) return void decoder.end();
+      await new Promise((resolve) => decoder.write(chunk, resolve));
+    }
+  }
 }
 
-export function wantMediaType(request: Request, wanted: readonly string[]): void {
-  const given = mediaTypeOf(request);
-  if (!wanted.includes(given)) throw wrongMediaType(given, wanted);
-}
-
-/** Runs `use` with the whole body, of at most `bytesMax`. */
+/**
+ * Calls `use` with the whole decoded body. Throws a problem if the body exceeds `bytesMax` (413),
+ * arrives too slowly (408), cannot be decoded (400, 415) or does not fit the node's budget (503).
+ */
 export async function withBody<T>(
   bodies: Bodies,
   request: Request,
   bytesMax: number,
-  use: (body: Uint8Array<ArrayBuffer>) => T | Promise<T>,
+  use: (body: Bytes) => T | Promise<T>,
 ): Promise<T> {
-  const told = request.headers.get("content-length");
-  const length = told === null ? bytesMax : Number(told);
-  if (length > bytesMax) {
-    await drain(request, bytesMax);
-    throw tooLarge(bytesMax);
+  const length = Number(request.headers.get("content-length") ?? Number.NaN);
+  // The common case avoids the cost of creating a stream.
+  if (length <= bytesMax && !request.headers.has("content-encoding")) {
+    bodies.reserve(length);
+    try {
+      return await use(new Uint8Array(await bodies.inTime(request.arrayBuffer())));
+    } finally {
+      bodies.release(length);
+    }
   }
-  bodies.reserve(length);
+  const reader = new BodyReader(bodies, request);
   try {
-    const reading = told === null ? gathered(request, bytesMax) : whole(request);
-    return await use(await bodies.inTime(reading));
+    return await use(await bodies.inTime(reader.readAll(bytesMax)));
   } finally {
-    bodies.release(length);
+    reader.close();
   }
-}
-
-async function whole(request: Request): Promise<Uint8Array<ArrayBuffer>> {
-  return request.body === null ? none : new Uint8Array(await request.arrayBuffer());
-}
-
-async function gathered(request: Request, bytesMax: number): Promise<Uint8Array<ArrayBuffer>> {
-  if (request.body === null) return none;
-  const chunks: Uint8Array[] = [];
-  let length = 0;
-  for await (const chunk of request.body) {
-    length += chunk.byteLength;
-    if (length <= bytesMax) chunks.push(chunk);
-    else if (length > bytesMax * bodyDrainTimes) break;
-  }
-  if (length > bytesMax) throw tooLarge(bytesMax);
-  const body = new Uint8Array(length);
-  let at = 0;
-  for (const chunk of chunks) {
-    body.set(chunk, at);
-    at += chunk.byteLength;
-  }
-  return body;
-}
-
-async function drain(request: Request, bytesMax: number): Promise<void> {
-  if (request.body === null) return;
-  let length = 0;
-  for await (const chunk of request.body) {
-    length += chunk.byteLength;
-    if (length > bytesMax * bodyDrainTimes) return;
-  }
-}
-
-function tooLarge(bytesMax: number): Problem {
-  return new Problem(
-    "body-too-large",
-    `the body is longer than ${bytesMax} bytes. Send one large record as application/octet-stream, and many records as application/x-ndjson, which has no limit.`,
-    { bytesMax },
-  );
-}
-
-/** The text of `bytes[start..end)` and what it means; judged for depth before it is parsed. */
-export function parseJson(bytes: Uint8Array, start = 0, end = bytes.byteLength): unknown {
-  if (new JsonScan().reset(bytes, start, end).nesting() > jsonDepthMax) throw tooDeep();
-  return parseShallow(bytes, start, end);
-}
-
-/** Of a text whose depth was looked at. */
-export function parseShallow(bytes: Uint8Array, start: number, end: number): unknown {
-  let text: string;
-  try {
-    text = decoder.decode(bytes.subarray(start, end));
-  } catch {
-    throw new Problem("malformed-json", "the text is not UTF-8. Encode it as UTF-8.");
-  }
-  try {
-    return JSON.parse(text);
-  } catch (error) {
-    const words = error instanceof Error ? error.message.replace("JSON Parse error: ", "") : "";
-    throw new Problem("malformed-json", `the JSON text is malformed: ${words}. Correct it.`);
-  }
-}
-
-export function tooDeep(): Problem {
-  return new Problem(
-    "validation",
-    `the JSON text is nested deeper than ${jsonDepthMax} levels. Send it as application/octet-stream, which is not looked into.`,
-    { depthMax: jsonDepthMax },
-  );
-}
-
-export const jsonMedia = ["application/json"];
-
-/** A JSON body as a value; its media type is judged. */
-export function jsonBody(bodies: Bodies, request: Request): Promise<unknown> {
-  wantMediaType(request, jsonMedia);
-  return withBody(bodies, request, jsonBytesMax, (body) => parseJson(body));
 }

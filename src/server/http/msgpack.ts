@@ -1,57 +1,50 @@
-// Records in MessagePack: the members that they have in JSON, but keys, values and values of headers
-// are the bytes that are stored, so that what is no text needs no base64.
+// Records in MessagePack. The fields are the same as in JSON, but keys, values and header values are
+// raw bytes, so binary data needs no base64.
 
 import { Type } from "@sinclair/typebox";
 import { addExtension, Packr } from "msgpackr/index-no-eval";
 import { jsonHeadersMax } from "../../base/limits.ts";
 import type { StoredRecord } from "../../wire/records.ts";
 import { Problem } from "../gateway/problems.ts";
+import { validator } from "./errors.ts";
 import {
-  judgeMany,
-  manyOf,
+  checkRecordList,
+  type IncomingRecord,
+  parseTimestamp,
+  recordListSchema,
   recordSchema,
-  type SentRecord,
-  sentTime,
-} from "./ingest/record_json.ts";
-import { exactly } from "./routes.ts";
-import { isoTime } from "./routes/schemas.ts";
-import { Shape } from "./shape.ts";
+} from "./record_json.ts";
+import { isoTime, nullable, strictObject } from "./schemas.ts";
 
-/** The registered name, and the one that most libraries use. */
-export const packedMedia = "application/vnd.msgpack";
-export const packedMediaToo = "application/msgpack";
-
-/** No text: what is no UTF-8 would be stored as something else, and old libraries send bytes so. */
-const bytesSchema = Type.Union([Type.Uint8Array(), Type.Null()], {
-  description: "bytes (bin) or nil. Encode text and numbers first, as they are to be stored.",
-});
+/** Strings are rejected: older libraries send binary data as `str`, and decoding would alter it. */
+const bytesSchema = nullable(
+  Type.Uint8Array(),
+  "Use bin or nil; encode text and numbers as bytes first.",
+);
 
 const { partition, timestamp, topic, offset } = recordSchema.properties;
-const record = exactly({
+const headerSchema = strictObject({ key: Type.String(), value: Type.Optional(bytesSchema) });
+const binaryRecordSchema = strictObject({
   key: Type.Optional(bytesSchema),
   value: bytesSchema,
-  headers: Type.Optional(
-    Type.Array(exactly({ key: Type.String(), value: Type.Optional(bytesSchema) }), {
-      maxItems: jsonHeadersMax,
-    }),
-  ),
+  headers: Type.Optional(Type.Array(headerSchema, { maxItems: jsonHeadersMax })),
   ...{ partition, timestamp, topic, offset },
 });
-const one = new Shape(record);
-const many = new Shape(manyOf(record));
+const validateRecord = validator(binaryRecordSchema);
+const validateList = validator(recordListSchema(binaryRecordSchema));
 
-// The library's own types let a few bytes stand for many, before anything here has judged them.
+// Disable msgpackr's extension types: they can expand a few bytes into a large value before validation.
 for (let type = 0; type < 256; type += 1)
   addExtension({
     type,
     unpack() {
-      throw new Error("a record has no extension types");
+      throw new Error("extension types are not supported");
     },
   });
 const packr = new Packr({ useRecords: false, int64AsType: "number" });
 
-/** The one value of the body. `unpack` would put what has more of them into an error, whole. */
-function unpack(body: Uint8Array): unknown {
+/** Decodes exactly one value. On trailing data, `unpack` would serialize the value into its error. */
+function decodeOne(body: Uint8Array): unknown {
   let first: unknown;
   let end = -1;
   try {
@@ -66,44 +59,45 @@ function unpack(body: Uint8Array): unknown {
   if (end === body.byteLength) return first;
   throw new Problem(
     "validation",
-    "the body is not one value in MessagePack: it is damaged, cut, too deep, or more than that. Encode it again.",
+    "the MessagePack body is malformed, truncated, nested too deeply or followed by extra data. Send exactly one value.",
   );
 }
 
-/** In place of what is no UTF-8 there is a mark. */
-function textOf(key: string): string {
+/** msgpackr decodes invalid UTF-8 to U+FFFD. */
+function checkHeaderKey(key: string): string {
   if (!key.includes("\ufffd")) return key;
-  throw new Problem("validation", "the key of a header is not UTF-8. Encode it as UTF-8.");
+  throw new Problem("validation", "a header key is not valid UTF-8. Encode it as UTF-8.");
 }
 
-/** One record, or `{ records }`; `wall` is the time of those without one. */
-export function readPacked(body: Uint8Array, wall: number): readonly SentRecord[] {
-  const sent = unpack(body);
-  judgeMany(sent);
-  const isList = typeof sent === "object" && sent !== null && "records" in sent;
-  const records = isList ? many.read(sent, "the body").records : [one.read(sent, "the record")];
+/** Parses one record or `{ records }`. `nowMs` is the default timestamp. */
+export function parseMsgpackRecords(body: Uint8Array, nowMs: number): readonly IncomingRecord[] {
+  const parsed = decodeOne(body);
+  checkRecordList(parsed);
+  const isList = typeof parsed === "object" && parsed !== null && "records" in parsed;
+  const records = isList
+    ? validateList(parsed, "the body").records
+    : [validateRecord(parsed, "the record")];
   return records.map(({ key = null, value, headers = [], ...rest }, i) => ({
     key,
     value,
-    headers: headers.map((header) => ({ key: textOf(header.key), value: header.value ?? null })),
-    timestamp: sentTime(rest.timestamp, `record ${i}`) ?? wall,
+    headers: headers.map((header) => ({
+      key: checkHeaderKey(header.key),
+      value: header.value ?? null,
+    })),
+    timestamp: parseTimestamp(rest.timestamp, `record ${i}`) ?? nowMs,
     partition: rest.partition ?? null,
   }));
 }
 
-/** Above 32 bits msgpackr would write a number as a float. */
-function whole(number: number): number | bigint {
-  return number > 0xffff_ffff ? BigInt(number) : number;
-}
-
-/** A page of `[partition, record]`, and `next`, where to go on. */
-export function packPage(
-  found: readonly (readonly [number, StoredRecord])[],
+/** Encodes `{ records, next }`, where `next` is the position to continue from. */
+export function encodeMsgpackPage(
+  page: readonly (readonly [partition: number, record: StoredRecord])[],
   next: string,
 ): Uint8Array<ArrayBuffer> {
-  const records = found.map(([partition, { key, value, headers, ...rest }]) => ({
+  const records = page.map(([partition, { key, value, headers, ...rest }]) => ({
     partition,
-    offset: whole(rest.offset),
+    // msgpackr would encode a number above 32 bits as a float.
+    offset: rest.offset > 0xffff_ffff ? BigInt(rest.offset) : rest.offset,
     timestamp: isoTime(rest.timestamp),
     key,
     value,

@@ -1,54 +1,54 @@
-// Keeps the pages of other web sites out: a browser lets any page send requests to this machine. It
-// names the page's site in `Origin`. A site that had its own name lead here (DNS rebinding) passes for
-// the same site, and is told by that name in `Host`.
+// Rejects cross-site requests from browsers. Any web page can send requests to this machine, and the
+// browser names that page's site in `Origin`. A site that points its own DNS name at this machine (DNS
+// rebinding) looks same-origin, but gives itself away in `Host`.
 
 import { Problem } from "../gateway/problems.ts";
 
-/** No URL begins so. */
-const none = " ";
+/** Matches no URL and no origin. */
+const unset = " ";
 
-export class Gate {
-  readonly #names: readonly string[] | null;
-  /** How the URL of the last request that was let in begins: `http://HOST/`. */
-  #known = none;
-  /** How an `Origin` of the same host ends. */
-  #sameSite = none;
+export class OriginCheck {
+  readonly #allowedHosts: readonly string[] | null;
+  /** `http://HOST/` of the last accepted request, so that the same host is not parsed again. */
+  #urlPrefix = unset;
+  /** `://HOST` of the same request. */
+  #originSuffix = unset;
 
-  /** `names`: what the node is called beside `localhost`; null: anything. */
-  constructor(names: readonly string[] | null) {
-    this.#names = names;
+  /** `allowedHosts`: names accepted besides `localhost` and IP addresses. Null accepts any name. */
+  constructor(allowedHosts: readonly string[] | null) {
+    this.#allowedHosts = allowedHosts;
   }
 
-  /** For every request: of the usual one a comparison, and a look for a header that it has not. */
+  /** Throws a 403 problem for a cross-origin request or an unknown host name. */
   check(request: Request): void {
-    if (!request.url.startsWith(this.#known)) this.#meet(request);
+    if (!request.url.startsWith(this.#urlPrefix)) this.#checkHost(request);
     const origin = request.headers.get("origin");
-    if (origin === null || origin.endsWith(this.#sameSite)) return;
+    if (origin === null || origin.endsWith(this.#originSuffix)) return;
     throw new Problem(
       "foreign-site",
-      `a page of ${origin} sent this, and only pages of the node itself may. Use a client that is no web page, or a proxy in front of the node that lets your site in and takes Origin away.`,
+      `cross-origin requests are not allowed (Origin: ${origin}). Use a non-browser client, or a proxy that allows your site and removes the Origin header.`,
     );
   }
 
-  #meet({ url, headers }: Request): void {
-    const start = /^https?:\/\/([^/]+)\//.exec(url);
-    // Bun leaves out of the URL what can be no host. Every browser sends one.
-    const host = start?.[1] ?? headers.get("host") ?? "";
-    if (host !== "" && !this.#isOurs(host)) {
+  #checkHost({ url, headers }: Request): void {
+    const match = /^https?:\/\/([^/]+)\//.exec(url);
+    // Bun omits an invalid host from the URL. A request without any Host is not from a browser.
+    const host = match?.[1] ?? headers.get("host") ?? "";
+    if (host !== "" && !this.#isAllowed(host)) {
       throw new Problem(
         "foreign-site",
-        `the node listens on loopback and is not called ${host}. Use localhost or its address, or name it in server.advertised_addr.`,
+        `host ${host} is not allowed on a loopback listener. Use localhost or an IP address, or set this name in server.advertised_addr.`,
       );
     }
-    this.#known = start?.[0] ?? none;
-    this.#sameSite = `://${host}`;
+    this.#urlPrefix = match?.[0] ?? unset;
+    this.#originSuffix = `://${host}`;
   }
 
-  #isOurs(host: string): boolean {
-    if (this.#names === null) return true;
+  #isAllowed(host: string): boolean {
+    if (this.#allowedHosts === null) return true;
     const name = host.replace(/:\d+$/, "");
-    // No DNS answers for an address.
+    // An IP address involves no DNS lookup, so it cannot be rebound.
     if (/^(\[[0-9a-f:.]+\]|\d+\.\d+\.\d+\.\d+)$/.test(name)) return true;
-    return name === "localhost" || name.endsWith(".localhost") || this.#names.includes(name);
+    return name === "localhost" || name.endsWith(".localhost") || this.#allowedHosts.includes(name);
   }
 }

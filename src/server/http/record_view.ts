@@ -1,24 +1,39 @@
-// A stored record as people and programs read it. Text that is JSON is shown as it was stored, other
-// text as a string, and bytes that are no text as base64 in `valueBase64` and `keyBase64`. Sent back it
-// is the same record, but for space around JSON and line breaks in it; the format `text` keeps those.
+// Renders a stored record as JSON. A key or value that is itself JSON is embedded as stored, other text
+// becomes a string, and binary data goes in `keyBase64` or `valueBase64`. Producing the result again
+// stores the same bytes, except for line breaks in embedded JSON and whitespace around it. The `text`
+// format preserves those too.
 
-import { Type } from "@sinclair/typebox";
+import { type Static, Type } from "@sinclair/typebox";
+import { JsonScanner } from "../../base/json_scanner.ts";
 import { jsonDepthMax } from "../../base/limits.ts";
-import type { StoredRecord } from "../../wire/records.ts";
-import { JsonScan } from "../../base/json_text.ts";
-import { headerSchema } from "./ingest/record_json.ts";
-import { isoTime, offsetSchema, partitionSchema, timeSchema } from "./routes/schemas.ts";
+import type { RecordHeader, StoredRecord } from "../../wire/records.ts";
+import { headerSchema } from "./record_json.ts";
+import {
+  isoTime,
+  nullable,
+  offsetSchema,
+  partitionSchema,
+  strictObject,
+  timeSchema,
+} from "./schemas.ts";
 
-export const formatSchema = Type.Union(
+const formatSchema = Type.Union(
   [Type.Literal("auto"), Type.Literal("text"), Type.Literal("base64")],
-  { description: "auto (default) shows JSON as JSON; text shows characters; base64 shows bytes." },
+  {
+    description:
+      "Use auto (default) to embed JSON as JSON, text for a string, or base64 for raw bytes.",
+  },
 );
-export type Format = "auto" | "text" | "base64";
+export const formatQuery = strictObject({
+  keyFormat: Type.Optional(formatSchema),
+  valueFormat: Type.Optional(formatSchema),
+});
+export type Formats = Static<typeof formatQuery>;
 
-export const viewSchema = Type.Object({
+export const recordViewSchema = Type.Object({
   partition: partitionSchema,
   offset: offsetSchema,
-  timestamp: Type.Union([timeSchema, Type.Null()]),
+  timestamp: nullable(timeSchema),
   key: Type.Optional(Type.Unknown()),
   keyBase64: Type.Optional(Type.String()),
   value: Type.Optional(Type.Unknown()),
@@ -26,38 +41,38 @@ export const viewSchema = Type.Object({
   headers: Type.Optional(Type.Array(headerSchema)),
 });
 
-export interface Formats {
-  readonly keyFormat?: Format;
-  readonly valueFormat?: Format;
-}
-
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
-const scan = new JsonScan();
+const scanner = new JsonScanner();
 
-/** One line of JSON. */
-export function viewOf(partition: number, record: StoredRecord, formats: Formats): string {
-  const time = isoTime(record.timestamp);
-  const when = time === null ? "null" : `"${time}"`;
-  const key = member("key", record.key, formats.keyFormat ?? "auto");
-  const value = member("value", record.value, formats.valueFormat ?? "auto");
-  const { headers, offset } = record;
-  const shown = headers.length === 0 ? "" : `,"headers":[${headers.map(headerOf).join(",")}]`;
-  return `{"partition":${partition},"offset":${offset},"timestamp":${when},${key},${value}${shown}}`;
+/** Returns a single line of JSON that matches `recordViewSchema`. */
+export function renderRecord(partition: number, record: StoredRecord, formats: Formats): string {
+  const timestamp = JSON.stringify(isoTime(record.timestamp));
+  const key = renderField("key", record.key, formats.keyFormat ?? "auto");
+  const value = renderField("value", record.value, formats.valueFormat ?? "auto");
+  const headers =
+    record.headers.length === 0 ? "" : `,"headers":[${record.headers.map(renderHeader).join(",")}]`;
+  return `{"partition":${partition},"offset":${record.offset},"timestamp":${timestamp},${key},${value}${headers}}`;
 }
 
-function headerOf({ key, value }: StoredRecord["headers"][number]): string {
-  return `{"key":${JSON.stringify(key)},${member("value", value, "text")}}`;
+function renderHeader({ key, value }: RecordHeader): string {
+  return `{"key":${JSON.stringify(key)},${renderField("value", value, "text")}}`;
 }
 
-function member(name: string, bytes: Uint8Array | null, format: Format): string {
+function renderField(
+  name: string,
+  bytes: Uint8Array | null,
+  format: Static<typeof formatSchema>,
+): string {
   if (bytes === null) return `"${name}":null`;
-  const text = format === "base64" ? null : textOf(bytes);
+  const text = format === "base64" ? null : decodeUtf8(bytes);
   if (text === null) return `"${name}Base64":"${Buffer.from(bytes).toString("base64")}"`;
-  if (format === "auto" && isPlainJson(text, bytes)) return `"${name}":${inOneLine(text)}`;
+  // Line breaks in valid JSON are only whitespace, because strings escape theirs.
+  if (format === "auto" && canEmbed(text, bytes))
+    return `"${name}":${text.replace(/[\r\n]/g, " ")}`;
   return `"${name}":${JSON.stringify(text)}`;
 }
 
-function textOf(bytes: Uint8Array): string | null {
+function decodeUtf8(bytes: Uint8Array): string | null {
   try {
     return decoder.decode(bytes);
   } catch {
@@ -66,13 +81,13 @@ function textOf(bytes: Uint8Array): string | null {
 }
 
 /**
- * Whether the text may stand among JSON as it is. A string and `null` may not: they would read as the
- * characters between the quotes, and as a tombstone.
+ * Whether the text is JSON that can be embedded unambiguously. A JSON string cannot, because it would
+ * lose its quotes, and neither can `null`, which would look like a tombstone.
  */
-function isPlainJson(text: string, bytes: Uint8Array): boolean {
-  // Most text that is no JSON is told apart by its first character.
+function canEmbed(text: string, bytes: Uint8Array): boolean {
+  // The first character rules out most text that is not JSON.
   if (!/^\s*[-{[0-9tf]/.test(text)) return false;
-  if (scan.reset(bytes).nesting() > jsonDepthMax) return false;
+  if (scanner.reset(bytes).measureDepth() > jsonDepthMax) return false;
   try {
     const value: unknown = JSON.parse(text);
     return typeof value !== "number" || JSON.stringify(value) === text || isExact(text, value);
@@ -81,18 +96,13 @@ function isPlainJson(text: string, bytes: Uint8Array): boolean {
   }
 }
 
-/** Most readers take a number for a double, which keeps so many decimal digits of any. */
+/** Most JSON parsers read a number into a double, which preserves this many decimal digits. */
 const doubleDigits = 15;
 
-/** Whether the double of a number in JSON has its value, as 1.1 has that of 1.10. */
+/** Whether parsing the number lost no precision. True for `1.10`, false for `9007199254740993`. */
 function isExact(text: string, value: number): boolean {
   const [mantissa = ""] = text.trim().split(/e/i);
   const digits = mantissa.replace(/[-.]/g, "").replace(/^0+/, "").length;
   const isInRange = Number.isFinite(value) && (value !== 0 || digits === 0);
   return digits <= doubleDigits && isInRange;
-}
-
-/** Line breaks of a JSON text lie between its tokens: inside a string they are escaped. */
-function inOneLine(text: string): string {
-  return text.includes("\n") || text.includes("\r") ? text.replace(/[\r\n]/g, " ") : text;
 }

@@ -8,14 +8,14 @@ import { heapSize } from "bun:jsc";
 import { GCProfiler } from "node:v8";
 
 /** Index of each number. */
-export const Beat = {
+export const LoopStat = {
   ticks: 0,
   /** Sum of how late ticks came, in ms. */
   lagMs: 1,
   /** The latest tick since somebody read it, in ms. */
   lagMsMax: 2,
-  collections: 3,
-  collectorMs: 4,
+  gcCount: 3,
+  gcMs: 4,
   heapBytes: 5,
 } as const;
 const beatCount = 6;
@@ -44,19 +44,19 @@ export class Pulse {
     if (beats === null) return;
     const late = this.#last < 0 ? 0 : Math.max(0, now - this.#last - intervalMs);
     this.#last = now;
-    add(beats, Beat.ticks, 1);
-    add(beats, Beat.lagMs, late);
-    if (late > (beats[Beat.lagMsMax] ?? 0)) beats[Beat.lagMsMax] = late;
+    add(beats, LoopStat.ticks, 1);
+    add(beats, LoopStat.lagMs, late);
+    if (late > (beats[LoopStat.lagMsMax] ?? 0)) beats[LoopStat.lagMsMax] = late;
     if (now >= this.#turnAt) this.#turn(now, beats);
   }
 
   #turn(now: number, beats: Float64Array): void {
     this.#turnAt = now + turnMs;
     const collections = this.#profiler.stop()?.statistics ?? [];
-    add(beats, Beat.collections, collections.length);
-    for (const { cost } of collections) add(beats, Beat.collectorMs, cost / 1000);
+    add(beats, LoopStat.gcCount, collections.length);
+    for (const { cost } of collections) add(beats, LoopStat.gcMs, cost / 1000);
     // Node's memoryUsage opens a file, and ends the process where no descriptor is left.
-    beats[Beat.heapBytes] = heapSize();
+    beats[LoopStat.heapBytes] = heapSize();
     this.#profiler = new GCProfiler();
     this.#profiler.start();
   }

@@ -1,298 +1,262 @@
-// What a running node tells of itself, for Prometheus. The hot paths count in plain numbers and in
-// Zig; nothing is looked up or labelled there, and everything is gathered when somebody scrapes.
+// The node's Prometheus metrics. Hot paths, other threads and the storage engine keep plain numbers, and
+// each metric's `collect` callback reads them during a scrape.
 
 import { readdirSync, readFileSync } from "node:fs";
-import { type Gauge, Registry } from "prom-client";
-import type { Store } from "../../storage/storage.ts";
+import { Counter, Gauge, type Histogram, Registry } from "prom-client";
 import { nodeStates } from "../../base/commands.ts";
-import type { Host } from "../host.ts";
-import type { Latency } from "./latencies.ts";
-import { Beat } from "./event_loop_monitor.ts";
+import type { Slot } from "../../base/ids.ts";
+import type { Broker } from "../../core/broker/broker.ts";
+import { LoopStat } from "./event_loop_monitor.ts";
+import type { ResponseErrors } from "./response_errors.ts";
 
-export interface Sources {
+export interface MetricSources {
   readonly version: string;
-  readonly host: Host;
-  readonly log: Store;
+  readonly broker: Broker;
+  readonly counters: {
+    readonly requests: number;
+    readonly bytesIn: number;
+    readonly steps: number;
+    readonly refusals: ReadonlyMap<string, number>;
+    readonly errors: ResponseErrors;
+    readonly requestDuration: Histogram<"api">;
+  };
+  readonly partitionBytes: (slot: Slot) => number;
+  readonly storeStats: () => Readonly<Record<string, number>>;
   readonly connections: () => number;
-  /** Of the data and the control thread. */
-  readonly beats: Readonly<Record<"data" | "control", Float64Array>>;
+  readonly loopStats: Readonly<Record<"data" | "control", Float64Array>>;
 }
 
-type Labels = Readonly<Record<string, string>>;
-/** `suffix`: of a series whose name goes on behind that of its metric. */
-type Sample = readonly [labels: Labels, value: number, suffix?: string];
+/** Label values, in the order of the metric's label names, followed by the value. */
+type Sample = readonly [...labels: string[], value: number];
+type Read = () => number | Iterable<Sample>;
+type Metric = Counter | Gauge;
 
-interface Metric {
-  readonly name: string;
-  readonly help: string;
-  readonly kind: "counter" | "gauge" | "histogram";
-  readonly read: (sources: Sources, stats: Stats) => number | readonly Sample[];
-}
-
-type Stats = Readonly<Record<string, number>>;
-
-function counter(name: string, help: string, read: Metric["read"]): Metric {
-  return { name: `pyralog_${name}`, help, kind: "counter", read };
-}
-
-function gauge(name: string, help: string, read: Metric["read"]): Metric {
-  return { name: `pyralog_${name}`, help, kind: "gauge", read };
-}
-
-function perThread({ beats }: Sources, at: number, scale = 1): readonly Sample[] {
-  return Object.entries(beats).map(([thread, beat]) => [{ thread }, (beat[at] ?? 0) * scale]);
-}
-
-/** Of the log store, by the name that its statistics have. */
-function stat(name: string, scale = 1): Metric["read"] {
-  return (_sources, stats) => (stats[name] ?? 0) * scale;
-}
-
-/** Of topics that were used since the start. */
-function perTopic(name: "producedRecords" | "producedBytes" | "fetchedBytes"): Metric["read"] {
-  return ({ host }) =>
-    Array.from(host.node.broker.topicCounts.used(), ([topic, counts]) => [{ topic }, counts[name]]);
-}
-
-const nanoseconds = 1e-9;
-const milliseconds = 1e-3;
-
-const metrics: readonly Metric[] = [
-  gauge("build", "1, with the version of the executable.", ({ version }) => [[{ version }, 1]]),
-  counter("requests_total", "Kafka requests.", ({ host }) => host.counters.requests),
-  {
-    name: "pyralog_request_seconds",
-    help: "From a whole request to its answer, by API. Fetches that waited for records are not in it; JoinGroup and SyncGroup wait for the members of their group.",
-    kind: "histogram",
-    read: ({ host }) => [...host.counters.latencies.entries()].flatMap(bucketsOf),
-  },
-  counter("received_bytes_total", "Bytes from Kafka clients.", ({ host }) => host.counters.bytesIn),
-  counter(
-    "fetched_bytes_total",
-    "Records given to clients, by what this node is to their partitions.",
-    ({ host }) => {
-      const { ledBytes, followedBytes } = host.node.broker.fetches;
-      return [
-        [{ as: "leader" }, ledBytes],
-        [{ as: "follower" }, followedBytes],
-      ];
+function collected(name: string, help: string, read: Read, labelNames: readonly string[]) {
+  return {
+    name,
+    help,
+    labelNames,
+    registers: [],
+    // The source holds the running total. Resetting also drops series such as those of deleted topics.
+    collect(this: Metric): void {
+      this.reset();
+      const samples = read();
+      if (typeof samples === "number") return this.inc(samples);
+      for (const sample of samples)
+        this.labels(...sample.slice(0, -1).map(String)).inc(Number(sample.at(-1)));
     },
-  ),
-  counter(
-    "proxied_bytes_total",
-    "Records that this node had to read from others for its clients.",
-    ({ host }) => host.node.broker.replicas?.reads.bytes ?? 0,
-  ),
-  counter(
-    "topic_produced_records_total",
-    "Records appended for clients and groups by the leaders here, by topic.",
-    perTopic("producedRecords"),
-  ),
-  counter(
-    "topic_produced_bytes_total",
-    "Bytes of their batches, as they came.",
-    perTopic("producedBytes"),
-  ),
-  counter(
-    "topic_fetched_bytes_total",
-    "Records given to clients, by topic.",
-    perTopic("fetchedBytes"),
-  ),
-  gauge("topic_disk_bytes", "What live records take on this node, by topic.", ({ host }) => {
-    const bytesOf = host.bytesOf.bind(host);
-    return Array.from(host.node.broker.topicCounts.diskBytes(bytesOf), ([name, bytes]) => [
-      { topic: name },
-      bytes,
-    ]);
-  }),
-  counter("steps_total", "Inputs that the node has stepped.", ({ host }) => host.counters.steps),
-  counter(
-    "refusals_total",
-    "Connections and requests that were refused at the door, by reason.",
-    ({ host }) => [...host.counters.refusals].map(([reason, count]) => [{ reason }, count]),
-  ),
-  counter(
-    "errors_total",
-    "Kafka's error codes in answers, by API; a request for many partitions may have many.",
-    ({ host }) => [...host.counters.errors.entries()].map(([api, error, n]) => [{ api, error }, n]),
-  ),
-  gauge("connections", "Open connections of Kafka clients.", (sources) => sources.connections()),
-  gauge(
-    "partitions",
-    "Partitions of the cluster: all, without a leader, with too few copies, and with fewer than min.insync.replicas (Kafka's UnderMinIsrPartitionCount). Without a controller only all are known.",
-    ({ host }) => {
-      const { broker } = host.node;
-      return Object.entries(broker.partitionCounts())
-        .filter(([state]) => state === "all" || broker.hasController)
-        .map(([state, count]) => [{ state }, count]);
-    },
-  ),
-  gauge("nodes", "Nodes of the cluster, as its metadata knows them.", ({ host }) => {
-    const states = [...host.node.broker.image.nodes()].map(({ state }) => state);
-    return nodeStates.map((state) => [{ state }, states.filter((one) => one === state).length]);
-  }),
-  gauge("disk_takes_writes", "1, or 0 while the disk is full.", ({ host }) =>
-    host.node.broker.takesWrites ? 1 : 0,
-  ),
-  gauge(
-    "has_controller",
-    "1, or 0 while no leader of the metadata is heard: no topic can change, and nobody takes over from a node that is lost.",
-    ({ host }) => (host.node.broker.hasController ? 1 : 0),
-  ),
-  counter("appended_batches_total", "Frames appended to the log.", stat("appends")),
-  counter("appended_bytes_total", "Bytes appended to the log.", stat("append_bytes")),
-  counter("commit_groups_total", "Groups of frames written with one call.", stat("groups")),
-  counter("syncs_total", "Syncs of the log.", stat("syncs")),
-  counter(
-    "sync_seconds_total",
-    "Time spent in syncs, and in writes that sync.",
-    stat("sync_ns_total", nanoseconds),
-  ),
-  gauge("sync_seconds_max", "The longest sync.", stat("sync_ns_max", nanoseconds)),
-  counter(
-    "write_seconds_total",
-    "Time spent in other writes.",
-    stat("write_ns_total", nanoseconds),
-  ),
-  counter("written_bytes_total", "Bytes written to segments.", stat("written_bytes")),
-  counter("filled_bytes_total", "Zeros written ahead of the log.", stat("filled_bytes")),
-  counter("tail_cache_hits_total", "Reads served from the staging ring.", stat("ring_hits")),
-  counter("tail_cache_misses_total", "Reads that went to a file.", stat("ring_misses")),
-  counter("cold_read_bytes_total", "Bytes read from segments.", stat("cold_bytes")),
-  gauge("read_queue", "Reads that wait for a reader.", stat("read_queue")),
-  gauge("segments_live", "Segments that hold something live.", stat("segments_live")),
-  gauge("segments_free", "Segments kept for their space.", stat("segments_free")),
-  gauge("segments_unsealed", "Segments without a directory yet.", stat("segments_unsealed")),
-  counter("segments_recycled_total", "Segments used again.", stat("segments_recycled")),
-  counter("checkpoints_total", "Checkpoints taken.", stat("checkpoints")),
-  counter("damaged_frames_total", "Times that damage was met in the log.", stat("damaged_frames")),
-  counter("scrubbed_bytes_total", "Bytes that the scrub read again.", stat("scrubbed_bytes")),
-  counter("scrub_passes_total", "Times that it has read all there was.", stat("scrub_passes")),
-  counter("scrub_damage_total", "Times that it met damage.", stat("scrub_damage")),
-  counter("scrub_errors_total", "Times that the disk refused to read.", stat("scrub_errors")),
-  gauge("streams", "Partitions that the store knows.", stat("streams")),
-  gauge("disk_bytes", "Bytes of the log's files.", stat("disk_bytes")),
-  counter("loop_ticks_total", "Ticks of a thread's loop.", (s) => perThread(s, Beat.ticks)),
-  counter(
-    "loop_lag_seconds_total",
-    "How late the ticks of a thread's loop came, summed.",
-    (sources) => perThread(sources, Beat.lagMs, milliseconds),
-  ),
-  gauge("loop_lag_seconds_max", "The latest tick since the last scrape.", (sources) => {
-    const samples = perThread(sources, Beat.lagMsMax, milliseconds);
-    for (const beat of Object.values(sources.beats)) beat[Beat.lagMsMax] = 0;
+  };
+}
+
+function counter(name: string, help: string, read: Read, ...labelNames: string[]): Counter {
+  return new Counter(collected(`pyralog_${name}`, help, read, labelNames));
+}
+
+function gauge(name: string, help: string, read: Read, ...labelNames: string[]): Gauge {
+  return new Gauge(collected(`pyralog_${name}`, help, read, labelNames));
+}
+
+export function createRegistry(sources: MetricSources): Registry {
+  const registry = new Registry();
+  registry.registerMetric(sources.counters.requestDuration);
+  for (const group of [requestMetrics, clusterMetrics, storageMetrics, processMetrics])
+    for (const metric of group(sources)) registry.registerMetric(metric);
+  return registry;
+}
+
+function requestMetrics({ broker, counters, connections }: MetricSources): Metric[] {
+  const perTopic = (name: "producedRecords" | "producedBytes" | "fetchedBytes") => () =>
+    Array.from(broker.topicCounts.used(), ([topic, counts]): Sample => [topic, counts[name]]);
+  const perRole = () =>
+    Object.entries({ leader: broker.fetches.ledBytes, follower: broker.fetches.followedBytes });
+  return [
+    gauge("connections", "Open Kafka client connections.", connections),
+    counter("requests_total", "Kafka requests.", () => counters.requests),
+    counter("steps_total", "Inputs processed by the node's state machine.", () => counters.steps),
+    counter(
+      "rejections_total",
+      "Connections and requests rejected by a listener.",
+      () => counters.refusals,
+      "reason",
+    ),
+    counter(
+      "errors_total",
+      "Kafka error codes in responses, counted per partition where applicable.",
+      () => counters.errors.entries(),
+      "api",
+      "error",
+    ),
+    counter("received_bytes_total", "Bytes received from Kafka clients.", () => counters.bytesIn),
+    counter("fetched_bytes_total", "Record bytes fetched by clients.", perRole, "role"),
+    counter(
+      "proxied_bytes_total",
+      "Record bytes read from other nodes to serve fetches.",
+      () => broker.replicas?.reads.bytes ?? 0,
+    ),
+    counter(
+      "topic_produced_records_total",
+      "Records appended as leader.",
+      perTopic("producedRecords"),
+      "topic",
+    ),
+    counter(
+      "topic_produced_bytes_total",
+      "Batch bytes appended as leader.",
+      perTopic("producedBytes"),
+      "topic",
+    ),
+    counter(
+      "topic_fetched_bytes_total",
+      "Record bytes fetched.",
+      perTopic("fetchedBytes"),
+      "topic",
+    ),
+  ];
+}
+
+function clusterMetrics({ broker }: MetricSources): Metric[] {
+  const partitions = () =>
+    Object.entries(broker.partitionCounts()).filter(
+      ([state]) => state === "all" || broker.hasController,
+    );
+  const nodes = () => {
+    const byState = Map.groupBy(broker.image.nodes(), ({ state }) => state);
+    return nodeStates.map((state): Sample => [state, byState.get(state)?.length ?? 0]);
+  };
+  return [
+    gauge(
+      "partitions",
+      "Partitions in the cluster: all, leaderless, under-replicated and under min.insync.replicas. Only the total is reported without a controller.",
+      partitions,
+      "state",
+    ),
+    gauge("nodes", "Registered nodes.", nodes, "state"),
+    gauge("has_controller", "1 if the controller is reachable.", () =>
+      Number(broker.hasController),
+    ),
+  ];
+}
+
+function storageMetrics({ broker, storeStats, partitionBytes }: MetricSources): Metric[] {
+  const stat = (name: string) => () => storeStats()[name] ?? 0;
+  const seconds = (name: string) => () => stat(name)() / 1e9;
+  const topicBytes = () => broker.topicCounts.diskBytes(partitionBytes);
+  return [
+    gauge("topic_disk_bytes", "Size of the retained records on this node.", topicBytes, "topic"),
+    gauge("disk_writable", "1, or 0 while the disk is full.", () => Number(broker.takesWrites)),
+    gauge("disk_bytes", "Total size of the log's files.", stat("disk_bytes")),
+    gauge("streams", "Partitions in the storage engine.", stat("streams")),
+    counter("appended_batches_total", "Frames appended to the log.", stat("appends")),
+    counter("appended_bytes_total", "Bytes appended to the log.", stat("append_bytes")),
+    counter("commit_groups_total", "Group commits, each one write call.", stat("groups")),
+    counter("syncs_total", "Syncs of the log to disk.", stat("syncs")),
+    counter(
+      "sync_seconds_total",
+      "Time in syncs and synchronous writes.",
+      seconds("sync_ns_total"),
+    ),
+    gauge("sync_seconds_max", "Duration of the longest sync.", seconds("sync_ns_max")),
+    counter("write_seconds_total", "Time in writes that do not sync.", seconds("write_ns_total")),
+    counter("written_bytes_total", "Bytes written to segments.", stat("written_bytes")),
+    counter(
+      "prezeroed_bytes_total",
+      "Zeros written to preallocate segments.",
+      stat("filled_bytes"),
+    ),
+    counter("tail_cache_hits_total", "Reads served from the write buffer.", stat("ring_hits")),
+    counter("tail_cache_misses_total", "Reads served from segment files.", stat("ring_misses")),
+    counter("cold_read_bytes_total", "Bytes read from segment files.", stat("cold_bytes")),
+    gauge("read_queue", "Reads waiting for a reader thread.", stat("read_queue")),
+    gauge("segments_live", "Segments that contain retained records.", stat("segments_live")),
+    gauge("segments_free", "Empty segments kept for reuse.", stat("segments_free")),
+    gauge(
+      "segments_unsealed",
+      "Segments whose index is not yet written.",
+      stat("segments_unsealed"),
+    ),
+    counter("segments_recycled_total", "Segment files reused.", stat("segments_recycled")),
+    counter("checkpoints_total", "Checkpoints written.", stat("checkpoints")),
+    counter("corrupt_frames_total", "Corrupt frames encountered.", stat("damaged_frames")),
+    counter("scrubbed_bytes_total", "Bytes verified by the scrubber.", stat("scrubbed_bytes")),
+    counter("scrub_passes_total", "Complete scrubber passes over the log.", stat("scrub_passes")),
+    counter("scrub_corruptions_total", "Corruptions found by the scrubber.", stat("scrub_damage")),
+    counter("scrub_errors_total", "Read errors during scrubbing.", stat("scrub_errors")),
+  ];
+}
+
+function processMetrics({ version, loopStats }: MetricSources): Metric[] {
+  const perThread =
+    (index: number, scale = 1) =>
+    () =>
+      Object.entries(loopStats).map(
+        ([thread, stats]): Sample => [thread, (stats[index] ?? 0) * scale],
+      );
+  const takeLagMax = () => {
+    const samples = perThread(LoopStat.lagMsMax, 1e-3)();
+    for (const stats of Object.values(loopStats)) stats[LoopStat.lagMsMax] = 0;
     return samples;
-  }),
-  counter("collections_total", "Garbage collections of a thread.", (sources) =>
-    perThread(sources, Beat.collections),
-  ),
-  counter("collector_seconds_total", "Time that collections of a thread took.", (sources) =>
-    perThread(sources, Beat.collectorMs, milliseconds),
-  ),
-  gauge("heap_bytes", "JavaScript heap of a thread.", (s) => perThread(s, Beat.heapBytes)),
-];
+  };
+  const cpuSeconds = () => {
+    const { user, system } = process.cpuUsage();
+    return (user + system) / 1e6;
+  };
+  return [
+    gauge("build_info", "Always 1.", () => [[version, 1]], "version"),
+    counter("loop_ticks_total", "Event loop timer ticks.", perThread(LoopStat.ticks), "thread"),
+    counter("loop_lag_seconds_total", "Event loop lag.", perThread(LoopStat.lagMs, 1e-3), "thread"),
+    gauge(
+      "loop_lag_seconds_max",
+      "Largest event loop lag since the last scrape.",
+      takeLagMax,
+      "thread",
+    ),
+    counter("gc_collections_total", "Garbage collections.", perThread(LoopStat.gcCount), "thread"),
+    counter(
+      "gc_seconds_total",
+      "Garbage collection time.",
+      perThread(LoopStat.gcMs, 1e-3),
+      "thread",
+    ),
+    gauge("heap_bytes", "JavaScript heap size.", perThread(LoopStat.heapBytes), "thread"),
+    counter("thread_cpu_seconds_total", "CPU time by thread name.", threadCpuSeconds, "thread"),
+    // Standard names. collectDefaultMetrics would also start an event loop monitor of its own.
+    new Counter(
+      collected("process_cpu_seconds_total", "User and system CPU time.", cpuSeconds, []),
+    ),
+    new Gauge(
+      collected(
+        "process_resident_memory_bytes",
+        "Resident memory.",
+        () => process.memoryUsage.rss(),
+        [],
+      ),
+    ),
+    new Gauge(collected("process_open_fds", "Open file descriptors.", countOpenFds, [])),
+  ];
+}
 
-/** Prometheus' standard names of what the system knows of the process. */
-const process_: readonly Metric[] = [
-  {
-    name: "process_resident_memory_bytes",
-    help: "Resident memory.",
-    kind: "gauge",
-    read: () => process.memoryUsage.rss(),
-  },
-  {
-    name: "process_cpu_seconds_total",
-    help: "User and system CPU time.",
-    kind: "counter",
-    read: () => {
-      const { user, system } = process.cpuUsage();
-      return (user + system) / 1e6;
-    },
-  },
-  {
-    name: "process_open_fds",
-    help: "Open file descriptors; absent where the system does not list them.",
-    kind: "gauge",
-    read: () => openDescriptors(),
-  },
-];
-
-function openDescriptors(): number | readonly Sample[] {
+/** NaN if they cannot be listed, which itself takes a free descriptor. */
+function countOpenFds(): number {
   try {
-    return readdirSync("/proc/self/fd").length;
+    return readdirSync("/dev/fd").length;
   } catch {
-    return [];
+    return Number.NaN;
   }
 }
 
-/** CPU time of each thread by its name, where the system tells it: writer, readers, collector. */
-function threadSeconds(): readonly Sample[] {
-  const sums = new Map<string, number>();
+/** Linux's USER_HZ on every architecture that we build for. */
+const clockTicksPerSecond = 100;
+
+/** One sample per thread. The counter adds up threads that share a name. */
+function* threadCpuSeconds(): Generator<Sample> {
   try {
     for (const id of readdirSync("/proc/self/task")) {
       const line = readFileSync(`/proc/self/task/${id}/stat`, "utf8");
       const name = line.slice(line.indexOf("(") + 1, line.lastIndexOf(")"));
       const fields = line.slice(line.lastIndexOf(")") + 2).split(" ");
-      const ticks = Number(fields[11]) + Number(fields[12]);
-      sums.set(name, (sums.get(name) ?? 0) + ticks / ticksPerSecond);
+      yield [name, (Number(fields[11]) + Number(fields[12])) / clockTicksPerSecond];
     }
   } catch {
-    // A thread that ends while it is read, or a system without /proc: what is there will do.
-  }
-  return [...sums].map(([name, seconds]) => [{ thread: name }, seconds]);
-}
-
-/** USER_HZ of Linux, on every architecture that we build for. */
-const ticksPerSecond = 100;
-
-function bucketsOf({ api, count, seconds, within }: Latency): readonly Sample[] {
-  return [
-    ...within.map(([le, times]): Sample => [{ le: `${le}`, api }, times, "_bucket"]),
-    [{ le: "+Inf", api }, count, "_bucket"],
-    [{ api }, seconds, "_sum"],
-    [{ api }, count, "_count"],
-  ];
-}
-
-export class Metrics {
-  readonly #registry = new Registry();
-  readonly #sources: Sources;
-  /** Of the scrape that is under way. */
-  #stats: Stats = {};
-
-  constructor(sources: Sources) {
-    this.#sources = sources;
-    const threads = counter(
-      "thread_cpu_seconds_total",
-      "CPU time of the threads of one name.",
-      threadSeconds,
-    );
-    for (const metric of [...metrics, threads, ...process_])
-      this.#registry.registerMetric(this.#readable(metric));
-  }
-
-  get contentType(): string {
-    return this.#registry.contentType;
-  }
-
-  /** The exposition of this moment. */
-  scrape(): Promise<string> {
-    this.#stats = this.#sources.log.stats();
-    return this.#registry.metrics();
-  }
-
-  /** What a registry prints. A metric of prom-client's own would look up the labels of each value. */
-  #readable({ name, help, kind, read }: Metric): Gauge {
-    const get = () => {
-      const found = read(this.#sources, this.#stats);
-      const samples: readonly Sample[] = typeof found === "number" ? [[{}, found]] : found;
-      const values = samples.map(([labels, value, suffix = ""]) => ({
-        metricName: `${name}${suffix}`,
-        labels,
-        value,
-      }));
-      return { name, help, type: kind, values };
-    };
-    return { name, get } as unknown as Gauge; // proof: a registry asks a metric for these two
+    // There is no /proc, or a thread exited during the scan. Report the threads read so far.
   }
 }

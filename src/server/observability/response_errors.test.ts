@@ -1,10 +1,10 @@
 import { expect, test } from "bun:test";
 import { ErrorCode } from "../../base/error_code.ts";
 import { apis } from "../../wire/apis.ts";
-import { AnswerErrors } from "./response_errors.ts";
+import { ResponseErrors } from "./response_errors.ts";
 
 test("server: errors are counted by API and by name, wherever they lie in an answer", () => {
-  const errors = new AnswerErrors();
+  const errors = new ResponseErrors();
   const partition = (errorCode: number) => ({ index: 0, errorCode });
   const full = partition(ErrorCode.KAFKA_STORAGE_ERROR);
   const topics = [{ partitions: [partition(0), full] }, { partitions: [full] }];

@@ -37,7 +37,7 @@ const names = new Map<number, string>(
   Object.entries(ErrorCode).map(([name, code]) => [code, name]),
 );
 
-export class AnswerErrors {
+export class ResponseErrors {
   /** By API key. */
   readonly #places: (Place | null)[] = [];
   /** Codes by API key. */

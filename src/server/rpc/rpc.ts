@@ -14,7 +14,7 @@ import { frameMsMax, jsonDepthMax, rpcBytesMax, rpcElementsMax } from "../../bas
 import type { Bodies } from "../gateway/bodies.ts";
 import type { Session } from "../gateway/session.ts";
 import type { Gateway } from "../gateway/gateway.ts";
-import { JsonScan } from "../../base/json_text.ts";
+import { JsonScanner } from "../../base/json_scanner.ts";
 import { errorOf } from "./errors.ts";
 import { PyralogService } from "./pyralog.gen.ts";
 import { clientKey, type RpcClient, service } from "./service.ts";
@@ -105,7 +105,7 @@ function judge(body: Uint8Array, media: string): void {
   const isEnveloped = media.startsWith("application/grpc") || media.includes("connect+");
   const message = isEnveloped ? body.subarray(envelopeBytes) : body;
   if (media.includes("json")) {
-    if (new JsonScan().reset(message).nesting() > jsonDepthMax)
+    if (new JsonScanner().reset(message).measureDepth() > jsonDepthMax)
       throw new ConnectError("the JSON text is nested too deep. Correct it.", Code.InvalidArgument);
     if (bracesIn(message) > rpcElementsMax) throw tooMuch(`${rpcElementsMax} records and headers`);
   } else if (elementsIn(message, 1) > rpcElementsMax) {

@@ -1,262 +1,222 @@
-// Consume and browse over HTTP: a page of records, a stream of events, or one record by its offset.
+// Routes for reading records: a page, a stream of server-sent events, or one record by offset.
 
 import { type Static, Type } from "@sinclair/typebox";
-import type { PartitionIndex } from "../../../base/ids.ts";
 import { batchBytesMax, httpRecordsMax, httpWaitMsMax } from "../../../base/limits.ts";
-import type { Topic } from "../../../core/metadata/metadata.ts";
 import type { StoredRecord } from "../../../wire/records.ts";
-import { type Session, partitionOf } from "../../gateway/session.ts";
-import { copiesRoute } from "./placement.ts";
-import { streamEvents } from "./events.ts";
+import type { Gateway } from "../../gateway/gateway.ts";
 import { Poll, textOfPositions } from "../../gateway/poll.ts";
 import { endsOf, partitionsOf, positionsFrom } from "../../gateway/positions.ts";
 import { Problem } from "../../gateway/problems.ts";
-import { linesMedia } from "../ingest/produce_target.ts";
-import { packedMedia, packedMediaToo, packPage } from "../msgpack.ts";
-import { type Formats, formatSchema, viewOf, viewSchema } from "../record_view.ts";
-import { type Exchange, exactly, numberParam, param, type Route, route } from "../routes.ts";
-import { partitionSchema } from "./schemas.ts";
-import { Shape } from "../shape.ts";
+import { partitionOf, type Session } from "../../gateway/session.ts";
+import { MediaType, negotiate } from "../media_types.ts";
+import { encodeMsgpackPage } from "../msgpack.ts";
+import { formatQuery, type Formats, recordViewSchema, renderRecord } from "../record_view.ts";
+import { routeGroup } from "../route_group.ts";
+import {
+  emptyResponse,
+  parseIntegers,
+  partitionSchema,
+  problems,
+  recordParams,
+  responseSchema,
+  strictObject,
+} from "../schemas.ts";
+import { streamEvents } from "./events.ts";
 
-const tag = "Records";
-const eventsMedia = "text/event-stream";
-const bytesMedia = "application/octet-stream";
+const { json, ndjson, events, msgpack, msgpackAlias, binary } = MediaType;
+const pageMediaTypes = [json, ndjson, events, msgpack, msgpackAlias, binary];
+const recordMediaTypes = [json, binary];
 const limitDefault = 100;
-const pageBytesDefault = 1024 * 1024;
+const maxBytesDefault = 1024 * 1024;
 
-const formats = {
-  keyFormat: Type.Optional(formatSchema),
-  valueFormat: Type.Optional(formatSchema),
-};
-
-const query = new Shape(
-  exactly({
-    partition: Type.Optional(partitionSchema),
-    from: Type.Optional(
-      Type.String({
-        description:
-          "earliest (default), latest (default of events), offset:N, time:RFC3339, -N (the last N of each partition), or positions as an answer names them in `next`.",
-        examples: ["earliest", "latest", "offset:42", "time:2026-01-02T03:04:05Z", "-10"],
-      }),
-    ),
-    limit: Type.Optional(
-      Type.Integer({ minimum: 1, maximum: httpRecordsMax, description: "Records at most." }),
-    ),
-    maxBytes: Type.Optional(
-      Type.Integer({ minimum: 1, maximum: batchBytesMax, description: "Of stored batches." }),
-    ),
-    wait: Type.Optional(
-      Type.String({
-        pattern: "^[0-9]{1,5}(ms|s)$",
-        description: "How long to wait for the first record, up to 60s.",
-        examples: ["10s"],
-      }),
-    ),
-    clamp: Type.Optional(
-      Type.Boolean({ description: "Take the nearest offset that there is instead of 416." }),
-    ),
-    delimiter: Type.Optional(Type.String({ description: "Between values as bytes." })),
-    ...formats,
-  }),
-);
-type Query = Static<typeof query.schema>;
-
-const pageSchema = Type.Object({
-  records: Type.Array(viewSchema),
-  next: Type.String({ description: "Where to go on: `from` of the next request." }),
+const consumeQuery = strictObject({
+  partition: Type.Optional(partitionSchema),
+  from: Type.Optional(
+    Type.String({
+      description:
+        "Where to start: earliest (default), latest (default for server-sent events), offset:42, time:2026-01-02T03:04:05Z, -10 (the last 10 records of each partition), or `next` from a previous response.",
+    }),
+  ),
+  limit: Type.Optional(
+    Type.Integer({
+      minimum: 1,
+      maximum: httpRecordsMax,
+      description: "Maximum number of records.",
+    }),
+  ),
+  maxBytes: Type.Optional(
+    Type.Integer({ minimum: 1, maximum: batchBytesMax, description: "Maximum bytes to fetch." }),
+  ),
+  wait: Type.Optional(
+    Type.String({
+      pattern: "^[0-9]{1,5}(ms|s)$",
+      description: "How long to wait for the first record, such as 500ms or 10s. At most 60s.",
+    }),
+  ),
+  clamp: Type.Optional(
+    Type.Boolean({
+      description: "Move an out-of-range offset into range instead of failing with 416.",
+    }),
+  ),
+  delimiter: Type.Optional(
+    Type.String({ description: "Follows each value in application/octet-stream." }),
+  ),
+  ...formatQuery.properties,
 });
 
-export function consumeRoutes(session: Session): readonly Route[] {
-  return [
-    route(
-      "GET",
-      "/v1/topics/:topic/records",
-      query,
-      {
-        tag,
-        summary: "Consume and browse",
-        description:
-          "As JSON, as lines, as MessagePack, as bytes, or as a stream of events that goes on where Last-Event-ID says.",
-        headers: { "last-event-id": Type.String({ description: "The id of the last event." }) },
-        answers: {
-          200: {
-            description: "Records.",
-            content: {
-              "application/json": pageSchema,
-              [linesMedia]: Type.String(),
-              [eventsMedia]: Type.String(),
-              [packedMedia]: Type.String({ format: "binary" }),
-              [bytesMedia]: Type.String({ format: "binary" }),
-            },
-          },
-        },
-        problems: [404, 406, 416],
-      },
-      async (exchange) => {
-        const topic = session.topic(param(exchange, "topic"));
-        const media = acceptable(exchange.request, [
-          ...["application/json", linesMedia, eventsMedia, packedMedia, packedMediaToo, bytesMedia],
-        ]);
-        if (media === eventsMedia) return events(session, topic, exchange);
-        return page(session, topic, exchange, media);
-      },
-    ),
-    route(
-      "HEAD",
-      "/v1/topics/:topic/records",
-      new Shape(exactly({ partition: Type.Optional(partitionSchema) })),
-      {
-        tag,
-        summary: "First and next offset of each partition",
-        description: "In the header Pyralog-Offsets, as partition:first-next.",
-        answers: { 200: { description: "See the header." } },
-        problems: [404],
-      },
-      async (exchange) => {
-        const topic = session.topic(param(exchange, "topic"));
-        const partitions = partitionsOf(topic, exchange.query.partition);
-        const ends = await endsOf(session, topic);
-        const shown = partitions.map((at) => `${at}:${ends[at]?.start}-${ends[at]?.end}`);
-        return new Response(null, { headers: { "pyralog-offsets": shown.join(",") } });
-      },
-    ),
-    route(
-      "GET",
-      "/v1/topics/:topic/partitions/:partition/records/:offset",
-      new Shape(exactly(formats)),
-      {
-        tag,
-        summary: "One record",
-        answers: {
-          200: {
-            description: "The record.",
-            content: { "application/json": viewSchema, [bytesMedia]: Type.String() },
-          },
-          304: { description: "The client has it." },
-        },
-        problems: [404, 406],
-      },
-      (exchange) => single(session, exchange),
-    ),
-    copiesRoute(session),
-  ];
-}
+const recordPageSchema = Type.Object({
+  records: Type.Array(recordViewSchema),
+  next: Type.String({ description: "Pass this as `from` to continue." }),
+});
 
-/** The first of the offered media types that the client accepts. */
-function acceptable(request: Request, offered: readonly string[]): string {
-  const accept = request.headers.get("accept") ?? "*/*";
-  const wanted = accept.split(",").map((part) => (part.split(";")[0] ?? "").trim().toLowerCase());
-  for (const each of wanted) {
-    const found = offered.find(
-      (media) =>
-        each === media ||
-        each === "*/*" ||
-        (each.endsWith("/*") && media.startsWith(each.slice(0, -1))),
-    );
-    if (found !== undefined) return found;
-  }
-  throw new Problem(
-    "not-acceptable",
-    `there is no ${accept} of this. Accept one of ${offered.join(", ")}.`,
-  );
-}
+type Page = (readonly [partition: number, record: StoredRecord])[];
 
-function waitMsOf(text: string | undefined): number {
-  if (text === undefined) return 0;
-  const ms = text.endsWith("ms") ? Number(text.slice(0, -2)) : Number(text.slice(0, -1)) * 1000;
-  return Math.min(ms, httpWaitMsMax);
-}
-
-async function page(
-  session: Session,
-  topic: Topic,
-  exchange: Exchange<Query>,
-  media: string,
-): Promise<Response> {
-  const { query, request } = exchange;
-  const positions = await positionsFrom(session, topic, query.partition, query.from ?? "earliest");
-  const { limit = limitDefault, maxBytes = pageBytesDefault, clamp = false } = query;
-  const poll = new Poll(session, topic, positions, maxBytes, clamp);
-  const found: (readonly [PartitionIndex, StoredRecord])[] = [];
+/** Polls once and then stops the poll. A client disconnect cancels the wait. */
+export async function fetchPage(
+  poll: Poll,
+  { signal }: Request,
+  limit: number,
+  waitMs: number,
+): Promise<Page> {
+  const page: Page = [];
   const stop = (): void => poll.stop();
-  request.signal.addEventListener("abort", stop);
+  signal.addEventListener("abort", stop);
   try {
-    const waitMs = waitMsOf(query.wait);
-    if (waitMs > 0) exchange.patient();
-    await poll.next(limit, waitMs, (partition, record) => found.push([partition, record]));
+    await poll.next(limit, Math.min(waitMs, httpWaitMsMax), (partition, record) =>
+      page.push([partition, record]),
+    );
+    return page;
   } finally {
-    request.signal.removeEventListener("abort", stop);
-    poll.stop();
+    signal.removeEventListener("abort", stop);
+    stop();
   }
-  const next = textOfPositions(positions);
-  const headers = { "pyralog-next": next, "content-type": media };
-  if (media === bytesMedia)
-    return new Response(joined(found, query.delimiter ?? "\n"), { headers });
-  if (media === packedMedia || media === packedMediaToo)
-    return new Response(packPage(found, next), { headers });
-  const views = found.map(([partition, record]) => viewOf(partition, record, query));
-  if (media === linesMedia)
-    return new Response(views.map((view) => `${view}\n`).join(""), { headers });
-  const text = `{"records":[${views.join(",")}],"next":${JSON.stringify(next)}}`;
-  return new Response(text, { headers });
 }
 
-function joined(
-  found: readonly (readonly [PartitionIndex, StoredRecord])[],
-  delimiter: string,
-): Uint8Array<ArrayBuffer> {
-  const between = Buffer.from(delimiter);
-  return new Uint8Array(
-    Buffer.concat(found.flatMap(([, { value }]) => [value ?? new Uint8Array(0), between])),
+function renderPage(
+  page: Page,
+  next: string,
+  mediaType: string,
+  query: Static<typeof consumeQuery>,
+): BodyInit {
+  if (mediaType === msgpack || mediaType === msgpackAlias) return encodeMsgpackPage(page, next);
+  if (mediaType === binary) {
+    const delimiter = Buffer.from(query.delimiter ?? "\n");
+    return Buffer.concat(page.flatMap(([, { value }]) => [value ?? new Uint8Array(0), delimiter]));
+  }
+  const records = page.map(([partition, record]) => renderRecord(partition, record, query));
+  if (mediaType === ndjson) return records.map((record) => `${record}\n`).join("");
+  return `{"records":[${records.join(",")}],"next":"${next}"}`;
+}
+
+export function recordNotFound({ topic, partition, offset }: Static<typeof recordParams>): Problem {
+  return new Problem(
+    "not-found",
+    `${topic}/${partition} has no record at offset ${offset}. GET /v1/topics/${topic}/partitions shows the start and end offsets.`,
   );
 }
 
-async function events(
+async function getRecord(
   session: Session,
-  topic: Topic,
-  exchange: Exchange<Query>,
+  request: Request,
+  params: Static<typeof recordParams>,
+  formats: Formats,
 ): Promise<Response> {
-  const { query, request } = exchange;
-  const last = request.headers.get("last-event-id") ?? "";
-  const from = last === "" ? (query.from ?? "latest") : last;
-  const positions = await positionsFrom(session, topic, query.partition, from);
-  const { maxBytes = pageBytesDefault, clamp = false } = query;
-  exchange.patient();
-  const whole = query.partition === undefined;
-  return streamEvents(session, topic, { positions, maxBytes, clamp, whole, formats: query });
+  const topic = session.topic(params.topic);
+  const partition = partitionOf(topic, params.partition);
+  const mediaType = negotiate(request, recordMediaTypes);
+  const poll = new Poll(session, topic, new Map([[partition, params.offset]]), 1, true);
+  const record = (await fetchPage(poll, request, 1, 0))[0]?.[1];
+  if (record?.offset !== params.offset) throw recordNotFound(params);
+  const { keyFormat = "auto", valueFormat = "auto" } = formats;
+  const etag = `"${topic.id}-${partition}-${record.offset}-${mediaType === binary ? "bytes" : keyFormat + valueFormat}"`;
+  // Caches must revalidate, because the topic can be deleted and re-created under the same name.
+  const headers = { etag, "cache-control": "no-cache", vary: "accept" };
+  if (request.headers.get("if-none-match")?.split(/,\s*/).includes(etag) === true)
+    return new Response(null, { status: 304, headers });
+  const body =
+    mediaType === binary
+      ? new Uint8Array(record.value ?? [])
+      : renderRecord(partition, record, formats);
+  return new Response(body, { headers: { ...headers, "content-type": mediaType } });
 }
 
-async function single(session: Session, exchange: Exchange<Formats>): Promise<Response> {
-  const topic = session.topic(param(exchange, "topic"));
-  const partition = partitionOf(topic, numberParam(exchange, "partition"));
-  const at = numberParam(exchange, "offset");
-  const media = acceptable(exchange.request, ["application/json", bytesMedia]);
-  let found: StoredRecord | null = null;
-  const poll = new Poll(session, topic, new Map([[partition, at]]), 1, true);
-  try {
-    await poll.next(1, 0, (_partition, record) => {
-      found = record;
-    });
-  } finally {
-    poll.stop();
-  }
-  const record = found as StoredRecord | null; // proof: set by the callback, which the compiler cannot see
-  if (record === null || record.offset !== at) {
-    throw new Problem(
-      "not-found",
-      `partition ${partition} of "${topic.name}" has no record ${at}. HEAD /v1/topics/${topic.name}/records tells where it begins and ends.`,
+export function consumeRoutes(gateway: Gateway) {
+  return routeGroup(gateway, { tags: ["Records"] })
+    .onTransform(parseIntegers("partition", "offset", "limit", "maxBytes"))
+    .get(
+      "/v1/topics/:topic/records",
+      async ({ session, request, params, query, headers, disableTimeout }) => {
+        const {
+          limit = limitDefault,
+          maxBytes = maxBytesDefault,
+          clamp = false,
+          wait = "0s",
+        } = query;
+        const topic = session.topic(params.topic);
+        const mediaType = negotiate(request, pageMediaTypes);
+        const isStream = mediaType === events;
+        const from = isStream
+          ? headers["last-event-id"] || (query.from ?? "latest")
+          : (query.from ?? "earliest");
+        const positions = await positionsFrom(session, topic, query.partition, from);
+        const poll = new Poll(session, topic, positions, maxBytes, clamp);
+        const waitMs = Number.parseInt(wait, 10) * (wait.endsWith("ms") ? 1 : 1000);
+        if (isStream || waitMs > 0) disableTimeout();
+        if (isStream) return streamEvents(gateway, poll, query, query.partition === undefined);
+        const page = await fetchPage(poll, request, limit, waitMs);
+        const next = textOfPositions(positions);
+        return new Response(renderPage(page, next, mediaType, query), {
+          headers: { "pyralog-next": next, "content-type": mediaType, vary: "accept" },
+        });
+      },
+      {
+        detail: {
+          summary: "Consume records",
+          description:
+            "The Accept header selects JSON, NDJSON, MessagePack, raw values or server-sent events.",
+        },
+        query: consumeQuery,
+        headers: Type.Object({
+          "last-event-id": Type.Optional(Type.String({ description: "Resume after this event." })),
+        }),
+        response: {
+          200: responseSchema(recordPageSchema, "The records.", pageMediaTypes),
+          ...problems(404, 406, 416),
+        },
+      },
+    )
+    .head(
+      "/v1/topics/:topic/records",
+      async ({ session, params, query }) => {
+        const topic = session.topic(params.topic);
+        const partitions = partitionsOf(topic, query.partition);
+        const offsets = await endsOf(session, topic);
+        const ranges = partitions.map(
+          (index) => `${index}:${offsets[index]?.start}-${offsets[index]?.end}`,
+        );
+        return new Response(null, { headers: { "pyralog-offsets": ranges.join(",") } });
+      },
+      {
+        detail: { summary: "Get the start and end offset of each partition" },
+        query: strictObject({ partition: Type.Optional(partitionSchema) }),
+        response: {
+          200: emptyResponse("The Pyralog-Offsets header lists partition:start-end."),
+          ...problems(404),
+        },
+      },
+    )
+    .get(
+      "/v1/topics/:topic/partitions/:partition/records/:offset",
+      async ({ session, request, params, query }) => getRecord(session, request, params, query),
+      {
+        detail: { summary: "Get one record" },
+        params: recordParams,
+        query: formatQuery,
+        response: {
+          200: responseSchema(recordViewSchema, "The record.", recordMediaTypes),
+          304: emptyResponse("The record matches If-None-Match."),
+          ...problems(404, 406),
+        },
+      },
     );
-  }
-  const { keyFormat = "auto", valueFormat = "auto" } = exchange.query;
-  const etag = `"${topic.id}-${partition}-${at}-${media === bytesMedia ? "bytes" : keyFormat + valueFormat}"`;
-  // Another topic may come to have this name: only the tag, which has the topic's id, tells.
-  const headers = { etag, "cache-control": "no-cache", vary: "accept" };
-  if (exchange.request.headers.get("if-none-match")?.split(/,\s*/).includes(etag) === true)
-    return new Response(null, { status: 304, headers });
-  if (media === bytesMedia) {
-    const bytes = new Uint8Array(record.value ?? new Uint8Array(0));
-    return new Response(bytes, { headers: { ...headers, "content-type": media } });
-  }
-  const text = viewOf(partition, record, exchange.query);
-  return new Response(text, { headers: { ...headers, "content-type": media } });
 }

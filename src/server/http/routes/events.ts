@@ -1,69 +1,61 @@
-// Records as server-sent events (WHATWG HTML 9.2). Each event's id is the position behind it in all
-// partitions, so that a client that comes back with its last id loses nothing and sees nothing twice.
+// Streams records as server-sent events (WHATWG HTML, 9.2). An event's id holds the next offset of every
+// partition, so a client that reconnects with Last-Event-ID sees no gaps and no duplicates.
 
 import { eventPingMs, httpRecordsMax, httpStreamsMax } from "../../../base/limits.ts";
-import type { Topic } from "../../../core/metadata/metadata.ts";
-import { type Session } from "../../gateway/session.ts";
-import { Poll, type Positions, textOfPositions } from "../../gateway/poll.ts";
-import { busy, Problem } from "../../gateway/problems.ts";
-import { type Formats, viewOf } from "../record_view.ts";
-
-interface Asked {
-  readonly positions: Positions;
-  readonly maxBytes: number;
-  readonly clamp: boolean;
-  /** All partitions, those that are added later among them. */
-  readonly whole: boolean;
-  readonly formats: Formats;
-}
+import type { Gateway } from "../../gateway/gateway.ts";
+import { type Poll, textOfPositions } from "../../gateway/poll.ts";
+import { busy } from "../../gateway/problems.ts";
+import { toProblem } from "../errors.ts";
+import { MediaType } from "../media_types.ts";
+import { type Formats, renderRecord } from "../record_view.ts";
 
 const encoder = new TextEncoder();
 
-export function streamEvents(session: Session, topic: Topic, asked: Asked): Response {
-  if (session.gateway.streams.size >= httpStreamsMax) throw busy();
-  const { positions } = asked;
-  const poll = new Poll(session, topic, positions, asked.maxBytes, asked.clamp);
-  // Pings find out whether the client is there.
-  const running = { end: () => poll.stop(), lastActive: null, expire: () => poll.stop() };
-  session.gateway.streams.add(running);
-  const over = (): void => {
-    session.gateway.streams.delete(running);
+/** Takes ownership of `poll`. With `isWholeTopic`, partitions added later are included. */
+export function streamEvents(
+  gateway: Gateway,
+  poll: Poll,
+  formats: Formats,
+  isWholeTopic: boolean,
+): Response {
+  // No idle timeout: pings detect a disconnected client.
+  const stream = { end: () => poll.stop(), lastActive: null, expire: () => poll.stop() };
+  const close = (): void => {
+    gateway.streams.delete(stream);
     poll.stop();
   };
-  // The position is told before anything comes, so that a client that saw no record yet can come back.
-  let first = true;
+  if (gateway.streams.size >= httpStreamsMax) {
+    close();
+    throw busy();
+  }
+  gateway.streams.add(stream);
+  const event = (name: string, data: string) =>
+    `event: ${name}\nid: ${textOfPositions(poll.positions)}\ndata: ${data}\n\n`;
   const body = new ReadableStream({
+    // Lets a client resume even if it disconnects before the first record.
+    start: (controller) => controller.enqueue(encoder.encode(event("position", "{}"))),
     async pull(controller) {
-      const say = (text: string): void => controller.enqueue(encoder.encode(text));
-      if (first) {
-        first = false;
-        return say(`event: position\nid: ${textOfPositions(positions)}\ndata: {}\n\n`);
-      }
+      let text = "";
       try {
-        if (asked.whole) poll.addNewPartitions();
-        const text = await events(poll, asked.formats);
-        say(text === "" ? "event: ping\ndata: {}\n\n" : text);
+        if (isWholeTopic) poll.addNewPartitions();
+        await poll.next(httpRecordsMax, eventPingMs, (partition, record) => {
+          text += event("record", renderRecord(partition, record, formats));
+        });
       } catch (error) {
-        over();
-        // The node stops, or the client left: it comes back with its last id.
-        if (error instanceof Problem && error.slug !== "shutting-down")
-          say(`event: error\ndata: ${JSON.stringify(error.body())}\n\n`);
-        controller.close();
-        if (!(error instanceof Problem)) throw error;
+        close();
+        const problem = toProblem(error, gateway.log);
+        // A shutdown is not an error for the client, which reconnects with its last id.
+        if (problem.slug !== "shutting-down")
+          controller.enqueue(
+            encoder.encode(`${text}event: error\ndata: ${JSON.stringify(problem.body())}\n\n`),
+          );
+        return controller.close();
       }
+      controller.enqueue(encoder.encode(text || "event: ping\ndata: {}\n\n"));
     },
-    cancel: over,
+    cancel: close,
   });
   return new Response(body, {
-    headers: { "content-type": "text/event-stream", "cache-control": "no-store" },
+    headers: { "content-type": MediaType.events, "cache-control": "no-store" },
   });
-}
-
-async function events(poll: Poll, formats: Formats): Promise<string> {
-  let text = "";
-  await poll.next(httpRecordsMax, eventPingMs, (partition, record) => {
-    const id = textOfPositions(poll.positions);
-    text += `event: record\nid: ${id}\ndata: ${viewOf(partition, record, formats)}\n\n`;
-  });
-  return text;
 }

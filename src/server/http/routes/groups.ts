@@ -1,30 +1,39 @@
-// Consumer groups over HTTP: which there are, who is in them, how far they have read and how far that
-// is from the end.
+// Routes for consumer groups: members, committed offsets and lag.
 
 import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { none, noTopicId, offset, partitionIndex } from "../../../base/ids.ts";
-import type { Topic } from "../../../core/metadata/metadata.ts";
-import type { OffsetFetchResponse } from "../../../../proto/kafka/09_offset_fetch.ts";
+import { none, offset } from "../../../base/ids.ts";
 import { assignmentOf } from "../../../wire/assignment.ts";
-import { jsonBody } from "../body.ts";
-import { type Session, partitionOf } from "../../gateway/session.ts";
-import { Problem, problemOf } from "../../gateway/problems.ts";
-import { exactly, json, noQuery, param, type Route, route } from "../routes.ts";
-import { offsetSchema, paged, pageOf, pageQuery, partitionSchema } from "./schemas.ts";
-import { Shape } from "../shape.ts";
+import type { Gateway } from "../../gateway/gateway.ts";
 import { latest, offsetsAt } from "../../gateway/positions.ts";
+import { Problem, problemOf } from "../../gateway/problems.ts";
+import { partitionOf, type Session } from "../../gateway/session.ts";
+import { jsonParser } from "../json.ts";
+import { routeGroup } from "../route_group.ts";
+import {
+  bodyErrors,
+  emptyResponse,
+  noQuery,
+  nullable,
+  offsetSchema,
+  pageQuery,
+  pageSchema,
+  paginate,
+  parseIntegers,
+  partitionSchema,
+  problems,
+  responseSchema,
+  strictObject,
+} from "../schemas.ts";
 
-const tag = "Groups";
-
-const groupRow = Type.Object({
+const groupListing = Type.Object({
   group: Type.String(),
   state: Type.String({ examples: ["Stable"] }),
   type: Type.String({ examples: ["classic"] }),
   protocol: Type.String({ examples: ["consumer"] }),
 });
-const placeSchema = Type.Object({ topic: Type.String(), partition: partitionSchema });
-const describedGroup = Type.Object({
+const topicPartition = Type.Object({ topic: Type.String(), partition: partitionSchema });
+const groupDescription = Type.Object({
   group: Type.String(),
   state: Type.String(),
   protocol: Type.String(),
@@ -32,316 +41,253 @@ const describedGroup = Type.Object({
   members: Type.Array(
     Type.Object({
       memberId: Type.String(),
-      instanceId: Type.Union([Type.String(), Type.Null()]),
+      instanceId: nullable(Type.String()),
       clientId: Type.String(),
       host: Type.String(),
-      assigned: Type.Array(placeSchema),
+      assigned: Type.Array(topicPartition),
     }),
   ),
 });
-const unknownLag = "null: records are there, and nothing is committed.";
-const lagRow = Type.Object({
-  ...placeSchema.properties,
-  committed: Type.Union([offsetSchema, Type.Null()], {
-    description: "null: a member has the partition, and the group has committed nothing there.",
-  }),
+const partitionLag = Type.Object({
+  ...topicPartition.properties,
+  committed: nullable(
+    Type.Integer(),
+    "null if the partition is assigned but has no committed offset.",
+  ),
   end: offsetSchema,
-  lag: Type.Union([offsetSchema, Type.Null()], { description: unknownLag }),
+  lag: nullable(offsetSchema, "null if the partition has records but no committed offset."),
 });
-const lagSchema = Type.Object({
+const groupLag = Type.Object({
   group: Type.String(),
-  lag: Type.Union([offsetSchema, Type.Null()], {
-    description: "null: unknown, since the group has committed nothing, or not everywhere.",
-  }),
-  items: Type.Array(lagRow),
+  lag: nullable(offsetSchema, "Total lag, or null if it is unknown for any partition."),
+  items: Type.Array(partitionLag),
 });
-const seek = new Shape(
-  exactly({
-    offsets: Type.Array(
-      exactly({ topic: Type.String(), partition: partitionSchema, offset: offsetSchema }),
-      { minItems: 1, maxItems: 10_000 },
-    ),
-  }),
+const offsetsSchema = Type.Array(
+  strictObject({ ...topicPartition.properties, offset: offsetSchema }),
+  { minItems: 1, maxItems: 10_000 },
 );
 
-type Lag = Static<typeof lagRow>;
-
-function check(code: number, group: string, words: string | null = null): void {
-  if (code === ErrorCode.NONE) return;
-  if (code === ErrorCode.GROUP_ID_NOT_FOUND) throw problemOf(code, `there is no group "${group}"`);
-  throw problemOf(code, words ?? `group "${group}" does not answer`);
+interface Result {
+  readonly errorCode: number;
+  readonly errorMessage?: string | null;
 }
 
-const coordinatorMsMax = 5000;
-const coordinatorPauseMs = 20;
-const passing: ReadonlySet<number> = new Set([
+/** Returns a successful result, or throws the problem for its error code. */
+function checkResult<T extends Result>(result: T | undefined, group: string): T {
+  if (result?.errorCode === ErrorCode.NONE) return result;
+  const code = result?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR;
+  if (code === ErrorCode.GROUP_ID_NOT_FOUND)
+    throw problemOf(code, `group "${group}" does not exist`);
+  throw problemOf(code, result?.errorMessage ?? `the request for group "${group}" failed`);
+}
+
+const coordinatorTimeoutMs = 5000;
+const coordinatorBackoffMs = 20;
+const retriableErrors: ReadonlySet<number | undefined> = new Set([
   ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
   ErrorCode.COORDINATOR_NOT_AVAILABLE,
   ErrorCode.NOT_COORDINATOR,
 ]);
 
 /**
- * Makes the topic of all groups where nobody has used one yet: before, no node coordinates any. Waits
- * for the coordinator, which may have to read its log first.
+ * Waits until the group's coordinator has loaded, and returns its DescribeGroups result. The first
+ * FindCoordinator request in a cluster also creates `__consumer_offsets`.
  */
-async function findCoordinator(session: Session, group: string): Promise<void> {
-  const deadline = performance.now() + coordinatorMsMax;
+async function awaitCoordinator(session: Session, group: string) {
+  const deadline = performance.now() + coordinatorTimeoutMs;
+  const canRetry = (result?: Result) =>
+    retriableErrors.has(result?.errorCode) && performance.now() < deadline;
   for (;;) {
-    const code = await coordinatorCode(session, group);
-    if (!passing.has(code) || performance.now() >= deadline) return check(code, group);
-    await Bun.sleep(coordinatorPauseMs);
+    const { coordinators } = await session.request("FindCoordinator", {
+      key: "",
+      keyType: 0,
+      coordinatorKeys: [group],
+    });
+    if (!canRetry(coordinators[0])) {
+      checkResult(coordinators[0], group);
+      const { groups } = await session.request("DescribeGroups", {
+        groups: [group],
+        includeAuthorizedOperations: false,
+      });
+      if (!canRetry(groups[0])) return groups[0];
+    }
+    await Bun.sleep(coordinatorBackoffMs);
   }
 }
 
-/** 0 when there is one that answers. */
-async function coordinatorCode(session: Session, group: string): Promise<number> {
-  const { coordinators } = await session.request("FindCoordinator", {
-    key: "",
-    keyType: 0,
-    coordinatorKeys: [group],
-  });
-  const code = coordinators[0]?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR;
-  if (code !== ErrorCode.NONE) return code;
-  const { groups } = await session.request("DescribeGroups", {
-    groups: [group],
-    includeAuthorizedOperations: false,
-  });
-  const described = groups[0]?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR;
-  return described === ErrorCode.GROUP_ID_NOT_FOUND ? ErrorCode.NONE : described;
-}
-
-async function describe(session: Session, group: string): Promise<Static<typeof describedGroup>> {
-  await findCoordinator(session, group);
-  const { groups } = await session.request("DescribeGroups", {
-    groups: [group],
-    includeAuthorizedOperations: false,
-  });
-  const found = groups[0];
-  if (found === undefined) throw problemOf(ErrorCode.GROUP_ID_NOT_FOUND, "");
-  check(found.errorCode, group, found.errorMessage);
+async function describeGroup(
+  session: Session,
+  group: string,
+): Promise<Static<typeof groupDescription>> {
+  const result = checkResult(await awaitCoordinator(session, group), group);
   return {
     group,
-    state: found.groupState,
-    protocol: found.protocolType,
-    assignor: found.protocolData,
-    members: found.members.map((member) => ({
+    state: result.groupState,
+    protocol: result.protocolType,
+    assignor: result.protocolData,
+    members: result.members.map((member) => ({
       memberId: member.memberId,
       instanceId: member.groupInstanceId,
       clientId: member.clientId,
       host: member.clientHost.replace(/^\//, ""),
-      assigned: found.protocolType === "consumer" ? [...assignmentOf(member.memberAssignment)] : [],
+      assigned:
+        result.protocolType === "consumer" ? [...assignmentOf(member.memberAssignment)] : [],
     })),
   };
 }
 
-type Committed = OffsetFetchResponse["groups"][number]["topics"];
-
-async function committedOf(session: Session, group: string): Promise<Committed> {
+/** Covers every partition that is assigned or has a committed offset, except those of deleted topics. */
+async function computeLag(
+  session: Session,
+  group: string,
+  assigned: readonly Static<typeof topicPartition>[],
+): Promise<Static<typeof groupLag>> {
   const { groups } = await session.request("OffsetFetch", {
     groupId: "",
     topics: [],
     groups: [{ groupId: group, memberId: null, memberEpoch: none, topics: null }],
     requireStable: false,
   });
-  check(groups[0]?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR, group);
-  return groups[0]?.topics ?? [];
-}
-
-type Place = Static<typeof placeSchema>;
-
-/** What is committed, and what members have: `assigned`. Topics that are gone are left out. */
-async function lagOf(
-  session: Session,
-  group: string,
-  assigned: readonly Place[],
-): Promise<Static<typeof lagSchema>> {
-  const topics = new Map((await session.request("ListTopics", {})).map((each) => [each.id, each]));
-  const offsets = new Map<Topic, Map<number, number | null>>();
-  const offsetsOf = (topic: Topic): Map<number, number | null> => {
-    const known = offsets.get(topic) ?? new Map<number, number | null>();
-    offsets.set(topic, known);
-    return known;
-  };
-  for (const each of assigned) {
-    const topic = session.findTopic(each.topic);
-    if (topic !== undefined) offsetsOf(topic).set(each.partition, null);
-  }
-  for (const { topicId, partitions } of await committedOf(session, group)) {
-    const topic = topics.get(topicId);
-    if (topic === undefined) continue;
-    for (const { partitionIndex: partition, committedOffset, errorCode } of partitions)
+  const commits = new Map(
+    checkResult(groups[0], group).topics.map((topic) => [topic.topicId, topic.partitions]),
+  );
+  const assignments = Map.groupBy(assigned, ({ topic }) => topic);
+  const items: Static<typeof partitionLag>[] = [];
+  for (const topic of await session.request("ListTopics", {})) {
+    const offsets = new Map<number, number | null>();
+    for (const { partition } of assignments.get(topic.name) ?? []) offsets.set(partition, null);
+    for (const { partitionIndex, committedOffset, errorCode } of commits.get(topic.id) ?? [])
       if (errorCode === ErrorCode.NONE && committedOffset >= 0)
-        offsetsOf(topic).set(partition, committedOffset);
-  }
-  const items: Lag[] = [];
-  for (const [topic, known] of offsets) {
-    const ends = await offsetsAt(session, topic, latest);
-    for (const [partition, committed] of [...known].sort(([a], [b]) => a - b)) {
-      const end = ends[partition];
-      if (end === undefined) continue;
-      const lag = behind(committed, end);
+        offsets.set(partitionIndex, committedOffset);
+    if (offsets.size === 0) continue;
+    for (const [partition, end] of (await offsetsAt(session, topic, latest)).entries()) {
+      const committed = offsets.get(partition);
+      if (committed === undefined) continue;
+      // A partition that never had a record has no lag, even without a committed offset.
+      const lag = committed === null && end > 0 ? null : Math.max(0, end - (committed ?? 0));
       items.push({ topic: topic.name, partition, committed, end, lag });
     }
   }
-  return { group, lag: totalOf(items), items };
+  const isKnown = items.length > 0 && items.every(({ lag }) => lag !== null);
+  return {
+    group,
+    lag: isKnown ? items.reduce((sum, { lag }) => sum + (lag ?? 0), 0) : null,
+    items,
+  };
 }
 
-function behind(committed: number | null, end: number): number | null {
-  if (committed !== null) return Math.max(0, end - committed);
-  // Wherever it begins, there has never been anything to read.
-  return end === 0 ? 0 : null;
-}
-
-function totalOf(items: readonly Lag[]): number | null {
-  let sum = 0;
-  for (const { lag } of items) {
-    if (lag === null) return null;
-    sum += lag;
-  }
-  return items.length === 0 ? null : sum;
-}
-
-async function commit(
+async function commitOffsets(
   session: Session,
   group: string,
-  offsets: Static<typeof seek.schema>["offsets"],
+  offsets: Static<typeof offsetsSchema>,
 ): Promise<void> {
-  const byTopic = Map.groupBy(offsets, ({ topic }) => topic);
-  for (const { topic, partition } of offsets) partitionOf(session.topic(topic), partition);
+  const byTopic = Map.groupBy(offsets, ({ topic }) => session.topic(topic));
   const { topics } = await session.request("OffsetCommit", {
     groupId: group,
     generationIdOrMemberEpoch: none,
     memberId: "",
     groupInstanceId: null,
     retentionTimeMs: -1,
-    topics: [...byTopic].map(([name, each]) => ({
-      name,
-      topicId: session.findTopic(name)?.id ?? noTopicId,
-      partitions: each.map((one) => ({
-        partitionIndex: partitionIndex(one.partition),
-        committedOffset: offset(one.offset),
+    topics: [...byTopic].map(([topic, commits]) => ({
+      name: topic.name,
+      topicId: topic.id,
+      partitions: commits.map((commit) => ({
+        partitionIndex: partitionOf(topic, commit.partition),
+        committedOffset: offset(commit.offset),
         committedLeaderEpoch: none,
         committedMetadata: null,
       })),
     })),
   });
-  for (const { partitions } of topics) {
-    for (const { errorCode } of partitions) {
-      if (errorCode === ErrorCode.UNKNOWN_MEMBER_ID) {
-        const next = "Stop its members first.";
-        const words = `group "${group}" has members, which would not notice. ${next}`;
-        throw new Problem("group-not-empty", words, { kafkaCode: errorCode });
-      }
-      check(errorCode, group);
+  for (const result of topics.flatMap(({ partitions }) => partitions)) {
+    if (result.errorCode === ErrorCode.UNKNOWN_MEMBER_ID) {
+      const detail = `group "${group}" has active members. Stop them before resetting offsets.`;
+      throw new Problem("group-not-empty", detail, { kafkaCode: result.errorCode });
     }
+    checkResult(result, group);
   }
 }
 
-const answers = (schema: typeof lagSchema | typeof describedGroup, description: string) => ({
-  200: { description, content: { "application/json": schema } },
-});
-
-export function groupRoutes(session: Session): readonly Route[] {
-  return [
-    route(
-      "GET",
+export function groupRoutes(gateway: Gateway) {
+  return routeGroup(gateway, { tags: ["Groups"] })
+    .get(
       "/v1/groups",
-      new Shape(exactly(pageQuery)),
-      {
-        tag,
-        summary: "List consumer groups",
-        answers: {
-          200: {
-            description: "A page of groups.",
-            content: { "application/json": pageOf(groupRow) },
-          },
-        },
-      },
-      async ({ query }) => {
-        const answer = await session.request("ListGroups", { statesFilter: [], typesFilter: [] });
-        check(
-          answer.errorCode,
-          "",
-          "the coordinators of some groups do not answer, and the list would lack them",
-        );
-        const rows = answer.groups.map(({ groupId, groupState, groupType, protocolType }) => ({
+      async ({ session, query }) => {
+        const { errorCode, groups } = await session.request("ListGroups", {
+          statesFilter: [],
+          typesFilter: [],
+        });
+        if (errorCode !== ErrorCode.NONE)
+          throw problemOf(
+            errorCode,
+            "some group coordinators are unavailable, so the list would be incomplete",
+          );
+        const listings = groups.map(({ groupId, groupState, groupType, protocolType }) => ({
           group: groupId,
           state: groupState,
           type: groupType,
           protocol: protocolType,
         }));
-        return json(paged(rows, ({ group }) => group, query));
+        return paginate(listings, ({ group }) => group, query);
       },
-    ),
-    route(
-      "GET",
-      "/v1/groups/:group",
-      noQuery,
       {
-        tag,
-        summary: "Describe a group and its members",
-        answers: answers(describedGroup, "The group."),
-        problems: [404],
+        detail: { summary: "List consumer groups" },
+        transform: parseIntegers("limit"),
+        query: pageQuery,
+        response: {
+          200: responseSchema(pageSchema(groupListing), "A page of groups."),
+          ...problems(),
+        },
       },
-      async (exchange) => json(await describe(session, param(exchange, "group"))),
-    ),
-    route(
-      "GET",
+    )
+    .get("/v1/groups/:group", async ({ session, params }) => describeGroup(session, params.group), {
+      detail: { summary: "Describe a group and its members" },
+      query: noQuery,
+      response: { 200: responseSchema(groupDescription, "The group."), ...problems(404) },
+    })
+    .get(
       "/v1/groups/:group/lag",
-      noQuery,
-      {
-        tag,
-        summary: "How far a group is behind",
-        answers: answers(lagSchema, "The lag, in records, of each partition and of all."),
-        problems: [404],
-      },
-      async (exchange) => {
-        const { group, members } = await describe(session, param(exchange, "group"));
+      async ({ session, params }) => {
+        const { group, members } = await describeGroup(session, params.group);
         const assigned = members.flatMap((member) => member.assigned);
-        return json(await lagOf(session, group, assigned));
+        return computeLag(session, group, assigned);
       },
-    ),
-    route(
-      "PUT",
+      {
+        detail: { summary: "Get a group's consumer lag" },
+        query: noQuery,
+        response: { 200: responseSchema(groupLag, "The lag in records."), ...problems(404) },
+      },
+    )
+    .put(
       "/v1/groups/:group/offsets",
-      noQuery,
+      async ({ session, params, body }) => {
+        await awaitCoordinator(session, params.group);
+        await commitOffsets(session, params.group, body.offsets);
+        return computeLag(session, params.group, []);
+      },
       {
-        tag,
-        summary: "Set where a group without members goes on",
-        body: { "application/json": seek.schema },
-        answers: answers(lagSchema, "The lag from there."),
-        problems: [404, 409, 413, 415],
+        detail: { summary: "Reset the committed offsets of an empty group" },
+        query: noQuery,
+        parse: jsonParser(gateway.bodies),
+        body: strictObject({ offsets: offsetsSchema }),
+        response: {
+          200: responseSchema(groupLag, "The lag after the reset."),
+          ...problems(...bodyErrors, 404, 409),
+        },
       },
-      async (exchange) => {
-        const group = param(exchange, "group");
-        const { offsets } = seek.read(
-          await jsonBody(session.gateway.bodies, exchange.request),
-          "the body",
-        );
-        await findCoordinator(session, group);
-        await commit(session, group, offsets);
-        return json(await lagOf(session, group, []));
-      },
-    ),
-    route(
-      "DELETE",
+    )
+    .delete(
       "/v1/groups/:group",
-      noQuery,
+      async ({ session, params, status }) => {
+        await awaitCoordinator(session, params.group);
+        const { results } = await session.request("DeleteGroups", { groupsNames: [params.group] });
+        checkResult(results[0], params.group);
+        return status(204, undefined);
+      },
       {
-        tag,
-        summary: "Delete a group without members",
-        answers: { 204: { description: "It is gone." } },
-        problems: [404, 409],
+        detail: { summary: "Delete an empty group" },
+        query: noQuery,
+        response: { 204: emptyResponse("The group was deleted."), ...problems(404, 409) },
       },
-      async (exchange) => {
-        const group = param(exchange, "group");
-        await findCoordinator(session, group);
-        const { results } = await session.request("DeleteGroups", { groupsNames: [group] });
-        const { errorCode = ErrorCode.UNKNOWN_SERVER_ERROR, errorMessage = null } =
-          results[0] ?? {};
-        check(errorCode, group, errorMessage);
-        return new Response(null, { status: 204 });
-      },
-    ),
-  ];
+    );
 }

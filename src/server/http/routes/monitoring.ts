@@ -1,52 +1,56 @@
-// Health, readiness and metrics as routes of the HTTP listener.
+// Liveness, readiness and Prometheus metrics. These routes ignore the query string, which probes and
+// scrapers often add to.
 
 import { Type } from "@sinclair/typebox";
-import { noQuery, type Route, route } from "../routes.ts";
-import { healthAnswer, metricsAnswer, readyAnswer, type Watched } from "../monitoring.ts";
+import { Elysia } from "elysia";
+import type { Registry } from "prom-client";
+import { responseSchema } from "../schemas.ts";
 
-const tag = "Watching";
+export interface Monitoring {
+  /** Loads the registry on the first scrape, to keep startup fast. */
+  readonly metrics: () => Promise<Registry>;
+  /** Empty when the node is ready. */
+  readonly notReadyReasons: () => readonly string[];
+}
 
-export function watchRoutes(watched: Watched): readonly Route[] {
-  const alive = Type.Object({ status: Type.String() });
-  const unready = Type.Object({ status: Type.String(), reasons: Type.Array(Type.String()) });
-  return [
-    route(
-      "GET",
-      "/healthz",
-      noQuery,
-      {
-        tag,
-        summary: "Does the process live?",
-        answers: { 200: { description: "It does.", content: { "application/json": alive } } },
-      },
-      () => healthAnswer(),
-    ),
-    route(
-      "GET",
+const statusSchema = Type.Object({ status: Type.String() });
+const notReadySchema = Type.Object({ status: Type.String(), reasons: Type.Array(Type.String()) });
+
+export function monitoringRoutes(monitoring: Monitoring) {
+  return new Elysia({ normalize: false, tags: ["Monitoring"] })
+    .get("/healthz", () => ({ status: "alive" }), {
+      detail: { summary: "Liveness probe" },
+      response: { 200: responseSchema(statusSchema, "The process is running.") },
+    })
+    .get(
       "/readyz",
-      noQuery,
+      ({ status }) => {
+        const reasons = [...monitoring.notReadyReasons()];
+        return reasons.length === 0
+          ? { status: "ready" }
+          : status(503, { status: "unready", reasons });
+      },
       {
-        tag,
-        summary: "Does the node take writes, and hear a leader of the metadata?",
-        answers: {
-          200: { description: "It does.", content: { "application/json": alive } },
-          503: { description: "Why not.", content: { "application/json": unready } },
+        detail: { summary: "Readiness probe" },
+        response: {
+          200: responseSchema(
+            statusSchema,
+            "The node accepts writes and can reach the controller.",
+          ),
+          503: responseSchema(notReadySchema, "The node is not ready."),
         },
       },
-      () => readyAnswer(watched),
-    ),
-    route(
-      "GET",
+    )
+    .get(
       "/metrics",
-      noQuery,
-      {
-        tag,
-        summary: "Metrics for Prometheus",
-        answers: {
-          200: { description: "The exposition.", content: { "text/plain": Type.String() } },
-        },
+      async ({ set }) => {
+        const registry = await monitoring.metrics();
+        set.headers["content-type"] = registry.contentType;
+        return registry.metrics();
       },
-      () => metricsAnswer(watched),
-    ),
-  ];
+      {
+        detail: { summary: "Prometheus metrics" },
+        response: { 200: responseSchema(Type.String(), "Text exposition format.", ["text/plain"]) },
+      },
+    );
 }

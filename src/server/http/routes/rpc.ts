@@ -1,37 +1,25 @@
-// The RPC service on the port for HTTP: Connect and gRPC-Web. What speaks them is loaded when the
-// first call comes.
+// Serves the RPC service over Connect and gRPC-Web on the HTTP port. It is loaded on the first call.
 
-import { Type } from "@sinclair/typebox";
-import type { Rpc } from "../../rpc/rpc.ts";
-import { mediaTypeOf } from "../body.ts";
-import { type Session } from "../../gateway/session.ts";
+import type { Gateway } from "../../gateway/gateway.ts";
 import { Problem } from "../../gateway/problems.ts";
-import { type Route, route } from "../routes.ts";
-import { Shape } from "../shape.ts";
+import type { Rpc } from "../../rpc/rpc.ts";
+import { routeGroup } from "../route_group.ts";
 
-const document = { tag: null, summary: "Call a method of the RPC service", answers: {} };
-
-export function rpcRoutes(session: Session): readonly Route[] {
-  let loading: Promise<Rpc> | null = null;
-  const load = async (): Promise<Rpc> => {
-    const { Rpc } = await import("../../rpc/rpc.ts");
-    return new Rpc(session.gateway, false);
-  };
-  const path = "/pyralog.v1.PyralogService/:method";
-  return [
-    route("POST", path, new Shape(Type.Object({})), document, async (exchange) => {
-      const { request } = exchange;
-      if (/^application\/grpc(?!-web)/.test(mediaTypeOf(request))) {
+export function rpcRoutes(gateway: Gateway) {
+  let rpc: Promise<Rpc> | undefined;
+  return routeGroup(gateway, { hide: true }).post(
+    "/pyralog.v1.PyralogService/:method",
+    async ({ request, session, disableTimeout }) => {
+      if (/^application\/grpc(?!-web)/i.test(request.headers.get("content-type") ?? ""))
         throw new Problem(
           "unsupported-media-type",
-          "this port speaks Connect and gRPC-Web. Set server.grpc_addr and use that port for gRPC.",
+          "this port serves Connect and gRPC-Web only. Set server.grpc_addr and use that port for gRPC.",
         );
-      }
-      const answer = await (await (loading ??= load())).fetch(request, session, () =>
-        exchange.patient(),
-      );
-      if (answer !== null) return answer;
-      throw new Problem("not-found", "the service has Produce, Consume and GetMetadata. Call one.");
-    }),
-  ];
+      rpc ??= import("../../rpc/rpc.ts").then(({ Rpc }) => new Rpc(gateway, false));
+      const response = await (await rpc).fetch(request, session, disableTimeout);
+      if (response !== null) return response;
+      throw new Problem("not-found", "unknown RPC method. Call Produce, Consume or GetMetadata.");
+    },
+    { parse: "none" },
+  );
 }

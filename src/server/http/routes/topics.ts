@@ -1,475 +1,388 @@
-// Topics, their settings and their partitions over HTTP.
+// Routes for managing topics, their configs and their partitions.
 
-import { endsOf } from "../../gateway/positions.ts";
 import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, noTopicId, offset } from "../../../base/ids.ts";
 import { configTextMax, partitionsPerCommandMax } from "../../../base/limits.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
-import type { DescribeConfigsResponse } from "../../../../proto/kafka/32_describe_configs.ts";
-import type { MetadataResponse } from "../../../../proto/kafka/03_metadata.ts";
-import { jsonBody } from "../body.ts";
-import { type Session, partitionOf } from "../../gateway/session.ts";
+import type { Gateway } from "../../gateway/gateway.ts";
+import { endsOf } from "../../gateway/positions.ts";
 import { Problem, problemOf } from "../../gateway/problems.ts";
-import { exactly, json, noQuery, param, type Route, route } from "../routes.ts";
+import { partitionOf, type Session } from "../../gateway/session.ts";
+import { jsonParser } from "../json.ts";
+import { routeGroup } from "../route_group.ts";
 import {
+  bodyErrors,
+  emptyResponse,
   nodeSchema,
+  noQuery,
+  nullable,
   offsetSchema,
-  paged,
-  pageOf,
   pageQuery,
+  pageSchema,
+  paginate,
+  parseIntegers,
   partitionSchema,
+  problems,
+  responseSchema,
+  strictObject,
   topicNameSchema,
-} from "./schemas.ts";
-import { Shape } from "../shape.ts";
+} from "../schemas.ts";
 
-const tag = "Topics";
 const topicResource = 2;
-const setSetting = 0;
-const deleteSetting = 1;
-/** Metadata changes wait so long for the control thread. */
-const changeMsMax = 30_000;
+const ConfigOperation = { set: 0, delete: 1 } as const;
+/** Indexed by Kafka's ConfigSource. */
+const configSources = ["unknown", "topic", "node", "cluster", "file", "default"];
+const timeoutMs = 30_000;
 
-const dryRun = Type.Optional(
-  Type.Boolean({ description: "Say what would happen, and change nothing." }),
-);
-const settingValue = Type.Union([
+const dryRunQuery = strictObject({
+  dryRun: Type.Optional(Type.Boolean({ description: "Validate the request without applying it." })),
+});
+const configValue = Type.Union([
   Type.String({ maxLength: configTextMax }),
   Type.Number(),
   Type.Boolean(),
 ]);
-const settings = Type.Record(Type.String({ maxLength: 249 }), settingValue);
-
-const newTopic = new Shape(
-  exactly({
-    name: topicNameSchema,
-    partitions: Type.Optional(
-      Type.Integer({ minimum: 1, maximum: partitionsPerCommandMax, examples: [3] }),
-    ),
-    replicationFactor: Type.Optional(Type.Integer({ minimum: 1, maximum: 32_767, examples: [1] })),
-    config: Type.Optional(settings),
-  }),
-);
-
-const changedTopic = new Shape(
-  exactly({
-    config: Type.Record(Type.String({ maxLength: 249 }), Type.Union([settingValue, Type.Null()]), {
-      description: "Settings to change; null takes one back to its default.",
-    }),
-  }),
-);
-
-const morePartitions = new Shape(
-  exactly({ count: Type.Integer({ minimum: 1, maximum: 1_000_000 }) }),
-);
-const newValue = new Shape(exactly({ value: settingValue }));
-const topicRow = Type.Object({
+const configChanges = Type.Record(Type.String(), nullable(configValue), {
+  description: "Configs to change. null resets a config to its default.",
+  additionalProperties: false,
+});
+const newTopic = strictObject({
+  name: topicNameSchema,
+  partitions: Type.Optional(
+    Type.Integer({ minimum: 1, maximum: partitionsPerCommandMax, examples: [3] }),
+  ),
+  replicationFactor: Type.Optional(Type.Integer({ minimum: 1, maximum: 32_767, examples: [1] })),
+  config: Type.Optional(Type.Record(Type.String(), configValue, { additionalProperties: false })),
+});
+const topicListing = Type.Object({
   name: Type.String(),
   id: Type.String(),
   partitions: Type.Integer(),
   internal: Type.Boolean(),
 });
-const partitionRow = Type.Object({
+const topicDescription = Type.Object({
+  ...topicListing.properties,
+  config: Type.Record(Type.String(), nullable(Type.String()), {
+    description: "Topic-level config overrides.",
+  }),
+});
+const partitionDescription = Type.Object({
   partition: partitionSchema,
-  leader: Type.Union([nodeSchema, Type.Null()]),
+  leader: nullable(nodeSchema),
   leaderEpoch: Type.Integer(),
   replicas: Type.Array(nodeSchema),
   inSync: Type.Array(nodeSchema),
   startOffset: offsetSchema,
   endOffset: offsetSchema,
 });
-const settingRow = Type.Object({
+const configEntry = Type.Object({
   name: Type.String(),
-  value: Type.Union([Type.String(), Type.Null()]),
+  value: nullable(Type.String()),
   source: Type.String(),
   readOnly: Type.Boolean(),
-  documentation: Type.Union([Type.String(), Type.Null()]),
-});
-const describedTopic = Type.Object({
-  ...topicRow.properties,
-  config: Type.Record(Type.String(), Type.Union([Type.String(), Type.Null()]), {
-    description: "Settings of its own.",
-  }),
+  documentation: nullable(Type.String()),
 });
 
-const sources: ReadonlyMap<number, string> = new Map([
-  [1, "topic"],
-  [2, "node"],
-  [3, "cluster"],
-  [4, "file"],
-  [5, "default"],
-]);
+const topicResponse = responseSchema(topicDescription, "The topic.");
+const configResponse = responseSchema(configEntry, "The config.");
+const partitionsResponse = responseSchema(
+  Type.Object({ items: Type.Array(partitionDescription) }),
+  "All partitions.",
+);
+const updateProblems = problems(...bodyErrors, 404, 504);
 
-type Setting = DescribeConfigsResponse["results"][number]["configs"][number];
-type TopicMetadata = MetadataResponse["topics"][number];
+/** Returns a successful result, or throws the problem for its error code. */
+function checkResult<T extends { errorCode: number; errorMessage?: string | null }>(
+  result: T | undefined,
+): T {
+  if (result?.errorCode === ErrorCode.NONE) return result;
+  throw problemOf(result?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR, result?.errorMessage ?? "");
+}
 
-export async function metadataOf(session: Session, name: string): Promise<TopicMetadata> {
-  const topics = [{ topicId: noTopicId, name }];
-  const answer = await session.request("Metadata", {
-    topics,
+export async function fetchMetadata(session: Session, topic: string) {
+  const { topics } = await session.request("Metadata", {
+    topics: [{ topicId: noTopicId, name: session.topic(topic).name }],
     allowAutoTopicCreation: false,
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
   });
-  const topic = answer.topics[0];
-  const code = topic?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR;
-  if (topic === undefined || code !== ErrorCode.NONE) {
-    throw problemOf(code, code === 3 ? `there is no topic "${name}"` : "");
-  }
-  return topic;
+  return checkResult(topics[0]);
 }
 
-function settingsOf(given: Readonly<Record<string, string | number | boolean>> | undefined) {
-  return Object.entries(given ?? {}).map(([name, value]) => ({ name, value: String(value) }));
-}
-
-export async function describeSettings(
+export async function describeConfigs(
   session: Session,
   topic: string,
-): Promise<readonly Setting[]> {
+): Promise<Static<typeof configEntry>[]> {
+  const resourceName = session.topic(topic).name;
   const { results } = await session.request("DescribeConfigs", {
-    resources: [{ resourceType: topicResource, resourceName: topic, configurationKeys: null }],
+    resources: [{ resourceType: topicResource, resourceName, configurationKeys: null }],
     includeSynonyms: false,
     includeDocumentation: true,
   });
-  const result = results[0];
-  if (result?.errorCode !== ErrorCode.NONE) {
-    const code = result?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR;
-    throw problemOf(
-      code,
-      code === 3 ? `there is no topic "${topic}"` : (result?.errorMessage ?? ""),
-    );
-  }
-  return result.configs;
+  return checkResult(results[0]).configs.map((config) => {
+    const { name, value, configSource, readOnly, documentation } = config;
+    return {
+      name,
+      value,
+      source: configSources[configSource] ?? "unknown",
+      readOnly,
+      documentation,
+    };
+  });
 }
 
-async function alterSettings(
+async function describeConfig(session: Session, topic: string, name: string) {
+  const config = (await describeConfigs(session, topic)).find((entry) => entry.name === name);
+  if (config !== undefined) return config;
+  throw new Problem(
+    "unknown-setting",
+    `unknown topic config "${name}". GET /v1/topics/${topic}/config lists the configs.`,
+  );
+}
+
+async function alterConfigs(
   session: Session,
   topic: string,
-  changes: Readonly<Record<string, string | number | boolean | null>>,
-  validateOnly: boolean,
+  changes: Static<typeof configChanges>,
+  validateOnly = false,
 ): Promise<void> {
-  session.topic(topic);
+  const resourceName = session.topic(topic).name;
   const configs = Object.entries(changes).map(([name, value]) => ({
     name,
-    configOperation: value === null ? deleteSetting : setSetting,
+    configOperation: value === null ? ConfigOperation.delete : ConfigOperation.set,
     value: value === null ? null : String(value),
   }));
   if (configs.length === 0) return;
   const { responses } = await session.request("IncrementalAlterConfigs", {
-    resources: [{ resourceType: topicResource, resourceName: topic, configs }],
+    resources: [{ resourceType: topicResource, resourceName, configs }],
     validateOnly,
   });
-  fail(responses[0]);
+  checkResult(responses[0]);
 }
 
-function fail(
-  result: { readonly errorCode: number; readonly errorMessage: string | null } | undefined,
-): void {
-  const code = result?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR;
-  if (code !== ErrorCode.NONE) throw problemOf(code, result?.errorMessage ?? "");
+function toListing(topic: Topic): Static<typeof topicListing> {
+  return {
+    name: topic.name,
+    id: topic.id,
+    partitions: topic.slots.length,
+    internal: topic.internal,
+  };
 }
 
-function rowOf(topic: Topic): Static<typeof topicRow> {
-  const { name, id, slots, internal } = topic;
-  return { name, id, partitions: slots.length, internal };
+async function describeTopic(session: Session, name: string) {
+  const overrides = (await describeConfigs(session, name)).filter(
+    ({ source }) => source === "topic",
+  );
+  const config = Object.fromEntries(overrides.map((entry) => [entry.name, entry.value]));
+  return { ...toListing(session.topic(name)), config };
 }
 
-async function describe(session: Session, name: string): Promise<Static<typeof describedTopic>> {
+async function createTopic(session: Session, topic: Static<typeof newTopic>, validateOnly = false) {
+  const { name, partitions = -1, replicationFactor = -1, config = {} } = topic;
+  const configs = Object.entries(config).map(([key, value]) => ({
+    name: key,
+    value: String(value),
+  }));
+  const { topics } = await session.request("CreateTopics", {
+    topics: [{ name, numPartitions: partitions, replicationFactor, assignments: [], configs }],
+    timeoutMs,
+    validateOnly,
+  });
+  const { topicId, numPartitions } = checkResult(topics[0]);
+  return { name, id: String(topicId), partitions: numPartitions, internal: false };
+}
+
+async function describePartitions(session: Session, name: string) {
   const topic = session.topic(name);
-  const all = await describeSettings(session, name);
-  const own = all.filter(({ configSource }) => configSource === 1);
-  const config = Object.fromEntries(own.map((each) => [each.name, each.value]));
-  return { ...rowOf(topic), config };
+  const [metadata, offsets] = await Promise.all([
+    fetchMetadata(session, name),
+    endsOf(session, topic),
+  ]);
+  const items = metadata.partitions.map((partition) => ({
+    partition: partition.partitionIndex,
+    leader: partition.leaderId === none ? null : partition.leaderId,
+    leaderEpoch: partition.leaderEpoch,
+    replicas: [...partition.replicaNodes],
+    inSync: [...partition.isrNodes],
+    startOffset: offsets[partition.partitionIndex]?.start ?? 0,
+    endOffset: offsets[partition.partitionIndex]?.end ?? 0,
+  }));
+  return { items };
 }
 
-function shownSetting(setting: Setting): Static<typeof settingRow> {
-  const { name, value, configSource, readOnly, documentation } = setting;
-  return { name, value, source: sources.get(configSource) ?? "unknown", readOnly, documentation };
+async function deleteRecords(session: Session, name: string, partition: number, before: number) {
+  const partitionIndex = partitionOf(session.topic(name), partition);
+  const { topics } = await session.request("DeleteRecords", {
+    topics: [{ name, partitions: [{ partitionIndex, offset: offset(before) }] }],
+    timeoutMs,
+  });
+  const result = topics[0]?.partitions[0];
+  if (result?.errorCode === ErrorCode.OFFSET_OUT_OF_RANGE)
+    throw problemOf(result.errorCode, `offset ${before} is beyond the end of ${name}/${partition}`);
+  return { partition, startOffset: checkResult(result).lowWatermark };
 }
 
-const ok = (schema: Parameters<typeof Type.Array>[0], description: string) => ({
-  200: { description, content: { "application/json": schema } },
-});
-
-export function topicRoutes(session: Session): readonly Route[] {
-  const settings = settingRoutes(session);
-  return [...lifecycle(session), ...settings, ...partitionRoutes(session), trimRoute(session)];
-}
-
-const trimmed = new Shape(
-  exactly({
-    partition: partitionSchema,
-    before: offsetSchema,
-  }),
-);
-
-function trimRoute(session: Session): Route {
-  return route(
-    "DELETE",
-    "/v1/topics/:topic/records",
-    trimmed,
-    {
-      tag: "Records",
-      summary: "Delete the records of a partition before an offset",
-      answers: ok(
-        Type.Object({ partition: partitionSchema, startOffset: offsetSchema }),
-        "Where the partition begins now.",
-      ),
-      problems: [404, 416, 504],
-    },
-    async (exchange) => {
-      const topic = session.topic(param(exchange, "topic"));
-      const { partition, before } = exchange.query;
-      const partitions = [
-        { partitionIndex: partitionOf(topic, partition), offset: offset(before) },
-      ];
-      const { topics } = await session.request("DeleteRecords", {
-        topics: [{ name: topic.name, partitions }],
-        timeoutMs: changeMsMax,
-      });
-      const result = topics[0]?.partitions[0];
-      const code = result?.errorCode ?? ErrorCode.UNKNOWN_SERVER_ERROR;
-      if (code === ErrorCode.OFFSET_OUT_OF_RANGE)
-        throw problemOf(code, `partition ${partition} ends below offset ${before}`);
-      if (code !== ErrorCode.NONE) throw problemOf(code, "");
-      return json({ partition, startOffset: result?.lowWatermark });
-    },
-  );
-}
-
-function lifecycle(session: Session): readonly Route[] {
-  const listQuery = new Shape(
-    exactly({
-      ...pageQuery,
-      internal: Type.Optional(Type.Boolean({ description: "Topics of the node itself as well." })),
-    }),
-  );
-  const createQuery = new Shape(exactly({ dryRun }));
-  return [
-    route(
-      "GET",
+export function topicRoutes(gateway: Gateway) {
+  const parse = jsonParser(gateway.bodies);
+  return routeGroup(gateway, { tags: ["Topics"] })
+    .onTransform(parseIntegers("limit", "partition", "before"))
+    .get(
       "/v1/topics",
-      listQuery,
-      { tag, summary: "List topics", answers: ok(pageOf(topicRow), "A page of topics.") },
-      async ({ query }) => {
-        const all = await session.request("ListTopics", {});
-        const shown = all.filter((topic) => query.internal === true || !topic.internal);
-        const page = paged(shown, (topic) => topic.name, query);
-        return json({ ...page, items: page.items.map(rowOf) });
+      async ({ session, query }) => {
+        const topics = (await session.request("ListTopics", {})).map(toListing);
+        const visible = topics.filter((topic) => query.internal === true || !topic.internal);
+        return paginate(visible, (topic) => topic.name, query);
       },
-    ),
-    route(
-      "POST",
-      "/v1/topics",
-      createQuery,
       {
-        tag,
-        summary: "Create a topic",
-        body: { "application/json": newTopic.schema },
-        answers: {
-          200: {
-            description: "It could be created (dryRun).",
-            content: { "application/json": topicRow },
-          },
-          201: { description: "It is created.", content: { "application/json": topicRow } },
+        detail: { summary: "List topics" },
+        query: strictObject({
+          ...pageQuery.properties,
+          internal: Type.Optional(Type.Boolean({ description: "Include internal topics." })),
+        }),
+        response: {
+          200: responseSchema(pageSchema(topicListing), "A page of topics."),
+          ...problems(),
         },
-        problems: [409, 413, 415, 504],
       },
-      async ({ request, query }) => {
-        const asked = newTopic.read(await jsonBody(session.gateway.bodies, request), "the topic");
-        const validateOnly = query.dryRun === true;
-        const { topics } = await session.request("CreateTopics", {
-          topics: [
-            {
-              name: asked.name,
-              numPartitions: asked.partitions ?? -1,
-              replicationFactor: asked.replicationFactor ?? -1,
-              assignments: [],
-              configs: settingsOf(asked.config),
-            },
-          ],
-          timeoutMs: changeMsMax,
-          validateOnly,
-        });
-        fail(topics[0]);
-        const { name, topicId: id = noTopicId, numPartitions: partitions = 0 } = topics[0] ?? {};
-        const location = `/v1/topics/${asked.name}`;
-        const body = { name, id, partitions, internal: false };
-        return validateOnly ? json(body) : json(body, 201, { location });
+    )
+    .post(
+      "/v1/topics",
+      async ({ session, query, body, set, status }) => {
+        const topic = await createTopic(session, body, query.dryRun);
+        if (query.dryRun === true) return topic;
+        set.headers["location"] = `/v1/topics/${topic.name}`;
+        return status(201, topic);
       },
-    ),
-    route(
-      "GET",
-      "/v1/topics/:topic",
-      noQuery,
       {
-        tag,
-        summary: "Describe a topic",
-        answers: ok(describedTopic, "The topic."),
-        problems: [404],
+        detail: { summary: "Create a topic" },
+        query: dryRunQuery,
+        parse,
+        body: newTopic,
+        response: {
+          200: responseSchema(topicListing, "The dry run succeeded."),
+          201: responseSchema(topicListing, "The topic was created."),
+          ...problems(...bodyErrors, 409, 504),
+        },
       },
-      async (exchange) => json(await describe(session, param(exchange, "topic"))),
-    ),
-    route(
-      "PATCH",
+    )
+    .get("/v1/topics/:topic", async ({ session, params }) => describeTopic(session, params.topic), {
+      detail: { summary: "Describe a topic" },
+      query: noQuery,
+      response: { 200: topicResponse, ...problems(404) },
+    })
+    .patch(
       "/v1/topics/:topic",
-      createQuery,
+      async ({ session, params, query, body }) => {
+        await alterConfigs(session, params.topic, body.config, query.dryRun);
+        return describeTopic(session, params.topic);
+      },
       {
-        tag,
-        summary: "Change settings of a topic",
-        body: { "application/json": changedTopic.schema },
-        answers: ok(describedTopic, "The topic as it is now."),
-        problems: [404, 413, 415, 504],
+        detail: { summary: "Alter a topic's configs" },
+        query: dryRunQuery,
+        parse,
+        body: strictObject({ config: configChanges }),
+        response: { 200: topicResponse, ...updateProblems },
       },
-      async (exchange) => {
-        const topic = param(exchange, "topic");
-        const asked = changedTopic.read(
-          await jsonBody(session.gateway.bodies, exchange.request),
-          "the change",
-        );
-        await alterSettings(session, topic, asked.config, exchange.query.dryRun === true);
-        return json(await describe(session, topic));
-      },
-    ),
-    route(
-      "DELETE",
+    )
+    .delete(
       "/v1/topics/:topic",
-      noQuery,
-      {
-        tag,
-        summary: "Delete a topic and its records",
-        answers: { 204: { description: "It is gone." } },
-        problems: [404, 504],
-      },
-      async (exchange) => {
-        const { name } = session.topic(param(exchange, "topic"));
+      async ({ session, params, status }) => {
+        const topics = [{ name: session.topic(params.topic).name, topicId: noTopicId }];
         const { responses } = await session.request("DeleteTopics", {
-          topics: [{ name, topicId: noTopicId }],
+          topics,
           topicNames: [],
-          timeoutMs: changeMsMax,
+          timeoutMs,
         });
-        fail(responses[0]);
-        return new Response(null, { status: 204 });
+        checkResult(responses[0]);
+        return status(204, undefined);
       },
-    ),
-  ];
-}
-
-function settingRoutes(session: Session): readonly Route[] {
-  const one = async (topic: string, name: string): Promise<Response> => {
-    const all = await describeSettings(session, topic);
-    const found = all.find((each) => each.name === name);
-    if (found !== undefined) return json(shownSetting(found));
-    const next = `GET /v1/topics/${topic}/config lists them.`;
-    throw new Problem("unknown-setting", `a topic has no setting "${name}". ${next}`);
-  };
-  return [
-    route(
-      "GET",
+      {
+        detail: { summary: "Delete a topic and its records" },
+        query: noQuery,
+        response: { 204: emptyResponse("The topic was deleted."), ...problems(404, 504) },
+      },
+    )
+    .get(
       "/v1/topics/:topic/config",
-      new Shape(exactly(pageQuery)),
+      async ({ session, params, query }) =>
+        paginate(await describeConfigs(session, params.topic), ({ name }) => name, query),
       {
-        tag,
-        summary: "List the settings of a topic",
-        answers: ok(pageOf(settingRow), "Settings, with where each value comes from."),
-        problems: [404],
+        detail: { summary: "List a topic's configs" },
+        query: pageQuery,
+        response: {
+          200: responseSchema(pageSchema(configEntry), "A page of configs."),
+          ...problems(404),
+        },
       },
-      async (exchange) => {
-        const all = await describeSettings(session, param(exchange, "topic"));
-        return json(paged(all.map(shownSetting), ({ name }) => name, exchange.query));
-      },
-    ),
-    route(
-      "GET",
+    )
+    .get(
       "/v1/topics/:topic/config/:setting",
-      noQuery,
+      async ({ session, params }) => describeConfig(session, params.topic, params.setting),
       {
-        tag,
-        summary: "Show one setting",
-        answers: ok(settingRow, "The setting."),
-        problems: [404],
+        detail: { summary: "Get one config" },
+        query: noQuery,
+        response: { 200: configResponse, ...problems(404) },
       },
-      (exchange) => one(param(exchange, "topic"), param(exchange, "setting")),
-    ),
-    route(
-      "PUT",
+    )
+    .put(
       "/v1/topics/:topic/config/:setting",
-      new Shape(exactly({ dryRun })),
+      async ({ session, params, query, body }) => {
+        await alterConfigs(session, params.topic, { [params.setting]: body.value }, query.dryRun);
+        return describeConfig(session, params.topic, params.setting);
+      },
       {
-        tag,
-        summary: "Set one setting",
-        body: { "application/json": newValue.schema },
-        answers: ok(settingRow, "The setting as it is now."),
-        problems: [404, 413, 415, 504],
+        detail: { summary: "Set one config" },
+        query: dryRunQuery,
+        parse,
+        body: strictObject({ value: configValue }),
+        response: { 200: configResponse, ...updateProblems },
       },
-      async (exchange) => {
-        const [topic, setting] = [param(exchange, "topic"), param(exchange, "setting")];
-        const asked = newValue.read(
-          await jsonBody(session.gateway.bodies, exchange.request),
-          "the setting",
-        );
-        const change = { [setting]: asked.value };
-        await alterSettings(session, topic, change, exchange.query.dryRun === true);
-        return one(topic, setting);
-      },
-    ),
-  ];
-}
-
-function partitionRoutes(session: Session): readonly Route[] {
-  const rows = async (name: string): Promise<readonly Static<typeof partitionRow>[]> => {
-    const topic = session.topic(name);
-    const [told, ends] = await Promise.all([metadataOf(session, name), endsOf(session, topic)]);
-    return told.partitions.map((each) => ({
-      partition: each.partitionIndex,
-      leader: each.leaderId === none ? null : each.leaderId,
-      leaderEpoch: each.leaderEpoch,
-      replicas: [...each.replicaNodes],
-      inSync: [...each.isrNodes],
-      startOffset: ends[each.partitionIndex]?.start ?? 0,
-      endOffset: ends[each.partitionIndex]?.end ?? 0,
-    }));
-  };
-  const answers = ok(
-    Type.Object({ items: Type.Array(partitionRow) }),
-    "The partitions, with first and next offset.",
-  );
-  return [
-    route(
-      "GET",
+    )
+    .get(
       "/v1/topics/:topic/partitions",
-      noQuery,
-      { tag, summary: "List the partitions of a topic", answers, problems: [404] },
-      async (exchange) => json({ items: await rows(param(exchange, "topic")) }),
-    ),
-    route(
-      "POST",
-      "/v1/topics/:topic/partitions",
-      new Shape(exactly({ dryRun })),
+      async ({ session, params }) => describePartitions(session, params.topic),
       {
-        tag,
-        summary: "Give a topic more partitions",
-        description: "`count` is how many there are afterwards.",
-        body: { "application/json": morePartitions.schema },
-        answers,
-        problems: [404, 413, 415, 504],
+        detail: { summary: "List a topic's partitions" },
+        query: noQuery,
+        response: { 200: partitionsResponse, ...problems(404) },
       },
-      async (exchange) => {
-        const name = param(exchange, "topic");
-        const { count } = morePartitions.read(
-          await jsonBody(session.gateway.bodies, exchange.request),
-          "the body",
-        );
-        session.topic(name);
+    )
+    .post(
+      "/v1/topics/:topic/partitions",
+      async ({ session, params, query, body }) => {
         const { results } = await session.request("CreatePartitions", {
-          topics: [{ name, count, assignments: null }],
-          timeoutMs: changeMsMax,
-          validateOnly: exchange.query.dryRun === true,
+          topics: [
+            { name: session.topic(params.topic).name, count: body.count, assignments: null },
+          ],
+          timeoutMs,
+          validateOnly: query.dryRun === true,
         });
-        fail(results[0]);
-        return json({ items: await rows(name) });
+        checkResult(results[0]);
+        return describePartitions(session, params.topic);
       },
-    ),
-  ];
+      {
+        detail: { summary: "Add partitions to a topic", description: "`count` is the new total." },
+        query: dryRunQuery,
+        parse,
+        body: strictObject({ count: Type.Integer({ minimum: 1, maximum: 1_000_000 }) }),
+        response: { 200: partitionsResponse, ...updateProblems },
+      },
+    )
+    .delete(
+      "/v1/topics/:topic/records",
+      async ({ session, params, query }) =>
+        deleteRecords(session, params.topic, query.partition, query.before),
+      {
+        detail: { summary: "Delete a partition's records before an offset" },
+        query: strictObject({ partition: partitionSchema, before: offsetSchema }),
+        response: {
+          200: responseSchema(
+            Type.Object({ partition: partitionSchema, startOffset: offsetSchema }),
+            "The new log start offset.",
+          ),
+          ...problems(404, 416, 504),
+        },
+      },
+    );
 }

@@ -1,241 +1,247 @@
-// Produce and consume over one WebSocket (HTTP/1.1). Messages are JSON, one object each.
+// Produce and consume over one WebSocket (HTTP/1.1 only). Each message is a JSON object:
 //
 //   -> { "op": "produce", "id": 1, "topic": "t", "record": { "value": ... } }
 //   <- { "id": 1, "partition": 0, "offset": 12 }
 //   -> { "op": "consume", "id": 2, "topic": "t", "from": "earliest", "partition": 0 }
 //   <- { "id": 2, "next": "0:13", "record": { ... } }      for each record, until
 //   -> { "op": "stop", "id": 2 }
-//   <- { "id": 1, "problem": { ... } }                     what went wrong, with either
+//   <- { "id": 1, "problem": { ... } }                     if a request fails
 //
-// The client gives the ids. Records of one subscription come in order; answers to produces come when
-// they are known. A client that does not read is sent no more than a little ahead.
+// The client chooses the ids. A subscription's records arrive in order, and produce acknowledgments
+// arrive as they complete. Subscriptions pause while the client is not reading.
 
 import { type Static, Type } from "@sinclair/typebox";
+import { type ElysiaWS, websocket } from "elysia/ws";
+import { JsonScanner } from "../../../base/json_scanner.ts";
 import {
   httpRecordsMax,
   httpStreamsMax,
   httpWaitMsMax,
   jsonBytesMax,
-  jsonDepthMax,
   socketProducesMax,
   socketSubscriptionsMax,
 } from "../../../base/limits.ts";
-import { parseJson, tooDeep } from "../body.ts";
-import { type Session } from "../../gateway/session.ts";
-import { JsonScan, known } from "../../../base/json_text.ts";
+import type { Gateway, Stream } from "../../gateway/gateway.ts";
 import { Poll, textOfPositions } from "../../gateway/poll.ts";
 import { positionsFrom } from "../../gateway/positions.ts";
 import { busy, Problem, stopped } from "../../gateway/problems.ts";
-import { RecordReader } from "../ingest/record_json.ts";
-import { viewOf } from "../record_view.ts";
-import { exactly, noQuery, type Peer, type Route, route, type SocketHandlers } from "../routes.ts";
-import { partitionSchema, topicNameSchema } from "./schemas.ts";
-import { Shape } from "../shape.ts";
-import { Outcomes, Spread } from "../../gateway/record_batcher.ts";
+import { type Outcomes, Spread } from "../../gateway/record_batcher.ts";
+import type { Session } from "../../gateway/session.ts";
+import { toProblem, validator } from "../errors.ts";
+import { parseJson } from "../json.ts";
+import { parseJsonRecord } from "../record_json.ts";
+import { renderRecord } from "../record_view.ts";
+import { routeGroup } from "../route_group.ts";
+import {
+  emptyResponse,
+  noQuery,
+  partitionSchema,
+  problems,
+  strictObject,
+  topicNameSchema,
+} from "../schemas.ts";
+import { sendRecords } from "./produce.ts";
 
-const id = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
-const produceShape = new Shape(
-  exactly({
-    op: Type.Literal("produce"),
-    id,
-    topic: topicNameSchema,
-    record: Type.Unknown(),
-  }),
+const envelope = {
+  op: Type.Union([Type.Literal("produce"), Type.Literal("consume"), Type.Literal("stop")]),
+  id: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
+};
+const consumeSchema = strictObject({
+  ...envelope,
+  topic: topicNameSchema,
+  from: Type.Optional(Type.String()),
+  partition: Type.Optional(partitionSchema),
+});
+const validateEnvelope = validator(Type.Object(envelope));
+const validateProduce = validator(
+  strictObject({ ...envelope, topic: topicNameSchema, record: Type.Unknown() }),
 );
-const consumeShape = new Shape(
-  exactly({
-    op: Type.Literal("consume"),
-    id,
-    topic: topicNameSchema,
-    from: Type.Optional(Type.String()),
-    partition: Type.Optional(partitionSchema),
-  }),
-);
-const stopShape = new Shape(exactly({ op: Type.Literal("stop"), id }));
-const anyShape = new Shape(
-  Type.Object({
-    op: Type.Union([Type.Literal("produce"), Type.Literal("consume"), Type.Literal("stop")]),
-    id,
-  }),
-);
+const validateConsume = validator(consumeSchema);
+const validateStop = validator(strictObject(envelope));
+const scanner = new JsonScanner(["record"]);
 
-type Consume = Static<typeof consumeShape.schema>;
+/** Source: RFC 6455, 7.4, and the IANA close code registry. */
+const CloseCode = { goingAway: 1001, tryAgainLater: 1013 } as const;
 
-const names = known(["record", "op", "id", "topic"]);
-const encoder = new TextEncoder();
-const goingAway = 1001;
-const tryAgainLater = 1013;
+/**
+ * Server options that hand every message to Elysia as bytes. It would run a text message through
+ * JSON.parse before any hook, which loses the source text of record values.
+ */
+export const rawMessages: Bun.WebSocketHandler<unknown> = {
+  message: (socket, message) => websocket.message(socket as never, Buffer.from(message)), // proof: Elysia redeclares the same socket type
+};
 
-class Socket implements SocketHandlers {
+type Socket = Pick<ElysiaWS, "sendText" | "close">;
+
+/** `poll` is null until the start offsets have been looked up. */
+interface Subscription {
+  poll: Poll | null;
+}
+
+class Connection implements Stream {
+  /** No idle timeout: Bun pings the client and closes the socket if it does not respond. */
+  readonly lastActive = null;
   readonly #session: Session;
-  readonly #reader = new RecordReader();
-  readonly #polls = new Map<number, Poll>();
-  /** Bun pings a silent client, and closes the socket of one that does not answer. */
-  readonly #running = { end: () => this.#end(), lastActive: null, expire: () => this.#end() };
-  #peer: Peer | null = null;
-  #producing = 0;
-  #ending = false;
-  #drained = Promise.resolve();
-  #wake: () => void = () => {};
+  readonly #subscriptions = new Map<number, Subscription>();
+  #socket: Socket | null = null;
+  #producesInFlight = 0;
+  #isEnding = false;
+  /** Set while the socket applies backpressure. */
+  #drained: PromiseWithResolvers<void> | null = null;
 
   constructor(session: Session) {
     this.#session = session;
   }
 
-  open(peer: Peer): void {
-    this.#peer = peer;
-    this.#session.gateway.streams.add(this.#running);
+  onOpen(socket: Socket): void {
+    this.#socket = socket;
+    this.#session.gateway.streams.add(this);
   }
 
-  message(_peer: Peer, message: string | Buffer): void {
-    let of: number | null = null;
+  onMessage(bytes: Uint8Array): void {
+    let id: number | null = null;
     try {
-      const bytes = typeof message === "string" ? encoder.encode(message) : new Uint8Array(message);
-      if (bytes.byteLength > jsonBytesMax) {
-        const next = "Send it by POST, as application/octet-stream.";
-        throw new Problem("body-too-large", `a message has at most ${jsonBytesMax} bytes. ${next}`);
-      }
-      const parsed = parseJson(bytes);
-      const { op, id } = anyShape.read(parsed, "the message");
-      of = id;
-      if (op === "produce") this.#produce(parsed, bytes);
-      else if (op === "consume") void this.#consume(consumeShape.read(parsed, "the message"));
-      else this.#polls.get(stopShape.read(parsed, "the message").id)?.stop();
+      if (bytes.byteLength > jsonBytesMax)
+        throw new Problem(
+          "body-too-large",
+          `the message exceeds ${jsonBytesMax} bytes. POST the record as application/octet-stream instead.`,
+        );
+      const message = validateEnvelope(parseJson(bytes), "the message");
+      id = message.id;
+      if (this.#isEnding) throw stopped();
+      if (message.op === "produce")
+        this.#produce(id, validateProduce(message, "the message").topic, bytes);
+      else if (message.op === "consume") this.#subscribe(validateConsume(message, "the message"));
+      else this.#unsubscribe(validateStop(message, "the message").id);
     } catch (error) {
-      this.#refuse(of, error);
+      this.#sendError(id, error);
     }
   }
 
-  drain(): void {
-    this.#wake();
+  onDrain(): void {
+    this.#drained?.resolve();
+    this.#drained = null;
   }
 
-  close(): void {
-    this.#peer = null;
-    this.#session.gateway.streams.delete(this.#running);
-    for (const poll of this.#polls.values()) poll.stop();
-    this.#wake();
+  onClose(): void {
+    this.#socket = null;
+    this.#session.gateway.streams.delete(this);
+    this.end();
+    this.onDrain();
   }
 
-  /** The node stops: what was taken is answered, then the client is sent away. */
-  #end(): void {
-    for (const poll of this.#polls.values()) poll.stop();
-    this.#ending = true;
-    this.#endWhenIdle();
+  /** Closes the socket once the produces in flight have been acknowledged. */
+  end(): void {
+    this.#isEnding = true;
+    for (const id of this.#subscriptions.keys()) this.#unsubscribe(id);
+    if (this.#producesInFlight === 0)
+      this.#socket?.close(CloseCode.goingAway, "the node is shutting down");
   }
 
-  #endWhenIdle(): void {
-    if (this.#ending && this.#producing === 0) this.#peer?.close(goingAway, "the node stops");
+  expire(): void {
+    this.end();
   }
 
-  #say(text: string): void {
-    const taken = this.#peer?.send(text);
-    // Dropped: the client comes back with its last `next`, rather than to miss a record.
-    if (taken === 0) return this.#peer?.close(tryAgainLater, "the client reads too slowly");
-    if (taken !== -1) return;
-    this.#drained = new Promise((resolve) => {
-      this.#wake = resolve;
-    });
+  #send(text: string): void {
+    const result = this.#socket?.sendText(text);
+    // 0 means that Bun dropped the message. Closing makes the client resume instead of missing it.
+    if (result === 0)
+      this.#socket?.close(CloseCode.tryAgainLater, "the client is reading too slowly");
+    if (result === -1) this.#drained ??= Promise.withResolvers();
   }
 
-  #refuse(of: number | null, error: unknown): void {
-    if (!(error instanceof Problem)) throw error;
-    this.#say(JSON.stringify({ id: of, problem: error.body() }));
+  #sendError(id: number | null, error: unknown): void {
+    this.#send(JSON.stringify({ id, problem: toProblem(error, this.#session.gateway.log).body() }));
   }
 
-  #produce(parsed: unknown, bytes: Uint8Array<ArrayBuffer>): void {
-    const { id, topic: name } = produceShape.read(parsed, "the message");
-    if (this.#ending) throw stopped();
-    if (this.#producing >= socketProducesMax) throw busy();
-    let [start, end] = [0, 0];
-    const scan = new JsonScan(names).reset(bytes);
-    scan.members((member, from, to) => {
-      if (member === "record") [start, end] = [from, to];
-    });
-    if (scan.depth > jsonDepthMax) throw tooDeep();
-    const topic = this.#session.topic(name);
-    const wall = this.#session.gateway.wallMs();
-    const record = this.#reader.read(bytes, start, end, wall, 1, "the record");
-    const spread = new Spread(this.#session, topic, -1);
-    const outcomes = new Outcomes();
-    const sent: Promise<void>[] = [];
-    spread.add(record, spread.place(record), outcomes, sent);
-    spread.flush(outcomes, sent);
-    this.#producing += 1;
-    void Promise.all(sent).then(() => this.#produced(id, outcomes));
+  #produce(id: number, topic: string, message: Uint8Array): void {
+    if (this.#producesInFlight >= socketProducesMax) throw busy();
+    const batcher = new Spread(this.#session, this.#session.topic(topic), -1);
+    const [source = message] = scanner.reset(message).readFields() ?? [];
+    const record = parseJsonRecord(source, this.#session.gateway.wallMs());
+    void sendRecords(batcher, [record]).then((results) => this.#acknowledge(id, results));
+    this.#producesInFlight += 1;
   }
 
-  #produced(id: number, outcomes: Outcomes): void {
-    this.#producing -= 1;
-    const problem = outcomes.problems.get(0);
-    const [partition] = outcomes.partitions;
-    const [offset] = outcomes.offsets;
-    this.#say(
-      JSON.stringify(
-        problem === undefined ? { id, partition, offset } : { id, problem: problem.body() },
-      ),
-    );
-    this.#endWhenIdle();
+  #acknowledge(id: number, results: Outcomes): void {
+    this.#producesInFlight -= 1;
+    if (results.problems.has(0)) this.#sendError(id, results.problems.get(0));
+    else
+      this.#send(
+        JSON.stringify({ id, partition: results.partitions[0], offset: results.offsets[0] }),
+      );
+    if (this.#isEnding) this.end();
   }
 
-  async #consume({ id, topic: name, from = "latest", partition }: Consume): Promise<void> {
+  #subscribe(request: Static<typeof consumeSchema>): void {
+    if (this.#subscriptions.has(request.id))
+      throw new Problem(
+        "validation",
+        `subscription ${request.id} already exists. Stop it first, or use another id.`,
+      );
+    if (this.#subscriptions.size >= socketSubscriptionsMax) throw busy();
+    void this.#consume(request);
+  }
+
+  #unsubscribe(id: number): void {
+    this.#subscriptions.get(id)?.poll?.stop();
+    this.#subscriptions.delete(id);
+  }
+
+  async #consume({ id, from = "latest", ...request }: Static<typeof consumeSchema>): Promise<void> {
+    const subscription: Subscription = { poll: null };
+    this.#subscriptions.set(id, subscription);
+    const isActive = () => this.#subscriptions.get(id) === subscription;
     try {
-      if (this.#polls.has(id)) {
-        const next = "Take another id, or stop that one first.";
-        throw new Problem("validation", `id ${id} is a subscription already. ${next}`);
+      const topic = this.#session.topic(request.topic);
+      const positions = await positionsFrom(this.#session, topic, request.partition, from);
+      while (isActive()) {
+        subscription.poll ??= new Poll(this.#session, topic, positions, jsonBytesMax, false);
+        await subscription.poll.next(httpRecordsMax, httpWaitMsMax, (partition, record) => {
+          if (isActive())
+            this.#send(
+              `{"id":${id},"next":"${textOfPositions(positions)}","record":${renderRecord(partition, record, {})}}`,
+            );
+        });
+        await this.#drained?.promise;
       }
-      if (this.#polls.size >= socketSubscriptionsMax) throw busy();
-      const topic = this.#session.topic(name);
-      const positions = await positionsFrom(this.#session, topic, partition, from);
-      if (this.#peer === null || this.#ending) throw stopped();
-      const poll = new Poll(this.#session, topic, positions, jsonBytesMax, false);
-      this.#polls.set(id, poll);
-      await this.#follow(id, poll);
     } catch (error) {
-      // A subscription that was stopped ends without a word.
-      if (this.#polls.get(id)?.stopped !== true && this.#peer !== null) this.#refuse(id, error);
-    } finally {
-      this.#polls.get(id)?.stop();
-      this.#polls.delete(id);
-    }
-  }
-
-  async #follow(id: number, poll: Poll): Promise<void> {
-    while (!poll.stopped && this.#peer !== null) {
-      await this.#drained;
-      await poll.next(httpRecordsMax, httpWaitMsMax, (partition, record) => {
-        const next = textOfPositions(poll.positions);
-        this.#say(`{"id":${id},"next":"${next}","record":${viewOf(partition, record, {})}}`);
-      });
+      // Stopping a subscription fails its pending poll, which is not an error for the client.
+      if (!isActive()) return;
+      this.#unsubscribe(id);
+      this.#sendError(id, error);
     }
   }
 }
 
-export function socketRoutes(session: Session): readonly Route[] {
-  return [
-    route(
-      "GET",
+export function webSocketRoutes(gateway: Gateway) {
+  return routeGroup(gateway, { tags: ["Records"] })
+    .get(
       "/v1/stream",
-      noQuery,
+      () => {
+        const detail =
+          "this endpoint requires a WebSocket. Connect with ws:// over HTTP/1.1, or use /v1/topics/{topic}/records.";
+        throw new Problem("upgrade-required", detail, {}, { upgrade: "websocket" });
+      },
       {
-        tag: "Records",
-        summary: "Produce and consume over a WebSocket (HTTP/1.1)",
-        description:
-          'Messages are JSON: {"op":"produce","id":1,"topic":"t","record":{"value":1}} is answered with {"id":1,"partition":0,"offset":0}; {"op":"consume","id":2,"topic":"t","from":"earliest"} with {"id":2,"next":"0:1","record":{...}} for each record, until {"op":"stop","id":2}.',
-        answers: { 101: { description: "The socket is open." } },
-        problems: [426],
+        detail: {
+          summary: "Produce and consume over a WebSocket (HTTP/1.1)",
+          description:
+            'Messages are JSON. {"op":"produce","id":1,"topic":"t","record":{"value":1}} returns {"id":1,"partition":0,"offset":0}. {"op":"consume","id":2,"topic":"t","from":"earliest"} returns {"id":2,"next":"0:1","record":{...}} for each record, until the client sends {"op":"stop","id":2}.',
+        },
+        response: { 101: emptyResponse("The WebSocket is open."), ...problems(426) },
       },
-      (exchange) => {
-        if (session.gateway.streams.size >= httpStreamsMax) throw busy();
-        const response = exchange.upgrade(new Socket(session));
-        if (response !== null) return response;
-        throw new Problem(
-          "upgrade-required",
-          "this is a WebSocket. Connect with ws:// over HTTP/1.1, or use /v1/topics/{topic}/records.",
-          {},
-          { upgrade: "websocket" },
-        );
-      },
-    ),
-  ];
+    )
+    .resolve(({ session }) => {
+      if (gateway.streams.size >= httpStreamsMax) throw busy();
+      return { connection: new Connection(session) };
+    })
+    .ws("/v1/stream", {
+      query: noQuery,
+      body: Type.Uint8Array(),
+      open: (socket) => socket.data.connection.onOpen(socket),
+      message: (socket, bytes) => socket.data.connection.onMessage(bytes),
+      drain: (socket) => socket.data.connection.onDrain(),
+      close: (socket) => socket.data.connection.onClose(),
+    });
 }

@@ -1,0 +1,62 @@
+// The HTTP API as one Elysia application. Each file in routes/ is a plugin. Handlers throw a
+// `Problem`, and the error hook here turns it into an RFC 9457 response.
+
+import { Elysia } from "elysia";
+import type { Gateway } from "../gateway/gateway.ts";
+import { Problem } from "../gateway/problems.ts";
+import { toProblem } from "./errors.ts";
+import { documentationRoutes } from "./openapi/routes.ts";
+import { clusterRoutes } from "./routes/cluster.ts";
+import { consumeRoutes } from "./routes/consume.ts";
+import { groupRoutes } from "./routes/groups.ts";
+import { type Monitoring, monitoringRoutes } from "./routes/monitoring.ts";
+import { placementRoutes } from "./routes/placement.ts";
+import { produceRoutes } from "./routes/produce.ts";
+import { restProxyRoutes } from "./routes/rest_proxy.ts";
+import { rpcRoutes } from "./routes/rpc.ts";
+import { topicRoutes } from "./routes/topics.ts";
+import { webSocketRoutes } from "./routes/websocket.ts";
+
+export type { NodeDescription } from "./routes/cluster.ts";
+export type { RecordPlacement } from "./routes/placement.ts";
+
+/** Gives a typed client with Eden: `treaty<HttpApi>(url)`. */
+export type HttpApi = ReturnType<typeof createApi>;
+
+/** `admit` runs before routing and rejects a request by throwing a `Problem`. */
+export function createApi(
+  gateway: Gateway,
+  monitoring: Monitoring,
+  admit: (request: Request) => void,
+) {
+  // With `normalize`, Elysia would silently drop a misspelled field instead of rejecting it.
+  const app = new Elysia({ normalize: false })
+    .onRequest(({ request }) => {
+      admit(request);
+    })
+    // Registered before the error hook, because the REST Proxy API has its own error format.
+    .use(restProxyRoutes(gateway))
+    .onError(({ error, path }) => toProblem(error, gateway.log).response(path))
+    .use(produceRoutes(gateway))
+    .use(consumeRoutes(gateway))
+    .use(placementRoutes(gateway))
+    .use(webSocketRoutes(gateway))
+    .use(topicRoutes(gateway))
+    .use(groupRoutes(gateway))
+    .use(clusterRoutes(gateway))
+    .use(rpcRoutes(gateway))
+    .use(monitoringRoutes(monitoring))
+    .use(documentationRoutes(gateway.version));
+
+  // Elysia responds with 404 when only the method is wrong. RFC 9110, 15.5.6 calls for 405.
+  const httpRoutes = app.routes.filter(({ method }) => method !== "WS");
+  for (const [path, routes] of Map.groupBy(httpRoutes, (route) => route.path)) {
+    const allow = routes.map(({ method }) => method).join(", ");
+    const detail = `this path does not support the request method. Use ${allow}.`;
+    const reject = (): never => {
+      throw new Problem("method-not-allowed", detail, {}, { allow });
+    };
+    app.all(path, reject, { parse: "none", detail: { hide: true } });
+  }
+  return app;
+}

@@ -1,0 +1,15 @@
+// The base of every route plugin that talks to the broker.
+
+import { type DocumentDecoration, Elysia } from "elysia";
+import type { Gateway } from "../gateway/gateway.ts";
+
+/**
+ * Gives each handler the caller's `session`, and `disableTimeout` for long polls and streams. `detail`
+ * holds the OpenAPI fields common to the group.
+ */
+export function routeGroup(gateway: Gateway, detail: DocumentDecoration) {
+  return new Elysia({ detail }).derive(({ request, server }) => ({
+    session: gateway.session(server?.requestIP(request)?.address ?? ""),
+    disableTimeout: (): void => server?.timeout(request, 0),
+  }));
+}
