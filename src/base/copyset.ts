@@ -5,7 +5,7 @@
 // Unit of placement = a block of 2^shift offsets; a batch belongs to the block of its base offset.
 // Never a hash of a runtime's own: it would differ between languages and versions.
 
-import { assert } from "./assert.ts";
+import { i32At } from "./arrays.ts";
 import type { NodeId } from "./ids.ts";
 
 /** In the order of their numbers in records. */
@@ -60,9 +60,25 @@ export function rowOf(placement: PlacedRows, base: number): number {
 }
 
 export function memberAt(table: Rows, row: number, position: number): NodeId {
-  const at = row * table.width + position;
-  assert(at >= 0 && at < table.members.length, "the table has this row and this position");
-  return (table.members[at] ?? 0) as NodeId; // proof: generators write node ids only
+  return i32At(table.members, row * table.width + position) as NodeId; // proof: tables hold node ids
+}
+
+/** Returns the nodes that store the batch with this base offset. */
+export function copysetAt(placement: PlacedRows, base: number): readonly NodeId[] {
+  const { table } = placement;
+  const row = rowOf(placement, base);
+  return Array.from({ length: table.width }, (_, position) => memberAt(table, row, position));
+}
+
+/** Whether `node` is the only replica of every batch. */
+export function isSoleMember(table: Rows, node: NodeId): boolean {
+  for (let i = 0; i < table.members.length; i += 1) if (table.members[i] !== node) return false;
+  return true;
+}
+
+/** The fraction of a partition's batches that each node of its nodeset stores. */
+export function shareOf(table: Rows): number {
+  return table.width / nodesetOf(table).length;
 }
 
 /** Position of a node in a row; -1 = it is no member. */
@@ -84,15 +100,22 @@ export function fewestOf(table: Rows, nodes: readonly number[]): number {
   for (let from = 0; from < table.members.length; from += table.width) {
     let count = 0;
     for (let i = from; i < from + table.width; i += 1)
-      if (nodes.includes(table.members[i] ?? -1)) count += 1;
+      if (nodes.includes(i32At(table.members, i))) count += 1;
     fewest = Math.min(fewest, count);
   }
   return fewest;
 }
 
+const nodesets = new WeakMap<Rows, readonly NodeId[]>();
+
 /** Every node of the table, once, in the order of the rows. */
 export function nodesetOf(table: Rows): readonly NodeId[] {
-  return [...new Set(table.members)] as NodeId[]; // proof: generators write node ids only
+  let nodeset = nodesets.get(table);
+  if (nodeset === undefined) {
+    nodeset = [...new Set(table.members)] as NodeId[]; // proof: tables hold node ids
+    nodesets.set(table, nodeset);
+  }
+  return nodeset;
 }
 
 /** Absent answers of a row that prove a hole: so many members can never be outvoted by W others. */

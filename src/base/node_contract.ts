@@ -149,6 +149,18 @@ export type Input =
   | { readonly kind: "request"; readonly call: Call }
   /** The connection is gone; nothing more may be answered on it. */
   | { readonly kind: "closed"; readonly connection: number }
+  /** A leader of the metadata is heard, or has not been for longer than an election takes. */
+  | { readonly kind: "controller-state"; readonly hasController: boolean }
+  /** Node settings that were given anew while the node runs, by Kafka's names; null: the default. */
+  | { readonly kind: "configured"; readonly texts: ReadonlyMap<string, string | null> }
+  /** Outcome of a proposal; it arrives after the metadata of its index has been applied here. */
+  | { readonly kind: "proposed"; readonly request: number; readonly outcome: Outcome }
+  /** Committed metadata, to be applied in order: one Kafka record batch per index range. */
+  | { readonly kind: "metadata"; readonly batches: Uint8Array }
+  | PartitionInput;
+
+/** Inputs from the local store and from peers. */
+export type PartitionInput =
   /** Progress of the local disk: tickets that are written, tickets that are durable, bytes it takes. */
   | {
       readonly kind: "appended";
@@ -163,18 +175,10 @@ export type Input =
   | { readonly kind: "headers-read"; readonly slot: Slot; readonly outcome: HeadersOutcome }
   /** The disk takes no new bytes (full), or does again. */
   | { readonly kind: "disk-state"; readonly takesWrites: boolean }
-  /** A leader of the metadata is heard, or has not been for longer than an election takes. */
-  | { readonly kind: "controller-state"; readonly hasController: boolean }
-  /** Node settings that were given anew while the node runs, by Kafka's names; null: the default. */
-  | { readonly kind: "configured"; readonly texts: ReadonlyMap<string, string | null> }
   /** The store has found damaged copies of the partition. */
   | { readonly kind: "damaged"; readonly slot: Slot }
   /** Retention found that everything below `offset` may go. */
   | { readonly kind: "trim-due"; readonly slot: Slot; readonly offset: Offset }
-  /** Outcome of a proposal; it arrives after the metadata of its index has been applied here. */
-  | { readonly kind: "proposed"; readonly request: number; readonly outcome: Outcome }
-  /** Committed metadata, to be applied in order: one Kafka record batch per index range. */
-  | { readonly kind: "metadata"; readonly batches: Uint8Array }
   /** From another node, in the order in which it was sent; a view that is valid during the step. */
   | { readonly kind: "peer"; readonly from: NodeId; readonly message: Uint8Array }
   /** The connection to another node has ended, or there is one again. */
@@ -182,21 +186,6 @@ export type Input =
   | { readonly kind: "copy-read"; readonly request: number; readonly outcome: CopyOutcome };
 
 export interface Effects {
-  /**
-   * Stages one batch on the local disk and returns its ticket. The sink copies the bytes before it
-   * returns and stamps base offset and epoch (and `logAppendTime` unless it is -1) into the copy.
-   * Allowed only within the credit of the last `appended` input minus what was appended since.
-   */
-  append(
-    slot: Slot,
-    epoch: LeaderEpoch,
-    base: Offset,
-    count: number,
-    highWatermark: Offset,
-    logAppendTime: number,
-    sync: boolean,
-    batch: Uint8Array,
-  ): Ticket;
   /**
    * Stages the producer state that all batches below `at` amount to, behind them in the log. It takes
    * credit as a batch does, no offset, and no sync: whoever waits for one does not wait for this.
@@ -206,16 +195,17 @@ export interface Effects {
    * Stages a copy that a leader has given its place, and returns the ticket behind it. Of a copy that
    * is there already it is that of the first, and nothing is stored. Null: there is no room now.
    */
-  appendCopy(
+  append(
     slot: Slot,
     epoch: LeaderEpoch,
     base: Offset,
     count: number,
     highWatermark: Offset,
-    checksum: number,
     sync: boolean,
     batch: Uint8Array,
   ): Ticket | null;
+  /** Computes a CRC-32C, with hardware support where the host has it. */
+  crc32c(bytes: Uint8Array): number;
   /** Stages the promise to take no older epoch, behind everything that is staged; null as above. */
   fence(slot: Slot, epoch: LeaderEpoch): Ticket | null;
   /**

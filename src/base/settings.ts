@@ -9,8 +9,6 @@ export interface Settings {
   /** Kafka's cluster id: 22 characters of base64url. */
   readonly clusterId: string;
   readonly version: string;
-  /** There are or may be other nodes: records travel to their copies by messages. */
-  readonly isClustered: boolean;
   /**
    * A random id for this run of the process. The boot count is not unique: a wiped disk resets it.
    */

@@ -1,9 +1,7 @@
-// The data thread's connections to the other nodes: batches to their copies, acknowledgements back.
+// The data thread's connections to the other nodes: batches to their acknowledgements back.
 // Who they are the metadata says.
 
-import type { CopyOutcome } from "../base/replica_batch.ts";
-import type { LeaderEpoch, NodeId, Offset, Slot } from "../base/ids.ts";
-import type { CopiesSink, Copies } from "./disk/replica_store.ts";
+import type { NodeId } from "../base/ids.ts";
 import type { Company, Host } from "./host.ts";
 import type { Log } from "./observability/log.ts";
 import { isAway } from "../base/commands.ts";
@@ -16,22 +14,16 @@ export interface DataPeersOptions {
   /** 0 takes a free one. */
   readonly port: number;
   readonly host: Host;
-  readonly copies: Copies;
   readonly log: Log;
 }
 
-export class DataPeers implements PeerSink, CopiesSink, Company {
-  readonly copies: Copies;
+export class DataPeers implements PeerSink, Company {
   readonly requests: PeerRequests;
   readonly #peers: Peers;
   readonly #host: Host;
-  readonly #log: Log;
 
-  constructor({ self, hostname, port, host, copies, log }: DataPeersOptions) {
+  constructor({ self, hostname, port, host, log }: DataPeersOptions) {
     this.#host = host;
-    this.#log = log;
-    this.copies = copies;
-    copies.attach(this);
     this.#peers = Peers.listen({ self, channel: "data", host: hostname, port, sink: this, log });
     this.requests = new PeerRequests(this.#peers);
     host.company = this;
@@ -72,25 +64,6 @@ export class DataPeers implements PeerSink, CopiesSink, Company {
   idle(): void {
     this.#host.work();
     this.#host.flush();
-  }
-
-  surveyed(request: number, digest: Float64Array, isCertain: boolean): void {
-    this.#host.input({ kind: "surveyed", request, outcome: { digest, isCertain } });
-  }
-
-  copyRead(request: number, outcome: CopyOutcome): void {
-    this.#host.input({ kind: "copy-read", request, outcome });
-  }
-
-  harmed(slot: Slot, epoch: LeaderEpoch, base: Offset): void {
-    const { image } = this.#host.node.broker;
-    this.#log.error("copy-harmed", {
-      topic: image.slotTopic(slot)?.name ?? "",
-      partition: image.slotPartition(slot),
-      epoch,
-      offset: base,
-      because: "a batch from another node is not what its checksum says",
-    });
   }
 
   close(): void {

@@ -35,7 +35,7 @@ test("server: a bug in a step ends the process with code 127, whoever called it"
   const child = Bun.spawnSync([process.execPath, "-e", script]);
   expect(child.exitCode).toBe(127);
   expect(child.stdout.toString()).toBe("");
-  expect(child.stderr.toString()).toContain("a read is answered once");
+  expect(child.stderr.toString()).toContain("a request completes once");
 });
 
 test("server: what is flushed within a step leaves behind it", () => {

@@ -3,7 +3,7 @@
 // Effects run while the step runs and never call back into it: whatever they bring at once waits in
 // a queue and becomes the next input. Answers are encoded at once and leave when the event is over.
 
-import { assert } from "../base/assert.ts";
+import { nativeCrc32c } from "../storage/storage.ts";
 import type { Command, Outcome } from "../base/commands.ts";
 import {
   type LeaderEpoch,
@@ -62,10 +62,6 @@ export interface ControlPort {
 
 /** What a node that is one of many has besides: copies of batches, and connections to the others. */
 export interface Company {
-  readonly copies: Pick<
-    Copies,
-    "appendCopy" | "drop" | "fence" | "readCopy" | "readRun" | "survey"
-  >;
   /** Both parts are copied; a node that cannot be reached gets nothing. */
   send(to: NodeId, head: Uint8Array, payload: Uint8Array): void;
   flush(): void;
@@ -79,7 +75,6 @@ export interface Company {
 /** What the effects need of a disk; a test brings one in memory. */
 export type HostDisk = Pick<
   Disk,
-  | "append"
   | "bytesOf"
   | "lookup"
   | "open"
@@ -91,7 +86,9 @@ export type HostDisk = Pick<
   | "sidecar"
   | "sweep"
   | "trim"
->;
+> & {
+  readonly copies: Pick<Copies, "append" | "drop" | "fence" | "readCopy" | "readRun" | "survey">;
+};
 
 interface QueuedRead {
   readonly request: number;
@@ -259,7 +256,9 @@ export class Host implements Effects {
   #hasCredit(bytes: number): boolean {
     const { broker } = this.node;
     const most = Math.min(requestBytesMax, broker.settings.segmentBytes / 2);
-    return !broker.takesWrites || broker.credit >= Math.min(bytes, most);
+    return (
+      !broker.partitions.disk.isWritable || broker.partitions.disk.credit >= Math.min(bytes, most)
+    );
   }
 
   waitForDisk(door: Pick<Door, "resume">): void {
@@ -282,39 +281,24 @@ export class Host implements Effects {
     this.#log.debug("connection-closed", { reason, peer });
   }
 
+  crc32c(bytes: Uint8Array): number {
+    return nativeCrc32c(bytes, 0, bytes.byteLength);
+  }
+
   append(
     slot: Slot,
     epoch: LeaderEpoch,
     base: Offset,
     count: number,
     highWatermark: Offset,
-    logAppendTime: number,
-    sync: boolean,
-    batch: Uint8Array,
-  ): Ticket {
-    return this.#disk.append(slot, epoch, base, count, highWatermark, logAppendTime, sync, batch);
-  }
-
-  get #copies(): Company["copies"] {
-    assert(this.company !== null, "a node alone keeps no copies for others");
-    return this.company.copies;
-  }
-
-  appendCopy(
-    slot: Slot,
-    epoch: LeaderEpoch,
-    base: Offset,
-    count: number,
-    highWatermark: Offset,
-    checksum: number,
     sync: boolean,
     batch: Uint8Array,
   ): Ticket | null {
-    return this.#copies.appendCopy(slot, epoch, base, count, highWatermark, checksum, sync, batch);
+    return this.#disk.copies.append(slot, epoch, base, count, highWatermark, sync, batch);
   }
 
   fence(slot: Slot, epoch: LeaderEpoch): Ticket | null {
-    return this.#copies.fence(slot, epoch);
+    return this.#disk.copies.fence(slot, epoch);
   }
 
   survey(
@@ -325,19 +309,19 @@ export class Host implements Effects {
     to: Offset,
     level: "os" | "fsync",
   ): void {
-    this.#copies.survey(request, slot, epoch, from, to, level);
+    this.#disk.copies.survey(request, slot, epoch, from, to, level);
   }
 
   readCopy(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void {
-    this.#copies.readCopy(request, slot, epoch, base);
+    this.#disk.copies.readCopy(request, slot, epoch, base);
   }
 
   readRun(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void {
-    this.#copies.readRun(request, slot, at, limit, bytesMax);
+    this.#disk.copies.readRun(request, slot, at, limit, bytesMax);
   }
 
   drop(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
-    this.#copies.drop(slot, epoch, from);
+    this.#disk.copies.drop(slot, epoch, from);
   }
 
   transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void {

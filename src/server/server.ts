@@ -122,7 +122,7 @@ class Node {
     void told.then(() => node.stop());
     // What the core decides by chance can be repeated from these four numbers.
     log.info("starting", { seed: settings.seed.join(","), starts: opened.starts });
-    const company = meet(config, host, disk, opened.diskId, log);
+    const company = meet(config, host, opened.diskId, log);
     // Loaded while the control thread is busy; what fails here fails where it is used.
     if (config.server.http_addr !== null) import("./http/listener.ts").catch(() => {});
     await control.register(
@@ -235,7 +235,8 @@ class Node {
 
   #unready(): readonly string[] {
     const reasons: string[] = [];
-    if (!this.#host.node.broker.takesWrites) reasons.push("the log has no room for writes");
+    if (!this.#host.node.broker.partitions.disk.isWritable)
+      reasons.push("the log has no room for writes");
     if (!this.#host.node.broker.hasController)
       reasons.push("no leader of the metadata is heard: start most of the nodes");
     if (this.#stopping) reasons.push("the node stops");
@@ -266,7 +267,7 @@ class Node {
     });
     this.#pace = new Pace(
       (now, intervalMs) => this.#tick(now, intervalMs),
-      () => host.node.broker.opensInBackground,
+      () => host.node.broker.partitions.hasBacklog,
     );
     host.work = () => this.#pace.touch();
     this.#pace.start();
@@ -457,7 +458,7 @@ function listen(config: Config, host: Host): KafkaListener {
 }
 
 /** The data thread's connections to other nodes; null where there are none. */
-function meet(config: Config, host: Host, disk: Disk, diskId: string, log: Log): DataPeers | null {
+function meet(config: Config, host: Host, diskId: string, log: Log): DataPeers | null {
   const { peer_addr, node_id } = config.server;
   const address = replicationAddress(config.server);
   if (peer_addr === null || address === null) return null;
@@ -469,7 +470,6 @@ function meet(config: Config, host: Host, disk: Disk, diskId: string, log: Log):
       hostname: parseAddress(address).host,
       port: parseAddress(address).port,
       host,
-      copies: disk.copies,
       log,
     });
   } catch (error) {

@@ -175,7 +175,6 @@ function settingsOf(config: Config, version: string, opened: Opened): Settings {
     nodeId: nodeId(config.server.node_id),
     clusterId: opened.clusterId,
     version,
-    isClustered: config.server.peer_addr !== null,
     life: a * 2 ** 20 + (b >>> 12),
     segmentBytes: config.storage.segment_max_size,
     durability: config.replication.durability,

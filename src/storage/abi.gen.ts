@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** What `pyralog_abi_hash()` of a fitting library returns. */
-export const abiHash = 0x1cf01517;
+export const abiHash = 0x0d9d0f34;
 
 export const Status = {
   ok: 0,
@@ -273,40 +273,10 @@ export const symbols = {
     args: ["u32", "u32"],
     returns: "i32",
   },
-  // pyralog_append(store, stream, epoch, flags, count, base, high_watermark, log_append_time,
-  //   batch, batch_length, out)
+  // pyralog_append(store, stream, epoch, flags, count, base, high_watermark, batch, batch_length,
+  //   out)
   pyralog_append: {
-    args: [
-      "u32",
-      "u32",
-      "u32",
-      "u32",
-      "u32",
-      "f64",
-      "f64",
-      "f64",
-      "buffer",
-      "buffer_length",
-      "buffer",
-    ],
-    returns: "i32",
-  },
-  // pyralog_append_copy(store, stream, epoch, flags, count, base, high_watermark, checksum, batch,
-  //   batch_length, out)
-  pyralog_append_copy: {
-    args: [
-      "u32",
-      "u32",
-      "u32",
-      "u32",
-      "u32",
-      "f64",
-      "f64",
-      "u32",
-      "buffer",
-      "buffer_length",
-      "buffer",
-    ],
+    args: ["u32", "u32", "u32", "u32", "u32", "f64", "f64", "buffer", "buffer_length", "buffer"],
     returns: "i32",
   },
   // pyralog_sidecar(store, stream, offset, state, state_length, out)

@@ -427,16 +427,19 @@ export class Store {
     return status === Status.ok;
   }
 
+  /**
+   * Stages a batch whose CRC the caller has verified, and returns the log position after it. A batch
+   * that is already stored returns its existing position. Returns null if there is no space now.
+   */
   append(
     stream: number,
     epoch: LeaderEpoch,
     base: Offset,
     count: number,
     highWatermark: Offset,
-    logAppendTime: number,
     sync: boolean,
     batch: Uint8Array,
-  ): Ticket {
+  ): Ticket | null {
     const status = this.#library.pyralog_append(
       this.handle,
       u32(stream),
@@ -445,49 +448,14 @@ export class Store {
       u32(count),
       whole(base),
       whole(highWatermark),
-      whole(logAppendTime),
       batch,
       batch,
       this.#out,
     );
-    // The next poll tells that the store has failed; until then nothing may count as durable.
-    if (status === Status.failed) {
-      this.#neverDurable += 1;
-      return ticket(this.#neverDurable);
-    }
-    assert(status === Status.ok, "an append within the credit is taken");
-    return ticket(this.#view.getFloat64(layouts.Appended.ticket, true));
-  }
-
-  /**
-   * A batch of another node, which may come again: then the ticket of the first is returned. Null:
-   * no room now, or the store has failed, which the next poll tells. `harmed`: the bytes are not those
-   * of the checksum.
-   */
-  appendCopy(
-    stream: number,
-    epoch: LeaderEpoch,
-    base: Offset,
-    count: number,
-    highWatermark: Offset,
-    checksum: number,
-    sync: boolean,
-    batch: Uint8Array,
-  ): Ticket | "harmed" | null {
-    const status = this.#library.pyralog_append_copy(
-      this.handle,
-      u32(stream),
-      u32(epoch),
-      sync ? 1 : 0,
-      u32(count),
-      whole(base),
-      whole(highWatermark),
-      u32(checksum),
-      batch,
-      batch,
-      this.#out,
-    );
-    return status === Status.damaged ? "harmed" : this.#staged(status);
+    // The next poll reports the failure; until then nothing may count as durable.
+    if (status !== Status.failed) return this.#staged(status);
+    this.#neverDurable += 1;
+    return ticket(this.#neverDurable);
   }
 
   fence(stream: number, epoch: LeaderEpoch): Ticket | null {

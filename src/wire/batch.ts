@@ -108,10 +108,16 @@ export function stampBatch(view: DataView, at: number, offset: number, leaderEpo
 }
 
 /** The broker's time instead of the producer's (LogAppendTime), with the CRC that this changes. */
-export function stampAppendTime(bytes: Uint8Array, view: DataView, at: number, time: number): void {
+export function stampAppendTime(
+  bytes: Uint8Array,
+  view: DataView,
+  at: number,
+  time: number,
+  checksum?: Checksum,
+): void {
   view.setUint16(at + 21, batchAttributes(view, at) | Attribute.logAppendTime);
   setInt64(view, at + 35, time);
-  stampCrc(bytes, view, at);
+  stampCrc(bytes, view, at, checksum);
 }
 
 /** CRC-32C of `bytes[start..end)`. Callers that have the native library pass its faster one. */

@@ -1,6 +1,7 @@
 // Produce of the shipping broker, on disks in memory: every check of a batch and what it answers,
 // idempotence over restarts.
 
+import { offset } from "../../src/base/ids.ts";
 import { describe, expect, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
@@ -122,10 +123,7 @@ describe("broker: produce", () => {
   test("a partition without offsets left refuses, and does not assert", () => {
     const node = withTopic();
     produced(node, batchOf(["a"]));
-    const { partitions, image } = node.node.broker;
-    const slot = image.topicByName("t")?.slotOf(0);
-    if (slot === undefined) throw new Error("the topic has a partition");
-    partitions.assign(slot, Number.MAX_SAFE_INTEGER - 1, 0);
+    node.node.broker.partitions.endOf = () => offset(Number.MAX_SAFE_INTEGER);
     expect(produced(node, batchOf(["b"]))?.errorCode).toBe(ErrorCode.INVALID_RECORD);
   });
 

@@ -6,7 +6,7 @@ import type { InitProducerIdResponse } from "../../proto/kafka/22_init_producer_
 import type { OffsetForLeaderEpochResponse } from "../../proto/kafka/23_offset_for_leader_epoch.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { offset } from "../../src/base/ids.ts";
-import { proposalWaitMs } from "../../src/base/limits.ts";
+import { askAgainMs, proposalWaitMs } from "../../src/base/limits.ts";
 import { OneNode } from "../sim/one_node.ts";
 import { ask, versionsOf, create, withTopics, produce } from "./admin_asks.ts";
 import { batchOf, produceRequest } from "./data_asks.ts";
@@ -147,11 +147,14 @@ describe("broker: producer ids, epochs and deleted records", () => {
     const call = node.send("Produce", 9, produceRequest(batchOf(["a"])));
     node.settle();
     node.tick(proposalWaitMs);
-    expect(node.answerTo(call)).toBeUndefined();
+    const retriable = [{ errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER }];
+    expect(node.answerTo(call)).toMatchObject({ topics: [{ partitions: retriable }] });
     Reflect.deleteProperty(node.meta, "credit");
-    for (let i = 0; i < 3; i += 1) node.tick(1);
+    for (let i = 0; i < 3; i += 1) node.tick(askAgainMs);
     const taken = [{ errorCode: 0, baseOffset: 5 }];
-    expect(node.answerTo(call)).toMatchObject({ topics: [{ partitions: taken }] });
+    expect(node.ask("Produce", 9, produceRequest(batchOf(["a"])))).toMatchObject({
+      topics: [{ partitions: taken }],
+    });
   });
 
   test("a trim that comes before the epoch opens is made", () => {
@@ -172,7 +175,7 @@ describe("broker: producer ids, epochs and deleted records", () => {
     const verdict = { code: ErrorCode.REQUEST_TIMED_OUT, message: null };
     for (const request of seals)
       node.node.step({ kind: "proposed", request, outcome: { kind: "refused", verdict } }, node);
-    node.tick(1);
+    node.tick(askAgainMs);
     expect(deleteRecords(node, "t", { 0: 0 })).toEqual([[0, 3]]);
   });
 

@@ -243,10 +243,11 @@ describe("broker: the log of a shard", () => {
     const { broker } = node.node;
     const before = broker.partitions.endOf(slot) as number;
     // What other partitions would have written: the counter is all that the shard looks at.
-    broker.appendedBytes += (groupLogSegmentsMax - 1) * broker.settings.segmentBytes;
+    broker.partitions.disk.appendedBytes +=
+      (groupLogSegmentsMax - 1) * broker.settings.segmentBytes;
     for (let i = 0; i < 5; i += 1) node.tick(10);
     expect(broker.partitions.logStartOf(slot) as number).toBe(0);
-    broker.appendedBytes += 2 * broker.settings.segmentBytes;
+    broker.partitions.disk.appendedBytes += 2 * broker.settings.segmentBytes;
     for (let i = 0; i < 5; i += 1) node.tick(10);
     expect(broker.partitions.logStartOf(slot) as number).toBe(before);
     const again = node.powerCut();

@@ -132,7 +132,7 @@ test("broker: a sidecar says nothing of batches that were never committed", () =
   const trio = new Trio();
   const { cluster, leader: old } = trio;
   for (const { node } of cluster.nodes.values())
-    node.broker.producers.pace = { bytes: 1, times: 0 };
+    node.broker.partitions.producers.pace = { bytes: 1, times: 0 };
   const id = old.settings.nodeId;
   const batch = batchOf(["x"], first);
   produced(old, batchOf(["a"]));
@@ -304,7 +304,7 @@ test("broker: a partition whose copies come and go while the store opens it is n
   hear();
   cluster.tick(100);
   expect(cluster.image.placementOf(slot).table.members).toEqual(Int32Array.from(members));
-  expect(away.node.broker.replicas?.keeps(slot)).toBe(false);
+  expect(away.node.broker.partitions.isStored(slot)).toBe(false);
 });
 
 test("broker: producers are known as soon as what nobody could tell is trimmed", () => {

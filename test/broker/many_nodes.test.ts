@@ -150,8 +150,8 @@ describe("broker: many nodes", () => {
     cluster.kill(first.settings.nodeId);
     cluster.fence(first.settings.nodeId);
     cluster.tick(300);
-    const { producers } = leaderOf(cluster).node.broker;
-    expect(producers.ready(slotOf(cluster), true)).toBe(true);
+    const { producers } = leaderOf(cluster).node.broker.partitions;
+    expect(producers.isReady(slotOf(cluster), true)).toBe(true);
   });
 
   test("who waits for the producers of a leader that goes is told who leads, and keeps his place", () => {
@@ -172,8 +172,22 @@ describe("broker: many nodes", () => {
     cluster.tick(300);
     const refused = { errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER };
     expect(second.answerTo(call)).toMatchObject({ topics: [{ partitions: [refused] }] });
-    const table = second.node.broker.partitions.producersIn(slotOf(cluster));
-    expect(table?.judge(8, 0, 1, 1).kind).toBe("behind-refused");
+    for (const { disk } of cluster.nodes.values()) disk.sidecarStatus = "ok";
+    const { nodeId: node } = second.settings;
+    cluster.restart(first.settings.nodeId);
+    cluster.decide({
+      kind: "unfence",
+      node,
+      incarnation: cluster.image.nodeOf(node)?.incarnation ?? 0,
+    });
+    const topic = cluster.image.topicByName("t")?.id ?? noTopicId;
+    cluster.decide({
+      kind: "transfer",
+      partitions: [{ topic, partition: partitionIndex(0), leader: node }],
+    });
+    cluster.tick(300);
+    expect(produced(second, batch(1, 8))?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
+    expect(produced(second, batch(0, 8))?.errorCode).toBe(ErrorCode.NONE);
   });
 
   test.each([...copysetStrategies])(
@@ -255,7 +269,7 @@ describe("broker: many nodes", () => {
       expect(cut?.topics[0]?.partitions[0]).toMatchObject({ errorCode: 0, lowWatermark: 7 });
       const topic = cluster.image.topicByName("t")?.id ?? noTopicId;
       const nodes = others(cluster, first)
-        .filter(({ node }) => node.broker.replicas?.keeps(slotOf(cluster)) === false)
+        .filter(({ node }) => node.broker.partitions.isStored(slotOf(cluster)) === false)
         .map(({ settings }) => settings.nodeId);
       expect(nodes.length).toBe(3);
       if (moves)

@@ -215,7 +215,7 @@ describe("broker: batches that wait for producers", () => {
 
   test("are written down only where they are loaded: others would forget them", () => {
     const node = restarted();
-    node.node.broker.producers.pace = { bytes: 1, times: 0 };
+    node.node.broker.partitions.producers.pace = { bytes: 1, times: 0 };
     node.disk.headersStatus = "failed";
     send(node, batchOf(9, 0), {});
     node.settle();

@@ -149,6 +149,9 @@ describe("broker: replicas", () => {
 
   test("copies move to the nodes that are named, and the list shows it until they do", () => {
     const node = cluster();
+    // An empty partition would finish moving at once, so the leader's epoch bump is held back.
+    const propose = node.propose.bind(node);
+    node.propose = (id, sent) => (sent.kind === "soft-bumps" ? undefined : propose(id, sent));
     const list = (topics: unknown = null) =>
       ask<ListPartitionReassignmentsResponse>(node, "ListPartitionReassignments", 0, {
         ...{ timeoutMs: 1000, topics },

@@ -94,18 +94,22 @@ class DoorDisk implements HostDisk {
     this.#host = host;
   }
 
-  append(
-    slot: Slot,
-    epoch: LeaderEpoch,
-    base: Offset,
-    count: number,
-    _highWatermark: Offset,
-    logAppendTime: number,
-    _sync: boolean,
-    batch: Uint8Array,
-  ): ReturnType<HostDisk["append"]> {
-    return this.memory.append(slot, epoch, base, count, logAppendTime, batch);
-  }
+  readonly copies: HostDisk["copies"] = {
+    append: (slot, epoch, base, count, highWatermark, _sync, batch) =>
+      this.memory.appendCopy(slot, epoch, base, count, highWatermark, batch),
+    drop: (...args) => this.memory.drop(...args),
+    fence: (...args) => this.memory.fence(...args),
+    survey: (request, slot, epoch, from, to) =>
+      this.#host().input({
+        kind: "surveyed",
+        request,
+        outcome: this.memory.survey(slot, epoch, from, to),
+      }),
+    readCopy: (request, ...args) =>
+      this.#host().input({ kind: "copy-read", request, outcome: this.memory.readCopy(...args) }),
+    readRun: (request, ...args) =>
+      this.#host().input({ kind: "copy-read", request, outcome: this.memory.readRun(...args) }),
+  };
   open(slot: Slot, topic: TopicId, partition: PartitionIndex): void {
     const found = this.memory.open(slot, `${topic}/${partition}`);
     this.#host().input({ kind: "opened", slot, partition: found });
@@ -183,7 +187,6 @@ export class DoorNode implements ControlPort {
       nodeId: nodeId(1),
       clusterId: "AAAAAAAAAAAAAAAAAAAAAQ",
       version: "0.0.0-test",
-      isClustered: false,
       life: 1,
       segmentBytes: 64 * 1024 * 1024,
       durability: "fsync",

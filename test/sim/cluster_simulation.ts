@@ -154,7 +154,7 @@ export class ClusterSimulation {
   }
 
   #hurry({ node }: OneOfMany): void {
-    node.broker.producers.pace = { bytes: sidecarEveryBytes, times: 1 };
+    node.broker.partitions.producers.pace = { bytes: sidecarEveryBytes, times: 1 };
   }
 
   #act(): void {
@@ -379,7 +379,9 @@ export class ClusterSimulation {
   /** The node has copies of this partition of the topic that stays. */
   #keeps(id: NodeId, partition: number): boolean {
     const slot = this.#cluster.image.topicByName(topic)?.slotOf(partitionIndex(partition));
-    return slot !== undefined && this.#cluster.node(id).node.broker.replicas?.keeps(slot) === true;
+    return (
+      slot !== undefined && this.#cluster.node(id).node.broker.partitions.isStored(slot) === true
+    );
   }
 
   #findLeftovers(): void {

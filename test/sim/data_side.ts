@@ -1,6 +1,7 @@
 // The data side of a simulated node: the shipping data node, its disk in memory, and what its clients
 // sent and were told. Who carries it brings metadata, other nodes and time.
 
+import { crc32c } from "../../src/wire/crc32c.ts";
 import type { Command } from "../../src/base/commands.ts";
 import { factStride } from "../../src/base/batch_summary.ts";
 import {
@@ -112,27 +113,15 @@ export abstract class DataSide implements Effects {
     return call;
   }
 
+  crc32c(bytes: Uint8Array): number {
+    return crc32c(bytes);
+  }
   append(
     slot: Slot,
     epoch: LeaderEpoch,
     base: Offset,
     count: number,
     highWatermark: Offset,
-    logAppendTime: number,
-    _sync: boolean,
-    batch: Uint8Array,
-  ): Ticket {
-    const ticket = this.disk.append(slot, epoch, base, count, logAppendTime, batch, highWatermark);
-    this.fingerprint?.add("append", [slot, epoch, base, count, ticket]);
-    return ticket;
-  }
-  appendCopy(
-    slot: Slot,
-    epoch: LeaderEpoch,
-    base: Offset,
-    count: number,
-    highWatermark: Offset,
-    _checksum: number,
     _sync: boolean,
     batch: Uint8Array,
   ): Ticket {

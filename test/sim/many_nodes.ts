@@ -86,7 +86,6 @@ export class ManyNodes {
       nodeId: nodeId(id),
       clusterId: "AAAAAAAAAAAAAAAAAAAAAQ",
       version: "0.0.0-test",
-      isClustered: true,
       life: this.#lives,
       segmentBytes: 64 * 1024 * 1024,
       durability: "fsync",

@@ -300,7 +300,7 @@ export class MemoryDisk {
     for (const stream of this.#streams.values()) {
       const newest = stream.sidecars.at(-1);
       if (harm === "gone") stream.sidecars = [];
-      else if (newest !== undefined) newest.state[0] = 2;
+      else if (newest !== undefined) newest.state[4] = 2;
     }
   }
 

@@ -1,11 +1,13 @@
 // One node without sockets, threads or files: the shipping data node and control node on disks in
 // memory. Time moves and disks sync only when the test says so.
 
+import { decodeMessage } from "../../src/core/replication/replication.ts";
 import type { Command, Outcome } from "../../src/base/commands.ts";
 import {
   type LeaderEpoch,
   memberId,
   nodeId,
+  type NodeId,
   noTopicId,
   offset,
   type Slot,
@@ -44,7 +46,6 @@ export class OneNode extends DataSide {
       nodeId: nodeId(1),
       clusterId: "AAAAAAAAAAAAAAAAAAAAAQ",
       version: "0.0.0-test",
-      isClustered: false,
       life: options.starts ?? 1,
       segmentBytes: 64 * 1024 * 1024,
       durability: "fsync",
@@ -174,8 +175,12 @@ export class OneNode extends DataSide {
   propose(request: number, command: Command): void {
     this.control.step({ kind: "propose", request, command }, this.#controlEffects);
   }
-  transmit(): void {
-    throw new Error("a node alone sends nothing");
+  /** Other registered nodes are not simulated. Reflecting pings and pongs makes them reachable. */
+  transmit(to: NodeId, head: Uint8Array): void {
+    const message = head.slice();
+    const kind = decodeMessage(message, metadataSlot)?.kind;
+    if (kind === "word-ask" || kind === "word")
+      this.schedule.push("control", () => ({ kind: "peer", from: to, message }));
   }
 
   readonly #controlEffects: ControlEffects = {

@@ -118,7 +118,7 @@ const bugs: readonly Planted[] = [
   {
     of: "cluster",
     name: "asks others for records of a topic that was deleted while its disk read",
-    file: "src/core/partition/remote_reads.ts",
+    file: "src/core/partition/reads.ts",
     right:
       'if (image.slotTopic(part.slot) === undefined) return done({ ...own, status: "failed" });',
     wrong: "",

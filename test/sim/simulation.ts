@@ -116,7 +116,7 @@ export class Simulation {
     const fingerprint = this.#fingerprint;
     const node = new OneNode(kafka, { disk, meta, starts, seed, schedule, fingerprint });
     node.autoSync = false;
-    node.node.broker.producers.pace = { bytes: sidecarEveryBytes, times: 1 };
+    node.node.broker.partitions.producers.pace = { bytes: sidecarEveryBytes, times: 1 };
     return node;
   }
 

@@ -9,8 +9,9 @@ export const modules: Readonly<Record<string, readonly string[]>> = {
   raft: ["base"],
   metadata: ["base"],
   replication: ["base"],
-  coordinator: ["base"],
-  broker: ["base", "wire", "metadata", "replication", "coordinator"],
+  partition: ["base", "wire", "metadata", "replication"],
+  coordinator: ["base", "wire", "metadata", "partition"],
+  broker: ["base", "wire", "metadata", "partition", "coordinator"],
   controller: ["base", "wire", "raft", "metadata"],
   node: ["base", "broker", "controller"],
   storage: ["base"],
@@ -30,6 +31,7 @@ const core = [
   "raft",
   "metadata",
   "replication",
+  "partition",
   "coordinator",
   "broker",
   "node",
@@ -43,11 +45,12 @@ const withoutEntryFile = new Set(["base", "proto", "wire"]);
  */
 const extraEntryFiles = new Set([
   "src/core/broker/apis.ts",
+  "src/core/coordinator/groups.ts",
   "src/server/config/config_report.ts",
   "src/server/start.ts",
 ]);
 /** Modules that encode and decode the internal records declared in proto/records. */
-const recordModules = new Set(["server", "broker", "controller"]);
+const recordModules = new Set(["server", "coordinator", "controller"]);
 
 const ambient =
   /(?<![.\w$])(Date|performance|crypto|process|console|fetch|Bun|Worker|WeakRef|FinalizationRegistry|globalThis|setTimeout|setInterval|setImmediate|queueMicrotask|async|await|Promise|eval)\b(?!\s*:)|Math\.random|new Function/;

@@ -11,7 +11,6 @@ const builtin = @import("builtin");
 const types = @import("abi_types.zig");
 const batch_zig = @import("../codec/batch.zig");
 const data_dir = @import("../store/data_dir.zig");
-const frame = @import("../store/format/frame.zig");
 const io_zig = @import("../os/io.zig");
 const json_records = @import("../codec/json_records.zig");
 const limits = @import("../store/limits.zig");
@@ -292,7 +291,6 @@ fn append(
     count: u32,
     base: f64,
     high_watermark: f64,
-    log_append_time: f64,
     batch: [*]const u8,
     batch_length: usize,
     out: *Appended,
@@ -306,37 +304,8 @@ fn append(
         .count = count,
         .base = whole(base) orelse return .invalid,
         .high_watermark = whole(high_watermark) orelse return .invalid,
-        .log_append_time = whole_or_none(log_append_time) orelse return .invalid,
-        .bytes = batch[0..batch_length],
-    }, out);
-}
-
-/// A batch that another node has sent, and may send again. `checksum` is what it says of it.
-fn append_copy(
-    store: u32,
-    stream: u32,
-    epoch: u32,
-    flags: u32,
-    count: u32,
-    base: f64,
-    high_watermark: f64,
-    checksum: u32,
-    batch: [*]const u8,
-    batch_length: usize,
-    out: *Appended,
-) callconv(.c) Status {
-    const target = store_of(store) orelse return .stale;
-    const bytes = batch[0..batch_length];
-    if (!frame.Batch.sound(bytes) or frame.Batch.crc(bytes) != checksum) return .damaged;
-    return Store.Append.append(target, .{
-        .stream = stream,
-        .epoch = epoch,
-        .needs_sync = flags & 1 != 0,
-        .count = count,
-        .base = whole(base) orelse return .invalid,
-        .high_watermark = whole(high_watermark) orelse return .invalid,
         .once = true,
-        .bytes = bytes,
+        .bytes = batch[0..batch_length],
     }, out);
 }
 
@@ -725,18 +694,10 @@ pub const functions = .{
     .{
         "append",
         .{
-            "store",           "stream", "epoch",        "flags", "count", "base", "high_watermark",
-            "log_append_time", "batch",  "batch_length", "out",
+            "store", "stream",       "epoch", "flags", "count", "base", "high_watermark",
+            "batch", "batch_length", "out",
         },
         &append,
-    },
-    .{
-        "append_copy",
-        .{
-            "store",    "stream", "epoch",        "flags", "count", "base", "high_watermark",
-            "checksum", "batch",  "batch_length", "out",
-        },
-        &append_copy,
     },
     .{
         "sidecar",

@@ -41,16 +41,16 @@ test "abi: a directory opens, takes and gives a batch, and closes" {
     const append = call("append");
     const id = entry.stream;
     for ([_]f64{ -1, 0.5, std.math.nan(f64), std.math.inf(f64), 1 << 53 }) |base| {
-        const status = append(opened.log, id, 1, 1, 2, base, 0, -1, batch.ptr, batch.len, &appended);
+        const status = append(opened.log, id, 1, 1, 2, base, 0, batch.ptr, batch.len, &appended);
         try testing.expectEqual(.invalid, status);
     }
     const log = opened.log;
     // The count is the batch's own; a batch is whole.
-    try testing.expectEqual(.invalid, append(log, id, 1, 1, 3, 0, 0, -1, batch.ptr, batch.len, &appended));
+    try testing.expectEqual(.invalid, append(log, id, 1, 1, 3, 0, 0, batch.ptr, batch.len, &appended));
     const short = batch.len - 1;
-    try testing.expectEqual(.invalid, append(log, id, 1, 1, 2, 0, 0, -1, batch.ptr, short, &appended));
-    try testing.expectEqual(.stale, append(log, id + 7, 1, 1, 2, 0, 0, -1, batch.ptr, batch.len, &appended));
-    try testing.expectEqual(.ok, append(log, id, 1, 1, 2, 0, 0, 5000, batch.ptr, batch.len, &appended));
+    try testing.expectEqual(.invalid, append(log, id, 1, 1, 2, 0, 0, batch.ptr, short, &appended));
+    try testing.expectEqual(.stale, append(log, id + 7, 1, 1, 2, 0, 0, batch.ptr, batch.len, &appended));
+    try testing.expectEqual(.ok, append(log, id, 1, 1, 2, 0, 0, batch.ptr, batch.len, &appended));
     const sidecar = call("sidecar");
     for ([_]f64{ -1, 0.5, std.math.nan(f64) }) |at| {
         try testing.expectEqual(.invalid, sidecar(log, id, at, &buffer, buffer.len, &appended));
@@ -64,7 +64,7 @@ test "abi: a directory opens, takes and gives a batch, and closes" {
     const read = call("read");
     try testing.expectEqual(.ok, read(log, id, 0, 2, 1000, 1, &bytes, bytes.len, &result));
     try testing.expectEqual(batch.len, result.bytes);
-    try testing.expectEqual(5000, result.max_timestamp);
+    try testing.expectEqual(@as(f64, @floatFromInt(std.mem.readInt(i64, batch[35..43], .big))), result.max_timestamp);
     try testing.expect(@import("../store/format/frame.zig").Batch.sound(bytes[0..batch.len]));
     try testing.expectEqual(.too_small, read(log, id, 0, 2, 1000, 1, &bytes, 10, &result));
     try testing.expectEqual(batch.len, result.bytes);
@@ -91,7 +91,7 @@ test "abi: a directory opens, takes and gives a batch, and closes" {
     try testing.expectEqual(.ok, call("dir_close")(again.dir, 1));
 }
 
-test "abi: a copy is taken once, and only as what its checksum says" {
+test "abi: a resent batch is stored once" {
     var place: place_zig.Place = .{};
     try place.init();
     defer place.remove();
@@ -107,20 +107,15 @@ test "abi: a copy is taken once, and only as what its checksum says" {
     const id = entry.stream;
     var buffer: [200]u8 = undefined;
     const batch = batches.batch(&buffer, .{ .count = 2 });
-    const crc = @import("../store/format/frame.zig").Batch.crc(batch);
-    const append_copy = call("append_copy");
+    const append = call("append");
     var first: abi.Appended = undefined;
     var second: abi.Appended = undefined;
-    try testing.expectEqual(.damaged, append_copy(log, id, 3, 1, 2, 10, 0, crc ^ 1, batch.ptr, batch.len, &first));
-    batch[80] ^= 1;
-    try testing.expectEqual(.damaged, append_copy(log, id, 3, 1, 2, 10, 0, crc, batch.ptr, batch.len, &first));
-    batch[80] ^= 1;
-    try testing.expectEqual(.invalid, append_copy(log, id, 3, 1, 2, 0.5, 0, crc, batch.ptr, batch.len, &first));
-    try testing.expectEqual(.ok, append_copy(log, id, 3, 1, 2, 10, 0, crc, batch.ptr, batch.len, &first));
-    try testing.expectEqual(.ok, append_copy(log, id, 3, 1, 2, 10, 0, crc, batch.ptr, batch.len, &second));
+    try testing.expectEqual(.invalid, append(log, id, 3, 1, 2, 0.5, 0, batch.ptr, batch.len, &first));
+    try testing.expectEqual(.ok, append(log, id, 3, 1, 2, 10, 0, batch.ptr, batch.len, &first));
+    try testing.expectEqual(.ok, append(log, id, 3, 1, 2, 10, 0, batch.ptr, batch.len, &second));
     try testing.expectEqual(first.ticket, second.ticket);
     // Another epoch is another copy.
-    try testing.expectEqual(.ok, append_copy(log, id, 4, 1, 2, 10, 0, crc, batch.ptr, batch.len, &second));
+    try testing.expectEqual(.ok, append(log, id, 4, 1, 2, 10, 0, batch.ptr, batch.len, &second));
     try testing.expect(second.ticket > first.ticket);
     try testing.expectEqual(.invalid, call("drop")(log, id, 4, -1, &first));
     try testing.expectEqual(.invalid, call("copy_later")(log, 1, id, 4, -1, 5, 100));

@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* What pyralog_abi_hash() of a fitting library returns. */
-#define PYRALOG_ABI_HASH 0x1cf01517u
+#define PYRALOG_ABI_HASH 0x0d9d0f34u
 
 typedef int32_t pyralog_status;
 
@@ -425,19 +425,6 @@ pyralog_status pyralog_append(
     uint32_t count,
     double base,
     double high_watermark,
-    double log_append_time,
-    const uint8_t *batch,
-    size_t batch_length,
-    struct pyralog_appended *out);
-pyralog_status pyralog_append_copy(
-    uint32_t store,
-    uint32_t stream,
-    uint32_t epoch,
-    uint32_t flags,
-    uint32_t count,
-    double base,
-    double high_watermark,
-    uint32_t checksum,
     const uint8_t *batch,
     size_t batch_length,
     struct pyralog_appended *out);

@@ -1,65 +1,40 @@
-// Producer ids: unique in the cluster and never given twice, because a node takes them from the
-// metadata in blocks and a block that was not used up is lost with the process.
+// Allocates producer ids from blocks reserved in the metadata log (KIP-730). Ids are unique in the
+// cluster and never reused: a restart abandons the rest of the block.
 
-import type { ProducerId } from "../../base/ids.ts";
-import { producerId } from "../../base/ids.ts";
+import { type ProducerId, producerId } from "../../base/ids.ts";
 import { producerIdBlock } from "../../base/limits.ts";
-import type { Broker } from "./broker.ts";
+import type { Environment } from "../partition/partition.ts";
 
-/** Null: the cluster gave no block. */
-export type OnProducerId = (id: ProducerId | null) => void;
+/** Receives null if no block could be reserved. */
+type OnProducerId = (id: ProducerId | null) => void;
 
 export class ProducerIds {
-  readonly #broker: Broker;
+  readonly #env: Environment;
   #next = 0;
-  #left = 0;
-  #asking = false;
-  #waiting: OnProducerId[] = [];
+  #end = 0;
+  /** Non-empty exactly while a reservation is in flight. */
+  readonly #waiters: OnProducerId[] = [];
 
-  constructor(broker: Broker) {
-    this.#broker = broker;
+  constructor(env: Environment) {
+    this.#env = env;
   }
 
-  take(done: OnProducerId): void {
-    if (this.#left > 0 && this.#waiting.length === 0) return done(this.#one());
-    this.#waiting.push(done);
-    if (!this.#asking) this.#ask();
-  }
-
-  #one(): ProducerId {
-    const id = producerId(this.#next);
-    this.#next += 1;
-    this.#left -= 1;
-    return id;
-  }
-
-  #ask(): void {
-    this.#asking = true;
-    this.#broker.propose({ kind: "allocate-producer-ids", count: producerIdBlock }, (outcome) => {
-      this.#asking = false;
+  allocate(done: OnProducerId): void {
+    if (this.#next < this.#end) {
+      this.#next += 1;
+      return done(producerId(this.#next - 1));
+    }
+    this.#waiters.push(done);
+    if (this.#waiters.length > 1) return;
+    this.#env.propose({ kind: "allocate-producer-ids", count: producerIdBlock }, (outcome) => {
+      const waiters = this.#waiters.splice(0);
       if (outcome.kind === "refused" || outcome.count === 0) {
-        const failed = this.#waiting;
-        this.#waiting = [];
-        for (const done of failed) done(null);
+        for (const waiter of waiters) waiter(null);
         return;
       }
       this.#next = outcome.first;
-      this.#left = outcome.count;
-      const served = this.#waiting.splice(0, this.#left);
-      for (const done of served) done(this.#one());
-      if (this.#waiting.length > 0) this.#ask();
+      this.#end = outcome.first + outcome.count;
+      for (const waiter of waiters) this.allocate(waiter);
     });
   }
-}
-
-const perBroker = new WeakMap<Broker, ProducerIds>();
-
-/** The block of a broker lives beside it: only InitProducerId looks at it. */
-export function producerIdsOf(broker: Broker): ProducerIds {
-  let ids = perBroker.get(broker);
-  if (ids === undefined) {
-    ids = new ProducerIds(broker);
-    perBroker.set(broker, ids);
-  }
-  return ids;
 }

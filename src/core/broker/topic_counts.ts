@@ -3,8 +3,8 @@
 
 import type { Slot } from "../../base/ids.ts";
 import { partitionsMeasuredMax, topicsMeasuredMax } from "../../base/limits.ts";
-import type { Topic } from "../metadata/metadata.ts";
-import type { Broker } from "./broker.ts";
+import type { ClusterImage, Topic } from "../metadata/metadata.ts";
+import type { Partitions } from "../partition/partition.ts";
 
 interface Counts {
   producedRecords: number;
@@ -13,12 +13,14 @@ interface Counts {
 }
 
 export class TopicCounts {
-  readonly #broker: Broker;
+  readonly #image: ClusterImage;
+  readonly #partitions: Pick<Partitions, "isStored">;
   /** In the order in which they were first used: what is busy is among the first. */
   readonly #counts = new Map<Topic, Counts>();
 
-  constructor(broker: Broker) {
-    this.#broker = broker;
+  constructor(image: ClusterImage, partitions: Pick<Partitions, "isStored">) {
+    this.#image = image;
+    this.#partitions = partitions;
   }
 
   produced(slot: Slot, records: number, bytes: number): void {
@@ -50,14 +52,14 @@ export class TopicCounts {
   /** Of topics with partitions on this node, the oldest first. */
   *diskBytes(bytesOf: (slot: Slot) => number): Generator<readonly [topic: string, bytes: number]> {
     let [topicsLeft, partitionsLeft] = [topicsMeasuredMax, partitionsMeasuredMax];
-    for (const { name, slots } of this.#broker.image.topics()) {
+    for (const { name, slots } of this.#image.topics()) {
       // A part of a topic would look like all of it.
       if (slots.length > partitionsLeft) continue;
       partitionsLeft -= slots.length;
       let bytes = -1;
       for (const each of slots) {
         const slot = each as Slot; // proof: slots of the image
-        if (this.#broker.stores(slot)) bytes = Math.max(bytes, 0) + bytesOf(slot);
+        if (this.#partitions.isStored(slot)) bytes = Math.max(bytes, 0) + bytesOf(slot);
       }
       if (bytes < 0) continue;
       yield [name, bytes];
@@ -68,7 +70,7 @@ export class TopicCounts {
 
   /** Null: the topic was deleted. */
   #of(slot: Slot): Counts | null {
-    const topic = this.#broker.image.slotTopic(slot);
+    const topic = this.#image.slotTopic(slot);
     if (topic === undefined) return null;
     let counts = this.#counts.get(topic);
     if (counts === undefined) {

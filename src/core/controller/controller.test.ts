@@ -38,7 +38,6 @@ import { readSnapshot, snapshotBytes } from "./raft_values.ts";
 const settings: Settings = {
   nodeId: nodeId(1),
   clusterId: "AAAAAAAAAAAAAAAAAAAAAQ",
-  isClustered: false,
   life: 1,
   segmentBytes: 64 * 1024 * 1024,
   version: "0.0.0-test",

@@ -10,7 +10,7 @@ import { Keeper } from "./membership.ts";
 const clusterId = "AAAAAAAAAAAAAAAAAAAAAQ";
 const settings: Settings = {
   ...{ nodeId: nodeId(1), clusterId, version: "", life: 1, segmentBytes: 1, kafka: new Map() },
-  ...{ durability: "fsync", replicationFactor: 3, writeQuorum: 2, isClustered: true },
+  ...{ durability: "fsync", replicationFactor: 3, writeQuorum: 2 },
   ...{ copysetStrategy: "per_partition", seed: [1, 2, 3, 4] },
 };
 

@@ -12,13 +12,7 @@ import { batchBytes } from "../../wire/batch.ts";
 import { isRefused } from "../../wire/refusal.ts";
 import { assert } from "../../base/assert.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import {
-  type Offset,
-  offset,
-  type PartitionIndex,
-  type Slot,
-  type TopicId,
-} from "../../base/ids.ts";
+import { type Offset, offset, type PartitionIndex, type Slot } from "../../base/ids.ts";
 import {
   groupAppendsMax,
   groupBatchBytes,
@@ -30,9 +24,26 @@ import {
 import type { ReadOutcome } from "../../base/node_contract.ts";
 import type { Random } from "../../base/random.ts";
 import { type GroupRecord, type GroupSettings, type Settled, Shard, Turn } from "./coordinator.ts";
-import type { Broker } from "../broker/broker.ts";
+import type { Environment, Partitions } from "../partition/partition.ts";
 import { recordBytes } from "./group/records.ts";
 import { decodeGroupRecord, encodeGroupRecord, subscribedTopics } from "./group_records.ts";
+
+/** What a coordinator needs from its node: metadata, time and a partition log. */
+export interface CoordinatorHost extends Environment {
+  readonly partitions: Pick<
+    Partitions,
+    | "isLeader"
+    | "whenOpen"
+    | "logStartOf"
+    | "highWatermarkOf"
+    | "endOf"
+    | "checkAppend"
+    | "append"
+    | "trim"
+    | "reads"
+    | "disk"
+  >;
+}
 
 /** A batch on its way into the log, and whoever may be answered when it is committed. */
 interface Append {
@@ -76,9 +87,8 @@ export function coordinatorCode(code: number): number {
 }
 
 export class GroupLog {
-  readonly #broker: Broker;
+  readonly #host: CoordinatorHost;
   readonly slot: Slot;
-  readonly #topic: TopicId;
   readonly #partition: PartitionIndex;
   readonly #settings: () => GroupSettings;
   readonly #random: Random;
@@ -110,14 +120,13 @@ export class GroupLog {
   #rewrite: Rewrite | null = null;
 
   constructor(
-    broker: Broker,
-    at: { readonly slot: Slot; readonly topic: TopicId; readonly partition: PartitionIndex },
+    host: CoordinatorHost,
+    at: { readonly slot: Slot; readonly partition: PartitionIndex },
     settings: () => GroupSettings,
     random: Random,
   ) {
-    this.#broker = broker;
+    this.#host = host;
     this.slot = at.slot;
-    this.#topic = at.topic;
     this.#partition = at.partition;
     this.#settings = settings;
     this.#random = random;
@@ -125,7 +134,7 @@ export class GroupLog {
 
   /** This node coordinates its groups, or will when its epoch is open. */
   get isOurs(): boolean {
-    return this.#broker.leads(this.slot);
+    return this.#host.partitions.isLeader(this.slot);
   }
 
   /** Another node has the partition now. */
@@ -170,7 +179,7 @@ export class GroupLog {
     if (this.#shard === null || this.#state !== "loaded") return;
     this.#take(this.#shard, (shard, turn) => shard.tick(turn));
     // A turn may drop the shard. The sweep has one of its own: on a full disk it is put off alone.
-    if (this.#shard?.sweepDue(this.#broker.now)) this.tell((shard, turn) => shard.sweep(turn));
+    if (this.#shard?.sweepDue(this.#host.now)) this.tell((shard, turn) => shard.sweep(turn));
     if (this.#shard !== null) this.#rewriteOn(this.#shard);
     this.#stage();
   }
@@ -181,13 +190,17 @@ export class GroupLog {
   }
 
   #take(shard: Shard, plan: (shard: Shard, turn: Turn) => void): void {
-    const turn = new Turn(this.#broker.now, this.#broker.wall);
+    const turn = new Turn(this.#host.now, this.#host.wall);
     plan(shard, turn);
     for (const note of turn.notes) {
       const { event, group, generation, members, reason } = note;
-      this.#broker.effects.log("info", event, { group, generation, members, reason });
+      this.#host.effects.log("info", event, { group, generation, members, reason });
     }
-    if (!this.#broker.takesWrites && turn.records.length > 0 && turn.records.every(isOffset)) {
+    if (
+      !this.#host.partitions.disk.isWritable &&
+      turn.records.length > 0 &&
+      turn.records.every(isOffset)
+    ) {
       // Nothing but these records is lost: the shard may live on while the disk is full.
       for (const reply of turn.replies)
         this.#settle(reply, coordinatorCode(ErrorCode.KAFKA_STORAGE_ERROR));
@@ -241,21 +254,24 @@ export class GroupLog {
     while (this.#staged < this.#appends.length) {
       const next = this.#appends[this.#staged];
       assert(next !== undefined, "an append that is not staged is there");
-      const taken = this.#broker.appendOwn(this.slot, next.batch, next.count, (code) =>
-        this.#committed(life, code),
-      );
-      if (!taken) return this.#starve();
+      const { partitions } = this.#host;
+      if (partitions.checkAppend(this.slot, next.batch.byteLength) !== ErrorCode.NONE)
+        return this.#starve();
+      partitions.append(this.slot, next.batch, next.count, -1, {
+        committed: () => this.#committed(life, ErrorCode.NONE),
+        failed: () => this.#committed(life, ErrorCode.NOT_LEADER_OR_FOLLOWER),
+      });
       this.#staged += 1;
       this.#grown += next.batch.byteLength;
-      this.#starvedSince = this.#broker.now;
+      this.#starvedSince = this.#host.now;
     }
-    this.#starvedSince = this.#broker.now;
+    this.#starvedSince = this.#host.now;
   }
 
   /** The disk takes nothing now: a full ring passes, a full disk does not by itself. */
   #starve(): void {
-    if (!this.#broker.takesWrites) return this.#drop(ErrorCode.KAFKA_STORAGE_ERROR);
-    if (this.#broker.now - this.#starvedSince >= appendTimeoutMs)
+    if (!this.#host.partitions.disk.isWritable) return this.#drop(ErrorCode.KAFKA_STORAGE_ERROR);
+    if (this.#host.now - this.#starvedSince >= appendTimeoutMs)
       this.#drop(ErrorCode.REQUEST_TIMED_OUT);
   }
 
@@ -272,7 +288,7 @@ export class GroupLog {
   #drop(code: number): void {
     // That another node leads the partition now is no trouble.
     if (code !== ErrorCode.NOT_LEADER_OR_FOLLOWER)
-      this.#broker.effects.log("warn", "group-shard-dropped", { partition: this.#partition, code });
+      this.#host.effects.log("warn", "group-shard-dropped", { partition: this.#partition, code });
     this.#life += 1;
     this.#state = "closed";
     this.#shard = null;
@@ -281,7 +297,7 @@ export class GroupLog {
     this.#rewrite = null;
     this.#awaitsCommit = false;
     this.#parked = [];
-    this.#retryAt = this.#broker.now + loadRetryMs;
+    this.#retryAt = this.#host.now + loadRetryMs;
     const waiting = [...this.#waiting];
     this.#waiting.clear();
     for (const waiter of waiting) waiter.settle(coordinatorCode(code));
@@ -291,7 +307,7 @@ export class GroupLog {
     this.#state = "loading";
     this.#life += 1;
     const life = this.#life;
-    this.#broker.whenOpen(this.slot, (code) => {
+    this.#host.partitions.whenOpen(this.slot, (code) => {
       if (life !== this.#life) return;
       if (code !== ErrorCode.NONE) return this.#drop(code);
       this.#readWhenCommitted(life);
@@ -300,14 +316,14 @@ export class GroupLog {
 
   /** Appends of an earlier life may be on their way: they belong to the log. */
   #readWhenCommitted(life: number): void {
-    const partitions = this.#broker.partitions;
+    const partitions = this.#host.partitions;
     this.#end = partitions.endOf(this.slot);
     this.#awaitsCommit = partitions.highWatermarkOf(this.slot) < this.#end;
     if (this.#awaitsCommit) return;
     this.#position = partitions.logStartOf(this.slot);
     this.#grown = 0;
     this.#liveBytes = 0;
-    this.#rewrittenAt = this.#broker.appendedBytes;
+    this.#rewrittenAt = this.#host.partitions.disk.appendedBytes;
     this.#readOn(life, new Shard(this.#settings(), this.#random, subscribedTopics));
   }
 
@@ -319,7 +335,7 @@ export class GroupLog {
       limit: this.#end,
       bytesMax: groupLoadBytes,
     };
-    this.#broker.read([part], groupLoadBytes, ([outcome]) => {
+    this.#host.partitions.reads.read([part], groupLoadBytes, ([outcome]) => {
       if (life !== this.#life) return;
       assert(outcome !== undefined, "a read answers each part");
       this.#readDone(life, shard, outcome);
@@ -335,7 +351,7 @@ export class GroupLog {
         return this.#readOn(life, shard);
       case "out-of-range": {
         // Trimmed meanwhile: what is gone is dead, as every trim of ours is.
-        const start = this.#broker.partitions.logStartOf(this.slot);
+        const start = this.#host.partitions.logStartOf(this.slot);
         if (start <= this.#position) return this.#drop(ErrorCode.KAFKA_STORAGE_ERROR);
         this.#position = start;
         return this.#readOn(life, shard);
@@ -349,7 +365,7 @@ export class GroupLog {
 
   /** Without what lies there the offsets of some group would go back: no group is served. */
   #unreadable(): void {
-    this.#broker.effects.log("error", "group-log-unreadable", {
+    this.#host.effects.log("error", "group-log-unreadable", {
       partition: this.#partition,
       offset: this.#position,
     });
@@ -377,7 +393,7 @@ export class GroupLog {
   #loaded(shard: Shard): void {
     this.#shard = shard;
     this.#state = "loaded";
-    this.#starvedSince = this.#broker.now;
+    this.#starvedSince = this.#host.now;
     this.#take(shard, (_, turn) => shard.loaded(turn));
     const parked = this.#parked;
     this.#parked = [];
@@ -395,8 +411,8 @@ export class GroupLog {
    */
   get #rewriteDue(): boolean {
     if (this.#grown > Math.max(groupLogGrowthMax, this.#liveBytes)) return true;
-    const { appendedBytes, partitions, settings } = this.#broker;
-    const moved = appendedBytes - this.#rewrittenAt;
+    const { partitions, settings } = this.#host;
+    const moved = partitions.disk.appendedBytes - this.#rewrittenAt;
     if (moved <= groupLogSegmentsMax * settings.segmentBytes) return false;
     return partitions.endOf(this.slot) > partitions.logStartOf(this.slot);
   }
@@ -408,10 +424,10 @@ export class GroupLog {
     if (this.#staged < this.#appends.length || this.#appends.length > groupAppendsMax / 2) return;
     if (this.#rewrite === null) {
       if (!this.#rewriteDue) return;
-      const from = this.#broker.partitions.endOf(this.slot);
+      const from = this.#host.partitions.endOf(this.slot);
       this.#rewrite = { from, records: shard.liveRecords(), bytes: 0, complete: false };
       this.#grown = 0;
-      this.#rewrittenAt = this.#broker.appendedBytes;
+      this.#rewrittenAt = this.#host.partitions.disk.appendedBytes;
     }
     const rewrite = this.#rewrite;
     if (rewrite.complete) return;
@@ -423,7 +439,7 @@ export class GroupLog {
       bytes += recordBytes(next.value);
     }
     if (records.length > 0) {
-      rewrite.bytes += this.#append(records, this.#broker.wall);
+      rewrite.bytes += this.#append(records, this.#host.wall);
       return;
     }
     rewrite.complete = true;
@@ -439,14 +455,7 @@ export class GroupLog {
     this.#rewrite = null;
     this.#liveBytes = rewrite.bytes;
     this.#grown = Math.max(this.#grown - rewrite.bytes, 0);
-    if (rewrite.from <= this.#broker.partitions.logStartOf(this.slot)) return;
-    const trim = {
-      topic: this.#topic,
-      partition: this.#partition,
-      offset: rewrite.from,
-      intoBatch: 0,
-    };
-    this.#broker.propose({ kind: "trim", trims: [trim] }, () => {});
+    this.#host.partitions.trim(this.slot, rewrite.from);
   }
 }
 

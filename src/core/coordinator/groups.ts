@@ -19,8 +19,7 @@ import {
   type Turn,
   Waiter,
 } from "./coordinator.ts";
-import type { Broker } from "../broker/broker.ts";
-import { GroupLog } from "./group_log.ts";
+import { type CoordinatorHost, GroupLog } from "./group_log.ts";
 
 export const groupsTopic = "__consumer_offsets";
 
@@ -31,22 +30,22 @@ const shownTextMax = 255;
 const randomConcern = 2;
 
 export class Groups {
-  readonly #broker: Broker;
+  readonly #host: CoordinatorHost;
   readonly #random: Random;
   /** By partition of the topic; filled when it is first seen. */
   #logs: GroupLog[] = [];
   /** Who waits for the topic; null = nobody has asked for it. */
   #creating: ((code: number) => void)[] | null = null;
 
-  constructor(broker: Broker) {
-    this.#broker = broker;
-    this.#random = new Random(broker.settings.seed, randomConcern);
+  constructor(host: CoordinatorHost) {
+    this.#host = host;
+    this.#random = new Random(host.settings.seed, randomConcern);
   }
 
   /** Runs `then` with 0 once the topic exists (at once when it does), or with Kafka's code. */
   whenTopicExists(then: (code: number) => void): void {
-    const broker = this.#broker;
-    if (broker.image.topicByName(groupsTopic) !== undefined) return then(ErrorCode.NONE);
+    const host = this.#host;
+    if (host.image.topicByName(groupsTopic) !== undefined) return then(ErrorCode.NONE);
     if (this.#creating !== null) {
       if (this.#creating.length >= groupRequestsParkedMax)
         return then(ErrorCode.COORDINATOR_NOT_AVAILABLE);
@@ -56,8 +55,8 @@ export class Groups {
     this.#creating = [then];
     const topic = {
       name: groupsTopic,
-      partitions: broker.image.configs.brokerNumber("offsets.topic.num.partitions"),
-      replicationFactor: broker.image.configs.brokerNumber("offsets.topic.replication.factor"),
+      partitions: host.image.configs.brokerNumber("offsets.topic.num.partitions"),
+      replicationFactor: host.image.configs.brokerNumber("offsets.topic.replication.factor"),
       assignments: [],
       configs: [
         { name: "cleanup.policy", value: "compact" },
@@ -65,13 +64,13 @@ export class Groups {
       ],
       internal: true,
     };
-    broker.propose({ kind: "create-topics", topics: [topic], validateOnly: false }, (outcome) => {
+    host.propose({ kind: "create-topics", topics: [topic], validateOnly: false }, (outcome) => {
       const waiting = this.#creating ?? [];
       this.#creating = null;
-      const exists = broker.image.topicByName(groupsTopic) !== undefined;
+      const exists = host.image.topicByName(groupsTopic) !== undefined;
       if (!exists) {
         const verdict = outcome.kind === "refused" ? outcome.verdict : outcome.topics[0];
-        broker.effects.log("warn", "groups-topic-refused", {
+        host.effects.log("warn", "groups-topic-refused", {
           code: verdict?.code ?? 0,
           reason: verdict?.message ?? "",
         });
@@ -83,7 +82,7 @@ export class Groups {
 
   /** Slot of the partition that keeps the group; undefined while the topic does not exist. */
   slotOf(groupId: string): Slot | undefined {
-    const topic = this.#broker.image.topicByName(groupsTopic);
+    const topic = this.#host.image.topicByName(groupsTopic);
     return topic?.slotOf(shardOf(groupId, topic.slots.length));
   }
 
@@ -152,7 +151,7 @@ export class Groups {
   }
 
   #allLogs(): readonly GroupLog[] {
-    const topic = this.#broker.image.topicByName(groupsTopic);
+    const topic = this.#host.image.topicByName(groupsTopic);
     if (topic === undefined) return [];
     while (this.#logs.length < topic.slots.length) {
       const partition = partitionIndex(this.#logs.length);
@@ -164,16 +163,11 @@ export class Groups {
   #newLog(topic: Topic, partition: PartitionIndex): GroupLog {
     const slot = topic.slotOf(partition);
     assert(slot !== undefined, "a partition of the topic has a slot");
-    return new GroupLog(
-      this.#broker,
-      { slot, topic: topic.id, partition },
-      () => this.#settings(),
-      this.#random,
-    );
+    return new GroupLog(this.#host, { slot, partition }, () => this.#settings(), this.#random);
   }
 
   #settings(): GroupSettings {
-    const configs = this.#broker.image.configs;
+    const configs = this.#host.image.configs;
     return {
       sessionTimeoutMsMin: configs.brokerNumber("group.min.session.timeout.ms"),
       sessionTimeoutMsMax: configs.brokerNumber("group.max.session.timeout.ms"),

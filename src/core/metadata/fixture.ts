@@ -11,7 +11,6 @@ import { ClusterImage, type MetadataChange, plan, snapshotRecords } from "./meta
 export const trialSettings: Settings = {
   nodeId: nodeId(1),
   clusterId: "AAAAAAAAAAAAAAAAAAAAAQ",
-  isClustered: false,
   life: 1,
   segmentBytes: 64 * 1024 * 1024,
   version: "0.0.0-test",

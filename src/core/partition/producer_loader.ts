@@ -1,15 +1,12 @@
-// Idempotent producers of partitions that are copied to other nodes. The leader writes their state as
-// sidecars to the members of the row that it has reached, and a new leader takes the newest sidecar
-// and the headers of the batches behind it from whoever has them, its own disk included.
+// Stores and loads producer state on a partition's replicas, this node included (ADR 14).
 //
-// Where a partition's sealed epochs are gathered, the newest sidecar goes with them: it knows producers
-// whose batches are trimmed.
-//
-// A sidecar counts only up to where its epoch ended: behind that it speaks of batches that nobody kept.
+// The leader periodically sends a producer snapshot to the current copyset. A load takes the newest
+// valid snapshot from a read quorum and then replays the headers of all later batches. A snapshot is
+// valid only up to the sealed end of its epoch. Without a readable one, all headers are replayed.
 
-import { assert } from "../../base/assert.ts";
-import { memberAt, rowOf } from "../../base/copyset.ts";
-import type { EpochRecord } from "../../base/epochs.ts";
+import { noBytes, viewOf } from "../../base/arrays.ts";
+import { Attribute } from "../../base/batch_summary.ts";
+import { copysetAt } from "../../base/copyset.ts";
 import {
   leaderEpoch,
   type LeaderEpoch,
@@ -18,312 +15,350 @@ import {
   offset,
   type Slot,
 } from "../../base/ids.ts";
-import { askAgainMs } from "../../base/limits.ts";
-import type { HeadersOutcome, SidecarOutcome } from "../../base/node_contract.ts";
-import type { ProducerMessage } from "../replication/replication.ts";
-import { batchBaseOffset, batchHeaderBytes } from "../../wire/batch.ts";
-import type { Broker } from "../broker/broker.ts";
-import { epochsBetween, isCovered, isKept, membersOf } from "../broker/coverage.ts";
+import { askAgainMs, sidecarOverheadBytes } from "../../base/limits.ts";
+import type { Input } from "../../base/node_contract.ts";
+import {
+  batchAttributes,
+  batchBaseOffset,
+  batchBaseSequence,
+  batchBytes,
+  batchHeaderBytes,
+  batchLastOffsetDelta,
+  batchMaxTimestamp,
+  batchProducerEpoch,
+  batchProducerId,
+} from "../../wire/batch.ts";
+import type { MessageOf } from "../replication/replication.ts";
+import { epochsBetween, isCovered, isOrphan, membersOf } from "./coverage.ts";
+import type { DiskCredit } from "./disk_credit.ts";
+import { type Environment, logPartition } from "./environment.ts";
+import type { PeerChannel } from "./peer_channel.ts";
+import { ProducerTable } from "./producers.ts";
 
-type Ask = Extract<ProducerMessage, { kind: "sidecar-ask" | "headers-ask" }>;
+type Request = MessageOf<"sidecar-ask" | "headers-ask">;
 
-export interface FoundSidecar {
-  readonly epoch: LeaderEpoch;
-  readonly at: Offset;
-  readonly state: Uint8Array;
+/** How far one replica has responded in the current phase. */
+interface Progress {
+  /** Start of its next page; the load's limit once it has finished. */
+  next: Offset;
+  /** False if it has skipped corrupt data or may have lost some. */
+  isCertain: boolean;
+  /** Its last read ended in an I/O error. */
+  hasFailed: boolean;
 }
 
-/** One partition whose producers are asked for. */
 interface Load {
   readonly slot: Slot;
   readonly request: number;
   readonly limit: Offset;
-  /** False: the sidecar is all that is wanted. */
-  readonly wantsHeaders: boolean;
-  readonly done: (sidecar: FoundSidecar | null, headers: Uint8Array) => void;
-  state: "sidecars" | "headers";
-  sidecar: FoundSidecar | null;
-  /** Where each node's next page begins; one that has told all stands at the limit. */
-  readonly reached: Map<NodeId, Offset>;
-  /** Nodes that could not tell all: what they had is damaged or may be lost. */
-  readonly unsure: Set<NodeId>;
-  readonly headers: Map<number, Uint8Array>;
-  askedAt: number;
+  readonly needsHeaders: boolean;
+  readonly done: (load: Load | null) => void;
+  phase: "snapshot" | "headers";
+  snapshot: MessageOf<"sidecar"> | null;
+  /** The state after all batches below `replayedTo`. */
+  table: ProducerTable;
+  replayedTo: number;
+  readonly replicas: Map<NodeId, Progress>;
+  /** Headers at or above `replayedTo`, by base offset. */
+  readonly headers: Map<number, DataView>;
+  sentAt: number;
 }
 
-/** The state of a sidecar in the store begins with the epoch of its leader. */
+/** A stored snapshot starts with the epoch of the leader that wrote it (uint32, little-endian). */
 const epochBytes = 4;
-const noBytes = new Uint8Array(0);
 
-export class RemoteProducers {
-  readonly #broker: Broker;
-  readonly #send: (to: NodeId, message: ProducerMessage) => void;
+export class ProducerLoader {
+  readonly #env: Environment;
+  readonly #peers: PeerChannel;
+  readonly #disk: DiskCredit;
   readonly #loads = new Map<Slot, Load>();
-  /** Since which index partitions are gathered whose sidecar is here. */
-  readonly #followed = new Map<Slot, number>();
-  /** Questions to the own disk, the first of each partition under way. */
-  readonly #asks = new Map<Slot, { readonly from: NodeId; readonly ask: Ask }[]>();
-  #requests = 0;
+  /** The reassignment, by metadata index, for which the newest snapshot was last pulled. */
+  readonly #pulled = new Map<Slot, number>();
+  /** Requests for the local store, which serves one per partition at a time. */
+  readonly #queues = new Map<Slot, { readonly from: NodeId; readonly message: Request }[]>();
+  #lastId = 0;
 
-  constructor(broker: Broker, send: (to: NodeId, message: ProducerMessage) => void) {
-    this.#broker = broker;
-    this.#send = send;
+  constructor(env: Environment, peers: PeerChannel, disk: DiskCredit) {
+    this.#env = env;
+    this.#peers = peers;
+    this.#disk = disk;
   }
 
-  /** Sends the state that all batches below `at` amount to, to the nodes that keep what follows. */
-  write(slot: Slot, at: Offset, state: Uint8Array): void {
-    const { placement } = this.#broker.image.epochsOf(slot);
-    const row = rowOf(placement, at);
-    const epoch = this.#broker.partitions.epochOf(slot);
-    for (let position = 0; position < placement.table.width; position += 1)
-      this.#send(memberAt(placement.table, row, position), {
-        kind: "sidecar",
-        slot,
-        epoch,
-        at,
-        state,
-      });
+  /** Sends the state after all batches below `at` to the copyset of that offset. Best effort. */
+  writeSnapshot(slot: Slot, epoch: LeaderEpoch, at: Offset, state: Uint8Array): void {
+    for (const to of copysetAt(this.#env.image.placementOf(slot), at))
+      this.#peers.send(to, { kind: "sidecar", slot, epoch, at, state });
   }
 
   /**
-   * Finds what there is to know of the producers of all batches below `limit`: the newest sidecar and
-   * the headers behind it, in the order of offsets. `done` runs in a later step, unless the partition
-   * is given up before.
+   * Loads the state after all batches below `limit`. Unless the load is canceled, `done` runs in a
+   * later step, with null if I/O errors prevent a read quorum. Waits for unreachable replicas.
    */
-  load(slot: Slot, limit: Offset, done: Load["done"]): void {
-    assert(this.#loads.get(slot)?.wantsHeaders !== true, "producers are loaded once at a time");
-    this.#begin(slot, limit, true, done);
+  load(slot: Slot, limit: Offset, done: (table: ProducerTable | null) => void): void {
+    this.#start(slot, limit, true, (load) => done(load?.table ?? null));
   }
 
-  /** In the place of one that wanted less: that begins again. */
-  #begin(slot: Slot, limit: Offset, wantsHeaders: boolean, done: Load["done"]): void {
-    this.#requests += 1;
-    const found = {
-      sidecar: null,
-      reached: new Map(),
-      unsure: new Set<NodeId>(),
-      headers: new Map(),
-    };
-    const load: Load = {
-      ...{
-        slot,
-        request: this.#requests,
-        limit,
-        done,
-        wantsHeaders,
-        state: "sidecars",
-        askedAt: 0,
-      },
-      ...found,
-    };
-    this.#loads.set(slot, load);
-    this.#ask(load);
-  }
-
-  /** True when the newest sidecar of what is gathered is here; else it is asked for. */
-  follow(slot: Slot, since: number): boolean {
-    if (this.#followed.get(slot) !== since && !this.#loads.has(slot))
-      this.#begin(slot, this.#broker.image.targetStartOf(slot), false, (sidecar) => {
-        if (sidecar !== null) this.#keep({ kind: "sidecar", slot, ...sidecar });
-        this.#followed.set(slot, since);
-      });
-    return this.#followed.get(slot) === since;
-  }
-
-  /** The store keeps nothing of the partition any more. */
-  removed(slot: Slot): void {
-    this.#asks.delete(slot);
-    this.#followed.delete(slot);
-    this.#loads.delete(slot);
-  }
-
-  ceased(slot: Slot): void {
-    this.#loads.delete(slot);
-  }
-
-  tick(now: number): void {
-    for (const load of this.#loads.values()) if (now - load.askedAt >= askAgainMs) this.#ask(load);
-  }
-
-  received(from: NodeId, message: ProducerMessage): void {
-    switch (message.kind) {
-      case "sidecar":
-        return this.#keep(message);
-      case "sidecar-ask":
-      case "headers-ask":
-        return this.#queue(from, message);
-      case "sidecar-told":
-        return this.#sidecarTold(from, message);
-      case "headers-told":
-        return this.#headersTold(from, message);
-    }
-  }
-
-  #keep({ slot, epoch, at, state }: Extract<ProducerMessage, { kind: "sidecar" }>): void {
-    const bytes = new Uint8Array(epochBytes + state.byteLength);
-    new DataView(bytes.buffer).setUint32(0, epoch, true);
-    bytes.set(state, epochBytes);
-    if (!this.#broker.hasCredit(bytes.byteLength)) return;
-    this.#broker.spend(bytes.byteLength);
-    this.#broker.effects.sidecar(slot, at, bytes);
-  }
-
-  /** One question to the disk at a time for each partition. */
-  #queue(from: NodeId, ask: Ask): void {
-    const asks = this.#asks.get(ask.slot);
-    if (asks === undefined) {
-      this.#asks.set(ask.slot, [{ from, ask }]);
-      this.#read(ask);
-    } else if (!asks.some((each) => each.from === from)) asks.push({ from, ask });
-  }
-
-  #read(ask: Ask): void {
-    const { effects } = this.#broker;
-    if (ask.kind === "sidecar-ask") effects.readSidecar(ask.slot);
-    else effects.readHeaders(ask.slot, ask.from, ask.limit);
-  }
-
-  #answered(slot: Slot): { readonly from: NodeId; readonly ask: Ask } | undefined {
-    const asks = this.#asks.get(slot);
-    const answered = asks?.shift();
-    const [next] = asks ?? [];
-    if (next === undefined) this.#asks.delete(slot);
-    else this.#read(next.ask);
-    return answered;
-  }
-
-  /** The own disk has answered. `isWhole`: this node has lost nothing of the partition. */
-  sidecarRead(slot: Slot, outcome: SidecarOutcome, isWhole: boolean): void {
-    const asked = this.#answered(slot);
-    if (asked === undefined) return; // the topic is gone
-    const { status, at, state } = outcome;
-    const isOk = status === "ok" && state.byteLength >= epochBytes;
-    const view = new DataView(state.buffer, state.byteOffset, state.byteLength);
-    this.#send(asked.from, {
-      kind: "sidecar-told",
-      slot,
-      request: asked.ask.request,
-      isCertain: isWhole && (isOk || status === "absent"),
-      epoch: leaderEpoch(isOk ? view.getUint32(0, true) & 0x7fffffff : 0),
-      at: isOk ? at : offset(0),
-      state: isOk ? state.subarray(epochBytes) : noBytes,
+  /**
+   * Copies the newest snapshot to this node during a reassignment, because it covers producers whose
+   * batches are already trimmed. Returns true once that is done.
+   */
+  pullSnapshot(slot: Slot, since: number): boolean {
+    if (this.#pulled.get(slot) === since) return true;
+    if (this.#loads.has(slot)) return false;
+    this.#start(slot, this.#env.image.targetStartOf(slot), false, (load) => {
+      if (load?.snapshot) this.#store(load.snapshot);
+      this.#pulled.set(slot, since);
     });
+    return false;
   }
 
-  headersRead(slot: Slot, outcome: HeadersOutcome, isWhole: boolean): void {
-    const asked = this.#answered(slot);
-    if (asked === undefined) return; // the topic is gone
-    const { status, headers, nextOffset } = outcome;
+  #start(slot: Slot, limit: Offset, needsHeaders: boolean, done: Load["done"]): void {
+    this.#lastId += 1;
+    const load: Load = {
+      slot,
+      request: this.#lastId,
+      limit,
+      needsHeaders,
+      done,
+      phase: "snapshot",
+      snapshot: null,
+      table: new ProducerTable(),
+      replayedTo: 0,
+      replicas: new Map(),
+      headers: new Map(),
+      sentAt: 0,
+    };
+    // Without a snapshot, the whole log counts toward writing the next one.
+    load.table.bytesSince = this.#env.effects.bytesOf(slot);
+    this.#loads.set(slot, load);
+    this.#sendRequests(load);
+  }
+
+  cancel(slot: Slot): void {
+    this.#loads.delete(slot);
+  }
+
+  remove(slot: Slot): void {
+    this.cancel(slot);
+    this.#queues.delete(slot);
+    this.#pulled.delete(slot);
+  }
+
+  tick(): void {
+    for (const load of this.#loads.values())
+      if (this.#env.now - load.sentAt >= askAgainMs) this.#sendRequests(load);
+  }
+
+  receive(
+    from: NodeId,
+    message: Request | MessageOf<"sidecar" | "sidecar-told" | "headers-told">,
+  ): void {
+    if (message.kind === "sidecar") return this.#store(message);
+    if (message.kind === "sidecar-ask" || message.kind === "headers-ask")
+      return this.#enqueue(from, message);
+    const load = this.#loads.get(message.slot);
+    if (load?.request !== message.request) return;
+    if (message.kind === "headers-told") this.#onHeaders(load, from, message);
+    else this.#onSnapshot(load, from, message);
+  }
+
+  #store({ slot, epoch, at, state }: MessageOf<"sidecar">): void {
+    const bytes = new Uint8Array(epochBytes + state.byteLength);
+    viewOf(bytes).setUint32(0, epoch, true);
+    bytes.set(state, epochBytes);
+    if (this.#disk.take(bytes.byteLength + sidecarOverheadBytes))
+      this.#env.effects.sidecar(slot, at, bytes);
+  }
+
+  #enqueue(from: NodeId, message: Request): void {
+    const queue = this.#queues.get(message.slot);
+    if (queue === undefined) {
+      this.#queues.set(message.slot, [{ from, message }]);
+      this.#read(message);
+    } else if (!queue.some((each) => each.from === from)) queue.push({ from, message });
+  }
+
+  #read(message: Request): void {
+    const { effects } = this.#env;
+    if (message.kind === "sidecar-ask") effects.readSidecar(message.slot);
+    else effects.readHeaders(message.slot, message.from, message.limit);
+  }
+
+  /** Responds to the oldest queued request. `isComplete` is false while this replica is in limbo. */
+  onDiskRead(
+    input: Extract<Input, { kind: "sidecar-read" | "headers-read" }>,
+    isComplete: boolean,
+  ): void {
+    const { slot } = input;
+    const queue = this.#queues.get(slot) ?? [];
+    const served = queue.shift();
+    if (served === undefined) return; // The partition was removed.
+    if (queue[0] === undefined) this.#queues.delete(slot);
+    else this.#read(queue[0].message);
+    const { request } = served.message;
+    if (input.kind === "sidecar-read") {
+      const { status, at, state } = input.outcome;
+      const isOk = status === "ok" && state.byteLength >= epochBytes;
+      const isReadable = isOk || status === "absent";
+      if (!isReadable)
+        logPartition(this.#env, slot, "warn", "sidecar-unreadable", { because: status });
+      return this.#peers.send(served.from, {
+        kind: "sidecar-told",
+        slot,
+        request,
+        isCertain: isComplete && isReadable,
+        epoch: leaderEpoch(isOk ? viewOf(state).getUint32(0, true) & 0x7fffffff : 0),
+        at: isOk ? at : offset(0),
+        state: state.subarray(epochBytes),
+      });
+    }
+    const { status, headers, nextOffset } = input.outcome;
     const isTrimmed = status === "out-of-range";
-    this.#send(asked.from, {
+    const next = isTrimmed ? this.#env.image.copiesStartOf(slot) : nextOffset;
+    this.#peers.send(served.from, {
       kind: "headers-told",
       slot,
-      request: asked.ask.request,
-      isCertain: isWhole && (status === "ok" || isTrimmed),
-      next: isTrimmed ? this.#broker.image.copiesStartOf(slot) : nextOffset,
+      request,
+      isCertain: isComplete && (status === "ok" || isTrimmed),
+      next: status === "failed" ? offset(0) : next,
       headers: status === "ok" ? headers : noBytes,
     });
   }
 
-  #epochsOf({ slot, sidecar, limit }: Load): readonly EpochRecord[] {
-    return epochsBetween(this.#broker.image, slot, sidecar?.at ?? 0, limit);
-  }
-
-  #ask(load: Load): void {
-    const { slot, request, limit, state } = load;
-    load.askedAt = this.#broker.now;
-    const nodes = membersOf(this.#epochsOf(load));
-    // All batches are trimmed or covered by the sidecar.
-    if (nodes.size === 0) return this.#finish(load);
-    // Who has told may be enough by now: since the last one did, epochs have moved or were trimmed.
-    if (load.reached.size > 0 && this.#isEnough(load)) return this.#goOn(load);
-    // They may have got back meanwhile what they lacked.
-    for (const node of load.unsure) load.reached.delete(node);
-    load.unsure.clear();
-    for (const to of nodes) {
-      const from = load.reached.get(to) ?? this.#startOf(load);
-      if (state === "sidecars" && !load.reached.has(to))
-        this.#send(to, { kind: "sidecar-ask", slot, request });
-      if (state === "headers" && from < limit)
-        this.#send(to, { kind: "headers-ask", slot, request, from, limit });
+  #sendRequests(load: Load): void {
+    const { slot, request, limit } = load;
+    load.sentAt = this.#env.now;
+    for (const to of this.#advance(load)) {
+      // An uncertain replica may have repaired itself since it finished.
+      const last = load.replicas.get(to);
+      if (last !== undefined && last.next >= limit) {
+        if (last.isCertain) continue;
+        load.replicas.delete(to);
+      }
+      if (load.phase === "snapshot") this.#peers.send(to, { kind: "sidecar-ask", slot, request });
+      else this.#requestHeaders(load, to);
     }
   }
 
-  #startOf({ slot, sidecar }: Load): Offset {
-    return offset(Math.max(this.#broker.image.copiesStartOf(slot), sidecar?.at ?? 0));
+  #requestHeaders(load: Load, to: NodeId): void {
+    const { slot, request, limit } = load;
+    const from = this.#progressOf(load, to).next;
+    this.#peers.send(to, { kind: "headers-ask", slot, request, from, limit });
   }
 
-  #isEnough(load: Load): boolean {
-    const epochs = this.#epochsOf(load);
-    const hasTold = (node: NodeId): boolean => (load.reached.get(node) ?? -1) >= load.limit;
-    if (isCovered(epochs, (node) => hasTold(node) && !load.unsure.has(node))) return true;
-    // Nobody is left who could know more. Its producers are known by their other batches, or not at
-    // all; refusing all batches would not bring it back.
-    if (![...membersOf(epochs)].every(hasTold)) return false;
-    const { image, effects } = this.#broker;
-    effects.log("error", "producers-incomplete", {
-      topic: image.slotTopic(load.slot)?.name ?? "",
-      partition: image.slotPartition(load.slot),
-      because: "copies are damaged or lost on several nodes",
-    });
-    return true;
+  #progressOf({ slot, replicas, replayedTo }: Load, node: NodeId): Progress {
+    const next = offset(Math.max(this.#env.image.copiesStartOf(slot), replayedTo));
+    const progress = replicas.get(node) ?? { next, isCertain: true, hasFailed: false };
+    replicas.set(node, progress);
+    return progress;
   }
 
-  #loadOf({ slot, request }: { readonly slot: Slot; readonly request: number }): Load | undefined {
-    const load = this.#loads.get(slot);
-    return load?.request === request ? load : undefined;
-  }
-
-  #sidecarTold(from: NodeId, message: Extract<ProducerMessage, { kind: "sidecar-told" }>): void {
-    const load = this.#loadOf(message);
-    if (load?.state !== "sidecars") return;
+  #onSnapshot(load: Load, from: NodeId, message: MessageOf<"sidecar-told">): void {
+    if (load.phase !== "snapshot") return;
     const { slot, epoch, at, state, isCertain } = message;
-    const { end } = this.#broker.image.epochEnd(slot, epoch, load.limit);
-    if (state.byteLength > 0 && at <= Math.min(end, load.limit) && at > (load.sidecar?.at ?? 0))
-      load.sidecar = { epoch, at, state: new Uint8Array(state) };
-    load.reached.set(from, load.limit);
-    if (!isCertain) load.unsure.add(from);
-    if (this.#isEnough(load)) this.#goOn(load);
-  }
-
-  /** Behind the newest sidecar come the headers, and behind them nothing. */
-  #goOn(load: Load): void {
-    if (load.state === "headers" || !load.wantsHeaders) return this.#finish(load);
-    load.state = "headers";
-    load.reached.clear();
-    load.unsure.clear();
-    this.#ask(load);
-  }
-
-  #headersTold(from: NodeId, message: Extract<ProducerMessage, { kind: "headers-told" }>): void {
-    const load = this.#loadOf(message);
-    if (load?.state !== "headers") return;
-    const headers = new Uint8Array(message.headers);
-    const view = new DataView(headers.buffer);
-    for (let at = 0; at + batchHeaderBytes <= headers.byteLength; at += batchHeaderBytes) {
-      const base = batchBaseOffset(view, at);
-      // Who has not learned the end of an epoch tells of batches that nobody kept.
-      if (!isKept(this.#broker.image, load.slot, view, at)) continue;
-      load.headers.set(base, headers.subarray(at, at + batchHeaderBytes));
+    const { end } = this.#env.image.epochEnd(slot, epoch, load.limit);
+    if (at <= Math.min(end, load.limit) && at > load.replayedTo) {
+      const table = ProducerTable.of(state, at);
+      if (table === null) {
+        logPartition(this.#env, slot, "warn", "sidecar-unreadable", { because: "unknown format" });
+      } else {
+        load.snapshot = { kind: "sidecar", slot, epoch, at, state: new Uint8Array(state) };
+        load.table = table;
+        load.replayedTo = at;
+      }
     }
-    // What it cannot tell, others may; it is asked again when time has passed.
-    if (!message.isCertain) load.unsure.add(from);
-    const before = load.reached.get(from) ?? this.#startOf(load);
-    if (message.next <= before && before < load.limit) return;
-    load.reached.set(from, message.next);
-    if (message.next < load.limit) {
-      const { slot, request, limit } = load;
-      this.#send(from, { kind: "headers-ask", slot, request, from: message.next, limit });
-    } else if (this.#isEnough(load)) this.#finish(load);
+    load.replicas.set(from, { next: load.limit, isCertain, hasFailed: false });
+    this.#advance(load);
   }
 
-  #finish(load: Load): void {
-    this.#loads.delete(load.slot);
-    const from = this.#startOf(load);
-    const bases = [...load.headers.keys()].filter((base) => base >= from && base < load.limit);
-    const headers = new Uint8Array(bases.length * batchHeaderBytes);
-    for (const [i, base] of bases.sort((a, b) => a - b).entries())
-      headers.set(load.headers.get(base) ?? noBytes, i * batchHeaderBytes);
-    load.done(load.sidecar, headers);
+  #onHeaders(load: Load, from: NodeId, message: MessageOf<"headers-told">): void {
+    if (load.phase !== "headers") return;
+    const epochs = this.#env.image.epochsOf(load.slot);
+    const { buffer } = new Uint8Array(message.headers);
+    for (let at = 0; at + batchHeaderBytes <= buffer.byteLength; at += batchHeaderBytes) {
+      const header = new DataView(buffer, at, batchHeaderBytes);
+      const base = batchBaseOffset(header, 0);
+      if (base >= load.replayedTo && !isOrphan(epochs, header, 0)) load.headers.set(base, header);
+    }
+    const progress = this.#progressOf(load, from);
+    progress.hasFailed = message.next === 0;
+    if (message.next > progress.next) {
+      progress.next = message.next;
+      progress.isCertain &&= message.isCertain;
+      if (progress.next < load.limit) this.#requestHeaders(load, from);
+    }
+    this.#advance(load);
   }
+
+  /** Ends the phase if enough replicas have responded. Otherwise returns the replicas to query. */
+  #advance(load: Load): readonly NodeId[] {
+    const { image, settings } = this.#env;
+    const { slot, limit, replicas } = load;
+    const epochs = epochsBetween(image.epochsOf(slot), load.replayedTo, limit);
+    const members = membersOf(epochs);
+    const nexts =
+      load.phase === "headers" ? members.map((node) => this.#progressOf(load, node).next) : [];
+    const isDone = (node: NodeId): boolean => (replicas.get(node)?.next ?? -1) >= limit;
+    const hasQuorum = isCovered(
+      epochs,
+      (node) => isDone(node) && replicas.get(node)?.isCertain === true,
+    );
+    const isDecided = hasQuorum || members.every(isDone);
+    if (load.phase === "snapshot") {
+      // The local snapshot counts even if every batch has been trimmed.
+      if (!isDecided || !isDone(settings.nodeId))
+        return [...new Set([settings.nodeId, ...members])];
+      load.phase = "headers";
+      replicas.clear();
+      if (load.needsHeaders) this.#sendRequests(load);
+      else this.#finish(load, true);
+    } else if (isDecided) {
+      // No replica can add anything, and rejecting all idempotent batches would not restore the data.
+      const because = "batches are corrupt or lost on too many replicas";
+      if (!hasQuorum) logPartition(this.#env, slot, "error", "producers-incomplete", { because });
+      this.#replay(load, limit);
+      this.#finish(load, true);
+    } else if (members.every((node) => isDone(node) || replicas.get(node)?.hasFailed === true)) {
+      this.#finish(load, false);
+    } else {
+      this.#replay(load, Math.min(...nexts));
+      return members;
+    }
+    return [];
+  }
+
+  /** Applies buffered headers below `to`, in offset order. */
+  #replay(load: Load, to: number): void {
+    if (to <= load.replayedTo) return;
+    const ready = [...load.headers].filter(([base]) => base < to).sort(([a], [b]) => a - b);
+    for (const [base, header] of ready) {
+      replayHeader(load.table, header, this.#env.wall);
+      load.headers.delete(base);
+    }
+    load.replayedTo = to;
+  }
+
+  #finish(load: Load, isOk: boolean): void {
+    this.#loads.delete(load.slot);
+    load.done(isOk ? load : null);
+  }
+}
+
+/**
+ * A producer that expires too early may write a duplicate. Only LogAppendTime shows when the producer
+ * was last active; a CreateTime may be years old, so such a batch counts as written now.
+ */
+function replayHeader(table: ProducerTable, header: DataView, wall: number): void {
+  const timestamp = batchMaxTimestamp(header, 0);
+  const isAppendTime = (batchAttributes(header, 0) & Attribute.logAppendTime) !== 0;
+  table.remember(
+    batchProducerId(header, 0),
+    batchProducerEpoch(header, 0),
+    batchBaseSequence(header, 0),
+    batchLastOffsetDelta(header, 0) + 1,
+    batchBaseOffset(header, 0),
+    timestamp,
+    isAppendTime ? Math.min(timestamp, wall) : wall,
+  );
+  table.bytesSince += batchBytes(header, 0);
 }

@@ -1,254 +1,203 @@
-// Idempotent producers between the log and memory: loaded at the first batch that needs them, so
-// that a start reads no log, and written as sidecars, so that a load reads little of it.
+// Producer state of the partitions that this node leads. It is loaded for the first idempotent batch,
+// so startup reads no log, and saved in periodic snapshots, so a load reads little (ADR 14).
 //
-// A load takes the newest sidecar and then the headers of the batches from its offset on, up to the
-// end that the partition had when the load began. Nothing of an idempotent producer is appended
-// before the load is done, so nothing is missed.
-//
-// A leader that takes over from another loads before that first batch: its clients are away for a
-// moment, and nothing else is to do. A load may have to wait for nodes that are gone, so these keep
-// room for those that somebody waits for.
-//
-// Order: while a partition loads, batches of idempotent producers wait, and every batch behind one
-// of them, in the order of arrival. A batch that waits for the partition to open comes to the load
-// when it has opened, in the same order and within one step. When the load is done all that wait
-// are let go in one step, and only then the load is forgotten: no batch overtakes another.
+// No batch overtakes another. During a load, idempotent batches wait, and so does every batch that
+// arrives after one. All are released in arrival order within one step.
 
+import { grown, u8At } from "../../base/arrays.ts";
+import { assert } from "../../base/assert.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { Attribute } from "../../base/batch_summary.ts";
-import { offset, type Slot } from "../../base/ids.ts";
+import type { LeaderEpoch, Offset, Slot } from "../../base/ids.ts";
 import {
   producerLoadRetryMs,
   producerLoadsMax,
   sidecarEveryBytes,
   sidecarEveryTimes,
 } from "../../base/limits.ts";
-import type { HeadersOutcome, SidecarOutcome } from "../../base/node_contract.ts";
-import { ProducerTable } from "../replication/replication.ts";
-import {
-  batchAttributes,
-  batchBaseOffset,
-  batchBaseSequence,
-  batchBytes,
-  batchHeaderBytes,
-  batchLastOffsetDelta,
-  batchMaxTimestamp,
-  batchProducerEpoch,
-  batchProducerId,
-} from "../../wire/batch.ts";
-import type { Broker } from "../broker/broker.ts";
-import type { FoundSidecar } from "./producer_loader.ts";
+import { type Environment, logPartition } from "./environment.ts";
+import type { ProducerLoader } from "./producer_loader.ts";
+import { ProducerTable } from "./producers.ts";
+
+interface PartitionLogs {
+  epochOf(slot: Slot): LeaderEpoch;
+  endOf(slot: Slot): Offset;
+  whenOpen(slot: Slot, then: (code: number) => void): void;
+  whenCommitted(slot: Slot, end: Offset, waiter: { committed(): void; failed(): void }): void;
+}
 
 interface Waiter {
-  readonly idempotent: boolean;
+  readonly isIdempotent: boolean;
   readonly then: (code: number) => void;
 }
 
-/** One partition on its way; it reads only when it is among the first. */
-class Load {
-  readonly slot: Slot;
-  readonly waiting: Waiter[] = [];
-  running = false;
-  table = new ProducerTable();
-  /** Headers from here to the limit are not read yet. */
-  next = offset(0);
-  limit = offset(0);
-  constructor(slot: Slot) {
-    this.slot = slot;
-  }
-}
+/** Kafka's default for producer.id.expiration.check.interval.ms. */
+const expiryIntervalMs = 600_000;
 
 export class ProducerStates {
-  readonly #broker: Broker;
-  /** In the order in which they were asked for. */
-  readonly #loads = new Map<Slot, Load>();
-  #running = 0;
-  /** How much is appended between two sidecars; simulations ask for more of them. */
+  /** A snapshot is due after `bytes` of appends, and `times` its own size. Simulations lower both. */
   pace = { bytes: sidecarEveryBytes, times: sidecarEveryTimes };
-  /** Partitions whose load has failed, and when it may be tried again. */
+  readonly #env: Environment;
+  readonly #logs: PartitionLogs;
+  readonly #loader: ProducerLoader;
+  #isLoaded = new Uint8Array(0);
+  /** Until a partition is loaded, its table holds only rejected batches. */
+  readonly #tables = new Map<Slot, ProducerTable>();
+  /** Running and queued loads, in request order. */
+  readonly #loads = new Map<Slot, Waiter[]>();
+  readonly #running = new Set<Slot>();
+  /** When a failed load may be retried. */
   readonly #retryAt = new Map<Slot, number>();
+  #expireAt = 0;
 
-  constructor(broker: Broker) {
-    this.#broker = broker;
+  constructor(env: Environment, logs: PartitionLogs, loader: ProducerLoader) {
+    this.#env = env;
+    this.#logs = logs;
+    this.#loader = loader;
   }
 
-  /** True when a batch may be appended to the open partition at once. */
-  ready(slot: Slot, idempotent: boolean): boolean {
-    const load = this.#loads.size > 0 ? this.#loads.get(slot) : undefined;
-    if (load !== undefined && (idempotent || load.waiting.length > 0)) return false;
-    return !idempotent || this.#broker.partitions.producersKnown(slot);
+  reserve(count: number): void {
+    this.#isLoaded = grown(this.#isLoaded, count);
+  }
+
+  isLoaded(slot: Slot): boolean {
+    return u8At(this.#isLoaded, slot) === 1;
+  }
+
+  /** Whether a batch may be appended to the open partition without waiting. */
+  isReady(slot: Slot, isIdempotent: boolean): boolean {
+    const waiters = this.#loads.size > 0 ? this.#loads.get(slot) : undefined;
+    if (waiters !== undefined && waiters.length > 0) return false;
+    return !isIdempotent || this.isLoaded(slot);
   }
 
   /**
-   * Runs `then` with 0 once the partition is open, its producers are known where the batch has one,
-   * and everything that came before has gone; or with Kafka's code when that cannot be.
+   * Calls `then` with NONE once the partition is open and it is this batch's turn. Fails like
+   * `Partitions.whenOpen`, or with KAFKA_STORAGE_ERROR if producer state cannot be loaded.
    */
-  whenReady(slot: Slot, idempotent: boolean, then: (code: number) => void): void {
-    this.#broker.whenOpen(slot, (code) => {
-      if (code !== ErrorCode.NONE || this.ready(slot, idempotent)) return then(code);
-      const load = this.#loadOf(slot);
-      if (load === null) return then(ErrorCode.KAFKA_STORAGE_ERROR);
-      load.waiting.push({ idempotent, then });
-      this.#startSome();
+  whenReady(slot: Slot, isIdempotent: boolean, then: Waiter["then"]): void {
+    this.#logs.whenOpen(slot, (code) => {
+      if (code !== ErrorCode.NONE || this.isReady(slot, isIdempotent)) return then(code);
+      const { now } = this.#env;
+      if (now < (this.#retryAt.get(slot) ?? now)) return then(ErrorCode.KAFKA_STORAGE_ERROR);
+      this.#load(slot).push({ isIdempotent, then });
     });
   }
 
-  /** Batches with a producer id are expected soon. Where much is to load they start it themselves. */
-  expect(slot: Slot): void {
-    if (this.#running >= producerLoadsMax / 2 || this.ready(slot, true)) return;
-    if (this.#loadOf(slot) !== null) this.#startSome();
+  /** The table that validates the partition's sequence numbers. Requires `isLoaded`. */
+  tableOf(slot: Slot): ProducerTable {
+    assert(this.isLoaded(slot), "sequences are validated against loaded state");
+    return this.#tableOf(slot);
   }
 
-  /** A batch was appended, and its producer remembered: writes the next sidecar when it is time. */
-  appended(slot: Slot, bytes: number): void {
-    const { partitions } = this.#broker;
-    const table = partitions.producersIn(slot);
-    // What is not loaded may hold refused batches, and is no state that a load could begin with.
-    if (table === undefined || !partitions.producersKnown(slot)) return;
+  #tableOf(slot: Slot): ProducerTable {
+    let table = this.#tables.get(slot);
+    if (table === undefined) {
+      table = new ProducerTable();
+      this.#tables.set(slot, table);
+    }
+    return table;
+  }
+
+  /** Records a retriable rejection, so that the producer's later batches cannot overtake the retry. */
+  onRejected(slot: Slot, producerId: number, epoch: number, sequence: number): void {
+    this.#tableOf(slot).refuse(producerId, epoch, sequence, this.#env.wall);
+  }
+
+  /** Call after each append, once the table reflects it. Writes a snapshot when one is due. */
+  onAppended(slot: Slot, bytes: number): void {
+    const table = this.#tables.get(slot);
+    if (table === undefined || !this.isLoaded(slot)) return;
     table.bytesSince += bytes;
-    const bytesMax = table.stateBytesMax;
-    if (table.bytesSince < Math.max(this.pace.bytes, this.pace.times * bytesMax)) return;
-    if (this.#broker.appendSidecar(slot, bytesMax, () => table.state())) table.bytesSince = 0;
+    if (table.bytesSince < Math.max(this.pace.bytes, this.pace.times * table.stateBytesMax)) return;
+    table.bytesSince = 0;
+    const [at, state] = [this.#logs.endOf(slot), table.state()];
+    this.#logs.whenCommitted(slot, at, {
+      committed: () => this.#loader.writeSnapshot(slot, this.#logs.epochOf(slot), at, state),
+      failed: () => {},
+    });
   }
 
-  sidecarRead(slot: Slot, outcome: SidecarOutcome): void {
-    const load = this.#loads.get(slot);
-    if (load === undefined) return; // the topic is gone
-    const { status } = outcome;
-    const table = status === "ok" && outcome.at <= load.limit ? tableOf(outcome) : null;
+  /**
+   * This node became the leader. With `preload`, the load runs while clients are still failing over.
+   * Preloads may wait for offline replicas, so they use at most half of the concurrent loads.
+   */
+  open(slot: Slot, preload: boolean): void {
+    if (this.#logs.endOf(slot) === 0) this.#isLoaded[slot] = 1;
+    else if (preload && this.#running.size < producerLoadsMax / 2) this.#load(slot);
+  }
+
+  /** This node lost leadership. Waiting batches fail with `code`. */
+  close(slot: Slot, code: number): void {
+    this.#isLoaded[slot] = 0;
+    this.#retryAt.delete(slot);
+    if (this.#tables.has(slot)) this.#replaceTable(slot, new ProducerTable());
+    this.#loader.cancel(slot);
+    this.#release(slot, code, code);
+  }
+
+  remove(slot: Slot): void {
+    this.#tables.delete(slot);
+  }
+
+  tick(): void {
+    if (this.#env.now < this.#expireAt) return;
+    this.#expireAt = this.#env.now + expiryIntervalMs;
+    for (const [slot, table] of this.#tables) {
+      this.#expire(table);
+      if (table.isEmpty) this.#tables.delete(slot);
+    }
+  }
+
+  #expire(table: ProducerTable): void {
+    const { wall, image } = this.#env;
+    table.expire(wall - image.configs.brokerNumber("producer.id.expiration.ms"));
+  }
+
+  /** Rejected batches exist only in memory, so they carry over. */
+  #replaceTable(slot: Slot, table: ProducerTable): void {
+    const previous = this.#tables.get(slot);
+    if (previous !== undefined) table.refuseAll(previous);
+    if (table.isEmpty) this.#tables.delete(slot);
+    else this.#tables.set(slot, table);
+  }
+
+  #load(slot: Slot): Waiter[] {
+    const waiters = this.#loads.get(slot) ?? [];
+    this.#loads.set(slot, waiters);
+    this.#retryAt.delete(slot);
+    this.#startLoads();
+    return waiters;
+  }
+
+  #startLoads(): void {
+    for (const slot of this.#loads.keys()) {
+      if (this.#running.size >= producerLoadsMax) return;
+      // The partitions of a deleted topic are closed one by one.
+      if (this.#running.has(slot) || this.#env.image.slotTopic(slot) === undefined) continue;
+      this.#running.add(slot);
+      this.#loader.load(slot, this.#logs.endOf(slot), (table) => this.#onLoaded(slot, table));
+    }
+  }
+
+  #onLoaded(slot: Slot, table: ProducerTable | null): void {
+    assert(!this.isLoaded(slot), "producer state is loaded once per leadership");
     if (table === null) {
-      // All batches that are stored say what a sidecar would say of them.
-      if (status !== "absent") this.#tell("warn", "sidecar-unreadable", slot, status);
-      load.table.bytesSince = this.#broker.effects.bytesOf(slot);
-      load.next = this.#broker.image.copiesStartOf(slot);
-    } else {
-      load.table = table;
-      load.next = outcome.at;
+      logPartition(this.#env, slot, "error", "producers-not-loaded", { because: "I/O error" });
+      this.#retryAt.set(slot, this.#env.now + producerLoadRetryMs);
+      return this.#release(slot, ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NONE);
     }
-    this.#readOn(load);
+    this.#expire(table);
+    this.#replaceTable(slot, table);
+    this.#isLoaded[slot] = 1;
+    this.#release(slot, ErrorCode.NONE, ErrorCode.NONE);
   }
 
-  /** The copies of the partition have told all. */
-  #found(load: Load, sidecar: FoundSidecar | null, headers: Uint8Array): void {
-    if (this.#loads.get(load.slot) !== load) return; // given up meanwhile
-    const table = sidecar === null ? null : ProducerTable.of(sidecar.state, sidecar.at);
-    if (sidecar !== null && table === null)
-      return this.#failed(load, "a sidecar of a version that is not known here");
-    if (table !== null) load.table = table;
-    rememberProducers(load.table, headers, this.#broker.wall);
-    load.next = load.limit;
-    this.#readOn(load);
-  }
-
-  headersRead(slot: Slot, outcome: HeadersOutcome): void {
-    const load = this.#loads.get(slot);
-    if (load === undefined) return; // the topic is gone
-    const trimmed = this.#broker.image.copiesStartOf(slot) > load.next;
-    if (outcome.status === "out-of-range" && trimmed) return this.#readOn(load);
-    const forward = outcome.nextOffset > load.next;
-    if (outcome.status === "damaged" && forward) {
-      // Nobody will ever read what lay there. Its producers are known by their other batches, or
-      // not at all; refusing all idempotent batches would not bring it back.
-      this.#tell("error", "producers-incomplete", slot, outcome.status);
-    } else if (outcome.status !== "ok" || !forward) {
-      return this.#failed(load, outcome.status);
-    }
-    rememberProducers(load.table, outcome.headers, this.#broker.wall);
-    load.next = offset(Math.min(outcome.nextOffset, load.limit));
-    this.#readOn(load);
-  }
-
-  #tell(level: "warn" | "error", event: string, slot: Slot, because: string): void {
-    const { image, effects } = this.#broker;
-    const topic = image.slotTopic(slot)?.name ?? "";
-    effects.log(level, event, { topic, partition: image.slotPartition(slot), because });
-  }
-
-  /** This node has nothing to do with the partition any more: `code` says why. */
-  removed(slot: Slot, code: number): void {
-    this.#retryAt.delete(slot);
-    const load = this.#loads.get(slot);
-    if (load !== undefined) this.#end(load, code, true);
-  }
-
-  /** Null: it has failed just now. */
-  #loadOf(slot: Slot): Load | null {
-    let load = this.#loads.get(slot);
-    if (load !== undefined) return load;
-    if ((this.#retryAt.get(slot) ?? 0) > this.#broker.now) return null;
-    this.#retryAt.delete(slot);
-    load = new Load(slot);
-    this.#loads.set(slot, load);
-    return load;
-  }
-
-  #startSome(): void {
-    if (this.#running >= producerLoadsMax) return;
-    for (const load of this.#loads.values()) {
-      // Its topic may be gone, and its end is near then.
-      if (load.running || this.#broker.image.slotTopic(load.slot) === undefined) continue;
-      load.running = true;
-      this.#running += 1;
-      load.limit = this.#broker.partitions.endOf(load.slot);
-      const { replicas, effects } = this.#broker;
-      if (replicas === null) effects.readSidecar(load.slot);
-      else replicas.loadProducers(load.slot, load.limit, (...found) => this.#found(load, ...found));
-      if (this.#running >= producerLoadsMax) return;
-    }
-  }
-
-  #readOn(load: Load): void {
-    const { partitions, image } = this.#broker;
-    load.next = offset(Math.max(load.next, image.copiesStartOf(load.slot)));
-    if (load.next < load.limit)
-      return this.#broker.effects.readHeaders(load.slot, load.next, load.limit);
-    load.table.expire(
-      this.#broker.wall - this.#broker.image.configs.brokerNumber("producer.id.expiration.ms"),
-    );
-    partitions.producersLoaded(load.slot, load.table);
-    this.#end(load, ErrorCode.NONE, false);
-  }
-
-  #failed(load: Load, because: string): void {
-    this.#tell("error", "producers-not-loaded", load.slot, because);
-    this.#retryAt.set(load.slot, this.#broker.now + producerLoadRetryMs);
-    this.#end(load, ErrorCode.KAFKA_STORAGE_ERROR, false);
-  }
-
-  /** Lets all go that wait. Those without a producer id only waited for their turn. */
-  #end(load: Load, code: number, all: boolean): void {
-    for (const { idempotent, then } of load.waiting)
-      then(idempotent || all ? code : ErrorCode.NONE);
-    this.#loads.delete(load.slot);
-    if (load.running) this.#running -= 1;
-    this.#startSome();
-  }
-}
-
-function tableOf(outcome: SidecarOutcome): ProducerTable | null {
-  return ProducerTable.of(outcome.state, outcome.at);
-}
-
-/**
- * Remembers batches by their headers, in the order of offsets. When a producer was last seen decides
- * when it is forgotten, and a producer that is forgotten too early may write a batch twice. Only a
- * time that the node has stamped itself says when that was; a producer's own may be years old, so
- * its batch counts as seen now.
- */
-function rememberProducers(table: ProducerTable, headers: Uint8Array, wall: number): void {
-  const view = new DataView(headers.buffer, headers.byteOffset, headers.byteLength);
-  for (let at = 0; at + batchHeaderBytes <= headers.byteLength; at += batchHeaderBytes) {
-    const timestamp = batchMaxTimestamp(view, at);
-    const stamped = (batchAttributes(view, at) & Attribute.logAppendTime) !== 0;
-    table.remember(
-      batchProducerId(view, at),
-      batchProducerEpoch(view, at),
-      batchBaseSequence(view, at),
-      batchLastOffsetDelta(view, at) + 1,
-      batchBaseOffset(view, at),
-      timestamp,
-      stamped ? Math.min(timestamp, wall) : wall,
-    );
-    table.bytesSince += batchBytes(view, at);
+  #release(slot: Slot, idempotentCode: number, plainCode: number): void {
+    const waiters = this.#loads.get(slot);
+    if (waiters === undefined) return;
+    for (const { isIdempotent, then } of waiters) then(isIdempotent ? idempotentCode : plainCode);
+    this.#loads.delete(slot);
+    this.#running.delete(slot);
+    this.#startLoads();
   }
 }

@@ -1,121 +1,133 @@
-// Looks for a batch by time in a partition that is copied to other nodes. Each member answers for what
-// it holds; the first of their batches is the answer, or for the newest record the one with the
-// highest timestamp.
+// Finds a batch by timestamp. Each replica searches its own store, and the best result from a read
+// quorum wins: the lowest offset, or for "max-timestamp" the highest timestamp.
 
+import { noBytes, viewOf } from "../../base/arrays.ts";
+import { Callbacks } from "../../base/callbacks.ts";
 import type { NodeId, Offset, Slot } from "../../base/ids.ts";
 import { askAgainMs, lookupWaitMsMax } from "../../base/limits.ts";
 import type { LookupBy, ReadOutcome } from "../../base/node_contract.ts";
-import type { LookupMessage } from "../replication/replication.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../wire/batch.ts";
-import type { Broker } from "../broker/broker.ts";
-import { epochsBetween, isCovered, isKept, membersOf } from "../broker/coverage.ts";
+import type { MessageOf } from "../replication/replication.ts";
+import { epochsBetween, isCovered, isOrphan, membersOf } from "./coverage.ts";
+import type { Environment } from "./environment.ts";
+import type { PeerChannel } from "./peer_channel.ts";
 
-type Ask = Extract<LookupMessage, { kind: "lookup-ask" }>;
-
-interface Job {
-  readonly ask: Ask;
+interface Lookup {
+  readonly message: MessageOf<"lookup-ask">;
   readonly done: (outcome: ReadOutcome) => void;
-  readonly since: number;
-  readonly answered: Set<NodeId>;
-  best: Uint8Array | null;
-  askedAt: number;
+  readonly startedAt: number;
+  /** `reading` applies only to this node, whose requests are never lost and so never resent. */
+  readonly replicas: Map<NodeId, "reading" | "ok" | "failed">;
+  best: Uint8Array;
+  sentAt: number;
 }
 
-const noRecords = new Uint8Array(0);
+export class TimeLookups {
+  /** Lookups in the local store, completed by its inputs. */
+  readonly local = new Callbacks<ReadOutcome>();
+  readonly #env: Environment;
+  readonly #peers: PeerChannel;
+  readonly #lookups = new Map<number, Lookup>();
+  #lastId = 0;
 
-export class RemoteLookups {
-  readonly #broker: Broker;
-  readonly #send: (to: NodeId, message: LookupMessage) => void;
-  readonly #jobs = new Map<number, Job>();
-  #requests = 0;
-
-  constructor(broker: Broker, send: (to: NodeId, message: LookupMessage) => void) {
-    this.#broker = broker;
-    this.#send = send;
+  constructor(env: Environment, peers: PeerChannel) {
+    this.#env = env;
+    this.#peers = peers;
   }
 
-  /** `done` runs in a later step. */
+  /**
+   * Searches offsets [from, limit) for the timestamp `value` (Unix ms). The outcome is "failed", or
+   * "ok" with one decompressed batch, or with no records if nothing matches.
+   */
   find(
     slot: Slot,
     by: LookupBy,
     value: number,
     from: Offset,
     limit: Offset,
-    done: (outcome: ReadOutcome) => void,
+    done: Lookup["done"],
   ): void {
-    this.#requests += 1;
-    const request = this.#requests;
-    const ask = { kind: "lookup-ask", slot, request, by, value, from, limit } as const;
-    const since = this.#broker.now;
-    const job: Job = { ask, done, since, answered: new Set(), best: null, askedAt: since };
-    this.#jobs.set(request, job);
-    this.#askAll(job);
+    const { now } = this.#env;
+    this.#lastId += 1;
+    const request = this.#lastId;
+    const message = { kind: "lookup-ask", slot, request, by, value, from, limit } as const;
+    const lookup = {
+      message,
+      done,
+      startedAt: now,
+      replicas: new Map(),
+      best: noBytes,
+      sentAt: now,
+    };
+    this.#lookups.set(request, lookup);
+    this.#send(lookup);
   }
 
-  ceased(slot: Slot): void {
-    for (const job of this.#jobs.values()) if (job.ask.slot === slot) this.#end(job, "failed");
+  cancel(slot: Slot): void {
+    for (const lookup of this.#lookups.values())
+      if (lookup.message.slot === slot) this.#finish(lookup, "failed");
   }
 
-  tick(now: number): void {
-    for (const job of this.#jobs.values()) {
-      if (now - job.since >= lookupWaitMsMax) this.#end(job, "failed");
-      else if (now - job.askedAt >= askAgainMs) this.#askAll(job);
+  tick(): void {
+    for (const lookup of this.#lookups.values())
+      if (this.#env.now - lookup.sentAt >= askAgainMs) this.#send(lookup);
+  }
+
+  onRequest(to: NodeId, { slot, request, by, value, from, limit }: Lookup["message"]): void {
+    const id = this.local.add(({ status, records }) => {
+      const isCertain = status === "ok" || status === "absent";
+      this.#peers.send(to, { kind: "lookup-told", slot, request, isCertain, batch: records });
+    });
+    this.#env.effects.lookup(id, slot, by, value, from, limit);
+  }
+
+  onResponse(from: NodeId, { slot, request, isCertain, batch }: MessageOf<"lookup-told">): void {
+    const lookup = this.#lookups.get(request);
+    if (lookup?.message.slot !== slot) return;
+    const hasBatch = isCertain && batch.byteLength > 0;
+    // An orphan may hide that replica's real match, so the request is repeated.
+    if (hasBatch && isOrphan(this.#env.image.epochsOf(slot), viewOf(batch), 0))
+      return void lookup.replicas.delete(from);
+    lookup.replicas.set(from, isCertain ? "ok" : "failed");
+    if (hasBatch && isBetter(lookup.message.by, batch, lookup.best)) lookup.best = batch;
+    if (this.#advance(lookup).length > 0 && lookup.best === batch)
+      lookup.best = new Uint8Array(batch);
+  }
+
+  #send(lookup: Lookup): void {
+    const { now, settings } = this.#env;
+    lookup.sentAt = now;
+    for (const to of this.#advance(lookup)) {
+      if (lookup.replicas.get(to) === "reading") continue;
+      if (now - lookup.startedAt >= lookupWaitMsMax) return this.#finish(lookup, "failed");
+      if (to === settings.nodeId) lookup.replicas.set(to, "reading");
+      this.#peers.send(to, lookup.message);
     }
   }
 
-  received(from: NodeId, message: LookupMessage): void {
-    if (message.kind === "lookup-ask") return this.#look(from, message);
-    const job = this.#jobs.get(message.request);
-    // Whoever cannot tell may be able to when it is asked again.
-    if (job === undefined || !message.isCertain) return;
-    const { batch } = message;
-    // One that has not learned the end of an epoch tells of a batch that nobody kept, and not of the next.
-    if (batch.byteLength > 0 && !isKept(this.#broker.image, job.ask.slot, viewOf(batch), 0)) return;
-    job.answered.add(from);
-    if (batch.byteLength > 0 && isBetter(job.ask.by, batch, job.best))
-      job.best = new Uint8Array(batch);
-    const { slot, from: start, limit } = job.ask;
-    const epochs = epochsBetween(this.#broker.image, slot, start, limit);
-    if (isCovered(epochs, (node) => job.answered.has(node))) this.#end(job, "ok");
+  /** Finishes the lookup if it is decided. Returns the replicas that it still waits for. */
+  #advance(lookup: Lookup): readonly NodeId[] {
+    const { slot, from, limit } = lookup.message;
+    const epochs = epochsBetween(this.#env.image.epochsOf(slot), from, limit);
+    const missing = membersOf(epochs).filter((node) => lookup.replicas.get(node) !== "ok");
+    if (isCovered(epochs, (node) => !missing.includes(node))) this.#finish(lookup, "ok");
+    else if (missing.every((node) => lookup.replicas.get(node) === "failed"))
+      this.#finish(lookup, "failed");
+    else return missing;
+    return [];
   }
 
-  #askAll(job: Job): void {
-    const { slot, from, limit } = job.ask;
-    job.askedAt = this.#broker.now;
-    const epochs = epochsBetween(this.#broker.image, slot, from, limit);
-    const nodes = membersOf(epochs);
-    // Since the last one has answered, epochs may have moved or been trimmed.
-    const isEnough = job.answered.size > 0 && isCovered(epochs, (node) => job.answered.has(node));
-    if (nodes.size === 0 || isEnough) return this.#end(job, "ok");
-    for (const to of nodes) if (!job.answered.has(to)) this.#send(to, job.ask);
-  }
-
-  #look(to: NodeId, { slot, request, by, value, from, limit }: Ask): void {
-    this.#broker.lookupOwn(slot, by, value, from, limit, ({ status, records }) => {
-      const isCertain = status === "ok" || status === "absent";
-      this.#send(to, { kind: "lookup-told", slot, request, isCertain, batch: records });
-    });
-  }
-
-  #end({ ask, done, best }: Job, status: "ok" | "failed"): void {
-    this.#jobs.delete(ask.request);
-    done({
-      status,
-      records: status === "ok" ? (best ?? noRecords) : noRecords,
-      nextOffset: ask.from,
-    });
+  #finish({ message, done, best }: Lookup, status: "ok" | "failed"): void {
+    this.#lookups.delete(message.request);
+    done({ status, records: status === "ok" ? best : noBytes, nextOffset: message.from });
   }
 }
 
-function isBetter(by: LookupBy, batch: Uint8Array, than: Uint8Array | null): boolean {
-  if (than === null) return true;
-  const [a, b] = [viewOf(batch), viewOf(than)];
+function isBetter(by: LookupBy, batch: Uint8Array, best: Uint8Array): boolean {
+  if (best.byteLength === 0) return true;
+  const [a, b] = [viewOf(batch), viewOf(best)];
   const isEarlier = batchBaseOffset(a, 0) < batchBaseOffset(b, 0);
   if (by === "timestamp") return isEarlier;
   const newer = batchMaxTimestamp(a, 0) - batchMaxTimestamp(b, 0);
   return newer > 0 || (newer === 0 && isEarlier);
-}
-
-function viewOf(bytes: Uint8Array): DataView {
-  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }

@@ -1,55 +1,80 @@
-// The leader of one partition in one open epoch: it gives offsets, sends every batch to all members of
-// its row, and commits in offset order what W of them have. It keeps nothing on a disk.
+// The leader of one partition in one open epoch. It assigns offsets, sends each batch to every member
+// of the batch's copyset, and commits in offset order once W members have acknowledged. It has no
+// durable state.
 //
-// States: open; frozen = a soft bump is proposed, and nothing is committed until the metadata says how
-// it ended. A bump keeps the leader and renames its epoch; anything else ends it.
+// A soft bump continues the same leader in the next epoch, for example to change the placement:
 //
-// Invariants: an epoch has one leader object, never continued by another; the high watermark moves
-// over contiguous batches with W distinct members of their own row; a bump is proposed at the high
-// watermark, never beyond; nothing is committed while frozen.
+//   open -> draining (wait for batches that cannot be resent) -> frozen (bump proposed) -> open
 //
-// Fields are `private` and not `#`: the explorer copies and compares whole machines.
+// Any other epoch change ends this leader.
+//
+// Invariants: an epoch has at most one leader that appends; the high watermark advances over contiguous
+// batches that W distinct members of their copyset have stored; a bump is proposed exactly at the high
+// watermark; nothing commits while frozen.
 
+import { elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import {
   blockOf,
+  isSoleMember,
   memberAt,
   nodesetOf,
+  type Placement,
   positionOf,
   rowOf,
   samePlacement,
 } from "../../base/copyset.ts";
-import type { Placement } from "../../base/copyset.ts";
 import { type EpochRecord, epochRecord, type PartitionEpochs } from "../../base/epochs.ts";
-import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
+import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import type { Producing, ReplicationEffects } from "./effects.ts";
-import { Flight } from "./flight.ts";
-import type { PeerMessage } from "./messages.ts";
+import type { MessageOf } from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
-type Answer = Extract<PeerMessage, { kind: "stored" | "backfilled" | "fenced-off" | "in-limbo" }>;
+/** A batch that some member of its copyset has not acknowledged yet. */
+interface InFlight {
+  readonly base: Offset;
+  readonly end: Offset;
+  readonly checksum: number;
+  /** Null if this node is the sole replica and has already staged the batch. */
+  readonly batch: Uint8Array | null;
+  readonly bytes: number;
+  producing: Producing | null;
+  epoch: LeaderEpoch;
+  placement: Placement;
+  /** One bit per copyset position; set by `stored`, cleared when that member registers again. */
+  acks: number;
+  firstSentAt: number;
+  sentAt: number;
+}
 
 export class Leader {
   private readonly node: NodeId;
   private readonly incarnation: number;
   private readonly slot: Slot;
   private readonly limits: ReplicationLimits;
-  private readonly flight = new Flight();
+  /** In offset order. The first `committedCount` are retained only for slower members. */
+  private readonly window: InFlight[] = [];
+  private committedCount = 0;
+  /** Retained bytes of uncommitted batches. */
+  bytesInFlight = 0;
+  /** Retained bytes of committed batches. */
+  bytesHeld = 0;
+  /** Members too far behind to retain batches for. Any acknowledgment removes a member. */
   private readonly lagging = new Set<NodeId>();
-  /** Members that lack committed batches of this epoch, which are kept for them no more. */
+  /** Members that lack committed batches of this epoch that are no longer retained. */
   private readonly missed = new Set<NodeId>();
-  /** When this epoch opened here, and how long one with a gap lasts. */
   private openedAt: number;
+  /** How long an epoch stays open although a member has a gap in it. */
   private gapEpochMs: number;
-  private epoch: number;
+  private epoch: LeaderEpoch;
   private placement: Placement;
-  private next: number;
-  private highWatermark: number;
-  private frozen = false;
+  private next: Offset;
+  private highWatermark: Offset;
+  private state: "open" | "draining" | "frozen" = "open";
   private proposedAt = -Infinity;
   private committedAt: number;
-  /** The high watermark that members were last told, and when. */
-  private releasedHighWatermark: number;
+  /** The high watermark in the last `release` message. */
+  private releasedHighWatermark = -1;
   private releasedAt: number;
 
   constructor(
@@ -59,224 +84,217 @@ export class Leader {
     limits: ReplicationLimits,
     now: number,
   ) {
-    assert(record.state === "open" && record.start >= 0, "a leader begins where its epoch opened");
+    assert(record.state === "open" && record.leader === node, "a leader starts in its open epoch");
     this.node = node;
     this.incarnation = record.leaderIncarnation;
     this.slot = slot;
     this.limits = limits;
     this.epoch = record.epoch;
     this.placement = record.placement;
-    this.next = record.start;
-    this.highWatermark = record.start;
+    this.next = offset(record.start);
+    this.highWatermark = this.next;
     this.committedAt = now;
     this.openedAt = now;
     this.gapEpochMs = limits.gapEpochMsMin;
-    this.releasedHighWatermark = -1;
     this.releasedAt = now;
   }
 
-  get currentEpoch(): number {
+  get currentEpoch(): LeaderEpoch {
     return this.epoch;
   }
   get committedTo(): Offset {
-    return offset(this.highWatermark);
+    return this.highWatermark;
   }
   get end(): Offset {
-    return offset(this.next);
+    return this.next;
+  }
+  get isOpen(): boolean {
+    return this.state === "open";
   }
   get isFrozen(): boolean {
-    return this.frozen;
+    return this.state === "frozen";
   }
-  get bytesInFlight(): number {
-    return this.flight.bytesInFlight;
-  }
-  get bytesHeld(): number {
-    return this.flight.bytesHeld;
-  }
-  /** True unless the member is so far behind that it is fed no more. */
-  keepsUp(node: NodeId): boolean {
-    return !this.lagging.has(node);
+  get isSoleReplica(): boolean {
+    return isSoleMember(this.placement.table, this.node);
   }
   get laggingCount(): number {
     return this.lagging.size;
   }
+  isLagging(node: NodeId): boolean {
+    return this.lagging.has(node);
+  }
 
-  /** False: no room in flight, or frozen; the batch waits. */
-  hasRoom(bytes: number): boolean {
+  /** Whether the epoch is open and the in-flight window has capacity for a batch of this size. */
+  canAppend(bytes: number): boolean {
     const { blocksInFlightMax, batchesInFlightMax, bytesInFlightMax } = this.limits;
     const { shift } = this.placement;
     const blocks = blockOf(shift, this.next) - blockOf(shift, this.highWatermark);
     return (
-      !this.frozen &&
+      this.isOpen &&
       blocks <= blocksInFlightMax &&
-      this.flight.count - this.flight.committedCount < batchesInFlightMax &&
-      this.flight.bytesInFlight + bytes <= bytesInFlightMax
+      this.window.length - this.committedCount < batchesInFlightMax &&
+      this.bytesInFlight + bytes <= bytesInFlightMax
     );
   }
 
-  /** Gives the batch its offsets and sends it. The caller has asked for room. */
+  /**
+   * Assigns the next `count` offsets to a batch and sends it. Requires `canAppend`, unless `batch` is
+   * null, which means that the sole replica has already staged it at `end`.
+   */
   append(
     count: number,
     checksum: number,
-    batch: Uint8Array,
+    batch: Uint8Array | null,
     producing: Producing | null,
     now: number,
     effects: ReplicationEffects,
-  ): Offset {
-    assert(this.hasRoom(batch.byteLength), "a batch is appended where there is room");
-    assert(count > 0, "a batch has records");
-    const base = offset(this.next);
-    this.next = offset(base + count);
-    if (this.flight.count === this.flight.committedCount) this.committedAt = now;
-    const copy = { base, count, checksum, batch };
-    const index = this.flight.push(copy, this.epoch, this.placement, producing, now);
-    this.transmit(index, now, true, effects);
-    return base;
-  }
-
-  receive(from: NodeId, message: Answer, now: number, effects: ReplicationEffects): void {
-    switch (message.kind) {
-      case "stored":
-      case "backfilled":
-        return this.stored(from, message, now);
-      case "fenced-off":
-        // A rejection of an epoch that this leader has bumped away says nothing.
-        if (message.epoch === this.epoch) this.freeze(now, effects);
-        return;
-      case "in-limbo":
-        if (message.epoch === this.epoch) this.freeze(now, effects);
-    }
-  }
-
-  private stored(
-    from: NodeId,
-    message: Extract<PeerMessage, { kind: "stored" | "backfilled" }>,
-    now: number,
   ): void {
-    // It answers: what comes next is kept for it again, whether or not this batch still is.
-    this.lagging.delete(from);
-    const index = this.flight.find(message.epoch, message.base);
-    if (index < 0) return;
-    // A copy of what is committed is no vote; a vote for what is not committed is under this epoch.
-    if (message.kind === "backfilled" && index >= this.flight.committedCount) return;
-    const { table } = this.flight.placementOf(index);
-    const row = rowOf(this.flight.placementOf(index), message.base);
-    const position = positionOf(table, row, from);
-    if (position < 0) return;
-    this.flight.ack(index, position);
-    this.advance(now);
+    const bytes = batch === null ? 0 : batch.byteLength;
+    if (batch === null)
+      assert(this.isOpen && this.isSoleReplica, "only a sole replica skips sending");
+    else assert(this.canAppend(bytes), "an append fits in the window");
+    assert(count > 0, "a batch has records");
+    const { next: base, epoch, placement } = this;
+    const end = offset(base + count);
+    this.next = end;
+    if (base === this.highWatermark) this.committedAt = now;
+    const entry = {
+      base,
+      end,
+      checksum,
+      batch,
+      bytes,
+      producing,
+      epoch,
+      placement,
+      acks: 0,
+      firstSentAt: now,
+      sentAt: now,
+    };
+    this.window.push(entry);
+    this.bytesInFlight += bytes;
+    this.transmit(entry, now, effects);
   }
 
-  private advance(now: number): void {
-    const { flight } = this;
-    while (!this.frozen && flight.committedCount < flight.count) {
-      const index = flight.committedCount;
-      const { writeQuorum } = flight.placementOf(index);
-      if (bitsOf(flight.acksOf(index)) < writeQuorum) break;
-      const base = flight.baseOf(index);
-      assert(base === this.highWatermark, "commits leave no hole");
-      const end = flight.endOf(index);
-      this.highWatermark = end;
-      this.committedAt = now;
-      const producing = flight.producingOf(index);
-      flight.commit();
-      producing?.committed(this.slot, base, end);
-    }
-    this.letGo();
-    this.markLagging(now);
-  }
-
-  /** What every member has, but for those that are fed no more, need not be kept. */
-  private letGo(): void {
-    while (this.flight.committedCount > 0 && this.missing(0) === 0) {
-      if (this.lagging.size > 0 && this.flight.epochOf(0) === this.epoch) this.noteMissed();
-      this.flight.shift();
-    }
-  }
-
-  /** Who has not answered for the oldest batch gets it from this leader no more. */
-  private noteMissed(): void {
-    const { table } = this.flight.placementOf(0);
-    const row = rowOf(this.flight.placementOf(0), this.flight.baseOf(0));
-    const acks = this.flight.acksOf(0);
-    for (let position = 0; position < table.width; position += 1)
-      if ((acks & (1 << position)) === 0) this.missed.add(memberAt(table, row, position));
-  }
-
-  /** Bits of the positions that have not answered and are still fed. */
-  private missing(index: number): number {
-    const placement = this.flight.placementOf(index);
-    const row = rowOf(placement, this.flight.baseOf(index));
-    let missing = 0;
-    for (let position = 0; position < placement.table.width; position += 1) {
-      if ((this.flight.acksOf(index) & (1 << position)) !== 0) continue;
-      if (!this.lagging.has(memberAt(placement.table, row, position))) missing |= 1 << position;
-    }
-    return missing;
-  }
-
-  private transmit(
-    index: number,
+  receive(
+    from: NodeId,
+    message: MessageOf<"stored" | "backfilled" | "fenced-off" | "in-limbo">,
     now: number,
-    isFirst: boolean,
     effects: ReplicationEffects,
   ): void {
-    const placement = this.flight.placementOf(index);
-    const copy = this.flight.copyOf(index);
-    const row = rowOf(placement, copy.base);
-    const acks = this.flight.acksOf(index);
-    // What is left of an ended epoch is committed. A member may not know that it has ended, and would
-    // show orphans of it below a high watermark of the next one.
-    const isOfThisEpoch = this.flight.epochOf(index) === this.epoch;
-    const highWatermark = isOfThisEpoch ? this.committedTo : offset(this.flight.endOf(index));
-    for (let position = 0; position < placement.table.width; position += 1) {
-      const to = memberAt(placement.table, row, position);
-      if ((acks & (1 << position)) !== 0) continue;
-      // A member that is behind is sent what is new, and again only what has no W copies.
-      if (!isFirst && index < this.flight.committedCount && this.lagging.has(to)) continue;
-      effects.send(to, {
-        kind: "store",
-        slot: this.slot,
-        epoch: leaderEpoch(this.flight.epochOf(index)),
-        highWatermark,
-        base: copy.base,
-        count: copy.count,
-        checksum: copy.checksum,
-        batch: copy.batch,
-      });
+    if (message.kind === "stored" || message.kind === "backfilled")
+      this.onStored(from, message, now);
+    // A rejection from before the last bump is stale.
+    else if (message.epoch === this.epoch) this.freeze(now, effects);
+  }
+
+  private onStored(from: NodeId, message: MessageOf<"stored" | "backfilled">, now: number): void {
+    this.lagging.delete(from);
+    const entry = this.find(message.base);
+    if (entry?.epoch !== message.epoch) return;
+    // A batch stored below the member's fence must not count toward the write quorum.
+    if (message.kind === "backfilled" && entry.end > this.highWatermark) return;
+    const position = positionIn(entry, from);
+    if (position < 0) return;
+    entry.acks |= 1 << position;
+    this.commit(now);
+    this.evict(now);
+  }
+
+  private find(base: Offset): InFlight | undefined {
+    let low = 0;
+    let high = this.window.length;
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      const entry = elementAt(this.window, middle);
+      if (entry.base === base) return entry;
+      if (entry.base < base) low = middle + 1;
+      else high = middle;
     }
-    this.flight.sent(index, now);
+    return undefined;
+  }
+
+  private commit(now: number): void {
+    while (!this.isFrozen && this.committedCount < this.window.length) {
+      const entry = elementAt(this.window, this.committedCount);
+      if (bitCount(entry.acks) < entry.placement.writeQuorum) break;
+      const { base, end, bytes, producing } = entry;
+      assert(base === this.highWatermark, "commits leave no hole");
+      assert(entry.epoch === this.epoch, "a batch commits in the current epoch");
+      this.highWatermark = end;
+      this.committedAt = now;
+      this.committedCount += 1;
+      this.bytesInFlight -= bytes;
+      this.bytesHeld += bytes;
+      entry.producing = null;
+      producing?.committed(this.slot, base, end);
+    }
+  }
+
+  /** Drops committed batches that only lagging members still need, and marks members as lagging. */
+  private evict(now: number): void {
+    const { laggingMs, laggingBytesMax } = this.limits;
+    while (this.committedCount > 0) {
+      const oldest = elementAt(this.window, 0);
+      if (bitCount(oldest.acks) < oldest.placement.table.width) {
+        const nodes = unacknowledgedBy(oldest);
+        const isOverdue = now - oldest.firstSentAt >= laggingMs || this.bytesHeld > laggingBytesMax;
+        if (!isOverdue && nodes.some((node) => !this.lagging.has(node))) return;
+        for (const node of nodes) {
+          this.lagging.add(node);
+          if (oldest.epoch === this.epoch) this.missed.add(node);
+        }
+      }
+      this.window.shift();
+      this.committedCount -= 1;
+      this.bytesHeld -= oldest.bytes;
+    }
+  }
+
+  private transmit(entry: InFlight, now: number, effects: ReplicationEffects): void {
+    const { epoch, base, end, checksum, batch } = entry;
+    if (batch === null) return;
+    // A member may not know yet that the batch's epoch has ended. A high watermark from the next epoch
+    // would expose that member's orphans.
+    const highWatermark = epoch === this.epoch ? this.highWatermark : end;
+    const { slot } = this;
+    const count = end - base;
+    for (const to of unacknowledgedBy(entry)) {
+      if (end <= this.highWatermark && this.lagging.has(to)) continue;
+      effects.send(to, { kind: "store", slot, epoch, highWatermark, base, count, checksum, batch });
+    }
+    entry.sentAt = now;
   }
 
   tick(now: number, effects: ReplicationEffects): void {
-    if (this.frozen && now - this.proposedAt >= this.limits.askAgainMs) this.propose(now, effects);
-    this.markLagging(now);
-    for (let index = 0; index < this.flight.count; index += 1) {
-      const sentAt = this.flight.sentAtOf(index);
-      // Each time it waits as long again as it has waited so far: members may be slow, and not deaf.
-      const pauseMs = Math.max(this.limits.resendMs, sentAt - this.flight.bornAtOf(index));
-      if (now - sentAt >= pauseMs) this.transmit(index, now, false, effects);
+    if (this.state === "draining") this.freeze(now, effects);
+    if (this.isFrozen && now - this.proposedAt >= this.limits.askAgainMs)
+      this.propose(now, effects);
+    this.evict(now);
+    for (const entry of this.window) {
+      // Back off exponentially: the member may only be slow.
+      const backoffMs = Math.max(this.limits.resendMs, entry.sentAt - entry.firstSentAt);
+      if (now - entry.sentAt >= backoffMs) this.transmit(entry, now, effects);
     }
     this.release(now, effects);
   }
 
-  /** True: until something happens, a tick would change nothing. */
-  get isQuiet(): boolean {
+  /** Whether ticks have no effect until the next input. */
+  get isIdle(): boolean {
     const isReleased = this.highWatermark === this.releasedHighWatermark;
-    return this.flight.count === 0 && this.missed.size === 0 && isReleased && !this.frozen;
+    return this.window.length === 0 && this.missed.size === 0 && isReleased && this.isOpen;
   }
 
-  /** True: W of a row have been silent for so long that somebody else should lead. */
+  /** Whether commits have stalled for so long that another replica should try to lead. */
   isBelowQuorum(now: number): boolean {
-    const waits = this.flight.count > this.flight.committedCount;
-    return waits && !this.frozen && now - this.committedAt >= this.limits.leaderBelowWMs;
+    if (this.next === this.highWatermark || !this.isOpen || this.isSoleReplica) return false;
+    return now - this.committedAt >= this.limits.leaderBelowWMs;
   }
 
-  /** True: a member that can be reached has missed something, and pulls it when the epoch has ended. */
-  hasGap(now: number, away: ReadonlySet<NodeId>): boolean {
-    if (this.missed.size === 0 || this.frozen) return false;
-    if (now - this.openedAt < this.gapEpochMs) return false;
-    for (const node of this.missed) if (!away.has(node)) return true;
+  /** Whether an online member has missed batches. It can repair them only once the epoch is sealed. */
+  hasGap(now: number, offline: ReadonlySet<NodeId>): boolean {
+    if (!this.isOpen || now - this.openedAt < this.gapEpochMs) return false;
+    for (const node of this.missed) if (!offline.has(node)) return true;
     return false;
   }
 
@@ -287,102 +305,102 @@ export class Leader {
     this.freeze(now, effects);
   }
 
-  private markLagging(now: number): void {
-    const { laggingMs, laggingBytesMax } = this.limits;
-    while (this.flight.committedCount > 0) {
-      const isLate = now - this.flight.bornAtOf(0) >= laggingMs;
-      if (!isLate && this.flight.bytesHeld <= laggingBytesMax) return;
-      const placement = this.flight.placementOf(0);
-      const row = rowOf(placement, this.flight.baseOf(0));
-      const missing = this.missing(0);
-      for (let position = 0; position < placement.table.width; position += 1)
-        if ((missing & (1 << position)) !== 0)
-          this.lagging.add(memberAt(placement.table, row, position));
-      this.letGo();
-    }
-  }
-
   private release(now: number, effects: ReplicationEffects): void {
-    if (this.highWatermark === this.releasedHighWatermark) return;
+    const { slot, epoch, highWatermark } = this;
+    if (highWatermark === this.releasedHighWatermark) return;
     if (now - this.releasedAt < this.limits.releaseMs) return;
-    this.releasedHighWatermark = this.highWatermark;
+    this.releasedHighWatermark = highWatermark;
     this.releasedAt = now;
     for (const to of nodesetOf(this.placement.table))
-      effects.send(to, {
-        kind: "release",
-        slot: this.slot,
-        epoch: leaderEpoch(this.epoch),
-        highWatermark: this.committedTo,
-      });
+      effects.send(to, { kind: "release", slot, epoch, highWatermark });
   }
 
-  /** Stops commits and proposes the next epoch at the high watermark. */
+  /** Stops appending, and proposes a soft bump once every uncommitted batch can be resent. */
   private freeze(now: number, effects: ReplicationEffects): void {
-    if (this.frozen) return;
-    this.frozen = true;
-    this.propose(now, effects);
+    if (this.isFrozen) return;
+    this.state = this.uncommitted().some(({ batch }) => batch === null) ? "draining" : "frozen";
+    if (this.state === "frozen") this.propose(now, effects);
   }
 
   private propose(now: number, effects: ReplicationEffects): void {
+    const { slot, epoch, incarnation } = this;
     this.proposedAt = now;
-    effects.propose({
-      kind: "soft-bump",
-      slot: this.slot,
-      epoch: leaderEpoch(this.epoch),
-      incarnation: this.incarnation,
-      end: this.committedTo,
-    });
+    effects.propose({ kind: "soft-bump", slot, epoch, incarnation, end: this.highWatermark });
   }
 
-  /** False: somebody else leads, or recovers; this leader is over. */
+  /** Applies new metadata. Returns false if this leader has been superseded and must be closed. */
   applied(epochs: PartitionEpochs, now: number, effects: ReplicationEffects): boolean {
     if (epochs.current === this.epoch) {
       if (!samePlacement(epochs.placement, this.placement)) this.freeze(now, effects);
       return true;
     }
-    const mine = epochRecord(epochs, this.epoch);
-    const now_ = epochRecord(epochs, epochs.current);
-    // An epoch that ended where it began has left the chain.
-    const isMyEnd = mine === undefined || mine.end === this.highWatermark;
-    const isBump = epochs.current === this.epoch + 1 && now_?.state === "open";
-    const isMine = now_?.leader === this.node && now_.leaderIncarnation === this.incarnation;
-    if (!this.frozen || !isMyEnd || !isBump || !isMine) return false;
-    if (now_.start !== this.highWatermark) return false;
-    this.continueIn(now_, now, effects);
-    return true;
-  }
-
-  private continueIn(record: EpochRecord, now: number, effects: ReplicationEffects): void {
-    this.epoch = record.epoch;
-    this.placement = record.placement;
-    this.frozen = false;
+    const next = epochRecord(epochs, epochs.current);
+    const isBump = this.isFrozen && epochs.current === this.epoch + 1 && next?.state === "open";
+    if (!isBump || next.start !== this.highWatermark) return false;
+    if (next.leader !== this.node || next.leaderIncarnation !== this.incarnation) return false;
+    this.epoch = next.epoch;
+    this.placement = next.placement;
+    this.state = "open";
     this.missed.clear();
     this.openedAt = now;
     this.committedAt = now;
     this.releasedHighWatermark = -1;
-    this.flight.restamp(record.epoch, record.placement, now);
-    for (let index = this.flight.committedCount; index < this.flight.count; index += 1)
-      this.transmit(index, now, true, effects);
+    for (const entry of this.uncommitted()) {
+      assert(entry.batch !== null, "a batch that crosses a bump can be resent");
+      entry.epoch = next.epoch;
+      entry.placement = next.placement;
+      entry.acks = 0;
+      entry.firstSentAt = now;
+      this.transmit(entry, now, effects);
+    }
+    return true;
   }
 
-  /** A node has registered anew and may have lost what it reported. */
+  /** Discards the acknowledgments of a node that has restarted and may have lost those batches. */
   forget(node: NodeId): void {
-    for (let index = 0; index < this.flight.count; index += 1) {
-      const placement = this.flight.placementOf(index);
-      const row = rowOf(placement, this.flight.baseOf(index));
-      const position = positionOf(placement.table, row, node);
-      if (position >= 0) this.flight.unack(index, position);
+    for (const entry of this.window) {
+      const position = positionIn(entry, node);
+      if (position >= 0) entry.acks &= ~(1 << position);
     }
   }
 
-  /** What is in flight is told that nobody knows. */
+  /** Fails every uncommitted batch. The next leader may still recover them. */
   close(): void {
-    for (let index = this.flight.committedCount; index < this.flight.count; index += 1)
-      this.flight.producingOf(index)?.failed(this.slot);
+    for (const { producing } of this.uncommitted()) producing?.failed(this.slot);
+  }
+
+  private uncommitted(): readonly InFlight[] {
+    return this.window.slice(this.committedCount);
+  }
+
+  /** Constant time, so that it can run in production. */
+  assertInvariants(): void {
+    const { window, committedCount, highWatermark, next } = this;
+    assert(this.releasedHighWatermark <= highWatermark, "only committed offsets are released");
+    assert(committedCount > 0 || this.bytesHeld === 0, "held bytes belong to committed batches");
+    if (committedCount === window.length) {
+      assert(highWatermark === next, "every uncommitted offset is in the window");
+      assert(this.bytesInFlight === 0, "bytes in flight belong to uncommitted batches");
+    } else {
+      assert(elementAt(window, committedCount).base === highWatermark, "the window has no hole");
+      assert(elementAt(window, window.length - 1).end === next, "the window ends at the log end");
+    }
   }
 }
 
-function bitsOf(mask: number): number {
+function positionIn({ placement, base }: InFlight, node: NodeId): number {
+  return positionOf(placement.table, rowOf(placement, base), node);
+}
+
+function unacknowledgedBy({ placement, base, acks }: InFlight): readonly NodeId[] {
+  const copyset = rowOf(placement, base);
+  const nodes: NodeId[] = [];
+  for (let position = 0; position < placement.table.width; position += 1)
+    if ((acks & (1 << position)) === 0) nodes.push(memberAt(placement.table, copyset, position));
+  return nodes;
+}
+
+function bitCount(mask: number): number {
   let bits = 0;
   for (let rest = mask; rest !== 0; rest &= rest - 1) bits += 1;
   return bits;

@@ -4,18 +4,29 @@
 // Invariants: a fence never falls, and one that was answered to a recovery is durable; nothing counts
 // as stored unless its epoch is at or above the fence at the moment of the answer; what may be lost is
 // never called absent; a high watermark is adopted only with the epochs below its own.
-//
-// Fields are `private` and not `#`: the explorer copies and compares whole machines.
 
+import { elementAt, f64At, grown, i32At } from "../../base/arrays.ts";
 import type { CopyOutcome } from "../../base/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
-import { positionOf, rowOf } from "../../base/copyset.ts";
+import { isSoleMember, positionOf, rowOf } from "../../base/copyset.ts";
 import { epochRecord, ownerOf, type PartitionEpochs, unsealedEpoch } from "../../base/epochs.ts";
-import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
-import type { Ticket } from "../../base/ids.ts";
-import { type Ack, AckQueue } from "./ack_queue.ts";
+import {
+  leaderEpoch,
+  type LeaderEpoch,
+  type NodeId,
+  type Offset,
+  offset,
+  type Slot,
+  type Ticket,
+} from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
-import { type PeerMessage, type ReadAnswer, type StoreMessage } from "./messages.ts";
+import {
+  type MessageOf,
+  noDigest,
+  type PeerMessage,
+  type ReadAnswer,
+  type StoreMessage,
+} from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
 /** What recovery of the store found of one partition; all of it has been synced. */
@@ -32,7 +43,7 @@ export interface StoredStream {
 /** A seal that waits for its fence and for everything staged before it. */
 interface PendingSeal {
   readonly from: NodeId;
-  readonly message: Extract<PeerMessage, { kind: "seal" }>;
+  readonly message: MessageOf<"seal">;
   readonly ticket: Ticket;
 }
 
@@ -42,19 +53,31 @@ type Asked =
   | {
       readonly kind: "copy-out";
       readonly from: NodeId;
-      readonly message: Extract<PeerMessage, { kind: "copy-out" }>;
+      readonly message: MessageOf<"copy-out">;
     }
   | {
       readonly kind: "list";
       readonly from: NodeId;
-      readonly message: Extract<PeerMessage, { kind: "list" }>;
+      readonly message: MessageOf<"list">;
     }
   | {
       readonly kind: "read";
       readonly from: NodeId;
-      readonly message: Extract<PeerMessage, { kind: "read" }>;
+      readonly message: MessageOf<"read">;
       readonly epoch: number;
     };
+
+/** An acknowledgment that waits for the disk to reach `ticket`. */
+interface Ack {
+  readonly ticket: Ticket;
+  readonly kind: "stored" | "backfilled" | "recovery-stored";
+  readonly slot: Slot;
+  readonly to: NodeId;
+  readonly epoch: LeaderEpoch;
+  /** The recovering epoch for `recovery-stored`, otherwise 0. */
+  readonly by: LeaderEpoch;
+  readonly base: Offset;
+}
 
 const slotsAtStart = 4;
 
@@ -74,9 +97,13 @@ export class Member {
   private highWatermarks = new Float64Array(slotsAtStart);
   /** Copies of epochs up to this one may be lost. */
   private limbos = new Int32Array(slotsAtStart);
+  /** While this node leads as the sole replica: the offset up to which it has staged every batch. */
+  private soleEnds = new Float64Array(slotsAtStart);
+  /** Unsealed epochs that are known to end at the high watermark; see `recoverSoleEpoch`. */
+  private readonly soleEpochs = new Map<Slot, LeaderEpoch>();
   private readonly known = new Map<Slot, PartitionEpochs>();
-  private readonly synced = new AckQueue();
-  private readonly written = new AckQueue();
+  private readonly synced: Ack[] = [];
+  private readonly written: Ack[] = [];
   private writtenTicket = 0;
   private durableTicket = 0;
   private readonly seals = new Map<Slot, PendingSeal>();
@@ -103,12 +130,22 @@ export class Member {
   }
 
   /**
+   * Declares that this node, before its restart, led `epoch` as the sole replica and stored it up to
+   * `end`. Such a log has no holes and no other writer, and the store has synced it, so all of it is
+   * committed. Sealing it needs no disk access and so works on a full or corrupt disk.
+   */
+  recoverSoleEpoch(slot: Slot, epoch: LeaderEpoch, end: number): void {
+    this.adopt(slot, end);
+    this.soleEpochs.set(slot, epoch);
+  }
+
+  /**
    * The store may have lost what it had promised: nothing up to the current epoch is denied any more,
    * and whoever is the leader now gets no vote from this node before its next epoch.
    */
   enterLimbo(slot: Slot, current: number): void {
     this.grow(slot);
-    this.limbos[slot] = Math.max(this.limbos[slot] ?? 0, current);
+    this.limbos[slot] = Math.max(this.inLimbo(slot), current);
     this.raise(slot, current + 1);
   }
 
@@ -124,15 +161,15 @@ export class Member {
   }
 
   inLimbo(slot: Slot): number {
-    return this.limbos[slot] ?? 0;
+    return i32At(this.limbos, slot);
   }
 
   fenceOf(slot: Slot): number {
-    return this.fences[slot] ?? 0;
+    return i32At(this.fences, slot);
   }
 
   highWatermarkOf(slot: Slot): Offset {
-    return offset(this.highWatermarks[slot] ?? 0);
+    return offset(f64At(this.highWatermarks, slot));
   }
 
   epochsOf(slot: Slot): PartitionEpochs | undefined {
@@ -142,6 +179,7 @@ export class Member {
   /** The topic is gone. */
   removed(slot: Slot): void {
     this.known.delete(slot);
+    this.soleEpochs.delete(slot);
     this.seals.delete(slot);
     this.listing.delete(slot);
     this.takeEarly(slot);
@@ -160,7 +198,9 @@ export class Member {
     for (const { epoch, start, end } of epochs.epochs) {
       if (end >= 0) this.adopt(slot, end);
       const had = before === undefined ? undefined : epochRecord(before, epoch);
+      assert(had === undefined || had.end < 0 || had.end === end, "an epoch's end is set once");
       if (start < 0 || epoch === 1 || (had !== undefined && had.start >= 0)) continue;
+      this.soleEnds[slot] = start;
       // What older epochs wrote from there on is nobody's, also of those that have left the chain.
       effects.drop(slot, leaderEpoch(epoch - 1), offset(start));
     }
@@ -172,10 +212,11 @@ export class Member {
 
   /** Progress of the disk: tickets in the page cache, tickets that are synced. */
   appended(written: Ticket, durable: Ticket, effects: ReplicationEffects): void {
+    assert(durable >= this.durableTicket, "the durable position never decreases");
     this.writtenTicket = written;
     this.durableTicket = durable;
-    this.written.release(written, (at) => this.answerStored(this.written.at(at), effects));
-    this.synced.release(durable, (at) => this.answerStored(this.synced.at(at), effects));
+    this.releaseAcks(this.written, written, effects);
+    this.releaseAcks(this.synced, durable, effects);
     for (const [slot, { from, message, ticket }] of this.seals) {
       if (ticket > durable) break;
       this.seals.delete(slot);
@@ -186,7 +227,7 @@ export class Member {
   receive(from: NodeId, message: PeerMessage, effects: ReplicationEffects): void {
     switch (message.kind) {
       case "store":
-        return this.store(from, message, effects);
+        return void this.store(from, message, effects);
       case "release":
         if (this.isEarly(from, message, message.epoch, effects)) return;
         return this.adopt(message.slot, message.highWatermark);
@@ -205,32 +246,44 @@ export class Member {
     }
   }
 
-  private store(from: NodeId, message: StoreMessage, effects: ReplicationEffects): void {
+  /** Returns whether the batch was staged. If not, the leader has to send it again. */
+  store(from: NodeId, message: StoreMessage, effects: ReplicationEffects): boolean {
     const { slot, epoch, base, count, highWatermark } = message;
-    if (this.isEarly(from, message, epoch, effects)) return;
-    if ((this.limbos[slot] ?? 0) >= epoch) {
+    if (this.isEarly(from, message, epoch, effects)) return false;
+    if (this.inLimbo(slot) >= epoch) {
       effects.send(from, { kind: "in-limbo", slot, epoch });
-      return;
+      return false;
     }
-    const fence = this.fences[slot] ?? 0;
+    const fence = this.fenceOf(slot);
     // Below a genuine high watermark no recovery can ever cut: it is kept whatever the fence says.
     const isCommitted = base + count <= highWatermark;
     if (epoch < fence && !isCommitted) {
       effects.send(from, { kind: "fenced-off", slot, epoch, fence: leaderEpoch(fence) });
-      return;
+      return false;
     }
     this.raise(slot, epoch);
+    // `recoverSoleEpoch` relies on a log without holes.
+    const isSole = from === this.node && epoch === fence && this.isSoleReplica(slot);
+    const soleEnd = f64At(this.soleEnds, slot);
+    if (isSole && base > soleEnd) return false;
     const ticket = effects.append(slot, epoch, highWatermark, message);
     this.adopt(slot, highWatermark);
-    if (ticket === null) return;
+    if (ticket === null) return false;
+    if (isSole && base === soleEnd) this.soleEnds[slot] = base + count;
     const kind = epoch >= fence ? "stored" : "backfilled";
     const ack = { ticket, kind, slot, to: from, epoch, by: leaderEpoch(0), base } as const;
     this.answerWhenDurable(ack, effects);
+    return true;
+  }
+
+  private isSoleReplica(slot: Slot): boolean {
+    const current = this.known.get(slot)?.epochs.at(-1);
+    return current !== undefined && isSoleMember(current.placement.table, this.node);
   }
 
   private recoveryStore(
     from: NodeId,
-    message: Extract<PeerMessage, { kind: "recovery-store" }>,
+    message: MessageOf<"recovery-store">,
     effects: ReplicationEffects,
   ): void {
     const { slot, by, target, base } = message;
@@ -250,14 +303,12 @@ export class Member {
     this.answerWhenDurable(ack, effects);
   }
 
-  private seal(
-    from: NodeId,
-    message: Extract<PeerMessage, { kind: "seal" }>,
-    effects: ReplicationEffects,
-  ): void {
+  private seal(from: NodeId, message: MessageOf<"seal">, effects: ReplicationEffects): void {
     const { slot, by } = message;
     this.grow(slot);
     if (this.isPreempted(from, slot, by, effects)) return;
+    if (this.soleEpochs.get(slot) === message.target)
+      return this.sendSealed(from, message, noDigest, true, effects);
     const ticket = this.stageFence(slot, by, effects);
     if (ticket === null) return;
     if (ticket <= this.durableTicket) return this.surveyTail(from, message, effects);
@@ -268,11 +319,7 @@ export class Member {
   }
 
   /** The fence is durable: whatever was accepted before it and is not listed now never gets a vote. */
-  private surveyTail(
-    from: NodeId,
-    message: Extract<PeerMessage, { kind: "seal" }>,
-    effects: ReplicationEffects,
-  ): void {
+  private surveyTail(from: NodeId, message: MessageOf<"seal">, effects: ReplicationEffects): void {
     const { slot, by, target } = message;
     if (this.isPreempted(from, slot, by, effects) || this.listing.get(slot) === by) return;
     this.listing.set(slot, by);
@@ -299,31 +346,38 @@ export class Member {
     if (asked.kind === "list") {
       const { slot, epoch, from, to } = asked.message;
       if (!this.known.has(slot)) return; // it has given its copies away meanwhile
-      const limbo = !isCertain || (this.limbos[slot] ?? 0) >= epoch;
+      const limbo = !isCertain || this.inLimbo(slot) >= epoch;
       effects.send(asked.from, { kind: "listed", slot, epoch, from, to, limbo, digest });
       return;
     }
     assert(asked.kind === "seal", "surveys are asked by seals and repairs");
-    const { slot, by, target } = asked.message;
+    const { slot, by } = asked.message;
     if (this.listing.get(slot) === by) this.listing.delete(slot);
     if (this.isPreempted(asked.from, slot, by, effects)) return;
-    effects.send(asked.from, {
+    this.sendSealed(asked.from, asked.message, digest, isCertain, effects);
+  }
+
+  private sendSealed(
+    to: NodeId,
+    { slot, by, target }: MessageOf<"seal">,
+    digest: Float64Array,
+    isCertain: boolean,
+    effects: ReplicationEffects,
+  ): void {
+    assert(target < by, "an epoch is sealed by a later one");
+    effects.send(to, {
       kind: "sealed",
       slot,
       by,
       target,
       highWatermark: this.highWatermarkOf(slot),
-      limbo: !isCertain || (this.limbos[slot] ?? 0) >= target,
+      limbo: !isCertain || this.inLimbo(slot) >= target,
       incarnation: this.incarnation,
       digest,
     });
   }
 
-  private copyOut(
-    from: NodeId,
-    message: Extract<PeerMessage, { kind: "copy-out" }>,
-    effects: ReplicationEffects,
-  ): void {
+  private copyOut(from: NodeId, message: MessageOf<"copy-out">, effects: ReplicationEffects): void {
     const { slot, epoch, base, by } = message;
     this.grow(slot);
     if (by > 0 && this.isPreempted(from, slot, by, effects)) return;
@@ -332,11 +386,7 @@ export class Member {
   }
 
   /** A repair asks for a sealed epoch only; who has not learned its end would list orphans. */
-  private list(
-    from: NodeId,
-    message: Extract<PeerMessage, { kind: "list" }>,
-    effects: ReplicationEffects,
-  ): void {
+  private list(from: NodeId, message: MessageOf<"list">, effects: ReplicationEffects): void {
     const { slot, epoch } = message;
     const epochs = this.known.get(slot);
     const record = epochs === undefined ? undefined : epochRecord(epochs, epoch);
@@ -353,11 +403,12 @@ export class Member {
   /** `isTrusted`: the high watermark comes from a peer. One that a client names is never adopted. */
   read(
     from: NodeId,
-    message: Extract<PeerMessage, { kind: "read" }>,
+    message: MessageOf<"read">,
     isTrusted: boolean,
     effects: ReplicationEffects,
   ): void {
     const { slot, offset: at, request, highWatermark, highWatermarkEpoch } = message;
+    this.grow(slot);
     if (isTrusted && this.isLearned(slot, highWatermarkEpoch)) this.adopt(slot, highWatermark);
     const epochs = this.known.get(slot);
     // Whoever asks tells his own high watermark with what he is sent.
@@ -411,7 +462,7 @@ export class Member {
     if (outcome.kind === "ok")
       return { kind: "present", epoch: leaderEpoch(epoch), copy: outcome.copy };
     if (outcome.kind === "absent" && !this.isInRow(epochs, at)) return { kind: "elsewhere" };
-    const mayBeLost = (this.limbos[slot] ?? 0) >= epoch;
+    const mayBeLost = this.inLimbo(slot) >= epoch;
     return { kind: outcome.kind === "absent" && !mayBeLost ? "absent" : "unknown" };
   }
 
@@ -424,7 +475,7 @@ export class Member {
 
   private answerStored(ack: Ack, effects: ReplicationEffects): void {
     const { kind, slot, to, epoch, by, base } = ack;
-    const fence = this.fences[slot] ?? 0;
+    const fence = this.fenceOf(slot);
     const incarnation = this.incarnation;
     switch (kind) {
       case "backfilled":
@@ -448,24 +499,30 @@ export class Member {
       ack.kind !== "recovery-stored" && this.known.get(ack.slot)?.durability === "os";
     const queue = isWritten ? this.written : this.synced;
     queue.push(ack);
-    const reached = isWritten ? this.writtenTicket : this.durableTicket;
-    queue.release(reached, (place) => this.answerStored(queue.at(place), effects));
+    this.releaseAcks(queue, isWritten ? this.writtenTicket : this.durableTicket, effects);
+  }
+
+  /** Acknowledgments leave in arrival order, even if a resent batch has an older position. */
+  private releaseAcks(queue: Ack[], reached: number, effects: ReplicationEffects): void {
+    let count = 0;
+    while (count < queue.length && elementAt(queue, count).ticket <= reached) count += 1;
+    if (count > 0) for (const ack of queue.splice(0, count)) this.answerStored(ack, effects);
   }
 
   /** The fence rises to `by` and its frame is on the way to the disk, once. */
   private stageFence(slot: Slot, by: number, effects: ReplicationEffects): Ticket | null {
     this.raise(slot, by);
-    if ((this.fenceFrames[slot] ?? 0) < by) {
+    if (i32At(this.fenceFrames, slot) < by) {
       const ticket = effects.fence(slot, leaderEpoch(by));
       if (ticket === null) return null;
       this.fenceFrames[slot] = by;
       this.fenceTickets[slot] = ticket;
     }
-    return (this.fenceTickets[slot] ?? 0) as Ticket; // proof: only written above
+    return f64At(this.fenceTickets, slot) as Ticket; // proof: only written above
   }
 
   private isPreempted(to: NodeId, slot: Slot, by: number, effects: ReplicationEffects): boolean {
-    const fence = this.fences[slot] ?? 0;
+    const fence = this.fenceOf(slot);
     if (by >= fence) return false;
     const message = { kind: "preempted", slot, by: leaderEpoch(by) } as const;
     effects.send(to, { ...message, fence: leaderEpoch(fence) });
@@ -490,7 +547,8 @@ export class Member {
     epoch: number,
     effects: ReplicationEffects,
   ): boolean {
-    if (this.isLearned(this.slotOf(message), epoch)) return false;
+    this.grow(message.slot);
+    if (this.isLearned(message.slot, epoch)) return false;
     // Beyond the bound it is lost: the leader sends it again.
     const bytes = this.earlyBytes + batchBytesOf(message);
     const { earlyMessagesMax, earlyBytesMax } = this.limits;
@@ -500,11 +558,6 @@ export class Member {
     }
     effects.pullMetadata();
     return true;
-  }
-
-  private slotOf(message: PeerMessage): Slot {
-    this.grow(message.slot);
-    return message.slot;
   }
 
   private readmit(slot: Slot, effects: ReplicationEffects): void {
@@ -525,34 +578,38 @@ export class Member {
     return this.requests;
   }
 
+  assertInvariants(slot: Slot): void {
+    const epochs = this.known.get(slot);
+    if (epochs === undefined) return;
+    assert(this.fenceOf(slot) >= epochs.current, "the fence covers the current epoch");
+    assert(this.fenceOf(slot) >= i32At(this.fenceFrames, slot), "the fence covers the stored one");
+    assert(this.fenceOf(slot) > this.inLimbo(slot), "epochs in limbo are fenced");
+    assert(this.highWatermarkOf(slot) >= epochs.logStart, "only committed batches are trimmed");
+    assert(this.early.length > 0 || this.earlyBytes === 0, "early bytes belong to early messages");
+  }
+
   private raise(slot: Slot, epoch: number): void {
-    if (epoch > (this.fences[slot] ?? 0)) this.fences[slot] = epoch;
+    if (epoch > this.fenceOf(slot)) this.fences[slot] = epoch;
   }
 
   private adopt(slot: Slot, highWatermark: number): void {
-    if (highWatermark > (this.highWatermarks[slot] ?? 0)) this.highWatermarks[slot] = highWatermark;
+    if (highWatermark > f64At(this.highWatermarks, slot)) this.highWatermarks[slot] = highWatermark;
   }
 
   private grow(slot: Slot): void {
     if (slot < this.fences.length) return;
-    let capacity = this.fences.length;
-    while (capacity <= slot) capacity *= 2;
-    this.fences = widened(this.fences, new Int32Array(capacity));
-    this.fenceFrames = widened(this.fenceFrames, new Int32Array(capacity));
-    this.fenceTickets = widened(this.fenceTickets, new Float64Array(capacity));
-    this.highWatermarks = widened(this.highWatermarks, new Float64Array(capacity));
-    this.limbos = widened(this.limbos, new Int32Array(capacity));
+    this.soleEnds = grown(this.soleEnds, slot + 1);
+    this.fences = grown(this.fences, slot + 1);
+    this.fenceFrames = grown(this.fenceFrames, slot + 1);
+    this.fenceTickets = grown(this.fenceTickets, slot + 1);
+    this.highWatermarks = grown(this.highWatermarks, slot + 1);
+    this.limbos = grown(this.limbos, slot + 1);
   }
 }
 
 /** The bytes of a message are valid while it is received. */
 function kept(message: PeerMessage): PeerMessage {
   return message.kind === "store" ? { ...message, batch: new Uint8Array(message.batch) } : message;
-}
-
-function widened<T extends Int32Array | Float64Array>(from: T, to: T): T {
-  to.set(from);
-  return to;
 }
 
 function batchBytesOf(message: PeerMessage): number {

@@ -14,10 +14,9 @@ import { assert } from "../../base/assert.ts";
 import type { LeaderEpoch, Offset, Slot } from "../../base/ids.ts";
 import { digestStride, noDigest, type ReadAnswer, type AnyMessage } from "./messages.ts";
 
-export const messageHeadBytes = 64;
-/** Where the name of the partition stands: index, then the topic's id. */
-export const messageNameAt = 4;
-export const messageNameBytes = 20;
+export const messageHeadBytes = 68;
+/** Positions of the header fields that the caller writes and reads. */
+export const envelope = { partition: 4, topicId: 8, checksum: 64 } as const;
 
 const at = {
   kind: 0,
@@ -102,9 +101,8 @@ function digestBytes(digest: Float64Array): Uint8Array {
  */
 export function encodeMessage(message: AnyMessage, head: DataView): Uint8Array {
   assert(head.byteLength === messageHeadBytes, "the head has its size");
-  const name = messageNameAt + messageNameBytes;
   head.setUint32(0, kinds.indexOf(message.kind), true);
-  for (let i = name; i < messageHeadBytes; i += 8) head.setFloat64(i, 0, true);
+  for (let i = at.epoch; i < envelope.checksum; i += 8) head.setFloat64(i, 0, true);
   switch (message.kind) {
     case "store":
       putEpochs(head, message.epoch, 0);

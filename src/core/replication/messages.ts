@@ -146,7 +146,7 @@ export type PeerMessage =
  * What the nodes tell each other of idempotent producers. Their state travels beside the batches, so
  * that a new leader of whatever strategy finds it: the newest sidecar, and the headers behind it.
  */
-export type ProducerMessage =
+type ProducerMessage =
   /** The producers of all batches below `at`, as the leader of `epoch` knew them. */
   | {
       readonly kind: "sidecar";
@@ -186,7 +186,7 @@ export type ProducerMessage =
     };
 
 /** Looking for a batch by time: each member answers for what it holds. */
-export type LookupMessage =
+type LookupMessage =
   | {
       readonly kind: "lookup-ask";
       readonly slot: Slot;
@@ -206,14 +206,14 @@ export type LookupMessage =
     };
 
 /** Asks the leader of a partition for a word, which says that it lives. */
-export interface WordMessage {
-  readonly kind: "word-ask" | "word";
-  readonly slot: Slot;
-  readonly request: number;
-}
+type WordMessage =
+  | { readonly kind: "word-ask"; readonly slot: Slot; readonly request: number }
+  | { readonly kind: "word"; readonly slot: Slot; readonly request: number };
 
 /** Everything that nodes say to each other about partitions. */
 export type AnyMessage = PeerMessage | ProducerMessage | LookupMessage | WordMessage;
+
+export type MessageOf<K extends AnyMessage["kind"]> = Extract<AnyMessage, { kind: K }>;
 
 /**
  * `absent` is a promise of a member that would know; `unknown` is no statement. `behind`: it does not

@@ -9,20 +9,19 @@
 // answers as leave fewer than W members; a member that may have lost copies denies nothing; nothing
 // below the high watermark of any answer is cut; the end is proposed only when every batch from there
 // to the end has W durable copies.
-//
-// Fields are `private` and not `#`: the explorer copies and compares whole machines.
 
+import { f64At } from "../../base/arrays.ts";
 import type { BatchCopy } from "../../base/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
 import { memberAt, negativeQuorum, nodesetOf, positionOf, rowOf } from "../../base/copyset.ts";
 import { type Durability, type EpochRecord, type PartitionEpochs } from "../../base/epochs.ts";
 import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
-import { digestStride, type PeerMessage } from "./messages.ts";
+import { digestStride, type MessageOf } from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
-type Sealed = Extract<PeerMessage, { kind: "sealed" }>;
-type Answer = Extract<PeerMessage, { kind: "sealed" | "recovery-stored" | "copied" | "preempted" }>;
+type Sealed = MessageOf<"sealed">;
+type Answer = MessageOf<"sealed" | "recovery-stored" | "copied" | "preempted">;
 
 /** A batch at or above the best known high watermark. */
 interface TailBatch {
@@ -285,8 +284,9 @@ export class Recovery {
       this.state === "repairing" ? this.tail.find((one) => one.base === base) : undefined;
     if (batch === undefined || batch.copy !== null) return;
     if (copy !== null) {
-      batch.copy = copy;
-      this.storeCopy(batch, copy, effects);
+      // The message's bytes are valid only during this step.
+      batch.copy = { ...copy, batch: new Uint8Array(copy.batch) };
+      this.storeCopy(batch, batch.copy, effects);
       return;
     }
     // It has lost what it listed: it has to say again what it has.
@@ -305,6 +305,15 @@ export class Recovery {
     if (batch.holders.size >= this.target.placement.writeQuorum) this.repair(effects);
   }
 
+  assertInvariants(): void {
+    if (this.state === "sealing") return;
+    assert(this.end >= this.target.start, "an epoch does not end before its start");
+    const last = this.tail.at(-1);
+    assert(last === undefined || last.base + last.count === this.end, "the tail reaches the end");
+    const canLose = this.durability === "os" || this.lossAccepted;
+    assert(canLose || !this.isGivenUp, "synced batches are abandoned only by an operator");
+  }
+
   private propose(effects: ReplicationEffects): void {
     effects.propose({
       kind: "commit-seal",
@@ -320,6 +329,6 @@ export class Recovery {
 /** Count of the batch with this base offset in a digest; 0 = it is not there. */
 function countAt(digest: Float64Array, base: number): number {
   for (let at = 0; at < digest.length; at += digestStride)
-    if (digest[at] === base) return digest[at + 1] ?? 0;
+    if (digest[at] === base) return f64At(digest, at + 1);
   return 0;
 }

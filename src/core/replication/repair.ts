@@ -7,12 +7,12 @@
 // Invariants: only epochs whose end is known are compared, so nothing pulled can be an orphan; a part
 // is whole only when so many were heard that no committed batch can be missing, and every copy pulled
 // is durable; a node that may have lost copies has to hear every other member of its rows.
-//
-// Fields are `private` and not `#`: the explorer copies and compares whole machines.
 
+import { f64At } from "../../base/arrays.ts";
 import {
-  memberAt,
   hasMember,
+  isSoleMember,
+  memberAt,
   type Placement,
   positionOf,
   rowOf,
@@ -24,7 +24,7 @@ import { leaderEpoch, type LeaderEpoch, type NodeId, offset, type Slot } from ".
 import type { Ticket } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import type { Member } from "./member.ts";
-import { digestStride, type PeerMessage } from "./messages.ts";
+import { digestStride, type MessageOf } from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
 /** One sealed epoch of one partition that is compared. */
@@ -129,6 +129,8 @@ export class Repair {
   applied(slot: Slot, epochs: PartitionEpochs): void {
     const taken = this.taken.get(slot) ?? new Map<number, Taken>();
     this.taken.set(slot, taken);
+    for (const [epoch, { isPending }] of taken)
+      if (!isPending && epochRecord(epochs, epoch) === undefined) taken.delete(epoch);
     for (const { epoch, start, end, placement: source } of epochs.epochs) {
       if (end < 0) continue;
       const goal = epochs.gathering === null ? source : epochs.placement;
@@ -136,7 +138,8 @@ export class Repair {
       if (before !== undefined && isCovered(before, source, goal)) continue;
       if (before?.isPending === true)
         this.jobs = this.jobs.filter((job) => job.slot !== slot || job.epoch !== epoch);
-      const isPending = end > start && (this.isIn(source) || this.isIn(goal));
+      const hasPeers = !isSoleMember(source.table, this.node);
+      const isPending = end > start && hasPeers && (this.isIn(source) || this.isIn(goal));
       taken.set(epoch, { source, goal, isPending });
       if (isPending) this.jobs.push(newJob(slot, epoch, source, goal));
     }
@@ -304,11 +307,7 @@ export class Repair {
     return this.jobs.find((one) => one.slot === slot && one.epoch === epoch);
   }
 
-  listed(
-    from: NodeId,
-    message: Extract<PeerMessage, { kind: "listed" }>,
-    effects: ReplicationEffects,
-  ): void {
+  listed(from: NodeId, message: MessageOf<"listed">, effects: ReplicationEffects): void {
     const { slot, epoch, limbo, digest } = message;
     this.silent.delete(from);
     const job = this.jobOf(slot, epoch);
@@ -318,11 +317,7 @@ export class Repair {
     this.advance(false, effects);
   }
 
-  copied(
-    from: NodeId,
-    message: Extract<PeerMessage, { kind: "copied" }>,
-    effects: ReplicationEffects,
-  ): void {
+  copied(from: NodeId, message: MessageOf<"copied">, effects: ReplicationEffects): void {
     const { slot, epoch, base, copy } = message;
     const job = this.jobOf(slot, epoch);
     if (job === undefined || !job.wanted.has(base)) return;
@@ -437,10 +432,10 @@ export class Repair {
     const isMine = (placement: Placement | null, base: number): boolean =>
       placement !== null && positionOf(placement.table, rowOf(placement, base), this.node) >= 0;
     const mine = new Set<number>();
-    for (let at = 0; at < own.length; at += digestStride) mine.add(own[at] ?? 0);
+    for (let at = 0; at < own.length; at += digestStride) mine.add(f64At(own, at));
     for (const [node, { digest }] of job.lists)
       for (let at = 0; at < digest.length; at += digestStride) {
-        const base = digest[at] ?? 0;
+        const base = f64At(digest, at);
         if (base < job.from || mine.has(base)) continue;
         if (positionOf(source.table, rowOf(source, base), node) < 0) continue;
         if (!isMine(source, base) && !isMine(goal, base)) continue;

@@ -5,15 +5,13 @@
 // Invariants: a process leads or recovers an epoch at most once and only one that names its own
 // incarnation, so that no offset is given out twice; a batch that is produced is answered exactly once;
 // an answer of a former life of a node counts for nothing.
-//
-// Fields are `private` and not `#`: the explorer copies and compares whole machines.
 
 import type { CopyOutcome } from "../../base/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
 import { isAway, type NodeState } from "../../base/commands.ts";
 import { hasMember, samePlacement } from "../../base/copyset.ts";
 import { epochRecord, type PartitionEpochs, unsealedEpoch } from "../../base/epochs.ts";
-import { leaderEpoch, type NodeId, type Slot, type Ticket } from "../../base/ids.ts";
+import { type NodeId, type Slot, type Ticket } from "../../base/ids.ts";
 import { tickLateMsMax } from "../../base/limits.ts";
 import type { Producing, ReplicationEffects } from "./effects.ts";
 import { Leader } from "./leader.ts";
@@ -180,6 +178,23 @@ export class Replicator {
     if (!isMine) this.dropParked(slot);
     else this.takeRole(slot, epochs, effects);
     this.drain(slot, effects);
+    this.assertInvariants(slot);
+  }
+
+  /** Runs after each message, metadata change and tick that concerns the partition. */
+  private assertInvariants(slot: Slot): void {
+    const leader = this.leaders.get(slot);
+    const recovery = this.recoveries.get(slot);
+    this.member.assertInvariants(slot);
+    leader?.assertInvariants();
+    recovery?.assertInvariants();
+    assert(
+      leader === undefined || recovery === undefined,
+      "recovery ends before leadership starts",
+    );
+    const epoch = leader?.currentEpoch ?? recovery?.epoch;
+    if (epoch === undefined) assert(!this.parked.has(slot), "batches wait only on a leader");
+    else assert(epoch === this.member.epochsOf(slot)?.current, "a role is in the current epoch");
   }
 
   private takeRole(slot: Slot, epochs: PartitionEpochs, effects: ReplicationEffects): void {
@@ -212,12 +227,20 @@ export class Replicator {
     this.leaders.delete(slot);
     this.recoveries.delete(slot);
     this.dropParked(slot);
+    this.busy.delete(slot);
+    this.ledTo.delete(slot);
+    this.recoveredTo.delete(slot);
     this.gathering.delete(slot);
     this.repair.removed(slot);
     this.member.removed(slot);
   }
 
   receive(from: NodeId, message: PeerMessage, effects: ReplicationEffects): void {
+    this.dispatch(from, message, effects);
+    this.assertInvariants(message.slot);
+  }
+
+  private dispatch(from: NodeId, message: PeerMessage, effects: ReplicationEffects): void {
     switch (message.kind) {
       case "stored":
       case "backfilled":
@@ -255,7 +278,7 @@ export class Replicator {
     let gaps = 0;
     for (const slot of this.busy) {
       const leader = this.leaders.get(slot);
-      if (leader === undefined || leader.isQuiet) {
+      if (leader === undefined || leader.isIdle) {
         this.busy.delete(slot);
         continue;
       }
@@ -265,8 +288,9 @@ export class Replicator {
         leader.closeGap(now, effects);
       }
       this.drain(slot, effects);
+      this.assertInvariants(slot);
       if (leader.isBelowQuorum(now))
-        effects.propose({ kind: "resign", slot, epoch: leaderEpoch(leader.currentEpoch) });
+        effects.propose({ kind: "resign", slot, epoch: leader.currentEpoch });
     }
     this.recover(now, effects);
     this.repair.tick(now, effects);
@@ -334,15 +358,43 @@ export class Replicator {
     this.member.copyRead(request, outcome, effects);
   }
 
-  /** What `produce` would say of a batch of this size. */
-  takes(slot: Slot, bytes: number): Produced {
-    if (!this.leaders.has(slot) && !this.recoveries.has(slot)) return "not-leader";
+  /** Whether the partition's queue of waiting batches has no capacity for one of this size. */
+  isFull(slot: Slot, bytes: number): boolean {
     const line = this.parked.get(slot);
+    if (line === undefined) return false;
     const { parkedBatchesMax, parkedBytesMax } = this.limits;
-    const isFull =
-      line !== undefined &&
-      (line.batches.length >= parkedBatchesMax || line.bytes + bytes > parkedBytesMax);
-    return isFull ? "full" : "taken";
+    return line.batches.length >= parkedBatchesMax || line.bytes + bytes > parkedBytesMax;
+  }
+
+  /**
+   * Like `produce`, but does not retain `batch`. That is possible if this node is the sole replica and
+   * stages the batch now, so that it never has to be resent. Otherwise returns false and does nothing.
+   */
+  produceInPlace(
+    slot: Slot,
+    count: number,
+    checksum: number,
+    batch: Uint8Array,
+    producing: Producing,
+    effects: ReplicationEffects,
+  ): boolean {
+    const leader = this.leaders.get(slot);
+    if (leader?.isOpen !== true || !leader.isSoleReplica || this.parked.has(slot)) return false;
+    const { currentEpoch: epoch, committedTo: highWatermark, end: base } = leader;
+    const store = {
+      kind: "store",
+      slot,
+      epoch,
+      highWatermark,
+      base,
+      count,
+      checksum,
+      batch,
+    } as const;
+    if (!this.member.store(this.node, store, effects)) return false;
+    this.busy.add(slot);
+    leader.append(count, checksum, null, producing, this.now, effects);
+    return true;
   }
 
   /**
@@ -357,11 +409,11 @@ export class Replicator {
     producing: Producing | null,
     effects: ReplicationEffects,
   ): Produced {
-    const produced = this.takes(slot, batch.byteLength);
-    if (produced !== "taken") return produced;
+    if (!this.leaders.has(slot) && !this.recoveries.has(slot)) return "not-leader";
+    if (this.isFull(slot, batch.byteLength)) return "full";
     const leader = this.leaders.get(slot);
     const parked = this.parked.get(slot);
-    if (leader !== undefined && parked === undefined && leader.hasRoom(batch.byteLength)) {
+    if (leader !== undefined && parked === undefined && leader.canAppend(batch.byteLength)) {
       this.busy.add(slot);
       leader.append(count, checksum, batch, producing, this.now, effects);
       return "taken";
@@ -379,7 +431,7 @@ export class Replicator {
     if (line === undefined || leader === undefined) return;
     let sent = 0;
     for (const { count, checksum, batch, producing } of line.batches) {
-      if (!leader.hasRoom(batch.byteLength)) break;
+      if (!leader.canAppend(batch.byteLength)) break;
       this.busy.add(slot);
       leader.append(count, checksum, batch, producing, this.now, effects);
       line.bytes -= batch.byteLength;

@@ -101,7 +101,7 @@ test("server: a lookup returns only the matching record of a compressed batch", 
     timestamp: at,
   }));
   const packed = gzipBatch(buildBatch(records));
-  disk.append(slot, leaderEpoch(0), offset(0), 100, offset(0), -1, false, packed);
+  disk.copies.append(slot, leaderEpoch(0), offset(0), 100, offset(0), false, packed);
   inputs = [];
   const asked = 40;
   for (let request = 1; request <= asked; request += 1)

@@ -5,12 +5,10 @@
 
 import { assert } from "../../base/assert.ts";
 import {
-  type LeaderEpoch,
   offset,
   type Offset,
   type PartitionIndex,
   type Slot,
-  type Ticket,
   type TopicId,
 } from "../../base/ids.ts";
 import { diskRequestsQueuedMax, lookupsAtOnceMax } from "../../base/limits.ts";
@@ -99,7 +97,7 @@ export class Disk {
 
   constructor(store: Store) {
     this.#store = store;
-    this.copies = new Copies(store, this.#streams);
+    this.copies = new Copies(store, this.#streams, (input) => this.#input(input));
   }
 
   /** From now on progress is reported. */
@@ -173,28 +171,6 @@ export class Disk {
     const stream = this.#streams.of(slot);
     this.#submit({ kind: "headers", slot }, (id) =>
       this.#store.headersLater(id, stream, from, limit),
-    );
-  }
-
-  append(
-    slot: Slot,
-    epoch: LeaderEpoch,
-    base: Offset,
-    count: number,
-    highWatermark: Offset,
-    logAppendTime: number,
-    sync: boolean,
-    batch: Uint8Array,
-  ): Ticket {
-    return this.#store.append(
-      this.#streams.of(slot),
-      epoch,
-      base,
-      count,
-      highWatermark,
-      logAppendTime,
-      sync,
-      batch,
     );
   }
 

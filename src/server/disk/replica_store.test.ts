@@ -37,7 +37,7 @@ let directory: Directory;
 let disk: Disk;
 let copies: Copies;
 let durable = 0;
-let harmed = 0;
+let stored: unknown;
 let lives = 0;
 const surveys = new Map<number, Surveyed>();
 const answers = new Map<number, CopyOutcome>();
@@ -62,16 +62,13 @@ function start(): void {
   directory = opened;
   disk = new Disk(directory.log);
   ({ copies } = disk);
-  copies.attach({
-    surveyed: (id, digest, isCertain) => surveys.set(id, { digest: [...digest], isCertain }),
-    copyRead: (id, answer) => answers.set(id, answer),
-    harmed: () => {
-      harmed += 1;
-    },
-  });
   disk.attach({
     input: (input) => {
       if (input.kind === "appended") ({ durable } = input);
+      if (input.kind === "opened") stored = input.partition;
+      if (input.kind === "copy-read") answers.set(input.request, input.outcome);
+      if (input.kind === "surveyed")
+        surveys.set(input.request, { ...input.outcome, digest: [...input.outcome.digest] });
     },
     space: () => {},
     stepping: () => true,
@@ -93,7 +90,6 @@ function restart(): void {
 
 beforeEach(() => {
   lives += 1;
-  harmed = 0;
   start();
 });
 
@@ -125,8 +121,7 @@ function store(
   batch = batchOf(`${base}`, count),
 ): Ticket {
   const at = offset(base);
-  const checksum = checksumOf(batch);
-  const ticket = copies.appendCopy(slot, epoch, at, count, offset(0), checksum, true, batch);
+  const ticket = copies.append(slot, epoch, at, count, offset(0), true, batch);
   if (ticket === null) throw new Error("there is room");
   return ticket;
 }
@@ -166,15 +161,6 @@ test("copies: one that comes again is answered with the ticket of the first", ()
   expect(store(e1, 1)).toBe(second);
   expect(store(e1, 0)).toBeLessThanOrEqual(second);
   expect(store(e1, 2)).toBeGreaterThan(second);
-});
-
-test("copies: bytes that are not those of the checksum are not stored", async () => {
-  const batch = batchOf("harmed", 1);
-  const checksum = checksumOf(batch);
-  batch[70] = (batch[70] ?? 0) ^ 1;
-  expect(copies.appendCopy(slot, e1, offset(0), 1, offset(0), checksum, true, batch)).toBeNull();
-  expect(harmed).toBe(1);
-  expect(await basesOf(e1)).toEqual([]);
 });
 
 test("copies: late ones are found by epoch and offset, and a digest lists them in order", async () => {
@@ -243,8 +229,7 @@ test("copies: while a drop finds no room its partition takes and shows nothing",
   log.drop = () => false;
   copies.drop(slot, e1, offset(1));
   const batch = batchOf("next", 1);
-  const append = (): Ticket | null =>
-    copies.appendCopy(slot, e2, offset(1), 1, offset(0), checksumOf(batch), true, batch);
+  const append = (): Ticket | null => copies.append(slot, e2, offset(1), 1, offset(0), true, batch);
   const run = (id: number): void => copies.readRun(id, slot, offset(1), offset(9), 1000);
   expect(append()).toBeNull();
   expect(await answer(run)).toEqual({ kind: "failed" });
@@ -257,14 +242,13 @@ test("copies: while a drop finds no room its partition takes and shows nothing",
 
 test("copies: a start knows the highest fence, epoch and high watermark", async () => {
   const batch = batchOf("known", 1);
-  const checksum = checksumOf(batch);
-  copies.appendCopy(slot, e2, offset(7), 1, offset(5) as Offset, checksum, true, batch);
+  copies.append(slot, e2, offset(7), 1, offset(5) as Offset, true, batch);
   const ticket = copies.fence(slot, leaderEpoch(4));
   expect(ticket).not.toBeNull();
   await until(() => durable >= (ticket ?? 0));
   restart();
-  const known = { slot, fence: 4, epoch: 2, highWatermark: 5, isDamaged: false };
-  expect(copies.stored(slot)).toEqual(known);
+  const known = { fence: 4, epoch: 2, highWatermark: 5, isDamaged: false };
+  expect(stored).toMatchObject(known);
 });
 
 test("copies: a digest of more than one page is whole", async () => {
@@ -272,7 +256,7 @@ test("copies: a digest of more than one page is whole", async () => {
   const batch = batchOf("x", 1);
   for (let base = 0; base < count; ) {
     const at = offset(base);
-    const ticket = copies.appendCopy(slot, e1, at, 1, at, checksumOf(batch), true, batch);
+    const ticket = copies.append(slot, e1, at, 1, at, true, batch);
     if (ticket !== null) base += 1;
     else await new Promise((resolve) => setImmediate(resolve));
   }

@@ -10,31 +10,8 @@ import { type LeaderEpoch, offset, type Offset, type Slot, type Ticket } from ".
 import { diskRequestsQueuedMax } from "../../base/limits.ts";
 import { type Completion, Status, type Store } from "../../storage/storage.ts";
 import { batchBaseOffset, batchCrc, batchHeaderBytes } from "../../wire/batch.ts";
+import type { Input } from "../../base/node_contract.ts";
 import type { Streams } from "./streams.ts";
-
-/** What the store knows of a partition when it opens; all of it is synced. */
-export interface StoredPartition {
-  readonly slot: Slot;
-  /** Highest fence; 0 = none. */
-  readonly fence: number;
-  /** Highest epoch of a copy; 0 = none. */
-  readonly epoch: number;
-  /** Highest high watermark that came with a copy. */
-  readonly highWatermark: number;
-  /** Something of it is lost: a fence may be among that. */
-  readonly isDamaged: boolean;
-}
-
-export interface CopiesSink {
-  /**
-   * `digest`: base offset, count and checksum of each copy, ascending. Unless it `isCertain`, what is
-   * not in it may be there all the same.
-   */
-  surveyed(request: number, digest: Float64Array, isCertain: boolean): void;
-  copyRead(request: number, answer: CopyOutcome): void;
-  /** A batch was to be stored that is not what its checksum says. Something on the way harms bytes. */
-  harmed(slot: Slot, epoch: LeaderEpoch, base: Offset): void;
-}
 
 /** When a copy counts as stored: synced, or in the hands of the operating system. */
 export type Level = "fsync" | "os";
@@ -76,7 +53,7 @@ interface Drop {
 export class Copies {
   readonly #store: Store;
   readonly #streams: Streams;
-  #sink: CopiesSink | null = null;
+  readonly #input: (input: Input) => void;
   readonly #asked = new Map<number, Question>();
   /** Questions that found all reader slots taken. */
   readonly #queued: Question[] = [];
@@ -84,52 +61,28 @@ export class Copies {
   #drops: Drop[] = [];
   #nextId = 1;
 
-  constructor(store: Store, streams: Streams) {
+  constructor(store: Store, streams: Streams, input: (input: Input) => void) {
+    this.#input = input;
     this.#store = store;
     this.#streams = streams;
   }
 
-  attach(sink: CopiesSink): void {
-    this.#sink = sink;
-  }
-
-  /** Of an open partition. */
-  stored(slot: Slot): StoredPartition {
-    const { fence, epoch, highWatermark, isDamaged } = this.#store.streamEntry(
-      this.#streams.of(slot),
-    );
-    return { slot, fence, epoch, highWatermark, isDamaged };
-  }
-
   /**
    * Stages one copy and returns the ticket behind it, or that of the first when it is there already.
-   * Null: there is no room now, or the bytes were harmed on the way.
+   * Null: there is no room now.
    */
-  appendCopy(
+  append(
     slot: Slot,
     epoch: LeaderEpoch,
     base: Offset,
     count: number,
     highWatermark: Offset,
-    checksum: number,
     sync: boolean,
     batch: Uint8Array,
   ): Ticket | null {
     if (this.isHeld(slot)) return null;
     const stream = this.#streams.of(slot);
-    const ticket = this.#store.appendCopy(
-      stream,
-      epoch,
-      base,
-      count,
-      highWatermark,
-      checksum,
-      sync,
-      batch,
-    );
-    if (ticket !== "harmed") return ticket;
-    this.#sink?.harmed(slot, epoch, base);
-    return null;
+    return this.#store.append(stream, epoch, base, count, highWatermark, sync, batch);
   }
 
   /** Behind everything that is staged. Null: there is no room now. */
@@ -203,7 +156,12 @@ export class Copies {
     const isOk = completion.status === Status.ok;
     const taken = this.#store.takeSlot(completion.slot, isOk ? completion.bytes : 0);
     if (question.kind === "survey") this.#page(question, isOk ? taken : null, completion);
-    else this.#sink?.copyRead(question.request, answerOf(completion, taken));
+    else
+      this.#input({
+        kind: "copy-read",
+        request: question.request,
+        outcome: answerOf(completion, taken),
+      });
   }
 
   #page(survey: Survey, page: Uint8Array | null, completion: Completion): void {
@@ -215,7 +173,11 @@ export class Copies {
       survey.from = offset(completion.nextOffset);
       if (survey.from < survey.to) return this.#ask(survey);
     }
-    this.#sink?.surveyed(survey.request, joined(survey.pages), survey.isCertain);
+    this.#input({
+      kind: "surveyed",
+      request: survey.request,
+      outcome: { digest: joined(survey.pages), isCertain: survey.isCertain },
+    });
   }
 
   #ask(question: Question): void {
@@ -249,8 +211,14 @@ export class Copies {
   /** The partition is deleted, the store closes, or too many wait. Told when the caller is done. */
   #refuse(question: Question): void {
     setImmediate(() => {
-      if (question.kind === "survey") this.#sink?.surveyed(question.request, noDigest, false);
-      else this.#sink?.copyRead(question.request, { kind: "failed" });
+      if (question.kind === "survey")
+        this.#input({
+          kind: "surveyed",
+          request: question.request,
+          outcome: { digest: noDigest, isCertain: false },
+        });
+      else
+        this.#input({ kind: "copy-read", request: question.request, outcome: { kind: "failed" } });
     });
   }
 }

@@ -79,7 +79,7 @@ async function until(holds: () => boolean): Promise<void> {
 }
 
 function append({ disk }: Opened, at: number, base: number): void {
-  disk.append(slot(at), leaderEpoch(1), offset(base), 1, offset(base), -1, true, batch);
+  disk.copies.append(slot(at), leaderEpoch(1), offset(base), 1, offset(base), true, batch);
 }
 
 const ownsKept = (topic: TopicId, partition: PartitionIndex): boolean =>

@@ -86,7 +86,7 @@ export class Gateway {
   }
 
   get isDiskFull(): boolean {
-    return !this.#host.node.broker.takesWrites;
+    return !this.#host.node.broker.partitions.disk.isWritable;
   }
 
   get isIdle(): boolean {

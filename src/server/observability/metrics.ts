@@ -91,7 +91,7 @@ function requestMetrics({ broker, counters, connections }: MetricSources): Metri
     counter(
       "proxied_bytes_total",
       "Record bytes read from other nodes to serve fetches.",
-      () => broker.replicas?.reads.bytes ?? 0,
+      () => broker.partitions.reads.remoteBytes,
     ),
     counter(
       "topic_produced_records_total",
@@ -143,7 +143,9 @@ function storageMetrics({ broker, storeStats, partitionBytes }: MetricSources): 
   const topicBytes = () => broker.topicCounts.diskBytes(partitionBytes);
   return [
     gauge("topic_disk_bytes", "Size of the retained records on this node.", topicBytes, "topic"),
-    gauge("disk_writable", "1, or 0 while the disk is full.", () => Number(broker.takesWrites)),
+    gauge("disk_writable", "1, or 0 while the disk is full.", () =>
+      Number(broker.partitions.disk.isWritable),
+    ),
     gauge("disk_bytes", "Total size of the log's files.", stat("disk_bytes")),
     gauge("streams", "Partitions in the storage engine.", stat("streams")),
     counter("appended_batches_total", "Frames appended to the log.", stat("appends")),

@@ -1,6 +1,7 @@
 // The control Worker: carries the ControlNode on the metadata store. It has a heap, a loop and a
 // store of its own, so that a busy data thread never delays it.
 
+import { assert } from "../../base/assert.ts";
 import { hostname } from "node:os";
 import { isWildcard } from "../../base/address.ts";
 import {
@@ -334,7 +335,9 @@ class ControlServer implements ControlEffects, PeerSink {
 
   append(at: number, batch: Uint8Array): Ticket {
     const before = offset(at - 1);
-    this.#tail = this.#store.append(this.#stream, epoch, offset(at), 1, before, -1, true, batch);
+    const position = this.#store.append(this.#stream, epoch, offset(at), 1, before, true, batch);
+    assert(position !== null, "an append within the credit is staged");
+    this.#tail = position;
     return this.#tail;
   }
 

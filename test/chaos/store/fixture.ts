@@ -137,7 +137,8 @@ export class StoreFixture {
       const base = written.at(-1)?.end ?? 0;
       const { count, bytes } = batchOf(random, base);
       const mark = offset(base);
-      const position = store.append(stream, epoch, offset(base), count, mark, -1, true, bytes);
+      const position = store.append(stream, epoch, offset(base), count, mark, true, bytes);
+      if (position === null) throw new Error("the store has no space");
       stampBatch(new DataView(bytes.buffer), 0, offset(base), epoch);
       written.push({ stream, base, end: base + count, bytes });
       if (i % groupBatches !== 0 && i !== batches - 1) continue;

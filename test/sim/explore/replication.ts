@@ -21,7 +21,6 @@ import {
 } from "../../../src/base/epochs.ts";
 import type { LeaderEpoch, NodeId, Offset, Slot } from "../../../src/base/ids.ts";
 import { Random } from "../../../src/base/random.ts";
-import { AckQueue } from "../../../src/core/replication/ack_queue.ts";
 import type { Proposal } from "../../../src/core/replication/effects.ts";
 import type { PeerMessage } from "../../../src/core/replication/messages.ts";
 import { Replicator } from "../../../src/core/replication/replicator.ts";
@@ -294,7 +293,8 @@ export class Explorer implements Registry {
   #nameOf(value: object): string | null {
     if (value === payload) return "payload";
     if (value === limits) return "limits";
-    if (value instanceof AckQueue) return queueText(value);
+    if (Array.isArray(value) && value[0]?.by !== undefined && "ticket" in value[0])
+      return queueText(value);
     if (!shared.has(value)) return null;
     let name = this.#names.get(value);
     if (name === undefined) {
@@ -537,17 +537,9 @@ export class Explorer implements Registry {
   }
 }
 
-/** Serializes the queue's contents, ignoring ring position and duplicate acknowledgments. */
-function queueText(queue: AckQueue): string {
-  const { head, count, tickets } = queue as unknown as {
-    readonly head: number;
-    readonly count: number;
-    readonly tickets: Float64Array;
-  };
-  const waiting = Array.from({ length: count }, (_, i) =>
-    JSON.stringify(queue.at((head + i) & (tickets.length - 1))),
-  );
-  return [...new Set(waiting)].join();
+/** Serializes a member's pending acknowledgments, ignoring duplicates. */
+function queueText(queue: readonly unknown[]): string {
+  return [...new Set(queue.map((ack) => JSON.stringify(ack)))].join();
 }
 
 function latestEpochs(log: readonly Change[]): PartitionEpochs {

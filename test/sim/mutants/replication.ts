@@ -50,32 +50,26 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/leader.ts",
-        "this.flight.ack(index, position);",
-        `const had = bitsOf(this.flight.acksOf(index));
-    this.flight.ack(index, position);
-    const { writeQuorum } = this.flight.placementOf(index);
-    if (!this.frozen && had < writeQuorum && bitsOf(this.flight.acksOf(index)) >= writeQuorum)
-      this.flight.producingOf(index)?.committed(this.slot, message.base, this.flight.endOf(index));`,
+        "entry.acks |= 1 << position;",
+        "entry.acks |= 1 << position; if (!this.isFrozen && bitCount(entry.acks) >= entry.placement.writeQuorum) { entry.producing?.committed(this.slot, entry.base, entry.end); entry.producing = null; }",
       ],
-      [
-        "src/core/replication/leader.ts",
-        "producing?.committed(this.slot, base, end);",
-        "void producing;",
-      ],
-      ["src/core/replication/leader.ts", "?.failed(this.slot);", ";"],
     ],
     violation: /I2|I3/,
   },
   {
     name: "seal-without-fence",
     description: "a replica responds to a seal but keeps accepting batches of the old epoch",
-    edits: [["src/core/replication/member.ts", "this.raise(slot, by);", ""]],
+    edits: [
+      ["src/core/replication/replicator.ts", "this.member.assertInvariants(slot);", ""],
+      ["src/core/replication/member.ts", "this.raise(slot, by);", ""],
+    ],
     violation: /I8|I3|I2/,
   },
   {
     name: "fence-on-half",
     description: "half of the replicas respond to a seal without fencing",
     edits: [
+      ["src/core/replication/replicator.ts", "this.member.assertInvariants(slot);", ""],
       [
         "src/core/replication/member.ts",
         "this.raise(slot, by);",
@@ -114,17 +108,14 @@ export const replicationBugs: readonly PlantedBug[] = [
     name: "fence-forgotten",
     description: "a node that lost its disk also loses its fence",
     edits: [
+      ["src/core/replication/replicator.ts", "this.member.assertInvariants(slot);", ""],
       [
         "src/core/replication/member.ts",
-        "this.limbos[slot] = Math.max(this.limbos[slot] ?? 0, current); this.raise(slot, current + 1);",
-        "this.limbos[slot] = Math.max(this.limbos[slot] ?? 0, current);",
+        "this.limbos[slot] = Math.max(this.inLimbo(slot), current); this.raise(slot, current + 1);",
+        "this.limbos[slot] = Math.max(this.inLimbo(slot), current);",
       ],
       ["src/core/replication/member.ts", "this.raise(slot, epochs.current);", ""],
-      [
-        "src/core/replication/member.ts",
-        "if ((this.limbos[slot] ?? 0) >= epoch) {",
-        "if (epoch < 0) {",
-      ],
+      ["src/core/replication/member.ts", "if (this.inLimbo(slot) >= epoch) {", "if (epoch < 0) {"],
     ],
     violation: /I8|I7|I3|I2/,
   },
@@ -151,14 +142,14 @@ export const replicationBugs: readonly PlantedBug[] = [
   {
     name: "commit-while-frozen",
     description: "a leader keeps committing during an epoch bump (BookKeeper #1591)",
-    edits: [["src/core/replication/leader.ts", "while (!this.frozen &&", "while ("]],
+    edits: [["src/core/replication/leader.ts", "while (!this.isFrozen &&", "while ("]],
     violation: /I2|I3/,
   },
   {
     name: "bump-at-next",
     description:
       "an epoch bump seals at the log end offset, not the high watermark (BookKeeper #4651)",
-    edits: [["src/core/replication/leader.ts", "end: this.committedTo,", "end: this.end,"]],
+    edits: [["src/core/replication/leader.ts", "end: this.highWatermark", "end: this.end"]],
     violation: /I13|I6/,
   },
   {
@@ -175,8 +166,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/member.ts",
-        "limbo: !isCertain || (this.limbos[slot] ?? 0) >= target,",
-        "limbo: (this.limbos[slot] ?? 0) >= target,",
+        "limbo: !isCertain || this.inLimbo(slot) >= target,",
+        "limbo: this.inLimbo(slot) >= target,",
       ],
     ],
     violation: /I2|I6|I13|I20/,
@@ -225,11 +216,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/leader.ts",
-        `const to = memberAt(placement.table, row, position);
-      if ((acks`,
-        `const other = isFirst ? row : (row + 1) % (placement.table.members.length / placement.table.width);
-      const to = memberAt(placement.table, other, position);
-      if ((acks`,
+        "for (const to of unacknowledgedBy(entry))",
+        "for (const to of unacknowledgedBy(now === entry.firstSentAt ? entry : { ...entry, base: base + 2 ** entry.placement.shift }))",
       ],
     ],
     violation: /I11/,
@@ -289,8 +277,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/leader.ts",
-        "isOfThisEpoch ? this.committedTo",
-        "true ? this.committedTo",
+        "epoch === this.epoch ? this.highWatermark : end",
+        "this.highWatermark",
       ],
     ],
     violation: /I12/,
@@ -323,11 +311,6 @@ export const replicationBugs: readonly PlantedBug[] = [
         "test/sim/component/replication/store.ts",
         "return existing.ticket as Ticket;",
         "return this.durable as Ticket;",
-      ],
-      [
-        "src/core/replication/ack_queue.ts",
-        "this.newest = Math.max(this.newest, ticket);",
-        "this.newest = ticket;",
       ],
     ],
     violation: /I4|I13|I2/,
@@ -391,8 +374,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/recovery.ts",
-        'this.durability === "os" || this.lossAccepted',
-        "this.lossAccepted",
+        'mayGiveUp = this.durability === "os" || this.lossAccepted',
+        "mayGiveUp = this.lossAccepted",
       ],
     ],
     violation: /I20/,
@@ -443,8 +426,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/leader.ts",
-        "if (bitsOf(flight.acksOf(index)) < writeQuorum) break;",
-        "if (bitsOf(flight.acksOf(index)) < Math.max(writeQuorum, flight.placementOf(index).table.width)) break;",
+        "< entry.placement.writeQuorum) break;",
+        "< entry.placement.table.width) break;",
       ],
     ],
     violation: /I20/,
@@ -454,9 +437,9 @@ export const replicationBugs: readonly PlantedBug[] = [
     description: "two acknowledgments from one replica count as two replicas",
     edits: [
       [
-        "src/core/replication/flight.ts",
-        "(this.acks[at] ?? 0) | (1 << position)",
-        "((this.acks[at] ?? 0) << 1) | (position >= 0 ? 1 : 0)",
+        "src/core/replication/leader.ts",
+        "entry.acks |= 1 << position;",
+        "entry.acks = (entry.acks << 1) | 1;",
       ],
     ],
     violation: /I4|I20/,
@@ -481,7 +464,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/leader.ts",
-        "if (position >= 0) this.flight.unack(index, position);",
+        "if (position >= 0) entry.acks &= ~(1 << position);",
         "void position;",
       ],
     ],
@@ -505,6 +488,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     name: "recover-below-log-start",
     description: "recovery starts below the log start offset",
     edits: [
+      ["src/core/replication/replicator.ts", "this.member.assertInvariants(slot);", ""],
       [
         "src/core/replication/recovery.ts",
         "let from = Math.max(this.target.start, this.logStart);",
@@ -518,13 +502,7 @@ export const replicationBugs: readonly PlantedBug[] = [
   {
     name: "buffer-forever",
     description: "a leader buffers every batch until the slowest replica has it",
-    edits: [
-      [
-        "src/core/replication/leader.ts",
-        "if (!isLate && this.flight.bytesHeld <= laggingBytesMax) return;",
-        "if (isLate || laggingBytesMax > 0) return;",
-      ],
-    ],
+    edits: [["src/core/replication/leader.ts", "if (!isOverdue &&", "if ("]],
     violation: /I18/,
   },
   {
@@ -533,12 +511,12 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/leader.ts",
-        "this.flight.bytesInFlight + bytes <= bytesInFlightMax",
+        "this.bytesInFlight + bytes <= bytesInFlightMax",
         "bytes <= bytesInFlightMax",
       ],
       [
         "src/core/replication/leader.ts",
-        "this.flight.count - this.flight.committedCount < batchesInFlightMax &&",
+        "this.window.length - this.committedCount < batchesInFlightMax &&",
         "batchesInFlightMax > 0 &&",
       ],
       [
@@ -596,7 +574,7 @@ export const replicationBugs: readonly PlantedBug[] = [
       ],
       [
         "src/core/replication/leader.ts",
-        'if (message.kind === "backfilled" && index >= this.flight.committedCount) return;',
+        'if (message.kind === "backfilled" && entry.end > this.highWatermark) return;',
         "",
       ],
     ],
@@ -608,8 +586,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/member.ts",
-        "limbo: !isCertain || (this.limbos[slot] ?? 0) >= target,",
-        "limbo: !isCertain || ((this.limbos[slot] ?? 0) >= target && digest.length === 0),",
+        "limbo: !isCertain || this.inLimbo(slot) >= target,",
+        "limbo: !isCertain || (this.inLimbo(slot) >= target && digest.length === 0),",
       ],
     ],
     violation: /I2|I6/,
@@ -621,16 +599,10 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/leader.ts",
-        `if (message.epoch === this.epoch) this.freeze(now, effects);
-        return;`,
-        `if (message.epoch === this.epoch) this.frozen = true;
-        return;`,
+        "if (message.epoch === this.epoch) this.freeze(now, effects);",
+        'if (message.epoch === this.epoch) this.state = "frozen";',
       ],
-      [
-        "src/core/replication/leader.ts",
-        "if (this.frozen && now - this.proposedAt >= this.limits.askAgainMs) this.propose(now, effects);",
-        "",
-      ],
+      ["src/core/replication/leader.ts", "if (this.isFrozen && now -", "if (false && now -"],
     ],
     violation: /I20/,
   },
@@ -638,6 +610,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     name: "recover-below-start",
     description: "a recovery without a high watermark starts in an older epoch (BookKeeper #2615)",
     edits: [
+      ["src/core/replication/replicator.ts", "recovery?.assertInvariants();", ""],
       [
         "src/core/replication/recovery.ts",
         "let from = Math.max(this.target.start, this.logStart);",

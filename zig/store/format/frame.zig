@@ -303,14 +303,6 @@ pub const Batch = struct {
         std.mem.writeInt(u32, bytes[12..16], epoch, .big);
     }
 
-    /// LogAppendTime: bit 3 of the attributes and the time as highest timestamp. They lie under
-    /// the batch's CRC, so it is taken anew.
-    pub fn stamp_time(bytes: []u8, time_ms: i64) void {
-        bytes[22] |= 0x08;
-        std.mem.writeInt(i64, bytes[35..43], time_ms, .big);
-        std.mem.writeInt(u32, bytes[17..21], crc32c(0, bytes[crc_start..]), .big);
-    }
-
     pub fn crc(bytes: []const u8) u32 {
         return std.mem.readInt(u32, bytes[17..21], .big);
     }

@@ -25,8 +25,6 @@ pub const Batch = struct {
     count: u32,
     base: i64,
     high_watermark: i64,
-    /// -1: the times in the batch stay.
-    log_append_time: i64 = -1,
     /// A copy of a batch that another node may send again: one that is there is not stored twice.
     once: bool = false,
     bytes: []const u8,
@@ -64,9 +62,6 @@ pub fn AppendType(comptime Store: type) type {
             const payload = claim.bytes[frame.header_bytes..][0..length];
             stdx.copy(payload, batch.bytes);
             frame.Batch.stamp_place(payload, batch.base, batch.epoch);
-            if (batch.log_append_time >= 0) {
-                frame.Batch.stamp_time(payload, batch.log_append_time);
-            }
             claim.header.* = .{
                 .starts = @truncate(store.start.starts),
                 .kind = .batch,

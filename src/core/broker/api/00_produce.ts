@@ -6,7 +6,6 @@
 
 import type { ProduceRequest, ProduceResponse } from "../../../../proto/kafka/00_produce.ts";
 import { Attribute, Codec, Fact, factStride, Flaw } from "../../../base/batch_summary.ts";
-import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import {
   type None,
@@ -18,7 +17,7 @@ import {
 } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import type { Topic } from "../../metadata/metadata.ts";
-import type { Waiting } from "../../replication/replication.ts";
+import type { CommitWaiter } from "../../partition/partition.ts";
 import { copiesWaitMsMax } from "../../../base/limits.ts";
 import { validateRecords } from "../../../wire/record_validation.ts";
 import { type Broker, entry, type Expiring } from "../broker.ts";
@@ -41,11 +40,13 @@ const noRecordErrors: PartitionResult["recordErrors"] = [];
  * One request on its way to the disk: answered when its last batch is committed. Where other nodes
  * have a say it is answered after its own timeout at the latest.
  */
-class PendingProduce implements Waiting, Expiring {
+class PendingProduce implements Expiring {
   readonly topics: TopicResult[] = [];
   readonly deadline: number;
   /** Some result names another leader. */
   hinted = false;
+  /** Whether any batch depends on another node. */
+  isReplicated = false;
   #broker: Broker;
   #call: Call<ProduceRequest, ProduceResponse>;
   /** Batches that are not committed yet, and one for the planning itself. */
@@ -98,11 +99,6 @@ class PendingProduce implements Waiting, Expiring {
     this.#answer();
   }
 
-  /** Only a batch that is on its way to other nodes can fail, and it has a `PendingBatch`. */
-  failed(): void {
-    assert(false, "what is written here alone is committed");
-  }
-
   committed(): void {
     this.#open -= 1;
     if (this.#open === 0 && !this.#isAnswered) this.#answer();
@@ -136,7 +132,7 @@ function* hintsOf(topics: readonly TopicResult[]): Iterable<PartitionResult["cur
 }
 
 /** One batch on its way to its copies: this node may give the partition up before it knows. */
-class PendingBatch implements Waiting {
+class PendingBatch implements CommitWaiter {
   readonly #broker: Broker;
   readonly #pending: PendingProduce;
   readonly #result: PartitionResult;
@@ -227,8 +223,8 @@ function plan(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): void
     });
   }
   pending.committed();
-  // A node alone waits for its own disk, and answers when that does.
-  if (!pending.isAnswered && broker.replicas !== null) broker.expiring.add(pending);
+  // As in Kafka, the timeout bounds the wait for other nodes, not for the local disk.
+  if (!pending.isAnswered && pending.isReplicated) broker.expiring.add(pending);
 }
 
 function newResult(index: PartitionIndex): PartitionResult {
@@ -260,12 +256,13 @@ function planPartition(
   if (!judgeRequest(pending, topic, copies, result, records, facts, at)) return;
   if (records === null) return;
   if (!judgeBatch(broker, pending, topic, result, records, facts, at)) return;
-  if (!broker.leads(known)) {
+  if (!broker.partitions.isLeader(known)) {
     refuseLeader(broker, pending, known, result);
     return keepPlaceOf(broker, known, facts, at);
   }
+  pending.isReplicated ||= !broker.partitions.isLocal(known);
   const idempotent = (facts[at + Fact.producerId] ?? -1) >= 0;
-  if (broker.partitions.isOpen(known) && broker.producers.ready(known, idempotent)) {
+  if (broker.partitions.isOpen(known) && broker.partitions.producers.isReady(known, idempotent)) {
     return appendBatch(broker, pending, topic, known, result, records, facts, at);
   }
   // First touch: the batch outlives the step, so it and its facts are copied. Later requests for
@@ -274,7 +271,7 @@ function planPartition(
   const kept = facts.slice(at, at + factStride);
   pending.waits();
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
-  broker.producers.whenReady(known, idempotent, (code) => {
+  broker.partitions.producers.whenReady(known, idempotent, (code) => {
     if (pending.isAnswered) return keepPlaceOf(broker, known, kept, 0);
     result.errorCode = ErrorCode.NONE;
     if (code === ErrorCode.NONE) {
@@ -438,12 +435,10 @@ function appendBatch(
 ): void {
   const count = facts[at + Fact.recordsCount] ?? 0;
   const producerId = facts[at + Fact.producerId] ?? -1;
-  const sync = broker.syncs(slot);
-  const waiting =
-    broker.replicas === null ? pending : new PendingBatch(broker, pending, result, facts, at);
+  const waiting = new PendingBatch(broker, pending, result, facts, at);
   if (producerId >= 0) {
-    const verdict = broker.partitions
-      .producersOf(slot)
+    const verdict = broker.partitions.producers
+      .tableOf(slot)
       .judge(
         producerId,
         facts[at + Fact.producerEpoch] ?? 0,
@@ -477,7 +472,7 @@ function appendBatch(
         const end = (verdict.lastOffset + 1) as Offset; // proof: one behind an offset that was handed out
         if (end > broker.partitions.highWatermarkOf(slot)) {
           waiting.waits();
-          broker.afterStaged(slot, end, sync, waiting);
+          broker.partitions.whenCommitted(slot, end, waiting);
         }
         return;
       }
@@ -492,10 +487,10 @@ function appendBatch(
   const logAppendTime = topic.logAppendTime ? broker.wall : -1;
   const timestamp = topic.logAppendTime ? broker.wall : (facts[at + Fact.highestTimestamp] ?? -1);
   waiting.waits();
-  const base = broker.append(slot, batch, count, timestamp, logAppendTime, sync, waiting);
+  const base = broker.partitions.append(slot, batch, count, logAppendTime, waiting);
   if (producerId >= 0) {
-    broker.partitions
-      .producersOf(slot)
+    broker.partitions.producers
+      .tableOf(slot)
       .remember(
         producerId,
         facts[at + Fact.producerEpoch] ?? 0,
@@ -506,7 +501,7 @@ function appendBatch(
         broker.wall,
       );
   }
-  broker.producers.appended(slot, batch.byteLength);
+  broker.partitions.producers.onAppended(slot, batch.byteLength);
   result.baseOffset = base;
   result.logAppendTimeMs = logAppendTime;
   result.logStartOffset = broker.partitions.logStartOf(slot);
@@ -524,11 +519,10 @@ function refuseAsLeader(
   code: number,
   words: string,
 ): void {
-  if (broker.replicas === null) return refuse(result, code, words);
   const epoch = broker.partitions.epochOf(slot);
   pending.waits();
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
-  broker.metadataNow.reach((isCertain) => {
+  broker.metadataBarrier.wait((isCertain) => {
     if (pending.isAnswered) return;
     const { partitions } = broker;
     const isLeader = isCertain && partitions.isOpen(slot) && partitions.epochOf(slot) === epoch;
@@ -550,7 +544,7 @@ function keepPlace(
   sequence: number,
 ): void {
   if (producerId < 0) return;
-  broker.partitions.producerRefused(slot, producerId, epoch, sequence, broker.wall);
+  broker.partitions.producers.onRejected(slot, producerId, epoch, sequence);
 }
 
 function keepPlaceOf(broker: Broker, slot: Slot, facts: Float64Array, at: number): void {
@@ -569,7 +563,7 @@ function hasRoom(
 ): boolean {
   if (broker.partitions.endOf(slot) + count > Number.MAX_SAFE_INTEGER)
     return refused(result, ErrorCode.INVALID_RECORD, "the partition has no offsets left");
-  const code = broker.refusalOf(slot, batch.byteLength);
+  const code = broker.partitions.checkAppend(slot, batch.byteLength);
   if (code === ErrorCode.NONE) return true;
   const isDisk = code === ErrorCode.KAFKA_STORAGE_ERROR;
   const message = isDisk ? "the disk takes no more bytes now" : tooFewCopies;

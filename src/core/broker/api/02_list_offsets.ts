@@ -116,7 +116,7 @@ function listPartition(
   const slot = broker.image.topicByName(name)?.slots[query.partitionIndex];
   if (slot === undefined) return reject(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
   const knownSlot = slot as Slot; // proof: slots of the image
-  broker.whenOpen(knownSlot, (code) => {
+  broker.partitions.whenOpen(knownSlot, (code) => {
     if (code !== ErrorCode.NONE) return reject(code);
     const epoch = broker.partitions.epochOf(knownSlot);
     if (query.currentLeaderEpoch > epoch) return reject(ErrorCode.UNKNOWN_LEADER_EPOCH);
@@ -220,7 +220,7 @@ function lookup(
   const start = offset(Math.max(from, partitions.logStartOf(slot)));
   if (start >= limit) return done(null);
   const value = by === "timestamp" ? query.timestamp : -1;
-  broker.lookup(slot, by, value, start, limit, (outcome) =>
+  broker.partitions.timeLookups.find(slot, by, value, start, limit, (outcome) =>
     done(foundBatch(outcome, by, value, start)),
   );
 }

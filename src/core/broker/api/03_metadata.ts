@@ -110,7 +110,7 @@ function remoteLeaders(broker: Broker, call: MetadataCall): ReadonlyMap<NodeId, 
       if (found.size === image.nodeCount - 1) return found;
       const slot = each as Slot; // proof: slots of the image
       const leader = image.leaderOf(slot);
-      if (broker.leads(slot) || found.has(leader)) continue;
+      if (broker.partitions.isLeader(slot) || found.has(leader)) continue;
       if (image.nodeOf(leader)?.state !== "fenced") found.set(leader, slot);
     }
   }

@@ -66,7 +66,7 @@ function plan(broker: Broker, call: DeleteCall): void {
       continue;
     }
     pending += 1;
-    broker.whenOpen(slotOf(job), (code) => {
+    broker.partitions.whenOpen(slotOf(job), (code) => {
       job.code = code === ErrorCode.NONE ? validate(broker, job) : code;
       if (job.code === ErrorCode.NONE) findBatch(broker, job, finishOne);
       else finishOne();
@@ -82,7 +82,7 @@ function findBatch(broker: Broker, job: Job, done: () => void): void {
   const limit = partitions.highWatermarkOf(slot);
   job.to = job.requested.offset === highWatermark ? limit : offset(job.requested.offset);
   if (job.to <= partitions.logStartOf(slot) || job.to === limit) return done();
-  broker.read([{ slot, offset: job.to, limit, bytesMax: 1 }], 1, ([outcome]) => {
+  broker.partitions.reads.read([{ slot, offset: job.to, limit, bytesMax: 1 }], 1, ([outcome]) => {
     const records = outcome?.records;
     if (outcome?.status === "ok" && records !== undefined && records.byteLength > 0) {
       const view = new DataView(records.buffer, records.byteOffset, records.byteLength);

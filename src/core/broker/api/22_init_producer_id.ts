@@ -12,7 +12,6 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { none, type None, type ProducerId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, entry } from "../broker.ts";
-import { producerIdsOf } from "../producer_ids.ts";
 
 const noEpoch = -1;
 
@@ -24,7 +23,7 @@ function plan(broker: Broker, call: Call<InitProducerIdRequest, InitProducerIdRe
   if (transactionalId === "") return reply(ErrorCode.INVALID_REQUEST, none, noEpoch);
   if (transactionalId !== null) return reply(ErrorCode.UNSUPPORTED_VERSION, none, noEpoch);
   if (producerId < 0 !== producerEpoch < 0) return reply(ErrorCode.INVALID_REQUEST, none, noEpoch);
-  producerIdsOf(broker).take((id) => {
+  broker.producerIds.allocate((id) => {
     if (id === null) return reply(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, none, noEpoch);
     reply(ErrorCode.NONE, id, 0);
   });

@@ -59,7 +59,7 @@ function findEpochEnd(
   const reject = (code: number): void => respond(code, none, none);
   const slot = broker.image.topicByName(topic)?.slotOf(query.partition);
   if (slot === undefined) return reject(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
-  broker.whenOpen(slot, (code) => {
+  broker.partitions.whenOpen(slot, (code) => {
     if (code !== ErrorCode.NONE) return reject(code);
     const { image, partitions } = broker;
     const clientEpoch = query.currentLeaderEpoch;

@@ -32,7 +32,7 @@ function plan(broker: Broker, call: Call<DescribeLogDirsRequest, DescribeLogDirs
     }
   }
   const directory = {
-    errorCode: broker.takesWrites ? ErrorCode.NONE : ErrorCode.KAFKA_STORAGE_ERROR,
+    errorCode: broker.partitions.disk.isWritable ? ErrorCode.NONE : ErrorCode.KAFKA_STORAGE_ERROR,
     logDir: broker.image.configs.brokerText("log.dirs") ?? "",
     topics,
     totalBytes: unknownBytes,
@@ -50,7 +50,7 @@ function describe(broker: Broker, topic: Topic, partitions: Iterable<number>): T
     const partitionIndex = broker.image.slotPartition(slot);
     responses.push({
       partitionIndex,
-      partitionSize: broker.stores(slot) ? broker.effects.bytesOf(slot) : 0,
+      partitionSize: broker.partitions.isStored(slot) ? broker.effects.bytesOf(slot) : 0,
       offsetLag: 0,
       isFutureKey: false,
     });

@@ -8,7 +8,7 @@ import { type NodeId, type None, none, type Slot } from "../../../base/ids.ts";
 import { topicConfigWarning } from "../../../base/ineffective_configs.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import type { ClusterImage, Node } from "../../metadata/metadata.ts";
-import type { Broker } from "../broker.ts";
+import type { Environment } from "../../partition/partition.ts";
 
 /** The value of an authorized operations field that was not requested. */
 export const operationsUnknown = -2147483648;
@@ -41,7 +41,7 @@ export const changeResources: ReadonlyMap<number, "topic" | "broker" | "client-m
 
 /** A setting that is kept and does nothing is not to be found out by a full disk. */
 export function tellOfSetting(
-  broker: Broker,
+  broker: Environment,
   topic: string,
   copies: number,
   name: string,
@@ -60,14 +60,14 @@ export interface Address {
 /**
  * This node advertises the address of the client's listener, and other nodes their registered one.
  */
-export function addressOf(broker: Broker, call: Call, node: Node): Address {
+export function addressOf(broker: Environment, call: Call, node: Node): Address {
   if (node.node !== broker.settings.nodeId)
     return { host: node.host, port: node.port, rack: node.rack };
   return { host: call.host, port: call.port, rack: broker.image.configs.brokerText("broker.rack") };
 }
 
 /** The brokers that clients can connect to. */
-export function upNodes({ image, settings }: Broker): readonly Node[] {
+export function upNodes({ image, settings }: Environment): readonly Node[] {
   return [...image.nodes()].filter(({ node, state }) => !isAway(state) || node === settings.nodeId);
 }
 
@@ -90,7 +90,7 @@ export class Rows {
   readonly #image: ClusterImage;
   readonly #nodes = new Map<Placement, Nodes>();
 
-  constructor({ image }: Broker) {
+  constructor({ image }: Environment) {
     this.#image = image;
   }
 
@@ -134,7 +134,7 @@ export interface PartitionCounts {
   readonly under_min_isr: number;
 }
 
-export function partitionCounts(broker: Broker): PartitionCounts {
+export function partitionCounts(broker: Environment): PartitionCounts {
   const replicaStates = new Rows(broker);
   const counts = { all: 0, leaderless: 0, under_replicated: 0, under_min_isr: 0 };
   const inSyncByPlacement = new Map<Placement, number>();

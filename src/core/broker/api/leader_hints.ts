@@ -4,7 +4,7 @@
 import { type LeaderEpoch, type NodeId, none, type None, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type Address, addressOf } from "./admin.ts";
-import type { Broker } from "../broker.ts";
+import type { Environment } from "../../partition/partition.ts";
 
 export interface LeaderHint {
   readonly leaderId: NodeId | None;
@@ -13,7 +13,7 @@ export interface LeaderHint {
 
 export const noHint: LeaderHint = { leaderId: none, leaderEpoch: none };
 
-export function hintOf(broker: Broker, slot: Slot): LeaderHint {
+export function hintOf(broker: Environment, slot: Slot): LeaderHint {
   const { image } = broker;
   // The topic may have been deleted in the meantime.
   if (image.slotTopic(slot) === undefined) return noHint;
@@ -24,7 +24,7 @@ type Endpoint = Address & { readonly nodeId: NodeId };
 
 /** The addresses of the hinted leaders, without duplicates. */
 export function endpointsOf(
-  broker: Broker,
+  broker: Environment,
   call: Call,
   hints: Iterable<LeaderHint>,
 ): readonly Endpoint[] {

@@ -21,9 +21,17 @@ import {
 import { fetchBytesMax, fetchSessionsMax, fetchWaitMsMax } from "../../../base/limits.ts";
 import type { Call, ReadOutcome, ReadPart } from "../../../base/node_contract.ts";
 import type { FetchRequest, FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
-import type { Broker } from "../broker.ts";
+import type { Random } from "../../../base/random.ts";
+import type { Environment, Partitions } from "../../partition/partition.ts";
+import type { TopicCounts } from "../topic_counts.ts";
 import { endpointsOf, hintOf, noHint } from "../api/leader_hints.ts";
 import { type FetchPart, type FetchSession, FetchSessions } from "./fetch_sessions.ts";
+
+interface FetchHost extends Environment {
+  readonly partitions: Partitions;
+  readonly random: Random;
+  readonly topicCounts: TopicCounts;
+}
 
 export type FetchCall = Call<FetchRequest, FetchResponse>;
 type PartitionAnswer = FetchResponse["responses"][number]["partitions"][number];
@@ -70,7 +78,7 @@ export class FetchJob {
 const noRecords = new Uint8Array(0);
 
 export class Fetches {
-  readonly #broker: Broker;
+  readonly #broker: FetchHost;
   readonly #deadlines = new Deadlines<FetchJob>();
   /** The fetches that watch a partition, each with the bytes that it can still take from it. */
   readonly #waiters = new Map<Slot, Map<FetchJob, number>>();
@@ -81,10 +89,8 @@ export class Fetches {
   followedBytes = 0;
   /** The broker's fetch.max.bytes. */
   readonly #bytesMax: number;
-  /** Partitions whose missing records have already been logged. */
-  readonly #holed = new Set<Slot>();
 
-  constructor(broker: Broker) {
+  constructor(broker: FetchHost) {
     this.#broker = broker;
     const { configs } = broker.image;
     this.#bytesMax = Math.min(fetchBytesMax, configs.brokerNumber("fetch.max.bytes"));
@@ -160,8 +166,8 @@ export class Fetches {
    * time, so a fetch treats it like waiting for records and reads its other partitions meanwhile.
    */
   #recovers(slot: Slot): boolean {
-    const { replicas, partitions } = this.#broker;
-    return replicas !== null && !partitions.isOpen(slot) && this.#broker.leads(slot);
+    const { partitions } = this.#broker;
+    return !partitions.isOpen(slot) && partitions.isLeader(slot) && !partitions.isLocal(slot);
   }
 
   /** Partitions are opened at first touch; the fetch goes on when all of its own are. */
@@ -177,7 +183,7 @@ export class Fetches {
       const slot = part.slot as Slot; // proof: set by resolve
       if (slot < 0 || broker.partitions.isOpen(slot) || this.#recovers(slot)) continue;
       closed += 1;
-      broker.whenOpen(slot, opened);
+      broker.partitions.whenOpen(slot, opened);
     }
     opened();
   }
@@ -232,7 +238,7 @@ export class Fetches {
       limitRecords(wanted, job.bytesMax);
       this.#settle(job, failed);
     };
-    broker.read(reads, job.bytesMax, found, job.call.connection);
+    broker.partitions.reads.read(reads, job.bytesMax, found, job.call.connection);
   }
 
   /** Stores the outcome of a read. Returns true if it is an error. */
@@ -245,9 +251,6 @@ export class Fetches {
       case "out-of-range":
         part.code = ErrorCode.OFFSET_OUT_OF_RANGE;
         return true;
-      case "absent":
-        part.code = this.#missing(part);
-        return true;
       // Fatal for consumers, which would repeat a retriable error forever.
       case "damaged":
         part.code = ErrorCode.CORRUPT_MESSAGE;
@@ -256,27 +259,6 @@ export class Fetches {
         part.code = ErrorCode.KAFKA_STORAGE_ERROR;
         return true;
     }
-  }
-
-  /**
-   * The error for an offset below the high watermark that no replica stores. Either a concurrent
-   * trim removed it or committed records are lost. An empty response would leave the consumer
-   * waiting forever.
-   */
-  #missing(part: FetchPart): number {
-    const { effects } = this.#broker;
-    const slot = part.slot as Slot; // proof: it was read
-    if (part.fetchOffset < this.#logStartOf(slot)) return ErrorCode.OFFSET_OUT_OF_RANGE;
-    if (!this.#holed.has(slot)) {
-      this.#holed.add(slot);
-      effects.log("error", "records-missing", {
-        topic: this.#broker.image.slotTopic(slot)?.name ?? part.name,
-        partition: part.partition,
-        offset: part.fetchOffset,
-        highWatermark: part.highWatermark,
-      });
-    }
-    return ErrorCode.KAFKA_STORAGE_ERROR;
   }
 
   #judge(part: FetchPart, job: FetchJob): void {
@@ -294,11 +276,11 @@ export class Fetches {
       return;
     }
     if (!partitions.isOpen(slot)) {
-      const isLed = this.#broker.leads(slot);
+      const isLed = this.#broker.partitions.isLeader(slot);
       // A client that sends neither a rack nor a leader epoch did not mean to fetch from a
       // follower.
       const isMeant = rackId !== "" || part.currentLeaderEpoch >= 0;
-      if (isLed || !isMeant || this.#broker.replicas?.keeps(slot) !== true) {
+      if (isLed || !isMeant || !partitions.isStored(slot)) {
         part.code = isLed ? ErrorCode.KAFKA_STORAGE_ERROR : ErrorCode.NOT_LEADER_OR_FOLLOWER;
         return;
       }
@@ -312,7 +294,7 @@ export class Fetches {
       part.code = ErrorCode.FENCED_LEADER_EPOCH;
       return;
     }
-    part.logStart = this.#logStartOf(slot);
+    part.logStart = partitions.logStartOf(slot);
     if (!partitions.isOpen(slot)) return this.#judgeCopy(part, slot);
     part.highWatermark = partitions.highWatermarkOf(slot);
     const end = partitions.endOf(slot);
@@ -322,25 +304,19 @@ export class Fetches {
       return;
     }
     if (rackId === "") return;
-    const near = this.#broker.replicas?.nearest(slot, rackId, job.call.connection) ?? none;
+    const near = partitions.followerFetch.preferredReplica(slot, rackId, job.call.connection);
     if (near !== none) (job.preferred ??= new Map()).set(part, near);
   }
 
   /** A follower's high watermark lags, so it never reports a higher offset as out of range. */
   #judgeCopy(part: FetchPart, slot: Slot): void {
-    const { replicas } = this.#broker;
-    assert(replicas !== null, "a node without others leads everything");
-    const highWatermark = replicas.committedTo(slot);
+    const { partitions } = this.#broker;
+    const highWatermark = partitions.highWatermarkOf(slot);
     part.highWatermark = highWatermark;
     if (part.lastFetchedEpoch >= 0 && this.#diverges(part, slot, highWatermark)) return;
     if (part.fetchOffset < part.logStart) part.code = ErrorCode.OFFSET_OUT_OF_RANGE;
-    else if (part.fetchOffset >= highWatermark && !replicas.near.follow(slot))
+    else if (part.fetchOffset >= highWatermark && !partitions.followerFetch.follow(slot))
       part.code = ErrorCode.OFFSET_NOT_AVAILABLE;
-  }
-
-  #logStartOf(slot: Slot): Offset {
-    const { partitions, image } = this.#broker;
-    return partitions.isOpen(slot) ? partitions.logStartOf(slot) : image.logStartOf(slot);
   }
 
   /** Whether the consumer has already read past this follower's high watermark. */
@@ -449,7 +425,7 @@ export class Fetches {
       responses,
       nodeEndpoints: hints.length === 0 ? [] : endpointsOf(this.#broker, job.call, hints),
     };
-    this.#broker.reply(job.call, answer, job.waited);
+    this.#broker.effects.reply(job.call, answer, job.waited);
   }
 }
 
@@ -489,7 +465,7 @@ function changed(part: FetchPart): boolean {
 const noDivergence = { epoch: none, endOffset: none } as const;
 const noSnapshot = { endOffset: none, epoch: none } as const;
 
-function answerOf(part: FetchPart, preferred: NodeId | None, broker: Broker): PartitionAnswer {
+function answerOf(part: FetchPart, preferred: NodeId | None, broker: FetchHost): PartitionAnswer {
   const highWatermark = part.highWatermark < 0 ? none : offset(part.highWatermark);
   return {
     partitionIndex: part.partition,

@@ -6,7 +6,7 @@
 
 import { assert } from "../../../base/assert.ts";
 import { type NodeState, nodeStates } from "../../../base/commands.ts";
-import { nodesetOf, type Placement } from "../../../base/copyset.ts";
+import { isSoleMember, nodesetOf, type Placement } from "../../../base/copyset.ts";
 import type { Gathering, PartitionEpochs } from "../../../base/epochs.ts";
 import {
   type LeaderEpoch,
@@ -212,6 +212,16 @@ export class ClusterImage {
   }
   leaderOf(slot: Slot): NodeId {
     return this.#partitions.leaderOf(slot);
+  }
+  /** False for a deleted partition. */
+  isLedBy(slot: Slot, node: NodeId): boolean {
+    return this.#partitions.leaderAt(slot) === node;
+  }
+  /** Whether `node` is the leader and the only replica, in every retained and planned epoch. */
+  isOnlyOn(slot: Slot, node: NodeId): boolean {
+    if (!this.isLedBy(slot, node) || !isSoleMember(this.placementOf(slot).table, node))
+      return false;
+    return !this.#partitions.isScattered(slot) && !this.isMoving(slot);
   }
   epochOf(slot: Slot): LeaderEpoch {
     return this.#partitions.epochOf(slot);

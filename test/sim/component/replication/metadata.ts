@@ -81,7 +81,6 @@ export class Metadata {
       replicationFactor: rules.width,
       writeQuorum: rules.writeQuorum,
       copysetStrategy: "per_partition",
-      isClustered: true,
     });
   }
 

@@ -1,7 +1,6 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { AssertionError } from "../../base/assert.ts";
-import { keyedProducerIdMin, leaderEpoch, offset, slot, ticket } from "../../base/ids.ts";
+import { keyedProducerIdMin } from "../../base/ids.ts";
 import {
   batchBytesMax,
   keyedProducersPerPartitionMax,
@@ -9,104 +8,7 @@ import {
   producersPerPartitionMax,
   refusedProducersMax,
 } from "../../base/limits.ts";
-import {
-  CommitQueue,
-  judgeSequence,
-  Partitions,
-  PartitionState,
-  ProducerTable,
-  type Waiting,
-} from "./replication.ts";
-
-function openAt(partitions: Partitions, at: number, logStart: number, end: number): void {
-  partitions.opening(slot(at));
-  partitions.recovered(slot(at), offset(logStart), offset(end), -1);
-  partitions.opened(slot(at), leaderEpoch(1));
-}
-
-describe("replication: partitions", () => {
-  test("offsets are dense and the high watermark follows commits, never past the end", () => {
-    const partitions = new Partitions();
-    openAt(partitions, 3, 5, 10);
-    expect(partitions.highWatermarkOf(slot(3))).toBe(offset(10));
-    expect(partitions.assign(slot(3), 4, 7)).toBe(offset(10));
-    expect(partitions.assign(slot(3), 1, 6)).toBe(offset(14));
-    expect(partitions.committed(slot(3), 14)).toBe(true);
-    expect(partitions.committed(slot(3), 12)).toBe(false);
-    expect(partitions.highWatermarkOf(slot(3))).toBe(offset(14));
-    expect(partitions.maxTimestampOf(slot(3))).toBe(7);
-    expect(() => partitions.committed(slot(3), 16)).toThrow(AssertionError);
-  });
-
-  test("nothing is handed out before the epoch is open", () => {
-    const partitions = new Partitions();
-    partitions.opening(slot(0));
-    expect(() => partitions.assign(slot(0), 1, 0)).toThrow(AssertionError);
-    partitions.recovered(slot(0), offset(0), offset(3), -1);
-    expect(() => partitions.assign(slot(0), 1, 0)).toThrow(AssertionError);
-    partitions.opened(slot(0), leaderEpoch(2));
-    expect(partitions.assign(slot(0), 1, 0)).toBe(offset(3));
-  });
-
-  test("a failed open may be tried again, a removed partition stays removed", () => {
-    const partitions = new Partitions();
-    partitions.opening(slot(1));
-    partitions.openFailed(slot(1));
-    expect(partitions.nextClosed(1, 2)).toBe(1);
-    partitions.removed(slot(1));
-    expect(partitions.stateOf(slot(1))).toBe(PartitionState.removed);
-    expect(partitions.nextClosed(1, 2)).toBe(-1);
-  });
-
-  test("a trim raises the log start once and never lowers it", () => {
-    const partitions = new Partitions();
-    openAt(partitions, 0, 0, 9);
-    expect(partitions.trimmed(slot(0), offset(4))).toBe(true);
-    expect(partitions.trimmed(slot(0), offset(4))).toBe(false);
-    expect(partitions.trimmed(slot(0), offset(2))).toBe(false);
-    expect(partitions.logStartOf(slot(0))).toBe(offset(4));
-    expect(() => partitions.trimmed(slot(0), offset(10))).toThrow(AssertionError);
-  });
-});
-
-describe("replication: commit queue", () => {
-  test("a ticket releases everything up to it in order, however the queue has grown", () => {
-    fc.assert(
-      fc.property(fc.array(fc.integer({ min: 0, max: 3 }), { maxLength: 4000 }), (steps) => {
-        const queue = new CommitQueue();
-        const expected: number[] = [];
-        const released: number[] = [];
-        let next = 1;
-        for (const step of steps) {
-          if (step > 0) {
-            queue.push(slot(step), offset(next), ticket(next), step, null);
-            expected.push(next);
-            next += 1;
-            continue;
-          }
-          const upTo = Math.floor(next / 2);
-          queue.release(ticket(upTo), (_slot, end) => released.push(end));
-          while ((expected[0] ?? Number.POSITIVE_INFINITY) <= upTo) expected.shift();
-          expect(queue.count).toBe(expected.length);
-        }
-        queue.release(ticket(next), (_slot, end) => released.push(end));
-        expect(released).toEqual(Array.from({ length: next - 1 }, (_, i) => i + 1));
-      }),
-      { numRuns: 50 },
-    );
-  });
-
-  test("whoever waits is told per batch with slot and end", () => {
-    const queue = new CommitQueue();
-    const told: number[][] = [];
-    const waiting: Waiting = { committed: (at, end) => told.push([at, end]), failed: () => {} };
-    queue.push(slot(1), offset(5), ticket(10), 1, waiting);
-    queue.push(slot(2), offset(6), ticket(20), 1, waiting);
-    queue.release(ticket(10), (at, end, _bytes, who) => who?.committed(at, end));
-    expect(told).toEqual([[1, 5]]);
-    expect(() => queue.push(slot(2), offset(7), ticket(19), 1, null)).toThrow(AssertionError);
-  });
-});
+import { judgeSequence, ProducerTable } from "./producers.ts";
 
 describe("replication: idempotent producers", () => {
   test("the next sequence is appended, a gap is out of order, an older epoch is fenced", () => {

@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import { type NodeId, nodeId, type Slot } from "../../base/ids.ts";
 import { fencedNodeNamedMs, leaderWordMsMax } from "../../base/limits.ts";
-import { LostLeaders } from "./lost_leaders.ts";
+import { LostLeaders } from "./leader_probes.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
 const slot = 0 as Slot;

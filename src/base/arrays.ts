@@ -1,0 +1,48 @@
+// Checked array reads: an index that is out of range fails an assertion.
+//
+// There is one function per array type because the JIT keeps type feedback per function. A shared
+// one would make every hot read polymorphic.
+
+import { assert } from "./assert.ts";
+
+export function f64At(array: Float64Array, index: number): number {
+  const value = array[index];
+  assert(value !== undefined, "index is in range");
+  return value;
+}
+
+export function i32At(array: Int32Array, index: number): number {
+  const value = array[index];
+  assert(value !== undefined, "index is in range");
+  return value;
+}
+
+export function u8At(array: Uint8Array, index: number): number {
+  const value = array[index];
+  assert(value !== undefined, "index is in range");
+  return value;
+}
+
+export function elementAt<T>(array: ArrayLike<T>, index: number): T {
+  const value = array[index];
+  assert(value !== undefined, "index is in range");
+  return value;
+}
+
+/** Returns `array` if it has `length` elements, or else a zero-padded copy at least twice as long. */
+export function grown<T extends Float64Array | Int32Array | Uint8Array>(
+  array: T,
+  length: number,
+): T {
+  if (length <= array.length) return array;
+  const Type = array.constructor as new (length: number) => T; // proof: its own constructor
+  const larger = new Type(Math.max(length, 2 * array.length));
+  larger.set(array);
+  return larger;
+}
+
+export const noBytes = new Uint8Array(0);
+
+export function viewOf(bytes: Uint8Array): DataView {
+  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+}

@@ -1,0 +1,39 @@
+// Read quorums. A committed batch is on W members of its copyset, so if fewer than W nodes of each
+// epoch's nodeset have not responded, at least one response covers every committed batch.
+
+import { nodesetOf } from "../../base/copyset.ts";
+import { type EpochRecord, ownerOf, type PartitionEpochs } from "../../base/epochs.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { batchBaseOffset, batchLeaderEpoch } from "../../wire/batch.ts";
+
+/** Returns the epochs that own retained offsets in [from, to). */
+export function epochsBetween(
+  { epochs, logStart }: PartitionEpochs,
+  from: number,
+  to: number,
+): readonly EpochRecord[] {
+  const first = Math.max(from, logStart);
+  return epochs.filter(({ start, end }) => start >= 0 && start < to && (end < 0 || end > first));
+}
+
+export function membersOf(epochs: readonly EpochRecord[]): readonly NodeId[] {
+  return [...new Set(epochs.flatMap(({ placement }) => nodesetOf(placement.table)))];
+}
+
+export function isCovered(
+  epochs: readonly EpochRecord[],
+  hasResponded: (node: NodeId) => boolean,
+): boolean {
+  return epochs.every(({ placement }) => {
+    const missing = nodesetOf(placement.table).filter((node) => !hasResponded(node));
+    return missing.length < placement.writeQuorum;
+  });
+}
+
+/**
+ * Whether the batch at position `at` lies beyond the sealed end of its epoch. A replica with stale
+ * metadata has not truncated such batches yet.
+ */
+export function isOrphan(epochs: PartitionEpochs, view: DataView, at: number): boolean {
+  return ownerOf(epochs, batchBaseOffset(view, at))?.epoch !== batchLeaderEpoch(view, at);
+}

@@ -1,0 +1,24 @@
+// Tracks how many bytes the local store can stage without blocking (ADR 13).
+
+import { frameOverheadBytes } from "../../base/limits.ts";
+
+export class DiskCredit {
+  /** False while the disk is full or has failed. Set by the `disk-state` input. */
+  isWritable = true;
+  /** Bytes available now. Reset by each disk progress report. */
+  credit = 0;
+  /** Bytes staged since this process started, including frame overhead. */
+  appendedBytes = 0;
+
+  canStage(bytes: number): boolean {
+    return this.isWritable && this.credit >= bytes + frameOverheadBytes;
+  }
+
+  /** Takes credit for one frame. Returns false, taking nothing, if there is not enough. */
+  take(bytes: number): boolean {
+    if (!this.canStage(bytes)) return false;
+    this.credit -= bytes + frameOverheadBytes;
+    this.appendedBytes += bytes + frameOverheadBytes;
+    return true;
+  }
+}

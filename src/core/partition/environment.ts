@@ -1,0 +1,36 @@
+// The part of the data node that every component may use: metadata, time and effects.
+
+import type { Command, OutcomeOf } from "../../base/commands.ts";
+import type { Slot } from "../../base/ids.ts";
+import type { Effects } from "../../base/node_contract.ts";
+import type { Settings } from "../../base/settings.ts";
+import type { ClusterImage } from "../metadata/metadata.ts";
+
+export interface Environment {
+  readonly settings: Settings;
+  /** Committed metadata, as far as this node has applied it. */
+  readonly image: ClusterImage;
+  /** Available only during a step. */
+  readonly effects: Effects;
+  /** Monotonic time of the last tick, in milliseconds. */
+  readonly now: number;
+  /** Unix time of the last tick, in milliseconds. */
+  readonly wall: number;
+  /** Proposes a metadata command. `done` runs in a later step, after the result is applied here. */
+  propose<C extends Command>(command: C, done: (outcome: OutcomeOf<C>) => void): void;
+}
+
+/** Logs an event with the partition's topic name and index. */
+export function logPartition(
+  { image, effects }: Environment,
+  slot: Slot,
+  ...[level, event, fields]: Parameters<Effects["log"]>
+): void {
+  const topic = image.slotTopic(slot)?.name ?? "";
+  effects.log(level, event, { topic, partition: image.slotPartition(slot), ...fields });
+}
+
+/** Whether the partition's batches must be synced to disk before they are acknowledged. */
+export function isSynced({ image }: Environment, slot: Slot): boolean {
+  return image.slotTopic(slot)?.durability !== "os";
+}

@@ -1,0 +1,153 @@
+// Fetching from followers (KIP-392). Every node that stores part of a partition serves all of it, up to
+// the high watermark that it knows, and reads what it lacks from other replicas.
+//
+// A follower can claim "no new records" only while it is in contact with the leader. So while a
+// consumer is caught up, the follower probes the leader with a `release` message, and the leader
+// responds with its own. If the leader stays unreachable, the consumer gets an error and moves on.
+
+import { nodesetOf, shareOf } from "../../base/copyset.ts";
+import {
+  type LeaderEpoch,
+  type NodeId,
+  none,
+  type None,
+  type Offset,
+  type Slot,
+} from "../../base/ids.ts";
+import { askAgainMs, leaderSilentMsMax, nearReadIdleMs } from "../../base/limits.ts";
+import type { MessageOf } from "../replication/replication.ts";
+import type { Environment } from "./environment.ts";
+import type { PeerChannel } from "./peer_channel.ts";
+
+/** Long-polling fetches. */
+export interface FetchWaiters {
+  isAwaited(slot: Slot): boolean;
+  /** Reports newly committed bytes. `Number.MAX_SAFE_INTEGER` makes every waiting fetch run again. */
+  wake(slot: Slot, bytes: number): void;
+}
+
+interface PartitionView {
+  isLeader(slot: Slot): boolean;
+  isOpen(slot: Slot): boolean;
+  isLagging(slot: Slot, node: NodeId): boolean;
+  epochOf(slot: Slot): LeaderEpoch;
+  highWatermarkOf(slot: Slot): Offset;
+}
+
+/** A partition that consumers read here while another node leads it. */
+interface Followed {
+  highWatermark: Offset;
+  /** Bytes received since fetches were last woken. */
+  bytes: number;
+  readAt: number;
+  nextProbeAt: number;
+  /** When the oldest outstanding probe times out; infinite if there is none. */
+  deadline: number;
+}
+
+export class FollowerFetch {
+  readonly #env: Environment;
+  readonly #peers: PeerChannel;
+  readonly #partitions: PartitionView;
+  readonly #listener: { readonly fetches: FetchWaiters };
+  readonly #followed = new Map<Slot, Followed>();
+
+  constructor(
+    env: Environment,
+    peers: PeerChannel,
+    partitions: PartitionView,
+    listener: { readonly fetches: FetchWaiters },
+  ) {
+    this.#env = env;
+    this.#peers = peers;
+    this.#partitions = partitions;
+    this.#listener = listener;
+  }
+
+  /**
+   * On the leader: the preferred read replica for a consumer in `rack`, or -1 for the leader itself.
+   * `seed` spreads consumers over equally good replicas.
+   */
+  preferredReplica(slot: Slot, rack: string, seed: number): NodeId | None {
+    const { image, settings } = this.#env;
+    if (image.nodeOf(settings.nodeId)?.rack === rack) return none;
+    const candidates = nodesetOf(image.placementOf(slot).table).filter((id) => {
+      const node = image.nodeOf(id);
+      if (node?.rack !== rack || node.state !== "active" || node.isLimbo) return false;
+      return !this.#partitions.isLagging(slot, id);
+    });
+    return candidates[seed % candidates.length] ?? none;
+  }
+
+  /** On a follower: registers a caught-up consumer. Returns false if the leader is unreachable. */
+  follow(slot: Slot): boolean {
+    const { now } = this.#env;
+    let followed = this.#followed.get(slot);
+    if (followed === undefined) {
+      const highWatermark = this.#partitions.highWatermarkOf(slot);
+      followed = { highWatermark, bytes: 0, readAt: now, nextProbeAt: now, deadline: Infinity };
+      this.#followed.set(slot, followed);
+    }
+    followed.readAt = now;
+    this.#probe(slot, followed);
+    return now < followed.deadline;
+  }
+
+  #probe(slot: Slot, followed: Followed): void {
+    const { now, image } = this.#env;
+    if (now < followed.nextProbeAt) return;
+    followed.nextProbeAt = now + askAgainMs;
+    followed.deadline = Math.min(followed.deadline, now + leaderSilentMsMax);
+    const [epoch, highWatermark] = [image.epochOf(slot), followed.highWatermark];
+    this.#peers.send(image.leaderOf(slot), { kind: "release", slot, epoch, highWatermark });
+  }
+
+  /** Returns false if the message is not a probe from one of this node's followers. */
+  respondToProbe(from: NodeId, message: MessageOf<"release">): boolean {
+    const { slot } = message;
+    if (from === this.#env.settings.nodeId || !this.#partitions.isOpen(slot)) return false;
+    const epoch = this.#partitions.epochOf(slot);
+    if (message.epoch > epoch) return false;
+    const highWatermark = this.#partitions.highWatermarkOf(slot);
+    this.#peers.send(from, { kind: "release", slot, epoch, highWatermark });
+    return true;
+  }
+
+  /** The leader sent a batch of `bytes`, or only its high watermark (0 bytes). */
+  onLeaderMessage(slot: Slot, bytes: number): void {
+    const followed = this.#followed.get(slot);
+    if (followed === undefined) return;
+    const { now, image } = this.#env;
+    followed.nextProbeAt = now + askAgainMs;
+    followed.deadline = Infinity;
+    followed.bytes += bytes;
+    const highWatermark = this.#partitions.highWatermarkOf(slot);
+    if (highWatermark <= followed.highWatermark) return;
+    followed.highWatermark = highWatermark;
+    // This node receives only its share of a striped partition.
+    const estimate = Math.ceil(followed.bytes / shareOf(image.placementOf(slot).table));
+    followed.bytes = 0;
+    this.#listener.fetches.wake(slot, Math.max(1, estimate));
+  }
+
+  /** Waiting consumers may need another node, unless this one is about to open the partition. */
+  onMetadataChange(slot: Slot): void {
+    if (this.#partitions.isLeader(slot) && !this.#partitions.isOpen(slot)) return;
+    this.remove(slot);
+  }
+
+  remove(slot: Slot): void {
+    if (this.#followed.delete(slot)) this.#listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
+  }
+
+  tick(): void {
+    const { now } = this.#env;
+    const { fetches } = this.#listener;
+    for (const [slot, followed] of this.#followed) {
+      if (fetches.isAwaited(slot)) {
+        this.#probe(slot, followed);
+        if (now >= followed.deadline) fetches.wake(slot, Number.MAX_SAFE_INTEGER);
+      } else if (now - followed.readAt >= nearReadIdleMs) this.#followed.delete(slot);
+    }
+  }
+}

@@ -1,0 +1,542 @@
+// The partition logs of one node: the only data path, for one node or many (ADR 28). API handlers and
+// coordinators use `Partitions` and never see replicas, epoch recovery or the store.
+//
+//   open     metadata -> stream_states -> replicator (recover, seal) -> open for clients
+//   append   offsets -> replicator -> write quorum -> high watermark -> `CommitWaiter`
+//   read     local store -> recent batches -> other replicas (reads.ts)
+//   trim     retention or DeleteRecords -> metadata -> every replica
+//
+// A partition is *open* while this node leads it and has sealed the previous epoch. It is *local* if
+// it involves no other node.
+//
+// Invariants: log start offset <= high watermark <= log end offset; only an open partition accepts
+// appends; each append commits or fails exactly once, in offset order.
+
+import { viewOf } from "../../base/arrays.ts";
+import { assert } from "../../base/assert.ts";
+import { hasMember, isSoleMember, shareOf } from "../../base/copyset.ts";
+import { type PartitionEpochs, unsealedEpoch } from "../../base/epochs.ts";
+import { ErrorCode } from "../../base/error_code.ts";
+import {
+  type LeaderEpoch,
+  type NodeId,
+  none,
+  type Offset,
+  offset,
+  type PartitionIndex,
+  type Slot,
+  slot as slotOf,
+  ticket,
+  type TopicId,
+} from "../../base/ids.ts";
+import { openWaitMsMax } from "../../base/limits.ts";
+import type { OpenedPartition, PartitionInput } from "../../base/node_contract.ts";
+import { batchCrc, stampAppendTime, stampBatch } from "../../wire/batch.ts";
+import type { MetadataChange } from "../metadata/metadata.ts";
+import {
+  type AnyMessage,
+  type Leader,
+  type Producing,
+  type Proposal,
+  replicationLimits,
+  Replicator,
+} from "../replication/replication.ts";
+import { DiskCredit } from "./disk_credit.ts";
+import { type Environment, logPartition } from "./environment.ts";
+import { type FetchWaiters, FollowerFetch } from "./follower_fetch.ts";
+import { LogOffsets } from "./log_offsets.ts";
+import { PeerChannel } from "./peer_channel.ts";
+import { ProducerLoader } from "./producer_loader.ts";
+import { ProducerStates } from "./producer_state.ts";
+import { Reads } from "./reads.ts";
+import { ReplicationHost } from "./replication_host.ts";
+import { StreamStates } from "./stream_states.ts";
+import { TimeLookups } from "./time_lookups.ts";
+
+export type { Environment } from "./environment.ts";
+
+/** Receives the outcome of one append, exactly once. */
+export interface CommitWaiter {
+  committed(): void;
+  /** This node lost leadership first. The next leader may still recover the batch. */
+  failed(slot: Slot): void;
+}
+
+/** The components that react to partition events. */
+export interface PartitionListener {
+  readonly fetches: FetchWaiters;
+  onAppend(slot: Slot, records: number, bytes: number): void;
+  onLeadershipLost(slot: Slot): void;
+  onPong(from: NodeId, request: number): void;
+}
+
+/** Receives a Kafka error code. */
+type OnReady = (code: number) => void;
+
+export class Partitions {
+  readonly disk = new DiskCredit();
+  readonly producers: ProducerStates;
+  readonly reads: Reads;
+  readonly timeLookups: TimeLookups;
+  readonly followerFetch: FollowerFetch;
+  readonly #env: Environment;
+  readonly #listener: PartitionListener;
+  readonly #offsets = new LogOffsets();
+  readonly #peers: PeerChannel;
+  readonly #streams: StreamStates;
+  readonly #host: ReplicationHost;
+  readonly #loader: ProducerLoader;
+  /** Null until this boot is registered: earlier metadata describes the previous process. */
+  #replicator: Replicator | null = null;
+  #progress = { written: ticket(0), durable: ticket(0) };
+  /** Leaders of open partitions. A local partition has none until its first append. */
+  readonly #leaders = new Map<Slot, Leader>();
+  /** Open partitions whose new batches are stored only on other nodes. */
+  readonly #remote = new Set<Slot>();
+  /** For a node in limbo: the epochs at registration of partitions whose stream is not open yet. */
+  readonly #registered = new Map<Slot, PartitionEpochs>();
+  readonly #openWaiters = new Map<Slot, { readonly since: number; readonly waiters: OnReady[] }>();
+  readonly #commitWaiters = new Map<
+    Slot,
+    { readonly end: Offset; readonly waiter: CommitWaiter }[]
+  >();
+
+  constructor(env: Environment, listener: PartitionListener) {
+    this.#env = env;
+    this.#listener = listener;
+    this.#peers = new PeerChannel(env);
+    this.#streams = new StreamStates(env);
+    this.#host = new ReplicationHost(env, this.#peers, this.disk, this.#streams);
+    this.#loader = new ProducerLoader(env, this.#peers, this.disk);
+    this.producers = new ProducerStates(env, this, this.#loader);
+    this.timeLookups = new TimeLookups(env, this.#peers);
+    this.reads = new Reads(env, this.#peers, this.timeLookups);
+    this.followerFetch = new FollowerFetch(env, this.#peers, this, listener);
+  }
+
+  /** Whether the metadata names this node as the leader. The partition may not be open yet. */
+  isLeader(slot: Slot): boolean {
+    return this.#env.image.isLedBy(slot, this.#env.settings.nodeId);
+  }
+  isOpen(slot: Slot): boolean {
+    return this.#offsets.isOpen(slot);
+  }
+  isLocal(slot: Slot): boolean {
+    return this.#streams.isLocal(slot);
+  }
+  /** Whether the local store has the partition's stream open, as leader or follower. */
+  isStored(slot: Slot): boolean {
+    return this.#streams.isOpen(slot);
+  }
+  isLagging(slot: Slot, node: NodeId): boolean {
+    return this.#leaders.get(slot)?.isLagging(node) === true;
+  }
+  /** Whether ticks still have partitions to open in the background. */
+  get hasBacklog(): boolean {
+    return this.#streams.hasBacklog;
+  }
+  /** The leader epoch of an open partition. */
+  epochOf(slot: Slot): LeaderEpoch {
+    return this.#offsets.epochOf(slot);
+  }
+  logStartOf(slot: Slot): Offset {
+    return this.#env.image.logStartOf(slot);
+  }
+  /** The log end offset of an open partition. */
+  endOf(slot: Slot): Offset {
+    return this.#offsets.endOf(slot);
+  }
+  /** Exact for an open partition; on a follower, the highest value received so far. */
+  highWatermarkOf(slot: Slot): Offset {
+    if (this.isOpen(slot) || !this.isStored(slot)) return this.#offsets.highWatermarkOf(slot);
+    return this.#started.member.highWatermarkOf(slot);
+  }
+
+  get #started(): Replicator {
+    assert(this.#replicator !== null, "the node is registered");
+    return this.#replicator;
+  }
+
+  /**
+   * Calls `then` with NONE once the partition is open, synchronously if it already is. Fails with
+   * UNKNOWN_TOPIC_OR_PARTITION, KAFKA_STORAGE_ERROR, or NOT_LEADER_OR_FOLLOWER, which is also the
+   * result when recovery takes longer than `openWaitMsMax`.
+   */
+  whenOpen(slot: Slot, then: OnReady): void {
+    const { image, now } = this.#env;
+    if (image.slotTopic(slot) === undefined) return then(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
+    if (this.isOpen(slot)) return then(ErrorCode.NONE);
+    if (!this.isLeader(slot)) return then(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    const pending = this.#openWaiters.get(slot);
+    if (pending === undefined) this.#openWaiters.set(slot, { since: now, waiters: [then] });
+    else pending.waiters.push(then);
+    if (this.#replicator !== null) this.#streams.open(slot);
+  }
+
+  /**
+   * Returns NONE if `append` would accept a batch of `bytes` now. Otherwise NOT_LEADER_OR_FOLLOWER,
+   * KAFKA_STORAGE_ERROR (the only replica has no space) or NOT_ENOUGH_REPLICAS (replication backlog).
+   */
+  checkAppend(slot: Slot, bytes: number): number {
+    if (!this.isOpen(slot)) return ErrorCode.NOT_LEADER_OR_FOLLOWER;
+    if (!this.disk.canStage(bytes) && (this.#leaders.get(slot)?.isSoleReplica ?? true))
+      return ErrorCode.KAFKA_STORAGE_ERROR;
+    return this.#started.isFull(slot, bytes) ? ErrorCode.NOT_ENOUGH_REPLICAS : ErrorCode.NONE;
+  }
+
+  /**
+   * Appends one validated batch of `count` records and returns its base offset. Requires `checkAppend`.
+   * `batch` is neither modified nor retained. `logAppendTime` is Unix ms, or -1 to keep CreateTime.
+   */
+  append(
+    slot: Slot,
+    batch: Uint8Array,
+    count: number,
+    logAppendTime: number,
+    waiter: CommitWaiter,
+  ): Offset {
+    const replicator = this.#started;
+    if (!this.#leaders.has(slot)) this.#applyEpochs(slot);
+    const assigned = this.#offsets.assign(slot, count);
+    const bytes = batch.byteLength;
+    this.#listener.onAppend(slot, count, bytes);
+    let copy = logAppendTime === -1 ? null : this.#withAppendTime(batch, logAppendTime);
+    const checksum = batchCrc(viewOf(copy ?? batch), 0);
+    const outcome: Producing = {
+      committed: (_, base, end) => {
+        assert(base === assigned, "the replicator assigns the same offsets");
+        this.#commit(slot, base, end, bytes, copy, waiter);
+      },
+      failed: () => waiter.failed(slot),
+    };
+    if (!replicator.produceInPlace(slot, count, checksum, copy ?? batch, outcome, this.#host)) {
+      copy ??= new Uint8Array(batch);
+      const result = replicator.produce(slot, count, checksum, copy, outcome, this.#host);
+      assert(result === "taken", "a checked append is accepted");
+    }
+    return assigned;
+  }
+
+  #withAppendTime(batch: Uint8Array, time: number): Uint8Array {
+    const copy = new Uint8Array(batch);
+    stampAppendTime(copy, viewOf(copy), 0, time, (bytes, start, end) =>
+      this.#env.effects.crc32c(bytes.subarray(start, end)),
+    );
+    return copy;
+  }
+
+  /** Notifies `waiter` when the high watermark reaches `end`, which must be above it now. */
+  whenCommitted(slot: Slot, end: Offset, waiter: CommitWaiter): void {
+    assert(end > this.highWatermarkOf(slot) && end <= this.endOf(slot), "the offset is in flight");
+    const waiters = this.#commitWaiters.get(slot);
+    if (waiters === undefined) this.#commitWaiters.set(slot, [{ end, waiter }]);
+    else waiters.splice(waiters.findLastIndex((each) => each.end <= end) + 1, 0, { end, waiter });
+  }
+
+  #commit(
+    slot: Slot,
+    base: Offset,
+    end: Offset,
+    bytes: number,
+    copy: Uint8Array | null,
+    waiter: CommitWaiter,
+  ): void {
+    this.#offsets.commit(slot, base, end);
+    if (copy !== null && this.#remote.has(slot)) {
+      stampBatch(viewOf(copy), 0, base, this.epochOf(slot));
+      this.reads.recent.add(slot, base, end, copy);
+    }
+    this.#listener.fetches.wake(slot, bytes);
+    waiter.committed();
+    const waiters = this.#commitWaiters.get(slot);
+    if (waiters === undefined) return;
+    while (waiters[0] !== undefined && waiters[0].end <= end) waiters.shift()?.waiter.committed();
+    if (waiters.length === 0) this.#commitWaiters.delete(slot);
+  }
+
+  /** Proposes a new log start offset: a batch boundary, capped at the high watermark. */
+  trim(slot: Slot, logStart: Offset): void {
+    const { image } = this.#env;
+    const topic = image.slotTopic(slot)?.id;
+    const to = offset(Math.min(logStart, this.highWatermarkOf(slot)));
+    if (topic === undefined || to <= this.logStartOf(slot)) return;
+    const trim = { topic, partition: image.slotPartition(slot), offset: to, intoBatch: 0 };
+    this.#env.propose({ kind: "trim", trims: [trim] }, () => {});
+  }
+
+  /** Checks that a leader is reachable. The response arrives as `PartitionListener.onPong`. */
+  ping(leader: NodeId, slot: Slot, request: number): void {
+    this.#peers.send(leader, { kind: "word-ask", slot, request });
+  }
+
+  handle(input: PartitionInput): void {
+    switch (input.kind) {
+      case "appended":
+        this.disk.credit = input.credit;
+        this.#progress = input;
+        return this.#replicator?.appended(input.written, input.durable, this.#host);
+      case "disk-state":
+        this.disk.isWritable = input.takesWrites;
+        return;
+      case "opened":
+        return this.#onStreamOpened(input.slot, input.partition);
+      case "read-done":
+        return this.reads.local.complete(input.request, input.parts);
+      case "looked-up":
+        return this.timeLookups.local.complete(input.request, input.outcome);
+      case "sidecar-read":
+      case "headers-read":
+        return this.#loader.onDiskRead(input, this.#started.member.inLimbo(input.slot) === 0);
+      case "surveyed": {
+        const { digest, isCertain } = input.outcome;
+        return this.#started.surveyed(input.request, digest, isCertain, this.#host);
+      }
+      case "copy-read":
+        return this.#started.copyRead(input.request, input.outcome, this.#host);
+      case "damaged":
+        // A local partition has no other replica to repair from.
+        if (!this.isLocal(input.slot)) this.#replicator?.damaged(input.slot);
+        return;
+      case "trim-due":
+        if (this.#env.image.slotTopic(input.slot)?.deletes) this.trim(input.slot, input.offset);
+        return;
+      case "peer": {
+        const message = this.#peers.decode(input.from, input.message);
+        if (message !== null) this.#receive(input.from, message);
+      }
+    }
+  }
+
+  readonly #receive = (from: NodeId, message: AnyMessage): void => {
+    if (message.kind === "word-ask") return this.#peers.send(from, { ...message, kind: "word" });
+    if (message.kind === "word") return this.#listener.onPong(from, message.request);
+    // The sender's metadata may be older or newer than this node's. The member buffers early batches
+    // and high watermarks; all other requests are retried.
+    const canBuffer = message.kind === "store" || message.kind === "release";
+    if (!canBuffer && !this.isStored(message.slot)) return;
+    switch (message.kind) {
+      case "read-answer":
+        return this.reads.onResponse(from, message);
+      case "sidecar":
+      case "sidecar-ask":
+      case "sidecar-told":
+      case "headers-ask":
+      case "headers-told":
+        return this.#loader.receive(from, message);
+      case "lookup-ask":
+        return this.timeLookups.onRequest(from, message);
+      case "lookup-told":
+        return this.timeLookups.onResponse(from, message);
+      case "release":
+        if (this.followerFetch.respondToProbe(from, message)) return;
+        this.#replicator?.receive(from, message, this.#host);
+        return this.followerFetch.onLeaderMessage(message.slot, 0);
+      case "store":
+        this.#replicator?.receive(from, message, this.#host);
+        return this.followerFetch.onLeaderMessage(message.slot, message.batch.byteLength);
+      default:
+        return this.#started.receive(from, message, this.#host);
+    }
+  };
+
+  tick(intervalMs: number | undefined): void {
+    const { now, effects } = this.#env;
+    for (const [slot, { since }] of this.#openWaiters)
+      if (now - since >= openWaitMsMax) this.#finishOpen(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    if (this.#replicator === null) return;
+    this.#streams.tick();
+    this.reads.tick();
+    this.#loader.tick();
+    this.producers.tick();
+    this.timeLookups.tick();
+    this.followerFetch.tick();
+    this.#replicator.tick(now, this.#host, intervalMs);
+    effects.sweep(this.#isAssigned);
+  }
+
+  readonly #isAssigned = (topic: TopicId, partition: PartitionIndex): boolean => {
+    const slot = this.#env.image.topicById(topic)?.slotOf(partition);
+    return slot !== undefined && this.#streams.isAssigned(slot);
+  };
+
+  /** Must run at the end of every step. */
+  flush(): void {
+    this.#peers.drainLoopback(this.#receive);
+    this.#host.flushProposals(this.#canPropose);
+  }
+
+  readonly #canPropose = (proposal: Proposal): boolean => {
+    if (proposal.kind === "repaired") return this.#registered.size === 0;
+    if (proposal.kind !== "gathered") return true;
+    return this.isStored(proposal.slot) && this.#loader.pullSnapshot(proposal.slot, proposal.since);
+  };
+
+  /** Makes every slot of the image addressable. A snapshot adds slots without reporting a change. */
+  reserveSlots(): void {
+    const { slotCount } = this.#env.image;
+    this.#offsets.reserve(slotCount);
+    this.#streams.reserve(slotCount);
+    this.producers.reserve(slotCount);
+  }
+
+  onMetadataChange(change: MetadataChange): void {
+    this.reserveSlots();
+    if (change.kind === "node-changed") return this.#onNodeChanged(change.node);
+    if ("slot" in change) return this.#reconcile(change.slot);
+    for (const each of change.slots) {
+      const slot = slotOf(each);
+      if (change.kind === "topic-deleted") this.#remove(slot, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
+      else if (this.isStored(slot)) this.#configureRetention(slot);
+    }
+  }
+
+  #onNodeChanged(node: NodeId): void {
+    const { image, settings, now } = this.#env;
+    const record = image.nodeOf(node);
+    if (record === undefined) return this.#replicator?.nodeGone(node);
+    if (this.#replicator !== null) return this.#replicator.nodeApplied(record, this.#host);
+    if (node !== settings.nodeId || record.life !== settings.life) return;
+    const replicator = new Replicator(record, replicationLimits, []);
+    this.#replicator = replicator;
+    replicator.appended(this.#progress.written, this.#progress.durable, this.#host);
+    for (const each of image.nodes()) replicator.nodeApplied(each, this.#host);
+    for (let index = 0; index < image.slotCount; index += 1) {
+      const slot = slotOf(index);
+      if (record.isLimbo && this.#streams.isAssigned(slot))
+        this.#registered.set(slot, image.epochsOf(slot));
+      this.#streams.openEventually(slot);
+    }
+    replicator.tick(now, this.#host);
+  }
+
+  #onStreamOpened(slot: Slot, stored: OpenedPartition | null): void {
+    const { image, settings } = this.#env;
+    if (image.slotTopic(slot) === undefined) return;
+    this.#streams.onOpened(slot, stored);
+    if (stored === null) return this.#finishOpen(slot, ErrorCode.KAFKA_STORAGE_ERROR);
+    const { member } = this.#started;
+    member.recovered({
+      slot,
+      fence: stored.fence,
+      epoch: stored.epoch,
+      highWatermark: stored.highWatermark,
+    });
+    const epochs = image.epochsOf(slot);
+    const last = unsealedEpoch(epochs);
+    assert(last !== undefined, "a partition has an unsealed epoch");
+    const wasAlone =
+      last.leader === settings.nodeId && isSoleMember(last.placement.table, last.leader);
+    if (wasAlone && last.epoch < epochs.current) {
+      // Batches of older epochs beyond `start` are orphans. A corrupt frame's epoch is unknown.
+      const hasBatches = stored.epoch >= last.epoch || stored.isDamaged;
+      member.recoverSoleEpoch(slot, last.epoch, hasBatches ? stored.end : last.start);
+    } else if (stored.isDamaged) member.fenceLost(slot, epochs.current);
+    const registered = this.#registered.get(slot);
+    if (registered !== undefined) this.#started.registered(slot, registered, this.#host);
+    this.#registered.delete(slot);
+    this.#configureRetention(slot);
+    this.#reconcile(slot);
+  }
+
+  /** Brings this node's role in line with the metadata. */
+  #reconcile(slot: Slot): void {
+    if (this.#replicator === null) return;
+    if (!this.isStored(slot)) {
+      if (this.#registered.has(slot) && !this.#streams.isAssigned(slot))
+        this.#registered.delete(slot);
+      return this.#streams.openEventually(slot);
+    }
+    if (!this.#streams.isAssigned(slot))
+      return this.#remove(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    this.#applyEpochs(slot);
+    this.followerFetch.onMetadataChange(slot);
+    // Until a local partition's first append in an epoch, its replication state follows from the
+    // metadata. Dropping it keeps an idle partition down to a few array elements.
+    const isUnwritten = this.endOf(slot) === this.#env.image.targetStartOf(slot);
+    if (isUnwritten && this.isLocal(slot) && this.#leaders.get(slot)?.isOpen === true) {
+      this.#leaders.delete(slot);
+      this.#replicator.removed(slot);
+    }
+  }
+
+  #applyEpochs(slot: Slot): void {
+    const epochs = this.#env.image.epochsOf(slot);
+    const previous = this.#leaders.get(slot);
+    this.#started.applied(slot, epochs, this.#host);
+    const leader = this.#started.leaderOf(slot);
+    const isSame =
+      previous === undefined ? leader?.currentEpoch === this.epochOf(slot) : leader === previous;
+    if (!isSame) this.#stepDown(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    if (!this.isLeader(slot)) this.#finishOpen(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    if (leader === undefined) return;
+    assert(this.logStartOf(slot) <= leader.committedTo, "only committed records are trimmed");
+    this.#leaders.set(slot, leader);
+    const { table } = epochs.epochs.at(-1)?.placement ?? epochs.placement;
+    if (!hasMember(table, this.#env.settings.nodeId)) this.#remote.add(slot);
+    else if (this.#remote.delete(slot)) this.reads.recent.drop(slot);
+    if (isSame) this.#offsets.bump(slot, epochs.current);
+    else this.#becomeLeader(slot, epochs, leader.end);
+  }
+
+  #becomeLeader(slot: Slot, { current, epochs }: PartitionEpochs, end: Offset): void {
+    const sealed = epochs.at(-2);
+    if (sealed?.lossPossible === true) {
+      const because = "every replica that stored them lost its unsynced data";
+      const fields = { fromOffset: sealed.end, epoch: sealed.epoch, because };
+      logPartition(this.#env, slot, "error", "records-may-be-lost", fields);
+    }
+    this.#offsets.open(slot, current, end);
+    this.producers.open(slot, this.#host.idempotent.has(slot));
+    this.#finishOpen(slot, ErrorCode.NONE);
+    this.#listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
+  }
+
+  #stepDown(slot: Slot, code: number): void {
+    if (!this.isOpen(slot)) return;
+    this.#offsets.close(slot);
+    this.#leaders.delete(slot);
+    this.#remote.delete(slot);
+    for (const { waiter } of this.#commitWaiters.get(slot) ?? []) waiter.failed(slot);
+    this.#commitWaiters.delete(slot);
+    this.reads.cancel(slot);
+    this.producers.close(slot, code);
+    this.#listener.onLeadershipLost(slot);
+    this.#listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
+  }
+
+  /** Deletes the local replica and fails waiting requests with `code`. */
+  #remove(slot: Slot, code: number): void {
+    this.#streams.remove(slot);
+    this.#registered.delete(slot);
+    this.#host.idempotent.delete(slot);
+    this.#replicator?.removed(slot);
+    this.#stepDown(slot, code);
+    // Follower fetches also start reads, so cancel them even if this node was not the leader.
+    this.reads.cancel(slot);
+    this.followerFetch.remove(slot);
+    this.#loader.remove(slot);
+    this.#finishOpen(slot, code);
+    if (code === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) this.producers.remove(slot);
+    this.#listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
+  }
+
+  #finishOpen(slot: Slot, code: number): void {
+    const pending = this.#openWaiters.get(slot);
+    this.#openWaiters.delete(slot);
+    for (const then of pending?.waiters ?? []) then(code);
+  }
+
+  /** A node that stores a fraction of a striped partition gets that fraction of `retention.bytes`. */
+  #configureRetention(slot: Slot): void {
+    const { image, effects } = this.#env;
+    const topic = image.slotTopic(slot);
+    assert(topic !== undefined, "a stored partition has a topic");
+    const { retentionMs, retentionBytes } = topic;
+    const share = shareOf(image.placementOf(slot).table);
+    effects.retain(
+      slot,
+      retentionMs,
+      retentionBytes < 0 ? none : Math.ceil(retentionBytes * share),
+    );
+  }
+}

@@ -1,0 +1,235 @@
+// Reads committed batches from the first source that has them: the local store, the leader's cache of
+// recent batches, then other replicas one at a time.
+//
+// Members of the offset's copyset are tried first, those in this node's rack before the others. The
+// rest of the nodeset follows, because the batch that contains the offset may start in the previous
+// block. A batch is "absent" only if every replica says so: a timeout or an I/O error proves nothing.
+
+import { elementAt, noBytes, viewOf } from "../../base/arrays.ts";
+import { Callbacks } from "../../base/callbacks.ts";
+import { copysetAt, nodesetOf } from "../../base/copyset.ts";
+import { ownerOf } from "../../base/epochs.ts";
+import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
+import { askAgainMs, recentBytesMax } from "../../base/limits.ts";
+import type { ReadOutcome, ReadPart, ReadStatus } from "../../base/node_contract.ts";
+import { batchBaseOffset } from "../../wire/batch.ts";
+import type { MessageOf } from "../replication/replication.ts";
+import { type Environment, isSynced, logPartition } from "./environment.ts";
+import type { PeerChannel } from "./peer_channel.ts";
+import { RecentBatches } from "./recent_batches.ts";
+import type { TimeLookups } from "./time_lookups.ts";
+
+type OnPart = (outcome: ReadOutcome) => void;
+type OnParts = (outcomes: readonly ReadOutcome[]) => void;
+
+interface RemoteRead {
+  readonly id: number;
+  readonly part: ReadPart;
+  /** The epoch in which the part's limit was committed. */
+  readonly epoch: LeaderEpoch;
+  readonly done: OnPart;
+  /** The replica being read, followed by those not tried yet. */
+  readonly replicas: NodeId[];
+  sentAt: number;
+  /** The result if no remaining replica has the batch. */
+  status: ReadStatus;
+}
+
+export class Reads {
+  /** Reads from the local store, completed by its inputs. */
+  readonly local = new Callbacks<readonly ReadOutcome[]>();
+  readonly recent = new RecentBatches(recentBytesMax);
+  /** Total bytes read from other replicas. */
+  remoteBytes = 0;
+  readonly #env: Environment;
+  readonly #peers: PeerChannel;
+  readonly #lookups: TimeLookups;
+  readonly #remote = new Map<number, RemoteRead>();
+  /** The highest offset up to which data loss has been logged. */
+  readonly #lossLoggedTo = new Map<Slot, Offset>();
+  #lastId = 0;
+
+  constructor(env: Environment, peers: PeerChannel, lookups: TimeLookups) {
+    this.#env = env;
+    this.#peers = peers;
+    this.#lookups = lookups;
+  }
+
+  /**
+   * Reads whole batches, about `bytesMax` in total. `done` runs in a later step with one outcome per
+   * part, and the records are valid only during that call. `connection` is the client connection whose
+   * send budget applies, or 0.
+   */
+  read(parts: readonly ReadPart[], bytesMax: number, done: OnParts, connection = 0): void {
+    const id = this.local.add((outcomes) => {
+      if (outcomes.every(isFinal)) done(outcomes);
+      else this.#fillIn(parts, bytesMax, outcomes.map(retained), done);
+    });
+    this.#env.effects.read(id, parts, bytesMax, connection);
+  }
+
+  #fillIn(
+    parts: readonly ReadPart[],
+    bytesMax: number,
+    outcomes: ReadOutcome[],
+    done: OnParts,
+  ): void {
+    let pending = 1;
+    const finish = (): void => {
+      pending -= 1;
+      if (pending === 0) done(outcomes);
+    };
+    let budget = bytesMax;
+    for (const [i, requested] of parts.entries()) {
+      const local = elementAt(outcomes, i);
+      if (isFinal(local)) {
+        budget -= local.records.byteLength;
+        continue;
+      }
+      // The first batch is returned even if it exceeds the budget (KIP-74).
+      if (budget <= 0 && budget < bytesMax) {
+        outcomes[i] = empty("ok", requested);
+        continue;
+      }
+      const part = { ...requested, bytesMax: Math.max(0, Math.min(requested.bytesMax, budget)) };
+      const recent = this.recent.read(part.slot, part.offset, part.limit, part.bytesMax);
+      if (recent !== null) {
+        outcomes[i] = { status: "ok", records: recent.records, nextOffset: offset(recent.next) };
+        budget -= recent.records.byteLength;
+        continue;
+      }
+      budget -= Math.max(1, part.bytesMax);
+      pending += 1;
+      this.#readRemote(part, local.status, (outcome) => {
+        outcomes[i] = retained(outcome);
+        finish();
+      });
+    }
+    finish();
+  }
+
+  #readRemote(part: ReadPart, status: ReadStatus, done: OnPart): void {
+    const { image, settings } = this.#env;
+    // The topic may have been deleted or trimmed during the local read.
+    if (image.slotTopic(part.slot) === undefined) return done(empty("failed", part));
+    if (part.offset < image.logStartOf(part.slot)) return done(empty("out-of-range", part));
+    const epochs = image.epochsOf(part.slot);
+    const placement = ownerOf(epochs, part.offset)?.placement;
+    const epoch = ownerOf(epochs, part.limit - 1)?.epoch;
+    if (placement === undefined || epoch === undefined) return done(empty("failed", part));
+    const copyset = copysetAt(placement, part.offset);
+    const first = part.offset % copyset.length;
+    const rotated = [...copyset.slice(first), ...copyset.slice(0, first)];
+    const rack = image.nodeOf(settings.nodeId)?.rack;
+    const sameRack = rotated.filter((node) => image.nodeOf(node)?.rack === rack);
+    const order = new Set([
+      settings.nodeId,
+      ...sameRack,
+      ...rotated,
+      ...nodesetOf(placement.table),
+    ]);
+    this.#lastId += 1;
+    const read = { id: this.#lastId, part, epoch, done, replicas: [...order], sentAt: 0, status };
+    this.#remote.set(read.id, read);
+    this.#tryNextReplica(read);
+  }
+
+  #tryNextReplica(read: RemoteRead): void {
+    read.replicas.shift();
+    const [to] = read.replicas;
+    if (to === undefined) return this.#finish(read, empty(read.status, read.part));
+    const { slot, offset: at, limit, bytesMax } = read.part;
+    read.sentAt = this.#env.now;
+    this.#peers.send(to, {
+      kind: "read",
+      request: read.id,
+      slot,
+      offset: at,
+      bytesMax,
+      highWatermarkEpoch: read.epoch,
+      highWatermark: limit,
+    });
+  }
+
+  onResponse(from: NodeId, { slot, request, answer }: MessageOf<"read-answer">): void {
+    const read = this.#remote.get(request);
+    if (read?.replicas[0] !== from || read.part.slot !== slot) return;
+    const { part } = read;
+    if (answer.kind === "trimmed") return this.#finish(read, empty("out-of-range", part));
+    if (answer.kind === "present") {
+      const { base, count, batch } = answer.copy;
+      if (base <= part.offset && part.offset < base + count) {
+        this.remoteBytes += batch.byteLength;
+        return this.#finish(read, {
+          status: "ok",
+          records: batch,
+          nextOffset: offset(base + count),
+        });
+      }
+    }
+    if (answer.kind !== "absent" && answer.kind !== "elsewhere") read.status = "failed";
+    this.#tryNextReplica(read);
+  }
+
+  tick(): void {
+    for (const read of this.#remote.values()) {
+      if (this.#env.now - read.sentAt < askAgainMs) continue;
+      read.status = "failed";
+      this.#tryNextReplica(read);
+    }
+  }
+
+  /** Fails the partition's remote reads and time lookups, and drops its cached state. */
+  cancel(slot: Slot): void {
+    this.recent.drop(slot);
+    this.#lossLoggedTo.delete(slot);
+    this.#lookups.cancel(slot);
+    for (const read of this.#remote.values())
+      if (read.part.slot === slot) this.#finish(read, empty("failed", read.part));
+  }
+
+  #finish({ id, part, done }: RemoteRead, outcome: ReadOutcome): void {
+    this.#remote.delete(id);
+    if (outcome.status !== "absent") return done(outcome);
+    const { slot, offset: from, limit } = part;
+    if (!isSynced(this.#env, slot)) return this.#skipLostRecords(part, done);
+    if (!this.#lossLoggedTo.has(slot)) {
+      this.#lossLoggedTo.set(slot, from);
+      logPartition(this.#env, slot, "error", "records-missing", {
+        offset: from,
+        highWatermark: limit,
+      });
+    }
+    done(outcome);
+  }
+
+  /** At durability "os" a power loss may take committed records, so readers continue after the gap. */
+  #skipLostRecords(part: ReadPart, done: OnPart): void {
+    const { slot, offset: fromOffset, limit } = part;
+    this.#lookups.find(slot, "timestamp", Number.MIN_SAFE_INTEGER, fromOffset, limit, (next) => {
+      if (next.records.byteLength === 0) return done(empty(next.status, part));
+      const toOffset = offset(batchBaseOffset(viewOf(next.records), 0));
+      // A repair has restored the batch in the meantime; the client retries.
+      if (toOffset <= fromOffset) return done(empty("failed", part));
+      if (toOffset > (this.#lossLoggedTo.get(slot) ?? fromOffset)) {
+        this.#lossLoggedTo.set(slot, toOffset);
+        const because = "no replica had synced them before the power loss";
+        logPartition(this.#env, slot, "error", "records-lost", { fromOffset, toOffset, because });
+      }
+      this.read([{ ...part, offset: toOffset }], part.bytesMax, (rest) => done(elementAt(rest, 0)));
+    });
+  }
+}
+
+function isFinal({ status }: ReadOutcome): boolean {
+  return status === "ok" || status === "out-of-range";
+}
+
+function empty(status: ReadStatus, part: ReadPart): ReadOutcome {
+  return { status, records: noBytes, nextOffset: part.offset };
+}
+
+/** Copies the records so that they outlive the step. */
+function retained(outcome: ReadOutcome): ReadOutcome {
+  return { ...outcome, records: new Uint8Array(outcome.records) };
+}

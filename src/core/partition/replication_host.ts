@@ -1,0 +1,123 @@
+// Performs the replicator's effects: storage calls, peer messages and metadata proposals.
+
+import type { LeaderEpoch, NodeId, Offset, Slot, Ticket } from "../../base/ids.ts";
+import { sealsPerCommandMax } from "../../base/limits.ts";
+import type { Command } from "../../base/commands.ts";
+import type { BatchCopy } from "../../base/replica_batch.ts";
+import { hasProducer } from "../../wire/batch.ts";
+import type { PeerMessage, Proposal, ReplicationEffects } from "../replication/replication.ts";
+import type { DiskCredit } from "./disk_credit.ts";
+import { type Environment, isSynced } from "./environment.ts";
+import type { PeerChannel } from "./peer_channel.ts";
+import type { StreamStates } from "./stream_states.ts";
+
+export class ReplicationHost implements ReplicationEffects {
+  /** Partitions for which this process has stored a batch from an idempotent producer. */
+  readonly idempotent = new Set<Slot>();
+  readonly #env: Environment;
+  readonly #peers: PeerChannel;
+  readonly #disk: DiskCredit;
+  readonly #streams: StreamStates;
+  #proposals: Proposal[] = [];
+  #commandsInFlight = 0;
+  #proposedAt = -1;
+
+  constructor(env: Environment, peers: PeerChannel, disk: DiskCredit, streams: StreamStates) {
+    this.#env = env;
+    this.#peers = peers;
+    this.#disk = disk;
+    this.#streams = streams;
+  }
+
+  send(to: NodeId, message: PeerMessage): void {
+    this.#peers.send(to, message);
+  }
+
+  append(slot: Slot, epoch: LeaderEpoch, highWatermark: Offset, replica: BatchCopy): Ticket | null {
+    const { base, count, batch } = replica;
+    if (!this.#disk.take(batch.byteLength)) return null;
+    if (hasProducer(batch)) this.idempotent.add(slot);
+    const sync = isSynced(this.#env, slot);
+    return this.#env.effects.append(slot, epoch, base, count, highWatermark, sync, batch);
+  }
+
+  fence(slot: Slot, epoch: LeaderEpoch): Ticket | null {
+    return this.#env.effects.fence(slot, epoch);
+  }
+
+  survey(request: number, slot: Slot, epoch: LeaderEpoch, from: Offset, to: Offset): void {
+    const level = isSynced(this.#env, slot) ? "fsync" : "os";
+    this.#env.effects.survey(request, slot, epoch, from, to, level);
+  }
+
+  readCopy(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void {
+    this.#env.effects.readCopy(request, slot, epoch, base);
+  }
+
+  readRun(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void {
+    this.#env.effects.readRun(request, slot, at, limit, bytesMax);
+  }
+
+  drop(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
+    this.#env.effects.drop(slot, epoch, from);
+  }
+
+  trim(slot: Slot, logStart: Offset): void {
+    this.#streams.trim(slot, logStart);
+  }
+
+  /** The controller pushes committed metadata to every node. */
+  pullMetadata(): void {}
+
+  propose(proposal: Proposal): void {
+    this.#proposals.push(proposal);
+  }
+
+  /**
+   * Sends queued proposals as one command per kind, at most once per tick while others are in flight.
+   * The replicator repeats a proposal until the metadata reflects it, so outcomes are ignored and
+   * proposals that fail `isReady` are dropped.
+   */
+  flushProposals(isReady: (proposal: Proposal) => boolean): void {
+    const { now } = this.#env;
+    if (this.#commandsInFlight > 0 && now <= this.#proposedAt) return;
+    while (this.#proposals.length > 0) {
+      this.#proposedAt = now;
+      for (const command of this.#commandsOf(
+        this.#proposals.splice(0, sealsPerCommandMax),
+        isReady,
+      )) {
+        this.#commandsInFlight += 1;
+        this.#env.propose(command, () => (this.#commandsInFlight -= 1));
+      }
+    }
+  }
+
+  *#commandsOf(
+    proposals: readonly Proposal[],
+    isReady: (proposal: Proposal) => boolean,
+  ): Iterable<Command> {
+    const { image } = this.#env;
+    const seals = [];
+    const bumps = [];
+    const resigns = [];
+    const reassigned = [];
+    for (const each of proposals) {
+      if (each.kind === "repaired") {
+        if (isReady(each)) yield each;
+        continue;
+      }
+      const topic = image.slotTopic(each.slot)?.id;
+      if (topic === undefined || !isReady(each)) continue;
+      const partition = image.slotPartition(each.slot);
+      if (each.kind === "commit-seal") seals.push({ ...each, topic, partition, epoch: each.by });
+      else if (each.kind === "soft-bump") bumps.push({ ...each, topic, partition });
+      else if (each.kind === "gathered") reassigned.push({ ...each, topic, partition });
+      else resigns.push({ topic, partition, epoch: each.epoch });
+    }
+    if (seals.length > 0) yield { kind: "commit-seals", seals };
+    if (bumps.length > 0) yield { kind: "soft-bumps", bumps };
+    if (resigns.length > 0) yield { kind: "resigns", resigns };
+    if (reassigned[0] !== undefined) yield { ...reassigned[0], partitions: reassigned };
+  }
+}

@@ -1,0 +1,98 @@
+// Which partitions have their stream open in the local store.
+//
+// A partition that involves other nodes opens as soon as the metadata assigns it here. A local one
+// opens on first use, or in the background so that retention reaches it. That keeps startup time
+// independent of the number of local partitions.
+
+import { f64At, grown, u8At } from "../../base/arrays.ts";
+import { assert } from "../../base/assert.ts";
+import { concerns } from "../../base/epochs.ts";
+import { type Offset, type Slot, slot as slotOf } from "../../base/ids.ts";
+import type { OpenedPartition } from "../../base/node_contract.ts";
+import type { Environment } from "./environment.ts";
+
+const State = { closed: 0, opening: 1, open: 2 } as const;
+const opensPerTick = 64;
+
+export class StreamStates {
+  readonly #env: Environment;
+  #state = new Uint8Array(0);
+  #logStart = new Float64Array(0);
+  /** The next slot that background opening visits. */
+  #cursor = 0;
+  /** Streams that the store could not open, in retry order. */
+  readonly #failed = new Set<Slot>();
+
+  constructor(env: Environment) {
+    this.#env = env;
+  }
+
+  reserve(count: number): void {
+    this.#state = grown(this.#state, count);
+    this.#logStart = grown(this.#logStart, count);
+  }
+
+  isOpen(slot: Slot): boolean {
+    return u8At(this.#state, slot) === State.open;
+  }
+
+  /** Whether this node is the leader and the only replica, in every retained and planned epoch. */
+  isLocal(slot: Slot): boolean {
+    return this.#env.image.isOnlyOn(slot, this.#env.settings.nodeId);
+  }
+
+  /** Whether this node is the leader, or a replica in any retained or planned epoch. */
+  isAssigned(slot: Slot): boolean {
+    const { image, settings } = this.#env;
+    if (image.slotTopic(slot) === undefined) return false;
+    return this.isLocal(slot) || concerns(image.epochsOf(slot), settings.nodeId);
+  }
+
+  get hasBacklog(): boolean {
+    return this.#cursor < this.#env.image.slotCount;
+  }
+
+  /** Starts opening the stream if it is closed and the partition is assigned to this node. */
+  open(slot: Slot): void {
+    if (u8At(this.#state, slot) !== State.closed) return;
+    const { image, effects } = this.#env;
+    const topic = image.slotTopic(slot);
+    this.#failed.delete(slot);
+    if (topic === undefined || !this.isAssigned(slot)) return;
+    this.#state[slot] = State.opening;
+    effects.open(slot, topic.id, image.slotPartition(slot));
+  }
+
+  openEventually(slot: Slot): void {
+    if (slot < this.#cursor || !this.isLocal(slot)) this.open(slot);
+  }
+
+  tick(): void {
+    if (this.#failed.size > 0)
+      for (const slot of this.#failed.values().take(opensPerTick)) this.open(slot);
+    for (let i = 0; i < opensPerTick && this.hasBacklog; i += 1) {
+      this.open(slotOf(this.#cursor));
+      this.#cursor += 1;
+    }
+  }
+
+  /** `stored` is null if the store could not open the stream. */
+  onOpened(slot: Slot, stored: OpenedPartition | null): void {
+    assert(u8At(this.#state, slot) === State.opening, "only an opening stream opens");
+    this.#state[slot] = stored === null ? State.closed : State.open;
+    if (stored === null) this.#failed.add(slot);
+    else this.#logStart[slot] = stored.logStart;
+  }
+
+  /** Skips a trim that the store already has: each one costs a synced frame. */
+  trim(slot: Slot, logStart: Offset): void {
+    if (logStart <= f64At(this.#logStart, slot)) return;
+    this.#logStart[slot] = logStart;
+    this.#env.effects.trim(slot, logStart);
+  }
+
+  remove(slot: Slot): void {
+    this.#state[slot] = State.closed;
+    this.#env.effects.remove(slot);
+  }
+}

@@ -1,0 +1,156 @@
+// Partitions with a single replica (ADR 28), their growth to three, and corrupt peer messages.
+
+import { expect, test } from "bun:test";
+import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { nodeId, noTopicId, offset, partitionIndex, slot } from "../../src/base/ids.ts";
+import { ManyNodes } from "../sim/many_nodes.ts";
+import { MemoryDisk } from "../sim/memory_disk.ts";
+import {
+  bases,
+  batchOf,
+  createTopic,
+  fetched,
+  produced,
+  produceRequest,
+  withTopic,
+} from "./data_asks.ts";
+
+const first = slot(0);
+
+function idempotent(baseSequence: number): Uint8Array {
+  return batchOf(["x"], { producerId: 7, producerEpoch: 0, baseSequence });
+}
+
+function singleNode() {
+  const cluster = new ManyNodes(1, { replicationFactor: 1, writeQuorum: 1 });
+  const node = cluster.node(1);
+  createTopic(node, "t", 1);
+  const topic = cluster.image.topicByName("t")?.id ?? noTopicId;
+  const reassign = (nodes: readonly number[]) =>
+    cluster.decide({ kind: "place", partitions: [{ topic, partition: partitionIndex(0), nodes }] });
+  return { cluster, node, reassign };
+}
+
+test("partition: idempotent producers continue after one node grows to three", () => {
+  const { cluster, node, reassign } = singleNode();
+  node.node.broker.partitions.producers.pace = { bytes: 1, times: 0 };
+  for (const sequence of [0, 1]) produced(node, idempotent(sequence));
+  cluster.kill(1);
+  const restarted = cluster.restart(1);
+  for (const id of [2, 3]) cluster.start(id, new MemoryDisk(), 1);
+  expect(produced(restarted, idempotent(1))).toMatchObject({ errorCode: 0, baseOffset: 1 });
+  expect(restarted.disk.headersRead).toEqual([]);
+  reassign([2, 3]);
+  cluster.tick(2000);
+  cluster.kill(1);
+  for (const sequence of [1, 2])
+    expect(produced(cluster.node(2), idempotent(sequence))).toMatchObject({
+      errorCode: 0,
+      baseOffset: sequence,
+    });
+});
+
+test("partition: batches in flight survive a reassignment, although request buffers are reused", () => {
+  const { cluster, node, reassign } = singleNode();
+  for (const id of [2, 3]) cluster.start(id, new MemoryDisk(), 1);
+  const send = (sequence: number) => {
+    const batch = idempotent(sequence);
+    const call = node.send("Produce", 9, produceRequest(batch));
+    while (node.step());
+    batch.fill(0xdb);
+    return call;
+  };
+  const staged = send(0);
+  reassign([1, 2, 3]);
+  const parked = send(1);
+  cluster.tick(2000);
+  const results = [staged, parked].map(
+    (call) => node.answerTo<ProduceResponse>(call)?.topics[0]?.partitions[0],
+  );
+  expect(results).toMatchObject([0, 1].map((baseOffset) => ({ errorCode: 0, baseOffset })));
+  const part = { slot: first, offset: offset(0), limit: offset(2), bytesMax: 1000 };
+  for (const { disk } of cluster.nodes.values())
+    expect(bases(disk.read(part, 1000, true).records)).toEqual([0, 1]);
+});
+
+test("partition: a sole replica stages the client's own bytes, once, however slow the disk is", () => {
+  const node = withTopic();
+  node.tick(10);
+  const staged: Uint8Array[] = [];
+  const append = node.append.bind(node);
+  node.append = (...args) => {
+    staged.push(args[6]);
+    return append(...args);
+  };
+  node.autoSync = false;
+  const batch = batchOf(["a"]);
+  const call = node.send("Produce", 9, produceRequest(batch));
+  node.tick(60_000);
+  node.sync();
+  node.settle();
+  expect(staged.map((bytes) => bytes === batch)).toEqual([true]);
+  expect(node.answerTo(call)).toMatchObject({ topics: [{ partitions: [{ errorCode: 0 }] }] });
+});
+
+test("partition: a sole replica leaves no hole when the store rejects one batch", () => {
+  let node = withTopic();
+  produced(node, batchOf(["a"]));
+  Object.assign(node, { append: () => null });
+  expect(produced(node, batchOf(["rejected"]))).toBeUndefined();
+  Reflect.deleteProperty(node, "append");
+  expect(produced(node, batchOf(["next"]))).toBeUndefined();
+  node = node.powerCut();
+  expect(produced(node, batchOf(["b"]))).toMatchObject({ errorCode: 0, baseOffset: 1 });
+  expect(bases(fetched(node, 0)?.records)).toEqual([0, 1]);
+});
+
+test("partition: a restarted single node opens partitions lazily, without writing to a corrupt log", () => {
+  let node = withTopic();
+  produced(node, batchOf(["a"]));
+  node = node.powerCut();
+  node.disk.isDamaged = true;
+  const { tail } = node.disk;
+  expect(node.node.broker.partitions.isStored(first)).toBe(false);
+  expect(bases(fetched(node, 0)?.records)).toEqual([0]);
+  expect(node.disk.tail).toBe(tail);
+});
+
+test("partition: a follower takes nothing from a message with any corrupt byte", () => {
+  const cluster = new ManyNodes(3);
+  createTopic(cluster.node(1), "t", 1);
+  const from = cluster.image.leaderOf(first);
+  const follower = cluster.node(nodeId((from % 3) + 1));
+  let message: Uint8Array = new Uint8Array(0);
+  follower.receive = (input) => {
+    if (input.kind === "peer") message = input.message;
+  };
+  for (const value of ["a", "b"]) produced(cluster.node(from), batchOf([value]));
+  const { tail } = follower.disk;
+  const deliver = (bytes: Uint8Array) => {
+    follower.node.step({ kind: "peer", from, message: bytes }, follower);
+    const highWatermark: number = follower.node.broker.partitions.highWatermarkOf(first);
+    return { highWatermark, isStored: follower.disk.tail > tail };
+  };
+  for (const [at, byte] of message.entries())
+    expect(deliver(message.with(at, byte ^ 1))).toEqual({ highWatermark: 0, isStored: false });
+  const mismatches = follower.logs.filter(({ event }) => event === "peer-checksum-mismatch");
+  expect(mismatches).toHaveLength(message.length);
+  expect(deliver(message)).toEqual({ highWatermark: 1, isStored: true });
+});
+
+test("partition: a time lookup fails at once when the only replica cannot be read", () => {
+  const node = withTopic();
+  produced(node, batchOf(["a"]));
+  node.disk.lookup = () => ({
+    status: "failed",
+    records: new Uint8Array(0),
+    nextOffset: offset(0),
+  });
+  const partitions = [{ partitionIndex: 0, currentLeaderEpoch: -1, timestamp: 1 }];
+  expect(
+    node.ask<unknown>("ListOffsets", 7, { topics: [{ name: "t", partitions }] }),
+  ).toMatchObject({
+    topics: [{ partitions: [{ errorCode: ErrorCode.KAFKA_STORAGE_ERROR }] }],
+  });
+});
