@@ -4,6 +4,7 @@
 // Batches leave in the order in which they came, whatever their partition, when they take more than
 // the limit.
 
+import { elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import type { Slot } from "../../base/ids.ts";
 
@@ -65,7 +66,7 @@ export class RecentBatches {
   }
 
   #shift(tail: Tail): void {
-    this.#bytes -= tail.batches[tail.head]?.byteLength ?? 0;
+    this.#bytes -= elementAt(tail.batches, tail.head).byteLength;
     tail.batches[tail.head] = noBytes;
     tail.head += 1;
     if (tail.head === tail.batches.length) this.#tails.delete(tail.slot);
@@ -101,7 +102,7 @@ export class RecentBatches {
     let last = first;
     let bytes = 0;
     for (; last < tail.batches.length; last += 1) {
-      const size = tail.batches[last]?.byteLength ?? 0;
+      const size = elementAt(tail.batches, last).byteLength;
       if (last > first && bytes + size > bytesMax) break;
       if ((tail.bases[last + 1] ?? tail.end) > limit) break;
       bytes += size;
@@ -123,7 +124,7 @@ function placeOf(tail: Tail, offset: number): number {
   let high = tail.bases.length;
   while (low < high) {
     const middle = (low + high) >>> 1;
-    if ((tail.bases[middle] ?? 0) <= offset) low = middle + 1;
+    if (elementAt(tail.bases, middle) <= offset) low = middle + 1;
     else high = middle;
   }
   return low === tail.head ? -1 : low - 1;

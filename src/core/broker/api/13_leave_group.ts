@@ -4,6 +4,7 @@
 // Errors: coordinator errors, INVALID_GROUP_ID. Per member (top-level in v0-2): UNKNOWN_MEMBER_ID,
 // FENCED_INSTANCE_ID.
 
+import { elementAt } from "../../../base/arrays.ts";
 import type {
   LeaveGroupRequest,
   LeaveGroupResponse,
@@ -35,13 +36,13 @@ function plan(broker: Broker, call: Call<LeaveGroupRequest, LeaveGroupResponse>)
       if (!isBatched)
         return broker.reply(call, {
           throttleTimeMs: 0,
-          errorCode: groupCode === 0 ? (codes[0] ?? 0) : groupCode,
+          errorCode: groupCode === 0 ? elementAt(codes, 0) : groupCode,
           members: [],
         });
       const responses =
         groupCode !== ErrorCode.NONE
           ? []
-          : leaving.map((each, at) => memberResponse(each, codes[at] ?? 0));
+          : leaving.map((each, at) => memberResponse(each, elementAt(codes, at)));
       broker.reply(call, { throttleTimeMs: 0, errorCode: groupCode, members: responses });
     },
   );

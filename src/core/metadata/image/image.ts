@@ -4,6 +4,7 @@
 // A record that carries a guard is skipped where the guard does not hold, so that a late or
 // repeated one changes nothing. `apply` says what became of it.
 
+import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { type NodeState, nodeStates } from "../../../base/commands.ts";
 import { isSoleMember, nodesetOf, type Placement } from "../../../base/copyset.ts";
@@ -455,7 +456,7 @@ export class ClusterImage {
     const numbers = this.#placements.numbersOf(record);
     const moves = new Map<number, Map<NodeId, Dealt>>();
     for (const { leader, from, to } of record.moves) {
-      const number = numbers[from] ?? -1;
+      const number = elementAt(numbers, from);
       const byLeader = moves.get(number) ?? new Map<NodeId, Dealt>();
       moves.set(number, byLeader.set(leader, { to, count: 0 }));
     }
@@ -469,7 +470,7 @@ export class ClusterImage {
         if (move === undefined || home === undefined) continue;
         move.count += 1;
         took = true;
-        this.#want(slot, numbers[home.placement] ?? -1);
+        this.#want(slot, elementAt(numbers, home.placement));
         if (home.leader !== leader) this.#partitions.assign(slot, home.leader);
         changed({ kind: "epochs-changed", slot });
       }
@@ -480,7 +481,7 @@ export class ClusterImage {
     const numbers = this.#placements.numbersOf(record);
     return this.#eachPartition(record.topics, changed, (slot, { epoch, leader, placement }) => {
       if (this.#partitions.epochOf(slot) !== epoch) return false;
-      this.#want(slot, numbers[placement] ?? -1);
+      this.#want(slot, elementAt(numbers, placement));
       this.#partitions.assign(slot, leader);
       return true;
     });
@@ -489,7 +490,7 @@ export class ClusterImage {
   #place(record: MetadataRecordOf<"places">, changed: OnChange): boolean {
     const numbers = this.#placements.numbersOf(record);
     return this.#eachPartition(record.topics, changed, (slot, { placement }) => {
-      this.#want(slot, numbers[placement] ?? -1);
+      this.#want(slot, elementAt(numbers, placement));
       return true;
     });
   }
@@ -693,7 +694,7 @@ export class ClusterImage {
     const topic = this.#byId.get(record.topicId);
     assert(topic !== undefined, "a snapshot names a topic before its partitions");
     const numbers = this.#placements.numbersOf(record);
-    const numberAt = (index: number): number => numbers[index] ?? -1;
+    const numberAt = (index: number): number => elementAt(numbers, index);
     for (const [i, place] of record.partitions.entries()) {
       const slot = topic.slotOf(record.first + i);
       assert(slot !== undefined, "a snapshot places partitions that exist");

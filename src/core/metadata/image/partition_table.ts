@@ -14,6 +14,7 @@
 // Invariants: since <= epoch; target <= epoch; starts grow along the chain; a free slot has topic
 // -1 and is never used again.
 
+import { f64At, grown, i32At } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import {
   type LeaderEpoch,
@@ -136,7 +137,7 @@ export class PartitionTable {
 
   remove(at: Slot): void {
     assert(this.topicOf(at) >= 0, "a slot is freed once");
-    this.#releaseFrom(this.#sealed[at] ?? -1);
+    this.#releaseFrom(i32At(this.#sealed, at));
     this.#sealed[at] = -1;
     this.#topic[at] = -1;
     this.#leader[at] = -1;
@@ -145,37 +146,37 @@ export class PartitionTable {
   /** Number of the topic within its image; -1 = the slot is free. */
   topicOf(at: Slot): number {
     assert(at < this.#count, "slot was given");
-    return this.#topic[at] ?? -1;
+    return i32At(this.#topic, at);
   }
 
   indexOf(at: Slot): PartitionIndex {
     assert(at < this.#count, "slot was given");
-    return partitionIndex(this.#index[at] ?? 0);
+    return partitionIndex(i32At(this.#index, at));
   }
 
   leaderOf(at: Slot): NodeId {
-    return nodeId(this.#leader[at] ?? 0);
+    return nodeId(i32At(this.#leader, at));
   }
 
   /** -1 = the slot is free. */
   leaderAt(at: Slot): number {
-    return this.#leader[at] ?? -1;
+    return i32At(this.#leader, at);
   }
 
   epochOf(at: Slot): LeaderEpoch {
-    return leaderEpoch(this.#epoch[at] ?? 0);
+    return leaderEpoch(i32At(this.#epoch, at));
   }
 
   sinceOf(at: Slot): LeaderEpoch {
-    return leaderEpoch(this.#since[at] ?? 0);
+    return leaderEpoch(i32At(this.#since, at));
   }
 
   logStartOf(at: Slot): Offset {
-    return offset(this.#logStart[at] ?? 0);
+    return offset(f64At(this.#logStart, at));
   }
   /** Where the batch begins that holds the log start. */
   copiesStartOf(at: Slot): Offset {
-    return offset((this.#logStart[at] ?? 0) - (this.#intoBatch.get(at) ?? 0));
+    return offset(f64At(this.#logStart, at) - (this.#intoBatch.get(at) ?? 0));
   }
 
   isOpen(at: Slot): boolean {
@@ -184,34 +185,34 @@ export class PartitionTable {
 
   /** The epoch without an end: the current one when it is open. */
   targetOf(at: Slot): LeaderEpoch {
-    return leaderEpoch(this.#target[at] ?? 0);
+    return leaderEpoch(i32At(this.#target, at));
   }
 
   /** First offset of the epoch that is open, or of the one whose end is to be found. */
   targetStartOf(at: Slot): Offset {
-    return offset(this.#targetStart[at] ?? 0);
+    return offset(f64At(this.#targetStart, at));
   }
 
   /** Number of the placement that the current epoch is opened with. */
   placementOf(at: Slot): number {
-    return this.#placement[at] ?? 0;
+    return i32At(this.#placement, at);
   }
 
   /** Number of the placement that the next epoch is opened with. */
   wantedOf(at: Slot): number {
-    return this.#wanted[at] ?? 0;
+    return i32At(this.#wanted, at);
   }
 
   /** Numbers of all placements that partitions name. */
   placementsUsed(): ReadonlySet<number> {
     const used = new Set<number>();
     for (let at = 0; at < this.#count; at += 1) {
-      if ((this.#topic[at] ?? -1) < 0) continue;
-      used.add(this.#placement[at] ?? 0);
-      used.add(this.#wanted[at] ?? 0);
-      used.add(this.#targetPlacement[at] ?? 0);
-      for (let cell = this.#sealed[at] ?? -1; cell >= 0; cell = this.#cellOlder[cell] ?? -1)
-        used.add(this.#cellPlacement[cell] ?? 0);
+      if (i32At(this.#topic, at) < 0) continue;
+      used.add(i32At(this.#placement, at));
+      used.add(i32At(this.#wanted, at));
+      used.add(i32At(this.#targetPlacement, at));
+      for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell))
+        used.add(i32At(this.#cellPlacement, cell));
     }
     return used;
   }
@@ -220,7 +221,7 @@ export class PartitionTable {
   isScattered(at: Slot): boolean {
     const wanted = this.#wanted[at];
     if (this.#targetPlacement[at] !== wanted || this.#placement[at] !== wanted) return true;
-    for (let cell = this.#sealed[at] ?? -1; cell >= 0; cell = this.#cellOlder[cell] ?? -1)
+    for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell))
       if (this.#cellPlacement[cell] !== wanted) return true;
     return false;
   }
@@ -233,26 +234,26 @@ export class PartitionTable {
   /** Sealed epochs lie from now on where the open one does. */
   gather(at: Slot): void {
     assert(this.isSettled(at), "epochs are gathered where an open one lies");
-    for (let cell = this.#sealed[at] ?? -1; cell >= 0; cell = this.#cellOlder[cell] ?? -1)
-      this.#cellPlacement[cell] = this.#wanted[at] ?? 0;
+    for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell))
+      this.#cellPlacement[cell] = i32At(this.#wanted, at);
   }
 
   /** An epoch has one of these placements; what is wanted of the next one does not count. */
   isPlacedBy(at: Slot, placements: ReadonlySet<number>): boolean {
-    if (placements.has(this.#targetPlacement[at] ?? 0)) return true;
-    if (placements.has(this.#placement[at] ?? 0)) return true;
-    for (let cell = this.#sealed[at] ?? -1; cell >= 0; cell = this.#cellOlder[cell] ?? -1)
-      if (placements.has(this.#cellPlacement[cell] ?? 0)) return true;
+    if (placements.has(i32At(this.#targetPlacement, at))) return true;
+    if (placements.has(i32At(this.#placement, at))) return true;
+    for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell))
+      if (placements.has(i32At(this.#cellPlacement, cell))) return true;
     return false;
   }
 
   /** Where the partition lay before it was to lie where it is to now. */
   formerOf(at: Slot): number {
-    const wanted = this.#wanted[at] ?? 0;
-    const target = this.#targetPlacement[at] ?? 0;
+    const wanted = i32At(this.#wanted, at);
+    const target = i32At(this.#targetPlacement, at);
     if (target !== wanted) return target;
-    for (let cell = this.#sealed[at] ?? -1; cell >= 0; cell = this.#cellOlder[cell] ?? -1) {
-      const placement = this.#cellPlacement[cell] ?? 0;
+    for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell)) {
+      const placement = i32At(this.#cellPlacement, cell);
       if (placement !== wanted) return placement;
     }
     return wanted;
@@ -264,11 +265,11 @@ export class PartitionTable {
 
   /** Assign: the next epoch is `leader`'s, in recovery, placed as the partition is to be. */
   assign(at: Slot, leader: NodeId): void {
-    const next = leaderEpoch((this.#epoch[at] ?? 0) + 1);
+    const next = leaderEpoch(i32At(this.#epoch, at) + 1);
     this.#epoch[at] = next;
     this.#since[at] = next;
     this.#leader[at] = leader;
-    this.#placement[at] = this.#wanted[at] ?? 0;
+    this.#placement[at] = i32At(this.#wanted, at);
   }
 
   /**
@@ -285,36 +286,36 @@ export class PartitionTable {
   bump(at: Slot, from: number, end: number): boolean {
     if (from !== this.#epoch[at] || !this.isOpen(at) || !this.#mayEnd(at, end)) return false;
     this.#epoch[at] = leaderEpoch(from + 1);
-    this.#placement[at] = this.#wanted[at] ?? 0;
+    this.#placement[at] = i32At(this.#wanted, at);
     return this.#open(at, end, false);
   }
 
   #mayEnd(at: Slot, end: number): boolean {
-    return end >= (this.#targetStart[at] ?? 0) && end >= (this.#logStart[at] ?? 0);
+    return end >= f64At(this.#targetStart, at) && end >= f64At(this.#logStart, at);
   }
 
   /** The target ends, and the current epoch opens, at `end`. */
   #open(at: Slot, end: number, lossPossible: boolean): boolean {
     if (!this.#mayEnd(at, end)) return false;
-    if (end > (this.#targetStart[at] ?? 0)) {
+    if (end > f64At(this.#targetStart, at)) {
       const { epoch, start } = this.#startOf(at);
-      const [leader, placement] = [this.#targetLeader[at] ?? 0, this.#targetPlacement[at] ?? 0];
+      const [leader, placement] = [i32At(this.#targetLeader, at), i32At(this.#targetPlacement, at)];
       const sealed = { epoch, start, leader: nodeId(leader), placement, lossPossible };
-      this.#sealed[at] = this.#take(sealed, this.#sealed[at] ?? -1);
+      this.#sealed[at] = this.#take(sealed, i32At(this.#sealed, at));
       this.#dropTrimmed(at, end);
     }
-    this.#target[at] = this.#epoch[at] ?? 0;
+    this.#target[at] = i32At(this.#epoch, at);
     this.#targetStart[at] = end;
-    this.#targetLeader[at] = this.#leader[at] ?? 0;
-    this.#targetPlacement[at] = this.#placement[at] ?? 0;
+    this.#targetLeader[at] = i32At(this.#leader, at);
+    this.#targetPlacement[at] = i32At(this.#placement, at);
     return true;
   }
 
   /** Trim points only rise. False when this one is not above the last. */
   trim(at: Slot, to: number, intoBatch = 0): boolean {
-    if (to <= (this.#logStart[at] ?? 0)) return false;
+    if (to <= f64At(this.#logStart, at)) return false;
     this.#start(at, to, intoBatch);
-    this.#dropTrimmed(at, this.#targetStart[at] ?? 0);
+    this.#dropTrimmed(at, f64At(this.#targetStart, at));
     return true;
   }
 
@@ -337,18 +338,18 @@ export class PartitionTable {
    * Unknown (-1, -1) for an epoch above the current one.
    */
   epochEnd(at: Slot, asked: number, logEnd: Offset): EpochEnd {
-    const current = this.#epoch[at] ?? 0;
+    const current = i32At(this.#epoch, at);
     if (asked < 0 || asked > current) return undefinedEnd;
-    const target = this.#target[at] ?? 0;
+    const target = i32At(this.#target, at);
     if (asked >= target) return { epoch: leaderEpoch(target), end: logEnd };
-    let end = this.#targetStart[at] ?? 0;
-    for (let cell = this.#sealed[at] ?? -1; cell >= 0; cell = this.#cellOlder[cell] ?? -1) {
-      const epoch = this.#cellEpoch[cell] ?? 0;
+    let end = f64At(this.#targetStart, at);
+    for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell)) {
+      const epoch = i32At(this.#cellEpoch, cell);
       if (epoch <= asked) return { epoch: leaderEpoch(epoch), end: offset(end) };
-      end = this.#cellStart[cell] ?? 0;
+      end = f64At(this.#cellStart, cell);
     }
     // Older than all that is left: its records ended at or below the oldest start.
-    const oldest = Math.max(end, this.#logStart[at] ?? 0);
+    const oldest = Math.max(end, f64At(this.#logStart, at));
     return { epoch: leaderEpoch(asked), end: offset(oldest) };
   }
 
@@ -363,15 +364,15 @@ export class PartitionTable {
       wanted: this.wantedOf(at),
       target: this.targetOf(at),
       targetStart: this.targetStartOf(at),
-      targetLeader: nodeId(this.#targetLeader[at] ?? 0),
-      targetPlacement: this.#targetPlacement[at] ?? 0,
+      targetLeader: nodeId(i32At(this.#targetLeader, at)),
+      targetPlacement: i32At(this.#targetPlacement, at),
       sealed: this.#sealedOf(at),
     };
   }
 
   /** Takes the state of a snapshot over a new partition. */
   place(at: Slot, of: PartitionPlace): void {
-    this.#releaseFrom(this.#sealed[at] ?? -1);
+    this.#releaseFrom(i32At(this.#sealed, at));
     this.#leader[at] = of.leader;
     this.#epoch[at] = of.epoch;
     this.#since[at] = of.since;
@@ -396,12 +397,12 @@ export class PartitionTable {
 
   #sealedOf(at: Slot): SealedEpoch[] {
     const sealed: SealedEpoch[] = [];
-    for (let cell = this.#sealed[at] ?? -1; cell >= 0; cell = this.#cellOlder[cell] ?? -1) {
+    for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell)) {
       sealed.push({
-        epoch: leaderEpoch(this.#cellEpoch[cell] ?? 0),
-        start: offset(this.#cellStart[cell] ?? 0),
-        leader: nodeId(this.#cellLeader[cell] ?? 0),
-        placement: this.#cellPlacement[cell] ?? 0,
+        epoch: leaderEpoch(i32At(this.#cellEpoch, cell)),
+        start: offset(f64At(this.#cellStart, cell)),
+        leader: nodeId(i32At(this.#cellLeader, cell)),
+        placement: i32At(this.#cellPlacement, cell),
         lossPossible: this.#cellLoss[cell] === 1,
       });
     }
@@ -410,14 +411,14 @@ export class PartitionTable {
 
   /** Takes sealed epochs out of the chain that end at or below the log start. */
   #dropTrimmed(at: Slot, endOfNewest: number): void {
-    const logStart = this.#logStart[at] ?? 0;
+    const logStart = f64At(this.#logStart, at);
     let end = endOfNewest;
     let newer = -1;
-    let cell = this.#sealed[at] ?? -1;
+    let cell = i32At(this.#sealed, at);
     while (cell >= 0 && end > logStart) {
-      end = this.#cellStart[cell] ?? 0;
+      end = f64At(this.#cellStart, cell);
       newer = cell;
-      cell = this.#cellOlder[cell] ?? -1;
+      cell = i32At(this.#cellOlder, cell);
     }
     if (cell < 0) return;
     // Everything older ends lower still.
@@ -429,7 +430,7 @@ export class PartitionTable {
   #releaseFrom(newest: number): void {
     let cell = newest;
     while (cell >= 0) {
-      const older = this.#cellOlder[cell] ?? -1;
+      const older = i32At(this.#cellOlder, cell);
       this.#cellOlder[cell] = this.#cellFree;
       this.#cellFree = cell;
       cell = older;
@@ -439,7 +440,7 @@ export class PartitionTable {
   #take(sealed: SealedEpoch, older: number): number {
     let cell = this.#cellFree;
     if (cell >= 0) {
-      this.#cellFree = this.#cellOlder[cell] ?? -1;
+      this.#cellFree = i32At(this.#cellOlder, cell);
     } else {
       cell = this.#cellCount;
       if (cell === this.#cellEpoch.length) this.#growCells();
@@ -456,33 +457,28 @@ export class PartitionTable {
 
   #grow(): void {
     const capacity = this.#topic.length * 2;
-    this.#topic = widened(this.#topic, new Int32Array(capacity));
-    this.#index = widened(this.#index, new Int32Array(capacity));
-    this.#leader = widened(this.#leader, new Int32Array(capacity));
-    this.#epoch = widened(this.#epoch, new Int32Array(capacity));
-    this.#since = widened(this.#since, new Int32Array(capacity));
-    this.#target = widened(this.#target, new Int32Array(capacity));
-    this.#targetStart = widened(this.#targetStart, new Float64Array(capacity));
-    this.#targetLeader = widened(this.#targetLeader, new Int32Array(capacity));
-    this.#targetPlacement = widened(this.#targetPlacement, new Int32Array(capacity));
-    this.#placement = widened(this.#placement, new Int32Array(capacity));
-    this.#wanted = widened(this.#wanted, new Int32Array(capacity));
-    this.#logStart = widened(this.#logStart, new Float64Array(capacity));
-    this.#sealed = widened(this.#sealed, new Int32Array(capacity));
+    this.#topic = grown(this.#topic, capacity);
+    this.#index = grown(this.#index, capacity);
+    this.#leader = grown(this.#leader, capacity);
+    this.#epoch = grown(this.#epoch, capacity);
+    this.#since = grown(this.#since, capacity);
+    this.#target = grown(this.#target, capacity);
+    this.#targetStart = grown(this.#targetStart, capacity);
+    this.#targetLeader = grown(this.#targetLeader, capacity);
+    this.#targetPlacement = grown(this.#targetPlacement, capacity);
+    this.#placement = grown(this.#placement, capacity);
+    this.#wanted = grown(this.#wanted, capacity);
+    this.#logStart = grown(this.#logStart, capacity);
+    this.#sealed = grown(this.#sealed, capacity);
   }
 
   #growCells(): void {
     const capacity = this.#cellEpoch.length * 2;
-    this.#cellEpoch = widened(this.#cellEpoch, new Int32Array(capacity));
-    this.#cellStart = widened(this.#cellStart, new Float64Array(capacity));
-    this.#cellLeader = widened(this.#cellLeader, new Int32Array(capacity));
-    this.#cellPlacement = widened(this.#cellPlacement, new Int32Array(capacity));
-    this.#cellLoss = widened(this.#cellLoss, new Uint8Array(capacity));
-    this.#cellOlder = widened(this.#cellOlder, new Int32Array(capacity));
+    this.#cellEpoch = grown(this.#cellEpoch, capacity);
+    this.#cellStart = grown(this.#cellStart, capacity);
+    this.#cellLeader = grown(this.#cellLeader, capacity);
+    this.#cellPlacement = grown(this.#cellPlacement, capacity);
+    this.#cellLoss = grown(this.#cellLoss, capacity);
+    this.#cellOlder = grown(this.#cellOlder, capacity);
   }
-}
-
-function widened<T extends Int32Array | Float64Array | Uint8Array>(from: T, to: T): T {
-  to.set(from);
-  return to;
 }

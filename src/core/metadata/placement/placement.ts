@@ -4,6 +4,7 @@
 // Nodes that are active come first. Others are taken only where there are too few of those: a row
 // always has its width, and a node that is silent now gets what it missed when it returns.
 
+import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type { Verdict } from "../../../base/commands.ts";
 import { type CopysetTable, type Placement, rowsOf } from "../../../base/copyset.ts";
@@ -133,7 +134,10 @@ export function namedHomes(
     const text = nodes.join();
     let home = byNodes.get(text);
     if (home === undefined) {
-      home = { leader: nodeId(nodes[0] ?? -1), placement: list.add(rowOn(nodes, writeQuorum)) };
+      home = {
+        leader: nodeId(elementAt(nodes, 0)),
+        placement: list.add(rowOn(nodes, writeQuorum)),
+      };
       byNodes.set(text, home);
     }
     homes.push(home);
