@@ -7,12 +7,12 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { findZig } from "../release/build/toolchain.ts";
-import { output } from "../test/harness/child.ts";
+import { output } from "../test/harness/process/child.ts";
 import { KafkaClient } from "../test/harness/kafka/client.ts";
-import { singleRecordBatch } from "../test/harness/batch.ts";
+import { singleRecordBatch } from "../test/harness/kafka/batch.ts";
 import { start as startNode } from "./systems/pyralog.ts";
 import { type CallGroups, groupsOf, traceCalls } from "./harness/strace.ts";
-import { needTool, root } from "../test/harness/tools.ts";
+import { needTool, root } from "../test/harness/tools/tools.ts";
 
 const file = join(import.meta.dir, "counts.json");
 /** Applies in both directions, so that an improvement must be recorded too. */

@@ -2,7 +2,7 @@
 // Full runs of Pyralog are appended to bench/results/<case>.jsonl, which `page` renders.
 
 import { type Case, cases } from "./cases.ts";
-import { exitOnSignals } from "../test/harness/child.ts";
+import { exitOnSignals } from "../test/harness/process/child.ts";
 import { benchCounts } from "./counts.ts";
 import { type Options, optionsUsage, parseOptions } from "./harness/options.ts";
 import { writePage } from "./report/page.ts";

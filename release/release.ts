@@ -4,9 +4,9 @@
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { checked, root, run, SetupError, say } from "./build/progress.ts";
+import { runStep, root, run, SetupError, logLine } from "./build/progress.ts";
 import { targets } from "./archive/targets.ts";
-import { entry, findTools } from "./build/toolchain.ts";
+import { runMain, findTools } from "./build/toolchain.ts";
 
 function sums(checkout: string): string {
   return readFileSync(join(checkout, "dist", "release", "SHA256SUMS"), "utf8");
@@ -14,24 +14,24 @@ function sums(checkout: string): string {
 
 /** Rebuilds the current commit at a longer path and compares the checksums. */
 async function verifyReproducible(names: readonly string[], zig: string): Promise<void> {
-  const changed = (await checked(["git", "status", "--porcelain"], "looking for changes")).text;
+  const changed = (await runStep(["git", "status", "--porcelain"], "looking for changes")).text;
   if (changed !== "")
     throw new SetupError("commit your changes first; --again rebuilds from a clone");
   const scratch = mkdtempSync(join(tmpdir(), "pyralog-release-"));
   const clone = join(scratch, "a", "deeper", "folder", "than", "this");
   try {
-    await checked(["git", "clone", "--quiet", root, clone], "cloning");
+    await runStep(["git", "clone", "--quiet", root, clone], "cloning");
     const command = [process.execPath, `--cwd=${clone}`, "release/release.ts", ...names];
-    await checked(["env", `PYRALOG_ZIG=${zig}`, ...command], "building a second time");
+    await runStep(["env", `PYRALOG_ZIG=${zig}`, ...command], "building a second time");
     const [first, second] = [sums(root), sums(clone)];
     if (first !== second) throw new SetupError(`two builds differ:\n${first}\n${second}`);
-    say(`both builds are identical:\n${first.trimEnd()}`);
+    logLine(`both builds are identical:\n${first.trimEnd()}`);
   } finally {
     rmSync(scratch, { recursive: true, force: true });
   }
 }
 
-await entry(async () => {
+await runMain(async () => {
   const args = process.argv.slice(2);
   const names = args.filter((word) => word !== "--again");
   const unknown = names.find((name) => targets.every((target) => target.name !== name));

@@ -3,7 +3,7 @@
 
 import { readFileSync } from "node:fs";
 import { constants } from "node:os";
-import { entry, setUp } from "./build/toolchain.ts";
+import { runMain, setUp } from "./build/toolchain.ts";
 
 const forwarded = ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2"] as const;
 const launcherPollMs = 500;
@@ -68,4 +68,4 @@ async function start(): Promise<number> {
   return 128 + (signal?.[1] ?? 0);
 }
 
-await entry(start);
+await runMain(start);

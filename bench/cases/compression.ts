@@ -4,8 +4,8 @@
 
 import { appendFileSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../../test/harness/child.ts";
-import { kcat } from "../../test/harness/kcat.ts";
+import { removeScratchDir, scratchDir } from "../../test/harness/process/child.ts";
+import { kcat } from "../../test/harness/tools/kcat.ts";
 import type { Options } from "../harness/options.ts";
 import { runRounds, type Side } from "../harness/rounds.ts";
 import { replaceTopic, type Server, withServers } from "../harness/servers.ts";

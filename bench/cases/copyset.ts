@@ -9,7 +9,7 @@ import type { Options } from "../harness/options.ts";
 import type { Strategy } from "../systems/systems.ts";
 import { readMetrics } from "../harness/metrics.ts";
 import type { Member } from "../systems/system.ts";
-import { deviceWrittenBytes } from "../../test/harness/proc.ts";
+import { deviceWrittenBytes } from "../../test/harness/process/proc.ts";
 import { publish, type SideReport } from "../report/report.ts";
 import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
 import { leaderOf, type Server, withServers } from "../harness/servers.ts";

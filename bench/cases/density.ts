@@ -2,15 +2,15 @@
 // per partition, produce latency compared with a single partition, and restart time. Ten topics are
 // added in turn, so the per-partition cost is a slope over ten points.
 
-import { removeScratchDir } from "../../test/harness/child.ts";
+import { removeScratchDir } from "../../test/harness/process/child.ts";
 import { startUntilAcknowledged } from "../harness/first_ack.ts";
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
-import { singleRecordBatch } from "../../test/harness/batch.ts";
+import { singleRecordBatch } from "../../test/harness/kafka/batch.ts";
 import { latencyFigures, measureLatency } from "../load/open_loop.ts";
 import type { Options } from "../harness/options.ts";
 import type { LaunchConfig } from "../systems/system.ts";
 import { prepareSystem, startSystem } from "../systems/systems.ts";
-import { descriptorCount, treeRssBytes } from "../../test/harness/proc.ts";
+import { descriptorCount, treeRssBytes } from "../../test/harness/process/proc.ts";
 import { publish, type SideReport, sideReport } from "../report/report.ts";
 import { runRounds, type Side } from "../harness/rounds.ts";
 import { rounded, slope } from "../harness/stats.ts";

@@ -13,8 +13,8 @@
 import { tmpdir } from "node:os";
 import { FreshClusters } from "../harness/fresh_clusters.ts";
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
-import { produce } from "../../test/harness/apis.ts";
-import { singleRecordBatch } from "../../test/harness/batch.ts";
+import { produce } from "../../test/harness/kafka/apis.ts";
+import { singleRecordBatch } from "../../test/harness/kafka/batch.ts";
 import { recreateStream } from "../load/nats_client.ts";
 import {
   type SteadyLoad,

@@ -3,7 +3,7 @@
 
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
-import { Child, removeScratchDir, scratchDir } from "../../test/harness/child.ts";
+import { Child, removeScratchDir, scratchDir } from "../../test/harness/process/child.ts";
 import type { FreshClusterSide } from "../harness/fresh_clusters.ts";
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
 import { backgroundProducer } from "../load/rdkafka.ts";

@@ -5,7 +5,7 @@
 // cache (if run as root).
 
 import { writeFileSync } from "node:fs";
-import { removeScratchDir, scratchDir, waitUntil } from "../../test/harness/child.ts";
+import { removeScratchDir, scratchDir, waitUntil } from "../../test/harness/process/child.ts";
 import { floorSide, limitReports } from "../harness/limits.ts";
 import { recreateStream } from "../load/nats_client.ts";
 import { consume, GroupMember, produceInParallel } from "../load/rdkafka.ts";

@@ -9,13 +9,13 @@ import {
   removeScratchDir,
   scratchDir,
   waitUntil,
-} from "../../test/harness/child.ts";
+} from "../../test/harness/process/child.ts";
 import type { Options } from "../harness/options.ts";
 import { publish, sideReport } from "../report/report.ts";
 import type { Figures, Side } from "../harness/rounds.ts";
 import { runRounds } from "../harness/rounds.ts";
 import { replaceTopic, type Server, withServers } from "../harness/servers.ts";
-import { needTool } from "../../test/harness/tools.ts";
+import { needTool } from "../../test/harness/tools/tools.ts";
 import { UsageError } from "../harness/usage_error.ts";
 
 const inFlight = 128;

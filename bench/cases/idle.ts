@@ -1,7 +1,7 @@
 // Measures the CPU use and disk writes of an idle node with many partitions, each written once.
 
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
-import { singleRecordBatch } from "../../test/harness/batch.ts";
+import { singleRecordBatch } from "../../test/harness/kafka/batch.ts";
 import type { Options } from "../harness/options.ts";
 import { publish, sideReport } from "../report/report.ts";
 import { type Figures, runRounds, type Side } from "../harness/rounds.ts";

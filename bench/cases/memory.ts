@@ -1,14 +1,14 @@
 // Measures a server's RSS when idle after one record, and its peak RSS under load. Each round
 // starts a new process, so memory left over from a load does not count as idle.
 
-import { removeScratchDir } from "../../test/harness/child.ts";
+import { removeScratchDir } from "../../test/harness/process/child.ts";
 import { startUntilAcknowledged } from "../harness/first_ack.ts";
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
 import { produceInParallel } from "../load/rdkafka.ts";
 import type { Options } from "../harness/options.ts";
 import type { LaunchConfig } from "../systems/system.ts";
 import { type SystemName, prepareSystem } from "../systems/systems.ts";
-import { treeRssBytes } from "../../test/harness/proc.ts";
+import { treeRssBytes } from "../../test/harness/process/proc.ts";
 import { publish, sideReport } from "../report/report.ts";
 import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
 import { type Shape, shapeFields, shapeOf } from "../harness/workloads.ts";

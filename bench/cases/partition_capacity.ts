@@ -14,7 +14,7 @@ import { KafkaClient } from "../../test/harness/kafka/client.ts";
 import type { Options } from "../harness/options.ts";
 import type { System } from "../systems/system.ts";
 import { type SystemName, startSystem, strategies, type Strategy } from "../systems/systems.ts";
-import { descriptorCount, treeRssBytes } from "../../test/harness/proc.ts";
+import { descriptorCount, treeRssBytes } from "../../test/harness/process/proc.ts";
 import { publish } from "../report/report.ts";
 import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
 import { controllerOf } from "../harness/servers.ts";

@@ -1,6 +1,6 @@
 // Measures acknowledged records per second from native producers, and the server's CPU per GB.
 
-import { removeScratchDir, scratchDir, waitUntil } from "../../test/harness/child.ts";
+import { removeScratchDir, scratchDir, waitUntil } from "../../test/harness/process/child.ts";
 import { fioSide, floorSide, limitReports } from "../harness/limits.ts";
 import { GroupMember, type ProduceLoad, produceInParallel } from "../load/rdkafka.ts";
 import { recreateStream } from "../load/nats_client.ts";

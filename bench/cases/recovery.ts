@@ -2,11 +2,11 @@
 // large log. If run as root, every second run drops the page cache first to simulate a reboot.
 
 import { writeFileSync } from "node:fs";
-import type { Child } from "../../test/harness/child.ts";
-import { removeScratchDir, waitUntil } from "../../test/harness/child.ts";
+import type { Child } from "../../test/harness/process/child.ts";
+import { removeScratchDir, waitUntil } from "../../test/harness/process/child.ts";
 import { startUntilAcknowledged } from "../harness/first_ack.ts";
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
-import { latest } from "../../test/harness/apis.ts";
+import { latest } from "../../test/harness/kafka/apis.ts";
 import { backgroundProducer, produce } from "../load/rdkafka.ts";
 import { freeBytes } from "../../test/harness/process/machine.ts";
 import type { Options } from "../harness/options.ts";

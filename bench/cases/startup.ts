@@ -1,12 +1,12 @@
 // Measures the time from exec to the first acknowledged Produce, on an empty data directory and
 // then on an existing one.
 
-import { removeScratchDir } from "../../test/harness/child.ts";
+import { removeScratchDir } from "../../test/harness/process/child.ts";
 import { startUntilAcknowledged } from "../harness/first_ack.ts";
 import type { Options } from "../harness/options.ts";
 import type { LaunchConfig } from "../systems/system.ts";
 import { type SystemName, prepareSystem } from "../systems/systems.ts";
-import { treeRssBytes } from "../../test/harness/proc.ts";
+import { treeRssBytes } from "../../test/harness/process/proc.ts";
 import { publish, sideReport } from "../report/report.ts";
 import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
 

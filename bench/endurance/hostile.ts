@@ -9,13 +9,13 @@
 
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { Child, exitOnSignals, waitUntil } from "../../test/harness/child.ts";
+import { Child, exitOnSignals, waitUntil } from "../../test/harness/process/child.ts";
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
 import { consume, produce, rdkafkaPerformance } from "../load/rdkafka.ts";
 import { describeMachine } from "../../test/harness/process/machine.ts";
 import type { System } from "../systems/system.ts";
 import { start as startNode } from "../systems/pyralog.ts";
-import { socketCount } from "../../test/harness/proc.ts";
+import { socketCount } from "../../test/harness/process/proc.ts";
 import { median, rounded } from "../harness/stats.ts";
 import { until } from "../../test/harness/until.ts";
 import type { HostileCounts } from "./hostile_clients.ts";

@@ -4,7 +4,7 @@
 //   bun bench/endurance/hostile_clients.ts ADDRESS TOPIC '{"idle":100,...}'
 
 import type { Socket } from "bun";
-import { BodyWriter, parseAddress } from "../../test/harness/connection.ts";
+import { BodyWriter, parseAddress } from "../../test/harness/kafka/connection.ts";
 
 /** Connections of each kind. */
 export interface HostileCounts {

@@ -14,15 +14,15 @@
 
 import { readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { Child, exitOnSignals } from "../../test/harness/child.ts";
+import { Child, exitOnSignals } from "../../test/harness/process/child.ts";
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
-import { earliest, latest } from "../../test/harness/apis.ts";
+import { earliest, latest } from "../../test/harness/kafka/apis.ts";
 import { produceArguments, rdkafkaPerformance } from "../load/rdkafka.ts";
 import { describeMachine } from "../../test/harness/process/machine.ts";
 import { start as startKafka } from "../systems/kafka.ts";
 import type { System } from "../systems/system.ts";
 import { start as startNode } from "../systems/pyralog.ts";
-import { descriptorCount } from "../../test/harness/proc.ts";
+import { descriptorCount } from "../../test/harness/process/proc.ts";
 import { saveResult } from "../report/report.ts";
 import { median, rounded, slope } from "../harness/stats.ts";
 

@@ -1,10 +1,10 @@
 // Starts a server and measures the time from exec to the first acknowledged record.
 
 import { join } from "node:path";
-import { Child } from "../../test/harness/child.ts";
-import { Connection } from "../../test/harness/connection.ts";
-import { createTopic, produce } from "../../test/harness/apis.ts";
-import { singleRecordBatch } from "../../test/harness/batch.ts";
+import { Child } from "../../test/harness/process/child.ts";
+import { Connection } from "../../test/harness/kafka/connection.ts";
+import { createTopic, produce } from "../../test/harness/kafka/apis.ts";
+import { singleRecordBatch } from "../../test/harness/kafka/batch.ts";
 import type { LaunchConfig } from "../systems/system.ts";
 
 const deadlineMs = 120_000;

@@ -1,13 +1,13 @@
 // Hardware limits to compare servers with. Native programs measure them in the same rounds.
 
-import { output, scratchDir } from "../../test/harness/child.ts";
+import { output, scratchDir } from "../../test/harness/process/child.ts";
 import { type Latency, latencyFigures } from "../load/open_loop.ts";
 import { nativeProgram } from "../native/native.ts";
 import type { Options } from "./options.ts";
 import type { LimitName } from "../systems/systems.ts";
 import type { SideReport } from "../report/report.ts";
 import type { Run, Side } from "./rounds.ts";
-import { needTool } from "../../test/harness/tools.ts";
+import { needTool } from "../../test/harness/tools/tools.ts";
 
 const frameBytes = 1024 * 1024;
 

@@ -1,6 +1,6 @@
 // Reads counters from a running node's /metrics endpoint.
 
-import { freePort } from "../../test/harness/child.ts";
+import { freePort } from "../../test/harness/process/child.ts";
 
 /** A free port, and the setting that makes the node serve its counters there. */
 export function metricsPort(): { readonly port: number; readonly setting: string } {

@@ -7,7 +7,7 @@ import {
   treeCpuSeconds,
   treeOf,
   treeRssBytes,
-} from "../../test/harness/proc.ts";
+} from "../../test/harness/process/proc.ts";
 
 function samples(...values: readonly number[]): () => Promise<number> {
   let next = 0;

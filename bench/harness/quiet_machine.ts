@@ -2,7 +2,11 @@
 // factor of 2.2. Each run therefore waits for low CPU pressure first, and records how much CPU
 // other processes used while it ran.
 
-import { cpuPressureMicros, machineTimes, treeCpuSeconds } from "../../test/harness/proc.ts";
+import {
+  cpuPressureMicros,
+  machineTimes,
+  treeCpuSeconds,
+} from "../../test/harness/process/proc.ts";
 
 /** A run waits while tasks are stalled on CPU for more than this fraction of the time. */
 export const pressureShareMax = 0.08;

@@ -3,7 +3,7 @@
 
 import { closeSync, openSync, writeSync } from "node:fs";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../../test/harness/child.ts";
+import { removeScratchDir, scratchDir } from "../../test/harness/process/child.ts";
 import {
   sampleCpu,
   waitForQuiet,

@@ -2,8 +2,13 @@
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { Child, removeScratchDir, scratchDir, waitUntil } from "../../test/harness/child.ts";
-import { needTool } from "../../test/harness/tools.ts";
+import {
+  Child,
+  removeScratchDir,
+  scratchDir,
+  waitUntil,
+} from "../../test/harness/process/child.ts";
+import { needTool } from "../../test/harness/tools/tools.ts";
 
 /** Counts by the name of the call. */
 export type Calls = ReadonlyMap<string, number>;

@@ -1,7 +1,7 @@
 // A minimal NATS client for readiness checks and stream setup. Native programs generate the load.
 
-import { waitUntil } from "../../test/harness/child.ts";
-import { parseAddress } from "../../test/harness/connection.ts";
+import { waitUntil } from "../../test/harness/process/child.ts";
+import { parseAddress } from "../../test/harness/kafka/connection.ts";
 
 const inbox = "_INBOX.bench";
 const requestTimeoutMs = 5_000;

@@ -1,6 +1,6 @@
 // Runs the native open-loop generator and reads its result.
 
-import { output } from "../../test/harness/child.ts";
+import { output } from "../../test/harness/process/child.ts";
 import { nativeProgram } from "../native/native.ts";
 
 export interface LatencyOptions {

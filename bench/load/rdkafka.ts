@@ -4,9 +4,9 @@
 import { writeFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
-import { Child, output, removeScratchDir, scratchDir } from "../../test/harness/child.ts";
+import { Child, output, removeScratchDir, scratchDir } from "../../test/harness/process/child.ts";
 import { needSystemTier } from "../../test/harness/tier.ts";
-import { cached, needTool, run } from "../../test/harness/tools.ts";
+import { cached, needTool, run } from "../../test/harness/tools/tools.ts";
 
 export const nodeRdkafkaVersion = "3.6.1";
 export const librdkafkaVersion = "2.12.0";

@@ -3,9 +3,14 @@
 // get raw requests to a surviving node, without rediscovery, which is their best case.
 
 import { join } from "node:path";
-import { Child, removeScratchDir, scratchDir, waitUntil } from "../../test/harness/child.ts";
-import { parseAddress } from "../../test/harness/connection.ts";
-import { cached, needTool, run } from "../../test/harness/tools.ts";
+import {
+  Child,
+  removeScratchDir,
+  scratchDir,
+  waitUntil,
+} from "../../test/harness/process/child.ts";
+import { parseAddress } from "../../test/harness/kafka/connection.ts";
+import { cached, needTool, run } from "../../test/harness/tools/tools.ts";
 
 export const steadyRate = 1000;
 const confluentVersion = "2.16.2";

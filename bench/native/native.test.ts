@@ -1,7 +1,7 @@
 import { describe, expect, test } from "bun:test";
 import { join } from "node:path";
 import { findZig } from "../../release/build/toolchain.ts";
-import { root } from "../../test/harness/tools.ts";
+import { root } from "../../test/harness/tools/tools.ts";
 
 describe("native programs", () => {
   test.each([["open_loop.zig"], ["measure.zig"]])(

@@ -3,7 +3,7 @@
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { findZig } from "../../release/build/toolchain.ts";
-import { cacheDir, cached, run } from "../../test/harness/tools.ts";
+import { cacheDir, cached, run } from "../../test/harness/tools/tools.ts";
 
 const folder = import.meta.dir;
 

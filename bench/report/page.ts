@@ -16,7 +16,7 @@ import {
   textAt,
 } from "./results.ts";
 import { median, rounded } from "../harness/stats.ts";
-import { root } from "../../test/harness/tools.ts";
+import { root } from "../../test/harness/tools/tools.ts";
 import { UsageError } from "../harness/usage_error.ts";
 
 const introduction = `# Performance

@@ -3,7 +3,7 @@
 
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { root } from "../../test/harness/tools.ts";
+import { root } from "../../test/harness/tools/tools.ts";
 
 export type ResultLine = Readonly<Record<string, unknown>>;
 

@@ -1,7 +1,7 @@
 // Starts bare_server.ts, the control for `bun run bench http`.
 
 import { join } from "node:path";
-import { freePort, scratchDir } from "../../test/harness/child.ts";
+import { freePort, scratchDir } from "../../test/harness/process/child.ts";
 import type { LaunchConfig } from "./system.ts";
 
 export function prepare(): LaunchConfig {

@@ -1,8 +1,8 @@
 // Runs Debian's etcd as a reference for Raft failover. The load uses its HTTP/JSON gateway.
 
 import { join } from "node:path";
-import { scratchDir } from "../../test/harness/child.ts";
-import { needTool, run } from "../../test/harness/tools.ts";
+import { scratchDir } from "../../test/harness/process/child.ts";
+import { needTool, run } from "../../test/harness/tools/tools.ts";
 import type { LaunchConfig, NodeConfig } from "./system.ts";
 
 function versionOf(server: string): string {

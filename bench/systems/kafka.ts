@@ -2,9 +2,9 @@
 
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { freePort, scratchDir } from "../../test/harness/child.ts";
+import { freePort, scratchDir } from "../../test/harness/process/child.ts";
 import { kafkaLibs, kafkaVersion } from "../../test/harness/tools/kafka_jars.ts";
-import { needJava, run } from "../../test/harness/tools.ts";
+import { needJava, run } from "../../test/harness/tools/tools.ts";
 import { type System, type LaunchConfig, type NodeConfig, startServer } from "./system.ts";
 
 const quiet = ["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"];

@@ -3,9 +3,9 @@
 
 import { chmodSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { freePort, output, scratchDir } from "../../test/harness/child.ts";
+import { freePort, output, scratchDir } from "../../test/harness/process/child.ts";
 import { NatsClient } from "../load/nats_client.ts";
-import { cached, needTool, run } from "../../test/harness/tools.ts";
+import { cached, needTool, run } from "../../test/harness/tools/tools.ts";
 import type { LaunchConfig, NodeConfig } from "./system.ts";
 
 export const natsVersion = "2.15.1";

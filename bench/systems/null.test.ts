@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
-import { Reader, BodyWriter, parseAddress } from "../../test/harness/connection.ts";
-import { earliest, produce, latest } from "../../test/harness/apis.ts";
-import { singleRecordBatch } from "../../test/harness/batch.ts";
+import { Reader, BodyWriter, parseAddress } from "../../test/harness/kafka/connection.ts";
+import { earliest, produce, latest } from "../../test/harness/kafka/apis.ts";
+import { singleRecordBatch } from "../../test/harness/kafka/batch.ts";
 import { start } from "./null.ts";
 import type { System } from "./system.ts";
 

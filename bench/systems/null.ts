@@ -1,7 +1,7 @@
 // Starts the null broker, which shows the limit of the client and the machine.
 
 import { join } from "node:path";
-import { freePort, scratchDir } from "../../test/harness/child.ts";
+import { freePort, scratchDir } from "../../test/harness/process/child.ts";
 import { type System, type LaunchConfig, startServer } from "./system.ts";
 
 export function prepare(): LaunchConfig {

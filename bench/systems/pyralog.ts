@@ -2,8 +2,8 @@
 
 import { existsSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { scratchDir } from "../../test/harness/child.ts";
-import { root } from "../../test/harness/tools.ts";
+import { scratchDir } from "../../test/harness/process/child.ts";
+import { root } from "../../test/harness/tools/tools.ts";
 import {
   type Durability,
   type System,

@@ -1,9 +1,14 @@
 // The common interface of a benchmarked system, either one process or a cluster.
 
 import { join } from "node:path";
-import { Child, removeScratchDir, waitUntil } from "../../test/harness/child.ts";
+import { Child, removeScratchDir, waitUntil } from "../../test/harness/process/child.ts";
 import { probeBroker } from "../../test/harness/kafka/client.ts";
-import { treeCpuSeconds, type TreeIo, treeIo, treeRssBytes } from "../../test/harness/proc.ts";
+import {
+  treeCpuSeconds,
+  type TreeIo,
+  treeIo,
+  treeRssBytes,
+} from "../../test/harness/process/proc.ts";
 
 /** Whether a system acknowledges after syncing or after writing to the page cache. */
 export type Durability = "fsync" | "os";

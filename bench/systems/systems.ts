@@ -1,6 +1,6 @@
 // The systems that `--vs` accepts.
 
-import { freePort, freePorts } from "../../test/harness/child.ts";
+import { freePort, freePorts } from "../../test/harness/process/child.ts";
 import { prepare as prepareBare } from "./bare.ts";
 import { prepare as prepareEtcd } from "./etcd.ts";
 import { prepare as prepareKafka } from "./kafka.ts";

@@ -9,10 +9,10 @@ import { pack } from "./tar.ts";
 import { billOfMaterials, type Component, componentsOf, notice } from "./sbom.ts";
 import { compile } from "../build/executable.ts";
 import { addSupportFiles, render } from "./packaging.ts";
-import { checked, root, say, seconds } from "../build/progress.ts";
+import { runStep, root, logLine, seconds } from "../build/progress.ts";
 import { runtimeFor } from "./runtimes.ts";
 import { type Target, targets } from "./targets.ts";
-import { entry } from "../build/toolchain.ts";
+import { runMain } from "../build/toolchain.ts";
 
 const output = join(root, "dist", "release");
 
@@ -20,7 +20,7 @@ const output = join(root, "dist", "release");
 async function commitDate(): Promise<Date> {
   const override = process.env["SOURCE_DATE_EPOCH"];
   const log = ["git", "log", "-1", "--format=%ct"];
-  const text = override ?? (await checked(log, "reading the time of the commit")).text;
+  const text = override ?? (await runStep(log, "reading the time of the commit")).text;
   return new Date(Number(text) * 1000);
 }
 
@@ -52,7 +52,7 @@ async function buildArchive(
     const archive = join(output, `${name}.tar.gz`);
     await pack(folder, archive, date);
     const megabytes = (Bun.file(archive).size / 1e6).toFixed(1);
-    say(`dist/release/${name}.tar.gz: ${megabytes} MB in ${seconds(startMs)}`);
+    logLine(`dist/release/${name}.tar.gz: ${megabytes} MB in ${seconds(startMs)}`);
     return components;
   } finally {
     rmSync(scratch, { recursive: true, force: true });
@@ -83,7 +83,7 @@ function writeInstallFiles(builtTargets: readonly Target[]): void {
 async function release(selected: readonly Target[], zig: string): Promise<void> {
   const date = await commitDate();
   const steps = selected.map(({ library }) => `lib-${library}`);
-  await checked([zig, "build", ...steps], "building the storage library for every target");
+  await runStep([zig, "build", ...steps], "building the storage library for every target");
   rmSync(output, { recursive: true, force: true });
   mkdirSync(output, { recursive: true });
   let components: readonly Component[] = [];
@@ -93,7 +93,7 @@ async function release(selected: readonly Target[], zig: string): Promise<void> 
   writeInstallFiles(selected);
 }
 
-await entry(async () => {
+await runMain(async () => {
   const [zig = "", ...names] = process.argv.slice(2);
   await release(
     targets.filter(({ name }) => names.includes(name)),

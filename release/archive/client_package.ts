@@ -4,8 +4,8 @@
 import { version, license, engines } from "../../package.json" with { type: "json" };
 import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { checked, root, say } from "../build/progress.ts";
-import { entry } from "../build/toolchain.ts";
+import { runStep, root, logLine } from "../build/progress.ts";
+import { runMain } from "../build/toolchain.ts";
 
 const name = "pyralog-client";
 const source = "src/client/client.ts";
@@ -29,7 +29,7 @@ See \`examples/\` for sample programs. The type declarations document every meth
 `;
 
 async function bundle(folder: string): Promise<void> {
-  await checked(
+  await runStep(
     [process.execPath, "build", source, "--target=bun", `--outfile=${join(folder, "client.js")}`],
     "bundling the client",
   );
@@ -55,7 +55,7 @@ async function emitDeclarations(folder: string): Promise<void> {
     }),
   );
   const compiler = join(root, "node_modules/typescript/bin/tsc");
-  await checked([process.execPath, compiler, "-p", project], "generating type declarations");
+  await runStep([process.execPath, compiler, "-p", project], "generating type declarations");
   rmSync(project);
 }
 
@@ -68,7 +68,7 @@ function copyExamples(folder: string): void {
   }
 }
 
-await entry(async () => {
+await runMain(async () => {
   const dist = join(root, "dist");
   const folder = join(dist, `.client-${process.pid}`);
   mkdirSync(folder, { recursive: true });
@@ -98,8 +98,8 @@ await entry(async () => {
       )}\n`,
     );
     const pack = ["pm", "pack", "--quiet", "--destination", dist];
-    await checked([process.execPath, `--cwd=${folder}`, ...pack], "packing the client");
-    say(`dist/${name}-${version}.tgz`);
+    await runStep([process.execPath, `--cwd=${folder}`, ...pack], "packing the client");
+    logLine(`dist/${name}-${version}.tgz`);
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }

@@ -6,7 +6,7 @@ import { dirname, join } from "node:path";
 import { version } from "../../package.json" with { type: "json" };
 import { schema, template } from "../../src/server/config/config_report.ts";
 import { manual } from "../codegen/manual.ts";
-import { checked, root } from "../build/progress.ts";
+import { runStep, root } from "../build/progress.ts";
 
 export type Values = ReadonlyMap<string, string>;
 
@@ -91,6 +91,6 @@ export async function addSupportFiles(folder: string, notice: string, date: Date
   write("share/man/man1/pyralog.1", manual(version, date));
   for (const [shell, name] of Object.entries(completions)) {
     const command = [process.execPath, "src/main.ts", "completion", shell];
-    write(`share/completions/${name}`, (await checked(command, `completion of ${shell}`)).text);
+    write(`share/completions/${name}`, (await runStep(command, `completion of ${shell}`)).text);
   }
 }

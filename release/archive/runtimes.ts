@@ -4,7 +4,7 @@
 import { existsSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { lineOf } from "./lock.ts";
-import { checked, root, say, seconds } from "../build/progress.ts";
+import { runStep, root, logLine, seconds } from "../build/progress.ts";
 import type { Target } from "./targets.ts";
 
 /** Creates a project that depends only on `name`, with the same lock entry as this repository. */
@@ -26,7 +26,7 @@ export async function runtimeFor({ name, runtime }: Target): Promise<string> {
   await createProject(folder, `@oven/${runtime}`);
   const flags = ["--frozen-lockfile", "--ignore-scripts", "--no-progress", "--os=*", "--cpu=*"];
   const install = [process.execPath, `--cwd=${folder}`, "install", ...flags];
-  await checked(install, `fetching Bun for ${name}`);
-  say(`Bun for ${name}: ready in ${seconds(startMs)}`);
+  await runStep(install, `fetching Bun for ${name}`);
+  logLine(`Bun for ${name}: ready in ${seconds(startMs)}`);
   return path;
 }

@@ -3,7 +3,7 @@
 
 import { readFileSync, rmSync } from "node:fs";
 import { basename, dirname } from "node:path";
-import { checked } from "../build/progress.ts";
+import { runStep } from "../build/progress.ts";
 
 /** Level 10 saves 1.1 MB over level 9. Level 12 saves no more. */
 const level = 10;
@@ -20,7 +20,7 @@ export async function pack(folder: string, output: string, date: Date): Promise<
   ];
   const time = `--mtime=@${Math.floor(date.getTime() / 1000)}`;
   const contents = [`--directory=${dirname(folder)}`, basename(folder)];
-  await checked(
+  await runStep(
     ["tar", ...reproducible, time, "--mode=u=rwX,go=rX", "-cf", tar, ...contents],
     "packing",
   );

@@ -2,7 +2,7 @@
 
 import { mkdirSync, renameSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { checked } from "./progress.ts";
+import { runStep } from "./progress.ts";
 
 /** Each Worker needs its own entry point. */
 const entries = ["src/main.ts", "src/server/workers/batch.ts", "src/server/workers/control.ts"];
@@ -52,7 +52,7 @@ export async function compile(
   mkdirSync(scratch, { recursive: true });
   try {
     const command = [bun, "build", ...flags, ...targetFlags, ...entries, "--outfile", temporary];
-    await checked(command, `building the executable${cross ? ` for ${cross.target}` : ""}`);
+    await runStep(command, `building the executable${cross ? ` for ${cross.target}` : ""}`);
     renameSync(temporary, output);
   } finally {
     rmSync(scratch, { recursive: true, force: true });

@@ -6,7 +6,7 @@
 import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { Glob } from "bun";
-import { checked, root, say, seconds } from "./progress.ts";
+import { runStep, root, logLine, seconds } from "./progress.ts";
 
 export const libraryName = process.platform === "darwin" ? "libpyralog.dylib" : "libpyralog.so";
 
@@ -46,17 +46,17 @@ export async function buildLibrary(
     if (readFileSync(stamp, "utf8") === stampOf()) return output;
   }
   const startMs = performance.now();
-  say("library: building");
+  logLine("library: building");
   mkdirSync(directory, { recursive: true });
   const temporary = `${output}.${process.pid}`;
   const caches = ["--cache-dir", join(root, ".zig-cache"), `-femit-bin=${temporary}`];
   try {
-    await checked([zig, ...flags, ...caches], "building the library");
+    await runStep([zig, ...flags, ...caches], "building the library");
     renameSync(temporary, output);
   } finally {
     rmSync(temporary, { force: true });
   }
   await Bun.write(stamp, stampOf());
-  say(`library: ready in ${seconds(startMs)}`);
+  logLine(`library: ready in ${seconds(startMs)}`);
   return output;
 }

@@ -12,7 +12,7 @@ export class SetupError extends Error {
 }
 
 /** Prints to stderr, leaving stdout for results. */
-export function say(line: string): void {
+export function logLine(line: string): void {
   process.stderr.write(`${line}\n`);
 }
 
@@ -23,7 +23,7 @@ export function seconds(startMs: number): string {
 /** Prints `what` and the elapsed time every 15 s, until the returned function is called. */
 export function heartbeat(what: () => string): () => void {
   const startMs = performance.now();
-  const timer = setInterval(() => say(`  ... ${what()}, ${seconds(startMs)}`), heartbeatMs);
+  const timer = setInterval(() => logLine(`  ... ${what()}, ${seconds(startMs)}`), heartbeatMs);
   return () => clearInterval(timer);
 }
 
@@ -119,12 +119,12 @@ export async function run(
 }
 
 /** Runs a setup step with progress output. Throws `SetupError` if it fails. */
-export async function checked(command: readonly string[], what: string): Promise<RunResult> {
+export async function runStep(command: readonly string[], what: string): Promise<RunResult> {
   const stop = heartbeat(() => what);
   const result = await run(command);
   stop();
   if (result.exitCode === 0) return result;
-  say(result.text.trimEnd());
+  logLine(result.text.trimEnd());
   const status = result.exitCode === null ? `signal ${result.signal}` : `code ${result.exitCode}`;
   throw new SetupError(`${what} failed (${status}): ${command.join(" ")}`);
 }

@@ -7,18 +7,18 @@
 import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { buildLibrary } from "./library.ts";
-import { checked, root, run, SetupError, say, seconds } from "./progress.ts";
+import { runStep, root, run, SetupError, logLine, seconds } from "./progress.ts";
 
 export const zigVersion = "0.17.0";
 
 /** Runs a script's main function and exits. A `SetupError` prints without a stack trace. */
-export async function entry(body: () => Promise<number>): Promise<never> {
+export async function runMain(body: () => Promise<number>): Promise<never> {
   process.chdir(root);
   try {
     process.exit(await body());
   } catch (error) {
     if (!(error instanceof SetupError)) throw error;
-    say(`error: ${error.message}`);
+    logLine(`error: ${error.message}`);
     process.exit(1);
   }
 }
@@ -54,17 +54,17 @@ async function installPackages(): Promise<void> {
   const expected = Bun.hash(lock + readFileSync(join(root, "package.json"), "utf8")).toString(16);
   if (existsSync(stamp) && readFileSync(stamp, "utf8") === expected) return;
   const startMs = performance.now();
-  say("packages: installing from bun.lock");
+  logLine("packages: installing from bun.lock");
   const install = ["install", "--frozen-lockfile", "--ignore-scripts", "--no-progress"];
-  await checked([process.execPath, ...install], "installing packages");
+  await runStep([process.execPath, ...install], "installing packages");
   const local = join(root, "node_modules", "bun", "bin", "bun.exe");
   const stubBytesMax = 1_000_000;
   if (existsSync(local) && statSync(local).size < stubBytesMax) {
     const script = join(root, "node_modules", "bun", "install.js");
-    await checked([process.execPath, script], "completing the Bun package");
+    await runStep([process.execPath, script], "completing the Bun package");
   }
   await Bun.write(stamp, expected);
-  say(`packages: ready in ${seconds(startMs)}`);
+  logLine(`packages: ready in ${seconds(startMs)}`);
 }
 
 async function versionOf(zig: string): Promise<string | null> {
@@ -92,7 +92,7 @@ async function fetchZig(): Promise<string> {
     );
   }
   const startMs = performance.now();
-  say(`zig ${zigVersion}: fetching (about 90 MB, once)`);
+  logLine(`zig ${zigVersion}: fetching (about 90 MB, once)`);
   const target = join(root, ".zig");
   const temporary = `${target}.${process.pid}`;
   rmSync(temporary, { recursive: true, force: true });
@@ -105,7 +105,7 @@ async function fetchZig(): Promise<string> {
     join(root, "release", "zig.txt"),
   ];
   try {
-    await checked([python, ...pip, ...requirements], `fetching Zig ${zigVersion}`);
+    await runStep([python, ...pip, ...requirements], `fetching Zig ${zigVersion}`);
     rmSync(target, { recursive: true, force: true });
     renameSync(temporary, target);
   } catch (error) {
@@ -114,7 +114,7 @@ async function fetchZig(): Promise<string> {
   } finally {
     rmSync(temporary, { recursive: true, force: true });
   }
-  say(`zig ${zigVersion}: ready in ${seconds(startMs)}`);
+  logLine(`zig ${zigVersion}: ready in ${seconds(startMs)}`);
   return join(target, "ziglang", "zig");
 }
 

@@ -2,8 +2,8 @@
 // With `--check`, it fails if the committed files are stale.
 
 import { join } from "node:path";
-import { checked, root, SetupError, say } from "../build/progress.ts";
-import { entry, findZig } from "../build/toolchain.ts";
+import { runStep, root, SetupError, logLine } from "../build/progress.ts";
+import { runMain, findZig } from "../build/toolchain.ts";
 
 const outputs = [
   { generated: "zig-out/abi/abi.gen.ts", committed: "src/storage/abi.gen.ts" },
@@ -15,20 +15,20 @@ async function textOf(path: string): Promise<string> {
   return (await file.exists()) ? await file.text() : "";
 }
 
-await entry(async () => {
+await runMain(async () => {
   const options = process.argv.slice(2);
   if (options.some((option) => option !== "--check")) {
     throw new SetupError("usage: bun run abi [--check]");
   }
-  await checked([await findZig(), "build", "abi-output"], "generating the ABI files");
+  await runStep([await findZig(), "build", "abi-output"], "generating the ABI files");
   let stale = 0;
   for (const { generated, committed } of outputs) {
     const text = await textOf(generated);
     if (text === (await textOf(committed))) continue;
     stale += 1;
     if (options.length === 0) await Bun.write(join(root, committed), text);
-    say(`abi: ${committed} ${options.length === 0 ? "written" : "is stale; run: bun run abi"}`);
+    logLine(`abi: ${committed} ${options.length === 0 ? "written" : "is stale; run: bun run abi"}`);
   }
-  if (stale === 0) say("abi: up to date");
+  if (stale === 0) logLine("abi: up to date");
   return options.length > 0 && stale > 0 ? 1 : 0;
 });

@@ -14,7 +14,7 @@ import { keyByPath } from "../../src/server/config/config_keys.ts";
 import { problemTypes } from "../../src/server/gateway/problems.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { compatibilityDocument, compatibilityPath } from "../../test/differential/document.ts";
-import { root, say } from "../build/progress.ts";
+import { root, logLine } from "../build/progress.ts";
 
 const start = "<!-- apis: written by `bun run docs` -->\n";
 const end = "<!-- apis end -->\n";
@@ -128,5 +128,5 @@ if (import.meta.main) {
   await Bun.write(join(root, configurationPath), configurationDocument());
   await Bun.write(join(root, problemsPath), problemsDocument());
   await Bun.write(join(root, compatibilityPath), compatibilityDocument());
-  say(`wrote README.md, ${configurationPath}, ${problemsPath}, ${compatibilityPath}`);
+  logLine(`wrote README.md, ${configurationPath}, ${problemsPath}, ${compatibilityPath}`);
 }

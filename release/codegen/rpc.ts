@@ -4,8 +4,8 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { checked, root, SetupError, say } from "../build/progress.ts";
-import { entry } from "../build/toolchain.ts";
+import { runStep, root, SetupError, logLine } from "../build/progress.ts";
+import { runMain } from "../build/toolchain.ts";
 
 const committed = "src/server/rpc/pyralog.gen.ts";
 const buf = [process.execPath, join(root, "node_modules/@bufbuild/buf/bin/buf")];
@@ -17,26 +17,26 @@ const plugin = [
 
 const opt = ["target=ts", "import_extension=ts", "erasable_syntax=true"];
 
-await entry(async () => {
+await runMain(async () => {
   const options = process.argv.slice(2);
   if (options.some((option) => option !== "--check")) {
     throw new SetupError("usage: bun run rpc [--check]");
   }
   const scratch = mkdtempSync(join(tmpdir(), "pyralog-rpc-"));
   try {
-    await checked([...buf, "lint", "proto"], "linting the RPC messages");
+    await runStep([...buf, "lint", "proto"], "linting the RPC messages");
     const plugins = [{ local: plugin, out: ".", opt }];
     const template = JSON.stringify({ version: "v2", plugins });
     const command = [...buf, "generate", "proto", "--template", template, "-o", scratch];
-    await checked(command, "generating the RPC messages");
+    await runStep(command, "generating the RPC messages");
     const generated = await Bun.file(join(scratch, "pyralog/v1/pyralog_pb.ts")).text();
     const file = Bun.file(join(root, committed));
     if ((await file.exists()) && (await file.text()) === generated) {
-      say("rpc: up to date");
+      logLine("rpc: up to date");
       return 0;
     }
     if (options.length === 0) await Bun.write(join(root, committed), generated);
-    say(`rpc: ${committed} ${options.length === 0 ? "written" : "is stale; run: bun run rpc"}`);
+    logLine(`rpc: ${committed} ${options.length === 0 ? "written" : "is stale; run: bun run rpc"}`);
     return options.length;
   } finally {
     rmSync(scratch, { recursive: true, force: true });

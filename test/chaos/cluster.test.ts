@@ -1,7 +1,7 @@
 // A short run of each cluster fault against real processes.
 
 import { expect, test } from "bun:test";
-import { root } from "../harness/tools.ts";
+import { root } from "../harness/tools/tools.ts";
 import { faultNames } from "./cluster/faults.ts";
 
 /** Runs a script, expects it to succeed, and returns its JSON summary. */

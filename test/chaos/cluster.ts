@@ -4,7 +4,7 @@
 // violation.
 
 import { parseArgs } from "node:util";
-import { exitOnSignals } from "../harness/child.ts";
+import { exitOnSignals } from "../harness/process/child.ts";
 import { until } from "../harness/until.ts";
 import { type FaultName, faultNames, Faults, faultDescriptions } from "./cluster/faults.ts";
 import { ClusterLoad } from "./cluster/load.ts";

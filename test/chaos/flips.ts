@@ -16,7 +16,7 @@
 
 import { closeSync, openSync, readSync, writeSync } from "node:fs";
 import { join } from "node:path";
-import { exitOnSignals, removeScratchDir, scratchDir } from "../harness/child.ts";
+import { exitOnSignals, removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { Random } from "./payload.ts";
 import {
   batchKind,

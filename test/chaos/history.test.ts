@@ -1,7 +1,7 @@
 // Plants each kind of violation in an otherwise valid history and expects the checker to find it.
 
 import { expect, test } from "bun:test";
-import type { StoredRecord } from "../harness/batch.ts";
+import type { StoredRecord } from "../harness/kafka/batch.ts";
 import {
   CommitHistory,
   commitMetadata,

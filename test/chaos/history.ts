@@ -10,7 +10,7 @@
 //
 // A committed offset is the last acknowledged one, or a later one with an unknown outcome.
 
-import type { StoredRecord } from "../harness/batch.ts";
+import type { StoredRecord } from "../harness/kafka/batch.ts";
 import { sequenceOf, type Source } from "./payload.ts";
 
 export interface Violations {

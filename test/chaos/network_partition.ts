@@ -3,10 +3,10 @@
 // must stop acknowledging. After healing, all nodes must agree and no acknowledged record may be
 // lost or duplicated. Requires root. Prints a JSON summary and exits with 1 on a violation.
 
-import { exitOnSignals } from "../harness/child.ts";
-import { createTopic, metadata, produce } from "../harness/apis.ts";
-import { encodeBatch } from "../harness/batch.ts";
-import { Connection } from "../harness/connection.ts";
+import { exitOnSignals } from "../harness/process/child.ts";
+import { createTopic, metadata, produce } from "../harness/kafka/apis.ts";
+import { encodeBatch } from "../harness/kafka/batch.ts";
+import { Connection } from "../harness/kafka/connection.ts";
 import { until } from "../harness/until.ts";
 import { ClusterLoad } from "./cluster/load.ts";
 import { Members } from "./cluster/members.ts";
@@ -72,7 +72,7 @@ try {
   const [first] = members.addresses;
   if (first === undefined) throw new Error("the cluster is empty");
   const connection = await Connection.open(first);
-  await createTopic(connection, "probe", { partitions, copies: 3 });
+  await createTopic(connection, "probe", { partitions, replicationFactor: 3 });
   connection.close();
   const load = await ClusterLoad.start(members.addresses, "t", seed, verdict);
   await waitFor("the load runs", () => load.ackedByPartition.every((count) => count > 0));

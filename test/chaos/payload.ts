@@ -1,7 +1,7 @@
 // Generates records from a seed and a sequence number, so the checker can verify every byte without
 // storing them.
 
-import type { NewRecord, StoredRecord } from "../harness/batch.ts";
+import type { NewRecord, StoredRecord } from "../harness/kafka/batch.ts";
 
 /** A seeded pseudo-random number generator (sfc32). */
 export class Random {

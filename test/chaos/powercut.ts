@@ -2,7 +2,7 @@
 // loss under load. Requires root. Prints a JSON summary and exits with 1 on a violation.
 
 import { parseArgs } from "node:util";
-import { exitOnSignals } from "../harness/child.ts";
+import { exitOnSignals } from "../harness/process/child.ts";
 import { powercut } from "./node/scenarios.ts";
 import { isClean } from "./node/rounds.ts";
 

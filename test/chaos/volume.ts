@@ -14,7 +14,7 @@ import {
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { needRoot } from "../harness/tier.ts";
-import { needTool, run } from "../harness/tools.ts";
+import { needTool, run } from "../harness/tools/tools.ts";
 import { until } from "../harness/until.ts";
 
 export type FileSystem = "ext4" | "xfs";

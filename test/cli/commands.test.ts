@@ -3,11 +3,11 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { Client } from "../../src/client/client.ts";
-import { type CliOptions, cli, type CliRun } from "../harness/cli.ts";
-import { kcat, kcatCommand } from "../harness/kcat.ts";
-import { Server } from "../harness/server.ts";
+import { type CliOptions, cli, type CliRun } from "../harness/process/cli.ts";
+import { kcat, kcatCommand } from "../harness/tools/kcat.ts";
+import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 
 const folder = scratchDir("cli");
@@ -355,7 +355,7 @@ test("cli: whoever has read enough of the output may go", async () => {
   await good(["topic", "create", "long", "-p", "1"]);
   const lines = Array.from({ length: 20_000 }, (_, i) => `line ${i} ${"x".repeat(50)}`);
   await good(["produce", "long", "-q"], { input: lines.join("\n") });
-  const { nodeCommand } = await import("../harness/node.ts");
+  const { nodeCommand } = await import("../harness/servers/pyralog.ts");
   const command = [...nodeCommand(), "consume", "long", "--raw", "-b", server.address]
     .map((each) => `'${each}'`)
     .join(" ");
@@ -372,7 +372,7 @@ test("cli: output that cannot be written ends the command at once, with the caus
   await good(["topic", "create", "unwritten", "-p", "1"]);
   const lines = Array.from({ length: 5000 }, (_, i) => `line ${i} ${"x".repeat(50)}`);
   await good(["produce", "unwritten", "-q"], { input: lines.join("\n") });
-  const { nodeCommand } = await import("../harness/node.ts");
+  const { nodeCommand } = await import("../harness/servers/pyralog.ts");
   for (const args of [
     ["consume", "unwritten"],
     ["tail", "unwritten"],
@@ -414,7 +414,7 @@ test("cli: produce stores the bytes of each line, and consume --raw gives them b
   ]);
   const sent = await good(["produce", "exact", "-o", "json"], { input: new Blob([input]) });
   expect(sent.out.trimEnd().split("\n")).toHaveLength(5);
-  const { nodeCommand } = await import("../harness/node.ts");
+  const { nodeCommand } = await import("../harness/servers/pyralog.ts");
   const raw = Bun.spawn([...nodeCommand(), "consume", "exact", "--raw", "-b", server.address], {
     stdout: "pipe",
   });

@@ -4,12 +4,12 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { chmodSync, existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
-import { installPackages, needTool } from "../harness/tools.ts";
-import { cli } from "../harness/cli.ts";
-import { nodeCommand } from "../harness/node.ts";
-import { Screen } from "../harness/screen.ts";
-import { Server } from "../harness/server.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { installPackages, needTool } from "../harness/tools/tools.ts";
+import { cli } from "../harness/process/cli.ts";
+import { nodeCommand } from "../harness/servers/pyralog.ts";
+import { Screen } from "../harness/process/screen.ts";
+import { Server } from "../harness/servers/server.ts";
 
 const folder = scratchDir("completion");
 const bin = join(folder, "bin");
@@ -96,25 +96,25 @@ for (const { name, debian, files, args } of shells) {
       },
     });
     try {
-      await screen.shows(/ready\n+\$/);
+      await screen.waitFor(/ready\n+\$/);
       screen.type("pyralog topic desc");
       screen.key("Tab");
-      await screen.shows("$ pyralog topic describe");
+      await screen.waitFor("$ pyralog topic describe");
       screen.type("inv");
       screen.key("Tab");
-      await screen.shows("$ pyralog topic describe invoices");
+      await screen.waitFor("$ pyralog topic describe invoices");
       screen.key("C-u");
       screen.type("pyralog group reset g --topic inv");
       screen.key("Tab");
-      await screen.shows("$ pyralog group reset g --topic invoices");
+      await screen.waitFor("$ pyralog group reset g --topic invoices");
       screen.key("C-u");
       screen.type("pyralog topic move inv");
       screen.key("Tab");
-      await screen.shows("$ pyralog topic move invoices/0");
+      await screen.waitFor("$ pyralog topic move invoices/0");
       screen.key("C-u");
       screen.type("pyralog topic create x --part");
       screen.key("Tab");
-      const text = await screen.shows("$ pyralog topic create x --partitions");
+      const text = await screen.waitFor("$ pyralog topic create x --partitions");
       expect(text).not.toContain("error");
     } finally {
       screen.close();

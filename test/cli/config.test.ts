@@ -3,8 +3,8 @@
 
 import { afterAll, expect, test } from "bun:test";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
-import { type CliOptions, cli } from "../harness/cli.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { type CliOptions, cli } from "../harness/process/cli.ts";
 
 const folder = scratchDir("cli-config");
 afterAll(() => removeScratchDir(folder));

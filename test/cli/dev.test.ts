@@ -3,10 +3,10 @@
 import { afterAll, expect, test } from "bun:test";
 import { existsSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
-import { cleanEnvironment, cli } from "../harness/cli.ts";
-import { nodeCommand } from "../harness/node.ts";
-import { Screen } from "../harness/screen.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { cleanEnvironment, cli } from "../harness/process/cli.ts";
+import { nodeCommand } from "../harness/servers/pyralog.ts";
+import { Screen } from "../harness/process/screen.ts";
 import { until } from "../harness/until.ts";
 
 const folder = scratchDir("dev");
@@ -46,7 +46,7 @@ function isAlive(pid: number): boolean {
 test("[system] cli: dev holds a node that another terminal kills, starts and pauses, and keeps its records", async () => {
   const dir = join(folder, "pyralog-dev");
   const screen = open("first", ["dev", "--dir", dir]);
-  const greeting = await screen.shows("Ctrl-C stops it");
+  const greeting = await screen.waitFor("Ctrl-C stops it");
   expect(greeting).toMatch(/dev · 1 node · data in \S+ \(kept; --fresh to clear\)/);
   expect(greeting).toMatch(/API docs {2}http:\/\/127\.0\.0\.1:\d+\/docs/);
 
@@ -79,24 +79,24 @@ test("[system] cli: dev holds a node that another terminal kills, starts and pau
 
   // Also with a node that stands still.
   screen.key("C-c");
-  await screen.shows("ended with 0");
+  await screen.waitFor("ended with 0");
   const gone = await dev("status");
   expect([gone.code, gone.err.includes("next: start one: pyralog dev")]).toEqual([3, true]);
 
   const again = open("again", ["dev", "--dir", dir]);
-  await again.shows("Ctrl-C stops it");
+  await again.waitFor("Ctrl-C stops it");
   const { kafka: address } = await only();
   expect((await run(["consume", "t", "--raw", "-b", address])).out).toBe("kept\n");
   expect((await dev("stop")).code).toBe(0);
-  await again.shows("ended with 0");
+  await again.waitFor("ended with 0");
 
   const grown = open("grown", ["dev", "--nodes", "2", "--dir", dir]);
-  await grown.shows("Ctrl-C stops it");
+  await grown.waitFor("Ctrl-C stops it");
   const two: Row[] = JSON.parse((await dev("status", "-o", "json")).out);
   expect(two.map(({ state }) => state)).toEqual(["running", "running"]);
   expect((await run(["consume", "t", "--raw", "-b", two[1]?.kafka ?? ""])).out).toBe("kept\n");
   expect((await dev("stop")).code).toBe(0);
-  await grown.shows("ended with 0");
+  await grown.waitFor("ended with 0");
   const fewer = await dev("--nodes", "1");
   expect([fewer.code, fewer.err]).toEqual([2, expect.stringContaining("a cluster of 2 nodes")]);
   await Bun.write(join(dir, "dev.json"), "[{");
@@ -134,7 +134,7 @@ test("cli: dev says which folder it may not use, and what to do", async () => {
 test("[system] cli: dev cuts one of three nodes off, and the others go on", async () => {
   const dir = join(folder, "three");
   const screen = open("three-screen", ["dev", "--nodes", "3", "--dir", dir]);
-  await screen.shows("Ctrl-C stops it");
+  await screen.waitFor("Ctrl-C stops it");
   const three = (...args: readonly string[]) => dev(...args, "--dir", dir);
   const nodes: Row[] = JSON.parse((await three("status", "-o", "json")).out);
   const all = ["-b", nodes.map(({ kafka }) => kafka).join(",")];
@@ -217,12 +217,12 @@ test("[system] cli: dev cuts one of three nodes off, and the others go on", asyn
   ])
     expect((await run([...command, ...last])).err).toMatch(silent);
   screen.key("C-c");
-  await screen.shows("ended with 0");
+  await screen.waitFor("ended with 0");
 });
 
 test("[system] cli: a node ends with its terminal, under dev and alone", async () => {
   const held = open("held", ["dev", "--dir", join(folder, "pyralog-dev")]);
-  await held.shows("Ctrl-C stops it");
+  await held.waitFor("Ctrl-C stops it");
   const { pid } = await only();
   held.close();
   await until("its node ends", () => !isAlive(pid));
@@ -230,7 +230,7 @@ test("[system] cli: a node ends with its terminal, under dev and alone", async (
   const data = join(folder, "alone");
   const ports = ["--set", "server.bind_addr=127.0.0.1:0", "--set", "server.http_addr=off"];
   const alone = open("alone-screen", ["serve", ...ports, "--set", `server.data_dir=${data}`]);
-  await alone.shows("ready in");
+  await alone.waitFor("ready in");
   const lock = await Bun.file(join(data, "LOCK")).text();
   const owner = Number(/\d+/.exec(lock)?.[0]);
   expect(isAlive(owner)).toBe(true);
@@ -242,7 +242,7 @@ test("[system] cli: dev goes on without a node that was removed, and says so", a
   const dir = join(folder, "four");
   const begin = ["dev", "--nodes", "4", "--dir", dir];
   const first = open("four-first", begin);
-  await first.shows("Ctrl-C stops it");
+  await first.waitFor("Ctrl-C stops it");
   const nodes: Row[] = JSON.parse((await dev("status", "-o", "json", "--dir", dir)).out);
   const cluster = (...args: readonly string[]) =>
     run(["cluster", ...args, "--http", nodes[0]?.http ?? ""]);
@@ -250,11 +250,11 @@ test("[system] cli: dev goes on without a node that was removed, and says so", a
   expect((await dev("stop", "4", "--dir", dir)).code).toBe(0);
   await until("node 4 is removed", async () => (await cluster("remove", "4")).code === 0);
   first.key("C-c");
-  await first.shows("ended with 0");
+  await first.waitFor("ended with 0");
   const second = open("four-second", begin);
-  expect(await second.shows("has not joined")).toContain(
+  expect(await second.waitFor("has not joined")).toContain(
     `node 4 has not joined: ${dir}/node-4.log`,
   );
   second.key("C-c");
-  await second.shows("ended with 0");
+  await second.waitFor("ended with 0");
 });

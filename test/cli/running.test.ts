@@ -2,8 +2,8 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { existsSync, readFileSync } from "node:fs";
-import { cli, RunningCli } from "../harness/cli.ts";
-import { Server } from "../harness/server.ts";
+import { cli, RunningCli } from "../harness/process/cli.ts";
+import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 
 let server: Server;
@@ -35,7 +35,7 @@ test("cli: produce says where a record went as soon as it is there, and what a C
     await typing.type("two\nnot yet");
     await until("the second is told", async () => typing.out.split("\n").length === 3);
     typing.signal(signal);
-    expect(await typing.ended()).toBe(1);
+    expect(await typing.waitForExit()).toBe(1);
     expect(typing.err).toBe("2 of 2 records are stored\npyralog: stopped by hand\n");
   }
   expect(await good(["consume", "typed", "--raw"])).toBe("one\ntwo\none\ntwo\n");
@@ -50,14 +50,14 @@ test("cli: produce says why a record waits, soon and when it is stopped", async 
   const stopped = "1 of 1 records wait for their answer (short/0: NOT_ENOUGH_REPLICAS)";
   await until("it says so again", async () => waiting.err.includes(stopped));
   waiting.signal("SIGINT");
-  await waiting.ended();
+  await waiting.waitForExit();
 });
 
 test("cli: a line that is refused ends produce at once, and what came before is stored", async () => {
   await good(["topic", "create", "refused", "-p", "1"]);
   const typing = new RunningCli(["produce", "refused", "-K", ":", "-b", server.address]);
   await typing.type("a:1\nb:2\nc\nd:4\n");
-  expect(await typing.ended()).toBe(1);
+  expect(await typing.waitForExit()).toBe(1);
   expect(typing.err).toContain('2 of 3 records are stored\npyralog: line 3 has no ":"');
   expect(await good(["consume", "refused", "--raw"])).toBe("1\n2\n");
 });
@@ -73,7 +73,7 @@ test("cli: tail beyond the end says so, and shows only what comes", async () => 
     return tail.out !== "";
   });
   tail.signal("SIGINT");
-  expect(await tail.ended()).toBe(0);
+  expect(await tail.waitForExit()).toBe(0);
   expect(tail.out).toMatch(/^(new\n)+$/);
 });
 
@@ -86,7 +86,7 @@ test("cli: bench keeps to its time and its memory, however large the records are
   const watch = setInterval(() => {
     mostKiB = Math.max(mostKiB, residentKiB(run.pid));
   }, 20);
-  expect(await run.ended()).toBe(0);
+  expect(await run.waitForExit()).toBe(0);
   clearInterval(watch);
   const report = JSON.parse(run.out);
   expect(report.failed).toBe(0);
@@ -103,7 +103,7 @@ test("cli: bench that is stopped reports, takes its topic away, and is no wrong 
   );
   await Bun.sleep(300);
   run.signal("SIGINT");
-  expect(await run.ended()).toBe(1);
+  expect(await run.waitForExit()).toBe(1);
   expect(run.out).toContain("records ");
   expect(run.err).toContain("pyralog: stopped by hand");
   expect(await good(["topic", "list"])).not.toContain("pyralog-bench");
@@ -115,7 +115,7 @@ test("cli: bench does not use what a killed run left", async () => {
     (await good(["topic", "list"])).includes("pyralog-bench"),
   );
   run.signal("SIGKILL");
-  await run.ended();
+  await run.waitForExit();
   await good(["bench", "-d", "200ms", "-p", "3", "--keep"]);
   const topics: { name: string; partitions: number }[] = JSON.parse(
     await good(["topic", "list", "-o", "json"]),

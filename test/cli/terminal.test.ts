@@ -3,11 +3,11 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
-import { cli } from "../harness/cli.ts";
-import { nodeCommand } from "../harness/node.ts";
-import { Screen } from "../harness/screen.ts";
-import { Server } from "../harness/server.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { cli } from "../harness/process/cli.ts";
+import { nodeCommand } from "../harness/servers/pyralog.ts";
+import { Screen } from "../harness/process/screen.ts";
+import { Server } from "../harness/servers/server.ts";
 
 const folder = scratchDir("terminal");
 let server: Server;
@@ -35,15 +35,15 @@ test("[system] cli: tail follows with a status line under the records, which goe
   await send("c-42", '{"id":1,"item":"tea"}');
   const screen = open("tail", ["tail", "orders"]);
   try {
-    await screen.shows(/\d\d:\d\d:\d\d\.\d{3} {2}[0-2]@0 {2}c-42 {2}\{"id":1,"item":"tea"\}/);
-    await screen.shows(/▏ 1 records · \d+ B · \d+\/s · lag 0 · orders 3 partitions/);
+    await screen.waitFor(/\d\d:\d\d:\d\d\.\d{3} {2}[0-2]@0 {2}c-42 {2}\{"id":1,"item":"tea"\}/);
+    await screen.waitFor(/▏ 1 records · \d+ B · \d+\/s · lag 0 · orders 3 partitions/);
     await send("c-43", '{"id":2,"item":"milk"}');
-    const text = await screen.shows("▏ 2 records");
+    const text = await screen.waitFor("▏ 2 records");
     const lines = text.split("\n").filter((line) => line !== "");
     expect(lines).toHaveLength(3);
     expect(lines[1]).toContain("milk");
     screen.key("C-c");
-    const ended = await screen.shows("ended with 0");
+    const ended = await screen.waitFor("ended with 0");
     expect(ended).not.toContain("▏");
   } finally {
     screen.close();
@@ -53,10 +53,10 @@ test("[system] cli: tail follows with a status line under the records, which goe
 test("[system] cli: bench draws a bar while it runs and latencies when it is done", async () => {
   const screen = open("bench", ["bench", "--size", "1KiB", "-d", "3s", "--rate", "1000"]);
   try {
-    await screen.shows(
+    await screen.waitFor(
       /\[█*░+\] +[\d.]+ s +[\d,]+ rec\/s +[\d.]+ [KM]iB\/s +p50 [\d.]+ +p99 [\d.]+ +p99.9 [\d.]+ ms/,
     );
-    const text = await screen.shows("ended with 0");
+    const text = await screen.waitFor("ended with 0");
     expect(text).not.toContain("░");
     expect(text).toMatch(/rate +[\d,]+ rec\/s · [\d.]+ [KM]iB\/s/);
     expect(text).toMatch(/latency +p50 [\d.]+ · p90/);
@@ -70,20 +70,20 @@ test("[system] cli: a deletion asks at a terminal, and a no changes nothing", as
   await cli(["topic", "create", "kept", "-b", server.address]);
   const screen = open("confirm", ["topic", "delete", "kept"]);
   try {
-    await screen.shows("Delete kept with all records? [y/N]");
+    await screen.waitFor("Delete kept with all records? [y/N]");
     screen.type("n");
     screen.key("Enter");
-    await screen.shows("ended with 1");
+    await screen.waitFor("ended with 1");
     expect((await cli(["topic", "describe", "kept", "-b", server.address])).code).toBe(0);
   } finally {
     screen.close();
   }
   const second = open("confirmed", ["topic", "delete", "kept"]);
   try {
-    await second.shows("[y/N]");
+    await second.waitFor("[y/N]");
     second.type("y");
     second.key("Enter");
-    await second.shows("ended with 0");
+    await second.waitFor("ended with 0");
     expect((await cli(["topic", "describe", "kept", "-b", server.address])).code).toBe(3);
   } finally {
     second.close();

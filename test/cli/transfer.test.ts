@@ -4,10 +4,10 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { Client } from "../../src/client/client.ts";
-import { cli } from "../harness/cli.ts";
-import { Server } from "../harness/server.ts";
+import { cli } from "../harness/process/cli.ts";
+import { Server } from "../harness/servers/server.ts";
 import { linesType, startHttp } from "../http/http.ts";
 
 const folder = scratchDir("cli-transfer");

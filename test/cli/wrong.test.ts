@@ -3,9 +3,9 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
-import { cli } from "../harness/cli.ts";
-import { Server } from "../harness/server.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { cli } from "../harness/process/cli.ts";
+import { Server } from "../harness/servers/server.ts";
 
 const folder = scratchDir("cli-wrong");
 let server: Server;

@@ -11,8 +11,8 @@ import {
   Unreachable,
   WrongUse,
 } from "../../src/client/client.ts";
-import { kcat } from "../harness/kcat.ts";
-import { Server } from "../harness/server.ts";
+import { kcat } from "../harness/tools/kcat.ts";
+import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 
 let server: Server;

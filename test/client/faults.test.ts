@@ -9,23 +9,23 @@ import { Random } from "../../src/base/random.ts";
 import { withSection } from "../../src/wire/batch.ts";
 import { DecodeRefusal } from "../../src/wire/refusal.ts";
 import { readBatch } from "../../src/wire/records.ts";
-import { SmallCluster } from "../harness/small_cluster.ts";
+import { FakeCluster } from "../harness/servers/fake_cluster.ts";
 
 const partitions = 3;
 const records = 900;
 
 interface Life {
-  readonly cluster: SmallCluster;
+  readonly cluster: FakeCluster;
   /** What each partition holds, by offset. */
   readonly stored: readonly (readonly string[])[];
   /** "partition@offset" that the sender of each record was told; an error's words otherwise. */
   readonly told: readonly string[];
 }
 
-async function live(seed: number, faults: SmallCluster["faults"]): Promise<Life> {
+async function live(seed: number, faults: FakeCluster["faults"]): Promise<Life> {
   const random = new Random([seed, 2, 3, 4], 0);
   const chance = (): number => random.uint32() / 2 ** 32;
-  const cluster = new SmallCluster(3, partitions, chance);
+  const cluster = new FakeCluster(3, partitions, chance);
   cluster.faults = faults;
   const client = new Client({ bootstrap: cluster.addresses, retryMs: 30_000 });
   const told: string[] = new Array<string>(records).fill("nothing");
@@ -63,7 +63,7 @@ function expectOnceInOrder({ stored, told }: Life): void {
 }
 
 describe("client: an idempotent producer", () => {
-  const single = { cutBefore: 0, cutAfter: 0, refuse: 0, move: 0, abandon: 0 };
+  const single = { disconnectBefore: 0, disconnectAfter: 0, reject: 0, move: 0, loseLeadership: 0 };
 
   test("client: without faults every batch arrives at the first attempt", async () => {
     const life = await live(1, single);
@@ -71,21 +71,27 @@ describe("client: an idempotent producer", () => {
     expect(life.cluster.counts).toMatchObject({ duplicates: 0, gaps: 0 });
   });
 
-  for (const fault of ["cutBefore", "cutAfter", "refuse", "move", "abandon"] as const) {
+  for (const fault of [
+    "disconnectBefore",
+    "disconnectAfter",
+    "reject",
+    "move",
+    "loseLeadership",
+  ] as const) {
     test(`client: each record is there once, in order (${fault})`, async () => {
       const life = await live(7, { ...single, [fault]: 0.08 });
       expectOnceInOrder(life);
       expect(life.cluster.counts[fault]).toBeGreaterThan(0);
       // What was appended before the cut came again, and was known.
-      if (fault === "cutAfter") expect(life.cluster.counts.duplicates).toBeGreaterThan(0);
+      if (fault === "disconnectAfter") expect(life.cluster.counts.duplicates).toBeGreaterThan(0);
     });
   }
 
   for (let seed = 1; seed <= 12; seed += 1) {
     test(`client: each record is there once, in order (everything, seed ${seed})`, async () => {
       const life = await live(seed, {
-        ...{ cutBefore: 0.03, cutAfter: 0.03, refuse: 0.05 },
-        ...{ move: 0.03, abandon: 0.03 },
+        ...{ disconnectBefore: 0.03, disconnectAfter: 0.03, reject: 0.05 },
+        ...{ move: 0.03, loseLeadership: 0.03 },
       });
       expectOnceInOrder(life);
     });
@@ -93,7 +99,7 @@ describe("client: an idempotent producer", () => {
 
   test("client: a leader that forgot its producers gets a new one, and no record is lost or doubled", async () => {
     const random = new Random([5, 5, 5, 5], 0);
-    const cluster = new SmallCluster(2, 1, () => random.uint32() / 2 ** 32);
+    const cluster = new FakeCluster(2, 1, () => random.uint32() / 2 ** 32);
     const client = new Client({ bootstrap: cluster.addresses });
     try {
       const producer = client.producer({ batchBytes: 200, lingerMs: 0 });
@@ -110,12 +116,12 @@ describe("client: an idempotent producer", () => {
   });
 
   test("client: what comes behind a batch that was given up and is there is no repetition of it", async () => {
-    const cluster = new SmallCluster(2, 1, () => 0.5);
+    const cluster = new FakeCluster(2, 1, () => 0.5);
     const client = new Client({ bootstrap: cluster.addresses });
     try {
       const producer = client.producer({ lingerMs: 0, deliveryMs: 300 });
       await producer.send({ topic: "t", value: "first" });
-      cluster.faults = { ...single, abandon: 1 };
+      cluster.faults = { ...single, loseLeadership: 1 };
       const given = producer.send({ topic: "t", value: "given up" });
       expect(given).rejects.toThrow("whether they were appended is unknown");
       await given.catch(() => {});
@@ -133,8 +139,8 @@ describe("client: an idempotent producer", () => {
 
   test("client: what cannot be delivered in time is given up, and says whether it may be there", async () => {
     // Always the last refusal of the list: too few copies, before anything is appended.
-    const cluster = new SmallCluster(3, partitions, () => 0.99);
-    cluster.faults = { ...single, refuse: 1 };
+    const cluster = new FakeCluster(3, partitions, () => 0.99);
+    cluster.faults = { ...single, reject: 1 };
     const client = new Client({ bootstrap: cluster.addresses });
     try {
       const producer = client.producer({ lingerMs: 0, deliveryMs: 300 });
@@ -149,7 +155,7 @@ describe("client: an idempotent producer", () => {
 });
 
 test("client: a consumer gives up on what nobody can read, though other partitions are read", async () => {
-  const cluster = new SmallCluster(3, partitions, () => 1);
+  const cluster = new FakeCluster(3, partitions, () => 1);
   const client = new Client({ bootstrap: cluster.addresses });
   try {
     const producer = client.producer({ lingerMs: 0 });
@@ -170,7 +176,7 @@ test("client: a consumer gives up on what nobody can read, though other partitio
 });
 
 test("client: where a batch cannot be decompressed is told", async () => {
-  const cluster = new SmallCluster(1, 1, () => 1);
+  const cluster = new FakeCluster(1, 1, () => 1);
   const client = new Client({ bootstrap: cluster.addresses });
   try {
     const producer = client.producer({ lingerMs: 0 });
@@ -189,13 +195,13 @@ test("client: where a batch cannot be decompressed is told", async () => {
 });
 
 test("client: a node that was left behind is not asked for ever, though it is the first one", async () => {
-  const cluster = new SmallCluster(3, partitions, () => 1);
-  cluster.deposed.add(0);
+  const cluster = new FakeCluster(3, partitions, () => 1);
+  cluster.isolated.add(0);
   const client = new Client({ bootstrap: cluster.addresses, retryMs: 2_000 });
   try {
     const producer = client.producer({ lingerMs: 0, deliveryMs: 2_000 });
     expect((await producer.send({ topic: "t", partition: 0, value: "x" })).offset).toBe(0);
-    cluster.deposed.add(1);
+    cluster.isolated.add(1);
     expect((await client.admin.cluster()).controller).toBe(0);
   } finally {
     await client.close();

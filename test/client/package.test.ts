@@ -4,9 +4,9 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { output, removeScratchDir, scratchDir } from "../harness/child.ts";
-import { root } from "../harness/tools.ts";
-import { Server } from "../harness/server.ts";
+import { output, removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { root } from "../harness/tools/tools.ts";
+import { Server } from "../harness/servers/server.ts";
 
 const folder = scratchDir("client-package");
 const { version } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));

@@ -1,9 +1,9 @@
 // Nodes that are not where the others know them, and one that says it is another.
 
 import { afterEach, beforeEach, expect, test } from "bun:test";
-import { createTopic } from "../harness/apis.ts";
-import { Cluster } from "../harness/cluster.ts";
-import { Connection } from "../harness/connection.ts";
+import { createTopic } from "../harness/kafka/apis.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
+import { Connection } from "../harness/kafka/connection.ts";
 import { until } from "../harness/until.ts";
 
 let cluster: Cluster;
@@ -15,7 +15,7 @@ afterEach(() => cluster?.dispose());
 
 async function create(askedOf: number, name: string): Promise<void> {
   const connection = await Connection.open(cluster.server(askedOf).address);
-  expect(await createTopic(connection, name, { copies: 3 })).toMatchObject({ error: 0 });
+  expect(await createTopic(connection, name, { replicationFactor: 3 })).toMatchObject({ error: 0 });
   connection.close();
 }
 
@@ -34,20 +34,20 @@ test("cluster: all nodes start at each other's addresses and are a cluster again
 }, 30_000);
 
 test("cluster: a node starts at a new address that the others are not told", async () => {
-  const moved = cluster.leader === 3 ? 2 : 3;
+  const moved = cluster.controller === 3 ? 2 : 3;
   await cluster.server(moved).kill9();
-  await until("it is fenced", () => cluster.said(`"node":${moved},"because"`));
+  await until("it is fenced", () => cluster.hasLogged(`"node":${moved},"because"`));
   await cluster.move(moved);
   await cluster.server(moved).whenReady();
   await create(moved, "t");
 }, 30_000);
 
 test("cluster: a second node with an id that is in use is refused, and the first one stays", async () => {
-  const second = await cluster.double(3);
+  const second = await cluster.startDuplicate(3);
   // By both others, and by the first itself.
   const refused = /"because":"node-id-in-use","remedy":"two nodes have the same server.node_id/g;
   await until("all refuse it", () => [...second.log().matchAll(refused)].length === 3);
   await create(3, "t");
-  expect(cluster.said('"event":"node-fenced"')).toBe(false);
+  expect(cluster.hasLogged('"event":"node-fenced"')).toBe(false);
   expect(second.log()).not.toContain("cluster-joined");
 }, 30_000);

@@ -9,8 +9,8 @@ import { Connection } from "../../src/client/connection.ts";
 import { copysetStrategies } from "../../src/base/copyset.ts";
 import { nodeId, type PartitionIndex } from "../../src/base/ids.ts";
 import { apis } from "../../src/wire/apis.ts";
-import { cli } from "../harness/cli.ts";
-import { Cluster } from "../harness/cluster.ts";
+import { cli } from "../harness/process/cli.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
 import { until } from "../harness/until.ts";
 
 const ids = [1, 2, 3, 4];
@@ -210,15 +210,15 @@ test("cluster: every node describes the same quorum, and a node that is gone is 
   for (const id of ids) {
     const { topics, errorCode } = await ask(id, apis.DescribeQuorum, { topics: [quorum] });
     const [described] = topics[0]?.partitions ?? [];
-    expect([errorCode, described?.leaderId]).toEqual([0, nodeId(cluster.leader)]);
+    expect([errorCode, described?.leaderId]).toEqual([0, nodeId(cluster.controller)]);
     const { currentVoters = [], observers = [] } = described ?? {};
     expect([currentVoters.length, observers.length]).toEqual([3, 1]);
     expect([...currentVoters, ...observers].map(({ replicaId }) => replicaId).sort()).toEqual(
       ids.map(nodeId),
     );
   }
-  const gone = cluster.leader === 4 ? 3 : 4;
-  const asked = cluster.leader;
+  const gone = cluster.controller === 4 ? 3 : 4;
+  const asked = cluster.controller;
   const unregister = async (): Promise<number> =>
     (await ask(asked, apis.UnregisterBroker, { brokerId: gone })).errorCode;
   expect(await unregister()).toBe(42);

@@ -1,7 +1,7 @@
 // A node that hears from none of its others: it waits for them, and stops when it is told to.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { Cluster } from "../harness/cluster.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
 
 /** Less than a proposal waits before it is refused: a person is told sooner. */
 const saidMsMax = 10_000;

@@ -2,9 +2,9 @@
 
 import { expect, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
-import { Cluster } from "../harness/cluster.ts";
-import { kcat } from "../harness/kcat.ts";
-import { root } from "../harness/tools.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
+import { kcat } from "../harness/tools/kcat.ts";
+import { root } from "../harness/tools/tools.ts";
 
 /** kcat splits its input into records here. */
 const delimiter = "<end of record 5f3a9c>";

@@ -2,8 +2,8 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Client, IncompleteList, Time } from "../../src/client/client.ts";
-import { cli } from "../harness/cli.ts";
-import { Cluster } from "../harness/cluster.ts";
+import { cli } from "../harness/process/cli.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
 import { rejectionOf } from "../harness/rejection.ts";
 
 const ids = [1, 2, 3];

@@ -3,9 +3,9 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
-import { electPreferred } from "../harness/apis.ts";
-import { Cluster } from "../harness/cluster.ts";
-import { Connection } from "../harness/connection.ts";
+import { electPreferred } from "../harness/kafka/apis.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
+import { Connection } from "../harness/kafka/connection.ts";
 import { until } from "../harness/until.ts";
 
 const json = { "content-type": "application/json" };

@@ -4,10 +4,10 @@ import { afterEach, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { connect } from "node:http2";
 import { Client } from "../../src/client/client.ts";
-import { makePair } from "../harness/certificates.ts";
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
-import { cli } from "../harness/cli.ts";
-import { Cluster } from "../harness/cluster.ts";
+import { createCertificate } from "../harness/tools/certificates.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { cli } from "../harness/process/cli.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
 
 const ids = [1, 2, 3];
 const partitions = [0, 1, 2];
@@ -96,7 +96,7 @@ test.each(["127.0.0.1", "[::1]"])(
   async (host) => {
     const folder = scratchDir("cluster-tls");
     try {
-      const { cert, key } = makePair(folder, "node");
+      const { cert, key } = createCertificate(folder, "node");
       const node = {
         "server.http_addr": `${host}:0`,
         "security.tls.cert": cert,

@@ -1,8 +1,8 @@
 // What a node says of itself when most of those that agree on the metadata are gone.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { cli } from "../harness/cli.ts";
-import { Cluster } from "../harness/cluster.ts";
+import { cli } from "../harness/process/cli.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
 import { until } from "../harness/until.ts";
 
 let cluster: Cluster;
@@ -11,7 +11,7 @@ let last = 0;
 
 beforeAll(async () => {
   cluster = await Cluster.start(3, { node: { "server.http_addr": "127.0.0.1:0" } });
-  last = cluster.leader;
+  last = cluster.controller;
 }, 60_000);
 afterAll(() => cluster?.dispose());
 

@@ -6,7 +6,7 @@ import { Client } from "../../src/client/client.ts";
 import { Connection } from "../../src/client/connection.ts";
 import type { PartitionIndex } from "../../src/base/ids.ts";
 import { apis } from "../../src/wire/apis.ts";
-import { Cluster } from "../harness/cluster.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
 
 const ids = [1, 2, 3];
 const count = 10_000;
@@ -59,8 +59,8 @@ async function writeAll(value: string): Promise<void> {
 
 test("cluster: ten thousand partitions are writable again after a node has died", async () => {
   await writeAll("before");
-  const survivor = cluster.leader === 1 ? 2 : 1;
-  const victim = ids.find((id) => id !== survivor && id !== cluster.leader) ?? 3;
+  const survivor = cluster.controller === 1 ? 2 : 1;
+  const victim = ids.find((id) => id !== survivor && id !== cluster.controller) ?? 3;
   const before = await entries(survivor);
   const startMs = performance.now();
   await cluster.server(victim).kill9();

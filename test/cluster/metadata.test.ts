@@ -1,9 +1,9 @@
 // The metadata of three real processes: found together, agreed on, and seen by all, whoever dies.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { createTopic, metadata } from "../harness/apis.ts";
-import { Cluster } from "../harness/cluster.ts";
-import { Connection } from "../harness/connection.ts";
+import { createTopic, metadata } from "../harness/kafka/apis.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
+import { Connection } from "../harness/kafka/connection.ts";
 import { until } from "../harness/until.ts";
 
 let cluster: Cluster;
@@ -28,7 +28,7 @@ async function sees(id: number, topic: string): Promise<boolean> {
 }
 
 test("cluster: a topic that is created at any node is there, and soon on all", async () => {
-  expect(cluster.leader).toBeGreaterThan(0);
+  expect(cluster.controller).toBeGreaterThan(0);
   for (const id of [1, 2, 3]) {
     expect(await create(id, `of-${id}`)).toBe(0);
     expect(await sees(id, `of-${id}`)).toBe(true);
@@ -40,11 +40,11 @@ test("cluster: a topic that is created at any node is there, and soon on all", a
 });
 
 test("cluster: the others go on when the leader of the metadata is killed, and it follows them again", async () => {
-  const dead = cluster.leader;
+  const dead = cluster.controller;
   const [one = 0, other = 0] = [1, 2, 3].filter((id) => id !== dead);
   await cluster.server(dead).kill9();
-  await until("another node leads", () => cluster.leader > 0);
-  expect(cluster.leader).not.toBe(dead);
+  await until("another node leads", () => cluster.controller > 0);
+  expect(cluster.controller).not.toBe(dead);
   expect(await create(one, "without-it")).toBe(0);
   await until("the other survivor sees it", () => sees(other, "without-it"));
   await cluster.server(dead).start();
@@ -56,20 +56,20 @@ test("cluster: the others go on when the leader of the metadata is killed, and i
 });
 
 test("cluster: a leader that is told to stop hands over, and ends in order", async () => {
-  const leader = cluster.leader;
+  const leader = cluster.controller;
   await cluster.server(leader).stop();
-  await until("another node leads", () => ![0, leader].includes(cluster.leader));
+  await until("another node leads", () => ![0, leader].includes(cluster.controller));
   expect(await create([1, 2, 3].find((id) => id !== leader) ?? 0, "handed-over")).toBe(0);
   await cluster.server(leader).start();
   expect(await sees(leader, "handed-over")).toBe(true);
 });
 
 test("cluster: a node whose metadata has rotted gets it from the others", async () => {
-  const rotten = [1, 2, 3].find((id) => id !== cluster.leader) ?? 0;
+  const rotten = [1, 2, 3].find((id) => id !== cluster.controller) ?? 0;
   expect(await create(rotten, "behind-it")).toBe(0);
   const server = cluster.server(rotten);
   await server.kill9();
-  expect(cluster.rot(rotten, "handed-over")).toBeGreaterThan(0);
+  expect(cluster.corruptMetadata(rotten, "handed-over")).toBeGreaterThan(0);
   await server.start();
   expect(server.log()).toContain("journal-damaged");
   expect(await sees(rotten, "handed-over")).toBe(true);

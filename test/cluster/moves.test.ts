@@ -7,17 +7,17 @@ import { copysetStrategies } from "../../src/base/copyset.ts";
 import type { PartitionIndex } from "../../src/base/ids.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { until } from "../harness/until.ts";
-import { valueOf, WatchedCluster } from "../harness/watched_cluster.ts";
+import { valueOf, ClusterFixture } from "../harness/servers/cluster_fixture.ts";
 
 const ids = [1, 2, 3, 4, 5];
 const copies = 3;
 const partitions = 4;
 const testMsMax = 120_000;
 
-let watched: WatchedCluster;
+let watched: ClusterFixture;
 
 beforeAll(async () => {
-  watched = await WatchedCluster.start(ids.length, partitions);
+  watched = await ClusterFixture.start(ids.length, partitions);
 });
 afterAll(() => watched?.dispose());
 
@@ -26,8 +26,11 @@ test(
   async () => {
     await watched.create("reassigned", "per_partition", copies);
     const writing = watched.load("reassigned");
-    await until("there are records", () => watched.holders(valueOf("reassigned", 400)).length >= 2);
-    const before = await watched.explained("reassigned", 0);
+    await until(
+      "there are records",
+      () => watched.nodesStoring(valueOf("reassigned", 400)).length >= 2,
+    );
+    const before = await watched.reportedReplicas("reassigned", 0);
     const others = ids.filter((id) => !before.includes(id));
     const replicas = [...others, before[0] ?? 0];
     const options = { clientId: "test", connectTimeoutMs: 10_000, requestTimeoutMs: 30_000 };
@@ -48,9 +51,9 @@ test(
       );
     });
     connection.close();
-    expect(await watched.explained("reassigned", 0)).toEqual(replicas.toSorted());
-    for (const id of replicas) expect(watched.holders(valueOf("reassigned", 0))).toContain(id);
-    await watched.expectWhole("reassigned", await writing.end());
+    expect(await watched.reportedReplicas("reassigned", 0)).toEqual(replicas.toSorted());
+    for (const id of replicas) expect(watched.nodesStoring(valueOf("reassigned", 0))).toContain(id);
+    await watched.expectRecordCount("reassigned", await writing.end());
   },
   testMsMax,
 );
@@ -63,24 +66,27 @@ test(
       await watched.create(topic, copysetStrategies[i] ?? "", copies);
     const writing = topics.map((topic) => watched.load(topic));
     for (const topic of topics)
-      await until("there are records", () => watched.holders(valueOf(topic, 400)).length >= 2);
+      await until("there are records", () => watched.nodesStoring(valueOf(topic, 400)).length >= 2);
     const counts = await Promise.all(writing.map((each) => each.end()));
-    const [lost = 0] = await watched.explained(topics[0] ?? "", 0);
+    const [lost = 0] = await watched.reportedReplicas(topics[0] ?? "", 0);
     await watched.cluster.server(lost).kill9();
     await until(
       "others have what it had",
-      async () => (await watched.rowOf(lost))?.replicaCount === 0,
+      async () => (await watched.statusOf(lost))?.replicaCount === 0,
     );
-    expect((await watched.rowOf(lost))?.state).toBe("lost");
+    expect((await watched.statusOf(lost))?.state).toBe("lost");
     for (const [i, topic] of topics.entries()) {
       for (const at of [0, 1, 2, 3, 401])
-        expect(watched.holders(valueOf(topic, at)).length).toBeGreaterThanOrEqual(copies);
-      expect(await watched.explained(topic, 0)).not.toContain(lost);
-      await watched.expectWhole(topic, counts[i] ?? 0);
+        expect(watched.nodesStoring(valueOf(topic, at)).length).toBeGreaterThanOrEqual(copies);
+      expect(await watched.reportedReplicas(topic, 0)).not.toContain(lost);
+      await watched.expectRecordCount(topic, counts[i] ?? 0);
     }
     await watched.cluster.server(lost).launch();
     await watched.cluster.server(lost).whenReady();
-    await until("it is trusted again", async () => (await watched.rowOf(lost))?.state === "active");
+    await until(
+      "it is trusted again",
+      async () => (await watched.statusOf(lost))?.state === "active",
+    );
   },
   testMsMax,
 );
@@ -96,37 +102,39 @@ test(
       await watched.create(topic, copysetStrategies[i] ?? "per_partition", i < 3 ? copies : 1);
     const writing = topics.map((topic) => watched.load(topic));
     for (const topic of topics)
-      await until("there are records", () => watched.holders(valueOf(topic, 400)).length >= 1);
-    const [drained = 0] = await watched.explained("drained-single", 0);
-    expect((await watched.tool("cluster", "remove", String(drained))).err).toContain("is running");
-    expect((await watched.tool("cluster", "drain", String(drained))).code).toBe(0);
+      await until("there are records", () => watched.nodesStoring(valueOf(topic, 400)).length >= 1);
+    const [drained = 0] = await watched.reportedReplicas("drained-single", 0);
+    expect((await watched.runCli("cluster", "remove", String(drained))).err).toContain(
+      "is running",
+    );
+    expect((await watched.runCli("cluster", "drain", String(drained))).code).toBe(0);
     await until(
       "the node has nothing that is needed",
-      async () => (await watched.rowOf(drained))?.replicaCount === 0,
+      async () => (await watched.statusOf(drained))?.replicaCount === 0,
     );
     // What the operator wants of it outlives its process.
     await watched.cluster.server(drained).kill9();
     await watched.cluster.server(drained).launch();
     await watched.cluster.server(drained).whenReady();
     await until("the node is drained still", async () => {
-      const row = await watched.rowOf(drained);
+      const row = await watched.statusOf(drained);
       return row?.state === "draining" && row.replicaCount === 0;
     });
     await watched.cluster.server(drained).kill9();
     await until(
       "the node is removed",
-      async () => (await watched.tool("cluster", "remove", String(drained))).code === 0,
+      async () => (await watched.runCli("cluster", "remove", String(drained))).code === 0,
     );
     await watched.cluster.server(drained).dispose();
     watched.cluster.servers.delete(drained);
-    expect(await watched.rowOf(drained)).toBeUndefined();
+    expect(await watched.statusOf(drained)).toBeUndefined();
     const counts = await Promise.all(writing.map((each) => each.end()));
     for (const [i, topic] of topics.entries()) {
       for (const at of [0, 1, 2, 3, 401])
-        expect(watched.holders(valueOf(topic, at)).length).toBeGreaterThanOrEqual(
+        expect(watched.nodesStoring(valueOf(topic, at)).length).toBeGreaterThanOrEqual(
           i < 3 ? copies : 1,
         );
-      await watched.expectWhole(topic, counts[i] ?? 0);
+      await watched.expectRecordCount(topic, counts[i] ?? 0);
     }
   },
   testMsMax,

@@ -5,8 +5,8 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { copysetStrategies } from "../../src/base/copyset.ts";
 import { Client } from "../../src/client/client.ts";
 import { javaSession } from "../conformance/clients/java_driver.ts";
-import { Cluster } from "../harness/cluster.ts";
-import { kcat, kcatCommand } from "../harness/kcat.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
+import { kcat, kcatCommand } from "../harness/tools/kcat.ts";
 import { until } from "../harness/until.ts";
 
 const ids = [1, 2, 3];

@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { copysetStrategies } from "../../src/base/copyset.ts";
 import { Client } from "../../src/client/client.ts";
-import { Cluster } from "../harness/cluster.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
 import { until } from "../harness/until.ts";
 
 const ids = [1, 2, 3];

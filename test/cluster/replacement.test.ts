@@ -4,7 +4,7 @@
 import { afterEach, beforeEach, test } from "bun:test";
 import { copysetStrategies } from "../../src/base/copyset.ts";
 import { until } from "../harness/until.ts";
-import { valueOf, WatchedCluster } from "../harness/watched_cluster.ts";
+import { valueOf, ClusterFixture } from "../harness/servers/cluster_fixture.ts";
 
 const copies = 3;
 const partitions = 4;
@@ -12,10 +12,10 @@ const testMsMax = 120_000;
 /** Of every partition one, the first of all records among them, and a later one. */
 const looked = [0, 1, 2, 3, 401];
 
-let watched: WatchedCluster;
+let watched: ClusterFixture;
 
 beforeEach(async () => {
-  watched = await WatchedCluster.start(copies, partitions);
+  watched = await ClusterFixture.start(copies, partitions);
 });
 afterEach(() => watched?.dispose());
 
@@ -33,8 +33,8 @@ test.each([...copysetStrategies])(
     await watched.create(topic, strategy, copies);
     const writing = watched.load(topic);
     const areWhole = (): boolean =>
-      looked.every((at) => watched.holders(valueOf(topic, at)).length >= copies);
-    await until("there are records", () => watched.holders(valueOf(topic, 401)).length >= 2);
+      looked.every((at) => watched.nodesStoring(valueOf(topic, at)).length >= copies);
+    await until("there are records", () => watched.nodesStoring(valueOf(topic, 401)).length >= 2);
 
     const emptied = await leaderOf(topic);
     await cluster.wipe(emptied);
@@ -42,7 +42,7 @@ test.each([...copysetStrategies])(
     await until("a node on an empty disk has what it had", areWhole);
     await until(
       "the cluster counts on it",
-      async () => (await watched.rowOf(emptied))?.recovering === false,
+      async () => (await watched.statusOf(emptied))?.recovering === false,
     );
 
     const lost = await leaderOf(topic);
@@ -56,9 +56,9 @@ test.each([...copysetStrategies])(
     const nodes = [...cluster.servers.keys()].toSorted().join();
     await until(
       "readers are sent to it",
-      async () => (await watched.explained(topic, 0)).join() === nodes,
+      async () => (await watched.reportedReplicas(topic, 0)).join() === nodes,
     );
-    await watched.expectWhole(topic, await writing.end());
+    await watched.expectRecordCount(topic, await writing.end());
   },
   testMsMax,
 );

@@ -4,8 +4,8 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { type CopysetStrategy, copysetStrategies } from "../../src/base/copyset.ts";
 import { Client } from "../../src/client/client.ts";
-import { Cluster } from "../harness/cluster.ts";
-import { kcat } from "../harness/kcat.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
+import { kcat } from "../harness/tools/kcat.ts";
 import { until } from "../harness/until.ts";
 
 const ids = [1, 2, 3, 4, 5];

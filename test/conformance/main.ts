@@ -11,9 +11,9 @@
 import { appendFileSync } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { exitOnSignals } from "../harness/child.ts";
-import { cacheDir } from "../harness/tools.ts";
-import { testsKafka } from "../harness/server.ts";
+import { exitOnSignals } from "../harness/process/child.ts";
+import { cacheDir } from "../harness/tools/tools.ts";
+import { testsKafka } from "../harness/servers/server.ts";
 import {
   allowListPath,
   loadAllowList,

@@ -16,7 +16,7 @@ import {
   type Producer,
   readBatches,
   readRecords,
-} from "../harness/batch.ts";
+} from "../harness/kafka/batch.ts";
 import { mostly, weighted } from "./family.ts";
 import type { Session } from "./session.ts";
 

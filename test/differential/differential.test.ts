@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { join } from "node:path";
-import { root } from "../harness/tools.ts";
+import { root } from "../harness/tools/tools.ts";
 import { compatibilityDocument, compatibilityPath } from "./document.ts";
 import { families } from "./families.ts";
 import { intendedDifferences } from "./intended_differences.ts";

@@ -2,7 +2,7 @@
 // PYRALOG_BIN selects another Pyralog executable. See docs/kafka_compatibility.md.
 
 import { Command, InvalidArgumentError, Option } from "commander";
-import { exitOnSignals } from "../harness/child.ts";
+import { exitOnSignals } from "../harness/process/child.ts";
 import { families } from "./families.ts";
 import { runDifferential } from "./runner.ts";
 

@@ -2,9 +2,9 @@
 // show a difference. Sequences use their own topics and groups, so many share one pair of servers.
 
 import fc from "fast-check";
-import { broker } from "../harness/broker.ts";
-import { node } from "../harness/node.ts";
-import { Server, type ServerOptions } from "../harness/server.ts";
+import { broker } from "../harness/servers/apache_kafka.ts";
+import { node } from "../harness/servers/pyralog.ts";
+import { Server, type ServerOptions } from "../harness/servers/server.ts";
 import { type Difference, diff, normalize } from "./compare.ts";
 import { resetBroker } from "./families/configs.ts";
 import type { Command, Family } from "./family.ts";

@@ -1,7 +1,7 @@
 // The client side of one sequence against one server. Requests are encoded from the message tables,
 // which is safe here: Apache Kafka decodes the same bytes, so a wrong table cannot go unnoticed.
 
-import { BodyWriter, Connection, ConnectionLost } from "../harness/connection.ts";
+import { BodyWriter, Connection, ConnectionLost } from "../harness/kafka/connection.ts";
 import type { FieldSpec, RequestOf, ResponseOf } from "../../proto/schema.ts";
 import { type AnyApi, type ApiName, apis } from "../../src/wire/apis.ts";
 import { decodeResponse, encodeRequest } from "../../src/wire/codec.ts";

@@ -21,9 +21,9 @@ import {
   fetchPartition,
   listOffset,
   produce,
-} from "../harness/apis.ts";
-import { codecs, encodeBatch, readBatches } from "../harness/batch.ts";
-import { Connection } from "../harness/connection.ts";
+} from "../harness/kafka/apis.ts";
+import { codecs, encodeBatch, readBatches } from "../harness/kafka/batch.ts";
+import { Connection } from "../harness/kafka/connection.ts";
 import { until } from "../harness/until.ts";
 import { get, type HttpServer, send, startHttp } from "../http/http.ts";
 
@@ -85,7 +85,7 @@ const post = (topic: string, batch: Uint8Array) =>
 
 async function storedAt(topic: string, offset: number) {
   const [batch] = readBatches((await fetchPartition(connection, topic, 0, offset)).bytes);
-  if (batch?.crcHolds !== true) throw new Error(`${topic} has no intact batch at ${offset}`);
+  if (batch?.isCrcValid !== true) throw new Error(`${topic} has no intact batch at ${offset}`);
   return batch;
 }
 

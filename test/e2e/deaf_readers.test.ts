@@ -3,10 +3,10 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { connect, type Socket } from "node:net";
-import { BodyWriter, Connection } from "../harness/connection.ts";
-import { createTopic, fetchPartition, produce } from "../harness/apis.ts";
-import { encodeBatch } from "../harness/batch.ts";
-import { Server } from "../harness/server.ts";
+import { BodyWriter, Connection } from "../harness/kafka/connection.ts";
+import { createTopic, fetchPartition, produce } from "../harness/kafka/apis.ts";
+import { encodeBatch } from "../harness/kafka/batch.ts";
+import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 
 const topic = "long";

@@ -2,11 +2,11 @@
 // costs its neighbours nothing.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { BodyWriter, Connection } from "../harness/connection.ts";
-import { apiVersions, createTopic, listOffset, produce } from "../harness/apis.ts";
+import { BodyWriter, Connection } from "../harness/kafka/connection.ts";
+import { apiVersions, createTopic, listOffset, produce } from "../harness/kafka/apis.ts";
 import { stampCrc } from "../../src/wire/batch.ts";
-import { encodeBatch } from "../harness/batch.ts";
-import { Server } from "../harness/server.ts";
+import { encodeBatch } from "../harness/kafka/batch.ts";
+import { Server } from "../harness/servers/server.ts";
 
 let server: Server;
 let good: Connection;

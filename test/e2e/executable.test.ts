@@ -4,10 +4,10 @@
 import { afterAll, expect, test } from "bun:test";
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
-import { root } from "../harness/tools.ts";
-import { kcat } from "../harness/kcat.ts";
-import { nodeCommand } from "../harness/node.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { root } from "../harness/tools/tools.ts";
+import { kcat } from "../harness/tools/kcat.ts";
+import { nodeCommand } from "../harness/servers/pyralog.ts";
 
 const folder = scratchDir("executable");
 const testMsMax = 120_000;

@@ -2,13 +2,13 @@
 // and again after the server was killed. PYRALOG_E2E_MB sets the size of the file.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
-import { createTopic, latest, listOffset } from "../harness/apis.ts";
-import { codecs, type Codec } from "../harness/batch.ts";
-import { Connection } from "../harness/connection.ts";
-import { offsetFetch } from "../harness/groups.ts";
-import { kcat, kcatCommand } from "../harness/kcat.ts";
-import { Server } from "../harness/server.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { createTopic, latest, listOffset } from "../harness/kafka/apis.ts";
+import { codecs, type Codec } from "../harness/kafka/batch.ts";
+import { Connection } from "../harness/kafka/connection.ts";
+import { offsetFetch } from "../harness/kafka/groups.ts";
+import { kcat, kcatCommand } from "../harness/tools/kcat.ts";
+import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 import { lineFormat, LineFile, LineJudge } from "./lines.ts";
 

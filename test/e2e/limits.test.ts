@@ -2,10 +2,10 @@
 // the log.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { BodyWriter, Connection } from "../harness/connection.ts";
-import { apiVersions, code, createTopic, latest, listOffset } from "../harness/apis.ts";
-import { alone, findCoordinator, offsetCommit } from "../harness/groups.ts";
-import { Server } from "../harness/server.ts";
+import { BodyWriter, Connection } from "../harness/kafka/connection.ts";
+import { apiVersions, code, createTopic, latest, listOffset } from "../harness/kafka/apis.ts";
+import { standaloneCommitter, findCoordinator, offsetCommit } from "../harness/kafka/groups.ts";
+import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 
 const connectionsMax = 3;
@@ -93,7 +93,12 @@ test("door: an answer beyond the limit closes its connection, one below it is gi
   const groups = Array.from({ length: 11 }, (_, each) => `group-${each}`);
   for (const group of groups) {
     for (let from = 0; from < partitions; from += 40) {
-      const codes = await offsetCommit(own, alone(group), "wide", commits.slice(from, from + 40));
+      const codes = await offsetCommit(
+        own,
+        standaloneCommitter(group),
+        "wide",
+        commits.slice(from, from + 40),
+      );
       expect([...new Set(codes.values())]).toEqual([code.none]);
     }
   }

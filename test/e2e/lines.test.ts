@@ -1,7 +1,7 @@
 // The judge of lines sees each kind of fault.
 
 import { afterAll, expect, test } from "bun:test";
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { LineFile, LineJudge } from "./lines.ts";
 
 const folder = scratchDir("lines");

@@ -1,9 +1,9 @@
 // A member of a classic group down to the bytes: it joins again whenever it is told to, works off
 // the partitions that it was assigned from their committed offsets, and writes down every code.
 
-import { code, fetchPartition } from "../harness/apis.ts";
-import { readBatches } from "../harness/batch.ts";
-import { Connection } from "../harness/connection.ts";
+import { code, fetchPartition } from "../harness/kafka/apis.ts";
+import { readBatches } from "../harness/kafka/batch.ts";
+import { Connection } from "../harness/kafka/connection.ts";
 import {
   heartbeat,
   joinGroup,
@@ -11,7 +11,7 @@ import {
   offsetCommit,
   offsetFetch,
   syncGroup,
-} from "../harness/groups.ts";
+} from "../harness/kafka/groups.ts";
 
 /** A stretch of a partition that a member read and whose commit was accepted. */
 export interface Worked {

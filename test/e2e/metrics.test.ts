@@ -1,10 +1,10 @@
 // What a running node tells of itself, beside the load that it counts.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { deleteTopic, fetchPartition } from "../harness/apis.ts";
-import { Connection } from "../harness/connection.ts";
-import { kcat } from "../harness/kcat.ts";
-import { Server } from "../harness/server.ts";
+import { deleteTopic, fetchPartition } from "../harness/kafka/apis.ts";
+import { Connection } from "../harness/kafka/connection.ts";
+import { kcat } from "../harness/tools/kcat.ts";
+import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 
 let server: Server;

@@ -13,10 +13,10 @@ import {
   metadata,
   produce,
   produceBody,
-} from "../harness/apis.ts";
-import { encodeBatch } from "../harness/batch.ts";
-import { Connection } from "../harness/connection.ts";
-import { Server } from "../harness/server.ts";
+} from "../harness/kafka/apis.ts";
+import { encodeBatch } from "../harness/kafka/batch.ts";
+import { Connection } from "../harness/kafka/connection.ts";
+import { Server } from "../harness/servers/server.ts";
 
 let server: Server;
 let connection: Connection;
@@ -53,7 +53,7 @@ test("door: the end behind a produce is the end after it, however many are in fl
 test("door: the end behind a produce without an answer is the end after it", async () => {
   await createTopic(connection, "untold", { partitions: 1 });
   for (let round = 1; round <= rounds; round += 1) {
-    connection.tell(0, 7, produceBody("untold", 0, batch(), 0));
+    connection.sendWithoutResponse(0, 7, produceBody("untold", 0, batch(), 0));
     expect((await listOffset(connection, "untold", 0, latest)).offset).toBe(round);
   }
 });

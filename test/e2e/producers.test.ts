@@ -3,10 +3,10 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
-import { code, createTopic, initProducerId, produce } from "../harness/apis.ts";
-import { encodeBatch } from "../harness/batch.ts";
-import { Connection } from "../harness/connection.ts";
-import { Server } from "../harness/server.ts";
+import { code, createTopic, initProducerId, produce } from "../harness/kafka/apis.ts";
+import { encodeBatch } from "../harness/kafka/batch.ts";
+import { Connection } from "../harness/kafka/connection.ts";
+import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 
 const testMsMax = 120_000;

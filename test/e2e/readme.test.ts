@@ -4,8 +4,8 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { needTool, root } from "../harness/tools.ts";
-import { Server } from "../harness/server.ts";
+import { needTool, root } from "../harness/tools/tools.ts";
+import { Server } from "../harness/servers/server.ts";
 
 const readme = readFileSync(join(root, "README.md"), "utf8");
 const block = /^## From the sources\n[\s\S]*?```console\n([\s\S]*?)```/m.exec(readme)?.[1] ?? "";

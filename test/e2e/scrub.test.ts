@@ -4,10 +4,10 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { closeSync, openSync, readdirSync, readFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
-import { code, createTopic, fetchPartition, produce } from "../harness/apis.ts";
-import { encodeBatch, readBatches } from "../harness/batch.ts";
-import { Connection } from "../harness/connection.ts";
-import { Server } from "../harness/server.ts";
+import { code, createTopic, fetchPartition, produce } from "../harness/kafka/apis.ts";
+import { encodeBatch, readBatches } from "../harness/kafka/batch.ts";
+import { Connection } from "../harness/kafka/connection.ts";
+import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 
 const segmentBytes = 16 * 2 ** 20;

@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
 import { batchBytesMax, requestBytesMax, segmentBytesMin } from "../../src/base/limits.ts";
-import { Server } from "../harness/server.ts";
+import { Server } from "../harness/servers/server.ts";
 
 let server: Server;
 

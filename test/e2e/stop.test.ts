@@ -1,10 +1,10 @@
 // A clean stop under load: what was written is answered, so that nobody sends it again.
 
 import { expect, test } from "bun:test";
-import { createTopic, listOffset, produce } from "../harness/apis.ts";
-import { encodeBatch } from "../harness/batch.ts";
-import { Connection } from "../harness/connection.ts";
-import { Server } from "../harness/server.ts";
+import { createTopic, listOffset, produce } from "../harness/kafka/apis.ts";
+import { encodeBatch } from "../harness/kafka/batch.ts";
+import { Connection } from "../harness/kafka/connection.ts";
+import { Server } from "../harness/servers/server.ts";
 
 const connections = 8;
 const inFlight = 4;

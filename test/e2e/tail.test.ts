@@ -3,10 +3,17 @@
 // its checksum holds and no offset is missing.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { code, createTopic, fetchPartition, latest, listOffset, produce } from "../harness/apis.ts";
-import { encodeBatch, readBatches } from "../harness/batch.ts";
-import { Connection } from "../harness/connection.ts";
-import { Server } from "../harness/server.ts";
+import {
+  code,
+  createTopic,
+  fetchPartition,
+  latest,
+  listOffset,
+  produce,
+} from "../harness/kafka/apis.ts";
+import { encodeBatch, readBatches } from "../harness/kafka/batch.ts";
+import { Connection } from "../harness/kafka/connection.ts";
+import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 import { Random } from "../chaos/payload.ts";
 
@@ -96,7 +103,7 @@ async function follow(partition: number, writers: Writers, again: boolean): Prom
     try {
       const batches = readBatches(found.bytes);
       for (const batch of batches) {
-        if (!batch.crcHolds) faults.push(`checksum of the batch at ${batch.baseOffset}`);
+        if (!batch.isCrcValid) faults.push(`checksum of the batch at ${batch.baseOffset}`);
         if (batch.baseOffset !== position) faults.push(`${batch.baseOffset}, due is ${position}`);
         position = batch.lastOffset + 1;
       }

@@ -1,11 +1,11 @@
 // What other new brokers got wrong about groups, each as a test of its own.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { code, createTopic, latest, listOffset, produce } from "../harness/apis.ts";
-import { encodeBatch } from "../harness/batch.ts";
-import { Connection } from "../harness/connection.ts";
+import { code, createTopic, latest, listOffset, produce } from "../harness/kafka/apis.ts";
+import { encodeBatch } from "../harness/kafka/batch.ts";
+import { Connection } from "../harness/kafka/connection.ts";
 import {
-  alone,
+  standaloneCommitter,
   findCoordinator,
   heartbeat,
   joinGroup,
@@ -13,9 +13,9 @@ import {
   offsetCommit,
   offsetFetch,
   syncGroup,
-} from "../harness/groups.ts";
-import { kcat } from "../harness/kcat.ts";
-import { Server } from "../harness/server.ts";
+} from "../harness/kafka/groups.ts";
+import { kcat } from "../harness/tools/kcat.ts";
+import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 import { GroupMember, type Worked } from "./member.ts";
 
@@ -153,7 +153,7 @@ test("groups: commit metadata comes back as it was committed", async () => {
     offset: partition + 10,
     metadata,
   }));
-  const codes = await offsetCommit(connection, alone(group), name, commits);
+  const codes = await offsetCommit(connection, standaloneCommitter(group), name, commits);
   expect([...codes.values()]).toEqual([0, 0, 0, 0]);
   const found = await offsetFetch(connection, group, name, [0, 1, 2, 3]);
   expect(found.error).toBe(code.none);
@@ -166,9 +166,9 @@ test("groups: commit metadata that is too long is refused and changes nothing", 
   const name = await topic("talkative", 1);
   const group = await coordinator("talkers");
   const good = { partition: 0, offset: 5, metadata: "good" };
-  await offsetCommit(connection, alone(group), name, [good]);
+  await offsetCommit(connection, standaloneCommitter(group), name, [good]);
   const long = { partition: 0, offset: 6, metadata: "x".repeat(4097) };
-  const codes = await offsetCommit(connection, alone(group), name, [long]);
+  const codes = await offsetCommit(connection, standaloneCommitter(group), name, [long]);
   expect(codes.get(0)).toBe(code.offsetMetadataTooLarge);
   expect((await offsetFetch(connection, group, name, [0])).commits).toEqual([good]);
 });
@@ -179,7 +179,7 @@ test("groups: a commit from outside is refused while the group has members", asy
   const joined = await joinGroup(connection, group, { topics: [name] });
   await syncGroup(connection, group, joined.generation, joined.memberId);
   const commit = { partition: 0, offset: 1, metadata: "" };
-  const outside = await offsetCommit(connection, alone(group), name, [commit]);
+  const outside = await offsetCommit(connection, standaloneCommitter(group), name, [commit]);
   expect(outside.get(0)).toBe(code.unknownMemberId);
   const stale = { group, generation: joined.generation - 1, memberId: joined.memberId };
   const behind = await offsetCommit(connection, stale, name, [commit]);

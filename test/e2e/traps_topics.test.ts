@@ -1,7 +1,7 @@
 // What other new brokers got wrong about topics, records and offsets, each as a test of its own.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { BodyWriter, Connection } from "../harness/connection.ts";
+import { BodyWriter, Connection } from "../harness/kafka/connection.ts";
 import {
   alterConfigs,
   apiVersions,
@@ -20,10 +20,10 @@ import {
   produce,
   topicResource,
   type TopicOptions,
-} from "../harness/apis.ts";
-import { encodeBatch, readBatches, readRecords, type NewRecord } from "../harness/batch.ts";
-import { kcat } from "../harness/kcat.ts";
-import { Server } from "../harness/server.ts";
+} from "../harness/kafka/apis.ts";
+import { encodeBatch, readBatches, readRecords, type NewRecord } from "../harness/kafka/batch.ts";
+import { kcat } from "../harness/tools/kcat.ts";
+import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 import { apiVersionsFlexible, fetchFlexible, produceFlexible } from "../harness/kafka/flexible.ts";
 
@@ -355,12 +355,12 @@ test("wire: an error under acks=0 closes the connection, and success says nothin
       .int32(1)
       .int32(0)
       .bytes(encodeBatch([record("quiet")]));
-  own.tell(0, 7, body(name));
+  own.sendWithoutResponse(0, 7, body(name));
   // The next answer on this connection is the one to the next request.
   await until("it is in the log", async () => {
     return (await listOffset(own, name, 0, latest)).offset === 1;
   });
-  own.tell(0, 7, body("no-such-topic-and-acks-0"));
+  own.sendWithoutResponse(0, 7, body("no-such-topic-and-acks-0"));
   await own.whenClosed();
 });
 

@@ -4,8 +4,8 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { cpSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { output, removeScratchDir, scratchDir } from "../harness/child.ts";
-import { root } from "../harness/tools.ts";
+import { output, removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { root } from "../harness/tools/tools.ts";
 import { findZig } from "../../release/build/toolchain.ts";
 
 interface PlantedBug {

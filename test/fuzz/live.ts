@@ -8,10 +8,10 @@
 // of JSON; a finding ends with code 1 and the step in which it showed.
 
 import type { Socket } from "bun";
-import { createTopic, fetchPartition, produce } from "../harness/apis.ts";
-import { encodeBatch } from "../harness/batch.ts";
-import { Connection } from "../harness/connection.ts";
-import { Server } from "../harness/server.ts";
+import { createTopic, fetchPartition, produce } from "../harness/kafka/apis.ts";
+import { encodeBatch } from "../harness/kafka/batch.ts";
+import { Connection } from "../harness/kafka/connection.ts";
+import { Server } from "../harness/servers/server.ts";
 import { draw } from "./draw.ts";
 import { Finding, Judge } from "./judge.ts";
 import type { Step } from "./life.ts";

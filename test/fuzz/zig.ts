@@ -8,7 +8,7 @@
 
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { root } from "../harness/tools.ts";
+import { root } from "../harness/tools/tools.ts";
 import { findZig } from "../../release/build/toolchain.ts";
 
 const crashPath = join(root, ".zig-cache", "f", "crash");

@@ -2,7 +2,7 @@
 // producers beside it change nothing.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { kcat } from "../harness/kcat.ts";
+import { kcat } from "../harness/tools/kcat.ts";
 import {
   type HttpServer,
   jsonType,

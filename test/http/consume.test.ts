@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { httpPartitionsMax } from "../../src/base/limits.ts";
-import { kcat } from "../harness/kcat.ts";
+import { kcat } from "../harness/tools/kcat.ts";
 import { curl, get, type HttpServer, send, slugOf, startHttp } from "./http.ts";
 
 let node: HttpServer;

@@ -2,8 +2,8 @@
 // of `pyralog export`.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { kcat } from "../harness/kcat.ts";
-import { nodeCommand } from "../harness/node.ts";
+import { kcat } from "../harness/tools/kcat.ts";
+import { nodeCommand } from "../harness/servers/pyralog.ts";
 import { get, type HttpServer, linesType, send, startHttp } from "./http.ts";
 
 let node: HttpServer;

@@ -5,9 +5,9 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { exitOnSignals } from "../harness/child.ts";
-import { cached, needTool, root, run } from "../harness/tools.ts";
-import { kcat } from "../harness/kcat.ts";
+import { exitOnSignals } from "../harness/process/child.ts";
+import { cached, needTool, root, run } from "../harness/tools/tools.ts";
+import { kcat } from "../harness/tools/kcat.ts";
 import { send, startHttp } from "./http.ts";
 
 const packages = ["schemathesis==4.32.5", "openapi-spec-validator==0.9.0"];

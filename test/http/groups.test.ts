@@ -1,7 +1,7 @@
 // Consumer groups over HTTP, beside Kafka consumers that are in them.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { kcat, kcatCommand } from "../harness/kcat.ts";
+import { kcat, kcatCommand } from "../harness/tools/kcat.ts";
 import { until } from "../harness/until.ts";
 import { get, type HttpServer, send, slugOf, startHttp } from "./http.ts";
 

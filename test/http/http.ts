@@ -1,9 +1,9 @@
 // A node with its HTTP address, and requests to it. curl is the client where HTTP/2 matters: Bun's
 // own speaks it over TLS only.
 
-import { needTool } from "../harness/tools.ts";
-import { node } from "../harness/node.ts";
-import { Server, type ServerOptions } from "../harness/server.ts";
+import { needTool } from "../harness/tools/tools.ts";
+import { node } from "../harness/servers/pyralog.ts";
+import { Server, type ServerOptions } from "../harness/servers/server.ts";
 
 export interface HttpServer {
   readonly server: Server;

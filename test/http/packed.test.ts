@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Packr } from "msgpackr/index-no-eval";
-import { kcat } from "../harness/kcat.ts";
+import { kcat } from "../harness/tools/kcat.ts";
 import { get, type HttpServer, send, slugOf, startHttp } from "./http.ts";
 
 const packed = { "content-type": "application/vnd.msgpack" };

@@ -4,7 +4,7 @@
 // `bun test/http/page.ts` takes the picture in docs/ anew.
 
 import { join } from "node:path";
-import { needTool, root } from "../harness/tools.ts";
+import { needTool, root } from "../harness/tools/tools.ts";
 import { until } from "../harness/until.ts";
 import { get, send, startHttp } from "./http.ts";
 

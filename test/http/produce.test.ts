@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { buildBatch } from "../../src/wire/records.ts";
 import { partitionOfKey } from "../../src/wire/murmur2.ts";
-import { kcat } from "../harness/kcat.ts";
+import { kcat } from "../harness/tools/kcat.ts";
 import {
   curl,
   get,

@@ -2,7 +2,7 @@
 // answers that those give: from their documentation and their own tests.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { kcat } from "../harness/kcat.ts";
+import { kcat } from "../harness/tools/kcat.ts";
 import { curl, type HttpServer, send, startHttp } from "./http.ts";
 
 let node: HttpServer;

@@ -6,10 +6,10 @@ import { mkdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcWebTransport } from "@connectrpc/connect-node";
-import { output, removeScratchDir, scratchDir } from "../harness/child.ts";
-import { cached, needTool, root, run } from "../harness/tools.ts";
+import { output, removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { cached, needTool, root, run } from "../harness/tools/tools.ts";
 import { ProblemSchema, PyralogService } from "../../src/server/rpc/pyralog.gen.ts";
-import { makePair } from "../harness/certificates.ts";
+import { createCertificate } from "../harness/tools/certificates.ts";
 import { rejectionOf } from "../harness/rejection.ts";
 import { curl, type HttpServer, jsonType, send, startHttp } from "./http.ts";
 
@@ -83,7 +83,7 @@ test("[system] http: grpcio produces, consumes as records come, and is told what
     "too large": ["RESOURCE_EXHAUSTED", expect.stringContaining("more than 4194304 bytes")],
     "large record": ["RESOURCE_EXHAUSTED", expect.stringContaining("max.message.bytes")],
   });
-  const pair = makePair(folder, "node");
+  const pair = createCertificate(folder, "node");
   const settings = { "security.tls.cert": pair.cert, "security.tls.key": pair.key };
   const secure = await startHttp({ node: { "server.grpc_addr": "127.0.0.1:0", ...settings } });
   try {

@@ -1,7 +1,7 @@
 // Produce and consume over a WebSocket.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { kcat } from "../harness/kcat.ts";
+import { kcat } from "../harness/tools/kcat.ts";
 import { curl, type HttpServer, send, startHttp } from "./http.ts";
 
 let node: HttpServer;

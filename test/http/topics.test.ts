@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { curl, get, type HttpServer, send, slugOf, startHttp } from "./http.ts";
-import { kcat } from "../harness/kcat.ts";
+import { kcat } from "../harness/tools/kcat.ts";
 
 let node: HttpServer;
 let base: string;

@@ -5,8 +5,8 @@ import { afterAll, expect, test } from "bun:test";
 import { chmodSync, cpSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { version } from "../../package.json" with { type: "json" };
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
-import { cached, needTool, root, run } from "../harness/tools.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { cached, needTool, root, run } from "../harness/tools/tools.ts";
 
 const testMsMax = 300_000;
 const folder = scratchDir("chart");

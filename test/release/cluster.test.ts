@@ -6,20 +6,20 @@ import { join } from "node:path";
 import { Type } from "@sinclair/typebox";
 import { Value } from "@sinclair/typebox/value";
 import { version } from "../../package.json" with { type: "json" };
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
-import { needTool, root, run } from "../harness/tools.ts";
-import { type Enclosed, Enclosure } from "../harness/enclosure.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { needTool, root, run } from "../harness/tools/tools.ts";
+import { type SandboxProcess, Sandbox } from "../harness/process/sandbox.ts";
 import { until } from "../harness/until.ts";
 import { environmentOfImage } from "./image.ts";
 
 const folder = scratchDir("three");
 const name = `pyralog-v${version}-linux-${process.arch}`;
 const unpacked = join(folder, name);
-let sandbox: Enclosure;
+let sandbox: Sandbox;
 
 beforeAll(async () => {
   run(["tar", "xzf", join(root, "dist/release", `${name}.tar.gz`)], folder);
-  sandbox = await Enclosure.open(folder);
+  sandbox = await Sandbox.open(folder);
 });
 
 afterAll(() => {
@@ -29,7 +29,7 @@ afterAll(() => {
 
 /** Expects all nodes to become ready, appear in the metadata and accept records. */
 async function expectCluster(
-  nodes: readonly Enclosed[],
+  nodes: readonly SandboxProcess[],
   addresses: readonly string[],
   client: string,
 ): Promise<void> {
@@ -50,7 +50,7 @@ async function expectCluster(
   });
 }
 
-async function stop(nodes: readonly Enclosed[]): Promise<void> {
+async function stop(nodes: readonly SandboxProcess[]): Promise<void> {
   const exits = await Promise.all(nodes.map((node) => node.interrupt()));
   expect(exits.map(({ code }) => code)).toEqual(nodes.map(() => 0));
 }
@@ -162,7 +162,7 @@ test("release: the pods of share/k8s/pyralog.yaml form a cluster", async () => {
   writeFileSync(join(folder, "hosts"), names);
   expect(await sandbox.run(network)).toEqual({ code: 0, text: "" });
 
-  const start = ({ i, name, full }: (typeof pods)[number]): Enclosed => {
+  const start = ({ i, name, full }: (typeof pods)[number]): SandboxProcess => {
     const podFields: Readonly<Record<string, string>> = {
       PYRALOG_SERVER_NODE_ID: `${i}`,
       PYRALOG_CLUSTER_SECRET: "sesame",

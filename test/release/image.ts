@@ -2,7 +2,7 @@
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { root } from "../harness/tools.ts";
+import { root } from "../harness/tools/tools.ts";
 
 /** NAME=value of the Dockerfile's ENV instruction. */
 export function environmentOfImage(): readonly string[] {

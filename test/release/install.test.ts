@@ -5,9 +5,9 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { chmodSync, cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { version } from "../../package.json" with { type: "json" };
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
-import { needTool, root, run } from "../harness/tools.ts";
-import { Enclosure } from "../harness/enclosure.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { needTool, root, run } from "../harness/tools/tools.ts";
+import { Sandbox } from "../harness/process/sandbox.ts";
 import { until } from "../harness/until.ts";
 import { environmentOfImage } from "./image.ts";
 
@@ -15,14 +15,14 @@ const folder = scratchDir("install");
 const release = join(folder, "release");
 const name = `pyralog-v${version}-linux-${process.arch}`;
 const testMsMax = 120_000;
-let sandbox: Enclosure;
+let sandbox: Sandbox;
 
 beforeAll(async () => {
   mkdirSync(release);
   for (const file of ["install.sh", "SHA256SUMS", `${name}.tar.gz`]) {
     cpSync(join(root, "dist/release", file), join(release, file));
   }
-  sandbox = await Enclosure.open(folder);
+  sandbox = await Sandbox.open(folder);
 });
 
 afterAll(() => {
@@ -34,7 +34,7 @@ afterAll(() => {
 function install(
   prefix: string,
   programs: Readonly<Record<string, string>> = {},
-): ReturnType<Enclosure["run"]> {
+): ReturnType<Sandbox["run"]> {
   const path = join(folder, `${prefix}-programs`);
   mkdirSync(path);
   for (const [program, text] of Object.entries(programs)) {

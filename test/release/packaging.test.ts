@@ -5,8 +5,8 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { dependencies, version } from "../../package.json" with { type: "json" };
-import { output, removeScratchDir, scratchDir } from "../harness/child.ts";
-import { cached, needTool, root, run } from "../harness/tools.ts";
+import { output, removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { cached, needTool, root, run } from "../harness/tools/tools.ts";
 
 const folder = scratchDir("packaging");
 const release = join(root, "dist/release");

@@ -5,8 +5,14 @@
 import { openSync, readFileSync, readSync } from "node:fs";
 import { join } from "node:path";
 import { version } from "../../package.json" with { type: "json" };
-import { Child, output, removeScratchDir, scratchDir, waitUntil } from "../harness/child.ts";
-import { needTool, root, run } from "../harness/tools.ts";
+import {
+  Child,
+  output,
+  removeScratchDir,
+  scratchDir,
+  waitUntil,
+} from "../harness/process/child.ts";
+import { needTool, root, run } from "../harness/tools/tools.ts";
 import { type Target, targets } from "../../release/archive/targets.ts";
 
 const startMsMax = 120_000;

@@ -6,9 +6,9 @@ import { copyFileSync, readFileSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { version } from "../../package.json" with { type: "json" };
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
-import { needTool, root } from "../harness/tools.ts";
-import { Enclosure, type Enclosed } from "../harness/enclosure.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { needTool, root } from "../harness/tools/tools.ts";
+import { Sandbox, type SandboxProcess } from "../harness/process/sandbox.ts";
 import { until } from "../harness/until.ts";
 
 const archive = `pyralog-v${version}-linux-${process.arch}.tar.gz`;
@@ -17,7 +17,7 @@ const testMsMax = 300_000;
 const folder = scratchDir("transcript");
 const readme = readFileSync(join(root, "README.md"), "utf8");
 const section = /^## Try it\n([\s\S]*?)^## /m.exec(readme)?.[1] ?? "";
-let sandbox: Enclosure;
+let sandbox: Sandbox;
 
 interface Step {
   readonly command: string;
@@ -54,7 +54,7 @@ beforeAll(async () => {
   needTool("kcat", "kcat");
   needTool("curl", "curl");
   copyFileSync(join(root, "dist/release", archive), join(folder, archive));
-  sandbox = await Enclosure.open(folder);
+  sandbox = await Sandbox.open(folder);
 });
 
 afterAll(() => {
@@ -76,7 +76,7 @@ test("release: the archive stays within its size budget", () => {
 test(
   "release: the README's quick start produces the output it shows",
   async () => {
-    const running: Enclosed[] = [];
+    const running: SandboxProcess[] = [];
     let cwd = folder;
     for (const { command, expected } of steps()) {
       const directory = /^cd (\S+)$/.exec(command)?.[1];

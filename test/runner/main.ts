@@ -3,8 +3,8 @@
 
 import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
-import { say, SetupError, seconds } from "../../release/build/progress.ts";
-import { entry, findTools } from "../../release/build/toolchain.ts";
+import { logLine, SetupError, seconds } from "../../release/build/progress.ts";
+import { runMain, findTools } from "../../release/build/toolchain.ts";
 import { tiers } from "../harness/tier.ts";
 import type { Counts } from "./counts.ts";
 import { selectJobs } from "./jobs.ts";
@@ -38,7 +38,7 @@ function parseOptions() {
   }
 }
 
-await entry(async () => {
+await runMain(async () => {
   const options = parseOptions();
   if (options.help || options.list) {
     const lines = suites.map(
@@ -52,7 +52,7 @@ await entry(async () => {
   try {
     const jobs = selectJobs(suites, options.tier, options.filters);
     total = await runJobs(jobs, await findTools(), Number(options.jobs));
-    say(`finished in ${seconds(startMs)}`);
+    logLine(`finished in ${seconds(startMs)}`);
   } catch (error) {
     console.error(error instanceof SetupError ? `error: ${error.message}` : error);
   }

@@ -3,7 +3,7 @@
 
 import { setUp } from "../../release/build/toolchain.ts";
 import { kafkaLibs } from "../harness/tools/kafka_jars.ts";
-import { confluentPackage } from "../harness/recipes.ts";
+import { confluentPackage } from "../harness/tools/confluent.ts";
 
 const step = process.argv[2];
 if (step === "library") await setUp();

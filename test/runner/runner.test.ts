@@ -3,9 +3,9 @@
 import { afterAll, expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import { join, relative } from "node:path";
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import type { Tier } from "../harness/tier.ts";
-import { root } from "../harness/tools.ts";
+import { root } from "../harness/tools/tools.ts";
 import { runJob } from "./runner.ts";
 
 const folder = scratchDir("runner");
@@ -15,7 +15,7 @@ function runFile(source: string, tier: Tier = "plain") {
   const path = join(folder, "sample.test.ts");
   const header = `import { test } from "bun:test";
     import { needRoot } from "${root}/test/harness/tier.ts";
-    import { needTool } from "${root}/test/harness/tools.ts";`;
+    import { needTool } from "${root}/test/harness/tools/tools.ts";`;
   writeFileSync(path, header + source);
   const suite = { kind: "files", tier: "plain", name: "a", description: "", patterns: [] } as const;
   const job = { suite, tier, target: relative(root, path) };

@@ -3,7 +3,7 @@
 import { existsSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { heartbeat, root, run, say, seconds } from "../../release/build/progress.ts";
+import { heartbeat, root, run, logLine, seconds } from "../../release/build/progress.ts";
 import type { Toolchain } from "../../release/build/toolchain.ts";
 import { plainPrograms } from "../harness/tier.ts";
 import { commandCounts, type Counts, junitCounts, zigCounts } from "./counts.ts";
@@ -104,13 +104,13 @@ export async function runJobs(
     const log = `.cache/test/${job.tier}/${job.target}.log`;
     await Bun.write(join(root, log), output);
     const line = `${seconds(startMs).padStart(8)} ${`${passed}`.padStart(4)} passed  ${labelOf(job)}`;
-    if (failed === 0) return say(`ok   ${line}`);
+    if (failed === 0) return logLine(`ok   ${line}`);
     const failure = `FAIL ${line}: ${note ?? `${failed} failed`} (${log})`;
     failures.set(job, failure);
     const details = output.split("\n").filter((text) => text !== "" && !text.startsWith("(pass)"));
-    say([...details.slice(-failureLinesMax), failure].join("\n"));
+    logLine([...details.slice(-failureLinesMax), failure].join("\n"));
   });
   stopHeartbeat();
-  if (failures.size > 0) say(["", "Failures:", ...failures.values()].join("\n"));
+  if (failures.size > 0) logLine(["", "Failures:", ...failures.values()].join("\n"));
   return total;
 }

@@ -2,8 +2,8 @@
 
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import { Session } from "../differential/session.ts";
-import { node } from "../harness/node.ts";
-import { Server } from "../harness/server.ts";
+import { node } from "../harness/servers/pyralog.ts";
+import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
 
 const [broker, brokerLogger] = [4, 8];

@@ -4,14 +4,14 @@
 import { afterAll, expect, test } from "bun:test";
 import { chmodSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { Child, removeScratchDir, scratchDir, waitUntil } from "../harness/child.ts";
-import { needTool } from "../harness/tools.ts";
+import { Child, removeScratchDir, scratchDir, waitUntil } from "../harness/process/child.ts";
+import { needTool } from "../harness/tools/tools.ts";
 import { ExitCode } from "../../src/server/lifecycle/exit.ts";
 import { crc32c } from "../../src/wire/crc32c.ts";
-import { createTopic, fetchPartition, produce } from "../harness/apis.ts";
-import { encodeBatch } from "../harness/batch.ts";
-import { Connection } from "../harness/connection.ts";
-import { nodeCommand } from "../harness/node.ts";
+import { createTopic, fetchPartition, produce } from "../harness/kafka/apis.ts";
+import { encodeBatch } from "../harness/kafka/batch.ts";
+import { Connection } from "../harness/kafka/connection.ts";
+import { nodeCommand } from "../harness/servers/pyralog.ts";
 
 const testMsMax = 120_000;
 const readyMsMax = 60_000;

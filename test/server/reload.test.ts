@@ -2,10 +2,10 @@
 
 import { afterAll, expect, test } from "bun:test";
 import { join } from "node:path";
-import { Child, removeScratchDir, scratchDir } from "../harness/child.ts";
-import { cli } from "../harness/cli.ts";
-import { Connection } from "../harness/connection.ts";
-import { nodeCommand } from "../harness/node.ts";
+import { Child, removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { cli } from "../harness/process/cli.ts";
+import { Connection } from "../harness/kafka/connection.ts";
+import { nodeCommand } from "../harness/servers/pyralog.ts";
 import { until } from "../harness/until.ts";
 
 const folder = scratchDir("reload");
@@ -53,7 +53,7 @@ test("server: SIGHUP reads the configuration again (log level, limits, what wait
   const one = await Connection.open(address);
   const two = await Connection.open(address);
   await two.whenClosed();
-  expect(one.lost).toBe(false);
+  expect(one.isClosed).toBe(false);
   one.close();
   await until("the first one is gone", async () => {
     const described = await cli(["topic", "list", "-b", address]);

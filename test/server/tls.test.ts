@@ -4,32 +4,32 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { copyFileSync, readFileSync } from "node:fs";
 import { connect } from "node:net";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
-import { needTool } from "../harness/tools.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { needTool } from "../harness/tools/tools.ts";
 import { certificatesProblem } from "../../src/server/config/certificates.ts";
-import { createTopic } from "../harness/apis.ts";
-import { makePair, type Pair } from "../harness/certificates.ts";
-import { cli } from "../harness/cli.ts";
-import { Connection } from "../harness/connection.ts";
-import { kcat } from "../harness/kcat.ts";
+import { createTopic } from "../harness/kafka/apis.ts";
+import { createCertificate, type Certificate } from "../harness/tools/certificates.ts";
+import { cli } from "../harness/process/cli.ts";
+import { Connection } from "../harness/kafka/connection.ts";
+import { kcat } from "../harness/tools/kcat.ts";
 import { rejectionOf } from "../harness/rejection.ts";
 import { until } from "../harness/until.ts";
 import { curl, type HttpServer, startHttp } from "../http/http.ts";
 
 const folder = scratchDir("tls");
 /** What the node shows; its files are replaced while it runs. */
-const shown: Pair = { cert: join(folder, "node.pem"), key: join(folder, "node.key") };
-let first: Pair;
-let second: Pair;
+const shown: Certificate = { cert: join(folder, "node.pem"), key: join(folder, "node.key") };
+let first: Certificate;
+let second: Certificate;
 let node: HttpServer;
 
-function show({ cert, key }: Pair): void {
+function show({ cert, key }: Certificate): void {
   copyFileSync(cert, shown.cert);
   copyFileSync(key, shown.key);
 }
 
 const settings = { "security.tls.cert": shown.cert, "security.tls.key": shown.key };
-const trusting = ({ cert }: Pair) => [
+const trusting = ({ cert }: Certificate) => [
   "-X",
   "security.protocol=ssl",
   "-X",
@@ -37,8 +37,8 @@ const trusting = ({ cert }: Pair) => [
 ];
 
 beforeAll(async () => {
-  first = makePair(folder, "first");
-  second = makePair(folder, "second");
+  first = createCertificate(folder, "first");
+  second = createCertificate(folder, "second");
   show(first);
   node = await startHttp({ node: { ...settings, "server.grpc_addr": "127.0.0.1:0" } });
 });
@@ -175,8 +175,8 @@ test("[system] server: what is no pair is told apart, and beyond this machine a 
 });
 
 test("[system] server: with client_ca only clients of that authority get in", async () => {
-  const authority = makePair(folder, "authority");
-  const friend = makePair(folder, "friend", authority);
+  const authority = createCertificate(folder, "authority");
+  const friend = createCertificate(folder, "friend", authority);
   show(first);
   const closed = await startHttp({
     node: { ...settings, "security.tls.client_ca": authority.cert },

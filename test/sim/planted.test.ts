@@ -4,8 +4,8 @@
 import { afterAll, expect, test } from "bun:test";
 import { cpSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../harness/child.ts";
-import { root } from "../harness/tools.ts";
+import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { root } from "../harness/tools/tools.ts";
 
 interface Planted {
   readonly of: "node" | "cluster";

@@ -3,7 +3,7 @@
 
 import { Client } from "../../../src/client/client.ts";
 import type { ConsumedRecord, Consumer, Producer } from "../../../src/client/client.ts";
-import type { Header, StoredRecord } from "../../harness/batch.ts";
+import type { Header, StoredRecord } from "../../harness/kafka/batch.ts";
 import { PartitionHistory, type Verdict } from "../history.ts";
 import { recordOf } from "../payload.ts";
 

@@ -3,10 +3,10 @@
 import { chmodSync, chownSync, copyFileSync, existsSync, openSync, readSync } from "node:fs";
 import { closeSync, fstatSync, mkdirSync, readdirSync, writeFileSync, writeSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { removeScratchDir, scratchDir } from "../../harness/child.ts";
-import { root } from "../../harness/tools.ts";
-import { node } from "../../harness/node.ts";
-import { Server, type ServerKind } from "../../harness/server.ts";
+import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
+import { root } from "../../harness/tools/tools.ts";
+import { node } from "../../harness/servers/pyralog.ts";
+import { Server, type ServerKind } from "../../harness/servers/server.ts";
 import type { Random } from "../payload.ts";
 import { type LossMode, Volume } from "../volume.ts";
 import type { Endpoint } from "./network.ts";

@@ -3,7 +3,7 @@
 // namespace.
 
 import { needRoot } from "../../harness/tier.ts";
-import { needTool, run } from "../../harness/tools.ts";
+import { needTool, run } from "../../harness/tools/tools.ts";
 
 const table = "chaos";
 

@@ -1,12 +1,12 @@
 // Fault injectors for a single node: power loss, kill -9 and a full disk.
 
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../../harness/child.ts";
-import { code, createTopic, deleteTopic, produce } from "../../harness/apis.ts";
-import { cli } from "../../harness/cli.ts";
-import { encodeBatch } from "../../harness/batch.ts";
-import { Connection } from "../../harness/connection.ts";
-import type { Server } from "../../harness/server.ts";
+import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
+import { code, createTopic, deleteTopic, produce } from "../../harness/kafka/apis.ts";
+import { cli } from "../../harness/process/cli.ts";
+import { encodeBatch } from "../../harness/kafka/batch.ts";
+import { Connection } from "../../harness/kafka/connection.ts";
+import type { Server } from "../../harness/servers/server.ts";
 import { until } from "../../harness/until.ts";
 import type { Load } from "./load.ts";
 import type { Random } from "../payload.ts";

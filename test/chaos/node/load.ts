@@ -7,17 +7,17 @@ import {
   fetchPartition,
   initProducerId,
   produce,
-} from "../../harness/apis.ts";
-import { encodeBatch, readBatches, readRecords, type Producer } from "../../harness/batch.ts";
-import { Connection, ConnectionLost } from "../../harness/connection.ts";
+} from "../../harness/kafka/apis.ts";
+import { encodeBatch, readBatches, readRecords, type Producer } from "../../harness/kafka/batch.ts";
+import { Connection, ConnectionLost } from "../../harness/kafka/connection.ts";
 import {
-  alone,
+  standaloneCommitter,
   heartbeat,
   joinGroup,
   offsetCommit,
   syncGroup,
   type Committer,
-} from "../../harness/groups.ts";
+} from "../../harness/kafka/groups.ts";
 import { until } from "../../harness/until.ts";
 import {
   commitMetadata,
@@ -172,7 +172,7 @@ export class Load {
   }
 
   #isActive(connection: Connection): boolean {
-    return !this.#stopping && !connection.lost;
+    return !this.#stopping && !connection.isClosed;
   }
 
   async #write(topic: Topic, connection: Connection): Promise<void> {
@@ -303,7 +303,7 @@ export class Load {
     let next = position;
     for (const batch of readBatches(found.bytes)) {
       const location = `${topic}/${index} batch at ${batch.baseOffset}`;
-      if (!batch.crcHolds) {
+      if (!batch.isCrcValid) {
         this.#workload.verdict.addViolation("wrong", `${location}: checksum`);
         continue;
       }
@@ -358,7 +358,9 @@ export class Load {
   ): Promise<void> {
     const { partition: index } = partition.source;
     for (const group of this.#workload.groups) {
-      const committer = group.joins ? this.#workload.members.get(group.name) : alone(group.name);
+      const committer = group.joins
+        ? this.#workload.members.get(group.name)
+        : standaloneCommitter(group.name);
       const history = group.commits.get(topic.name)?.[index];
       if (committer === undefined || history === undefined) continue;
       history.recordSend(offset);

@@ -7,11 +7,11 @@ import {
   fetchPartition,
   latest,
   listOffset,
-} from "../../harness/apis.ts";
-import { readBatches, readRecords, type StoredRecord } from "../../harness/batch.ts";
-import { Connection } from "../../harness/connection.ts";
-import { findCoordinator, offsetFetch } from "../../harness/groups.ts";
-import { Server, type ServerOptions } from "../../harness/server.ts";
+} from "../../harness/kafka/apis.ts";
+import { readBatches, readRecords, type StoredRecord } from "../../harness/kafka/batch.ts";
+import { Connection } from "../../harness/kafka/connection.ts";
+import { findCoordinator, offsetFetch } from "../../harness/kafka/groups.ts";
+import { Server, type ServerOptions } from "../../harness/servers/server.ts";
 import { until } from "../../harness/until.ts";
 import {
   CommitHistory,
@@ -145,7 +145,7 @@ async function readPartition(
     for (const batch of batches) {
       // A trim may end inside a batch, which is then served whole.
       const visible = (record: StoredRecord): boolean => record.offset >= logStart;
-      if (batch.crcHolds) records.push(...readRecords(batch).filter(visible));
+      if (batch.isCrcValid) records.push(...readRecords(batch).filter(visible));
       else
         verdict.addViolation("wrong", `${topic}/${index} batch at ${batch.baseOffset}: checksum`);
     }

@@ -1,7 +1,7 @@
 // A few rounds of each single-node fault. `bun run test:long` runs many more.
 
 import { expect, test } from "bun:test";
-import { testsKafka } from "../../harness/server.ts";
+import { testsKafka } from "../../harness/servers/server.ts";
 import { fullDisk, kills, powercut, powercutUnsynced } from "./scenarios.ts";
 import { noViolations } from "../history.ts";
 

@@ -2,8 +2,8 @@
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { cached, needTool } from "../../harness/tools.ts";
-import { confluentPackage } from "../../harness/recipes.ts";
+import { cached, needTool } from "../../harness/tools/tools.ts";
+import { confluentPackage } from "../../harness/tools/confluent.ts";
 import { lineSession } from "./line_driver.ts";
 import { roundTrips, type PartitionRecord } from "./scenario.ts";
 

@@ -2,7 +2,7 @@
 
 import { join } from "node:path";
 import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
-import { cached, needJava, needTool, run } from "../../harness/tools.ts";
+import { cached, needJava, needTool, run } from "../../harness/tools/tools.ts";
 import { lineSession } from "./line_driver.ts";
 import type { Session } from "./scenario.ts";
 

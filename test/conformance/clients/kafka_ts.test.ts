@@ -2,7 +2,7 @@
 // not compress; its consumer also works without a group.
 
 import { createKafkaClient, setLogger } from "kafka-ts";
-import type { Header } from "../../harness/batch.ts";
+import type { Header } from "../../harness/kafka/batch.ts";
 import {
   roundTrips,
   type ConsumedRecord,

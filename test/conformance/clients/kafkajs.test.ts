@@ -10,7 +10,7 @@ import {
   snappyDecompress,
 } from "@platformatic/wasm-utils";
 import { CompressionCodecs, CompressionTypes, Kafka, logLevel, type IHeaders } from "kafkajs";
-import type { Codec, Header } from "../../harness/batch.ts";
+import type { Codec, Header } from "../../harness/kafka/batch.ts";
 import {
   roundTrips,
   type ConsumedRecord,

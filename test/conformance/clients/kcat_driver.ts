@@ -1,8 +1,8 @@
 // kcat in the terms of the scenario set. It writes text, one header list per invocation and no
 // timestamps, so a partition's records go out in one invocation each.
 
-import type { Codec, Header } from "../../harness/batch.ts";
-import { kcat } from "../../harness/kcat.ts";
+import type { Codec, Header } from "../../harness/kafka/batch.ts";
+import { kcat } from "../../harness/tools/kcat.ts";
 import type { ConsumedRecord, Family, PartitionRecord, ProduceOptions } from "./scenario.ts";
 
 /** Unit separator: in no key and no value. */

@@ -8,7 +8,7 @@
 // Record line, tab separated: partition, offset, timestamp, key, value, headers. Headers are
 // NAME:VALUE, comma separated, both in base64.
 
-import type { Header } from "../../harness/batch.ts";
+import type { Header } from "../../harness/kafka/batch.ts";
 import type { ConsumedRecord, PartitionRecord, Session } from "./scenario.ts";
 
 const answerMsMax = 100_000;

@@ -1,7 +1,7 @@
 // @platformatic/kafka: a young client with high versions and all codecs built in.
 
 import { Consumer, Producer } from "@platformatic/kafka";
-import type { Header } from "../../harness/batch.ts";
+import type { Header } from "../../harness/kafka/batch.ts";
 import {
   roundTrips,
   type ConsumedRecord,

@@ -9,11 +9,11 @@ import {
   latest,
   listOffset,
   metadata,
-} from "../../harness/apis.ts";
-import { readBatches, type Codec, type Header, type NewRecord } from "../../harness/batch.ts";
-import { Connection } from "../../harness/connection.ts";
-import { findCoordinator, offsetFetch } from "../../harness/groups.ts";
-import { Server } from "../../harness/server.ts";
+} from "../../harness/kafka/apis.ts";
+import { readBatches, type Codec, type Header, type NewRecord } from "../../harness/kafka/batch.ts";
+import { Connection } from "../../harness/kafka/connection.ts";
+import { findCoordinator, offsetFetch } from "../../harness/kafka/groups.ts";
+import { Server } from "../../harness/servers/server.ts";
 import { until } from "../../harness/until.ts";
 import { kcatProduce } from "./kcat_driver.ts";
 
@@ -229,7 +229,7 @@ class Log {
         for (const batch of batches) found.add(batch.codec);
         const last = batches.at(-1);
         if (last === undefined) break;
-        expect(batches.every((batch) => batch.crcHolds)).toBe(true);
+        expect(batches.every((batch) => batch.isCrcValid)).toBe(true);
         offset = last.lastOffset + 1;
       }
     }

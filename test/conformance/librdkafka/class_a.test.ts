@@ -3,8 +3,8 @@
 
 import { beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
-import { cacheDir } from "../../harness/tools.ts";
-import { testsKafka } from "../../harness/server.ts";
+import { cacheDir } from "../../harness/tools/tools.ts";
+import { testsKafka } from "../../harness/servers/server.ts";
 import {
   loadAllowList,
   loadEntries,

@@ -13,10 +13,10 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { kafkaLibs, kafkaVersion } from "../../harness/tools/kafka_jars.ts";
-import { removeScratchDir, scratchDir } from "../../harness/child.ts";
-import { cached, needJava, needTool, run } from "../../harness/tools.ts";
-import { confluentPackage } from "../../harness/recipes.ts";
-import { Server } from "../../harness/server.ts";
+import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
+import { cached, needJava, needTool, run } from "../../harness/tools/tools.ts";
+import { confluentPackage } from "../../harness/tools/confluent.ts";
+import { Server } from "../../harness/servers/server.ts";
 
 export type EntryClass = "A" | "B" | "C";
 /** How the runner and the server are set up for an entry; one runner per mode. */

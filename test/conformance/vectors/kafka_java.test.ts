@@ -6,7 +6,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import fc from "fast-check";
 import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
-import { cached, needJava, needTool, run } from "../../harness/tools.ts";
+import { cached, needJava, needTool, run } from "../../harness/tools/tools.ts";
 import type { FieldSpec } from "../../../proto/schema.ts";
 import { encodeMessage } from "../../../src/wire/codec.ts";
 import {

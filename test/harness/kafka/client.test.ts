@@ -5,8 +5,8 @@ import { checkBatch } from "../../../src/wire/batch.ts";
 import { crc32c as productCrc32c } from "../../../src/wire/crc32c.ts";
 import { readBatch, type StoredRecord } from "../../../src/wire/records.ts";
 import { crc32c } from "@platformatic/wasm-utils";
-import { readBatches, singleRecordBatch } from "../batch.ts";
-import { BodyWriter, Reader } from "../connection.ts";
+import { readBatches, singleRecordBatch } from "./batch.ts";
+import { BodyWriter, Reader } from "./connection.ts";
 
 describe("kafka client", () => {
   test("kafka client: CRC-32C matches the check value and src/wire", () => {

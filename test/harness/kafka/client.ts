@@ -1,9 +1,9 @@
 // Whole-topic operations built on apis.ts, for setting up and verifying benchmarks. Unlike the
 // functions there, these throw on error codes.
 
-import * as api from "../apis.ts";
-import { readBatches } from "../batch.ts";
-import { Connection } from "../connection.ts";
+import * as api from "./apis.ts";
+import { readBatches } from "./batch.ts";
+import { Connection } from "./connection.ts";
 import { until } from "../until.ts";
 
 const partitionsPerRequest = 500;
@@ -47,12 +47,12 @@ export class KafkaClient {
     name: string,
     partitions: number,
     configs: Readonly<Record<string, string>> = {},
-    copies = 1,
+    replicationFactor = 1,
   ): Promise<void> {
     const { error, message } = await api.createTopic(this.connection, name, {
       partitions,
       configs,
-      copies,
+      replicationFactor,
     });
     if (error !== api.code.none && error !== api.code.topicAlreadyExists) {
       throw new Error(`CreateTopics ${name} returned error ${error}: ${message}`);

@@ -1,7 +1,7 @@
 // Hand-encoded flexible versions of three APIs. They return every tagged field of the response, so
 // tests can check that a version omits the tags it does not define.
 
-import { BodyWriter, Reader, type Connection } from "../connection.ts";
+import { BodyWriter, Reader, type Connection } from "./connection.ts";
 
 export type Tags = ReadonlyMap<number, Buffer>;
 

@@ -3,7 +3,7 @@
 import { readFileSync, statfsSync } from "node:fs";
 import { arch, cpus, release, totalmem } from "node:os";
 import { zigVersion } from "../../../release/build/toolchain.ts";
-import { root } from "../tools.ts";
+import { root } from "../tools/tools.ts";
 
 export interface Machine {
   readonly at: string;

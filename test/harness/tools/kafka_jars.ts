@@ -2,7 +2,7 @@
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { cached, needJava, needTool, run } from "../tools.ts";
+import { cached, needJava, needTool, run } from "./tools.ts";
 
 export const kafkaVersion = "4.4.0";
 

@@ -3,7 +3,7 @@
 
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../../harness/child.ts";
+import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
 import { replay } from "../component/replication/run.ts";
 import type { SavedRun } from "../component/replication/shrink.ts";
 import { plantedBugs } from "./catalog.ts";

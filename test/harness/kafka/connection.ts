@@ -54,7 +54,7 @@ export class Connection {
     return promise;
   }
 
-  get lost(): boolean {
+  get isClosed(): boolean {
     return this.#closeError !== undefined;
   }
 
@@ -88,7 +88,7 @@ export class Connection {
   }
 
   /** Sends a request that gets no response, such as Produce with acks=0. */
-  tell(key: number, version: number, body: BodyWriter): void {
+  sendWithoutResponse(key: number, version: number, body: BodyWriter): void {
     if (this.#closeError !== undefined) throw this.#closeError;
     this.#send(key, version, body.done());
   }

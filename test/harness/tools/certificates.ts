@@ -3,7 +3,7 @@
 import { join } from "node:path";
 import { needTool, run } from "./tools.ts";
 
-export interface Pair {
+export interface Certificate {
   /** Paths of PEM files. */
   readonly cert: string;
   readonly key: string;
@@ -13,12 +13,12 @@ const curve = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-no
 const altNames = "subjectAltName=DNS:localhost,IP:127.0.0.1,IP:::1";
 
 /** Creates a localhost certificate, signed by `issuer` or self-signed. */
-export function makePair(
+export function createCertificate(
   folder: string,
   name: string,
-  issuer?: Pair,
+  issuer?: Certificate,
   extraArgs: string[] = [],
-): Pair {
+): Certificate {
   const cert = join(folder, `${name}.pem`);
   const key = join(folder, `${name}.key`);
   const signer = issuer === undefined ? [] : ["-CA", issuer.cert, "-CAkey", issuer.key];

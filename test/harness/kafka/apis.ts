@@ -40,7 +40,7 @@ export async function electPreferred(
 export interface TopicOptions {
   readonly partitions?: number;
   /** -1 selects the broker's default. Defaults to 1. */
-  readonly copies?: number;
+  readonly replicationFactor?: number;
   readonly configs?: Readonly<Record<string, string>>;
 }
 
@@ -54,7 +54,7 @@ export async function createTopic(
     .int32(1)
     .string(name)
     .int32(options.partitions ?? 1)
-    .int16(options.copies ?? 1);
+    .int16(options.replicationFactor ?? 1);
   const configs = Object.entries(options.configs ?? {});
   body.int32(0).int32(configs.length);
   for (const [key, value] of configs) body.string(key).string(value);
@@ -217,7 +217,7 @@ export async function alterConfigs(
   return result;
 }
 
-export interface Produced {
+export interface ProduceResult {
   readonly error: number;
   readonly baseOffset: number;
 }
@@ -258,7 +258,7 @@ export function produceBody(
 export async function sendProduce(
   connection: Connection,
   body: BodyWriter,
-): Promise<Map<number, Produced>> {
+): Promise<Map<number, ProduceResult>> {
   const response = await connection.request(0, 7, body);
   return readPartitions(response, () => {
     const result = { error: response.int16(), baseOffset: response.int64() };
@@ -276,12 +276,12 @@ export async function produce(
   batch: Uint8Array,
   acks: -1 | 1 = -1,
   waitMs = timeoutMs,
-): Promise<Produced> {
+): Promise<ProduceResult> {
   const body = produceBody(topic, partition, batch, acks, waitMs);
   return resultFor(await sendProduce(connection, body), partition);
 }
 
-export interface Fetched {
+export interface FetchResult {
   readonly error: number;
   readonly highWatermark: number;
   readonly logStart: number;
@@ -301,7 +301,7 @@ export async function fetchPartition(
   partition: number,
   offset: number,
   options: FetchOptions = {},
-): Promise<Fetched> {
+): Promise<FetchResult> {
   const offsets = new Map([[partition, offset]]);
   return resultFor(await fetchPartitions(connection, topic, offsets, options), partition);
 }
@@ -312,7 +312,7 @@ export async function fetchPartitions(
   topic: string,
   offsets: ReadonlyMap<number, number>,
   options: FetchOptions = {},
-): Promise<Map<number, Fetched>> {
+): Promise<Map<number, FetchResult>> {
   const body = new BodyWriter().int32(-1).int32(options.maxWaitMs ?? 0);
   body
     .int32(options.minBytes ?? 0)

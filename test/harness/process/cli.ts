@@ -1,6 +1,6 @@
 // Runs the `pyralog` command line as a process and captures its output and exit code.
 
-import { nodeCommand } from "./node.ts";
+import { nodeCommand } from "../servers/pyralog.ts";
 
 export interface CliRun {
   readonly code: number;
@@ -70,7 +70,7 @@ export class RunningCli {
   }
 
   /** Waits for the process to exit and its output to drain, and returns the exit code. */
-  async ended(): Promise<number> {
+  async waitForExit(): Promise<number> {
     await this.#reads;
     return this.#child.exited;
   }

@@ -1,8 +1,8 @@
 // A sandbox with one writable folder and a private loopback network. It proves that a program
 // writes nowhere else, and lets it use its default ports.
 
-import { needRoot } from "./tier.ts";
-import { needTool } from "./tools.ts";
+import { needRoot } from "../tier.ts";
+import { needTool } from "../tools/tools.ts";
 import { cleanEnvironment } from "./cli.ts";
 
 /** $1 is the writable folder. The script fails if any other mount cannot be made read-only. */
@@ -19,13 +19,13 @@ done
 echo enclosed
 exec sleep infinity`;
 
-export interface EnclosedRun {
+export interface SandboxResult {
   readonly code: number | null;
   /** Interleaved stdout and stderr. */
   readonly text: string;
 }
 
-export class Enclosed {
+export class SandboxProcess {
   readonly #child: Bun.Subprocess<"ignore", "pipe", "inherit">;
   #text = "";
   #done: Promise<void>;
@@ -55,29 +55,29 @@ export class Enclosed {
     if (this.running) process.kill(-this.#child.pid, signal);
   }
 
-  interrupt(): Promise<EnclosedRun> {
+  interrupt(): Promise<SandboxResult> {
     this.kill("SIGINT");
     return this.end();
   }
 
-  async end(): Promise<EnclosedRun> {
+  async end(): Promise<SandboxResult> {
     await this.#done;
     await this.#child.exited;
     return { code: this.#child.exitCode, text: this.#text };
   }
 }
 
-export class Enclosure {
+export class Sandbox {
   readonly folder: string;
   readonly #init: Bun.Subprocess;
-  readonly #processes: Enclosed[] = [];
+  readonly #processes: SandboxProcess[] = [];
 
   private constructor(folder: string, init: Bun.Subprocess) {
     this.folder = folder;
     this.#init = init;
   }
 
-  static async open(folder: string): Promise<Enclosure> {
+  static async open(folder: string): Promise<Sandbox> {
     needRoot("create mount and network namespaces");
     needTool("ip", "iproute2");
     const command = ["unshare", "--mount", "--net", "sh", "-c", setupScript, "enclose", folder];
@@ -86,24 +86,24 @@ export class Enclosure {
     if (!new TextDecoder().decode(value).startsWith("enclosed")) {
       throw new Error("could not create the sandbox; see the error above");
     }
-    return new Enclosure(folder, init);
+    return new Sandbox(folder, init);
   }
 
   /** Starts a shell command in `folder`, which must be inside the sandbox's folder. */
-  start(line: string, folder = this.folder): Enclosed {
+  start(line: string, folder = this.folder): SandboxProcess {
     const inside = ["nsenter", `--target=${this.#init.pid}`, "--mount", "--net", "--"];
     // The shell survives SIGINT so that it can report the command's exit code.
     const script = `trap : INT; cd "$0" && { ${line}\n} 2>&1`;
     const command = [...inside, "sh", "-c", script, folder];
     const options = { stdin: "ignore", stdout: "pipe", stderr: "inherit" } as const;
-    const child = new Enclosed(
+    const child = new SandboxProcess(
       Bun.spawn(command, { ...options, env: cleanEnvironment(), detached: true }),
     );
     this.#processes.push(child);
     return child;
   }
 
-  run(line: string, folder = this.folder): Promise<EnclosedRun> {
+  run(line: string, folder = this.folder): Promise<SandboxResult> {
     return this.start(line, folder).end();
   }
 

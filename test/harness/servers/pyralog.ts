@@ -2,8 +2,8 @@
 
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { root } from "./tools.ts";
-import type { Prepared, ServerKind, ServerOptions } from "./server.ts";
+import { root } from "../tools/tools.ts";
+import type { Launcher, ServerKind, ServerOptions } from "./server.ts";
 
 /** Returns the command that runs Pyralog, without arguments. */
 export function nodeCommand(): readonly string[] {
@@ -33,7 +33,7 @@ function settings(options: ServerOptions): string[] {
 
 export const node: ServerKind = {
   name: "pyralog",
-  async prepare(options: ServerOptions, _folder: string, dataDir: string): Promise<Prepared> {
+  async prepare(options: ServerOptions, _folder: string, dataDir: string): Promise<Launcher> {
     const command = nodeCommand();
     return {
       command: async (port) => [

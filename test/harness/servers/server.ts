@@ -3,9 +3,9 @@
 
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
-import { Child, removeScratchDir, scratchDir } from "./child.ts";
-import { broker } from "./broker.ts";
-import { node } from "./node.ts";
+import { Child, removeScratchDir, scratchDir } from "../process/child.ts";
+import { broker } from "./apache_kafka.ts";
+import { node } from "./pyralog.ts";
 
 export interface ServerOptions {
   /** Broker configs for both Pyralog and Kafka, such as "num.partitions". */
@@ -22,10 +22,10 @@ export interface ServerOptions {
 export interface ServerKind {
   readonly name: "pyralog" | "kafka";
   /** Called once, before the first start. `folder` is for configuration files and logs. */
-  prepare(options: ServerOptions, folder: string, dataDir: string): Promise<Prepared>;
+  prepare(options: ServerOptions, folder: string, dataDir: string): Promise<Launcher>;
 }
 
-export interface Prepared {
+export interface Launcher {
   /** `port` is 0 on the first start, and the previous port on restarts. */
   command(port: number): Promise<readonly string[]>;
   /** Returns host:port once the server accepts requests, and undefined until then. */
@@ -46,16 +46,16 @@ export class Server {
   readonly dataDir: string;
   readonly #kind: ServerKind;
   readonly #folder: string;
-  readonly #prepared: Prepared;
+  readonly #launcher: Launcher;
   #child: Child | undefined;
   #port = 0;
   #starts = 0;
 
-  private constructor(kind: ServerKind, folder: string, dataDir: string, prepared: Prepared) {
+  private constructor(kind: ServerKind, folder: string, dataDir: string, launcher: Launcher) {
     this.#kind = kind;
     this.#folder = folder;
     this.dataDir = dataDir;
-    this.#prepared = prepared;
+    this.#launcher = launcher;
   }
 
   /** Creates a server without starting it. */
@@ -109,7 +109,7 @@ export class Server {
     if (this.running) throw new Error("the server is running already");
     this.#starts += 1;
     this.#child = new Child({
-      command: await this.#prepared.command(this.#port),
+      command: await this.#launcher.command(this.#port),
       logPath: join(this.#folder, `server-${this.#starts}.log`),
     });
   }
@@ -118,7 +118,7 @@ export class Server {
     const child = this.#running();
     const deadline = performance.now() + startMsMax;
     for (;;) {
-      const address = await this.#prepared.ready(child.log(), this.#port);
+      const address = await this.#launcher.ready(child.log(), this.#port);
       if (address !== undefined) {
         this.#port = Number(address.slice(address.lastIndexOf(":") + 1));
         return;
@@ -134,7 +134,7 @@ export class Server {
   /** Sends SIGTERM. Throws unless the server shuts down cleanly. */
   async stop(): Promise<void> {
     const code = await this.#running().stop(stopMsMax);
-    if (!this.#prepared.cleanExits.includes(code)) {
+    if (!this.#launcher.cleanExits.includes(code)) {
       throw new Error(`${this.#kind.name} stopped with exit code ${code}\n${this.logTail()}`);
     }
   }

@@ -2,7 +2,7 @@
 // connections before or after appending, and returns errors. Like a real leader, it accepts a batch
 // only if it has the producer's next sequence number or duplicates one of the last five.
 
-import { ErrorCode } from "../../src/base/error_code.ts";
+import { ErrorCode } from "../../../src/base/error_code.ts";
 import {
   leaderEpoch,
   nodeId,
@@ -14,9 +14,9 @@ import {
   type PartitionIndex,
   partitionIndex,
   producerId,
-} from "../../src/base/ids.ts";
-import type { Api, Fields, ResponseOf, Struct } from "../../proto/schema.ts";
-import { apis } from "../../src/wire/apis.ts";
+} from "../../../src/base/ids.ts";
+import type { Api, Fields, ResponseOf, Struct } from "../../../proto/schema.ts";
+import { apis } from "../../../src/wire/apis.ts";
 import {
   batchBaseOffset,
   batchBaseSequence,
@@ -25,11 +25,11 @@ import {
   batchRecordsCount,
   checkBatch,
   stampBatch,
-} from "../../src/wire/batch.ts";
-import { decodeRequest } from "../../src/wire/codec.ts";
-import { decodeRequestHeader, encodeResponseFrame, frameSize } from "../../src/wire/frame.ts";
-import { DecodeRefusal } from "../../src/wire/refusal.ts";
-import { Writer } from "../../src/wire/writer.ts";
+} from "../../../src/wire/batch.ts";
+import { decodeRequest } from "../../../src/wire/codec.ts";
+import { decodeRequestHeader, encodeResponseFrame, frameSize } from "../../../src/wire/frame.ts";
+import { DecodeRefusal } from "../../../src/wire/refusal.ts";
+import { Writer } from "../../../src/wire/writer.ts";
 
 const topic = "t";
 const frameBytesMax = 2 ** 26;
@@ -37,12 +37,12 @@ const recentBatchesMax = 5;
 
 export interface Faults {
   /** Each field is a probability per batch, from 0 to 1. */
-  readonly cutBefore: number;
-  readonly cutAfter: number;
-  readonly refuse: number;
+  readonly disconnectBefore: number;
+  readonly disconnectAfter: number;
+  readonly reject: number;
   readonly move: number;
   /** The leader appends the batch but responds NOT_LEADER_OR_FOLLOWER. */
-  readonly abandon: number;
+  readonly loseLeadership: number;
 }
 
 /** Retriable errors that the cluster returns without appending. */
@@ -73,23 +73,29 @@ interface Partition {
 
 type Node = Bun.TCPSocketListener;
 
-export class SmallCluster {
+export class FakeCluster {
   readonly partitions: readonly Partition[];
   readonly #nodes: readonly Node[];
   readonly #random: () => number;
   /** Nodes that have lost contact with the controller and report no partition leaders. */
-  readonly deposed = new Set<number>();
-  faults: Faults = { cutBefore: 0, cutAfter: 0, refuse: 0, move: 0, abandon: 0 };
+  readonly isolated = new Set<number>();
+  faults: Faults = {
+    disconnectBefore: 0,
+    disconnectAfter: 0,
+    reject: 0,
+    move: 0,
+    loseLeadership: 0,
+  };
   /** Partitions that no node can read. */
   readonly unreadable = new Set<number>();
   #nextProducer = 100;
   /** How often each fault happened. */
   readonly counts = {
-    cutBefore: 0,
-    cutAfter: 0,
-    refuse: 0,
+    disconnectBefore: 0,
+    disconnectAfter: 0,
+    reject: 0,
     move: 0,
-    abandon: 0,
+    loseLeadership: 0,
     duplicates: 0,
     gaps: 0,
   };
@@ -129,7 +135,7 @@ export class SmallCluster {
             if (size < 4 || size > bytes.length) break;
             const response = this.#handle(id, bytes.subarray(4, size));
             bytes = bytes.subarray(size);
-            if (response === "cut") {
+            if (response === "disconnect") {
               socket.terminate();
               return;
             }
@@ -141,7 +147,7 @@ export class SmallCluster {
     });
   }
 
-  #handle(node: number, frame: Uint8Array): Uint8Array | "cut" {
+  #handle(node: number, frame: Uint8Array): Uint8Array | "disconnect" {
     const header = decodeRequestHeader(frame, 0, frame.length);
     if (header instanceof DecodeRefusal) throw new Error("malformed request header");
     const { apiKey, apiVersion, correlationId, bodyStart } = header;
@@ -157,7 +163,7 @@ export class SmallCluster {
       case apis.ApiVersions.key:
         return reply(apis.ApiVersions, this.#versions());
       case apis.Metadata.key:
-        return reply(apis.Metadata, this.#metadata(this.deposed.has(node)));
+        return reply(apis.Metadata, this.#metadata(this.isolated.has(node)));
       case apis.InitProducerId.key: {
         this.#nextProducer += 1;
         const id = { producerId: producerId(this.#nextProducer), producerEpoch: 0 };
@@ -170,7 +176,7 @@ export class SmallCluster {
         const parts = [];
         for (const { index, records } of topicData?.partitions ?? []) {
           const code = this.#append(node, index, records ?? new Uint8Array(0));
-          if (code === "cut") return "cut";
+          if (code === "disconnect") return "disconnect";
           parts.push({ index, ...code });
         }
         const partitions = parts.map((part) => ({
@@ -233,7 +239,7 @@ export class SmallCluster {
     };
   }
 
-  #metadata(isDeposed: boolean): ResponseOf<typeof apis.Metadata> {
+  #metadata(isIsolated: boolean): ResponseOf<typeof apis.Metadata> {
     return {
       throttleTimeMs: 0,
       brokers: this.#nodes.map(({ port }, id) => ({
@@ -243,10 +249,10 @@ export class SmallCluster {
         rack: null,
       })),
       clusterId: "small",
-      controllerId: isDeposed ? none : nodeId(0),
+      controllerId: isIsolated ? none : nodeId(0),
       topics: [
         {
-          errorCode: isDeposed ? ErrorCode.LEADER_NOT_AVAILABLE : ErrorCode.NONE,
+          errorCode: isIsolated ? ErrorCode.LEADER_NOT_AVAILABLE : ErrorCode.NONE,
           name: topic,
           topicId: noTopicId,
           isInternal: false,
@@ -299,22 +305,22 @@ export class SmallCluster {
     return true;
   }
 
-  #append(node: number, index: number, batch: Uint8Array): Outcome | "cut" {
+  #append(node: number, index: number, batch: Uint8Array): Outcome | "disconnect" {
     const partition = this.partitions[index];
     if (partition === undefined) return { errorCode: 3, baseOffset: none };
     if (this.#inject("move")) partition.leader = (partition.leader + 1) % this.#nodes.length;
     if (partition.leader !== node) {
       return { errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER, baseOffset: none };
     }
-    if (this.#inject("cutBefore")) return "cut";
-    if (this.#inject("refuse")) {
+    if (this.#inject("disconnectBefore")) return "disconnect";
+    if (this.#inject("reject")) {
       const pick = Math.floor(this.#random() * retriableErrors.length);
       return { errorCode: retriableErrors[pick] ?? 7, baseOffset: none };
     }
     const outcome = this.#validateAndAppend(partition, batch);
-    if (this.#inject("abandon"))
+    if (this.#inject("loseLeadership"))
       return { errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER, baseOffset: none };
-    return this.#inject("cutAfter") ? "cut" : outcome;
+    return this.#inject("disconnectAfter") ? "disconnect" : outcome;
   }
 
   #validateAndAppend(partition: Partition, batch: Uint8Array): Outcome {

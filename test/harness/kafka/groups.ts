@@ -9,7 +9,7 @@ export async function findCoordinator(connection: Connection, group: string): Pr
   return response.int16();
 }
 
-export interface Joined {
+export interface JoinResult {
   readonly error: number;
   readonly generation: number;
   readonly leader: string;
@@ -37,7 +37,7 @@ export async function joinGroup(
   connection: Connection,
   group: string,
   options: JoinOptions = {},
-): Promise<Joined> {
+): Promise<JoinResult> {
   const body = new BodyWriter().string(group).int32(options.sessionTimeoutMs ?? 10_000);
   body.int32(options.rebalanceTimeoutMs ?? 10_000).string(options.memberId ?? "");
   body
@@ -111,7 +111,7 @@ export interface Committer {
   readonly memberId: string;
 }
 
-export function alone(group: string): Committer {
+export function standaloneCommitter(group: string): Committer {
   return { group, generation: -1, memberId: "" };
 }
 

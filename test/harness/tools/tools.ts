@@ -3,10 +3,10 @@
 
 import { existsSync, mkdirSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { needSystemTier, plainPrograms } from "./tier.ts";
+import { needSystemTier, plainPrograms } from "../tier.ts";
 
 /** The repository root. */
-export const root = join(import.meta.dir, "../..");
+export const root = join(import.meta.dir, "../../..");
 /** Downloads and builds that may be deleted at any time; never committed. */
 export const cacheDir = join(root, ".cache");
 

@@ -2,8 +2,8 @@
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { freePort, freePorts } from "./child.ts";
-import { node } from "./node.ts";
+import { freePort, freePorts } from "../process/child.ts";
+import { node } from "./pyralog.ts";
 import { Server } from "./server.ts";
 
 export interface ClusterOptions {
@@ -72,7 +72,7 @@ export class Cluster {
   }
 
   /** Starts a second process with the same node ID, on an empty disk at another address. */
-  async double(id: number): Promise<Server> {
+  async startDuplicate(id: number): Promise<Server> {
     const first = this.server(id);
     const second = await this.#launch(id, freePort());
     this.servers.set(id, first);
@@ -124,7 +124,7 @@ export class Cluster {
   }
 
   /** The ID of the controller with the highest term in the logs of running nodes, or 0. */
-  get leader(): number {
+  get controller(): number {
     let found = { node: 0, term: 0 };
     for (const [id, server] of this.servers) {
       if (!server.running) continue;
@@ -159,7 +159,7 @@ export class Cluster {
   /**
    * Flips a bit in each occurrence of `text` in a stopped node's metadata log. Returns the count.
    */
-  rot(id: number, text: string): number {
+  corruptMetadata(id: number, text: string): number {
     const folder = join(this.server(id).dataDir, "meta");
     let count = 0;
     for (const name of readdirSync(folder).filter((each) => each.endsWith(".seg"))) {
@@ -174,7 +174,7 @@ export class Cluster {
   }
 
   /** Whether any running node has logged `line` since it last started. */
-  said(line: string): boolean {
+  hasLogged(line: string): boolean {
     return [...this.servers.values()].some(
       (server) => server.running && server.log().includes(line),
     );

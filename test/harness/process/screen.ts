@@ -2,9 +2,9 @@
 
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
-import { needTool, run } from "./tools.ts";
+import { needTool, run } from "../tools/tools.ts";
 import { cleanEnvironment } from "./cli.ts";
-import { until } from "./until.ts";
+import { until } from "../until.ts";
 
 export interface ScreenOptions {
   /** A folder that only this screen uses. */
@@ -57,7 +57,7 @@ export class Screen {
       .trimEnd();
   }
 
-  async shows(expected: string | RegExp): Promise<string> {
+  async waitFor(expected: string | RegExp): Promise<string> {
     let text = "";
     try {
       await until(`the screen shows ${String(expected)}`, () => {

@@ -119,7 +119,7 @@ export interface Batch {
   readonly logAppendTime: boolean;
   readonly producerId: number;
   readonly count: number;
-  readonly crcHolds: boolean;
+  readonly isCrcValid: boolean;
   readonly bytes: Buffer;
 }
 
@@ -162,7 +162,7 @@ function readBatch(bytes: Buffer): Batch {
     logAppendTime: (attributes & 8) !== 0,
     producerId,
     count: reader.int32(),
-    crcHolds: (crc32c(bytes.subarray(crcStart)) | 0) === crc,
+    isCrcValid: (crc32c(bytes.subarray(crcStart)) | 0) === crc,
     bytes,
   };
 }

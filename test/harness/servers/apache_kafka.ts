@@ -3,11 +3,11 @@
 
 import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { freePort } from "./child.ts";
-import { probeBroker } from "./kafka/client.ts";
-import { kafkaLibs } from "./tools/kafka_jars.ts";
-import { needJava, run } from "./tools.ts";
-import type { Prepared, ServerKind, ServerOptions } from "./server.ts";
+import { freePort } from "../process/child.ts";
+import { probeBroker } from "../kafka/client.ts";
+import { kafkaLibs } from "../tools/kafka_jars.ts";
+import { needJava, run } from "../tools/tools.ts";
+import type { Launcher, ServerKind, ServerOptions } from "./server.ts";
 
 /** A fixed cluster ID (16 bytes in base64url) saves starting a JVM to generate one. */
 const clusterId = "cHlyYWxvZy10ZXN0cy0xMg";
@@ -43,7 +43,7 @@ function properties(
 
 export const broker: ServerKind = {
   name: "kafka",
-  async prepare(options: ServerOptions, folder: string, dataDir: string): Promise<Prepared> {
+  async prepare(options: ServerOptions, folder: string, dataDir: string): Promise<Launcher> {
     const libs = kafkaLibs();
     const java = needJava(17);
     const config = join(folder, "server.properties");

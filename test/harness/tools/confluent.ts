@@ -3,7 +3,7 @@
 
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { needSystemTier } from "./tier.ts";
+import { needSystemTier } from "../tier.ts";
 import { cached, installPackages, needTool, run } from "./tools.ts";
 
 const confluentVersion = "1.10.1";

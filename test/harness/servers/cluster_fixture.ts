@@ -4,8 +4,8 @@
 import { expect } from "bun:test";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { Client } from "../../src/client/client.ts";
-import { cli } from "./cli.ts";
+import { Client } from "../../../src/client/client.ts";
+import { cli } from "../process/cli.ts";
 import { Cluster } from "./cluster.ts";
 
 interface NodeStatus {
@@ -19,7 +19,7 @@ export function valueOf(topic: string, i: number): string {
   return `<${topic} number ${i}>`;
 }
 
-export class WatchedCluster {
+export class ClusterFixture {
   readonly cluster: Cluster;
   readonly client: Client;
   /** The partition count of every topic. */
@@ -33,9 +33,9 @@ export class WatchedCluster {
   }
 
   /** Starts nodes that rebuild a dead node's replicas after one second. */
-  static async start(nodes: number, partitions: number): Promise<WatchedCluster> {
+  static async start(nodes: number, partitions: number): Promise<ClusterFixture> {
     const node = { "server.http_addr": "127.0.0.1:0", "replication.rebuild_delay_ms": 1000 };
-    return new WatchedCluster(await Cluster.start(nodes, { node }), partitions);
+    return new ClusterFixture(await Cluster.start(nodes, { node }), partitions);
   }
 
   async dispose(): Promise<void> {
@@ -48,19 +48,19 @@ export class WatchedCluster {
   }
 
   /** Runs the CLI against a running node. */
-  async tool(...args: readonly string[]): Promise<{ code: number; out: string; err: string }> {
+  async runCli(...args: readonly string[]): Promise<{ code: number; out: string; err: string }> {
     const server = this.cluster.server(this.running[0] ?? 0);
     const [, http = ""] = /HTTP\s+(http:\S+)/.exec(server.log()) ?? [];
     return cli([...args, "--http", http, "-o", "json"]);
   }
 
-  async rowOf(node: number): Promise<NodeStatus | undefined> {
-    const { out } = await this.tool("cluster");
+  async statusOf(node: number): Promise<NodeStatus | undefined> {
+    const { out } = await this.runCli("cluster");
     return (JSON.parse(out) as readonly NodeStatus[]).find((row) => row.node === node);
   }
 
   /** Returns the running nodes whose log files contain `text`. */
-  holders(text: string): readonly number[] {
+  nodesStoring(text: string): readonly number[] {
     return this.running.filter((id) => {
       const { dataDir } = this.cluster.server(id);
       const files = readdirSync(join(dataDir, "log"), { withFileTypes: true });
@@ -71,8 +71,8 @@ export class WatchedCluster {
   }
 
   /** Returns the replicas that `pyralog explain` reports for an offset of partition 0. */
-  async explained(topic: string, offset: number): Promise<readonly number[]> {
-    const { out } = await this.tool("explain", `${topic}/0@${offset}`);
+  async reportedReplicas(topic: string, offset: number): Promise<readonly number[]> {
+    const { out } = await this.runCli("explain", `${topic}/0@${offset}`);
     return (JSON.parse(out) as { readonly nodes: readonly number[] }).nodes.toSorted();
   }
 
@@ -118,7 +118,7 @@ export class WatchedCluster {
   }
 
   /** Expects the topic to contain exactly `count` distinct records. */
-  async expectWhole(topic: string, count: number): Promise<void> {
+  async expectRecordCount(topic: string, count: number): Promise<void> {
     const decoder = new TextDecoder();
     const found: string[] = [];
     for await (const { records } of this.client.consumer([{ topic }], { untilEnd: true }))
