@@ -28,11 +28,11 @@ import {
   type Entry,
   type Index,
   type Message,
-  nobody,
+  emptyConfiguration,
   Raft,
   type RaftEffects,
   type RaftInput,
-  type SnapshotMark,
+  type SnapshotMetadata,
   type Term,
 } from "../raft/raft.ts";
 import { encodeMetadata } from "../../wire/metadata_records.ts";
@@ -78,7 +78,7 @@ export class ControlNode {
   #founding: Founding | null = null;
   #greetAt = 0;
   /** The newest snapshot that was found at the start. */
-  #stored: SnapshotMark | null = null;
+  #stored: SnapshotMetadata | null = null;
   /** Connected nodes, by their disks. */
   readonly #nodes = new Map<MemberId, NodeId>();
   readonly #members = new Map<NodeId, MemberId>();
@@ -123,13 +123,13 @@ export class ControlNode {
 
   /** Others count on hearing from this node, or have to be found. */
   get hasCompany(): boolean {
-    const { configuration } = this.#raft ?? { configuration: nobody };
+    const { configuration } = this.#raft ?? { configuration: emptyConfiguration };
     return this.#seat.hasPeers || configuration.voters.length + configuration.learners.length > 1;
   }
 
   /** Who agrees on the metadata. */
   get members(): Configuration {
-    return this.#raft?.configuration ?? nobody;
+    return this.#raft?.configuration ?? emptyConfiguration;
   }
 
   get address(): { readonly host: string; readonly port: number } {
@@ -197,7 +197,7 @@ export class ControlNode {
       }
       case "appended": {
         const newest = this.#journal.progress(input.durable, input.credit, this.#append);
-        if (newest > 0) this.#step({ kind: "persisted", ticket: newest as Ticket }); // proof: from the journal
+        if (newest > 0) this.#step({ kind: "persisted", position: newest as Ticket }); // proof: from the journal
         return;
       }
       case "snapshot-done":
@@ -253,12 +253,13 @@ export class ControlNode {
 
   #begin(): void {
     const { member, electionTimeoutMs, heartbeatMs, limits } = this.#seat;
-    const configuration = this.#journal.origin?.configuration ?? nobody;
+    const configuration = this.#journal.origin?.configuration ?? emptyConfiguration;
     const mark = this.#stored ?? { index: 0, term: 0, configuration, bytes: 0 };
     const { seed } = this.#settings;
     const settings = { member, electionTimeoutMs, heartbeatMs, seed, limits: limits.raft };
     this.#raft = new Raft(settings, this.#journal.stored(mark));
-    if (this.#raft.isStuck) return this.#fatal("journal-damaged", "there is no other copy of it");
+    if (this.#raft.isUnrecoverable)
+      return this.#fatal("journal-damaged", "there is no other copy of it");
     this.#step({ kind: "tick", now: this.#now });
   }
 
@@ -286,13 +287,13 @@ export class ControlNode {
     },
     persist: (write) => this.#journal.write(write, this.#append),
     apply: (entry) => this.#apply(entry),
-    takeChunk: (mark, position, chunk) => this.#receive(mark, position, chunk),
+    receiveChunk: (mark, position, chunk) => this.#receive(mark, position, chunk),
     restore: (mark) => this.#restore(mark),
     trim: (index) => this.#out.trim(this.#journal.trim(index)),
     // What was planned is answered where its entry is applied.
     outcome: () => {},
     readable: () => {},
-    readRefused: () => {},
+    readRejected: () => {},
     log: (level, event, fields) => this.#out.log(level, event, fields),
   };
 
@@ -474,7 +475,7 @@ export class ControlNode {
     this.#keeper.tick(now);
     this.#step({ kind: "tick", now });
     this.#keep();
-    if (this.#raft?.sendsSnapshot === false) this.#snapshots.sentAll();
+    if (this.#raft?.isSendingSnapshot === false) this.#snapshots.sentAll();
     this.#greet();
   }
 
@@ -525,7 +526,7 @@ export class ControlNode {
     if (member !== undefined) this.#nodes.delete(member);
     const dead = this.#keeper.peerDown(node, member, isRefused);
     if (dead !== null) {
-      this.#step({ kind: "gone", member: dead });
+      this.#step({ kind: "member-exited", member: dead });
       this.#keep();
     }
     this.#founding?.lost(node);
@@ -591,13 +592,13 @@ export class ControlNode {
     if (this.#founding !== null) return this.#founding.heard(from, member, greeting);
     const raft = this.#raft;
     if (raft === null) return;
-    const configuration = this.#journal.origin?.configuration ?? nobody;
+    const configuration = this.#journal.origin?.configuration ?? emptyConfiguration;
     const isFounder = [...configuration.voters, ...configuration.learners].includes(member);
     if (this.#leads > 0 && !isFounder) this.#admit(raft, member);
     if (this.#leads === 0 && !isFounder) return this.#refer(from);
     if (greeting.clusterId === "") return;
     const clusterId = this.#journal.origin?.clusterId ?? this.image.clusterId;
-    const invitation = { clusterId, configuration: isFounder ? configuration : nobody };
+    const invitation = { clusterId, configuration: isFounder ? configuration : emptyConfiguration };
     this.#say(from, { kind: "invitation", ...invitation });
   }
 
@@ -638,12 +639,12 @@ export class ControlNode {
     if (input.kind === "snapshot-installed") this.#snapshots.received(this.#copy);
   }
 
-  #receive(mark: SnapshotMark, position: number, chunk: Uint8Array): void {
+  #receive(mark: SnapshotMetadata, position: number, chunk: Uint8Array): void {
     const whole = this.#snapshots.receive(mark, position, chunk, this.#now);
     if (whole !== null) this.#out.snapshot(mark.index, whole);
   }
 
-  #restore(mark: SnapshotMark): void {
+  #restore(mark: SnapshotMetadata): void {
     const bytes = this.#snapshots.received(this.#copy);
     assert(bytes !== null, "what is restored was received");
     this.#proposals.abandon();

@@ -40,7 +40,7 @@ function found(records: readonly Uint8Array[], ...damaged: number[]): Stored | n
 function shown(stored: Stored | null): string | null {
   if (stored === null) return null;
   return stored.entries
-    .map(({ kind, index, term }) => `${index}${kind === "damaged" ? "?" : ":"}${term}`)
+    .map(({ kind, index, term }) => `${index}${kind === "corrupt" ? "?" : ":"}${term}`)
     .join(" ");
 }
 

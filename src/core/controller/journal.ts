@@ -18,7 +18,7 @@ import {
   type Configuration,
   type Entry,
   type Index,
-  type SnapshotMark,
+  type SnapshotMetadata,
   type Stored,
   type Term,
   unknownTerm,
@@ -123,7 +123,7 @@ export class Journal {
     const between = before?.term === last.term ? last.term : unknownTerm;
     for (let index = this.#first + this.#entries.length; index <= last.index; index += 1) {
       const term = index === last.index ? last.term : between;
-      this.#entries.push({ kind: "damaged", index, term });
+      this.#entries.push({ kind: "corrupt", index, term });
     }
   }
 
@@ -166,7 +166,7 @@ export class Journal {
   }
 
   /** What a start of the Raft wants to know. The entries are its own from now on. */
-  stored(snapshot: SnapshotMark): Stored {
+  stored(snapshot: SnapshotMetadata): Stored {
     const entries = this.#entries;
     this.#entries = [];
     return {

@@ -2,7 +2,12 @@
 // back. What comes from a disk or a peer is judged here, so that the machine may rely on it.
 
 import type { MemberId } from "../../base/ids.ts";
-import { type Configuration, type Entry, type SnapshotMark, unknownTerm } from "../raft/raft.ts";
+import {
+  type Configuration,
+  type Entry,
+  type SnapshotMetadata,
+  unknownTerm,
+} from "../raft/raft.ts";
 import { type EntryFields, SnapshotHead } from "../../../proto/records/raft.ts";
 import { decodeMessage, encodeMessage } from "../../wire/codec.ts";
 import { type DecodeRefusal, isRefused, refuse } from "../../wire/refusal.ts";
@@ -57,7 +62,7 @@ export function snapshotBytes(
 }
 
 export interface Snapshot {
-  readonly mark: SnapshotMark;
+  readonly mark: SnapshotMetadata;
   /** Metadata records: see `snapshotRecords`. */
   readonly state: Uint8Array;
 }

@@ -3,7 +3,7 @@
 
 import { assert } from "../../base/assert.ts";
 import { incomingSnapshotMs, metadataSnapshotBytesMax } from "../../base/limits.ts";
-import type { Index, Raft, RaftInput, SnapshotMark } from "../raft/raft.ts";
+import type { Index, Raft, RaftInput, SnapshotMetadata } from "../raft/raft.ts";
 import { isRefused } from "../../wire/refusal.ts";
 import { type MetadataCopy, snapshotBatches } from "./metadata_replica.ts";
 import { readSnapshot, snapshotBytes } from "./raft_values.ts";
@@ -24,8 +24,11 @@ export class Snapshots {
   /** The one that somebody is being sent. */
   #outgoing: { readonly index: Index; readonly bytes: Uint8Array } | null = null;
   /** One of the leader: what came so far, then what is being written. */
-  #incoming: { readonly mark: SnapshotMark; readonly bytes: Uint8Array; heardAt: number } | null =
-    null;
+  #incoming: {
+    readonly mark: SnapshotMetadata;
+    readonly bytes: Uint8Array;
+    heardAt: number;
+  } | null = null;
 
   constructor(afterBytes: number) {
     this.#afterBytes = afterBytes;
@@ -35,13 +38,13 @@ export class Snapshots {
     if (copy.bytes - this.#takenAt < this.#afterBytes || this.#writing !== null) return false;
     // While one is on its way, a new one would start it over.
     const receives = this.#incoming !== null && now - this.#incoming.heardAt < incomingSnapshotMs;
-    return !receives && !raft.sendsSnapshot;
+    return !receives && !raft.isSendingSnapshot;
   }
 
   /** Bytes of the new one. */
   take(copy: MetadataCopy, raft: Raft, wall: number, store: SnapshotStore): number {
     assert(copy.isSettled, "a snapshot holds what is committed and nothing else");
-    const { index, term, configuration } = raft.appliedPlace;
+    const { index, term, configuration } = raft.appliedMetadata;
     const bytes = snapshotBytes(index, term, configuration, snapshotBatches(copy.image, wall));
     this.#writing = { index, size: bytes.byteLength, takenAt: copy.bytes };
     store.snapshot(index, bytes);
@@ -53,7 +56,7 @@ export class Snapshots {
     if (this.#incoming?.mark.index === index) {
       if (isDurable) return { kind: "snapshot-installed", index };
       this.#incoming = null;
-      return { kind: "snapshot-refused", index };
+      return { kind: "snapshot-rejected", index };
     }
     assert(this.#writing?.index === index, "a snapshot was asked for");
     // After a failure the next try is due when the log has grown as much again.
@@ -80,7 +83,12 @@ export class Snapshots {
     this.#outgoing = null;
   }
 
-  receive(mark: SnapshotMark, position: number, chunk: Uint8Array, now: number): Uint8Array | null {
+  receive(
+    mark: SnapshotMetadata,
+    position: number,
+    chunk: Uint8Array,
+    now: number,
+  ): Uint8Array | null {
     if (mark.bytes > metadataSnapshotBytesMax) return null;
     if (position === 0) this.#incoming = { mark, bytes: new Uint8Array(mark.bytes), heardAt: now };
     if (this.#incoming === null) return null;

@@ -1,5 +1,5 @@
-// What goes into the metadata Raft and what comes out: entries, messages, writes, inputs, effects.
-// All of it is plain and flat. An entry of a term at an index is the same entry wherever it is.
+// The inputs and outputs of the metadata Raft: entries, messages, disk writes and effects. All are
+// plain values. An index and a term identify the same entry on every member.
 
 import type { MemberId, Ticket } from "../../base/ids.ts";
 
@@ -8,19 +8,19 @@ export type Term = number;
 /** Position in the metadata log, >= 1; 0 = before the first entry. */
 export type Index = number;
 
-/** Term of a damaged entry whose head is lost too. It equals no term. */
+/** The term of a corrupt entry whose header is also lost. It matches no real term. */
 export const unknownTerm: Term = -1;
 
 /**
- * Who decides. It counts from the moment that it is in the log, committed or not. Joint while
- * `outgoing` has members: then every decision takes a majority of `voters` and one of `outgoing`.
+ * The group's membership. It takes effect when it is appended, before it commits. While `outgoing`
+ * is non-empty the configuration is joint: a quorum needs a majority of both voter sets.
  */
 export interface Configuration {
   readonly voters: readonly MemberId[];
   readonly outgoing: readonly MemberId[];
-  /** Get the log and decide nothing, unless they are in `outgoing`. */
+  /** Receive the log but do not vote, unless they are also in `outgoing`. */
   readonly learners: readonly MemberId[];
-  /** Once members, never again. */
+  /** Former members, which can never rejoin. */
   readonly removed: readonly MemberId[];
 }
 
@@ -31,7 +31,7 @@ export type Entry =
       readonly term: Term;
       readonly payload: Uint8Array;
     }
-  /** A leader's first entry: what it commits, commits everything before it. */
+  /** A leader's first entry. Committing it commits all entries of earlier terms. */
   | { readonly kind: "no-op"; readonly index: Index; readonly term: Term }
   | {
       readonly kind: "configuration";
@@ -39,11 +39,11 @@ export type Entry =
       readonly term: Term;
       readonly configuration: Configuration;
     }
-  /** It was here and its bytes are bad. Only found at a start; never sent, never applied. */
-  | { readonly kind: "damaged"; readonly index: Index; readonly term: Term };
+  /** A placeholder for an entry that failed its checksum at startup. Never sent or applied. */
+  | { readonly kind: "corrupt"; readonly index: Index; readonly term: Term };
 
-/** What a snapshot stands for: everything up to `index`. */
-export interface SnapshotMark {
+/** Describes a snapshot, which covers the log up to and including `index`. */
+export interface SnapshotMetadata {
   readonly index: Index;
   readonly term: Term;
   /** As of `index`. */
@@ -53,10 +53,11 @@ export interface SnapshotMark {
 }
 
 /**
- * One record of the log on disk: there as a whole or not at all, in the order in which writes were
- * asked for. `reset` empties the log: it goes on behind the snapshot at that index, which is
- * durable. `entries` are contiguous, and the first replaces everything from its index on.
- * `repaired` replace single entries in place.
+ * One journal record. Records are atomic and become durable in order.
+ *
+ * - `reset` empties the log, which then continues after the durable snapshot at that index.
+ * - `entries` are contiguous and replace the log from their first index on.
+ * - `repaired` replace individual corrupt entries in place.
  */
 export interface Write {
   readonly term: Term;
@@ -67,103 +68,103 @@ export interface Write {
   readonly repaired: readonly Entry[];
 }
 
-/** What a start finds on disk. */
+/** The state recovered from disk at startup. */
 export interface Stored {
   readonly term: Term;
   readonly vote: MemberId | null;
-  /** Known to be committed, perhaps long ago. */
+  /** A lower bound on the commit index. */
   readonly commit: Index;
   /**
-   * The newest durable snapshot, whose state the carrier has loaded. Founders of a cluster start
-   * with one at index 0 that names them all; whoever joins, with one that names nobody.
+   * The latest durable snapshot, which the caller has already loaded. At bootstrap it has index 0
+   * and lists the initial members. For a member that joins later, it lists none.
    */
-  readonly snapshot: SnapshotMark;
+  readonly snapshot: SnapshotMetadata;
   /** Where the log began after its last reset. */
   readonly reset: { readonly index: Index; readonly term: Term } | null;
   /** Contiguous; they may begin below the snapshot. */
   readonly entries: readonly Entry[];
 }
 
-interface Head {
+interface Header {
   readonly from: MemberId;
   readonly to: MemberId;
   /** Term of the sender. */
   readonly term: Term;
 }
 
-export interface VoteRequest extends Head {
+export interface VoteRequest extends Header {
   readonly kind: "vote-request";
-  /** Asks whether an election would be won, and changes nothing (Raft thesis, 9.6). */
+  /** PreVote: tests whether the sender could win, without changing any state (thesis, 9.6). */
   readonly pre: boolean;
-  /** The leader asked for it: a leader that was heard lately is no reason to refuse. */
+  /** Set for a leadership transfer, which overrides the receiver's leader lease. */
   readonly transfer: boolean;
-  /** The term that the election is for: `term`, or the one behind it. */
+  /** The term of the election: `term`, or `term + 1` for a PreVote. */
   readonly campaign: Term;
   readonly lastIndex: Index;
   readonly lastTerm: Term;
 }
-export interface VoteReply extends Head {
+export interface VoteReply extends Header {
   readonly kind: "vote-reply";
   readonly pre: boolean;
   readonly campaign: Term;
   readonly granted: boolean;
 }
-export interface Append extends Head {
+export interface Append extends Header {
   readonly kind: "append";
   readonly prevIndex: Index;
   readonly prevTerm: Term;
   readonly commit: Index;
   readonly entries: readonly Entry[];
 }
-export interface AppendReply extends Head {
+export interface AppendReply extends Header {
   readonly kind: "append-reply";
   readonly accepted: boolean;
-  /** Accepted: everything up to here is durable and as the leader has it. Else: prevIndex. */
+  /** If accepted, the log is durable and matches up to here. Otherwise, the rejected prevIndex. */
   readonly index: Index;
-  /** Refused: the logs may agree at or below this index, at a term not above `hintTerm`. */
+  /** If rejected, the logs can match only at or below this index and `hintTerm`. */
   readonly hintIndex: Index;
   readonly hintTerm: Term;
 }
-export interface Heartbeat extends Head {
+export interface Heartbeat extends Header {
   readonly kind: "heartbeat";
-  /** Not above what the receiver is known to have. */
+  /** Capped at the receiver's match index. */
   readonly commit: Index;
-  /** Rises with every round of heartbeats of a leader. */
+  /** Increases with each heartbeat broadcast. */
   readonly round: number;
 }
-export interface HeartbeatReply extends Head {
+export interface HeartbeatReply extends Header {
   readonly kind: "heartbeat-reply";
   readonly round: number;
 }
-export interface SnapshotChunk extends Head {
+export interface SnapshotChunk extends Header {
   readonly kind: "snapshot-chunk";
-  readonly snapshot: SnapshotMark;
+  readonly snapshot: SnapshotMetadata;
   readonly position: number;
   readonly chunk: Uint8Array;
 }
-export interface SnapshotReply extends Head {
+export interface SnapshotReply extends Header {
   readonly kind: "snapshot-reply";
   readonly index: Index;
-  /** The byte that is wanted next; 0 = from the beginning. */
+  /** The next byte position that the receiver expects. */
   readonly position: number;
 }
-/** From a leader that hands over: campaign at once. */
-export interface TimeoutNow extends Head {
+/** Tells the target of a leadership transfer to start an election immediately. */
+export interface TimeoutNow extends Header {
   readonly kind: "timeout-now";
 }
-/** Asks for an entry whose copy here is damaged. */
-export interface RepairRequest extends Head {
+/** Requests an entry that is corrupt on the sender's disk. */
+export interface RepairRequest extends Header {
   readonly kind: "repair-request";
   readonly index: Index;
   readonly entryTerm: Term;
 }
-export interface RepairReply extends Head {
+export interface RepairReply extends Header {
   readonly kind: "repair-reply";
   readonly index: Index;
   readonly entryTerm: Term;
-  /** Null: there is no such entry here, of any term that could be meant. */
+  /** Null if the sender has no entry at this index that could have the requested term. */
   readonly entry: Entry | null;
-  /** Terms of the entries before and behind it; 0 = there is none, or it is not known. */
+  /** Terms of the neighboring entries, or 0 if absent or unknown. */
   readonly prevTerm: Term;
   readonly nextTerm: Term;
   /** The entry is known to be committed. */
@@ -184,78 +185,79 @@ export type Message =
   | RepairReply;
 
 export type RaftInput =
-  /** Often enough for the timeouts. `now` = monotonic ms. */
+  /** Drives the timeouts. `now` is monotonic milliseconds. */
   | { readonly kind: "tick"; readonly now: number }
   | { readonly kind: "message"; readonly message: Message }
-  /** Every write up to `ticket` is durable. */
-  | { readonly kind: "persisted"; readonly ticket: Ticket }
+  /** Every write up to `position` is durable. */
+  | { readonly kind: "persisted"; readonly position: Ticket }
   | { readonly kind: "propose"; readonly request: number; readonly payload: Uint8Array }
-  /** A linearisable read: answered by `readable` when the state is fresh enough, or refused. */
+  /** A linearizable read. It completes with the `readable` effect or is rejected. */
   | { readonly kind: "read"; readonly request: number }
-  /** The members that should be. */
+  /** Changes the membership to these voters and learners. */
   | {
       readonly kind: "change";
       readonly request: number;
       readonly voters: readonly MemberId[];
       readonly learners: readonly MemberId[];
     }
-  /** The process of a member has ended: if it led, there is nothing to wait for. It may be wrong. */
-  | { readonly kind: "gone"; readonly member: MemberId }
-  /** Hands leadership over, if this is the leader and `to` a voter. */
+  /** A hint that a member's process has exited, to speed up an election. It may be wrong. */
+  | { readonly kind: "member-exited"; readonly member: MemberId }
+  /** Transfers leadership. Ignored unless this member is the leader and `to` is a voter. */
   | { readonly kind: "transfer"; readonly to: MemberId }
   /** The state as of `index` was written as a snapshot and is durable. */
   | { readonly kind: "snapshot-saved"; readonly index: Index; readonly bytes: number }
-  /** All chunks of a received snapshot are durable in one whole file; or it was no good. */
+  /** A received snapshot has been validated and synced, or has failed. */
   | { readonly kind: "snapshot-installed"; readonly index: Index }
-  | { readonly kind: "snapshot-refused"; readonly index: Index };
+  | { readonly kind: "snapshot-rejected"; readonly index: Index };
 
-export type Refusal =
-  /** Ask the leader. */
+export type Rejection =
+  /** Retry at the leader. */
   | "not-leader"
-  /** Leadership is being handed over; ask again soon. */
+  /** A leadership transfer is in progress. Retry shortly. */
   | "transfer"
-  /** Too much waits. */
+  /** Too many requests or uncommitted bytes are pending. */
   | "busy"
-  /** A change waits, or this leader has committed nothing of its own term yet. */
+  /** Another change is pending, or the leader has not yet committed an entry of its term. */
   | "change-in-flight"
   | "members-invalid"
-  /** It was a member once. */
+  /** A removed member cannot rejoin. */
   | "member-removed"
-  /** It does not have enough of the log to vote. */
+  /** A learner lags too far to become a voter. */
   | "member-behind"
-  /** Leadership was lost before it was known to be committed: it may still be, or not. */
+  /** Leadership was lost. The entry may or may not still commit. */
   | "unknown";
 
 export type RaftOutcome =
   | { readonly kind: "committed"; readonly index: Index }
-  | { readonly kind: "refused"; readonly refusal: Refusal; readonly leader: MemberId | null };
+  | { readonly kind: "rejected"; readonly rejection: Rejection; readonly leader: MemberId | null };
 
 export interface RaftEffects {
-  /** May be lost, repeated and overtaken. What it depends on is durable. */
+  /** The message may be lost, duplicated or reordered. The state it depends on is durable. */
   send(message: Message): void;
   /**
    * Sends `chunk` with up to `bytesMax` bytes of the durable snapshot at `snapshot.index`, from
    * `position` on; sends nothing when that snapshot was replaced.
    */
   sendChunk(chunk: Omit<SnapshotChunk, "chunk">, bytesMax: number): void;
-  /** Appends to the log on disk and syncs as soon as possible; tickets rise. */
+  /** Appends to the journal and syncs as soon as possible. Returns an increasing position. */
   persist(write: Write): Ticket;
-  /** Committed, in order, each once while the process lives; no-ops as well. */
+  /** Applies a committed entry, including no-ops. Called in order, once per entry and process. */
   apply(entry: Entry): void;
   /**
-   * Bytes of a snapshot from a leader, in order; position 0 starts anew. With the last of them the
-   * carrier checks the whole, makes it durable, and says `snapshot-installed` or `-refused`.
+   * Delivers a received snapshot's chunks in order. Position 0 starts over. After the last chunk
+   * the caller validates and syncs the snapshot, then steps `snapshot-installed` or
+   * `snapshot-rejected`.
    */
-  takeChunk(snapshot: SnapshotMark, position: number, chunk: Uint8Array): void;
-  /** The state is now that of the installed snapshot. */
-  restore(snapshot: SnapshotMark): void;
-  /** Entries up to `index` are in a durable snapshot and nobody asks for them. */
+  receiveChunk(snapshot: SnapshotMetadata, position: number, chunk: Uint8Array): void;
+  /** Replaces the state machine's state with the installed snapshot. */
+  restore(snapshot: SnapshotMetadata): void;
+  /** Entries up to `index` are covered by a durable snapshot and can be deleted. */
   trim(index: Index): void;
-  /** Answers a proposal or a change. */
+  /** Completes a proposal or a membership change. */
   outcome(request: number, outcome: RaftOutcome): void;
-  /** Answers a read: the state now holds all that was committed when it was asked for. */
+  /** Completes a read: everything committed before the request has been applied. */
   readable(request: number, index: Index): void;
-  readRefused(request: number, refusal: Refusal, leader: MemberId | null): void;
+  readRejected(request: number, rejection: Rejection, leader: MemberId | null): void;
   log(
     level: "debug" | "info" | "warn" | "error",
     event: string,

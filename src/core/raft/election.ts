@@ -1,58 +1,56 @@
-// Elections: PreVote, votes, stickiness, and how a leader that lost its quorum or its disk steps
-// down.
+// Leader election: PreVote, voting, leader stickiness and CheckQuorum.
 //
-// A vote is a promise and leaves when it is durable, as everything does. Whoever heard a leader
-// within an election timeout grants nothing and takes no higher term from a candidate (Raft thesis,
-// 4.2.3 and 9.6), unless the leader itself asked for the election.
+// A vote is sent only after it is durable. A member that has heard from a leader within the
+// election timeout neither grants votes nor adopts a candidate's term (Raft thesis, 4.2.3 and 9.6),
+// except during a leadership transfer.
 
 import { assert } from "../../base/assert.ts";
 import type { MemberId } from "../../base/ids.ts";
 import type { Message, TimeoutNow, VoteReply, VoteRequest } from "./contract.ts";
 import type { Machine } from "./machine.ts";
 import { isVoter, votersOf } from "./quorum.ts";
-import { leadFirst } from "./replication.ts";
+import { beginTerm } from "./replication.ts";
 
 export function electionTick(raft: Machine): void {
-  if (raft.leading !== null) return;
+  if (raft.leaderState !== null) return;
   if (raft.now < raft.electionAt) return;
-  if (mayCampaign(raft)) return campaign(raft, true, false);
-  raft.toFollower(raft.term, null);
+  if (canCampaign(raft)) return campaign(raft, true, false);
+  raft.becomeFollower(raft.term, null);
   raft.resetElection();
 }
 
 /**
- * Nobody waits for a leader whose process has ended. Those who notice it do so at the same time, and
- * two that stand together may both lose for an election timeout: so they stand one after the other, each
- * when those before it had the time of a vote.
+ * Skips the election timeout when the leader's process has exited. All followers notice at the same
+ * time, so they campaign one heartbeat interval apart to avoid a split vote.
  */
-export function leaderGone(raft: Machine, member: MemberId): void {
+export function onMemberExit(raft: Machine, member: MemberId): void {
   if (raft.leader !== member || member === raft.self) return;
-  raft.toFollower(raft.term, null);
+  raft.becomeFollower(raft.term, null);
   const others = votersOf(raft.log.configuration).filter((voter) => voter !== member);
   raft.electionAt = raft.now + Math.max(0, others.indexOf(raft.self)) * raft.settings.heartbeatMs;
 }
 
-/** A disk that takes nothing would hold the votes back, and a log with a hole cannot be led from. */
-function mayCampaign(raft: Machine): boolean {
-  return mayBeNeeded(raft) && raft.log.damaged.length === 0 && !raft.diskStalls;
+/** A stalled disk would delay the vote requests, and a leader needs an intact log. */
+function canCampaign(raft: Machine): boolean {
+  return isEligible(raft) && raft.log.corrupt.length === 0 && !raft.isDiskStalled;
 }
 
 /**
- * A voter; or one whose removal is not known to be committed: it may be the only one that the others
- * can follow. Its own vote does not count (Raft thesis, 4.2.2).
+ * True for a voter, and for a member whose removal is uncommitted, because it may have the only
+ * electable log. In that case its own vote does not count (Raft thesis, 4.2.2).
  */
-function mayBeNeeded(raft: Machine): boolean {
+function isEligible(raft: Machine): boolean {
   const { log, self, commit } = raft;
   if (isVoter(log.configuration, self)) return true;
   return log.configurationIndex > commit && isVoter(log.configurationAt(commit), self);
 }
 
-/** Asks all voters; `pre` asks whether it would be any use. */
+/** Requests votes, or PreVotes, from all voters. */
 function campaign(raft: Machine, pre: boolean, transfer: boolean): void {
   if (!pre) raft.setTerm(raft.term + 1, raft.self);
   raft.role = pre ? "follower" : "candidate";
   raft.leader = null;
-  raft.campaigning = { pre, transfer, votes: new Map() };
+  raft.election = { pre, transfer, votes: new Map() };
   raft.resetElection();
   const { log } = raft;
   for (const to of votersOf(log.configuration)) {
@@ -60,7 +58,7 @@ function campaign(raft: Machine, pre: boolean, transfer: boolean): void {
     raft.send(
       {
         kind: "vote-request",
-        ...raft.head(to),
+        ...raft.header(to),
         pre,
         transfer,
         campaign: pre ? raft.term + 1 : raft.term,
@@ -70,101 +68,101 @@ function campaign(raft: Machine, pre: boolean, transfer: boolean): void {
       log.last,
     );
   }
-  ownVote(raft);
+  countOwnVote(raft);
 }
 
 /** A candidate's own vote counts when it is durable. */
-export function ownVote(raft: Machine): void {
-  const { campaigning, journal } = raft;
-  if (campaigning === null || campaigning.votes.has(raft.self)) return;
-  if (!campaigning.pre && (!journal.stateDurable || journal.stable < raft.log.last)) return;
-  campaigning.votes.set(raft.self, true);
+export function countOwnVote(raft: Machine): void {
+  const { election, journal } = raft;
+  if (election === null || election.votes.has(raft.self)) return;
+  if (!election.pre && (!journal.isStateDurable || journal.stable < raft.log.last)) return;
+  election.votes.set(raft.self, true);
   countVotes(raft);
 }
 
 function countVotes(raft: Machine): void {
-  const { campaigning } = raft;
-  assert(campaigning !== null, "votes are for a campaign");
-  const { pre, transfer, votes } = campaigning;
-  if (raft.quorumSays((member) => votes.get(member) === true)) {
+  const { election } = raft;
+  assert(election !== null, "votes are counted only during a campaign");
+  const { pre, transfer, votes } = election;
+  if (raft.hasQuorum((member) => votes.get(member) === true)) {
     if (pre) return campaign(raft, false, transfer);
-    raft.toLeader();
-    return leadFirst(raft);
+    raft.becomeLeader();
+    return beginTerm(raft);
   }
-  // Lost: wait for whoever wins.
-  if (raft.quorumSays((member) => votes.get(member) === false)) raft.toFollower(raft.term, null);
+  // The election is lost.
+  if (raft.hasQuorum((member) => votes.get(member) === false)) raft.becomeFollower(raft.term, null);
 }
 
-/** What a candidate's log has to be (Raft, 5.4.1). */
-function upToDate(raft: Machine, request: VoteRequest): boolean {
+/** The election restriction (Raft paper, 5.4.1). */
+function isUpToDate(raft: Machine, request: VoteRequest): boolean {
   const { lastTermBound, log } = raft;
   if (request.lastTerm !== lastTermBound) return request.lastTerm > lastTermBound;
   return request.lastIndex >= log.last;
 }
 
 export function onVoteRequest(raft: Machine, request: VoteRequest): void {
-  const { pre, campaign: wanted } = request;
-  const free = pre
-    ? wanted > raft.term && !raft.hearsLeader
-    : wanted === raft.term && (raft.vote === null || raft.vote === request.from);
-  const granted = free && upToDate(raft, request);
+  const { pre, campaign: electionTerm } = request;
+  const canVote = pre
+    ? electionTerm > raft.term && !raft.hasRecentLeader
+    : electionTerm === raft.term && (raft.vote === null || raft.vote === request.from);
+  const granted = canVote && isUpToDate(raft, request);
   if (granted && !pre) {
     if (raft.vote === null) raft.setTerm(raft.term, request.from);
     raft.resetElection();
-    raft.campaigning = null;
+    raft.election = null;
   }
   reply(raft, request, granted);
 }
 
-/** A refusal that brings the candidate to a newer term, or tells it that it is late. */
-export function refuseVote(raft: Machine, request: VoteRequest): void {
+/** Rejects a candidate from an older term, which also informs it of the current term. */
+export function rejectVote(raft: Machine, request: VoteRequest): void {
   reply(raft, request, false);
 }
 
 function reply(raft: Machine, request: VoteRequest, granted: boolean): void {
-  const { from, pre, campaign: wanted } = request;
-  const vote = { pre, campaign: wanted, granted };
-  raft.send({ kind: "vote-reply", ...raft.head(from), ...vote });
+  const { from, pre, campaign: electionTerm } = request;
+  const vote = { pre, campaign: electionTerm, granted };
+  raft.send({ kind: "vote-reply", ...raft.header(from), ...vote });
 }
 
 export function onVoteReply(raft: Machine, reply: VoteReply): void {
-  const { campaigning } = raft;
-  if (campaigning === null || campaigning.pre !== reply.pre) return;
+  const { election } = raft;
+  if (election === null || election.pre !== reply.pre) return;
   if (reply.campaign !== (reply.pre ? raft.term + 1 : raft.term)) return;
-  if (!campaigning.votes.has(reply.from)) campaigning.votes.set(reply.from, reply.granted);
+  if (!election.votes.has(reply.from)) election.votes.set(reply.from, reply.granted);
   countVotes(raft);
 }
 
-/** A leader hands over. */
+/** Starts the election of a leadership transfer. */
 export function onTimeoutNow(raft: Machine, message: TimeoutNow): void {
-  if (raft.leader !== message.from || !mayCampaign(raft)) return;
+  if (raft.leader !== message.from || !canCampaign(raft)) return;
   campaign(raft, false, true);
 }
 
 /**
- * The term of every message is compared here and nowhere else. False: the message is not for this
- * term.
+ * Compares a message's term with the current term, and steps down if it is higher. Returns false if
+ * the message must be dropped.
  */
-export function admits(raft: Machine, message: Message): boolean {
-  if (message.term > raft.term) return higherTerm(raft, message);
+export function checkTerm(raft: Machine, message: Message): boolean {
+  if (message.term > raft.term) return onHigherTerm(raft, message);
   if (message.term === raft.term) return true;
   switch (message.kind) {
     case "vote-request":
-      refuseVote(raft, message);
+      rejectVote(raft, message);
       return false;
     case "append":
     case "heartbeat":
-      // Tells a leader that was replaced, and frees a member whose term is ahead of its leader's.
-      raft.send({ kind: "heartbeat-reply", ...raft.head(message.from), round: 0 });
+      // Makes a stale leader step down, which also lets a member with a higher term rejoin.
+      raft.send({ kind: "heartbeat-reply", ...raft.header(message.from), round: 0 });
       return false;
     case "vote-reply":
-      // PreVote leaves the term of its voter as it was; `campaign` says what the reply is about.
+      // A PreVote does not advance the voter's term. `campaign` identifies the election.
       return message.pre;
     case "append-reply":
     case "heartbeat-reply":
     case "timeout-now":
       return false;
-    // A committed state, and an entry of a term, are what they are in any term.
+    // Snapshots and repaired entries are valid regardless of the sender's term.
     case "snapshot-chunk":
     case "snapshot-reply":
     case "repair-request":
@@ -173,36 +171,36 @@ export function admits(raft: Machine, message: Message): boolean {
   }
 }
 
-function higherTerm(raft: Machine, message: Message): boolean {
+function onHigherTerm(raft: Machine, message: Message): boolean {
   if (message.kind === "vote-request") {
     if (message.pre) return true;
-    if (!message.transfer && raft.hearsLeader) return false;
+    if (!message.transfer && raft.hasRecentLeader) return false;
   }
-  raft.toFollower(message.term, leaderOf(message));
+  raft.becomeFollower(message.term, leaderOf(message));
   return true;
 }
 
-/** Only a leader says these. */
+/** Returns the sender if only a leader sends this kind of message. */
 export function leaderOf(message: Message): MemberId | null {
   return message.kind === "append" || message.kind === "heartbeat" ? message.from : null;
 }
 
-/** The rest of a leader's tick: it has to be heard, and its disk has to take what it says. */
-export function leaderHolds(raft: Machine): boolean {
-  const { leading } = raft;
-  assert(leading !== null, "a leader ticks");
-  // Who is alone has nobody to leave it to.
-  if (raft.diskStalls && !raft.alone) {
-    raft.out.log("warn", "raft-disk-stalls", { term: raft.term });
-    raft.toFollower(raft.term, null);
+/** Steps down and returns false if the leader has lost its quorum or its disk has stalled. */
+export function checkQuorum(raft: Machine): boolean {
+  const { leaderState } = raft;
+  assert(leaderState !== null, "only a leader checks its quorum");
+  // A sole voter has no successor.
+  if (raft.isDiskStalled && !raft.isSoleVoter) {
+    raft.out.log("warn", "raft-disk-stalled", { term: raft.term });
+    raft.becomeFollower(raft.term, null);
     return false;
   }
-  if (raft.now < leading.quorumCheckAt) return true;
-  leading.quorumCheckAt = raft.now + raft.settings.electionTimeoutMs;
-  const heard = raft.quorumSays(
-    (member) => member === raft.self || leading.progress.get(member)?.active === true,
+  if (raft.now < leaderState.quorumCheckAt) return true;
+  leaderState.quorumCheckAt = raft.now + raft.settings.electionTimeoutMs;
+  const hasQuorum = raft.hasQuorum(
+    (member) => member === raft.self || leaderState.progress.get(member)?.isRecentlyActive === true,
   );
-  for (const each of leading.progress.values()) each.active = false;
-  if (!heard) raft.toFollower(raft.term, null);
-  return heard;
+  for (const each of leaderState.progress.values()) each.isRecentlyActive = false;
+  if (!hasQuorum) raft.becomeFollower(raft.term, null);
+  return hasQuorum;
 }

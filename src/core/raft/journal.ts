@@ -1,29 +1,29 @@
-// What is on disk, and what waits for it. Term, vote and entries that a step has changed become one
-// write at its end; a message leaves when everything that it says is durable.
+// Tracks which Raft state is durable. The term, vote and entries that a step changes become one
+// write at the end of the step. A message is held until the state it depends on is durable.
 //
-// Invariants: `stable` never exceeds what is durable; messages that are held are of the present
-// term; a write that is not durable yet is in `pending`.
+// Invariants: `stable` never exceeds the durable log, held messages have the current term, and
+// every unsynced write is in `pending`.
 
 import { assert } from "../../base/assert.ts";
 import type { Ticket } from "../../base/ids.ts";
 import type { Entry, Index, Message, RaftEffects, Term, Write } from "./contract.ts";
 
 interface Pending {
-  readonly ticket: number;
-  /** Highest index that the write made part of the log and that is still of it; 0 = none. */
-  reach: Index;
+  readonly position: number;
+  /** The highest index in this write that has not been replaced since, or 0. */
+  lastIndex: Index;
   readonly since: number;
 }
 
-/** A message, and the highest index that it says is on disk here; 0 = none. */
+/** A message, and the highest index that it claims is durable, or 0. */
 interface Outgoing {
   readonly message: Message;
-  readonly reach: Index;
+  readonly lastIndex: Index;
 }
 
 interface Held {
   readonly message: Message;
-  readonly ticket: number;
+  readonly position: number;
 }
 
 export class Journal {
@@ -31,17 +31,17 @@ export class Journal {
   stable: Index;
   pending: Pending[] = [];
   held: Held[] = [];
-  /** Of the last write that changed term or vote. */
-  stateTicket = 0;
+  /** Position of the last write that changed the term or vote. */
+  statePosition = 0;
   durable = 0;
-  /** What this step has changed. */
+  /** Whether the current step changed the term or vote. */
   stateChanged = false;
   /** First index that has to be written; 0 = none. */
   unwritten: Index = 0;
   reset: Write["reset"] = null;
   repaired: Entry[] = [];
-  /** What is durable again when the repaired entries are. */
-  repairedReach: Index = 0;
+  /** The index that becomes stable once the repaired entries are durable. */
+  repairedLastIndex: Index = 0;
   outgoing: Outgoing[] = [];
 
   constructor(stable: Index) {
@@ -49,46 +49,46 @@ export class Journal {
   }
 
   /** Entries from `index` on are new, or replace older ones. */
-  changed(index: Index): void {
+  markChanged(index: Index): void {
     if (this.unwritten === 0 || index < this.unwritten) this.unwritten = index;
     this.stable = Math.min(this.stable, index - 1);
-    for (const each of this.pending) each.reach = Math.min(each.reach, index - 1);
+    for (const each of this.pending) each.lastIndex = Math.min(each.lastIndex, index - 1);
   }
 
-  /** A damaged entry is whole again, and not durable yet. */
-  mended(entry: Entry): void {
+  /** Queues a repaired entry for writing. The log is unstable from that entry until the sync. */
+  markRepaired(entry: Entry): void {
     this.repaired.push(entry);
-    for (const reach of [this.stable, ...this.pending.map((each) => each.reach)])
-      this.repairedReach = Math.max(this.repairedReach, reach);
+    for (const lastIndex of [this.stable, ...this.pending.map((each) => each.lastIndex)])
+      this.repairedLastIndex = Math.max(this.repairedLastIndex, lastIndex);
     this.stable = Math.min(this.stable, entry.index - 1);
-    for (const each of this.pending) each.reach = Math.min(each.reach, entry.index - 1);
+    for (const each of this.pending) each.lastIndex = Math.min(each.lastIndex, entry.index - 1);
   }
 
-  /** The log is empty behind the durable snapshot at `index`. */
-  emptied(index: Index, term: Term): void {
+  /** Records that the log now starts after the durable snapshot at `index`. */
+  markReset(index: Index, term: Term): void {
     this.reset = { index, term };
     this.unwritten = 0;
     this.repaired = [];
-    this.repairedReach = 0;
+    this.repairedLastIndex = 0;
     this.stable = index;
-    for (const each of this.pending) each.reach = Math.min(each.reach, index);
+    for (const each of this.pending) each.lastIndex = Math.min(each.lastIndex, index);
   }
 
-  /** Term and vote are durable as they are. */
-  get stateDurable(): boolean {
-    return !this.stateChanged && this.stateTicket <= this.durable;
+  /** True if the current term and vote are durable. */
+  get isStateDurable(): boolean {
+    return !this.stateChanged && this.statePosition <= this.durable;
   }
 
   /** A durable snapshot holds everything up to `index`. */
-  covered(index: Index): void {
+  markSnapshotted(index: Index): void {
     this.stable = Math.max(this.stable, index);
   }
 
-  say(message: Message, reach: Index): void {
-    this.outgoing.push({ message, reach });
+  enqueue(message: Message, lastIndex: Index): void {
+    this.outgoing.push({ message, lastIndex });
   }
 
-  /** Writes what the step has changed, then sends or holds what it has said. */
+  /** Writes the step's changes, then sends or holds its messages. */
   flush(
     state: Pick<Write, "term" | "vote" | "commit">,
     entries: readonly Entry[],
@@ -97,11 +97,11 @@ export class Journal {
     effects: RaftEffects,
   ): void {
     this.#write(state, entries, now, effects);
-    for (const { message, reach } of this.outgoing) {
+    for (const { message, lastIndex } of this.outgoing) {
       assert(message.term === state.term, "a message carries the term of its sender");
-      const ticket = Math.max(this.stateTicket, this.#ticketOf(reach));
-      if (ticket <= this.durable) effects.send(message);
-      else this.held.push({ message, ticket });
+      const position = Math.max(this.statePosition, this.#positionOf(lastIndex));
+      if (position <= this.durable) effects.send(message);
+      else this.held.push({ message, position });
     }
     this.outgoing.length = 0;
     if (this.held.length > heldMax) this.held.splice(0, this.held.length - heldMax);
@@ -116,43 +116,43 @@ export class Journal {
     const { stateChanged, reset, repaired } = this;
     if (!stateChanged && reset === null && entries.length === 0 && repaired.length === 0) return;
     const { term, vote, commit } = state;
-    const ticket = effects.persist({ term, vote, commit, reset, entries, repaired });
-    assert(ticket > (this.pending.at(-1)?.ticket ?? this.durable), "every write has a new ticket");
-    if (stateChanged) this.stateTicket = ticket;
-    const reach = entries.at(-1)?.index ?? this.repairedReach;
-    this.pending.push({ ticket, reach, since: now });
+    const position = effects.persist({ term, vote, commit, reset, entries, repaired });
+    assert(position > (this.pending.at(-1)?.position ?? this.durable), "write positions increase");
+    if (stateChanged) this.statePosition = position;
+    const lastIndex = entries.at(-1)?.index ?? this.repairedLastIndex;
+    this.pending.push({ position, lastIndex, since: now });
     this.stateChanged = false;
     this.unwritten = 0;
     this.reset = null;
     this.repaired = [];
-    this.repairedReach = 0;
+    this.repairedLastIndex = 0;
   }
 
-  /** The write that has to be durable before everything up to `reach` is. */
-  #ticketOf(reach: Index): number {
-    if (reach <= this.stable) return 0;
-    const covering = this.pending.find((each) => each.reach >= reach);
-    assert(covering !== undefined, "what is said to be here was written");
-    return covering.ticket;
+  /** The position of the write that makes the log durable up to `lastIndex`. */
+  #positionOf(lastIndex: Index): number {
+    if (lastIndex <= this.stable) return 0;
+    const covering = this.pending.find((each) => each.lastIndex >= lastIndex);
+    assert(covering !== undefined, "an acknowledged entry has been written");
+    return covering.position;
   }
 
-  persisted(ticket: Ticket, effects: RaftEffects): void {
-    if (ticket <= this.durable) return;
-    this.durable = ticket;
+  onPersisted(position: Ticket, effects: RaftEffects): void {
+    if (position <= this.durable) return;
+    this.durable = position;
     let count = 0;
     for (const each of this.pending) {
-      if (each.ticket > ticket) break;
-      this.stable = Math.max(this.stable, each.reach);
+      if (each.position > position) break;
+      this.stable = Math.max(this.stable, each.lastIndex);
       count += 1;
     }
     this.pending.splice(0, count);
-    const waits = this.held;
-    this.held = waits.filter((each) => each.ticket > ticket);
-    for (const each of waits) if (each.ticket <= ticket) effects.send(each.message);
+    const previous = this.held;
+    this.held = previous.filter((each) => each.position > position);
+    for (const each of previous) if (each.position <= position) effects.send(each.message);
   }
 
-  /** What was said in an older term is not said any more. */
-  forget(): void {
+  /** Discards unsent messages when the term changes. */
+  dropMessages(): void {
     this.held = [];
     this.outgoing = [];
   }

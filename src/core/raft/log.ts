@@ -1,21 +1,21 @@
-// The log in memory: everything behind `base`, and the configurations that it holds.
+// The in-memory log: the entries after `base`, and the configurations among them.
 //
-// Invariants: entries are contiguous from base + 1 on; known terms never fall; the first
-// configuration of the list stands at or below `base`; base <= snapshot.index <= last.
+// Invariants: entries are contiguous from base + 1, known terms never decrease, the first
+// configuration is at or below `base`, and base <= snapshot.index <= last.
 
 import { assert } from "../../base/assert.ts";
 import {
   type Configuration,
   type Entry,
   type Index,
-  type SnapshotMark,
+  type SnapshotMetadata,
   type Stored,
   type Term,
   unknownTerm,
 } from "./contract.ts";
 import { membersOf } from "./quorum.ts";
 
-/** What an entry costs beside its payload. */
+/** The accounted size of an entry in addition to its payload. */
 const entryOverheadBytes = 64;
 const memberBytes = 22;
 
@@ -26,7 +26,7 @@ export function entryBytes(entry: Entry): number {
     case "configuration":
       return entryOverheadBytes + memberBytes * membersOf(entry.configuration).length;
     case "no-op":
-    case "damaged":
+    case "corrupt":
       return entryOverheadBytes;
   }
 }
@@ -37,18 +37,18 @@ export interface ConfigurationAt {
 }
 
 export class Log {
-  /** The last index that is not in memory any more, and its term. */
+  /** The index and term of the last compacted entry. */
   base: Index;
   baseTerm: Term;
   entries: Entry[] = [];
-  /** The newest durable one. */
-  snapshot: SnapshotMark;
+  /** The latest durable snapshot. */
+  snapshot: SnapshotMetadata;
   /** Oldest first. */
   configurations: ConfigurationAt[];
-  /** Indexes of damaged entries, rising. */
-  damaged: Index[] = [];
+  /** Indexes of corrupt entries, ascending. */
+  corrupt: Index[] = [];
 
-  constructor(snapshot: SnapshotMark) {
+  constructor(snapshot: SnapshotMetadata) {
     this.base = snapshot.index;
     this.baseTerm = snapshot.term;
     this.snapshot = snapshot;
@@ -66,13 +66,13 @@ export class Log {
     assert(newest !== undefined, "a log has a configuration");
     return newest.configuration;
   }
-  /** Where the newest configuration stands. */
+  /** The index of the latest configuration. */
   get configurationIndex(): Index {
     return this.configurations[this.configurations.length - 1]?.index ?? 0;
   }
-  /** Everything up to here is whole. */
-  get whole(): Index {
-    const first = this.damaged[0];
+  /** The last index before the first corrupt entry. */
+  get lastIntact(): Index {
+    const first = this.corrupt[0];
     return first === undefined ? this.last : first - 1;
   }
 
@@ -87,86 +87,86 @@ export class Log {
     return this.entries[index - this.base - 1];
   }
 
-  /** Undefined: not in memory. `unknownTerm`: damaged together with its head. */
+  /** Undefined if the entry is not in memory, and `unknownTerm` if its header is corrupt. */
   termAt(index: Index): Term | undefined {
     return index === this.base ? this.baseTerm : this.at(index)?.term;
   }
 
   append(entry: Entry): void {
     assert(entry.index === this.last + 1, "entries are contiguous");
-    assert(entry.term >= this.lastTerm || entry.term === unknownTerm, "terms do not fall");
+    assert(entry.term >= this.lastTerm || entry.term === unknownTerm, "terms never decrease");
     this.entries.push(entry);
     if (entry.kind === "configuration") this.configurations.push(entry);
-    if (entry.kind === "damaged") this.damaged.push(entry.index);
+    if (entry.kind === "corrupt") this.corrupt.push(entry.index);
   }
 
-  /** Drops everything from `index` on, and takes configurations back. */
-  cutFrom(index: Index): void {
-    assert(index > this.base, "what is compacted is not cut");
-    assert(index > this.snapshot.index, "what a snapshot holds is not cut");
+  /** Removes the entries from `index` on, and reverts their configurations. */
+  truncateFrom(index: Index): void {
+    assert(index > this.base, "compacted entries are never truncated");
+    assert(index > this.snapshot.index, "snapshotted entries are never truncated");
     this.entries.length = index - this.base - 1;
     this.configurations = this.configurations.filter((each) => each.index < index);
-    this.damaged = this.damaged.filter((each) => each < index);
+    this.corrupt = this.corrupt.filter((each) => each < index);
   }
 
-  /** Puts the whole entry where a damaged one is. */
+  /** Replaces a corrupt entry. */
   repair(entry: Entry): void {
-    assert(entry.kind !== "damaged", "a repair is whole");
-    assert(this.at(entry.index)?.kind === "damaged", "only damage is repaired");
+    assert(entry.kind !== "corrupt", "the replacement is intact");
+    assert(this.at(entry.index)?.kind === "corrupt", "only a corrupt entry is repaired");
     this.entries[entry.index - this.base - 1] = entry;
-    this.damaged = this.damaged.filter((each) => each !== entry.index);
+    this.corrupt = this.corrupt.filter((each) => each !== entry.index);
     if (entry.kind !== "configuration") return;
     this.configurations.push(entry);
     this.configurations.sort((a, b) => a.index - b.index);
   }
 
   /**
-   * The entry before this one was replaced without knowing that it was the same, so this one may
-   * not belong behind it: it has to come again from a leader.
+   * Marks an entry as corrupt so that it is fetched again. Used when a snapshot replaces a
+   * predecessor of unknown term, which leaves no proof that this entry follows it.
    */
-  doubt(index: Index): void {
+  invalidate(index: Index): void {
     const entry = this.at(index);
-    if (entry === undefined || entry.kind === "damaged") return;
-    this.entries[index - this.base - 1] = { kind: "damaged", index, term: entry.term };
+    if (entry === undefined || entry.kind === "corrupt") return;
+    this.entries[index - this.base - 1] = { kind: "corrupt", index, term: entry.term };
     this.configurations = this.configurations.filter((each) => each.index !== index);
-    this.damaged = [...this.damaged, index].sort((a, b) => a - b);
+    this.corrupt = [...this.corrupt, index].sort((a, b) => a - b);
   }
 
-  /** Forgets entries up to `index`, which the snapshot covers. */
+  /** Discards the entries up to `index`, which the snapshot covers. */
   compact(index: Index): void {
     if (index <= this.base) return;
-    assert(index <= this.snapshot.index, "only what a snapshot holds is forgotten");
+    assert(index <= this.snapshot.index, "only snapshotted entries are compacted");
     const term = this.termAt(index);
-    assert(term !== undefined, "what is compacted is in memory");
+    assert(term !== undefined, "the compacted entry is in memory");
     const configuration = this.configurationAt(index);
     this.configurations = this.configurations.filter((each) => each.index > index);
     this.configurations.unshift({ index, configuration });
     this.entries = this.entries.slice(index - this.base);
-    this.damaged = this.damaged.filter((each) => each > index);
+    this.corrupt = this.corrupt.filter((each) => each > index);
     this.base = index;
     this.baseTerm = term;
   }
 
-  /** Nothing is left but the snapshot. */
-  reset(snapshot: SnapshotMark): void {
+  /** Discards all entries and restarts the log after the snapshot. */
+  reset(snapshot: SnapshotMetadata): void {
     this.base = snapshot.index;
     this.baseTerm = snapshot.term;
     this.snapshot = snapshot;
     this.entries = [];
-    this.damaged = [];
+    this.corrupt = [];
     this.configurations = [snapshot];
   }
 
   /**
-   * Whole entries from `from` on, about `bytesMax` of them, and two whatever their size: the second
-   * proves the first where a copy has lost the first one's term.
+   * Returns about `bytesMax` of intact entries starting at `from`. Two entries always fit, because
+   * a follower that lost the first entry's term needs the second to verify it.
    */
   slice(from: Index, bytesMax: number): readonly Entry[] {
     const slice: Entry[] = [];
     let bytes = 0;
     for (let index = from; ; index += 1) {
       const entry = this.at(index);
-      if (entry === undefined || entry.kind === "damaged") return slice;
+      if (entry === undefined || entry.kind === "corrupt") return slice;
       bytes += entryBytes(entry);
       if (slice.length > 1 && bytes > bytesMax) return slice;
       slice.push(entry);
@@ -177,11 +177,11 @@ export class Log {
    * The highest index at or below `index` whose term is at most `term`: above it, a log that has
    * `term` at `index` cannot agree with this one.
    */
-  agreement(index: Index, term: Term): { readonly index: Index; readonly term: Term } {
+  findMatchByTerm(index: Index, term: Term): { readonly index: Index; readonly term: Term } {
     let at = Math.min(index, this.last);
     while (at > this.base) {
-      const here = this.termAt(at) ?? 0;
-      if (here !== unknownTerm && here <= term) return { index: at, term: here };
+      const localTerm = this.termAt(at) ?? 0;
+      if (localTerm !== unknownTerm && localTerm <= term) return { index: at, term: localTerm };
       at -= 1;
     }
     return { index: this.base, term: this.baseTerm };
@@ -189,22 +189,24 @@ export class Log {
 }
 
 /**
- * The log that a start finds. A snapshot that was installed while the log was not reset yet wins,
- * unless the log holds the very entry that it ends with.
+ * Builds the log at startup. After a crash between installing a snapshot and resetting the log, the
+ * entries are discarded unless they match the snapshot's last entry.
  */
 export function logFrom(stored: Stored): Log {
   const { snapshot, entries, reset } = stored;
   const log = new Log(snapshot);
   const first = entries[0]?.index ?? 0;
-  const begins = reset?.index ?? 0;
-  const atMark =
-    begins === snapshot.index
+  const resetIndex = reset?.index ?? 0;
+  const termAtSnapshot =
+    resetIndex === snapshot.index
       ? (reset?.term ?? 0)
       : entries.find((entry) => entry.index === snapshot.index)?.term;
-  const follows =
-    atMark === snapshot.term || atMark === unknownTerm || first === snapshot.index + 1;
-  if (!follows) return log;
+  const continuesSnapshot =
+    termAtSnapshot === snapshot.term ||
+    termAtSnapshot === unknownTerm ||
+    first === snapshot.index + 1;
+  if (!continuesSnapshot) return log;
   for (const entry of entries) if (entry.index > snapshot.index) log.append(entry);
-  if (atMark === unknownTerm) log.doubt(snapshot.index + 1);
+  if (termAtSnapshot === unknownTerm) log.invalidate(snapshot.index + 1);
   return log;
 }

@@ -1,7 +1,5 @@
-// The state of one member and the steps that all roles share: changes of term and role, timeouts,
-// commit. Plain fields, so that the explorer can copy and compare them.
-//
-// Invariants: see `invariants`.
+// The state of one member, and the transitions that all roles share. Fields are public so that the
+// state explorer can serialize them. `checkInvariants` runs after every step.
 
 import { assert } from "../../base/assert.ts";
 import type { MemberId } from "../../base/ids.ts";
@@ -11,8 +9,8 @@ import {
   type Index,
   type Message,
   type RaftEffects,
-  type Refusal,
-  type SnapshotMark,
+  type Rejection,
+  type SnapshotMetadata,
   type Stored,
   type Term,
   unknownTerm,
@@ -20,7 +18,7 @@ import {
 import { Journal } from "./journal.ts";
 import { entryBytes, type Log, logFrom } from "./log.ts";
 import { Progress } from "./progress.ts";
-import { decides, membersOf, votersOf } from "./quorum.ts";
+import { isQuorum, membersOf, votersOf } from "./quorum.ts";
 
 export interface RaftLimits {
   readonly votersMax: number;
@@ -34,13 +32,13 @@ export interface RaftLimits {
   readonly heldMax: number;
   readonly readsMax: number;
   readonly chunkBytes: number;
-  readonly keptBytes: number;
+  readonly retainedBytes: number;
   readonly promotionLagMax: number;
 }
 
 export interface RaftSettings {
   readonly member: MemberId;
-  /** A follower that hears no leader for so long, up to twice as long, asks for votes. */
+  /** A follower campaigns after a random 1 to 2 times this long without leader contact. */
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
   readonly seed: readonly [number, number, number, number];
@@ -50,48 +48,52 @@ export interface RaftSettings {
 export interface WaitingRead {
   readonly request: number;
   readonly index: Index;
-  /** Confirmed when a quorum has answered this round of heartbeats. */
+  /** The read is confirmed when a quorum has acknowledged this heartbeat round. */
   readonly round: number;
 }
 
-/** What only a leader has. */
-export interface Leading {
+/** State that exists only while this member is the leader. */
+export interface LeaderState {
   readonly progress: Map<MemberId, Progress>;
-  /** Its own first entry: until that is committed, it does not know what is. */
+  /** The term's first entry. The leader's commit index may be stale until this commits. */
   readonly firstIndex: Index;
-  /** Who waits for the commit of an index. */
+  /** Pending request ids by entry index. */
   readonly requests: Map<Index, number>;
-  /** Who waits for the end of a change. */
+  /** The request id of the joint membership change in progress. */
   change: number | null;
   uncommittedBytes: number;
   round: number;
   reads: WaitingRead[];
-  /** Reads that came before the first entry was committed. */
+  /** Reads that have no read index yet. They wait for `firstIndex` to commit. */
   earlyReads: number[];
   heartbeatAt: number;
   quorumCheckAt: number;
-  transfer: { readonly to: MemberId; readonly deadline: number; readonly told: boolean } | null;
+  transfer: {
+    readonly to: MemberId;
+    readonly deadline: number;
+    readonly isTimeoutNowSent: boolean;
+  } | null;
 }
 
-/** What only a candidate has, or who finds out whether to be one. */
-export interface Campaigning {
+/** State that exists only during an election or a PreVote. */
+export interface Election {
   readonly pre: boolean;
   readonly transfer: boolean;
   readonly votes: Map<MemberId, boolean>;
 }
 
-export interface Incoming {
-  readonly snapshot: SnapshotMark;
-  /** Two members may write the same state in other bytes. */
+export interface IncomingSnapshot {
+  readonly snapshot: SnapshotMetadata;
+  /** Chunks must come from one sender, since members may encode the same state differently. */
   readonly from: MemberId;
   position: number;
-  heardAt: number;
+  lastContactAt: number;
 }
 
 export type Role = "follower" | "candidate" | "leader";
 
-/** Streams of randomness of the Raft, apart from the others of a node. */
-const randomConcern = 0x20000;
+/** Separates Raft's random stream from the node's other streams. */
+const randomStream = 0x20000;
 
 export class Machine {
   readonly settings: RaftSettings;
@@ -106,25 +108,25 @@ export class Machine {
   applied: Index;
   now = 0;
   electionAt = 0;
-  /** When the present leader was last heard. */
-  heardAt = 0;
-  leading: Leading | null = null;
-  campaigning: Campaigning | null = null;
-  /** The snapshot that comes in, and how much of it is here. */
-  incoming: Incoming | null = null;
-  /** No entry that this start has found is of a higher term. */
+  /** The time of the last append or heartbeat from the current leader. */
+  lastContactAt = 0;
+  leaderState: LeaderState | null = null;
+  election: Election | null = null;
+  /** The snapshot being received. */
+  incoming: IncomingSnapshot | null = null;
+  /** An upper bound on the term of every entry recovered at startup. */
   readonly termAtStart: Term;
-  /** Who has no copy of the first damaged entry, and in which term they said so. */
+  /** Members that reported not having the first corrupt entry, with their term at the time. */
   readonly lacking = new Map<MemberId, Term>();
-  /** Which entry they were asked for. */
+  /** The entry that `lacking` refers to. */
   lackingIndex: Index = 0;
-  /** When to ask for it again. */
+  /** When to send the next repair request. */
   repairAt = 0;
   effects: RaftEffects | null = null;
 
   constructor(settings: RaftSettings, stored: Stored) {
     this.settings = settings;
-    this.random = new Random(settings.seed, randomConcern);
+    this.random = new Random(settings.seed, randomStream);
     this.log = logFrom(stored);
     this.journal = new Journal(this.log.last);
     this.term = stored.term;
@@ -133,16 +135,15 @@ export class Machine {
     this.applied = this.log.snapshot.index;
     this.commit = Math.max(this.applied, Math.min(stored.commit, this.log.last));
     this.electionAt = settings.electionTimeoutMs + this.random.below(settings.electionTimeoutMs);
-    // Nobody else can lead: there is nothing to wait for.
-    if (this.alone) this.electionAt = 0;
+    // A sole voter campaigns immediately.
+    if (this.isSoleVoter) this.electionAt = 0;
   }
 
   get self(): MemberId {
     return this.settings.member;
   }
 
-  /** This member decides alone. */
-  get alone(): boolean {
+  get isSoleVoter(): boolean {
     const voters = votersOf(this.log.configuration);
     return voters.length === 1 && voters[0] === this.self;
   }
@@ -152,12 +153,12 @@ export class Machine {
     return this.effects;
   }
 
-  /** Says a message when term and vote are durable, and everything up to `reach`. */
-  send(message: Message, reach: Index = 0): void {
-    this.journal.say(message, reach);
+  /** Sends a message once the term, the vote and the log up to `lastIndex` are durable. */
+  send(message: Message, lastIndex: Index = 0): void {
+    this.journal.enqueue(message, lastIndex);
   }
-  /** The head of a message to `to`. */
-  head(to: MemberId): { readonly from: MemberId; readonly to: MemberId; readonly term: Term } {
+  /** The header fields for a message to `to`. */
+  header(to: MemberId): { readonly from: MemberId; readonly to: MemberId; readonly term: Term } {
     return { from: this.self, to, term: this.term };
   }
 
@@ -166,53 +167,56 @@ export class Machine {
     this.electionAt = this.now + electionTimeoutMs + this.random.below(electionTimeoutMs);
   }
 
-  /** A leader was heard so lately that nobody else needs to be one. */
-  get hearsLeader(): boolean {
+  /** True on the leader, and on a follower with leader contact within the election timeout. */
+  get hasRecentLeader(): boolean {
     if (this.role === "leader") return true;
-    return this.leader !== null && this.now - this.heardAt < this.settings.electionTimeoutMs;
+    return this.leader !== null && this.now - this.lastContactAt < this.settings.electionTimeoutMs;
   }
 
-  get diskStalls(): boolean {
+  get isDiskStalled(): boolean {
     return this.journal.stalledMs(this.now) >= this.settings.electionTimeoutMs;
   }
 
   setTerm(term: Term, vote: MemberId | null): void {
-    assert(term >= this.term, "the term does not fall");
-    assert(term > this.term || this.vote === null || this.vote === vote, "one vote a term");
-    if (term > this.term) this.journal.forget();
+    assert(term >= this.term, "the term never decreases");
+    assert(
+      term > this.term || this.vote === null || this.vote === vote,
+      "a member votes once per term",
+    );
+    if (term > this.term) this.journal.dropMessages();
     this.term = term;
     this.vote = vote;
     this.journal.stateChanged = true;
   }
 
-  toFollower(term: Term, leader: MemberId | null): void {
+  becomeFollower(term: Term, leader: MemberId | null): void {
     if (term > this.term) this.setTerm(term, null);
-    if (this.leading !== null) this.#abdicate(this.leading);
+    if (this.leaderState !== null) this.#failPendingRequests(this.leaderState);
     if (this.role !== "follower" || this.leader !== leader) this.resetElection();
     this.role = "follower";
     this.leader = leader;
-    this.leading = null;
-    this.campaigning = null;
+    this.leaderState = null;
+    this.election = null;
   }
 
-  /** What waits may be committed by the next leader, or not. */
-  #abdicate(leading: Leading): void {
-    const unknown = { kind: "refused", refusal: "unknown", leader: null } as const;
-    for (const request of leading.requests.values()) this.out.outcome(request, unknown);
-    if (leading.change !== null) this.out.outcome(leading.change, unknown);
-    for (const read of leading.reads) this.refuseRead(read.request, "not-leader");
-    for (const request of leading.earlyReads) this.refuseRead(request, "not-leader");
+  /** The outcome of pending proposals is unknown, because the next leader may commit them. */
+  #failPendingRequests(leaderState: LeaderState): void {
+    const unknown = { kind: "rejected", rejection: "unknown", leader: null } as const;
+    for (const request of leaderState.requests.values()) this.out.outcome(request, unknown);
+    if (leaderState.change !== null) this.out.outcome(leaderState.change, unknown);
+    for (const read of leaderState.reads) this.rejectRead(read.request, "not-leader");
+    for (const request of leaderState.earlyReads) this.rejectRead(request, "not-leader");
     this.out.log("info", "raft-leader-steps-down", { term: this.term });
   }
 
-  toLeader(): void {
-    assert(this.role === "candidate", "a leader was elected");
-    assert(this.log.damaged.length === 0, "a leader has a whole log");
+  becomeLeader(): void {
+    assert(this.role === "candidate", "only a candidate becomes leader");
+    assert(this.log.corrupt.length === 0, "a leader's log is not corrupt");
     this.role = "leader";
     this.leader = this.self;
-    this.campaigning = null;
+    this.election = null;
     const { heartbeatMs, electionTimeoutMs } = this.settings;
-    this.leading = {
+    this.leaderState = {
       progress: new Map(),
       firstIndex: this.log.last + 1,
       requests: new Map(),
@@ -226,8 +230,8 @@ export class Machine {
       transfer: null,
     };
     for (let index = this.applied + 1; index <= this.log.last; index += 1)
-      this.leading.uncommittedBytes += this.bytesAt(index);
-    this.followMembers();
+      this.leaderState.uncommittedBytes += this.bytesAt(index);
+    this.syncProgress();
     this.out.log("info", "raft-leader", { term: this.term });
   }
 
@@ -236,70 +240,70 @@ export class Machine {
     return entry === undefined ? 0 : entryBytes(entry);
   }
 
-  /** Progress for all members of the newest configuration, and for nobody else. */
-  followMembers(): void {
-    if (this.leading === null) return;
+  /** Adds and removes progress trackers to match the latest configuration. */
+  syncProgress(): void {
+    if (this.leaderState === null) return;
     const members = membersOf(this.log.configuration).filter((member) => member !== this.self);
-    const { progress } = this.leading;
+    const { progress } = this.leaderState;
     for (const member of progress.keys()) if (!members.includes(member)) progress.delete(member);
     for (const member of members)
       if (!progress.has(member)) progress.set(member, new Progress(this.log.last + 1));
   }
 
-  /** Appends an entry of the leader's own. */
-  appendOwn(entry: Entry): void {
-    assert(this.leading !== null, "a leader appends");
+  /** Appends a new entry on the leader. */
+  appendAsLeader(entry: Entry): void {
+    assert(this.leaderState !== null, "only a leader creates entries");
     assert(entry.term === this.term, "a leader appends in its term");
     this.log.append(entry);
-    this.journal.changed(entry.index);
-    this.leading.uncommittedBytes += entryBytes(entry);
+    this.journal.markChanged(entry.index);
+    this.leaderState.uncommittedBytes += entryBytes(entry);
   }
 
-  /** Takes the term's word that everything up to `index` is committed, and applies what is here. */
+  /** Advances the commit index and applies the newly committed entries. */
   commitTo(index: Index): void {
-    assert(index <= this.log.last, "what is committed is in the log");
+    assert(index <= this.log.last, "committed entries are in the log");
     if (index > this.commit) this.commit = index;
     this.applyCommitted();
   }
 
-  /** What is not durable or not whole here is not applied. */
+  /** Stops at the first entry that is unsynced or corrupt. */
   applyCommitted(): void {
-    const limit = Math.min(this.commit, this.journal.stable, this.log.whole);
+    const limit = Math.min(this.commit, this.journal.stable, this.log.lastIntact);
     while (this.applied < limit) {
       const entry = this.log.at(this.applied + 1);
-      assert(entry !== undefined && entry.kind !== "damaged", "what is applied is whole");
+      assert(entry !== undefined && entry.kind !== "corrupt", "an applied entry is intact");
       this.applied += 1;
       this.out.apply(entry);
-      if (this.leading !== null) this.#answer(this.leading, entry);
+      if (this.leaderState !== null) this.#completeRequest(this.leaderState, entry);
     }
   }
 
-  #answer(leading: Leading, entry: Entry): void {
-    leading.uncommittedBytes -= entryBytes(entry);
-    const request = leading.requests.get(entry.index);
+  #completeRequest(leaderState: LeaderState, entry: Entry): void {
+    leaderState.uncommittedBytes -= entryBytes(entry);
+    const request = leaderState.requests.get(entry.index);
     if (request === undefined) return;
-    leading.requests.delete(entry.index);
+    leaderState.requests.delete(entry.index);
     this.out.outcome(request, { kind: "committed", index: entry.index });
   }
 
-  /** Term of the last entry, or the highest that it can have. */
+  /** The last entry's term, or an upper bound if that term is lost. */
   get lastTermBound(): Term {
     const { lastTerm } = this.log;
     return lastTerm === unknownTerm ? this.termAtStart : lastTerm;
   }
 
-  quorumSays(says: (member: MemberId) => boolean): boolean {
-    return decides(this.log.configuration, says);
+  hasQuorum(agrees: (member: MemberId) => boolean): boolean {
+    return isQuorum(this.log.configuration, agrees);
   }
 
-  refuse(request: number, refusal: Refusal): void {
-    this.out.outcome(request, { kind: "refused", refusal, leader: this.leader });
+  reject(request: number, rejection: Rejection): void {
+    this.out.outcome(request, { kind: "rejected", rejection, leader: this.leader });
   }
-  refuseRead(request: number, refusal: Refusal): void {
-    this.out.readRefused(request, refusal, this.leader);
+  rejectRead(request: number, rejection: Rejection): void {
+    this.out.readRejected(request, rejection, this.leader);
   }
 
-  /** Writes and sends what the step has brought about. */
+  /** Emits the step's write and messages. */
   flush(): void {
     const { log, journal, term, vote, commit } = this;
     const entries =
@@ -308,33 +312,33 @@ export class Machine {
     journal.flush({ term, vote, commit }, entries, this.now, heldMax, this.out);
   }
 
-  invariants(): void {
+  checkInvariants(): void {
     const { log, journal, settings } = this;
     assert(log.base <= log.snapshot.index, "the log reaches back to the snapshot");
-    assert(log.snapshot.index <= log.last, "the snapshot is of the log");
-    assert(this.applied <= this.commit, "what is applied is committed");
-    assert(this.applied <= journal.stable, "what is applied is durable");
-    assert(this.commit <= log.last, "what is committed is in the log");
-    assert(journal.stable <= log.last, "what is durable is in the log");
-    assert(journal.held.length <= settings.limits.heldMax, "messages that wait are bounded");
-    assert((this.role === "leader") === (this.leading !== null), "a leader has its state");
+    assert(log.snapshot.index <= log.last, "the snapshot does not extend past the log");
+    assert(this.applied <= this.commit, "applied entries are committed");
+    assert(this.applied <= journal.stable, "applied entries are durable");
+    assert(this.commit <= log.last, "committed entries are in the log");
+    assert(journal.stable <= log.last, "stable entries are in the log");
+    assert(journal.held.length <= settings.limits.heldMax, "held messages are bounded");
+    assert((this.role === "leader") === (this.leaderState !== null), "a leader has its state");
     assert(
-      (this.role === "candidate") === (this.campaigning?.pre === false),
+      (this.role === "candidate") === (this.election?.pre === false),
       "a candidate has its votes",
     );
-    if (this.leading === null) return;
-    assert(log.damaged.length === 0, "a leader has a whole log");
-    assert(this.leading.uncommittedBytes >= 0, "bytes are counted once");
-    assert(waitingOf(this.leading) <= settings.limits.requestsMax, "requests are bounded");
-    for (const each of this.leading.progress.values()) {
-      assert(each.match < each.next, "a member gets what it does not have");
-      assert(each.match <= log.last, "a member has no more than the leader");
+    if (this.leaderState === null) return;
+    assert(log.corrupt.length === 0, "a leader's log is not corrupt");
+    assert(this.leaderState.uncommittedBytes >= 0, "uncommitted bytes are not negative");
+    assert(pendingCount(this.leaderState) <= settings.limits.requestsMax, "requests are bounded");
+    for (const each of this.leaderState.progress.values()) {
+      assert(each.match < each.next, "the next index is above the match index");
+      assert(each.match <= log.last, "the match index is within the leader's log");
       assert(each.inFlight.length <= settings.limits.inflightMax, "the window is bounded");
     }
   }
 }
 
-/** Proposals and changes that wait for their commit. */
-export function waitingOf(leading: Leading): number {
-  return leading.requests.size + (leading.change === null ? 0 : 1);
+/** The number of uncommitted proposals and membership changes. */
+export function pendingCount(leaderState: LeaderState): number {
+  return leaderState.requests.size + (leaderState.change === null ? 0 : 1);
 }

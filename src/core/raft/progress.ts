@@ -1,10 +1,10 @@
-// What a leader knows of one member, and how much is on its way to it.
+// The leader's view of one follower's replication progress. The states are:
 //
-//   probe      where the logs agree is not known: one append at a time
-//   replicate  appends follow one another without waiting, within the window
-//   snapshot   the log does not reach back far enough: chunks, one at a time
+//   probe      the match point is unknown, so one append is sent at a time
+//   replicate  appends are pipelined up to the in-flight window
+//   snapshot   the needed entries are compacted, so snapshot chunks are sent one at a time
 //
-// Invariants: match < next; match never falls; the window is empty unless in replicate.
+// Invariants: match < next, match never decreases, and the window is empty outside replicate.
 
 import { assert } from "../../base/assert.ts";
 import type { Index } from "./contract.ts";
@@ -16,64 +16,64 @@ interface InFlight {
 
 export class Progress {
   state: "probe" | "replicate" | "snapshot" = "probe";
-  /** Durable there, and equal to the log here. */
+  /** The follower's log is durable and matches up to here. Raised by an accepted append-reply. */
   match: Index = 0;
   /** Where the next append begins. */
   next: Index;
-  /** An append is on its way in probe. */
-  waits = false;
+  /** True while a probe is in flight. Cleared by a rejection or a heartbeat-reply. */
+  isProbeInFlight = false;
   inFlight: InFlight[] = [];
   inFlightBytes = 0;
-  /** Of the snapshot that is being sent. */
+  /** The index of the snapshot being sent. */
   snapshotIndex: Index = 0;
   position = 0;
   chunkSentAt = 0;
-  /** The highest commit index that it was sent. */
-  told: Index = 0;
-  /** It was heard since the last check of the quorum. */
-  active = true;
-  /** The newest round of heartbeats that it has answered. */
+  /** The commit index in the last append sent. */
+  sentCommit: Index = 0;
+  /** Set by an append-reply or heartbeat-reply, and cleared by each quorum check. */
+  isRecentlyActive = true;
+  /** The highest round in a heartbeat-reply. */
   round = 0;
 
   constructor(next: Index) {
     this.next = next;
   }
 
-  toProbe(): void {
+  becomeProbe(): void {
     this.state = "probe";
     this.next = this.match + 1;
-    this.waits = false;
-    this.#empty();
+    this.isProbeInFlight = false;
+    this.#clearWindow();
   }
 
-  toReplicate(): void {
+  becomeReplicate(): void {
     this.state = "replicate";
     this.next = this.match + 1;
-    this.#empty();
+    this.#clearWindow();
   }
 
-  toSnapshot(index: Index): void {
+  becomeSnapshot(index: Index): void {
     this.state = "snapshot";
     this.snapshotIndex = index;
     this.position = 0;
-    this.#empty();
+    this.#clearWindow();
   }
 
-  #empty(): void {
+  #clearWindow(): void {
     this.inFlight = [];
     this.inFlightBytes = 0;
   }
 
-  /** Sent in replicate. */
-  sent(last: Index, bytes: number): void {
-    assert(last >= this.next, "an append that counts has entries");
+  /** Adds an append to the in-flight window. */
+  trackSent(last: Index, bytes: number): void {
+    assert(last >= this.next, "a tracked append has entries");
     this.next = last + 1;
     this.inFlight.push({ last, bytes });
     this.inFlightBytes += bytes;
   }
 
-  /** True: the member has more than was known. */
-  accepted(index: Index): boolean {
+  /** Frees the window up to `index`. Returns true if `match` advanced. */
+  acknowledge(index: Index): boolean {
     let count = 0;
     for (const each of this.inFlight) {
       if (each.last > index) break;

@@ -1,9 +1,14 @@
-// Majorities of a configuration, joint or not.
+// Quorum arithmetic for simple and joint configurations.
 
 import type { MemberId } from "../../base/ids.ts";
 import type { Configuration } from "./contract.ts";
 
-export const nobody: Configuration = { voters: [], outgoing: [], learners: [], removed: [] };
+export const emptyConfiguration: Configuration = {
+  voters: [],
+  outgoing: [],
+  learners: [],
+  removed: [],
+};
 
 export function isJoint(configuration: Configuration): boolean {
   return configuration.outgoing.length > 0;
@@ -13,7 +18,7 @@ export function isVoter(configuration: Configuration, member: MemberId): boolean
   return configuration.voters.includes(member) || configuration.outgoing.includes(member);
 }
 
-/** Everybody who gets the log, each once, voters first. */
+/** All voters and learners, without duplicates, voters first. */
 export function membersOf(configuration: Configuration): readonly MemberId[] {
   const { voters, outgoing, learners } = configuration;
   return [...new Set([...voters, ...outgoing, ...learners])];
@@ -23,19 +28,19 @@ export function votersOf(configuration: Configuration): readonly MemberId[] {
   return [...new Set([...configuration.voters, ...configuration.outgoing])];
 }
 
-function majority(voters: readonly MemberId[], says: (member: MemberId) => boolean): boolean {
+function isMajority(voters: readonly MemberId[], agrees: (member: MemberId) => boolean): boolean {
   let count = 0;
-  for (const voter of voters) if (says(voter)) count += 1;
+  for (const voter of voters) if (agrees(voter)) count += 1;
   return count * 2 > voters.length;
 }
 
-/** Both majorities say so. Nobody decides for an empty configuration. */
-export function decides(
+/** True if a majority of each voter set agrees. Always false for an empty configuration. */
+export function isQuorum(
   configuration: Configuration,
-  says: (member: MemberId) => boolean,
+  agrees: (member: MemberId) => boolean,
 ): boolean {
-  if (!majority(configuration.voters, says)) return false;
-  return !isJoint(configuration) || majority(configuration.outgoing, says);
+  if (!isMajority(configuration.voters, agrees)) return false;
+  return !isJoint(configuration) || isMajority(configuration.outgoing, agrees);
 }
 
 function majorityReached(

@@ -1,22 +1,23 @@
-// The metadata Raft: agreement of a few voters on one log. Pure: inputs in, effects out; time is an
-// input, randomness is seeded, the disk is one more peer.
+// Raft for the metadata log, as a pure state machine: time, messages and disk completions are
+// inputs, and all I/O is an effect.
 //
-//   follower   takes appends of the leader, grants votes        election.ts, replication.ts
-//   candidate  asks for votes, after PreVote said it is worth it            election.ts
-//   leader     appends, counts what is durable, commits      replication.ts, progress.ts
-//   learner    a follower that does not count               membership.ts, quorum.ts
+//   election.ts     PreVote, voting, CheckQuorum
+//   replication.ts  appends, heartbeats, commit
+//   membership.ts   learners and joint consensus
+//   reads.ts        ReadIndex
+//   snapshots.ts    compaction and snapshot transfer
+//   repair.ts       recovery from corrupt entries
 //
-// Invariants, beside those of the paper (election safety, leader append-only, log matching, leader
-// completeness, state machine safety):
+// Invariants, in addition to the five safety properties of the Raft paper:
 //
-//   a message leaves when the term, the vote and the entries that it speaks of are durable
-//   what is applied is committed, durable here, and whole
-//   a leader commits by counting entries of its own term
-//   a damaged entry is never taken for an absent one
-//   a member is a disk: it is drawn once and never comes back after its removal
+// - A message is sent only after the term, vote and entries that it vouches for are durable.
+// - An applied entry is committed, locally durable and intact.
+// - A leader counts replicas only for entries of its own term.
+// - A corrupt entry is never treated as absent.
+// - A member id identifies a disk. It is random, and it never rejoins after removal.
 //
-// The carrier keeps writes in order, tells when they are durable, and starts every process with
-// what the disk holds (`Stored`). Members are named by random ids; addresses are the carrier's.
+// The caller persists writes in order, reports when they are durable, restores `Stored` at startup,
+// and maps member ids to addresses.
 
 import { assert } from "../../base/assert.ts";
 import type { MemberId } from "../../base/ids.ts";
@@ -42,27 +43,27 @@ import type {
   Message,
   RaftEffects,
   RaftInput,
-  SnapshotMark,
+  SnapshotMetadata,
   Stored,
   Term,
 } from "./contract.ts";
 import {
-  admits,
+  checkTerm,
   electionTick,
-  leaderGone,
-  leaderHolds,
+  onMemberExit,
+  checkQuorum,
   leaderOf,
   onTimeoutNow,
   onVoteReply,
   onVoteRequest,
-  ownVote,
+  countOwnVote,
 } from "./election.ts";
 import { Machine, type RaftLimits, type RaftSettings, type Role } from "./machine.ts";
-import { change, followChange } from "./membership.ts";
-import { followReads, read } from "./reads.ts";
+import { change, advanceChange } from "./membership.ts";
+import { advanceReads, read } from "./reads.ts";
 import { onRepairReply, onRepairRequest, repairTick } from "./repair.ts";
 import {
-  advance,
+  advanceCommit,
   heartbeatAll,
   onAppend,
   onAppendReply,
@@ -75,15 +76,15 @@ import {
 import {
   onSnapshotChunk,
   onSnapshotReply,
-  snapshotInstalled,
-  snapshotRefused,
-  snapshotSaved,
+  onSnapshotInstalled,
+  onSnapshotRejected,
+  onSnapshotSaved,
 } from "./snapshots.ts";
-import { followTransfer, transfer } from "./transfer.ts";
+import { advanceTransfer, transfer } from "./transfer.ts";
 
 export type * from "./contract.ts";
 export { unknownTerm } from "./contract.ts";
-export { nobody } from "./quorum.ts";
+export { emptyConfiguration } from "./quorum.ts";
 export type { RaftLimits, RaftSettings, Role } from "./machine.ts";
 
 export const raftLimits: RaftLimits = {
@@ -98,12 +99,12 @@ export const raftLimits: RaftLimits = {
   heldMax: raftHeldMax,
   readsMax: raftReadsMax,
   chunkBytes: raftChunkBytes,
-  keptBytes: raftKeptBytes,
+  retainedBytes: raftKeptBytes,
   promotionLagMax: raftPromotionLagMax,
 };
 
 export class Raft {
-  /** For tests and inspection; nobody else looks inside. */
+  /** Exposed for tests only. */
   readonly machine: Machine;
 
   constructor(settings: RaftSettings, stored: Stored) {
@@ -116,7 +117,7 @@ export class Raft {
   get term(): Term {
     return this.machine.term;
   }
-  /** Who leads in this term, as far as this member knows. */
+  /** The current term's leader, if known. */
   get leader(): MemberId | null {
     return this.machine.leader;
   }
@@ -129,34 +130,34 @@ export class Raft {
   get configuration(): Configuration {
     return this.machine.log.configuration;
   }
-  /** Its log has a hole, and nobody else votes: no start will ever mend it. */
-  get isStuck(): boolean {
-    return this.machine.alone && this.machine.log.damaged.length > 0;
+  /** True if the log is corrupt and there is no other voter to repair it from. */
+  get isUnrecoverable(): boolean {
+    return this.machine.isSoleVoter && this.machine.log.corrupt.length > 0;
   }
   /** Index of the last entry of the log. */
   get last(): Index {
     return this.machine.log.last;
   }
-  /** The last entry that is known to be durable at a member; 0 = this one does not lead. */
+  /** The last index known to be durable on a member. Always 0 unless this is the leader. */
   matchOf(member: MemberId): Index {
-    const { leading, self, journal } = this.machine;
-    if (leading === null) return 0;
-    return member === self ? journal.stable : (leading.progress.get(member)?.match ?? 0);
+    const { leaderState, self, journal } = this.machine;
+    if (leaderState === null) return 0;
+    return member === self ? journal.stable : (leaderState.progress.get(member)?.match ?? 0);
   }
-  /** Undefined: it is not in memory, or there is none yet. */
+  /** Undefined if the entry is compacted or does not exist yet. */
   entryAt(index: Index): Entry | undefined {
     return this.machine.log.at(index);
   }
-  /** What a snapshot of the applied state stands for. */
-  get appliedPlace(): Omit<SnapshotMark, "bytes"> {
+  /** The metadata for a snapshot of the applied state. */
+  get appliedMetadata(): Omit<SnapshotMetadata, "bytes"> {
     const { log, applied: index } = this.machine;
     const term = log.termAt(index);
-    assert(term !== undefined, "what was applied since the last snapshot is in memory");
+    assert(term !== undefined, "the last applied entry is in memory");
     return { index, term, configuration: log.configurationAt(index) };
   }
-  /** While a snapshot is on its way to somebody, a new one would start it over. */
-  get sendsSnapshot(): boolean {
-    const progress = this.machine.leading?.progress.values() ?? [];
+  /** True during a snapshot transfer, which taking a new snapshot would restart. */
+  get isSendingSnapshot(): boolean {
+    const progress = this.machine.leaderState?.progress.values() ?? [];
     return [...progress].some((each) => each.state === "snapshot");
   }
 
@@ -164,41 +165,41 @@ export class Raft {
     const { machine } = this;
     assert(machine.effects === null, "a step ends before the next one begins");
     machine.effects = effects;
-    take(machine, input);
-    settle(machine);
+    dispatch(machine, input);
+    advanceLeader(machine);
     machine.flush();
-    machine.invariants();
+    machine.checkInvariants();
     machine.effects = null;
   }
 }
 
-function take(raft: Machine, input: RaftInput): void {
+function dispatch(raft: Machine, input: RaftInput): void {
   switch (input.kind) {
     case "tick":
       return tick(raft, input.now);
     case "message":
       return receive(raft, input.message);
     case "persisted":
-      raft.journal.persisted(input.ticket, raft.out);
+      raft.journal.onPersisted(input.position, raft.out);
       raft.applyCommitted();
-      ownVote(raft);
-      return advance(raft);
+      countOwnVote(raft);
+      return advanceCommit(raft);
     case "propose":
       return propose(raft, input.request, input.payload);
     case "read":
       return read(raft, input.request);
     case "change":
       return change(raft, input.request, input);
-    case "gone":
-      return leaderGone(raft, input.member);
+    case "member-exited":
+      return onMemberExit(raft, input.member);
     case "transfer":
       return transfer(raft, input.to);
     case "snapshot-saved":
-      return snapshotSaved(raft, input.index, input.bytes);
+      return onSnapshotSaved(raft, input.index, input.bytes);
     case "snapshot-installed":
-      return snapshotInstalled(raft, input.index);
-    case "snapshot-refused":
-      return snapshotRefused(raft, input.index);
+      return onSnapshotInstalled(raft, input.index);
+    case "snapshot-rejected":
+      return onSnapshotRejected(raft, input.index);
   }
 }
 
@@ -208,15 +209,15 @@ function tick(raft: Machine, now: number): void {
   raft.applyCommitted();
   repairTick(raft);
   electionTick(raft);
-  if (raft.leading === null || !leaderHolds(raft)) return;
-  if (now >= raft.leading.heartbeatAt) heartbeatAll(raft);
+  if (raft.leaderState === null || !checkQuorum(raft)) return;
+  if (now >= raft.leaderState.heartbeatAt) heartbeatAll(raft);
 }
 
 function receive(raft: Machine, message: Message): void {
-  // A message for another disk, or another life of this address.
-  if (message.to !== raft.self || !admits(raft, message)) return;
+  // A message may be addressed to a previous disk at this address.
+  if (message.to !== raft.self || !checkTerm(raft, message)) return;
   const leader = leaderOf(message);
-  if (leader !== null && !follow(raft, leader)) return;
+  if (leader !== null && !onLeaderContact(raft, leader)) return;
   switch (message.kind) {
     case "vote-request":
       return onVoteRequest(raft, message);
@@ -237,34 +238,34 @@ function receive(raft: Machine, message: Message): void {
     case "timeout-now":
       return onTimeoutNow(raft, message);
     case "repair-request":
-      if (raft.leading !== null) return resend(raft, message.from, message.index);
+      if (raft.leaderState !== null) return resend(raft, message.from, message.index);
       return onRepairRequest(raft, message);
     case "repair-reply":
       return onRepairReply(raft, message);
   }
 }
 
-/** The leader of this term was heard. False: there is another one, which cannot be. */
-function follow(raft: Machine, leader: MemberId): boolean {
+/** Resets the election timer. Returns false if the term already has a different leader. */
+function onLeaderContact(raft: Machine, leader: MemberId): boolean {
   if (raft.role === "leader" || (raft.leader !== null && raft.leader !== leader)) {
     raft.out.log("error", "raft-two-leaders", { term: raft.term, one: raft.leader ?? "", leader });
     return false;
   }
-  if (raft.leader === null) raft.toFollower(raft.term, leader);
-  raft.heardAt = raft.now;
+  if (raft.leader === null) raft.becomeFollower(raft.term, leader);
+  raft.lastContactAt = raft.now;
   raft.resetElection();
   return true;
 }
 
-/** What a leader does when a step has changed something. */
-function settle(raft: Machine): void {
-  if (raft.leading !== null) followChange(raft, raft.leading);
-  if (raft.leading === null) return;
-  followTransfer(raft, raft.leading);
-  if (followReads(raft, raft.leading)) {
+/** The leader's work at the end of every step. */
+function advanceLeader(raft: Machine): void {
+  if (raft.leaderState !== null) advanceChange(raft, raft.leaderState);
+  if (raft.leaderState === null) return;
+  advanceTransfer(raft, raft.leaderState);
+  if (advanceReads(raft, raft.leaderState)) {
     heartbeatAll(raft);
-    // A leader alone has its quorum at once.
-    followReads(raft, raft.leading);
+    // A sole voter confirms the round immediately.
+    advanceReads(raft, raft.leaderState);
   }
-  sendAll(raft, raft.leading);
+  sendAll(raft, raft.leaderState);
 }

@@ -1,44 +1,45 @@
-// Linearisable reads without a write (Raft thesis, 6.4): the state holds everything that was
-// committed when the read came, and a quorum says afterwards that nobody else leads.
+// Linearizable reads with ReadIndex (Raft thesis, 6.4). The leader notes its commit index, confirms
+// its leadership with a heartbeat round, and waits until that index is applied.
 //
-// Until an entry of its own term is committed, a leader does not know what is: reads wait for that.
+// Reads also wait for an entry of the current term to commit, because until then the leader's
+// commit index may be stale.
 
-import type { Leading, Machine } from "./machine.ts";
+import type { LeaderState, Machine } from "./machine.ts";
 
 export function read(raft: Machine, request: number): void {
-  const { leading } = raft;
-  if (leading === null) return raft.refuseRead(request, "not-leader");
-  if (leading.reads.length + leading.earlyReads.length >= raft.settings.limits.readsMax)
-    return raft.refuseRead(request, "busy");
-  leading.earlyReads.push(request);
+  const { leaderState } = raft;
+  if (leaderState === null) return raft.rejectRead(request, "not-leader");
+  if (leaderState.reads.length + leaderState.earlyReads.length >= raft.settings.limits.readsMax)
+    return raft.rejectRead(request, "busy");
+  leaderState.earlyReads.push(request);
 }
 
-/** True: a round of heartbeats is wanted now. One at a time is on its way. */
-export function followReads(raft: Machine, leading: Leading): boolean {
-  if (leading.earlyReads.length > 0 && raft.commit >= leading.firstIndex) {
-    for (const request of leading.earlyReads)
-      leading.reads.push({ request, index: raft.commit, round: leading.round + 1 });
-    leading.earlyReads = [];
+/** Completes confirmed reads. Returns true if a new heartbeat round should start. */
+export function advanceReads(raft: Machine, leaderState: LeaderState): boolean {
+  if (leaderState.earlyReads.length > 0 && raft.commit >= leaderState.firstIndex) {
+    for (const request of leaderState.earlyReads)
+      leaderState.reads.push({ request, index: raft.commit, round: leaderState.round + 1 });
+    leaderState.earlyReads = [];
   }
-  const reached = confirmed(raft, leading, leading.round);
-  const wanted = leading.reads.some((each) => each.round > leading.round);
-  answer(raft, leading);
-  return wanted && reached;
+  const isRoundComplete = isConfirmed(raft, leaderState, leaderState.round);
+  const needsRound = leaderState.reads.some((each) => each.round > leaderState.round);
+  completeReads(raft, leaderState);
+  return needsRound && isRoundComplete;
 }
 
-function confirmed(raft: Machine, leading: Leading, round: number): boolean {
-  return raft.quorumSays(
-    (member) => member === raft.self || (leading.progress.get(member)?.round ?? 0) >= round,
+function isConfirmed(raft: Machine, leaderState: LeaderState, round: number): boolean {
+  return raft.hasQuorum(
+    (member) => member === raft.self || (leaderState.progress.get(member)?.round ?? 0) >= round,
   );
 }
 
-function answer(raft: Machine, leading: Leading): void {
+function completeReads(raft: Machine, leaderState: LeaderState): void {
   let count = 0;
-  for (const each of leading.reads) {
-    if (each.round > leading.round || each.index > raft.applied) break;
-    if (!confirmed(raft, leading, each.round)) break;
+  for (const each of leaderState.reads) {
+    if (each.round > leaderState.round || each.index > raft.applied) break;
+    if (!isConfirmed(raft, leaderState, each.round)) break;
     raft.out.readable(each.request, each.index);
     count += 1;
   }
-  leading.reads.splice(0, count);
+  leaderState.reads.splice(0, count);
 }

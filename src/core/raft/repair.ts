@@ -1,97 +1,96 @@
-// A damaged entry is neither there nor absent. Its member does not lead, grants votes only to logs
-// that reach as far as its own did, acknowledges nothing behind the damage, and gets the entry back
-// from whoever has it (protocol-aware recovery, Alagappan et al., FAST 2018).
+// Protocol-aware recovery of corrupt entries (Alagappan et al., FAST 2018). A member with a corrupt
+// entry does not campaign or acknowledge past it, but still counts the entry when it votes.
 //
-//   a leader is known    it sends the entry again, or a snapshot
-//   none is known        everybody is asked, and the entry is taken that must be the same,
-//                        or a snapshot that holds it
-//   too many have none   in a term above that of the entry, so that no majority can have it: it was
-//                        never committed and never will be, and is cut with all behind it
+// 1. If there is a leader, it resends the entry or a snapshot.
+// 2. Otherwise any member can supply a provably identical entry, or a snapshot that covers it.
+// 3. If so many voters lack the entry in a later term that it cannot be on a majority, it was never
+//    committed. The log is truncated at that entry.
 //
-// What is known to be committed is never cut.
+// An entry that is known to be committed is never truncated.
 
 import type { Entry, Index, RepairReply, RepairRequest, Term } from "./contract.ts";
 import { unknownTerm } from "./contract.ts";
 import type { Machine } from "./machine.ts";
-import { decides, membersOf } from "./quorum.ts";
-import { sayChunk } from "./snapshots.ts";
+import { isQuorum, membersOf } from "./quorum.ts";
+import { sendChunkAt } from "./snapshots.ts";
 
 export function repairTick(raft: Machine): void {
-  const [index] = raft.log.damaged;
+  const [index] = raft.log.corrupt;
   if (index === undefined || raft.now < raft.repairAt) return;
   raft.repairAt = raft.now + raft.settings.heartbeatMs;
   const entryTerm = raft.log.termAt(index) ?? unknownTerm;
-  const asked = raft.leader === null ? membersOf(raft.log.configuration) : [raft.leader];
-  for (const to of asked) {
+  const targets = raft.leader === null ? membersOf(raft.log.configuration) : [raft.leader];
+  for (const to of targets) {
     if (to === raft.self) continue;
-    raft.send({ kind: "repair-request", ...raft.head(to), index, entryTerm });
+    raft.send({ kind: "repair-request", ...raft.header(to), index, entryTerm });
   }
 }
 
 /**
- * Puts a leader's entry where a damaged one is. Where the term is lost, the next entry whose term is
- * known has to be compared as well, so that nothing is left that belongs to another entry.
+ * Replaces a corrupt entry with the leader's, and returns whether it did. If the local term is
+ * lost, `entries` must include the next entry with a known term, so that the rest of the log is
+ * verified.
  */
-export function mend(raft: Machine, entry: Entry, entries: readonly Entry[]): boolean {
+export function repairFromLeader(raft: Machine, entry: Entry, entries: readonly Entry[]): boolean {
   const { log } = raft;
-  if (entry.index !== log.whole + 1) return false;
-  const here = log.termAt(entry.index);
-  if (here !== entry.term) {
-    if (here !== unknownTerm) return false;
+  if (entry.index !== log.lastIntact + 1) return false;
+  const local = log.termAt(entry.index);
+  if (local !== entry.term) {
+    if (local !== unknownTerm) return false;
     let proof = entry.index + 1;
     while (log.termAt(proof) === unknownTerm) proof += 1;
     if (proof > log.last) return false;
     if (!entries.some((each) => each.index === proof)) return false;
   }
-  put(raft, entry);
+  replaceEntry(raft, entry);
   return true;
 }
 
-function put(raft: Machine, entry: Entry): void {
+function replaceEntry(raft: Machine, entry: Entry): void {
   raft.log.repair(entry);
-  raft.journal.mended(entry);
-  raft.followMembers();
+  raft.journal.markRepaired(entry);
+  raft.syncProgress();
 }
 
-/** For members that do not lead. */
+/** Handles a repair request on a non-leader. */
 export function onRepairRequest(raft: Machine, request: RepairRequest): void {
   const { from, index, entryTerm } = request;
   const { log } = raft;
-  const here = log.at(index);
-  const known = entryTerm !== unknownTerm;
-  const head = { kind: "repair-reply", ...raft.head(from), index, entryTerm } as const;
-  if (here !== undefined && (!known || here.term === entryTerm)) {
-    if (here.kind === "damaged") return;
+  const local = log.at(index);
+  const isTermKnown = entryTerm !== unknownTerm;
+  const head = { kind: "repair-reply", ...raft.header(from), index, entryTerm } as const;
+  if (local !== undefined && (!isTermKnown || local.term === entryTerm)) {
+    if (local.kind === "corrupt") return;
     const prevTerm = Math.max(0, log.termAt(index - 1) ?? 0);
     const nextTerm = Math.max(0, log.termAt(index + 1) ?? 0);
     const committed = index <= raft.commit;
-    return raft.send({ ...head, entry: here, prevTerm, nextTerm, committed }, index);
+    return raft.send({ ...head, entry: local, prevTerm, nextTerm, committed }, index);
   }
-  if (index <= log.base) return sayChunk(raft, from, 0);
-  if (raft.hearsLeader || here?.term === unknownTerm) return;
+  if (index <= log.base) return sendChunkAt(raft, from, 0);
+  if (raft.hasRecentLeader || local?.term === unknownTerm) return;
   raft.send({ ...head, entry: null, prevTerm: 0, nextTerm: 0, committed: false });
 }
 
 export function onRepairReply(raft: Machine, reply: RepairReply): void {
   const { log } = raft;
   const { index, entryTerm, entry, from } = reply;
-  if (log.damaged[0] !== index || log.termAt(index) !== entryTerm) return;
+  if (log.corrupt[0] !== index || log.termAt(index) !== entryTerm) return;
   if (entry !== null) {
-    if (entry.index !== index || entry.kind === "damaged" || !isSame(raft, entry, reply)) return;
-    put(raft, entry);
+    if (entry.index !== index || entry.kind === "corrupt" || !isSame(raft, entry, reply)) return;
+    replaceEntry(raft, entry);
     return raft.applyCommitted();
   }
   if (raft.lackingIndex !== index) raft.lacking.clear();
   raft.lackingIndex = index;
   raft.lacking.set(from, reply.term);
-  if (index > raft.commit && !raft.hearsLeader)
-    judge(raft, index, entryTerm === unknownTerm ? raft.termAtStart : entryTerm);
+  if (index > raft.commit && !raft.hasRecentLeader)
+    truncateIfUncommitted(raft, index, entryTerm === unknownTerm ? raft.termAtStart : entryTerm);
 }
 
 /**
- * The entry is the one that was here: it has its term; or both are committed; or the entry behind it
- * is the same in both logs (log matching). An uncommitted last one may be another: then a committed
- * one belongs here, if it follows the same entry.
+ * The received entry equals the corrupt one if the terms match, if both are committed, or if the
+ * next entries match (log matching). An uncommitted last entry may also be replaced by a different,
+ * committed entry with the same predecessor.
  */
 function isSame({ log, commit }: Machine, entry: Entry, reply: RepairReply): boolean {
   const { index, entryTerm, prevTerm, nextTerm, committed } = reply;
@@ -102,23 +101,24 @@ function isSame({ log, commit }: Machine, entry: Entry, reply: RepairReply): boo
 }
 
 /**
- * Whether the entry can be committed is asked of the voters as they were when it was appended: later
- * ones decide only after a majority of those has everything up to the change. `bound` = the highest
- * term that the entry can have.
+ * Uses the voters at the time the entry was appended, because a later configuration can commit only
+ * after a majority of those has the log up to the change. `bound` is the entry's highest possible
+ * term.
  */
-function judge(raft: Machine, index: Index, bound: Term): void {
+function truncateIfUncommitted(raft: Machine, index: Index, bound: Term): void {
   const { lacking, log } = raft;
   const voters = { ...log.configurationAt(index - 1), outgoing: [] };
-  // Nothing is known of those who decide.
+  // A joining member may not know the voters yet.
   if (voters.voters.length === 0) return;
-  if (!decides(voters, (member) => (lacking.get(member) ?? 0) <= bound)) return cut(raft, index);
-  // In that term the entry may still be on its way to them: ask again in a higher one.
-  if (raft.term <= bound && !decides(voters, (member) => !lacking.has(member)))
-    raft.toFollower(bound + 1, null);
+  if (!isQuorum(voters, (member) => (lacking.get(member) ?? 0) <= bound))
+    return truncate(raft, index);
+  // The entry could still be in flight in that term, so repeat the request in a higher term.
+  if (raft.term <= bound && !isQuorum(voters, (member) => !lacking.has(member)))
+    raft.becomeFollower(bound + 1, null);
 }
 
-function cut(raft: Machine, index: Index): void {
-  raft.out.log("warn", "raft-damage-cut", { index });
-  raft.log.cutFrom(index);
-  raft.journal.changed(index);
+function truncate(raft: Machine, index: Index): void {
+  raft.out.log("warn", "raft-corrupt-tail-truncated", { index });
+  raft.log.truncateFrom(index);
+  raft.journal.markChanged(index);
 }

@@ -1,65 +1,64 @@
-// Snapshots: forgetting the log behind one's own, sending it in chunks to whoever is too far
-// behind, and starting over from a received one.
+// Log compaction, chunked snapshot transfer to lagging followers, and snapshot installation.
 //
-// A snapshot is durable before the log forgets what it holds, and a received one before the log is
-// emptied for it; a start between the two finds the snapshot and judges the log by it.
+// A snapshot is durable before the entries it covers are deleted, and before the log is reset for
+// it. After a crash in between, `logFrom` reconciles the two.
 
 import { assert } from "../../base/assert.ts";
 import type { MemberId } from "../../base/ids.ts";
 import {
   type Index,
   type SnapshotChunk,
-  type SnapshotMark,
+  type SnapshotMetadata,
   type SnapshotReply,
   unknownTerm,
 } from "./contract.ts";
-import type { Incoming, Machine } from "./machine.ts";
+import type { IncomingSnapshot, Machine } from "./machine.ts";
 import type { Progress } from "./progress.ts";
 
 /** The state as of `index` is durable. */
-export function snapshotSaved(raft: Machine, index: Index, bytes: number): void {
+export function onSnapshotSaved(raft: Machine, index: Index, bytes: number): void {
   const { log } = raft;
   if (index <= log.snapshot.index) return;
-  assert(index <= raft.applied, "a snapshot holds what was applied");
-  assert(bytes > 0, "a snapshot has bytes");
+  assert(index <= raft.applied, "a snapshot covers only applied entries");
+  assert(bytes > 0, "a snapshot is not empty");
   const term = log.termAt(index);
-  assert(term !== undefined, "what was applied since the last snapshot is in memory");
+  assert(term !== undefined, "the snapshot's last entry is in memory");
   log.snapshot = { index, term, configuration: log.configurationAt(index), bytes };
-  forget(raft);
+  compactLog(raft);
 }
 
-/** Keeps some of the log for members that are a little behind. */
-function forget(raft: Machine): void {
+/** Retains some entries so that a slightly lagging follower does not need the snapshot. */
+function compactLog(raft: Machine): void {
   const { log, settings } = raft;
   let upTo = log.snapshot.index;
   for (let bytes = 0; upTo > log.base; upTo -= 1) {
     bytes += raft.bytesAt(upTo);
-    if (bytes > settings.limits.keptBytes) break;
+    if (bytes > settings.limits.retainedBytes) break;
   }
   log.compact(upTo);
   raft.out.trim(log.base);
 }
 
 export function startSnapshot(raft: Machine, to: MemberId, progress: Progress): void {
-  progress.toSnapshot(raft.log.snapshot.index);
+  progress.becomeSnapshot(raft.log.snapshot.index);
   sendChunk(raft, to, progress);
 }
 
 function sendChunk(raft: Machine, to: MemberId, progress: Progress): void {
   progress.chunkSentAt = raft.now;
-  sayChunk(raft, to, progress.position);
+  sendChunkAt(raft, to, progress.position);
 }
 
-/** Anybody may: what a snapshot holds is committed. It goes again when it is asked for again. */
-export function sayChunk(raft: Machine, to: MemberId, position: number): void {
+/** Followers can send chunks too, since a snapshot is committed. A skipped chunk is retried. */
+export function sendChunkAt(raft: Machine, to: MemberId, position: number): void {
   const { snapshot } = raft.log;
-  if (!raft.journal.stateDurable) return;
-  assert(snapshot.index > 0, "whoever is behind the log is behind a snapshot");
-  const chunk = { kind: "snapshot-chunk", ...raft.head(to), snapshot, position } as const;
+  if (!raft.journal.isStateDurable) return;
+  assert(snapshot.index > 0, "compacted entries are covered by a snapshot");
+  const chunk = { kind: "snapshot-chunk", ...raft.header(to), snapshot, position } as const;
   raft.out.sendChunk(chunk, raft.settings.limits.chunkBytes);
 }
 
-/** With every heartbeat: a chunk that was lost goes again, a newer snapshot starts over. */
+/** Called on each heartbeat. Retries a lost chunk, or restarts with a newer snapshot. */
 export function continueSnapshot(raft: Machine, to: MemberId, progress: Progress): void {
   if (progress.snapshotIndex !== raft.log.snapshot.index) return startSnapshot(raft, to, progress);
   const { electionTimeoutMs } = raft.settings;
@@ -67,98 +66,99 @@ export function continueSnapshot(raft: Machine, to: MemberId, progress: Progress
 }
 
 export function onSnapshotReply(raft: Machine, reply: SnapshotReply): void {
-  if (raft.leading === null) {
+  if (raft.leaderState === null) {
     const { snapshot } = raft.log;
     const more = snapshot.index === reply.index && reply.position < snapshot.bytes;
-    return more ? sayChunk(raft, reply.from, reply.position) : undefined;
+    return more ? sendChunkAt(raft, reply.from, reply.position) : undefined;
   }
-  const progress = raft.leading.progress.get(reply.from);
+  const progress = raft.leaderState.progress.get(reply.from);
   if (progress === undefined) return;
   if (progress.state !== "snapshot" || progress.snapshotIndex !== reply.index) return;
   if (reply.index !== raft.log.snapshot.index) return startSnapshot(raft, reply.from, progress);
   if (reply.position === progress.position) return;
   progress.position = Math.min(reply.position, raft.log.snapshot.bytes);
-  // The last reply is followed by an append-reply, when the snapshot is durable there.
+  // After the last chunk, the follower sends an append-reply once the snapshot is durable.
   if (progress.position < raft.log.snapshot.bytes) sendChunk(raft, reply.from, progress);
 }
 
 export function onSnapshotChunk(raft: Machine, message: SnapshotChunk): void {
   const { snapshot, chunk, from } = message;
-  if (hasAll(raft, snapshot)) return reached(raft, from, snapshot.index);
+  if (commitIfPresent(raft, snapshot)) return acknowledge(raft, from, snapshot.index);
   const incoming = incomingFor(raft, message);
   if (incoming === null) return;
-  const wanted = message.position === incoming.position && chunk.byteLength > 0;
-  if (wanted && incoming.position + chunk.byteLength <= snapshot.bytes) {
+  const isNextChunk = message.position === incoming.position && chunk.byteLength > 0;
+  if (isNextChunk && incoming.position + chunk.byteLength <= snapshot.bytes) {
     incoming.position += chunk.byteLength;
-    raft.out.takeChunk(snapshot, message.position, chunk);
+    raft.out.receiveChunk(snapshot, message.position, chunk);
   }
   const { position } = incoming;
-  raft.send({ kind: "snapshot-reply", ...raft.head(from), index: snapshot.index, position });
+  raft.send({ kind: "snapshot-reply", ...raft.header(from), index: snapshot.index, position });
 }
 
-/** Null: another one is coming in, and its sender has not fallen silent. */
-function incomingFor(raft: Machine, { snapshot, from }: SnapshotChunk): Incoming | null {
+/** Returns null while a different snapshot transfer is still active. */
+function incomingFor(raft: Machine, { snapshot, from }: SnapshotChunk): IncomingSnapshot | null {
   const { incoming, now } = raft;
   if (incoming !== null) {
     if (incoming.from === from && incoming.snapshot.index === snapshot.index) {
-      incoming.heardAt = now;
+      incoming.lastContactAt = now;
       return incoming;
     }
     if (incoming.position === incoming.snapshot.bytes) return null;
-    const silent = now - incoming.heardAt >= raft.settings.electionTimeoutMs;
-    if (from !== incoming.from && from !== raft.leader && !silent) return null;
+    const hasTimedOut = now - incoming.lastContactAt >= raft.settings.electionTimeoutMs;
+    if (from !== incoming.from && from !== raft.leader && !hasTimedOut) return null;
   }
-  raft.incoming = { snapshot, from, position: 0, heardAt: now };
+  raft.incoming = { snapshot, from, position: 0, lastContactAt: now };
   return raft.incoming;
 }
 
-/** The log has what the snapshot has: then that much is committed. */
-function hasAll(raft: Machine, snapshot: SnapshotMark): boolean {
+/** If the log already covers the snapshot, commits up to its index and returns true. */
+function commitIfPresent(raft: Machine, snapshot: SnapshotMetadata): boolean {
   if (snapshot.index <= raft.applied) return true;
   const { log } = raft;
-  if (snapshot.index > log.whole || log.termAt(snapshot.index) !== snapshot.term) return false;
+  if (snapshot.index > log.lastIntact || log.termAt(snapshot.index) !== snapshot.term) return false;
   raft.commitTo(Math.max(raft.commit, snapshot.index));
   return true;
 }
 
-function reached(raft: Machine, to: MemberId, index: Index): void {
+function acknowledge(raft: Machine, to: MemberId, index: Index): void {
   const reply = { accepted: true, index, hintIndex: 0, hintTerm: 0 };
-  raft.send({ kind: "append-reply", ...raft.head(to), ...reply }, index);
+  raft.send({ kind: "append-reply", ...raft.header(to), ...reply }, index);
 }
 
-/** The received snapshot is durable as a whole. */
-export function snapshotInstalled(raft: Machine, index: Index): void {
+/** Installs a received snapshot, which is now durable. */
+export function onSnapshotInstalled(raft: Machine, index: Index): void {
   const { incoming } = raft;
   if (incoming === null || incoming.snapshot.index !== index) return;
-  assert(incoming.position === incoming.snapshot.bytes, "what is installed is whole");
+  assert(incoming.position === incoming.snapshot.bytes, "an installed snapshot is complete");
   raft.incoming = null;
   const { snapshot } = incoming;
   if (snapshot.index <= raft.log.snapshot.index) return;
   if (snapshot.index <= raft.applied) raft.log.snapshot = snapshot;
-  else startOver(raft, snapshot);
-  forget(raft);
-  if (raft.leader !== null && raft.leader !== raft.self) reached(raft, raft.leader, snapshot.index);
+  else restoreSnapshot(raft, snapshot);
+  compactLog(raft);
+  if (raft.leader !== null && raft.leader !== raft.self)
+    acknowledge(raft, raft.leader, snapshot.index);
 }
 
-/** The carrier found that the received snapshot is no good. */
-export function snapshotRefused(raft: Machine, index: Index): void {
+/** Abandons a received snapshot that failed validation or could not be written. */
+export function onSnapshotRejected(raft: Machine, index: Index): void {
   if (raft.incoming?.snapshot.index === index) raft.incoming = null;
 }
 
-function startOver(raft: Machine, snapshot: SnapshotMark): void {
+function restoreSnapshot(raft: Machine, snapshot: SnapshotMetadata): void {
   const { log, journal } = raft;
-  if (raft.role !== "follower") raft.toFollower(raft.term, null);
-  const here = log.termAt(snapshot.index);
-  if (here === snapshot.term || here === unknownTerm) {
-    // What lies behind may be acknowledged, and stays.
-    if (here === unknownTerm) log.doubt(snapshot.index + 1);
+  if (raft.role !== "follower") raft.becomeFollower(raft.term, null);
+  const localTerm = log.termAt(snapshot.index);
+  if (localTerm === snapshot.term || localTerm === unknownTerm) {
+    // Later entries may have been acknowledged, so they are retained.
+    if (localTerm === unknownTerm) log.invalidate(snapshot.index + 1);
     log.snapshot = snapshot;
     log.compact(snapshot.index);
     log.baseTerm = snapshot.term;
-    journal.covered(snapshot.index);
+    journal.markSnapshotted(snapshot.index);
   } else {
     log.reset(snapshot);
-    journal.emptied(snapshot.index, snapshot.term);
+    journal.markReset(snapshot.index, snapshot.term);
   }
   raft.commit = Math.max(raft.commit, snapshot.index);
   raft.applied = snapshot.index;

@@ -1,42 +1,45 @@
-// Handing leadership over (Raft thesis, 3.10): the leader takes no proposals until the target has
-// everything, and tells it to campaign. Should nothing come of it within an election timeout, the
-// leader goes on.
+// Leadership transfer (Raft thesis, 3.10). The leader rejects proposals, waits for the target to
+// catch up, and sends it TimeoutNow. The transfer is abandoned after one election timeout.
 
 import type { MemberId } from "../../base/ids.ts";
-import type { Leading, Machine } from "./machine.ts";
+import type { LeaderState, Machine } from "./machine.ts";
 
 export function transfer(raft: Machine, to: MemberId): void {
-  const { leading } = raft;
-  if (leading === null || to === raft.self || leading.transfer !== null) return;
+  const { leaderState } = raft;
+  if (leaderState === null || to === raft.self || leaderState.transfer !== null) return;
   if (!raft.log.configuration.voters.includes(to)) return;
-  leading.transfer = { to, deadline: raft.now + raft.settings.electionTimeoutMs, told: false };
+  leaderState.transfer = {
+    to,
+    deadline: raft.now + raft.settings.electionTimeoutMs,
+    isTimeoutNowSent: false,
+  };
 }
 
-export function followTransfer(raft: Machine, leading: Leading): void {
-  const { transfer: wanted } = leading;
-  if (wanted === null) return;
-  const { to, deadline, told } = wanted;
-  if (raft.now >= deadline || !leading.progress.has(to)) {
-    leading.transfer = null;
+export function advanceTransfer(raft: Machine, leaderState: LeaderState): void {
+  const { transfer: pending } = leaderState;
+  if (pending === null) return;
+  const { to, deadline, isTimeoutNowSent } = pending;
+  if (raft.now >= deadline || !leaderState.progress.has(to)) {
+    leaderState.transfer = null;
     return;
   }
-  if (told || leading.progress.get(to)?.match !== raft.log.last) return;
-  sayTimeoutNow(raft, to);
-  leading.transfer = { to, deadline, told: true };
+  if (isTimeoutNowSent || leaderState.progress.get(to)?.match !== raft.log.last) return;
+  sendTimeoutNow(raft, to);
+  leaderState.transfer = { to, deadline, isTimeoutNowSent: true };
 }
 
-export function sayTimeoutNow(raft: Machine, to: MemberId): void {
-  raft.send({ kind: "timeout-now", ...raft.head(to) });
+export function sendTimeoutNow(raft: Machine, to: MemberId): void {
+  raft.send({ kind: "timeout-now", ...raft.header(to) });
 }
 
-/** The voter that has most of the log. */
-export function best(raft: Machine, leading: Leading): MemberId | null {
+/** The voter with the highest match index. */
+export function bestSuccessor(raft: Machine, leaderState: LeaderState): MemberId | null {
   let found: MemberId | null = null;
   let match = -1;
   for (const voter of raft.log.configuration.voters) {
-    const has = leading.progress.get(voter)?.match ?? -1;
-    if (has <= match) continue;
-    match = has;
+    const voterMatch = leaderState.progress.get(voter)?.match ?? -1;
+    if (voterMatch <= match) continue;
+    match = voterMatch;
     found = voter;
   }
   return found;

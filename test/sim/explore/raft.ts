@@ -156,9 +156,11 @@ export class Explorer {
     for (let node = 0; node < ids.length; node += 1) {
       const view = this.#view(state, node);
       if (view.unsynced) this.#act(from, state, "sync", node, 0);
-      if (!view.leads && (state[timeoutsLeft] ?? 0) > 0) this.#act(from, state, "timeout", node, 0);
-      if (view.hears) this.#act(from, state, "silence", node, 0);
-      if (view.leads && (state[proposalsLeft] ?? 0) > 0) this.#act(from, state, "propose", node, 0);
+      if (!view.isLeader && (state[timeoutsLeft] ?? 0) > 0)
+        this.#act(from, state, "timeout", node, 0);
+      if (view.hasLeader) this.#act(from, state, "silence", node, 0);
+      if (view.isLeader && (state[proposalsLeft] ?? 0) > 0)
+        this.#act(from, state, "propose", node, 0);
       if ((state[crashesLeft] ?? 0) > 0) this.#act(from, state, "crash", node, 0);
     }
   }
@@ -270,7 +272,7 @@ export class Explorer {
     const known = this.#parsedHistories[number];
     if (view === undefined || old === undefined || known === undefined)
       throw new Violation("unknown history");
-    const elected = view.leads && !(old.leads && old.term === view.term);
+    const elected = view.isLeader && !(old.isLeader && old.term === view.term);
     if (!elected && outcome.applied.length === 0) return number;
     let { leaders, committed } = known;
     if (elected) {
@@ -296,7 +298,7 @@ export class Explorer {
   #check(state: readonly number[], node: number): void {
     const view = this.#view(state, node);
     const { commit } = view;
-    if (view.leads && commit > 0) {
+    if (view.isLeader && commit > 0) {
       let holds = 0;
       for (let each = 0; each < ids.length; each += 1)
         if (this.#view(state, each).durable[commit - 1] === view.log[commit - 1]) holds += 1;

@@ -8,7 +8,7 @@ import { memberId, type MemberId, ticket } from "../../../src/base/ids.ts";
 import {
   type Entry,
   type Message,
-  nobody,
+  emptyConfiguration,
   Raft,
   raftLimits,
   type RaftEffects,
@@ -37,7 +37,7 @@ export interface NodeStep {
 
 /** The node state that the invariants need. */
 export interface NodeView {
-  readonly leads: boolean;
+  readonly isLeader: boolean;
   readonly term: number;
   /** The term that survives a crash. */
   readonly durableTerm: number;
@@ -46,7 +46,7 @@ export interface NodeView {
   readonly log: readonly number[];
   readonly durable: readonly number[];
   readonly unsynced: boolean;
-  readonly hears: boolean;
+  readonly hasLeader: boolean;
 }
 
 export const ids = ["a", "b", "c"].map((id) => memberId(id));
@@ -56,7 +56,7 @@ const seed = [1, 2, 3, 4] as const;
 const snapshot = {
   index: 0,
   term: 0,
-  configuration: { ...nobody, voters: ids },
+  configuration: { ...emptyConfiguration, voters: ids },
   bytes: 0,
 } as const;
 
@@ -70,18 +70,18 @@ class ExploredNode implements RaftEffects {
   readonly disk: Disk;
   readonly sent: Message[] = [];
   readonly applied: Entry[] = [];
-  tickets = 0;
+  writeCount = 0;
 
   constructor(member: MemberId, disk: Disk) {
     this.disk = disk;
     const times = { electionTimeoutMs: timeoutMs, heartbeatMs: never };
     this.raft = new Raft({ member, ...times, seed, limits: raftLimits }, disk.stored);
-    for (const _ of disk.waiting) this.tickets += 1;
+    for (const _ of disk.waiting) this.writeCount += 1;
   }
 
   step(input: RaftInput): void {
     this.raft.step(input, this);
-    this.raft.machine.leading?.requests.clear();
+    this.raft.machine.leaderState?.requests.clear();
   }
 
   send(message: Message): void {
@@ -95,8 +95,8 @@ class ExploredNode implements RaftEffects {
   }
   persist(write: Write): ReturnType<typeof ticket> {
     this.disk.waiting.push(write);
-    this.tickets += 1;
-    return ticket(this.tickets);
+    this.writeCount += 1;
+    return ticket(this.writeCount);
   }
   apply(entry: Entry): void {
     this.applied.push(entry);
@@ -104,7 +104,7 @@ class ExploredNode implements RaftEffects {
   sendChunk(): void {
     throw new Violation("no snapshot is needed");
   }
-  takeChunk(): void {
+  receiveChunk(): void {
     throw new Violation("no snapshot is sent");
   }
   restore(): void {
@@ -115,7 +115,7 @@ class ExploredNode implements RaftEffects {
   }
   outcome(): void {}
   readable(): void {}
-  readRefused(): void {}
+  readRejected(): void {}
   log(level: string, event: string): void {
     if (level === "error") throw new Violation(event);
   }
@@ -130,32 +130,32 @@ function applyWrite(stored: Stored, write: Write): Stored {
 /** Serializes all state that affects behavior, with times and log positions made relative. */
 function textOf(node: ExploredNode): string {
   const { machine } = node.raft;
-  const { journal, log, leading, campaigning } = machine;
+  const { journal, log, leaderState, election } = machine;
   const { stored, waiting } = node.disk;
-  const leads =
-    leading === null
+  const leaderFields =
+    leaderState === null
       ? null
       : [
-          leading.firstIndex,
-          leading.uncommittedBytes,
-          [...leading.progress].map(([id, { state, match, next, waits, told, inFlight }]) => [
-            ...[id, state, match, next, waits, told],
-            inFlight.map(({ last, bytes }) => [last, bytes]),
-          ]),
+          leaderState.firstIndex,
+          leaderState.uncommittedBytes,
+          [...leaderState.progress].map(
+            ([id, { state, match, next, isProbeInFlight, sentCommit, inFlight }]) => [
+              ...[id, state, match, next, isProbeInFlight, sentCommit],
+              inFlight.map(({ last, bytes }) => [last, bytes]),
+            ],
+          ),
         ];
   const campaign =
-    campaigning === null
-      ? null
-      : [campaigning.pre, campaigning.transfer, [...campaigning.votes].sort()];
+    election === null ? null : [election.pre, election.transfer, [...election.votes].sort()];
   return JSON.stringify([
     machine.self,
     [machine.role, machine.term, machine.vote, machine.leader, machine.commit, machine.applied],
-    machine.hearsLeader,
+    machine.hasRecentLeader,
     log.entries,
-    [journal.stable, Math.max(0, journal.stateTicket - journal.durable)],
-    journal.pending.map((each) => each.reach),
-    journal.held.map((each) => [each.message, each.ticket - journal.durable]),
-    leads,
+    [journal.stable, Math.max(0, journal.statePosition - journal.durable)],
+    journal.pending.map((each) => each.lastIndex),
+    journal.held.map((each) => [each.message, each.position - journal.durable]),
+    leaderFields,
     campaign,
     [stored.term, stored.vote, stored.commit, stored.entries],
     waiting,
@@ -185,8 +185,8 @@ type Parsed = [
 
 function nodeOf(text: string): ExploredNode {
   const parsed: Parsed = JSON.parse(text, revivePayload);
-  const [self, [role, term, vote, leader, commit, applied], hears, entries, state] = parsed;
-  const [, , , , , reaches, held, leads, campaign, durable, waiting] = parsed;
+  const [self, [role, term, vote, leader, commit, applied], hasLeader, entries, state] = parsed;
+  const [, , , , , reaches, held, leaderFields, campaign, durable, waiting] = parsed;
   const [storedTerm, storedVote, storedCommit, storedEntries] = durable;
   const stored: Stored = {
     ...{ term: storedTerm, vote: storedVote, commit: storedCommit, entries: storedEntries },
@@ -196,17 +196,17 @@ function nodeOf(text: string): ExploredNode {
   const { machine } = node.raft;
   machine.log.entries = entries;
   const { journal } = machine;
-  [journal.stable, journal.stateTicket] = state;
-  journal.pending = reaches.map((reach, i) => ({ ticket: i + 1, reach, since: 0 }));
-  journal.held = held.map(([message, at]) => ({ message, ticket: at }));
+  [journal.stable, journal.statePosition] = state;
+  journal.pending = reaches.map((lastIndex, i) => ({ position: i + 1, lastIndex, since: 0 }));
+  journal.held = held.map(([message, at]) => ({ message, position: at }));
   Object.assign(machine, { role, term, vote, leader, commit, applied });
   // The last leader contact was either just now or exactly one timeout ago.
   machine.now = timeoutMs;
-  machine.heardAt = hears ? timeoutMs : 0;
+  machine.lastContactAt = hasLeader ? timeoutMs : 0;
   machine.electionAt = 3 * timeoutMs;
   if (campaign !== null)
-    machine.campaigning = { pre: campaign[0], transfer: campaign[1], votes: new Map(campaign[2]) };
-  if (leads !== null) restoreLeader(machine, leads);
+    machine.election = { pre: campaign[0], transfer: campaign[1], votes: new Map(campaign[2]) };
+  if (leaderFields !== null) restoreLeader(machine, leaderFields);
   return node;
 }
 
@@ -215,14 +215,14 @@ function restoreLeader(
   [firstIndex, bytes, members]: NonNullable<Parsed[7]>,
 ): void {
   const progress = new Map<MemberId, Progress>();
-  for (const [id, state, match, next, waits, told, inFlight] of members) {
+  for (const [id, state, match, next, isProbeInFlight, sentCommit, inFlight] of members) {
     const each = new Progress(next);
-    Object.assign(each, { state, match, waits, told });
+    Object.assign(each, { state, match, isProbeInFlight, sentCommit });
     each.inFlight = inFlight.map(([last, size]) => ({ last, bytes: size }));
     each.inFlightBytes = each.inFlight.reduce((sum, one) => sum + one.bytes, 0);
     progress.set(id, each);
   }
-  machine.leading = {
+  machine.leaderState = {
     ...{ progress, firstIndex, requests: new Map(), change: null, uncommittedBytes: bytes },
     ...{ round: 1, reads: [], earlyReads: [], heartbeatAt: never, quorumCheckAt: never },
     transfer: null,
@@ -253,7 +253,7 @@ export function stepOf(text: string, input: NodeInput, autoSync: boolean): NodeS
 function sync(node: ExploredNode): void {
   const write = node.disk.waiting.shift();
   if (write !== undefined) node.disk.stored = applyWrite(node.disk.stored, write);
-  node.step({ kind: "persisted", ticket: ticket(node.raft.machine.journal.durable + 1) });
+  node.step({ kind: "persisted", position: ticket(node.raft.machine.journal.durable + 1) });
 }
 
 function applyInput(node: ExploredNode, input: NodeInput): ExploredNode {
@@ -265,7 +265,7 @@ function applyInput(node: ExploredNode, input: NodeInput): ExploredNode {
       node.step({ kind: "tick", now: node.raft.machine.electionAt });
       break;
     case "silence":
-      node.raft.machine.heardAt = 0;
+      node.raft.machine.lastContactAt = 0;
       break;
     case "propose": {
       const payload = new Uint8Array([input.payload]);
@@ -286,13 +286,13 @@ function applyInput(node: ExploredNode, input: NodeInput): ExploredNode {
 export function viewOf(text: string): NodeView {
   const { raft, disk } = nodeOf(text);
   return {
-    leads: raft.role === "leader",
+    isLeader: raft.role === "leader",
     term: raft.term,
     durableTerm: disk.stored.term,
     commit: raft.commit,
     log: raft.machine.log.entries.map((entry) => entry.term),
     durable: disk.stored.entries.map((entry) => entry.term),
     unsynced: disk.waiting.length > 0,
-    hears: raft.role === "follower" && raft.machine.hearsLeader,
+    hasLeader: raft.role === "follower" && raft.machine.hasRecentLeader,
   };
 }

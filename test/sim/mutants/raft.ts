@@ -9,8 +9,8 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/journal.ts",
-        "Math.max(this.stateTicket, this.#ticketOf(reach))",
-        "this.stateTicket",
+        "Math.max(this.statePosition, this.#positionOf(lastIndex))",
+        "this.statePosition",
       ],
     ],
     violation: /unsynced: \w+ claims index/,
@@ -21,8 +21,8 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/journal.ts",
-        "Math.max(this.stateTicket, this.#ticketOf(reach))",
-        "this.#ticketOf(reach)",
+        "Math.max(this.statePosition, this.#positionOf(lastIndex))",
+        "this.#positionOf(lastIndex)",
       ],
     ],
     violation: /unsynced/,
@@ -33,8 +33,8 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/election.ts",
-        "wanted === raft.term && (raft.vote === null || raft.vote === request.from)",
-        "wanted === raft.term",
+        "electionTerm === raft.term && (raft.vote === null || raft.vote === request.from)",
+        "electionTerm === raft.term",
       ],
     ],
     violation: /not durable|election safety/,
@@ -51,8 +51,8 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/replication.ts",
-        "if (here.term === entry.term || here.index <= commit) return false;",
-        "if (here.index <= commit) return false;",
+        "if (local.term === entry.term || local.index <= commit) return false;",
+        "if (local.index <= commit) return false;",
       ],
     ],
     violation: /./,
@@ -87,8 +87,8 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/replication.ts",
-        "progress.accepted(reply.index);",
-        "progress.accepted(progress.next - 1);",
+        "progress.acknowledge(reply.index);",
+        "progress.acknowledge(progress.next - 1);",
       ],
     ],
     violation: /durable on|liveness/,
@@ -100,7 +100,7 @@ export const raftBugs: readonly PlantedBug[] = [
       [
         "src/core/raft/replication.ts",
         "Math.min(message.commit, matches)",
-        "Math.min(message.commit, log.whole)",
+        "Math.min(message.commit, log.lastIntact)",
       ],
     ],
     violation: /state machine safety/,
@@ -123,8 +123,8 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/election.ts",
-        `if (!heard) raft.toFollower(raft.term, null);
-  return heard;`,
+        `if (!hasQuorum) raft.becomeFollower(raft.term, null);
+  return hasQuorum;`,
         "return true;",
       ],
     ],
@@ -176,8 +176,8 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/election.ts",
-        "if (raft.diskStalls && !raft.alone) {",
-        "if (raft.diskStalls && raft.now < 0) {",
+        "if (raft.isDiskStalled && !raft.isSoleVoter) {",
+        "if (raft.isDiskStalled && raft.now < 0) {",
       ],
     ],
     violation: /stalled disk/,
@@ -188,7 +188,7 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/replication.ts",
-        "while (hasRoom(raft, progress) && progress.next",
+        "while (hasWindowSpace(raft, progress) && progress.next",
         "while (progress.next",
       ],
     ],
@@ -200,8 +200,8 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/membership.ts",
-        "commit >= leading.firstIndex && log.configurationIndex <= commit",
-        "commit >= leading.firstIndex",
+        "commit >= leaderState.firstIndex && log.configurationIndex <= commit",
+        "commit >= leaderState.firstIndex",
       ],
     ],
     violation: /two changes/,
@@ -213,7 +213,7 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/membership.ts",
-        "commit >= leading.firstIndex && log.configurationIndex <= commit",
+        "commit >= leaderState.firstIndex && log.configurationIndex <= commit",
         "log.configurationIndex <= commit",
       ],
     ],
@@ -278,7 +278,9 @@ export const raftBugs: readonly PlantedBug[] = [
   {
     name: "read-without-quorum",
     description: "a leader serves a read without confirming its leadership",
-    edits: [["src/core/raft/reads.ts", "if (!confirmed(raft, leading, each.round)) break;", ""]],
+    edits: [
+      ["src/core/raft/reads.ts", "if (!isConfirmed(raft, leaderState, each.round)) break;", ""],
+    ],
     violation: /stale read/,
   },
   {
@@ -287,8 +289,8 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/reads.ts",
-        "leading.earlyReads.length > 0 && raft.commit >= leading.firstIndex",
-        "leading.earlyReads.length > 0",
+        "leaderState.earlyReads.length > 0 && raft.commit >= leaderState.firstIndex",
+        "leaderState.earlyReads.length > 0",
       ],
     ],
     violation: /stale read/,
@@ -299,8 +301,8 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/machine.ts",
-        'const unknown = { kind: "refused", refusal: "unknown", leader: null } as const;',
-        'const unknown = { kind: "refused", refusal: "not-leader", leader: null } as const;',
+        'const unknown = { kind: "rejected", rejection: "unknown", leader: null } as const;',
+        'const unknown = { kind: "rejected", rejection: "not-leader", leader: null } as const;',
       ],
     ],
     violation: /rejected/,
@@ -311,8 +313,8 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/snapshots.ts",
-        "if (here === snapshot.term || here === unknownTerm) {",
-        "if (here === snapshot.term && snapshot.index < 0) {",
+        "if (localTerm === snapshot.term || localTerm === unknownTerm) {",
+        "if (localTerm === snapshot.term && snapshot.index < 0) {",
       ],
     ],
     violation: /./,
@@ -320,7 +322,7 @@ export const raftBugs: readonly PlantedBug[] = [
   {
     name: "chunk-of-unsynced-term",
     description: "a leader sends a snapshot chunk before its term is durable",
-    edits: [["src/core/raft/snapshots.ts", "if (!raft.journal.stateDurable) return;", ""]],
+    edits: [["src/core/raft/snapshots.ts", "if (!raft.journal.isStateDurable) return;", ""]],
     violation: /unsynced: \w+ sent term/,
   },
   {
@@ -330,7 +332,7 @@ export const raftBugs: readonly PlantedBug[] = [
       [
         "src/core/raft/log.ts",
         "if (entry.index > snapshot.index) log.append(entry);",
-        `if (entry.kind === "damaged") break;
+        `if (entry.kind === "corrupt") break;
     else if (entry.index > snapshot.index) log.append(entry);`,
       ],
     ],
@@ -342,11 +344,11 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/election.ts",
-        "mayBeNeeded(raft) && raft.log.damaged.length === 0",
-        "mayBeNeeded(raft)",
+        "isEligible(raft) && raft.log.corrupt.length === 0",
+        "isEligible(raft)",
       ],
     ],
-    violation: /a whole log|corrupt/,
+    violation: /corrupt/,
     overrides: { members: 3, corruption: 40, crashes: 8, safetyMs: 2000 },
   },
   {
@@ -355,7 +357,7 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/replication.ts",
-        "if (log.termAt(prevIndex) !== message.prevTerm || prevIndex > log.whole)",
+        "if (log.termAt(prevIndex) !== message.prevTerm || prevIndex > log.lastIntact)",
         "if (log.termAt(prevIndex) !== message.prevTerm)",
       ],
     ],
@@ -368,8 +370,8 @@ export const raftBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/raft/repair.ts",
-        "if (!decides(voters, (member) => (lacking.get(member) ?? 0) <= bound)) return cut(raft, index);",
-        "if (raft.now >= 0) return cut(raft, index);",
+        "if (!isQuorum(voters, (member) => (lacking.get(member) ?? 0) <= bound)) return truncate(raft, index);",
+        "if (raft.now >= 0) return truncate(raft, index);",
       ],
     ],
     violation: /./,
@@ -377,7 +379,7 @@ export const raftBugs: readonly PlantedBug[] = [
   },
   {
     name: "repair-ignores-previous-term",
-    description: "a repaired entry is accepted after a different predecessor",
+    description: "a repaired entry is acknowledge after a different predecessor",
     edits: [
       ["src/core/raft/repair.ts", "return prevTerm === log.termAt(index - 1);", "return true;"],
     ],

@@ -21,7 +21,7 @@ export function textOf(entry: Entry): string {
     case "configuration":
       return JSON.stringify(entry.configuration);
     case "no-op":
-    case "damaged":
+    case "corrupt":
       return entry.kind;
   }
 }
@@ -108,7 +108,7 @@ export class RaftChecker {
   /** Configuration safety: one change at a time, and a removed member never returns. */
   #checkConfiguration(raft: Raft): void {
     const { configurations, configuration } = raft.machine.log;
-    const first = raft.machine.leading?.firstIndex ?? 0;
+    const first = raft.machine.leaderState?.firstIndex ?? 0;
     if (raft.commit < first && raft.machine.log.configurationIndex > first)
       throw new Violation(
         "configuration safety: a change before anything of its term is committed",
@@ -122,7 +122,7 @@ export class RaftChecker {
 
   /** Log matching: index and term determine an entry and its predecessor. */
   checkWrite(id: MemberId, entry: Entry, prevTerm: Term | undefined): void {
-    if (entry.kind === "damaged") throw new Violation(`${id} writes a corrupt entry`);
+    if (entry.kind === "corrupt") throw new Violation(`${id} writes a corrupt entry`);
     const key = `${entry.index}:${entry.term}`;
     const known = this.#written.get(key);
     const text = textOf(entry);
@@ -179,7 +179,7 @@ export class RaftChecker {
     if (disk === undefined) return false;
     if (disk.saved.mark.index >= entry.index) return true;
     const stored = disk.durableImage.at(entry.index);
-    return stored !== undefined && (stored.term === entry.term || stored.kind === "damaged");
+    return stored !== undefined && (stored.term === entry.term || stored.kind === "corrupt");
   }
 
   /** A message must not depend on state that a power cut could lose. */
@@ -208,7 +208,7 @@ export class RaftChecker {
       throw new Violation(
         `unsynced: ${id} claims index ${index}, durable is ${disk.durableImage.last}`,
       );
-    if (disk.durableImage.entries.some((entry) => entry.kind === "damaged" && entry.index <= index))
+    if (disk.durableImage.entries.some((entry) => entry.kind === "corrupt" && entry.index <= index))
       throw new Violation(`${id} claims index ${index}, but its log is corrupt`);
   }
 
@@ -217,7 +217,7 @@ export class RaftChecker {
       throw new Violation(`"${text}" was acknowledged at ${index}, where another entry is`);
   }
 
-  refused(text: string): void {
+  rejected(text: string): void {
     if (this.committed.some((each) => each.text === text))
       throw new Violation(`"${text}" is committed and rejected`);
     this.#rejected.add(text);

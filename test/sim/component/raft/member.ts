@@ -12,9 +12,9 @@ import {
   type RaftInput,
   type RaftLimits,
   type RaftOutcome,
-  type Refusal,
+  type Rejection,
   type SnapshotChunk,
-  type SnapshotMark,
+  type SnapshotMetadata,
   type Write,
 } from "../../../../src/core/raft/raft.ts";
 import { Disk } from "../../disk.ts";
@@ -73,7 +73,8 @@ export class SimMember implements RaftEffects {
       latency: () => ({ write: 0, sync: 1 }),
       schedule: (delay, run) => (delay === 0 ? run() : environment.afterDiskLatency(this, run)),
       onProgress: (stage) => {
-        if (stage === "synced") this.step({ kind: "persisted", ticket: ticket(this.disk.durable) });
+        if (stage === "synced")
+          this.step({ kind: "persisted", position: ticket(this.disk.durable) });
       },
     });
   }
@@ -142,7 +143,7 @@ export class SimMember implements RaftEffects {
   /** Snapshots the applied state, unless a snapshot is in progress. */
   snapshot(): void {
     const { raft } = this;
-    if (raft === null || this.#pendingSnapshot > 0 || raft.sendsSnapshot) return;
+    if (raft === null || this.#pendingSnapshot > 0 || raft.isSendingSnapshot) return;
     if (this.stateIndex <= this.disk.saved.mark.index) return;
     const index = this.stateIndex;
     this.#pendingSnapshot = index;
@@ -201,23 +202,23 @@ export class SimMember implements RaftEffects {
     this.state = { count: this.state.count + 1, hash };
   }
 
-  takeChunk(snapshot: SnapshotMark, position: number, chunk: Uint8Array): void {
+  receiveChunk(snapshot: SnapshotMetadata, position: number, chunk: Uint8Array): void {
     if (position === 0) this.#chunks = [];
     this.#chunks.push(chunk);
     if (position + chunk.byteLength < snapshot.bytes) return;
     const bytes = new Uint8Array(Buffer.concat(this.#chunks));
     const { index } = snapshot;
     this.#environment.afterDiskLatency(this, () => {
-      const refused = this.#environment.random.below(20) === 0;
-      if (refused || bytes.byteLength !== snapshot.bytes) {
-        return this.step({ kind: "snapshot-refused", index });
+      const rejected = this.#environment.random.below(20) === 0;
+      if (rejected || bytes.byteLength !== snapshot.bytes) {
+        return this.step({ kind: "snapshot-rejected", index });
       }
       if (index > this.disk.saved.mark.index) this.disk.saved = { mark: snapshot, bytes };
       this.step({ kind: "snapshot-installed", index });
     });
   }
 
-  restore(snapshot: SnapshotMark): void {
+  restore(snapshot: SnapshotMetadata): void {
     if (this.disk.saved.mark.index !== snapshot.index)
       throw new Violation(`${this.id} restores ${snapshot.index}, which is not durable`);
     this.#load(this.disk.saved);
@@ -240,8 +241,8 @@ export class SimMember implements RaftEffects {
     if (outcome.kind === "committed") {
       this.acknowledged += 1;
       this.#environment.checker.acknowledged(outcome.index, `command ${text}`);
-    } else if (outcome.refusal !== "unknown") {
-      this.#environment.checker.refused(`command ${text}`);
+    } else if (outcome.rejection !== "unknown") {
+      this.#environment.checker.rejected(`command ${text}`);
     }
   }
 
@@ -255,7 +256,7 @@ export class SimMember implements RaftEffects {
     this.#environment.checker.read(this.raft, committedBefore);
   }
 
-  readRefused(request: number, _refusal: Refusal): void {
+  readRejected(request: number, _refusal: Rejection): void {
     this.#reads.delete(request);
   }
 

@@ -5,16 +5,16 @@ import {
   type Entry,
   type Index,
   type Message,
-  nobody,
+  emptyConfiguration,
   Raft,
   type RaftEffects,
   type RaftInput,
   type RaftLimits,
   raftLimits,
   type RaftOutcome,
-  type Refusal,
+  type Rejection,
   type SnapshotChunk,
-  type SnapshotMark,
+  type SnapshotMetadata,
   type Stored,
   type Write,
 } from "../../../../src/core/raft/raft.ts";
@@ -30,7 +30,7 @@ export const timeoutMs = 100;
 export const heartbeatMs = 20;
 
 /** A message without its header fields. */
-export type Said<K extends Message["kind"]> = Omit<
+export type MessageBody<K extends Message["kind"]> = Omit<
   Extract<Message, { kind: K }>,
   "kind" | "from" | "to" | "term"
 >;
@@ -39,8 +39,8 @@ export function command(index: Index, term: number, text = `${term}.${index}`): 
   return { kind: "command", index, term, payload: new TextEncoder().encode(text) };
 }
 
-export function founded(voters: readonly MemberId[], more: Partial<Stored> = {}): Stored {
-  const configuration = { ...nobody, voters };
+export function bootstrapped(voters: readonly MemberId[], more: Partial<Stored> = {}): Stored {
+  const configuration = { ...emptyConfiguration, voters };
   const snapshot = { index: 0, term: 0, configuration, bytes: 0 };
   return { term: 0, vote: null, commit: 0, snapshot, reset: null, entries: [], ...more };
 }
@@ -52,16 +52,16 @@ export class OneMember implements RaftEffects {
   readonly writes: Write[] = [];
   readonly applied: Entry[] = [];
   readonly outcomes = new Map<number, RaftOutcome>();
-  readonly reads = new Map<number, Index | Refusal>();
+  readonly reads = new Map<number, Index | Rejection>();
   readonly chunks: Omit<SnapshotChunk, "chunk">[] = [];
-  readonly taken: Uint8Array[] = [];
+  readonly receivedChunks: Uint8Array[] = [];
   readonly restored: Index[] = [];
   readonly trimmed: Index[] = [];
   readonly logged: string[] = [];
   /** Syncs writes immediately after the step that issued them. */
-  prompt = true;
+  autoSync = true;
   now = 0;
-  #tickets = 0;
+  #position = 0;
   #request = 0;
 
   constructor(stored: Stored, limits: Partial<RaftLimits> = {}, self: MemberId = a) {
@@ -74,20 +74,25 @@ export class OneMember implements RaftEffects {
 
   step(input: RaftInput): void {
     this.raft.step(input, this);
-    if (this.prompt) this.sync();
+    if (this.autoSync) this.sync();
   }
 
   sync(): void {
     while (this.raft.machine.journal.pending.length > 0)
-      this.raft.step({ kind: "persisted", ticket: ticket(this.#tickets) }, this);
+      this.raft.step({ kind: "persisted", position: ticket(this.#position) }, this);
   }
 
-  pass(ms: number): void {
+  tick(ms: number): void {
     this.now += ms;
     this.step({ kind: "tick", now: this.now });
   }
 
-  hear<K extends Message["kind"]>(kind: K, from: MemberId, term: number, body: Said<K>): void {
+  receive<K extends Message["kind"]>(
+    kind: K,
+    from: MemberId,
+    term: number,
+    body: MessageBody<K>,
+  ): void {
     const message = { kind, from, to: this.self, term, ...body } as unknown as Message;
     this.step({ kind: "message", message });
   }
@@ -100,10 +105,10 @@ export class OneMember implements RaftEffects {
     commit = 0,
   ): void {
     const [prevIndex, prevTerm] = prev;
-    this.hear("append", from, term, { prevIndex, prevTerm, entries, commit });
+    this.receive("append", from, term, { prevIndex, prevTerm, entries, commit });
   }
   accept(from: MemberId, term: number, index: Index): void {
-    this.hear("append-reply", from, term, { accepted: true, index, hintIndex: 0, hintTerm: 0 });
+    this.receive("append-reply", from, term, { accepted: true, index, hintIndex: 0, hintTerm: 0 });
   }
 
   propose(bytes = 1): number {
@@ -123,7 +128,7 @@ export class OneMember implements RaftEffects {
   }
 
   /** Removes and returns the sent messages of one kind. */
-  said<K extends Message["kind"]>(kind: K): Extract<Message, { kind: K }>[] {
+  takeSent<K extends Message["kind"]>(kind: K): Extract<Message, { kind: K }>[] {
     const found = this.sent.filter((each) => each.kind === kind);
     this.sent = this.sent.filter((each) => each.kind !== kind);
     return found as Extract<Message, { kind: K }>[];
@@ -131,12 +136,12 @@ export class OneMember implements RaftEffects {
 
   /** Wins the next election and replicates its first entry to `others`. */
   elect(others: readonly MemberId[]): this {
-    this.pass(2 * timeoutMs);
+    this.tick(2 * timeoutMs);
     const { term } = this.raft;
     for (const from of others)
-      this.hear("vote-reply", from, term, { pre: true, campaign: term + 1, granted: true });
+      this.receive("vote-reply", from, term, { pre: true, campaign: term + 1, granted: true });
     for (const from of others)
-      this.hear("vote-reply", from, term + 1, { pre: false, campaign: term + 1, granted: true });
+      this.receive("vote-reply", from, term + 1, { pre: false, campaign: term + 1, granted: true });
     for (const from of others) this.accept(from, term + 1, this.raft.machine.log.last);
     this.sent = [];
     return this;
@@ -150,16 +155,16 @@ export class OneMember implements RaftEffects {
   }
   persist(write: Write): Ticket {
     this.writes.push(write);
-    this.#tickets += 1;
-    return ticket(this.#tickets);
+    this.#position += 1;
+    return ticket(this.#position);
   }
   apply(entry: Entry): void {
     this.applied.push(entry);
   }
-  takeChunk(_snapshot: SnapshotMark, _position: number, chunk: Uint8Array): void {
-    this.taken.push(chunk);
+  receiveChunk(_snapshot: SnapshotMetadata, _position: number, chunk: Uint8Array): void {
+    this.receivedChunks.push(chunk);
   }
-  restore(snapshot: SnapshotMark): void {
+  restore(snapshot: SnapshotMetadata): void {
     this.restored.push(snapshot.index);
   }
   trim(index: Index): void {
@@ -171,14 +176,14 @@ export class OneMember implements RaftEffects {
   readable(request: number, index: Index): void {
     this.reads.set(request, index);
   }
-  readRefused(request: number, refusal: Refusal): void {
-    this.reads.set(request, refusal);
+  readRejected(request: number, rejection: Rejection): void {
+    this.reads.set(request, rejection);
   }
   log(_level: string, event: string): void {
     this.logged.push(event);
   }
-  refusal(request: number): Refusal | null {
+  rejection(request: number): Rejection | null {
     const outcome = this.outcomes.get(request);
-    return outcome?.kind === "refused" ? outcome.refusal : null;
+    return outcome?.kind === "rejected" ? outcome.rejection : null;
   }
 }

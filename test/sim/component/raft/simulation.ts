@@ -108,15 +108,15 @@ export function knobsOf(random: Random): Knobs {
           heldMax: 4 + random.below(100),
           readsMax: 1 + random.below(5),
           chunkBytes: 8 + random.below(40),
-          keptBytes: random.below(400),
+          retainedBytes: random.below(400),
           promotionLagMax: random.below(5),
         }
-      : { ...raftLimits, keptBytes: random.below(2000), chunkBytes: 50 },
+      : { ...raftLimits, retainedBytes: random.below(2000), chunkBytes: 50 },
   };
 }
 
 function isIntact(entry: Entry): boolean {
-  return entry.kind !== "damaged";
+  return entry.kind !== "corrupt";
 }
 
 /** True if the current or the committed configuration has one voter, and so no second replica. */
@@ -281,7 +281,7 @@ export class Simulation implements Environment {
         if (this.now - since > stepDownMsMax)
           throw new Violation(`${id} remains leader without a quorum`);
       } else this.#deposedAt.delete(id);
-      const alone = raft?.machine.alone ?? true;
+      const alone = raft?.machine.isSoleVoter ?? true;
       if (leads && !alone && this.now - disk.oldestUnsyncedAt > stepDownMsMax)
         throw new Violation(`${id} remains leader with a stalled disk`);
     }
@@ -380,7 +380,7 @@ export class Simulation implements Environment {
       if (span <= 0) return;
       const index = from + this.#faults.below(span);
       const entry = durableImage.at(index);
-      if (entry === undefined || entry.kind === "damaged" || !this.#hasOtherReplica(member, index))
+      if (entry === undefined || entry.kind === "corrupt" || !this.#hasOtherReplica(member, index))
         continue;
       this.#corrupted += 1;
       const keepsHeader = !this.#canLoseHeader() || this.#faults.below(3) > 0;
@@ -405,7 +405,7 @@ export class Simulation implements Environment {
     let replicas = 0;
     for (const { disk } of [...this.members.values()].filter((other) => other !== member)) {
       const stored = disk.durableImage.at(index);
-      if (stored?.kind === "damaged") return false;
+      if (stored?.kind === "corrupt") return false;
       if (stored?.term === term || disk.saved.mark.index >= index) replicas += 1;
     }
     return term === undefined || replicas > 0;
@@ -478,14 +478,14 @@ export class Simulation implements Environment {
     if (raft === null) return false;
     const { voters, outgoing, learners } = raft.configuration;
     if (outgoing.length > 0 || raft.machine.log.configurationIndex > raft.commit) return false;
-    if (raft.commit < (raft.machine.leading?.firstIndex ?? 0)) return false;
+    if (raft.commit < (raft.machine.leaderState?.firstIndex ?? 0)) return false;
     if (this.checker.committed.slice(this.#commitAtHeal).every(({ text }) => text === "no-op"))
       return false;
     return [...voters, ...learners].every((id) => {
       const member = this.members.get(id);
       if (member === undefined || member.raft === null) return false;
       const { machine } = member.raft;
-      return machine.log.damaged.length === 0 && raft.commit - machine.applied < 20;
+      return machine.log.corrupt.length === 0 && raft.commit - machine.applied < 20;
     });
   }
 
@@ -498,7 +498,7 @@ export class Simulation implements Environment {
         commit: raft?.commit,
         applied: raft?.applied,
         last: raft?.machine.log.last,
-        damaged: raft?.machine.log.damaged,
+        corrupt: raft?.machine.log.corrupt,
         terms: raft?.machine.log.entries
           .slice(-8)
           .map((each) => `${each.index}:${each.term}`)

@@ -5,8 +5,8 @@
 import {
   type Entry,
   type Index,
-  nobody,
-  type SnapshotMark,
+  emptyConfiguration,
+  type SnapshotMetadata,
   type Stored,
   type Term,
   unknownTerm,
@@ -17,7 +17,7 @@ import type { MemberId } from "../../../../src/base/ids.ts";
 import { Violation } from "../../violation.ts";
 
 export interface SavedSnapshot {
-  readonly mark: SnapshotMark;
+  readonly mark: SnapshotMetadata;
   readonly bytes: Uint8Array;
 }
 
@@ -75,8 +75,8 @@ export class Image {
 
 export class RaftDisk {
   readonly durableImage = new Image();
-  #unsynced: { readonly ticket: number; readonly write: Write; readonly since: number }[] = [];
-  #ticket = 0;
+  #unsynced: { readonly position: number; readonly write: Write; readonly since: number }[] = [];
+  #position = 0;
   written = 0;
   durable = 0;
   /** Nothing becomes durable before this time. */
@@ -88,34 +88,34 @@ export class RaftDisk {
   saved: SavedSnapshot;
 
   constructor(initialVoters: readonly MemberId[]) {
-    const configuration: Configuration = { ...nobody, voters: initialVoters };
+    const configuration: Configuration = { ...emptyConfiguration, voters: initialVoters };
     const mark = { index: 0, term: 0, configuration, bytes: 0 };
     this.saved = { mark, bytes: new Uint8Array(0) };
   }
 
   get staged(): number {
-    return this.#ticket;
+    return this.#position;
   }
 
   write(): void {
-    this.written = this.#ticket;
+    this.written = this.#position;
   }
 
   stage(write: Write, since: number): number {
-    this.#ticket += 1;
-    this.#unsynced.push({ ticket: this.#ticket, write, since });
-    return this.#ticket;
+    this.#position += 1;
+    this.#unsynced.push({ position: this.#position, write, since });
+    return this.#position;
   }
 
   /** Makes the writes up to this position durable. */
-  sync(ticket: number): void {
+  sync(position: number): void {
     while (this.#unsynced.length > 0) {
       const [next] = this.#unsynced;
-      if (next === undefined || next.ticket > ticket) break;
+      if (next === undefined || next.position > position) break;
       this.durableImage.put(next.write);
       this.#unsynced.shift();
     }
-    this.durable = Math.max(this.durable, ticket);
+    this.durable = Math.max(this.durable, position);
   }
 
   /** The number of writes that a power cut can lose. */
@@ -127,7 +127,7 @@ export class RaftDisk {
   loseUnsynced(surviving: number): void {
     for (const { write } of this.#unsynced.slice(0, surviving)) this.durableImage.put(write);
     this.#unsynced = [];
-    this.durable = this.#ticket;
+    this.durable = this.#position;
   }
 
   trim(index: Index): void {
@@ -148,7 +148,7 @@ export class RaftDisk {
     const before = image.at(index - 1)?.term;
     const isTermKnown = hasHeader || (before !== undefined && before === image.at(index + 1)?.term);
     const term = isTermKnown ? entry.term : unknownTerm;
-    image.entries[index - image.first] = { kind: "damaged", index, term };
+    image.entries[index - image.first] = { kind: "corrupt", index, term };
   }
 
   stored(): Stored {
