@@ -20,14 +20,11 @@ test {
     _ = @import("store/tests/golden_test.zig");
     _ = @import("os/io.zig");
     _ = @import("os/io_test.zig");
-    _ = @import("codec/json.zig");
-    _ = @import("codec/json_records.zig");
     _ = @import("codec/lz4.zig");
     _ = @import("codec/lz4_fuzz.zig");
     _ = @import("codec/matches.zig");
     _ = @import("os/memory.zig");
     _ = @import("store/tests/model_test.zig");
-    _ = @import("codec/murmur2.zig");
     _ = @import("store/tests/bit_rot_test.zig");
     _ = @import("store/tests/scrub_test.zig");
     _ = @import("store/segments.zig");

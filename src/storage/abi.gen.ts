@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** What `pyralog_abi_hash()` of a fitting library returns. */
-export const abiHash = 0x0d9d0f34;
+export const abiHash = 0xacd1cf2a;
 
 export const Status = {
   ok: 0,
@@ -184,28 +184,6 @@ export const layouts = {
     pad: 4,
     size: 8,
   },
-  JsonOptions: {
-    timestamp: 0,
-    partitions: 8,
-    partition: 12,
-    partition_keyless: 16,
-    batch_bytes_max: 20,
-    size: 24,
-  },
-  JsonBatch: {
-    partition: 0,
-    position: 4,
-    bytes: 8,
-    count: 12,
-    size: 16,
-  },
-  JsonTaken: {
-    text_bytes: 0,
-    texts: 4,
-    batches: 8,
-    pad: 12,
-    size: 16,
-  },
 } as const;
 
 /**
@@ -378,27 +356,6 @@ export const symbols = {
   // pyralog_records_check(bytes, bytes_length, records, records_length, summary, summary_length)
   pyralog_records_check: {
     args: ["buffer", "buffer_length", "buffer", "buffer_length", "buffer", "buffer_length"],
-    returns: "i32",
-  },
-  // pyralog_json_take(text, text_length, ends, ends_length, options, found, found_length, target,
-  //   target_length, batches, batches_length, places, places_length, out)
-  pyralog_json_take: {
-    args: [
-      "buffer",
-      "buffer_length",
-      "buffer",
-      "buffer_length",
-      "buffer",
-      "buffer",
-      "buffer_length",
-      "buffer",
-      "buffer_length",
-      "buffer",
-      "buffer_length",
-      "buffer",
-      "buffer_length",
-      "buffer",
-    ],
     returns: "i32",
   },
   // pyralog_crc32c(seed, bytes, bytes_length)

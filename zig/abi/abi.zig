@@ -12,7 +12,6 @@ const types = @import("abi_types.zig");
 const batch_zig = @import("../codec/batch.zig");
 const data_dir = @import("../store/data_dir.zig");
 const io_zig = @import("../os/io.zig");
-const json_records = @import("../codec/json_records.zig");
 const limits = @import("../store/limits.zig");
 const lz4 = @import("../codec/lz4.zig");
 const memory = @import("../os/memory.zig");
@@ -36,9 +35,6 @@ pub const SlotMemory = types.SlotMemory;
 pub const Stats = types.Stats;
 pub const Snapshot = types.Snapshot;
 pub const ByteCount = types.ByteCount;
-pub const JsonOptions = types.JsonOptions;
-pub const JsonBatch = types.JsonBatch;
-pub const JsonTaken = types.JsonTaken;
 
 /// The default reserves 256 KiB of thread-local signal stack for every thread of the process.
 pub const std_options: std.Options = .{
@@ -536,54 +532,6 @@ fn summary_at(bytes: []u8, index: usize) ?*batch_zig.Facts {
     return @ptrCast(@alignCast(bytes[index * size ..].ptr));
 }
 
-/// Records of JSON text as batches in `target`. Without `ends` the text is lines, otherwise a row of
-/// texts of which each ends where the next number says.
-fn json_take(
-    text: [*]const u8,
-    text_length: usize,
-    ends: [*]const u8,
-    ends_length: usize,
-    options: *const JsonOptions,
-    found: [*]u8,
-    found_length: usize,
-    target: [*]u8,
-    target_length: usize,
-    batches: [*]u8,
-    batches_length: usize,
-    places: [*]u8,
-    places_length: usize,
-    out: *JsonTaken,
-) callconv(.c) Status {
-    if (text_length > limits.json_text_bytes_max) return .invalid;
-    if (whole(options.timestamp) == null or options.partitions == 0) return .invalid;
-    const work: json_records.Work = .{
-        .found = items_of(json_records.Found, found, found_length) orelse return .invalid,
-        .target = target[0..target_length],
-        .batches = items_of(JsonBatch, batches, batches_length) orelse return .invalid,
-        .places = items_of(u32, places, places_length) orelse return .invalid,
-    };
-    // Each record may be a batch of its own.
-    if (work.batches.len < work.found.len) return .invalid;
-    if (ends_length == 0) {
-        out.* = json_records.take_lines(text[0..text_length], options, work);
-        return .ok;
-    }
-    const end_of = items_of(u32, @constCast(ends), ends_length) orelse return .invalid;
-    var last: u32 = 0;
-    for (end_of) |end| {
-        if (end < last or end > text_length) return .invalid;
-        last = end;
-    }
-    out.* = json_records.take_texts(text[0..text_length], end_of, options, work);
-    return .ok;
-}
-
-fn items_of(comptime T: type, bytes: [*]u8, length: usize) ?[]T {
-    if (@intFromPtr(bytes) % @alignOf(T) != 0) return null;
-    const items: [*]T = @ptrCast(@alignCast(bytes));
-    return items[0 .. length / @sizeOf(T)];
-}
-
 fn crc32c(seed: u32, bytes: [*]const u8, bytes_length: usize) callconv(.c) u32 {
     return @import("../codec/crc32c.zig").crc32c(seed, bytes[0..bytes_length]);
 }
@@ -665,9 +613,6 @@ pub const structs = .{
     .{ "Stats", Stats },
     .{ "Snapshot", Snapshot },
     .{ "ByteCount", ByteCount },
-    .{ "JsonOptions", JsonOptions },
-    .{ "JsonBatch", JsonBatch },
-    .{ "JsonTaken", JsonTaken },
 };
 
 pub const functions = .{
@@ -754,15 +699,6 @@ pub const functions = .{
         "records_check",
         .{ "bytes", "bytes_length", "records", "records_length", "summary", "summary_length" },
         &records_check,
-    },
-    .{
-        "json_take",
-        .{
-            "text",           "text_length",  "ends",          "ends_length",   "options",
-            "found",          "found_length", "target",        "target_length", "batches",
-            "batches_length", "places",       "places_length", "out",
-        },
-        &json_take,
     },
     .{ "crc32c", .{ "seed", "bytes", "bytes_length" }, &crc32c },
     .{

@@ -199,34 +199,3 @@ pub const ByteCount = extern struct {
     bytes: u32,
     pad: u32 = 0,
 };
-
-/// How JSON texts become records.
-pub const JsonOptions = extern struct {
-    /// Of all records.
-    timestamp: f64,
-    /// How many the topic has.
-    partitions: u32,
-    /// Of every record that names none; 0xffffffff: it goes by its key.
-    partition: u32,
-    /// Of records without a key.
-    partition_keyless: u32,
-    /// A batch is closed before a record that would lead beyond.
-    batch_bytes_max: u32,
-};
-
-/// One batch of records that came as JSON.
-pub const JsonBatch = extern struct {
-    partition: u32,
-    /// In the buffer of the caller.
-    position: u32,
-    bytes: u32,
-    count: u32,
-};
-
-pub const JsonTaken = extern struct {
-    /// Of the text; what follows was not looked at.
-    text_bytes: u32,
-    texts: u32,
-    batches: u32,
-    pad: u32 = 0,
-};

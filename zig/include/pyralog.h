@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* What pyralog_abi_hash() of a fitting library returns. */
-#define PYRALOG_ABI_HASH 0x0d9d0f34u
+#define PYRALOG_ABI_HASH 0xacd1cf2au
 
 typedef int32_t pyralog_status;
 
@@ -330,47 +330,6 @@ static_assert(offsetof(struct pyralog_byte_count, bytes) == 0, "offset");
 static_assert(offsetof(struct pyralog_byte_count, pad) == 4, "offset");
 static_assert(sizeof(struct pyralog_byte_count) == 8, "size");
 
-struct pyralog_json_options {
-  double timestamp;
-  uint32_t partitions;
-  uint32_t partition;
-  uint32_t partition_keyless;
-  uint32_t batch_bytes_max;
-};
-
-static_assert(offsetof(struct pyralog_json_options, timestamp) == 0, "offset");
-static_assert(offsetof(struct pyralog_json_options, partitions) == 8, "offset");
-static_assert(offsetof(struct pyralog_json_options, partition) == 12, "offset");
-static_assert(offsetof(struct pyralog_json_options, partition_keyless) == 16, "offset");
-static_assert(offsetof(struct pyralog_json_options, batch_bytes_max) == 20, "offset");
-static_assert(sizeof(struct pyralog_json_options) == 24, "size");
-
-struct pyralog_json_batch {
-  uint32_t partition;
-  uint32_t position;
-  uint32_t bytes;
-  uint32_t count;
-};
-
-static_assert(offsetof(struct pyralog_json_batch, partition) == 0, "offset");
-static_assert(offsetof(struct pyralog_json_batch, position) == 4, "offset");
-static_assert(offsetof(struct pyralog_json_batch, bytes) == 8, "offset");
-static_assert(offsetof(struct pyralog_json_batch, count) == 12, "offset");
-static_assert(sizeof(struct pyralog_json_batch) == 16, "size");
-
-struct pyralog_json_taken {
-  uint32_t text_bytes;
-  uint32_t texts;
-  uint32_t batches;
-  uint32_t pad;
-};
-
-static_assert(offsetof(struct pyralog_json_taken, text_bytes) == 0, "offset");
-static_assert(offsetof(struct pyralog_json_taken, texts) == 4, "offset");
-static_assert(offsetof(struct pyralog_json_taken, batches) == 8, "offset");
-static_assert(offsetof(struct pyralog_json_taken, pad) == 12, "offset");
-static_assert(sizeof(struct pyralog_json_taken) == 16, "size");
-
 uint32_t pyralog_abi_hash(void);
 pyralog_status pyralog_dir_open(
     const uint8_t *path,
@@ -541,21 +500,6 @@ pyralog_status pyralog_records_check(
     size_t records_length,
     uint8_t *summary,
     size_t summary_length);
-pyralog_status pyralog_json_take(
-    const uint8_t *text,
-    size_t text_length,
-    const uint8_t *ends,
-    size_t ends_length,
-    const struct pyralog_json_options *options,
-    uint8_t *found,
-    size_t found_length,
-    uint8_t *target,
-    size_t target_length,
-    uint8_t *batches,
-    size_t batches_length,
-    uint8_t *places,
-    size_t places_length,
-    struct pyralog_json_taken *out);
 uint32_t pyralog_crc32c(
     uint32_t seed,
     const uint8_t *bytes,

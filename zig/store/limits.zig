@@ -9,8 +9,6 @@ pub const payload_bytes_max: u32 = 100 << 20;
 pub const group_bytes_max: u32 = 1 << 20;
 /// Bytes that may wait for a sync: `os` durability syncs by time and by this.
 pub const unsynced_bytes_max: u64 = 64 << 20;
-/// JSON text that is looked at in one call: its positions, and sizes of what it holds, fit 31 bits.
-pub const json_text_bytes_max: u32 = 1 << 30;
 /// How far recovery searches for a valid header after a bad one: past the largest frame, and past
 /// every header that may have been written without a sync.
 pub const tail_window_bytes: u32 = @max(unsynced_bytes_max, payload_bytes_max) + 2 * group_bytes_max;
