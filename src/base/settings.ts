@@ -21,6 +21,8 @@ export interface Settings {
   readonly writeQuorum: number;
   /** Copyset strategy of topics that do not set their own. */
   readonly copysetStrategy: CopysetStrategy;
+  /** Overrides the `blockShift` limit, so that short simulated logs span several copysets. */
+  readonly blockShift?: number;
   /** The `[kafka]` section, keyed by Kafka's config names ("num.partitions"). */
   readonly kafka: ReadonlyMap<string, string>;
   /** 128 bits for the pseudo-random source. */

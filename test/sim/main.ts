@@ -19,7 +19,7 @@ function parseOverride(text: string, previous: Overrides): Overrides {
 
 const program = new Command("bun run sim")
   .description("Runs one simulation per seed. Exits with 1 if an invariant is violated.")
-  .addOption(new Option("--of <simulator>").choices(Object.keys(simulators)).default("replication"))
+  .addOption(new Option("--of <simulator>").choices(Object.keys(simulators)).default("cluster"))
   .option("--seed <n>", "the first seed (default: 1)", parseCount)
   .option("--seeds <n>", "number of seeds (default: 100, or 1 with --seed)", parseCount)
   .option("--minutes <n>", "run seeds for this long", parseCount)

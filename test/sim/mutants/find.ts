@@ -21,7 +21,8 @@ export async function runWithBug(
   const preload = join(import.meta.dir, "preload.ts");
   const child = Bun.spawn([process.execPath, "--preload", preload, ...command], {
     cwd: root,
-    env: { ...process.env, PLANTED_BUG: name },
+    // The top JIT tier costs more CPU than it saves in a short run.
+    env: { ...process.env, PLANTED_BUG: name, BUN_JSC_useFTLJIT: "0" },
     stderr: "pipe",
     timeout: searchTimeoutMs,
   });

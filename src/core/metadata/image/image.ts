@@ -128,8 +128,10 @@ export class ClusterImage {
   } | null = null;
   /** The snapshot that is being read says nothing new. */
   #passesSnapshot = false;
+  readonly settings: Settings;
 
   constructor(settings: Settings) {
+    this.settings = settings;
     this.configs = new Configs(settings);
   }
 

@@ -43,7 +43,9 @@ export function spreadHomes(
   const active = nodes.filter(({ state }) => state === "active");
   const leaders = (active.length > 0 ? active : nodes).map(({ node }) => node);
   const from = leaders.length > 1 ? random.below(leaders.length) : 0;
-  const placed = leaders.map((leader) => new Placer(rules, leader, candidates, random));
+  const placed = leaders.map(
+    (leader) => new Placer(rules, leader, candidates, random, image.settings.blockShift),
+  );
   const list = new PlacingList();
   const homes: Homes["homes"][number][] = [];
   const turns = placed[0]?.turns ?? 0;
@@ -63,17 +65,20 @@ export class Placer {
   readonly turns: number;
   readonly #tableAt: (turn: number) => CopysetTable;
   readonly #writeQuorum: number;
+  readonly #shift: number;
 
   constructor(
     rules: PlacementRules,
     leader: NodeId,
     candidates: readonly Candidate[],
     random: Random,
+    shift = blockShift,
   ) {
     const { strategy, width, writeQuorum } = rules;
     const request = { strategy, width, leader, candidates };
     this.leader = leader;
     this.#writeQuorum = writeQuorum;
+    this.#shift = shift;
     if (strategy === "per_partition") {
       this.turns = width === 1 ? 1 : candidates.length - 1;
       this.#tableAt = (turn) => generateTable({ ...request, turn }, random);
@@ -86,11 +91,12 @@ export class Placer {
   }
 
   static of(image: ClusterImage, rules: PlacementRules, leader: NodeId, random: Random): Placer {
-    return new Placer(rules, leader, candidatesFor([...image.nodes()], rules.width), random);
+    const candidates = candidatesFor([...image.nodes()], rules.width);
+    return new Placer(rules, leader, candidates, random, image.settings.blockShift);
   }
 
   at(turn: number): Placement {
-    return placementOf(this.#tableAt(turn), turn, blockShift, this.#writeQuorum);
+    return placementOf(this.#tableAt(turn), turn, this.#shift, this.#writeQuorum);
   }
 }
 

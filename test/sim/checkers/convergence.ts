@@ -1,0 +1,57 @@
+// Liveness: after the faults end, the cluster must return to full health by itself.
+
+import { isAway } from "../../../src/base/commands.ts";
+import type { Slot } from "../../../src/base/ids.ts";
+import type { Cluster } from "../cluster.ts";
+import type { Scenario, Task } from "../scenario.ts";
+import { fail } from "../violation.ts";
+
+/** Enough for a controller election and the failure detector's rejoin delay. */
+const unfenceTimeoutMs = 5000;
+
+export function checkUnfencing(scenario: Scenario): Task {
+  const { clock, nodes, image } = scenario.cluster;
+  const deadline = clock.now + unfenceTimeoutMs;
+  return scenario.waitFor(() => {
+    const fenced = nodes.find(
+      ({ id, isReady }) => isReady && isAway(image.nodeOf(id)?.state ?? "fenced"),
+    );
+    if (fenced === undefined) return null;
+    const problem = `node ${fenced.id} is still fenced`;
+    return clock.now < deadline ? problem : fail(`liveness: ${problem}`);
+  });
+}
+
+export function awaitConvergence(scenario: Scenario): Task {
+  return scenario.waitFor(
+    () => findNodeProblem(scenario.cluster) ?? findPartitionProblem(scenario.cluster),
+  );
+}
+
+function findNodeProblem({ nodes, image }: Cluster): string | null {
+  const expectedVoters = nodes.length >= 5 ? 5 : nodes.length >= 3 ? 3 : 1;
+  for (const { id, process, isReady } of nodes) {
+    const registration = image.nodeOf(id);
+    if (process === null || !isReady) return `node ${id} is not ready`;
+    const control = process.control.core;
+    if (control.leader === null) return `node ${id} has no controller`;
+    if (process.data.image.index !== image.index) return `node ${id} has stale metadata`;
+    if (!control.idle) return `node ${id} has pending proposals`;
+    if (registration?.state !== "active") return `node ${id} is ${registration?.state}`;
+    if (registration.isLimbo) return `node ${id} is in limbo`;
+    const { voters } = control.members;
+    if (voters.some((voter) => !nodes.some(({ drive }) => drive.id === voter)))
+      return "a lost disk is still a voter";
+    if (voters.length !== expectedVoters) return `there are ${voters.length} voters`;
+  }
+  return null;
+}
+
+function findPartitionProblem({ image }: Cluster): string | null {
+  for (const { name, slots } of image.topics())
+    for (const [index, slot] of slots.entries()) {
+      if (image.epochStateOf(slot as Slot) !== "open") return `${name}/${index} is recovering`;
+      if (image.gatheringOf(slot as Slot) !== null) return `${name}/${index} is being reassigned`;
+    }
+  return null;
+}

@@ -1,0 +1,50 @@
+// Reads every partition from start to end, and checks that deleted topics have left the disks.
+
+import { topicId } from "../../../src/base/ids.ts";
+import { Client } from "../client.ts";
+import type { Scenario, Task } from "../scenario.ts";
+import type { Checker } from "../simulation.ts";
+import { earliest, fetch, latest, listOffset } from "../workloads/consumers.ts";
+import { produce } from "../workloads/producers.ts";
+import type { PartitionModel } from "./topic_model.ts";
+
+export function checkLogs(scenario: Scenario): Checker {
+  return {
+    verify() {
+      for (const { partitions } of scenario.topics)
+        for (const partition of partitions)
+          scenario.spawn(`final read of ${partition.name}`, readLog(scenario, partition));
+      scenario.spawn(
+        "cleanup",
+        scenario.waitFor(() => findLeftover(scenario)),
+      );
+    },
+  };
+}
+
+function* readLog(scenario: Scenario, partition: PartitionModel): Task {
+  const client = new Client(scenario);
+  function* retry(attempt: () => Task<number | null>): Task<number> {
+    for (;;) {
+      const result = yield* attempt();
+      if (result !== null) return result;
+      yield* scenario.think();
+    }
+  }
+  // Every partition must accept writes again.
+  yield* produce(scenario, partition, true);
+  const start = yield* retry(() => listOffset(client, partition, earliest));
+  const end = yield* retry(() => listOffset(client, partition, latest));
+  const leader = () => client.guessLeader(partition.topic.name, partition.index);
+  for (let next = start; next < end; )
+    next = yield* retry(() => fetch(client, leader(), partition, next));
+  partition.verify(start, end);
+}
+
+function findLeftover({ cluster }: Scenario): string | null {
+  for (const { id, drive } of cluster.nodes)
+    for (const key of drive.log.keys)
+      if (cluster.image.topicById(topicId(key.slice(0, key.indexOf("/")))) === undefined)
+        return `node ${id} still stores deleted partition ${key}`;
+  return null;
+}

@@ -1,0 +1,116 @@
+// A cluster of complete nodes on a simulated network, disks and clock. It has no workload and no
+// faults of its own: simulation.ts adds random ones, and the broker tests script them.
+
+import type { Outcome } from "../../src/base/commands.ts";
+import { type NodeId, nodeId } from "../../src/base/ids.ts";
+import type { Settings } from "../../src/base/settings.ts";
+import { ClusterImage } from "../../src/core/metadata/metadata.ts";
+import { controlLimits } from "../../src/core/node/node.ts";
+import { readMetadata } from "../../src/wire/metadata_records.ts";
+import { Clock } from "./clock.ts";
+import type { DiskLatency } from "./disk.ts";
+import { Network } from "./network.ts";
+import { DataThread } from "./node/data_thread.ts";
+import { SimNode } from "./node/node.ts";
+import type { SimRandom } from "./random.ts";
+
+export interface ClusterOptions {
+  readonly settings: Partial<Settings>;
+  /** Draws the milliseconds that one operation takes. */
+  readonly latency: { network(): number; read(): number; disk(): DiskLatency };
+  readonly ringBytes: number;
+  readonly rebuildDelayMs: number;
+  readonly controlLimits: typeof controlLimits;
+  rackOf(node: NodeId): string | null;
+  createDataThread(node: SimNode, settings: Settings): DataThread;
+}
+
+const defaults: ClusterOptions = {
+  settings: {},
+  latency: { network: () => 0, read: () => 0, disk: () => ({ write: 0, sync: 0 }) },
+  ringBytes: 64 * 1024 * 1024,
+  rebuildDelayMs: 600_000,
+  controlLimits,
+  rackOf: () => null,
+  createDataThread: (node, settings) => new DataThread(node, settings),
+};
+
+/** Sees events inside the nodes. An observer must not change them or draw random numbers. */
+export interface Observer {
+  onLog?(node: SimNode, level: string, event: string, fields: object): void;
+  /** A control thread has committed metadata, or restored a snapshot, starting at this index. */
+  onCommitted?(node: SimNode, batches: Uint8Array, index: number, isSnapshot: boolean): void;
+  /** A data thread has received the outcome of its proposal. */
+  onOutcome?(data: DataThread, outcome: Outcome): void;
+}
+
+export class Cluster {
+  readonly clock = new Clock();
+  readonly random: SimRandom;
+  readonly network: Network;
+  readonly options: ClusterOptions;
+  /** Node ids start at 1. */
+  readonly nodes: SimNode[] = [];
+  /** The nodes that every node's configuration lists. */
+  readonly bootstrapNodes: readonly NodeId[];
+  /** The latest metadata that any node has committed. */
+  readonly image: ClusterImage;
+  readonly observers: Observer[] = [];
+
+  /** Creates the nodes without starting them. */
+  constructor(nodeCount: number, random: SimRandom, options: Partial<ClusterOptions> = {}) {
+    this.random = random;
+    this.options = { ...defaults, ...options };
+    this.network = new Network(this.clock, random, () => this.options.latency.network());
+    this.bootstrapNodes = Array.from({ length: nodeCount }, () => this.addNode().id);
+    this.image = new ClusterImage(this.createSettings(nodeId(1)));
+  }
+
+  addNode(): SimNode {
+    const node = new SimNode(nodeId(this.nodes.length + 1), this);
+    this.nodes.push(node);
+    return node;
+  }
+
+  node(id: number): SimNode {
+    const node = this.nodes[id - 1];
+    if (node === undefined) throw new Error(`there is no node ${id}`);
+    return node;
+  }
+
+  /** A node that considers itself the controller. During a partition there can be several. */
+  get controller(): SimNode | undefined {
+    return this.nodes.find(({ id, process }) => process?.control.core.leader === id);
+  }
+
+  /** The settings for a new process. */
+  createSettings(id: NodeId): Settings {
+    const { random, bootstrapNodes } = this;
+    return {
+      nodeId: id,
+      clusterId: this.node(id).drive.id,
+      version: "0.0.0-test",
+      life: random.uint32(),
+      segmentBytes: 64 * 1024 * 1024,
+      durability: "fsync",
+      replicationFactor: Math.min(3, bootstrapNodes.length),
+      writeQuorum: Math.min(2, bootstrapNodes.length),
+      copysetStrategy: "per_partition",
+      kafka: new Map(),
+      seed: [random.uint32(), random.uint32(), random.uint32(), random.uint32()],
+      ...this.options.settings,
+    };
+  }
+
+  onCommitted(node: SimNode, batches: Uint8Array): void {
+    let firstIndex = -1;
+    let isSnapshot = false;
+    readMetadata(batches, (record, index) => {
+      if (firstIndex < 0) firstIndex = index;
+      isSnapshot ||= record.kind === "snapshot";
+      if (!isSnapshot && index > this.image.index) this.image.apply(record, index);
+    });
+    for (const observer of this.observers)
+      observer.onCommitted?.(node, batches, firstIndex, isSnapshot);
+  }
+}

@@ -1,0 +1,161 @@
+// The faults of the cluster simulator.
+
+import type { SimNode } from "./node/node.ts";
+import { addressOf, type Channel } from "./node/transport.ts";
+import type { Scenario } from "./scenario.ts";
+
+/** Injects a fault at a running node. Returns how to end it, or null if it is not allowed now. */
+type Fault = (node: SimNode, scenario: Scenario) => (() => void) | null;
+
+const noRepair = (): void => {};
+const channelSets: readonly (readonly Channel[])[] = [
+  ["control", "data"],
+  ["control", "data"],
+  ["control"],
+  ["data"],
+];
+
+export const faults: Readonly<Record<string, Fault>> = {
+  crash(node) {
+    node.crash();
+    return () => node.start();
+  },
+
+  powerCut: (node, scenario) => cutPower([node], scenario),
+
+  clusterPowerCut: (_, scenario) => cutPower(scenario.cluster.nodes, scenario),
+
+  diskLoss(node, scenario) {
+    if (!canLoseVoterState(scenario) || scenario.parameters.writeQuorum < 2) return null;
+    scenario.lossyFaults += 1;
+    node.crash();
+    node.drive = node.createDrive();
+    return () => node.start();
+  },
+
+  journalCorruption(node, scenario) {
+    if (!canLoseVoterState(scenario)) return null;
+    scenario.lossyFaults += 1;
+    node.crash();
+    // A node refuses to start without its newest record, which holds its term and vote.
+    const older = node.drive.metadata.journal.slice(0, -1);
+    for (const record of scenario.random.sample(older, 1)) record.isCorrupt = true;
+    return () => node.start();
+  },
+
+  /** Clients can still reach both sides. */
+  partition(node, { cluster, random }) {
+    const channels = random.pick(channelSets);
+    const addresses = (nodes: readonly SimNode[]): number[] =>
+      nodes.flatMap(({ id }) => channels.map((channel) => addressOf(id, channel)));
+    const side = cluster.nodes.filter((other) => other === node || random.chance(150));
+    const others = random.chance(250) ? [random.pick(cluster.nodes)] : cluster.nodes;
+    const direction = random.pick(["both", "both", "inbound", "outbound"] as const);
+    return cluster.network.partition(addresses(side), addresses(others), direction);
+  },
+
+  connectionReset({ process }, { cluster, random }) {
+    for (const channel of random.pick(channelSets))
+      for (const { id } of random.sample(cluster.nodes, 2)) process?.[channel].transport.reset(id);
+    return noRepair;
+  },
+
+  /** Stalls one or both threads, as garbage collection or SIGSTOP would. */
+  pause({ process }, { random }) {
+    const loops = random.pick(channelSets).map((channel) => process?.[channel].loop);
+    for (const loop of loops) loop?.pause();
+    return () => {
+      for (const loop of loops) loop?.resume();
+    };
+  },
+
+  slowDisk(node, { random }) {
+    node.diskDelayMs = random.pick([30, 150, 700]);
+    return () => {
+      node.diskDelayMs = 0;
+    };
+  },
+
+  /** The engine may reject an append despite its credit, for example while it switches segments. */
+  failedAppends(node) {
+    node.failedAppendsPerMille = 300;
+    return () => {
+      node.failedAppendsPerMille = 0;
+    };
+  },
+
+  /** Corrupts outgoing replication messages. */
+  bitFlips(node) {
+    node.bitFlipsPerMille = 100;
+    return () => {
+      node.bitFlipsPerMille = 0;
+    };
+  },
+
+  diskFull(node) {
+    const { process, drive } = node;
+    const setFull = (isFull: boolean): void => {
+      drive.log.failsOpens = isFull;
+      drive.log.failsDeletes = isFull;
+      node.failsSnapshots = isFull;
+      process?.data.post({ kind: "disk-state", takesWrites: !isFull });
+    };
+    setFull(true);
+    return () => setFull(false);
+  },
+
+  /** The wall clock steps in either direction, or the monotonic clock jumps forward. */
+  clockJump(node, { random }) {
+    if (random.chance(500)) node.wallSkewMs = random.below(120_000) - 60_000;
+    else node.monotonicSkewMs += random.below(5000);
+    return noRepair;
+  },
+
+  addNode(_, { cluster, parameters }) {
+    if (cluster.nodes.length >= Math.min(50, parameters.nodes + 2)) return null;
+    cluster.addNode().start();
+    return noRepair;
+  },
+};
+
+function cutPower(nodes: readonly SimNode[], scenario: Scenario): (() => void) | null {
+  const { durability, writeQuorum, allowDataLoss } = scenario.parameters;
+  if (durability === "os") {
+    const isTolerated = scenario.lossyFaults + nodes.length < writeQuorum;
+    if (!isTolerated && allowDataLoss === 0) return null;
+    scenario.lossyFaults += nodes.length;
+    scenario.mayHaveLostData ||= !isTolerated;
+  }
+  for (const node of nodes) node.cutPower(scenario.random.pick([0, 0, 0.3, 0.7, 1]));
+  return () => {
+    for (const node of nodes) node.start();
+  };
+}
+
+/** Raft survives the loss of one member's disk, provided that three voters are established. */
+function canLoseVoterState({ cluster, lossyFaults, parameters }: Scenario): boolean {
+  return lossyFaults === 0 && parameters.nodes >= 3 && cluster.nodes.every((node) => node.isReady);
+}
+
+/** Runs the fault phase, then ends every fault that is still in effect. */
+export function injectFaults(scenario: Scenario): void {
+  const { cluster, random, parameters, trace } = scenario;
+  const { clock } = cluster;
+  const endMs = clock.now + parameters.durationMs;
+  while (parameters.faults.length > 0) {
+    const nextMs = clock.now + 1 + random.below(2 * parameters.faultIntervalMs);
+    if (nextMs >= endMs - 1) break;
+    clock.runTo(nextMs);
+    const name = random.pick(parameters.faults);
+    const node =
+      (random.chance(250) ? cluster.controller : undefined) ?? random.pick(cluster.nodes);
+    const repair = node.process === null ? null : faults[name]?.(node, scenario);
+    if (!repair) continue;
+    const lengthMs = Math.min(random.below(random.pick([100, 800, 3000])), endMs - 1 - clock.now);
+    scenario.count(name);
+    trace?.(`fault ${name} at node ${node.id} for ${Math.round(lengthMs)} ms`);
+    clock.schedule(lengthMs, repair);
+  }
+  clock.runTo(endMs);
+  trace?.("faults end");
+}

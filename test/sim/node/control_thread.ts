@@ -1,0 +1,199 @@
+// Runs the production ControlNode (Raft, controller and failure detector) on the simulated network
+// and disk. It performs the I/O that src/server/workers/control.ts performs in production.
+
+import type { Command, Outcome } from "../../../src/base/commands.ts";
+import { memberId, type NodeId, type Ticket } from "../../../src/base/ids.ts";
+import type { Settings } from "../../../src/base/settings.ts";
+import {
+  type ControlEffects,
+  type ControlInput,
+  ControlNode,
+  type KnownNode,
+} from "../../../src/core/node/node.ts";
+import { Disk } from "../disk.ts";
+import { fail } from "../violation.ts";
+import type { DataThread } from "./data_thread.ts";
+import { EventLoop, tickMs } from "./event_loop.ts";
+import type { SimNode } from "./node.ts";
+import { Transport } from "./transport.ts";
+
+export class ControlThread implements ControlEffects {
+  readonly core: ControlNode;
+  readonly loop: EventLoop;
+  readonly transport: Transport;
+  readonly #node: SimNode;
+  readonly #data: DataThread;
+  readonly #disk: Disk;
+  readonly #proposals = new Map<number, (outcome: Outcome) => void>();
+  #nextRequest = 0;
+  #needsRegistration = false;
+  #hasController = true;
+  #isWritingSnapshot = false;
+
+  constructor(node: SimNode, settings: Settings, data: DataThread) {
+    const { clock, options, bootstrapNodes } = node.cluster;
+    this.#node = node;
+    this.#data = data;
+    this.loop = new EventLoop(clock);
+    this.transport = new Transport(node, "control", this);
+    this.#disk = new Disk(node.drive.metadata, {
+      latency: () => node.diskLatency(),
+      schedule: this.loop.schedule,
+      onProgress: () => this.#step(node.drive.metadata.progress),
+    });
+    this.core = new ControlNode(settings, {
+      member: memberId(node.drive.id),
+      hasPeers: bootstrapNodes.some((id) => id !== node.id),
+      address: () => ({ host: "127.0.0.1", port: 7000 + node.id }),
+      dataAgeMs: () => data.msSinceTick(),
+      electionTimeoutMs: 500,
+      heartbeatMs: 50,
+      rebuildDelayMs: options.rebuildDelayMs,
+      limits: options.controlLimits,
+    });
+  }
+
+  start(): void {
+    const { snapshot, journal, progress } = this.#node.drive.metadata;
+    if (snapshot !== null) this.#step({ kind: "snapshot-read", bytes: snapshot });
+    for (const { offset, batch, isCorrupt } of journal)
+      this.#step(
+        isCorrupt ? { kind: "replay-damaged", offset } : { kind: "replay", batches: batch },
+      );
+    this.#step(progress);
+    this.#needsRegistration = true;
+    this.#step({ kind: "start" });
+    for (const peer of this.#node.cluster.bootstrapNodes) this.transport.addPeer(peer);
+    this.loop.repeat(tickMs, () => this.#tick());
+  }
+
+  /** `done` runs on the data thread, after the metadata that the command produced. */
+  propose(command: Command, done: (outcome: Outcome) => void): void {
+    const request = this.#nextRequest++;
+    this.#proposals.set(request, done);
+    this.loop.schedule(0, () => this.#step({ kind: "propose", request, command }));
+  }
+
+  #step(input: ControlInput): void {
+    this.core.step(input, this);
+    if (this.#needsRegistration && this.core.clusterId) this.#register(this.core.clusterId);
+  }
+
+  #register(clusterId: string): void {
+    const { id, drive, lostPageCache, cluster } = this.#node;
+    this.#needsRegistration = false;
+    const command: Command = {
+      kind: "register",
+      node: id,
+      host: "127.0.0.1",
+      port: this.#node.port,
+      peerHost: this.core.address.host,
+      peerPort: this.core.address.port,
+      dataPort: 7100 + id,
+      rack: cluster.options.rackOf(id),
+      isLossy: false,
+      lostCache: lostPageCache,
+      life: this.#data.settings.life,
+      diskId: drive.id,
+      starts: drive.bootCount,
+      ticket: drive.log.durable,
+      clusterId,
+    };
+    this.propose(command, (outcome) => {
+      if (outcome.kind !== "register") this.#needsRegistration = true;
+      else if (outcome.verdict.code === 0) this.#data.isReady = true;
+      else this.#node.exitAndRestart(`registration rejected: ${outcome.verdict.message}`);
+    });
+  }
+
+  #tick(): void {
+    const { id, cluster, nowMs, wallMs } = this.#node;
+    const nodes = cluster.bootstrapNodes;
+    if (
+      this.core.clusterId === null &&
+      nodes.every((peer) => peer === id || this.transport.isConnected(peer))
+    )
+      this.#step({ kind: "listed", nodes });
+    this.#step({ kind: "tick", now: nowMs, wall: wallMs });
+    const { hasController } = this.core;
+    if (hasController === this.#hasController || !this.#data.isReady) return;
+    this.#hasController = hasController;
+    this.#data.post({ kind: "controller-state", hasController });
+  }
+
+  // Transport events.
+
+  onConnect(peer: SimNode): void {
+    this.#step({ kind: "peer-up", node: peer.id, member: memberId(peer.drive.id) });
+  }
+
+  onDisconnect(node: NodeId, isRefused: boolean): void {
+    this.#step({ kind: "peer-down", node, isRefused });
+  }
+
+  onMessage(from: NodeId, bytes: Uint8Array): void {
+    this.#step({ kind: "frame", from, bytes });
+  }
+
+  // Effects.
+
+  append(offset: number, batch: Uint8Array): Ticket {
+    this.#disk.flush();
+    return this.#node.drive.metadata.append(offset, batch);
+  }
+
+  trim(offset: number): void {
+    this.#node.drive.metadata.trim(offset);
+    this.#disk.flush();
+  }
+
+  committed(batches: Uint8Array): void {
+    const copy = new Uint8Array(batches);
+    this.#node.cluster.onCommitted(this.#node, copy);
+    this.#data.post({ kind: "metadata", batches: copy });
+  }
+
+  outcome(request: number, outcome: Outcome): void {
+    const done = this.#proposals.get(request) ?? fail(`proposal ${request} completed twice`);
+    this.#proposals.delete(request);
+    this.#data.loop.schedule(0, () => {
+      for (const observer of this.#node.cluster.observers)
+        observer.onOutcome?.(this.#data, outcome);
+      done(outcome);
+    });
+  }
+
+  snapshot(index: number, bytes: Uint8Array): void {
+    // The engine writes one snapshot at a time.
+    if (this.#isWritingSnapshot)
+      return this.loop.schedule(0, () => this.#step({ kind: "snapshot-failed", index }));
+    this.#isWritingSnapshot = true;
+    const copy = new Uint8Array(bytes);
+    this.loop.schedule(4 * this.#node.diskLatency().sync, () => {
+      this.#isWritingSnapshot = false;
+      if (this.#node.failsSnapshots) return this.#step({ kind: "snapshot-failed", index });
+      this.#node.drive.metadata.snapshot = copy;
+      this.#step({ kind: "snapshot-done", index });
+    });
+  }
+
+  readSnapshot(): Uint8Array | null {
+    return this.#node.drive.metadata.snapshot;
+  }
+
+  send(to: NodeId, message: Uint8Array): void {
+    this.transport.send(to, new Uint8Array(message));
+  }
+
+  know(nodes: readonly KnownNode[]): void {
+    for (const { node } of nodes) this.transport.addPeer(node);
+  }
+
+  log(level: string, event: string, fields: object): void {
+    this.#node.log(level, event, fields);
+  }
+
+  fatal(event: string, fields: object): void {
+    fail(`node ${this.#node.id} exited with ${event} ${JSON.stringify(fields)}`);
+  }
+}

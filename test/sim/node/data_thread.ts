@@ -1,0 +1,273 @@
+// Runs the production DataNode (broker, replication and coordinators) on the simulated network and
+// disk. It performs the effects that src/server/host.ts performs in production.
+
+import { factStride } from "../../../src/base/batch_summary.ts";
+import type { Command } from "../../../src/base/commands.ts";
+import {
+  type NodeId,
+  type PartitionIndex,
+  partitionIndex,
+  type Slot,
+  type Ticket,
+  type TopicId,
+  topicId,
+} from "../../../src/base/ids.ts";
+import {
+  anonymous,
+  type Call,
+  type Effects,
+  type Input,
+  type ReadPart,
+} from "../../../src/base/node_contract.ts";
+import type { Settings } from "../../../src/base/settings.ts";
+import type { ClusterImage } from "../../../src/core/metadata/metadata.ts";
+import { DataNode } from "../../../src/core/node/node.ts";
+import { type ApiName, apis } from "../../../src/wire/apis.ts";
+import { checkBatch } from "../../../src/wire/batch.ts";
+import { crc32c } from "../../../src/wire/crc32c.ts";
+import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
+import { Disk } from "../disk.ts";
+import { fail } from "../violation.ts";
+import { EventLoop, tickMs } from "./event_loop.ts";
+import type { LogStore } from "./log_store.ts";
+import type { SimNode } from "./node.ts";
+import { Transport } from "./transport.ts";
+
+/** How often data is synced when no topic asks for it. */
+const backgroundSyncMs = 500;
+
+export interface ClientConnection {
+  /** `response` may contain views that are valid only during this call. */
+  respond(call: Call, response: unknown): void;
+  onServerExit(): void;
+}
+
+export class DataThread implements Effects {
+  readonly core: DataNode;
+  readonly node: SimNode;
+  readonly settings: Settings;
+  readonly store: LogStore;
+  readonly loop: EventLoop;
+  readonly transport: Transport;
+  /** Indexed by connection id minus one. */
+  readonly connections: ClientConnection[] = [];
+  /** Set once the node is registered and accepts clients. */
+  isReady = false;
+  readonly #disk: Disk;
+  #lastTickMs = 0;
+  #requestCount = 0;
+
+  constructor(node: SimNode, settings: Settings) {
+    this.node = node;
+    this.settings = settings;
+    this.store = node.drive.log;
+    this.core = new DataNode(settings);
+    this.loop = new EventLoop(node.cluster.clock);
+    this.transport = new Transport(node, "data", this);
+    this.#disk = new Disk(this.store, {
+      latency: () => node.diskLatency(),
+      schedule: this.loop.schedule,
+      onProgress: () => this.step(this.store.progress),
+    });
+  }
+
+  get image(): ClusterImage {
+    return this.core.broker.image;
+  }
+
+  start(): void {
+    this.step(this.store.progress);
+    this.loop.repeat(tickMs, () => {
+      this.#lastTickMs = this.node.nowMs;
+      this.step({ kind: "tick", now: this.node.nowMs, wall: this.node.wallMs, intervalMs: tickMs });
+    });
+    this.loop.repeat(backgroundSyncMs, () => {
+      this.store.requestSync();
+      this.flush();
+    });
+  }
+
+  msSinceTick(): number {
+    return this.node.nowMs - this.#lastTickMs;
+  }
+
+  step(input: Input): void {
+    this.core.step(input, this);
+    this.store.poisonReadBuffers();
+    if (this.store.staged > this.store.written) this.flush();
+    if (input.kind === "metadata")
+      for (const { node } of this.image.nodes()) this.transport.addPeer(node);
+  }
+
+  /** Queues an input after the events that are already due. */
+  post(input: Input): void {
+    this.loop.schedule(0, () => this.step(input));
+  }
+
+  protected flush(): void {
+    this.#disk.flush();
+  }
+
+  /** Reads complete in any order, and see the store as it is at completion. */
+  protected readLater(read: () => Input): void {
+    const { latency } = this.node.cluster.options;
+    this.loop.schedule(latency.read() + this.node.diskDelayMs, () => this.step(read()));
+  }
+
+  createCall(name: ApiName, version: number, request: unknown, connection: number): Call {
+    return {
+      connection,
+      order: this.#requestCount++,
+      apiKey: apis[name].key,
+      version,
+      correlationId: this.#requestCount,
+      clientId: "test",
+      host: "127.0.0.1",
+      port: this.node.port,
+      clientAddress: "127.0.0.1",
+      principal: anonymous,
+      request,
+      facts: summarize(name === "Produce" ? (request as ProduceRequest).topics : []),
+    };
+  }
+
+  onMessage(from: NodeId, message: Uint8Array): void {
+    this.step({ kind: "peer", from, message });
+    // Production reuses its receive buffer.
+    message.fill(0xdb);
+  }
+
+  // Effects.
+
+  append(...args: Parameters<LogStore["append"]>): Ticket | null {
+    if (this.node.cluster.random.chance(this.node.failedAppendsPerMille)) return null;
+    const position = this.store.append(...args);
+    this.flush();
+    return position;
+  }
+
+  fence(...args: Parameters<LogStore["fence"]>): Ticket {
+    return this.store.fence(...args);
+  }
+
+  sidecar(...args: Parameters<LogStore["writeProducerSnapshot"]>): void {
+    this.store.writeProducerSnapshot(...args);
+  }
+
+  drop(...args: Parameters<LogStore["truncate"]>): void {
+    this.store.truncate(...args);
+  }
+
+  trim(...args: Parameters<LogStore["trim"]>): void {
+    this.store.trim(...args);
+  }
+
+  retain(_slot: Slot, _retentionMs: number, _retentionBytes: number): void {
+    // The engine's retention scan is not modeled. Tests supply its `trim-due` input directly.
+  }
+
+  remove(slot: Slot): void {
+    this.store.remove(slot);
+  }
+
+  sweep(isAssigned: (topic: TopicId, partition: PartitionIndex) => boolean): void {
+    this.store.sweep((key) => {
+      const [topic = "", partition] = key.split("/");
+      return isAssigned(topicId(topic), partitionIndex(Number(partition)));
+    });
+  }
+
+  bytesOf(slot: Slot): number {
+    return this.store.bytesOf(slot);
+  }
+
+  open(slot: Slot, topic: TopicId, index: PartitionIndex): void {
+    const partition = this.store.open(slot, `${topic}/${index}`);
+    this.post({ kind: "opened", slot, partition });
+  }
+
+  read(request: number, parts: readonly ReadPart[], bytesMax: number): void {
+    this.readLater(() => ({
+      kind: "read-done",
+      request,
+      parts: this.store.readParts(parts, bytesMax),
+    }));
+  }
+
+  lookup(request: number, ...args: Parameters<LogStore["lookup"]>): void {
+    this.readLater(() => ({ kind: "looked-up", request, outcome: this.store.lookup(...args) }));
+  }
+
+  survey(request: number, ...args: Parameters<LogStore["digest"]>): void {
+    this.readLater(() => ({ kind: "surveyed", request, outcome: this.store.digest(...args) }));
+  }
+
+  readCopy(request: number, ...args: Parameters<LogStore["readBatch"]>): void {
+    this.readLater(() => ({ kind: "copy-read", request, outcome: this.store.readBatch(...args) }));
+  }
+
+  readRun(request: number, ...args: Parameters<LogStore["readRun"]>): void {
+    this.readLater(() => ({ kind: "copy-read", request, outcome: this.store.readRun(...args) }));
+  }
+
+  readSidecar(slot: Slot): void {
+    this.readLater(() => ({
+      kind: "sidecar-read",
+      slot,
+      outcome: this.store.readProducerSnapshot(slot),
+    }));
+  }
+
+  readHeaders(...args: Parameters<LogStore["readHeaders"]>): void {
+    this.readLater(() => ({
+      kind: "headers-read",
+      slot: args[0],
+      outcome: this.store.readHeaders(...args),
+    }));
+  }
+
+  crc32c(bytes: Uint8Array): number {
+    return crc32c(bytes);
+  }
+
+  transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void {
+    const message = new Uint8Array(head.byteLength + payload.byteLength);
+    message.set(head);
+    message.set(payload, head.byteLength);
+    const { random } = this.node.cluster;
+    if (random.chance(this.node.bitFlipsPerMille)) {
+      const index = random.below(message.byteLength);
+      message[index] = (message[index] ?? 0) ^ (1 << random.below(8));
+    }
+    this.transport.send(to, message);
+  }
+
+  propose(request: number, command: Command): void {
+    this.node.process?.control.propose(command, (outcome) =>
+      this.step({ kind: "proposed", request, outcome }),
+    );
+  }
+
+  reply(call: Call, response: unknown): void {
+    this.connections[call.connection - 1]?.respond(call, response);
+  }
+
+  close(connection: number, reason: string): void {
+    fail(`node ${this.node.id} closed connection ${connection}: ${reason}`);
+  }
+
+  log(level: string, event: string, fields: object): void {
+    this.node.log(level, event, fields);
+  }
+}
+
+/** Validates the batches of a Produce request, as the server does before the step. */
+function summarize(topics: ProduceRequest["topics"]): Float64Array {
+  const batches = topics.flatMap(({ partitions }) =>
+    partitions.flatMap(({ records }) => records ?? []),
+  );
+  const summaries = new Float64Array(batches.length * factStride);
+  for (const [index, batch] of batches.entries())
+    checkBatch(batch, 0, batch.byteLength, summaries, index * factStride);
+  return summaries;
+}

@@ -1,0 +1,323 @@
+// An in-memory model of the storage engine, as the data thread uses it.
+
+import { assert } from "../../../src/base/assert.ts";
+import { Attribute } from "../../../src/base/batch_summary.ts";
+import {
+  type LeaderEpoch,
+  type Offset,
+  offset,
+  type Slot,
+  type Ticket,
+} from "../../../src/base/ids.ts";
+import type {
+  HeadersOutcome,
+  LookupBy,
+  OpenedPartition,
+  ReadOutcome,
+  ReadPart,
+  ReadStatus,
+  SidecarOutcome,
+  SurveyOutcome,
+} from "../../../src/base/node_contract.ts";
+import type { CopyOutcome } from "../../../src/base/replica_batch.ts";
+import {
+  batchAttributes,
+  batchBaseOffset,
+  batchCrc,
+  batchHeaderBytes,
+  batchMaxTimestamp,
+  batchProducerId,
+  stampBatch,
+} from "../../../src/wire/batch.ts";
+import { Store } from "./store.ts";
+
+interface StoredBatch {
+  readonly base: number;
+  readonly end: number;
+  readonly epoch: number;
+  readonly highWatermark: number;
+  readonly bytes: Uint8Array;
+  readonly view: DataView;
+  readonly position: Ticket;
+}
+
+interface Stream {
+  /** `topicId/partition`. */
+  readonly key: string;
+  /** Ordered by base offset, possibly with gaps. */
+  batches: StoredBatch[];
+  producerSnapshot: { readonly at: Offset; readonly state: Uint8Array } | null;
+  fence: number;
+  logStart: number;
+}
+
+const noBytes = new Uint8Array(0);
+/** Small, so that loading producer state takes several pages. */
+const headersPerPage = 3;
+
+export class LogStore extends Store {
+  readonly streams = new Map<string, Stream>();
+  readonly #open = new Map<Slot, Stream>();
+  readonly #readBuffers: Uint8Array[] = [];
+  /** The base offset of every header that `readHeaders` has returned. */
+  readonly headersRead: number[] = [];
+
+  // Injected faults.
+  failsOpens = false;
+  failsDeletes = false;
+  /** Every partition reports corruption when it is opened. */
+  isCorrupt = false;
+  producerSnapshotStatus: ReadStatus = "ok";
+  headersStatus: ReadStatus = "ok";
+
+  get keys(): readonly string[] {
+    return [...this.streams.keys()];
+  }
+
+  override recover(position: number): void {
+    super.recover(position);
+    this.#open.clear();
+  }
+
+  streamOf(slot: Slot): Stream {
+    const stream = this.#open.get(slot);
+    assert(stream !== undefined, "the partition is open");
+    return stream;
+  }
+
+  /** Replaces fields of a stream, reversibly until the next sync. */
+  #update(stream: Stream, changes: Partial<Stream>, payloadBytes = 0): Ticket {
+    const before = { ...stream };
+    Object.assign(stream, changes);
+    return this.stage(payloadBytes, () => Object.assign(stream, before));
+  }
+
+  open(slot: Slot, key: string): OpenedPartition | null {
+    if (this.failsOpens) return null;
+    const stream = this.streams.get(key) ?? {
+      key,
+      batches: [],
+      producerSnapshot: null,
+      fence: 0,
+      logStart: 0,
+    };
+    this.streams.set(key, stream);
+    this.#open.set(slot, stream);
+    const { batches, fence, logStart } = stream;
+    return {
+      logStart: offset(logStart),
+      end: offset(Math.max(batches.at(-1)?.end ?? 0, logStart)),
+      maxTimestamp: Math.max(-1, ...batches.map(({ view }) => batchMaxTimestamp(view, 0))),
+      epoch: Math.max(-1, ...batches.map((batch) => batch.epoch)),
+      fence,
+      isDamaged: this.isCorrupt,
+      highWatermark: offset(Math.max(0, ...batches.map((batch) => batch.highWatermark))),
+    };
+  }
+
+  /** A batch that is already stored is not stored again, and keeps its position. */
+  append(
+    slot: Slot,
+    epoch: LeaderEpoch,
+    base: Offset,
+    count: number,
+    highWatermark: Offset,
+    sync: boolean,
+    batch: Uint8Array,
+  ): Ticket | null {
+    const { batches } = this.streamOf(slot);
+    let position = this.#find(slot, epoch, base)?.position;
+    if (position === undefined) {
+      if (batch.byteLength > this.credit) return null;
+      const bytes = new Uint8Array(batch);
+      const view = new DataView(bytes.buffer);
+      stampBatch(view, 0, base, epoch);
+      const index = batches.findLastIndex((each) => each.base <= base) + 1;
+      position = this.stage(bytes.byteLength, () => batches.splice(index, 1));
+      batches.splice(index, 0, {
+        base,
+        end: base + count,
+        epoch,
+        highWatermark,
+        bytes,
+        view,
+        position,
+      });
+    }
+    if (sync) this.requestSync();
+    return position;
+  }
+
+  #find(slot: Slot, epoch: LeaderEpoch, base: Offset): StoredBatch | undefined {
+    return this.streamOf(slot).batches.findLast(
+      (each) => each.epoch === epoch && each.base === base,
+    );
+  }
+
+  fence(slot: Slot, epoch: LeaderEpoch): Ticket {
+    const stream = this.streamOf(slot);
+    const position = this.#update(stream, { fence: Math.max(stream.fence, epoch) });
+    this.requestSync();
+    return position;
+  }
+
+  writeProducerSnapshot(slot: Slot, at: Offset, state: Uint8Array): void {
+    const producerSnapshot = { at, state: new Uint8Array(state) };
+    this.#update(this.streamOf(slot), { producerSnapshot }, state.byteLength);
+  }
+
+  /** Deletes the batches of `epoch` and older epochs that start at or after `from`. */
+  truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
+    const stream = this.streamOf(slot);
+    const batches = stream.batches.filter((each) => each.epoch > epoch || each.base < from);
+    if (batches.length < stream.batches.length) this.#update(stream, { batches });
+  }
+
+  trim(slot: Slot, logStart: Offset): void {
+    const stream = this.streamOf(slot);
+    if (logStart <= stream.logStart) return;
+    this.#update(stream, { logStart, batches: stream.batches.filter(({ end }) => end > logStart) });
+  }
+
+  remove(slot: Slot): void {
+    const stream = this.#open.get(slot);
+    this.#open.delete(slot);
+    if (stream !== undefined) this.#delete(stream);
+  }
+
+  sweep(isAssigned: (key: string) => boolean): void {
+    if (this.streams.size === this.#open.size) return;
+    for (const stream of this.streams.values()) if (!isAssigned(stream.key)) this.#delete(stream);
+  }
+
+  #delete(stream: Stream): void {
+    if (this.failsDeletes) return;
+    this.streams.delete(stream.key);
+    this.stage(0, () => this.streams.set(stream.key, stream));
+  }
+
+  bytesOf(slot: Slot): number {
+    return this.streamOf(slot).batches.reduce((sum, batch) => sum + batch.bytes.byteLength, 0);
+  }
+
+  // Reads complete asynchronously, so they fail if the partition was removed in the meantime.
+
+  digest(
+    slot: Slot,
+    epoch: LeaderEpoch,
+    from: Offset,
+    to: Offset,
+    level: "os" | "fsync",
+  ): SurveyOutcome {
+    const stream = this.#open.get(slot);
+    const limit = level === "os" ? this.written : this.durable;
+    const digest = (stream?.batches ?? [])
+      .filter(
+        (each) =>
+          each.epoch === epoch && each.base >= from && each.base < to && each.position <= limit,
+      )
+      .flatMap(({ base, end, view }) => [base, end - base, batchCrc(view, 0)]);
+    return { digest: Float64Array.from(digest), isCertain: stream !== undefined };
+  }
+
+  readBatch(slot: Slot, epoch: LeaderEpoch, base: Offset): CopyOutcome {
+    if (!this.#open.has(slot)) return { kind: "failed" };
+    const batch = this.#find(slot, epoch, base);
+    return batch === undefined ? { kind: "absent" } : found(this.#buffer([batch.bytes]), batch.end);
+  }
+
+  readRun(slot: Slot, from: Offset, limit: Offset, bytesMax: number): CopyOutcome {
+    const { status, records, nextOffset } = this.read(
+      { slot, offset: from, limit, bytesMax },
+      bytesMax,
+      true,
+    );
+    if (records.byteLength > 0) return found(records, nextOffset);
+    return { kind: status === "absent" || status === "out-of-range" ? "absent" : "failed" };
+  }
+
+  readParts(parts: readonly ReadPart[], bytesMax: number): ReadOutcome[] {
+    let bytesLeft = bytesMax;
+    return parts.map((part, index) => {
+      const outcome = this.read(part, Math.min(part.bytesMax, bytesLeft), index === 0);
+      bytesLeft -= outcome.records.byteLength;
+      return outcome;
+    });
+  }
+
+  /** Reads contiguous batches. The first part of a request gets one batch even if it is too large. */
+  read(part: ReadPart, bytesMax: number, isFirst: boolean): ReadOutcome {
+    const stream = this.#open.get(part.slot);
+    if (stream === undefined || part.offset < stream.logStart) {
+      const status = stream === undefined ? "failed" : "out-of-range";
+      return { status, records: noBytes, nextOffset: part.offset };
+    }
+    const chunks: Uint8Array[] = [];
+    let status: ReadStatus = "absent";
+    let bytes = 0;
+    let nextOffset = part.offset;
+    for (const batch of stream.batches) {
+      if (batch.end <= part.offset) continue;
+      if (batch.base >= part.limit || batch.base > nextOffset) break;
+      status = "ok";
+      bytes += batch.bytes.byteLength;
+      if (batch.end > part.limit || (bytes > bytesMax && !(isFirst && chunks.length === 0))) break;
+      chunks.push(batch.bytes);
+      nextOffset = offset(batch.end);
+    }
+    return { status, records: this.#buffer(chunks), nextOffset };
+  }
+
+  readProducerSnapshot(slot: Slot): SidecarOutcome {
+    const snapshot = this.#open.get(slot)?.producerSnapshot;
+    const status = snapshot === undefined ? "failed" : this.producerSnapshotStatus;
+    if (status === "ok" && snapshot)
+      return { status, at: snapshot.at, state: this.#buffer([snapshot.state]) };
+    return { status: status === "ok" ? "absent" : status, at: offset(0), state: noBytes };
+  }
+
+  readHeaders(slot: Slot, from: Offset, limit: Offset): HeadersOutcome {
+    const stream = this.#open.get(slot);
+    const status = stream === undefined ? "failed" : this.headersStatus;
+    if (stream === undefined || status !== "ok")
+      return { status, headers: noBytes, nextOffset: status === "damaged" ? limit : from };
+    if (from < stream.logStart)
+      return { status: "out-of-range", headers: noBytes, nextOffset: from };
+    const page = stream.batches
+      .filter(
+        ({ base, end, view }) => base >= from && end <= limit && batchProducerId(view, 0) >= 0,
+      )
+      .filter(({ view }) => (batchAttributes(view, 0) & Attribute.control) === 0)
+      .slice(0, headersPerPage);
+    this.headersRead.push(...page.map(({ base }) => base));
+    const headers = this.#buffer(page.map(({ bytes }) => bytes.subarray(0, batchHeaderBytes)));
+    return { status, headers, nextOffset: offset(page[headersPerPage - 1]?.end ?? limit) };
+  }
+
+  lookup(slot: Slot, by: LookupBy, value: number, from: Offset, limit: Offset): ReadOutcome {
+    const batches = this.#open.get(slot)?.batches.filter(({ end }) => end > from && end <= limit);
+    if (batches === undefined) return { status: "failed", records: noBytes, nextOffset: from };
+    const timestamps = batches.map(({ view }) => batchMaxTimestamp(view, 0));
+    const target = by === "timestamp" ? value : Math.max(...timestamps);
+    const batch = batches[timestamps.findIndex((timestamp) => timestamp >= target)];
+    return { status: "ok", records: batch?.bytes ?? noBytes, nextOffset: offset(batch?.end ?? 0) };
+  }
+
+  #buffer(chunks: readonly Uint8Array[]): Uint8Array {
+    if (chunks.length === 0) return noBytes;
+    const buffer = new Uint8Array(Buffer.concat(chunks));
+    this.#readBuffers.push(buffer);
+    return buffer;
+  }
+
+  /** Read buffers are valid for one step. Overwriting them exposes code that keeps one longer. */
+  poisonReadBuffers(): void {
+    while (this.#readBuffers.length > 0) this.#readBuffers.pop()?.fill(0xdb);
+  }
+}
+
+function found(batch: Uint8Array, end: number): CopyOutcome {
+  const view = new DataView(batch.buffer);
+  const base = offset(batchBaseOffset(view, 0));
+  return { kind: "ok", copy: { base, count: end - base, checksum: batchCrc(view, 0), batch } };
+}

@@ -1,0 +1,30 @@
+// The control thread's store: the Raft journal and the latest snapshot.
+
+import type { Ticket } from "../../../src/base/ids.ts";
+import { Store } from "./store.ts";
+
+interface JournalRecord {
+  readonly offset: number;
+  readonly batch: Uint8Array;
+  isCorrupt: boolean;
+}
+
+export class MetadataStore extends Store {
+  journal: JournalRecord[] = [];
+  snapshot: Uint8Array | null = null;
+
+  append(offset: number, batch: Uint8Array): Ticket {
+    this.journal.push({ offset, batch: new Uint8Array(batch), isCorrupt: false });
+    const position = this.stage(batch.byteLength, () => this.journal.pop());
+    this.requestSync();
+    return position;
+  }
+
+  trim(offset: number): void {
+    const before = this.journal;
+    this.journal = before.filter((record) => record.offset >= offset);
+    this.stage(0, () => {
+      this.journal = before;
+    });
+  }
+}

@@ -1,0 +1,152 @@
+// One simulated machine: a drive, a clock, and a Pyralog process that can be killed and restarted.
+
+import type { NodeId } from "../../../src/base/ids.ts";
+import type { Cluster } from "../cluster.ts";
+import type { DiskLatency } from "../disk.ts";
+import { ControlThread } from "./control_thread.ts";
+import type { DataThread } from "./data_thread.ts";
+import { LogStore } from "./log_store.ts";
+import { MetadataStore } from "./metadata_store.ts";
+import type { Channel } from "./transport.ts";
+
+export const wallClockStartMs = 1_700_000_000_000;
+
+/** The contents of a data directory. */
+interface Drive {
+  readonly id: string;
+  readonly log: LogStore;
+  readonly metadata: MetadataStore;
+  bootCount: number;
+}
+
+/** Encoded message sizes, without transport framing or Kafka request headers. */
+class Traffic {
+  messagesIn = 0;
+  messagesOut = 0;
+  bytesIn = 0;
+  bytesOut = 0;
+}
+
+export class SimNode {
+  readonly id: NodeId;
+  readonly cluster: Cluster;
+  /** Totals over all of this node's processes. */
+  readonly traffic = { client: new Traffic(), data: new Traffic(), control: new Traffic() };
+  drive: Drive;
+  process: { readonly control: ControlThread; readonly data: DataThread } | null = null;
+  hasPower = true;
+  /** Whether the previous process ended in a power cut. */
+  lostPageCache = false;
+
+  // Injected faults.
+  monotonicSkewMs = 0;
+  wallSkewMs = 0;
+  diskDelayMs = 0;
+  failsSnapshots = false;
+  bitFlipsPerMille = 0;
+  failedAppendsPerMille = 0;
+
+  #startedAtMs = 0;
+
+  constructor(id: NodeId, cluster: Cluster) {
+    this.id = id;
+    this.cluster = cluster;
+    this.drive = this.createDrive();
+  }
+
+  get port(): number {
+    return 9091 + this.id;
+  }
+
+  /** The process's monotonic clock. */
+  get nowMs(): number {
+    return Math.floor(this.cluster.clock.now - this.#startedAtMs) + this.monotonicSkewMs;
+  }
+
+  get wallMs(): number {
+    return wallClockStartMs + Math.floor(this.cluster.clock.now) + this.wallSkewMs;
+  }
+
+  get isReady(): boolean {
+    return this.process?.data.isReady === true;
+  }
+
+  createDrive(): Drive {
+    const { random, options } = this.cluster;
+    return {
+      id: random.id(),
+      log: new LogStore(options.ringBytes),
+      metadata: new MetadataStore(),
+      bootCount: 0,
+    };
+  }
+
+  diskLatency(): DiskLatency {
+    const { write, sync } = this.cluster.options.latency.disk();
+    return { write, sync: sync + this.diskDelayMs };
+  }
+
+  /** Starts a process unless one is running. */
+  start(): void {
+    if (this.process !== null) return;
+    this.log("debug", "start", {});
+    this.hasPower = true;
+    this.drive.bootCount += 1;
+    this.#startedAtMs = this.cluster.clock.now;
+    this.monotonicSkewMs = 0;
+    const settings = this.cluster.createSettings(this.id);
+    const data = this.cluster.options.createDataThread(this, settings);
+    this.process = { data, control: new ControlThread(this, settings, data) };
+    data.start();
+    this.process.control.start();
+  }
+
+  /** Kills the process. Staged data is lost, and the page cache survives. */
+  crash(): void {
+    this.#stop(false, 1);
+  }
+
+  /** Also loses the page cache, except for the first `survivingFraction` of it. */
+  cutPower(survivingFraction: number): void {
+    this.#stop(true, survivingFraction);
+  }
+
+  /** The process exits with an error, and its supervisor restarts it. */
+  exitAndRestart(reason: string): void {
+    this.log("warn", "exit", { reason });
+    this.crash();
+    this.cluster.clock.schedule(100, () => this.start());
+  }
+
+  #stop(isPowerCut: boolean, survivingFraction: number): void {
+    const { process } = this;
+    if (process === null) return;
+    this.process = null;
+    this.hasPower = !isPowerCut;
+    this.lostPageCache = isPowerCut;
+    for (const store of [this.drive.log, this.drive.metadata])
+      store.recover(store.durable + survivingFraction * (store.written - store.durable));
+    for (const channel of ["control", "data"] as const) {
+      process[channel].loop.isStopped = true;
+      process[channel].transport.close();
+      for (const peer of this.cluster.nodes) peer.process?.[channel].transport.onPeerExit(this.id);
+    }
+    for (const connection of process.data.connections) connection.onServerExit();
+  }
+
+  /** Also adds the message's contents to the trace hash. */
+  countSent(channel: Channel | "client", message: Uint8Array): void {
+    this.traffic[channel].messagesOut += 1;
+    this.traffic[channel].bytesOut += message.byteLength;
+    this.cluster.clock.mix(Bun.hash.xxHash32(message));
+  }
+
+  countReceived(channel: Channel | "client", message: Uint8Array): void {
+    this.traffic[channel].messagesIn += 1;
+    this.traffic[channel].bytesIn += message.byteLength;
+  }
+
+  log(level: string, event: string, fields: object): void {
+    for (const observer of this.cluster.observers) observer.onLog?.(this, level, event, fields);
+  }
+}

@@ -1,0 +1,113 @@
+// One thread's connections to other nodes, modeled on src/server/peers: one connection per
+// direction, redialed with backoff. Messages to an unconnected peer are dropped.
+
+import type { NodeId } from "../../../src/base/ids.ts";
+import type { Pipe } from "../network.ts";
+import type { EventLoop } from "./event_loop.ts";
+import type { SimNode } from "./node.ts";
+
+export type Channel = "control" | "data";
+
+/** Each channel has its own network address, so that it can be partitioned separately. */
+export function addressOf(node: number, channel: Channel): number {
+  return channel === "control" ? node : -node;
+}
+
+interface PeerHandler {
+  readonly loop: EventLoop;
+  onMessage(from: NodeId, bytes: Uint8Array): void;
+  onConnect?(peer: SimNode): void;
+  /** `isRefused`: the machine is reachable, but no process is listening. */
+  onDisconnect?(peer: NodeId, isRefused: boolean): void;
+}
+
+export class Transport {
+  readonly #node: SimNode;
+  readonly #channel: Channel;
+  readonly #handler: PeerHandler;
+  /** Outbound connections. Null while dialing. */
+  readonly #peers = new Map<NodeId, { readonly pipe: Pipe; readonly remote: Transport } | null>();
+
+  constructor(node: SimNode, channel: Channel, handler: PeerHandler) {
+    this.#node = node;
+    this.#channel = channel;
+    this.#handler = handler;
+  }
+
+  isConnected(peer: NodeId): boolean {
+    return Boolean(this.#peers.get(peer));
+  }
+
+  /** Keeps a connection to the peer from now on. */
+  addPeer(peer: NodeId): void {
+    if (peer !== this.#node.id && !this.#peers.has(peer)) this.#dial(peer, 0, false);
+  }
+
+  #canReach(peer: NodeId): boolean {
+    const { cluster, id } = this.#node;
+    const [local, remote] = [addressOf(id, this.#channel), addressOf(peer, this.#channel)];
+    const isBlocked =
+      cluster.network.isBlocked(local, remote) || cluster.network.isBlocked(remote, local);
+    return !isBlocked && cluster.node(peer).hasPower;
+  }
+
+  #dial(peer: NodeId, backoffMs: number, wasRefused: boolean): void {
+    const { cluster, id } = this.#node;
+    const retryMs = Math.min(100, 2 * backoffMs + 20);
+    this.#peers.set(peer, null);
+    this.#handler.loop.schedule(backoffMs + cluster.options.latency.network(), () => {
+      if (!this.#canReach(peer)) return this.#dial(peer, retryMs, wasRefused);
+      const remote = cluster.node(peer).process?.[this.#channel].transport;
+      if (remote === undefined) {
+        if (!wasRefused) this.#handler.onDisconnect?.(peer, true);
+        return this.#dial(peer, retryMs, true);
+      }
+      const pipe = cluster.network.openPipe(
+        addressOf(id, this.#channel),
+        addressOf(peer, this.#channel),
+      );
+      this.#peers.set(peer, { pipe, remote });
+      this.#handler.onConnect?.(cluster.node(peer));
+    });
+  }
+
+  /** Takes ownership of `bytes`. */
+  send(to: NodeId, bytes: Uint8Array): void {
+    const connection = this.#peers.get(to);
+    if (!connection) return;
+    const { remote, pipe } = connection;
+    this.#node.countSent(this.#channel, bytes);
+    pipe.send(() =>
+      remote.#handler.loop.run(() => {
+        remote.#node.countReceived(this.#channel, bytes);
+        remote.#handler.onMessage(this.#node.id, bytes);
+      }),
+    );
+  }
+
+  /** Breaks the connection, which loses its in-flight messages, and redials. */
+  reset(peer: NodeId): void {
+    this.#handler.loop.run(() => {
+      if (!this.isConnected(peer)) return;
+      this.#peers.get(peer)?.pipe.close();
+      this.#dial(peer, 0, false);
+      this.#handler.onDisconnect?.(peer, false);
+    });
+  }
+
+  /** The peer's process has exited. This side notices once the peer's machine can send a reset. */
+  onPeerExit(peer: NodeId): void {
+    const connection = this.#peers.get(peer);
+    const probe = (): void => {
+      if (this.#peers.get(peer) !== connection) return;
+      if (this.#canReach(peer)) this.reset(peer);
+      else this.#handler.loop.schedule(50, probe);
+    };
+    if (connection)
+      this.#handler.loop.schedule(this.#node.cluster.options.latency.network(), probe);
+  }
+
+  close(): void {
+    for (const connection of this.#peers.values()) connection?.pipe.close();
+  }
+}

@@ -1,0 +1,120 @@
+// The parameters of one cluster simulation. The seed chooses each one unless `--set` fixes it.
+
+import { copysetStrategies } from "../../src/base/copyset.ts";
+import { controlLimits } from "../../src/core/node/node.ts";
+import type { ClusterOptions } from "./cluster.ts";
+import { DataThread } from "./node/data_thread.ts";
+import type { SimRandom } from "./random.ts";
+import type { Overrides } from "./simulators.ts";
+
+export type RunParameters = ReturnType<typeof drawParameters>;
+
+export function drawParameters(
+  random: SimRandom,
+  overrides: Overrides,
+  faults: readonly string[],
+  workloads: readonly string[],
+) {
+  const unused = new Set(Object.keys(overrides));
+  const draw = (name: string, choices: readonly (string | number)[]): string | number => {
+    const drawn = random.pick(choices);
+    unused.delete(name);
+    return overrides[name] ?? drawn;
+  };
+  const number = (name: string, ...choices: number[]): number => {
+    const value = draw(name, choices);
+    if (typeof value !== "number") throw new Error(`${name} must be a number`);
+    return value;
+  };
+  const known = <T extends string>(name: string, value: unknown, allowed: readonly T[]): T => {
+    const match = allowed.find((each) => each === value);
+    if (match === undefined) throw new Error(`${name} must be one of ${allowed.join(", ")}`);
+    return match;
+  };
+  const oneOf = <T extends string>(name: string, choices: readonly T[]): T =>
+    known(name, draw(name, choices), choices);
+  // Swarm testing: leaving some features out of each run lets the others reach deeper states.
+  const someOf = (name: string, all: readonly string[], perMille: number): string[] => {
+    const list = String(draw(name, [all.filter(() => random.chance(perMille)).join()]));
+    return list === "" ? [] : list.split(",").map((each) => known(name, each, all));
+  };
+
+  const sizes = random.chance(15) ? [10, 20, 50] : [1, 1, 2, 3, 3, 3, 3, 4, 5, 5, 7];
+  const nodes = number("nodes", ...sizes);
+  if (!Number.isInteger(nodes) || nodes < 1 || nodes > 50) throw new Error("nodes must be 1 to 50");
+  const replicationFactor = Math.min(nodes, number("replicationFactor", 3, 3, 3, 3, 3, 3, 2, 1));
+  const parameters = {
+    nodes,
+    replicationFactor,
+    writeQuorum: Math.min(replicationFactor, number("writeQuorum", 2, 2, 2, 2, 2, 3, 1)),
+    strategy: oneOf("strategy", copysetStrategies),
+    durability: oneOf("durability", ["fsync", "os"] as const),
+    partitions: number("partitions", 1, 2, 3),
+    racks: number("racks", 0, 0, 3),
+    faults: someOf("faults", faults, 500),
+    workloads: someOf("workloads", workloads, 800),
+    /** The length of the fault phase. */
+    durationMs: number("durationMs", 1500, 2000, 4000),
+    /** The mean time between faults. */
+    faultIntervalMs: number("faultIntervalMs", 100, 250, 600),
+    /** 1: faults start before the cluster has bootstrapped. */
+    earlyFaults: number("earlyFaults", 0, 0, 0, 0, 0, 0, 0, 1),
+    /** 1: power cuts may exceed what durability "os" tolerates. */
+    allowDataLoss: number("allowDataLoss", 0, 0, 0, 1),
+    /** The mean pause between a client's requests. */
+    thinkMs: number("thinkMs", 30, 60, 120),
+    networkMsMax: number("networkMsMax", 1, 3, 15),
+    diskMsMax: number("diskMsMax", 1, 5, 20),
+    ringBytes: number("ringBytes", 4096, 1 << 20),
+    rebuildDelayMs: number("rebuildDelayMs", 800, 600_000),
+    snapshotAfterBytes: number("snapshotAfterBytes", 1500, 6000, 1 << 20),
+    blockShift: number("blockShift", 1, 3, 5),
+  };
+  if (unused.size > 0)
+    throw new Error(
+      `unknown parameter ${[...unused].join()}; use ${Object.keys(parameters).join(", ")}`,
+    );
+  return parameters;
+}
+
+/** Sizes and intervals are scaled down so that a few virtual seconds reach them. */
+export function clusterOptions(parameters: RunParameters, random: SimRandom): ClusterOptions {
+  const { durability, replicationFactor, writeQuorum, blockShift, racks, diskMsMax } = parameters;
+  const upTo = (ms: number): number => (ms * (1 + random.below(100))) / 100;
+  const kafka = new Map([
+    ["auto.create.topics.enable", "false"],
+    ["offsets.topic.num.partitions", "2"],
+    ["offsets.topic.replication.factor", `${replicationFactor}`],
+    ["group.initial.rebalance.delay.ms", "20"],
+    ["group.min.session.timeout.ms", "100"],
+  ]);
+  return {
+    settings: {
+      durability,
+      replicationFactor,
+      writeQuorum,
+      blockShift,
+      kafka,
+      copysetStrategy: parameters.strategy,
+    },
+    latency: {
+      network: () => upTo(parameters.networkMsMax) * (random.chance(10) ? 5 : 1),
+      read: () => upTo(diskMsMax),
+      disk: () => ({ write: upTo(1), sync: upTo(diskMsMax) }),
+    },
+    ringBytes: parameters.ringBytes,
+    rebuildDelayMs: parameters.rebuildDelayMs,
+    controlLimits: {
+      snapshotAfterBytes: parameters.snapshotAfterBytes,
+      journalStretchBytes: 500,
+      raft: { ...controlLimits.raft, retainedBytes: 500, chunkBytes: 1000 },
+    },
+    rackOf: (node) => (racks === 0 ? null : `r${node % racks}`),
+    createDataThread: (node, settings) => {
+      const thread = new DataThread(node, settings);
+      // Write a producer snapshot every few batches.
+      thread.core.broker.partitions.producers.pace = { bytes: 500, times: 1 };
+      return thread;
+    },
+  };
+}

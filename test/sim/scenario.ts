@@ -1,0 +1,105 @@
+// What the workloads, faults and checkers of one cluster simulation share.
+//
+// They are written as tasks: generators that read like async functions, with `yield*` in place of
+// `await`. Unlike promises, they are resumed by the simulated clock, so a run stays deterministic.
+
+import { TopicModel } from "./checkers/topic_model.ts";
+import { Cluster } from "./cluster.ts";
+import { clusterOptions, type RunParameters } from "./parameters.ts";
+import type { SimRandom } from "./random.ts";
+import type { Trace } from "./simulators.ts";
+import { fail } from "./violation.ts";
+
+/** A task suspends by yielding a function that arranges for `resume` to be called later. */
+export type Task<T = void> = Generator<(resume: () => void) => void, T, void>;
+
+/** Without faults, every task must finish within this much virtual time. */
+const livenessTimeoutMs = 40_000;
+
+export class Scenario {
+  readonly parameters: RunParameters;
+  readonly random: SimRandom;
+  readonly cluster: Cluster;
+  readonly trace: Trace;
+  /** The topic that the standard workloads share. */
+  readonly topic: TopicModel;
+  /** The topics whose contents are verified at the end. */
+  readonly topics = new Set<TopicModel>();
+  readonly counters: Record<string, number> = {};
+  /** True until the faults end. A workload then completes its outstanding work and returns. */
+  isActive = true;
+  /** Faults so far that may have destroyed data on one node. */
+  lossyFaults = 0;
+  /** Set when the faults exceed the durability guarantee, so acknowledged data may be gone. */
+  mayHaveLostData = false;
+  /** The running tasks, each with what it is waiting for. */
+  readonly #tasks = new Set<{ readonly name: string; status: string }>();
+  #current = { name: "", status: "" };
+
+  constructor(parameters: RunParameters, random: SimRandom, trace: Trace) {
+    this.parameters = parameters;
+    this.random = random;
+    this.cluster = new Cluster(parameters.nodes, random, clusterOptions(parameters, random));
+    this.trace = trace && ((line) => trace(`${this.cluster.clock.now.toFixed(2)} ${line}`));
+    this.topic = new TopicModel(this, "events", parameters.partitions);
+    this.topics.add(this.topic);
+  }
+
+  /** A deposed leader serves reads until it learns of its successor, as in Kafka. */
+  get allowsStaleReads(): boolean {
+    return this.cluster.nodes.length > 1;
+  }
+
+  /** Adds to a counter in the run's summary, and returns its new value. */
+  count(name: string, amount = 1): number {
+    this.counters[name] = (this.counters[name] ?? 0) + amount;
+    return this.counters[name];
+  }
+
+  /** Checks a property that holds only while no acknowledged data has been lost. */
+  checkDurable(condition: boolean, describe: () => string): void {
+    if (!condition && !this.mayHaveLostData) fail(describe());
+  }
+
+  spawn(name: string, task: Task<unknown>): void {
+    const state = { name, status: "" };
+    const resume = (): void => {
+      this.#current = state;
+      const next = task.next();
+      if (next.done) this.#tasks.delete(state);
+      else next.value(resume);
+    };
+    this.#tasks.add(state);
+    this.cluster.clock.schedule(0, resume);
+  }
+
+  *sleep(ms: number): Task {
+    yield (resume) => this.cluster.clock.schedule(ms, resume);
+  }
+
+  /** A random pause between requests, `factor` times as long as usual. */
+  think(factor = 1): Task {
+    return this.sleep(1 + this.random.below(2 * factor * this.parameters.thinkMs));
+  }
+
+  /** Waits until `obstacle` returns null. Otherwise it describes what is missing. */
+  *waitFor(obstacle: () => string | null): Task {
+    for (let status = obstacle(); status !== null; status = obstacle()) {
+      this.#current.status = ` (${status})`;
+      yield* this.sleep(20);
+    }
+    this.#current.status = "";
+  }
+
+  /** Runs the clock until every task has finished. */
+  finishTasks(): void {
+    const { clock } = this.cluster;
+    const deadline = clock.now + livenessTimeoutMs;
+    while (this.#tasks.size > 0) {
+      if (clock.step(deadline)) continue;
+      fail(
+        `liveness: stuck: ${[...this.#tasks].map(({ name, status }) => name + status).join(", ")}`,
+      );
+    }
+  }
+}

@@ -1,0 +1,84 @@
+// An operator who moves leaders and replicas, drains nodes and changes the copyset strategy. The
+// cluster may reject any of these. The other workloads check that none of them harms clients.
+
+import { type Command, isLeaving } from "../../../src/base/commands.ts";
+import { copysetStrategies } from "../../../src/base/copyset.ts";
+import { partitionIndex } from "../../../src/base/ids.ts";
+import { Client } from "../client.ts";
+import type { Scenario, Task } from "../scenario.ts";
+
+const topicResource = 2;
+
+export function admin(scenario: Scenario): void {
+  scenario.spawn("admin", run(scenario));
+}
+
+function* run(scenario: Scenario): Task {
+  const { random, cluster, parameters } = scenario;
+  const client = new Client(scenario);
+  /** For operations that have no Kafka API. */
+  const propose = (command: Command): void => {
+    scenario.trace?.(`admin ${JSON.stringify(command)}`);
+    const { isReady, process } = client.anyNode();
+    if (isReady) process?.control.propose(command, () => {});
+  };
+
+  while (scenario.isActive) {
+    const { id, name, slots } = random.pick([...cluster.image.topics()]);
+    const partition = partitionIndex(random.below(slots.length));
+    const node = client.anyNode();
+    scenario.count("adminOperations");
+    switch (
+      random.pick(["transfer", "elect", "reassign", "strategy", "drain", "describe"] as const)
+    ) {
+      case "transfer":
+        propose({ kind: "transfer", partitions: [{ topic: id, partition, leader: node.id }] });
+        break;
+      case "elect":
+        yield* client.request(node, "ElectLeaders", 2, {});
+        break;
+      case "reassign": {
+        const replicas = random
+          .sample(cluster.nodes, parameters.replicationFactor)
+          .map((each) => each.id);
+        // Null cancels a reassignment.
+        const partitions = [
+          { partitionIndex: partition, replicas: random.chance(200) ? null : replicas },
+        ];
+        yield* client.request(node, "AlterPartitionReassignments", 0, {
+          topics: [{ name, partitions }],
+        });
+        break;
+      }
+      case "strategy": {
+        const configs = [
+          { name: "pyralog.copyset.strategy", value: random.pick(copysetStrategies) },
+        ];
+        yield* client.request(node, "IncrementalAlterConfigs", 1, {
+          resources: [{ resourceType: topicResource, resourceName: name, configs }],
+        });
+        break;
+      }
+      case "drain":
+        propose({ kind: "drain", node: node.id });
+        cluster.clock.schedule(random.below(1000), () =>
+          propose({ kind: "undrain", node: node.id }),
+        );
+        break;
+      case "describe":
+        yield* client.request(node, "Metadata", 12, { topics: null });
+        break;
+    }
+    yield* scenario.think(4);
+  }
+
+  // A delayed drain can commit until every node has finished its proposals.
+  yield* scenario.waitFor(() => {
+    const draining = [...cluster.image.nodes()].find(({ state }) => isLeaving(state));
+    if (!cluster.nodes.every(({ process }) => process?.control.core.idle))
+      return "pending proposals";
+    if (draining === undefined) return null;
+    propose({ kind: "undrain", node: draining.node });
+    return `node ${draining.node} is ${draining.state}`;
+  });
+}

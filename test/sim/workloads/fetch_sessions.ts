@@ -1,0 +1,77 @@
+// Consumers that follow a whole topic through an incremental fetch session (KIP-227). Each stays on
+// one node, so it also covers follower fetching (KIP-392).
+
+import { ErrorCode } from "../../../src/base/error_code.ts";
+import { Client, isOk } from "../client.ts";
+import type { SimNode } from "../node/node.ts";
+import type { Scenario, Task } from "../scenario.ts";
+import { fail } from "../violation.ts";
+import { remoteRack } from "./consumers.ts";
+
+export function fetchSessions(scenario: Scenario): void {
+  for (const node of scenario.random.sample(scenario.cluster.nodes, 2))
+    scenario.spawn(`fetch session on node ${node.id}`, follow(scenario, node));
+}
+
+function* follow(scenario: Scenario, node: SimNode): Task {
+  const { random, topic, cluster } = scenario;
+  const client = new Client(scenario);
+  const cursors = topic.partitions.map((partition) => ({
+    partition,
+    offset: 0,
+    sessionOffset: -1,
+    before: 0,
+  }));
+  const isLagging = (): boolean => {
+    const id = cluster.image.topicByName(topic.name)?.id;
+    return cursors.some(
+      ({ partition, offset }) =>
+        offset < partition.highWatermark && node.drive.log.streams.has(`${id}/${partition.index}`),
+    );
+  };
+  let session = { sessionId: 0, sessionEpoch: 0 };
+  let process = node.process;
+  while (scenario.isActive || (isLagging() && !scenario.mayHaveLostData)) {
+    yield* scenario.think(scenario.isActive ? 1 : 0.2);
+    // Sessions do not survive a restart.
+    if (node.process !== process) session = { sessionId: 0, sessionEpoch: 0 };
+    process = node.process;
+    const partitions = cursors
+      .filter(({ offset, sessionOffset }) => session.sessionEpoch === 0 || offset !== sessionOffset)
+      .map(({ partition, offset }) => ({
+        partition: partition.index,
+        fetchOffset: offset,
+        partitionMaxBytes: 1 << 20,
+      }));
+    for (const cursor of cursors) {
+      cursor.sessionOffset = cursor.offset;
+      cursor.before = cursor.partition.highWatermark;
+    }
+    const response = yield* client.request(node, "Fetch", 12, {
+      ...session,
+      maxWaitMs: random.below(200),
+      minBytes: random.pick([0, 1, 400]),
+      maxBytes: 1 + random.below(4096),
+      topics: partitions.length === 0 ? [] : [{ topic: topic.name, partitions }],
+      rackId: remoteRack,
+    });
+    if (response === null) continue;
+    if (!isOk(response) || (session.sessionEpoch > 0 && response.sessionId !== session.sessionId))
+      fail(`node ${node.id} lost fetch session ${session.sessionId}`);
+    session = { sessionId: response.sessionId, sessionEpoch: session.sessionEpoch + 1 };
+    for (const result of response.responses.flatMap((each) => each.partitions)) {
+      const cursor = cursors[result.partitionIndex] ?? fail("Fetch returned an unknown partition");
+      const { partition, offset } = cursor;
+      if (result.errorCode === ErrorCode.OFFSET_OUT_OF_RANGE) {
+        partition.check(
+          offset < partition.requestedLogStart,
+          () => `offset ${offset} was reported as out of range`,
+        );
+        cursor.offset = Math.max(offset, result.logStartOffset);
+      } else if (isOk(result)) {
+        partition.onHighWatermark(result.highWatermark, cursor.before);
+        cursor.offset = partition.onFetch(offset, result);
+      }
+    }
+  }
+}

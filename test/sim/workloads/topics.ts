@@ -1,0 +1,86 @@
+// Topic creation, and a workload that repeatedly deletes and recreates a topic under traffic.
+
+import { ErrorCode } from "../../../src/base/error_code.ts";
+import { TopicModel } from "../checkers/topic_model.ts";
+import { Client, isOk } from "../client.ts";
+import type { Scenario, Task } from "../scenario.ts";
+import { fail } from "../violation.ts";
+import { consume } from "./consumers.ts";
+import { produce } from "./producers.ts";
+
+/** Creates the topic, with retries, and waits until every ready node knows it. */
+export function* createTopic(
+  scenario: Scenario,
+  { name, partitions }: TopicModel,
+  configs: Readonly<Record<string, string>> = {},
+): Task {
+  const { image, nodes } = scenario.cluster;
+  const client = new Client(scenario);
+  const topic = {
+    name,
+    numPartitions: partitions.length,
+    replicationFactor: scenario.parameters.replicationFactor,
+    configs: Object.entries(configs).map(([key, value]) => ({ name: key, value })),
+  };
+  while (image.topicByName(name) === undefined) {
+    const response = yield* client.request(client.anyNode(), "CreateTopics", 7, {
+      topics: [topic],
+      timeoutMs: 1000,
+    });
+    if (
+      !isOk(
+        response?.topics[0],
+        ErrorCode.TOPIC_ALREADY_EXISTS,
+        ErrorCode.INVALID_REPLICATION_FACTOR,
+      )
+    )
+      yield* scenario.think();
+    else if (image.topicByName(name) === undefined)
+      fail(`topic ${name} was acknowledged but not committed`);
+  }
+  scenario.count("topicsCreated");
+  // As in Kafka, a node that learns of a topic between a new producer's first two batches rejects
+  // the first and accepts the second. It could also still serve an older topic of the same name.
+  const { index } = image;
+  yield* scenario.waitFor(() => {
+    const stale = nodes.find(
+      ({ process }) => process !== null && process.data.isReady && process.data.image.index < index,
+    );
+    return stale === undefined ? null : `node ${stale.id} has stale metadata`;
+  });
+}
+
+export function topicChurn(scenario: Scenario): void {
+  scenario.spawn("topic churn", churn(scenario));
+}
+
+function* churn(scenario: Scenario): Task {
+  const { image } = scenario.cluster;
+  const client = new Client(scenario);
+  let runningClients = 0;
+  function* track(task: Task): Task {
+    runningClients += 1;
+    yield* task;
+    runningClients -= 1;
+  }
+  while (scenario.isActive) {
+    const topic = new TopicModel(scenario, "temporary", 2);
+    yield* createTopic(scenario, topic);
+    const topicId = image.topicByName(topic.name)?.id ?? fail("a topic disappeared");
+    for (const partition of topic.partitions) {
+      scenario.spawn("churn producer", track(produce(scenario, partition, true)));
+      scenario.spawn("churn consumer", track(consume(scenario, topic)));
+    }
+    yield* scenario.think(12);
+    if (!scenario.isActive) return void scenario.topics.add(topic);
+    while (image.topicById(topicId) !== undefined) {
+      const response = yield* client.request(client.anyNode(), "DeleteTopics", 6, {
+        topics: [{ topicId }],
+        timeoutMs: 1000,
+      });
+      if (!isOk(response?.responses[0], ErrorCode.UNKNOWN_TOPIC_ID)) yield* scenario.think();
+    }
+    topic.isDeleted = true;
+    yield* scenario.waitFor(() => (runningClients === 0 ? null : "clients of the deleted topic"));
+  }
+}
