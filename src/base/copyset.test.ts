@@ -8,7 +8,7 @@ function placed(rows: readonly (readonly number[])[], salt: number, shift: numbe
   return { table, salt, shift, writeQuorum: 2 };
 }
 
-test("base: rows are those of the vectors that every language computes", () => {
+test("base: copysets match the cross-language test vectors", () => {
   expect(vectors.cases.length).toBeGreaterThan(50);
   for (const { rows, salt, shift, offset, row, members } of vectors.cases) {
     const placement = placed(rows, salt, shift);
@@ -22,7 +22,7 @@ test("base: rows are those of the vectors that every language computes", () => {
   }
 });
 
-test("base: the row that has fewest of some nodes counts", () => {
+test("base: fewestOf returns the minimum over all copysets", () => {
   const rows = [
     [1, 2, 3],
     [3, 4, 5],
@@ -32,7 +32,7 @@ test("base: the row that has fewest of some nodes counts", () => {
   expect(counted.map((nodes) => fewestOf(table, nodes))).toEqual([0, 1, 1, 2, 3]);
 });
 
-test("base: so many absent answers leave fewer than W members", () => {
+test("base: a negative quorum leaves fewer than W members", () => {
   for (const writeQuorum of [1, 2, 3])
     expect(3 - negativeQuorum({ ...placed([[1, 2, 3]], 0, 0), writeQuorum })).toBe(writeQuorum - 1);
 });

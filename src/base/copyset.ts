@@ -1,14 +1,14 @@
-// Where the copies of a batch lie: a pure function of its base offset and of the placement that its
-// epoch was opened with. Servers, proxies and smart clients in every language compute the same; the
-// vectors are in test/data/copyset/rows.json.
+// A copyset is the set of nodes that store a batch. It is a pure function of the batch's base
+// offset and its epoch's placement: offsets are grouped into blocks of 2^shift, and blocks cycle
+// through a table.
 //
-// Unit of placement = a block of 2^shift offsets; a batch belongs to the block of its base offset.
-// Never a hash of a runtime's own: it would differ between languages and versions.
+// Clients in any language must compute the same result, so no runtime-specific hash is involved.
+// Test vectors are in test/data/copyset.
 
 import { i32At } from "./arrays.ts";
 import type { NodeId } from "./ids.ts";
 
-/** In the order of their numbers in records. */
+/** The index is the value stored in metadata records. */
 export const copysetStrategies = [
   "per_partition",
   "per_record_hybrid",
@@ -17,20 +17,20 @@ export const copysetStrategies = [
 export type CopysetStrategy = (typeof copysetStrategies)[number];
 
 export interface Rows {
-  /** Members of every row: the replication factor. Rows are never shorter. */
+  /** Nodes per copyset: the replication factor. */
   readonly width: number;
-  /** Row after row, `width` node ids each. */
+  /** The copysets, concatenated: `width` node ids each. */
   readonly members: Int32Array;
 }
 
-/** It never changes: other rows are another table. */
+/** Immutable. */
 export interface CopysetTable extends Rows {
-  /** Number within one image of the metadata; 0 = it is in none yet. */
+  /** Unique within one metadata image; 0 until the table is added to one. */
   readonly id: number;
   readonly strategy: CopysetStrategy;
 }
 
-/** All that it takes to compute a row. */
+/** The inputs of the copyset function. */
 export interface PlacedRows {
   readonly table: Rows;
   readonly salt: number;
@@ -38,10 +38,10 @@ export interface PlacedRows {
   readonly shift: number;
 }
 
-/** What an epoch is opened with; fixed while the cluster remembers the epoch. */
+/** Where an epoch's batches are stored, and how many replicas commit one. */
 export interface Placement extends PlacedRows {
   readonly table: CopysetTable;
-  /** Durable copies that commit a batch, 1 .. width. */
+  /** W: the durable replicas needed to commit a batch, from 1 to `width`. */
   readonly writeQuorum: number;
 }
 
@@ -49,12 +49,12 @@ export function rowsOf(table: Rows): number {
   return table.members.length / table.width;
 }
 
-/** Offsets reach 2^53: a shift operator would cut them to 32 bits. */
+/** Offsets reach 2^53, and a shift operator would truncate them to 32 bits. */
 export function blockOf(shift: number, base: number): number {
   return Math.floor(base / 2 ** shift);
 }
 
-/** The row that keeps the batch with this base offset. */
+/** Returns the table index of the copyset for the batch with this base offset. */
 export function rowOf(placement: PlacedRows, base: number): number {
   return (blockOf(placement.shift, base) + placement.salt) % rowsOf(placement.table);
 }
@@ -81,7 +81,7 @@ export function shareOf(table: Rows): number {
   return table.width / nodesetOf(table).length;
 }
 
-/** Position of a node in a row; -1 = it is no member. */
+/** Returns the node's position in a copyset, or -1 if it is not a member. */
 export function positionOf(table: Rows, row: number, node: NodeId): number {
   const from = row * table.width;
   for (let position = 0; position < table.width; position += 1)
@@ -89,12 +89,12 @@ export function positionOf(table: Rows, row: number, node: NodeId): number {
   return -1;
 }
 
-/** True when the node is in a row. */
+/** Whether the node is in any copyset. */
 export function hasMember(table: Rows, node: NodeId): boolean {
   return table.members.includes(node);
 }
 
-/** How many of these nodes are in the row that has fewest of them. */
+/** Returns the smallest number of `nodes` that any one copyset contains. */
 export function fewestOf(table: Rows, nodes: readonly number[]): number {
   let fewest = table.width;
   for (let from = 0; from < table.members.length; from += table.width) {
@@ -108,7 +108,7 @@ export function fewestOf(table: Rows, nodes: readonly number[]): number {
 
 const nodesets = new WeakMap<Rows, readonly NodeId[]>();
 
-/** Every node of the table, once, in the order of the rows. */
+/** Returns the nodeset: the distinct nodes of all copysets, in table order. */
 export function nodesetOf(table: Rows): readonly NodeId[] {
   let nodeset = nodesets.get(table);
   if (nodeset === undefined) {
@@ -118,12 +118,12 @@ export function nodesetOf(table: Rows): readonly NodeId[] {
   return nodeset;
 }
 
-/** Absent answers of a row that prove a hole: so many members can never be outvoted by W others. */
+/** How many members must report a batch absent to prove that it cannot have W replicas. */
 export function negativeQuorum(placement: Placement): number {
   return placement.table.width - placement.writeQuorum + 1;
 }
 
-/** True when both place every batch alike. */
+/** Whether both placements give every batch the same copyset and write quorum. */
 export function samePlacement(a: Placement, b: Placement): boolean {
   return (
     a.table.id === b.table.id &&

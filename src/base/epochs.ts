@@ -1,19 +1,20 @@
-// The epochs of one partition as the metadata log states them. A value: an applied change makes a new
-// object, so whoever keeps one keeps a consistent view.
+// An immutable view of one partition's leader epochs in the metadata.
 //
-// Invariants: epochs rise; an end is set once; the next open epoch starts where the one before ended;
-// at most one epoch has a known start and no end.
+// Invariants: epochs increase; an end offset is set once; an epoch starts where the previous one
+// ends; at most one epoch has a start and no end.
 
 import { hasMember, type Placement } from "./copyset.ts";
 import type { LeaderEpoch, NodeId, None, Offset } from "./ids.ts";
 
-/** `sealed`: its end is decided. */
+/** A `recovering` epoch has no start offset yet, and a `sealed` one has its end offset. */
 export type EpochState = "recovering" | "open" | "sealed";
 
 export interface EpochRecord {
   readonly epoch: LeaderEpoch;
   readonly leader: NodeId;
-  /** Metadata index of the leader's registration: one life of one process. 0 in epochs that are past. */
+  /**
+   * Metadata index of the leader's registration, which identifies its process. 0 for past epochs.
+   */
   readonly leaderIncarnation: number;
   readonly state: EpochState;
   /** -1 = not known yet. */
@@ -21,38 +22,41 @@ export interface EpochRecord {
   /** Exclusive; -1 = not decided yet. */
   readonly end: Offset | None;
   readonly placement: Placement;
-  /** Recovery gave up offsets that no member holds any more; somebody was told. */
+  /** Recovery could not prove that no committed records followed `end`. */
   readonly lossPossible: boolean;
 }
 
-/** When a copy counts as stored: in the page cache of its node, or synced to its disk. */
+/** When a batch counts as stored: in the page cache ("os") or synced to disk ("fsync"). */
 export type Durability = "os" | "fsync";
 
 /**
- * Sealed epochs are on their way to where the next one is to lie. Until all nodes there hold their
- * part, each epoch lies where it was written.
+ * Sealed epochs are being copied to the partition's target placement. They keep their old placement
+ * until every target node has its batches.
  */
 export interface Gathering {
-  /** Metadata index of the placement that they are gathered to. */
+  /** Metadata index at which the target placement was set. */
   readonly since: number;
-  /** Nodes that hold their part. */
+  /** Target nodes that have finished. */
   readonly held: readonly NodeId[];
 }
 
 export interface PartitionEpochs {
   /** The newest epoch. */
   readonly current: LeaderEpoch;
-  /** First offset of the oldest batch that stays: copies are whole, where a client may cut one in two. */
+  /**
+   * Base offset of the oldest retained batch. The client-visible log start may be inside that
+   * batch.
+   */
   readonly logStart: Offset;
   readonly durability: Durability;
-  /** What the next epoch is opened with: a leader whose epoch differs from it moves there. */
+  /** The target placement. A leader whose epoch has a different one bumps the epoch. */
   readonly placement: Placement;
   readonly gathering: Gathering | null;
-  /** Rising. Epochs without an offset leave; a frame of an epoch that is not here is an orphan. */
+  /** In ascending order, without empty sealed epochs. A batch of an unlisted epoch is an orphan. */
   readonly epochs: readonly EpochRecord[];
 }
 
-/** The node leads the partition, or has copies of it, or is to have some. */
+/** Whether the node is the leader, or a replica in any retained or planned epoch. */
 export function concerns(of: PartitionEpochs, node: NodeId): boolean {
   const has = ({ table }: Placement): boolean => hasMember(table, node);
   return (
@@ -71,7 +75,7 @@ export function epochRecord(of: PartitionEpochs, epoch: number): EpochRecord | u
   return undefined;
 }
 
-/** The epoch that owns an offset: at most one does. */
+/** Returns the epoch whose range contains the offset. */
 export function ownerOf(of: PartitionEpochs, offset: number): EpochRecord | undefined {
   for (let at = of.epochs.length - 1; at >= 0; at -= 1) {
     const record = of.epochs[at];
@@ -81,7 +85,7 @@ export function ownerOf(of: PartitionEpochs, offset: number): EpochRecord | unde
   return undefined;
 }
 
-/** The epoch that a recovery has to end: the one with a start and no end. */
+/** Returns the epoch that has a start and no end, which is the one that recovery seals. */
 export function unsealedEpoch(of: PartitionEpochs): EpochRecord | undefined {
   for (let at = of.epochs.length - 1; at >= 0; at -= 1) {
     const record = of.epochs[at];

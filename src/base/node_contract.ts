@@ -1,8 +1,8 @@
-// What goes into the data thread's node and what comes out of it: the one contract between the pure
-// core and whoever carries it (the server, the simulator).
+// The inputs and effects of the data node: the contract between the pure core and its host, which
+// is the server or the simulator.
 //
-// Effects are calls on a sink instead of objects in a list, so that an append costs no allocation.
-// A sink performs or queues them; it never calls back into the node before the step has returned.
+// Effects are method calls rather than objects, which avoids an allocation for each. The host
+// performs or queues them, and never calls back into the node during a step.
 
 import type { BatchRejection } from "./batch_summary.ts";
 import type { Command, Outcome } from "./commands.ts";
@@ -32,21 +32,21 @@ export interface Caller {
 
 /** One client request, from any listener. Immutable. */
 export interface Call<Q = unknown, R = unknown> extends Caller {
-  /** Number of the connection, unique while the process lives. */
+  /** Connection id, unique within the process. */
   readonly connection: number;
-  /** Position of the request on its connection; answers leave in this order. */
+  /** Sequence number on the connection. Responses are sent in this order. */
   readonly order: number;
   readonly apiKey: number;
   readonly version: number;
   readonly correlationId: number;
   readonly clientId: string | null;
-  /** Address of the listener as the client used it: what Metadata tells it to come back to. */
+  /** This node's address as Metadata should advertise it to the client. */
   readonly host: string;
   readonly port: number;
   readonly request: Q;
   /**
-   * Facts of the record batches of a Produce, in wire order, `factStride` numbers a batch (see
-   * facts.ts); empty for any other API. Valid during the step that brings the call.
+   * Summaries of a Produce request's batches, in wire order (see batch_summary.ts); empty for other
+   * APIs. Valid only during the step.
    */
   readonly facts: Float64Array;
   /**
@@ -54,7 +54,9 @@ export interface Call<Q = unknown, R = unknown> extends Caller {
    * null means valid. The core cannot decompress, so it rejects a compressed batch without one.
    */
   readonly verdicts?: ReadonlyMap<number, BatchRejection | null>;
-  /** Of a Produce: refused with code 1 unless the partition ends here. Absent or -1: anywhere. */
+  /**
+   * Produce only: fail with OFFSET_OUT_OF_RANGE unless this is the log end offset. -1 disables it.
+   */
   readonly expectedEnd?: Offset | None;
   /**
    * Produce only. Kafka returns NOT_LEADER_OR_FOLLOWER even for a batch that was appended and may
@@ -66,12 +68,12 @@ export interface Call<Q = unknown, R = unknown> extends Caller {
   readonly response?: R;
 }
 
-/** The first batch at or above a time, or the first with the highest timestamp of all. */
+/** Finds the first batch at or after a timestamp, or the first batch with the highest timestamp. */
 export type LookupBy = "timestamp" | "max-timestamp";
 
 export interface ReadPart {
   readonly slot: Slot;
-  /** First offset wanted; the batch that contains it is returned whole. */
+  /** The batch that contains this offset is returned whole. */
   readonly offset: Offset;
   /** Exclusive: no batch at or above it is returned (the high watermark, or the LSO). */
   readonly limit: Offset;
@@ -83,20 +85,20 @@ export type ReadStatus =
   /** Nothing is stored between offset and limit. */
   | "absent"
   | "out-of-range"
-  /** The bytes are damaged and no other copy is known; never "no data". */
+  /** The stored bytes fail their checksum. Never to be treated as missing data. */
   | "damaged"
-  /** An I/O error, or no room to read now; retriable. */
+  /** An I/O error or overload; retriable. */
   | "failed";
 
 export interface ReadOutcome {
   readonly status: ReadStatus;
-  /** Whole batches, contiguous; a view that is valid during the step that brings it. */
+  /** Whole, consecutive batches. Valid only during the step. */
   readonly records: Uint8Array;
-  /** Where the next read goes on; equals the offset asked for when `records` is empty. */
+  /** Where the next read starts. Equals the requested offset if `records` is empty. */
   readonly nextOffset: Offset;
 }
 
-/** What a store knows of a partition when it is opened. */
+/** The stored state of a partition when its stream opens. */
 export interface OpenedPartition {
   readonly logStart: Offset;
   /** Log end offset. */
@@ -105,17 +107,19 @@ export interface OpenedPartition {
   readonly epoch: number;
   /** Highest epoch of a fence that was stored; 0 when there is none. */
   readonly fence: number;
-  /** Highest that a stored batch names; 0 when there is none. */
+  /** Highest high watermark stored with a batch; 0 when there is none. */
   readonly highWatermark: Offset;
-  /** Something of it cannot be read: batches, which the store says when it is asked, or a fence. */
+  /** Some of its frames, batches or fences, are unreadable. */
   readonly isDamaged: boolean;
   readonly maxTimestamp: number;
 }
 
-/** The newest sidecar of a partition. `absent`, `damaged`: its batches have to say it all. */
+/**
+ * The newest producer snapshot of a partition. Without one, state is rebuilt from batch headers.
+ */
 export interface SidecarOutcome {
   readonly status: ReadStatus;
-  /** The state is that of the batches below; meaningless without one. */
+  /** The snapshot covers the batches below this offset. Valid only with status "ok". */
   readonly at: Offset;
   readonly state: Uint8Array;
 }
@@ -123,23 +127,25 @@ export interface SidecarOutcome {
 /** A page of batch headers. */
 export interface HeadersOutcome {
   readonly status: ReadStatus;
-  /** 61 bytes each, as served, in the order of offsets; all of them carry a producer id. */
+  /** 61 bytes each, in offset order. Only batches with a producer id are included. */
   readonly headers: Uint8Array;
-  /** Where the next page starts: above the offset asked for, and the limit when this is the last. */
+  /** Where the next page starts. Equals the limit after the last page. */
   readonly nextOffset: Offset;
 }
 
-/** Copies of one epoch that a store holds. */
+/** The stored batches of one epoch. */
 export interface SurveyOutcome {
-  /** Ascending: base offset, count of offsets and checksum of each batch. */
+  /** Base offset, record count and checksum of each batch, in offset order. */
   readonly digest: Float64Array;
-  /** False: something there is damaged or cannot be read, so what is missing may exist. */
+  /** False if corruption or an I/O error may have hidden batches. */
   readonly isCertain: boolean;
 }
 
 export type Input =
-  /** Every 10 ms. `now` = monotonic ms, `wall` = Unix ms (timestamps and retention only). */
-  /** `intervalMs`: how long it was meant to wait for this tick; absent = it comes when it was due. */
+  /**
+   * About every 10 ms. `now` is monotonic ms; `wall` is Unix ms, used only for timestamps and expiry.
+   * `intervalMs` is the scheduled time since the last tick, and lets the node detect its own pauses.
+   */
   | {
       readonly kind: "tick";
       readonly now: number;
@@ -147,11 +153,14 @@ export type Input =
       readonly intervalMs?: number;
     }
   | { readonly kind: "request"; readonly call: Call }
-  /** The connection is gone; nothing more may be answered on it. */
+  /** The client connection has closed. */
   | { readonly kind: "closed"; readonly connection: number }
-  /** A leader of the metadata is heard, or has not been for longer than an election takes. */
+  /**
+   * Whether there is an active controller. False once none was reachable for longer than an
+   * election.
+   */
   | { readonly kind: "controller-state"; readonly hasController: boolean }
-  /** Node settings that were given anew while the node runs, by Kafka's names; null: the default. */
+  /** Reloaded broker configs, by Kafka name. Null restores the default. */
   | { readonly kind: "configured"; readonly texts: ReadonlyMap<string, string | null> }
   /** Outcome of a proposal; it arrives after the metadata of its index has been applied here. */
   | { readonly kind: "proposed"; readonly request: number; readonly outcome: Outcome }
@@ -161,7 +170,9 @@ export type Input =
 
 /** Inputs from the local store and from peers. */
 export type PartitionInput =
-  /** Progress of the local disk: tickets that are written, tickets that are durable, bytes it takes. */
+  /**
+   * Disk progress: the log positions that are written and synced, and the bytes that can be staged.
+   */
   | {
       readonly kind: "appended";
       readonly written: Ticket;
@@ -173,27 +184,27 @@ export type PartitionInput =
   | { readonly kind: "looked-up"; readonly request: number; readonly outcome: ReadOutcome }
   | { readonly kind: "sidecar-read"; readonly slot: Slot; readonly outcome: SidecarOutcome }
   | { readonly kind: "headers-read"; readonly slot: Slot; readonly outcome: HeadersOutcome }
-  /** The disk takes no new bytes (full), or does again. */
+  /** The disk has filled up, or has space again. */
   | { readonly kind: "disk-state"; readonly takesWrites: boolean }
-  /** The store has found damaged copies of the partition. */
+  /** The store has found corruption in the partition. */
   | { readonly kind: "damaged"; readonly slot: Slot }
-  /** Retention found that everything below `offset` may go. */
+  /** Everything below `offset` has passed its retention limit. */
   | { readonly kind: "trim-due"; readonly slot: Slot; readonly offset: Offset }
-  /** From another node, in the order in which it was sent; a view that is valid during the step. */
+  /** A message from another node, in send order. The bytes are valid only during the step. */
   | { readonly kind: "peer"; readonly from: NodeId; readonly message: Uint8Array }
-  /** The connection to another node has ended, or there is one again. */
   | { readonly kind: "surveyed"; readonly request: number; readonly outcome: SurveyOutcome }
   | { readonly kind: "copy-read"; readonly request: number; readonly outcome: CopyOutcome };
 
 export interface Effects {
   /**
-   * Stages the producer state that all batches below `at` amount to, behind them in the log. It takes
-   * credit as a batch does, no offset, and no sync: whoever waits for one does not wait for this.
+   * Stages the producer state after all batches below `at`. Uses disk credit but no offset, and
+   * does not trigger a sync.
    */
   sidecar(slot: Slot, at: Offset, state: Uint8Array): void;
   /**
-   * Stages a copy that a leader has given its place, and returns the ticket behind it. Of a copy that
-   * is there already it is that of the first, and nothing is stored. Null: there is no room now.
+   * Copies a batch into the log, stamps `base` and `epoch` into it, and returns the log position
+   * after it. A batch that is already stored returns its existing position. Returns null if there
+   * is no space.
    */
   append(
     slot: Slot,
@@ -206,11 +217,11 @@ export interface Effects {
   ): Ticket | null;
   /** Computes a CRC-32C, with hardware support where the host has it. */
   crc32c(bytes: Uint8Array): number;
-  /** Stages the promise to take no older epoch, behind everything that is staged; null as above. */
+  /** Stages a fence against epochs below `epoch`. Returns null if there is no space. */
   fence(slot: Slot, epoch: LeaderEpoch): Ticket | null;
   /**
-   * Lists the copies of an epoch with from <= base < to that are in the page cache ("os") or synced
-   * ("fsync"); answered by `surveyed`.
+   * Lists the epoch's batches with base offsets in [from, to) that are written ("os") or synced
+   * ("fsync"). Completed by `digest-read`.
    */
   survey(
     request: number,
@@ -220,36 +231,32 @@ export interface Effects {
     to: Offset,
     level: "os" | "fsync",
   ): void;
-  /** Reads one copy by its epoch and base offset; answered by `copy-read`. */
+  /** Reads one batch. Completed by `batch-read`. */
   readCopy(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void;
   /**
-   * Reads the copies that follow each other from the one that holds `at` on, below `limit`: about
-   * `bytesMax` of them, at least one; answered by `copy-read`.
+   * Reads consecutive batches from the one containing `at` up to `limit`: about `bytesMax`, and at
+   * least one. Completed by `batch-read`.
    */
   readRun(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void;
-  /** Copies of the epoch and of older ones from `from` on are nobody's: they are never seen again. */
+  /** Permanently discards batches at or above `from` that belong to `epoch` or an older one. */
   drop(slot: Slot, epoch: LeaderEpoch, from: Offset): void;
-  /** Sends a message to another node, or loses it; both parts are copied before the call returns. */
+  /** Sends a message to another node, best effort. Both buffers are copied during the call. */
   transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void;
-  /** Opens the partition in the store, whatever lies in it, at the same cost; answered by `opened`. */
+  /** Opens or creates the partition's stream, in constant time. Completed by `opened`. */
   open(slot: Slot, topic: TopicId, partition: PartitionIndex): void;
-  /** Reads the newest sidecar; answered by `sidecar-read`. One such read a partition at a time. */
+  /** Completed by `producer-snapshot-read`. At most one per partition may be in flight. */
   readSidecar(slot: Slot): void;
   /**
-   * Reads headers of batches that start at or above `from`, of producers that are idempotent;
-   * answered by `headers-read`. One such read a partition at a time.
+   * Reads one page of headers of idempotent batches, starting at `from`. Completed by
+   * `headers-read`. At most one per partition may be in flight.
    */
   readHeaders(slot: Slot, from: Offset, limit: Offset): void;
   /**
-   * Reads whole batches; answered by one `read-done` with the parts in the same order. `connection` =
-   * who will be sent them; 0 = nobody.
+   * Reads whole batches. Completed by one `read-done` with the parts in the same order.
+   * `connection` is the client that will receive them, or 0.
    */
   read(request: number, parts: readonly ReadPart[], bytesMax: number, connection: number): void;
-  /**
-   * Finds one batch that holds an offset from `from` on and lies below `limit`: the first whose
-   * highest timestamp is at or above `value` ("timestamp"), or the first with the highest timestamp
-   * ("max-timestamp"). Answered by `looked-up`.
-   */
+  /** Finds one batch in offsets [from, limit); see `LookupBy`. Completed by `looked-up`. */
   lookup(
     request: number,
     slot: Slot,
@@ -258,25 +265,24 @@ export interface Effects {
     from: Offset,
     limit: Offset,
   ): void;
-  /** Everything below `offset` is dead; nothing below it will be read again. */
+  /** Deletes everything below `offset`. */
   trim(slot: Slot, offset: Offset): void;
-  /** Limits that the store's retention compares with; -1 = none. */
+  /** Sets the partition's retention limits; -1 means unlimited. */
   retain(slot: Slot, retentionMs: number, retentionBytes: number): void;
-  /** The topic is gone: the partition's bytes are dead and the slot is never used again. */
+  /** Deletes the local replica. */
   remove(slot: Slot): void;
   /**
-   * One bounded step through the partitions that the disk holds: those that nobody owns are
-   * deleted. What `remove` could not delete goes here (a full disk, a partition that was not open),
-   * and what a process left that ended between the commit of a deletion and the deletion.
+   * Checks a bounded number of stored partitions and deletes those for which `owns` is false. This
+   * finishes deletions that a full disk or a crash interrupted.
    */
   sweep(owns: (topic: TopicId, partition: PartitionIndex) => boolean): void;
-  /** Bytes that the disk keeps of an opened partition; they follow a trim with a delay. */
+  /** Disk usage of an open stream, in bytes. Reflects a trim after a delay. */
   bytesOf(slot: Slot): number;
-  /** Hands a command to the control thread; answered by `proposed`. */
+  /** Sends a command to the control thread. Completed by `proposed`. */
   propose(request: number, command: Command): void;
-  /** `waited`: for records that were still to come, as a long poll does. */
+  /** `waited` marks a long poll, which is excluded from latency metrics. */
   reply(call: Call, response: unknown, waited?: boolean): void;
-  /** Closes the connection without an answer. */
+  /** Closes the connection without a response. */
   close(connection: number, reason: string): void;
   /** `event` is a literal; fields are flat. */
   log(

@@ -1,21 +1,20 @@
-// A batch as it travels between nodes and lies in their stores: opaque bytes, and what is said beside
-// them.
+// A record batch as replication sees it: opaque bytes with their offsets and checksum.
 
 import type { Offset } from "./ids.ts";
 
 /**
- * What answers a reader may be several batches that follow each other: `count` is that of all their
- * offsets, `checksum` that of the first.
+ * A read response may hold several consecutive batches. Then `count` covers all of them, and
+ * `checksum` is that of the first.
  */
 export interface BatchCopy {
   readonly base: Offset;
   readonly count: number;
-  /** CRC-32C of the batch: equal batches have equal ones. */
+  /** The CRC-32C from the batch header. */
   readonly checksum: number;
   readonly batch: Uint8Array;
 }
 
-/** `damaged`, `failed`: the copy may be there. Neither is ever "absent". */
+/** After corruption or an I/O error the batch may exist, so neither counts as "absent". */
 export type CopyOutcome =
   | { readonly kind: "ok"; readonly copy: BatchCopy }
   | { readonly kind: "absent" | "damaged" | "failed" };

@@ -1,4 +1,4 @@
-// Every API that this node answers: registering a file here is what advertises it.
+// The Kafka APIs that the node supports. Listing a handler here advertises it in ApiVersions.
 
 import { type AnyApi, apis } from "../../wire/apis.ts";
 import { produce } from "./api/00_produce.ts";
@@ -79,8 +79,8 @@ export const entries: readonly ApiEntry[] = [
 ];
 
 /**
- * Produce is advertised from 0, because clients on librdkafka up to 2.11.0 compress only where the
- * range contains it (KAFKA-18659); v0-2 are refused when they come.
+ * Produce is advertised from v0 because librdkafka up to 2.11.0 otherwise disables compression
+ * (KAFKA-18659). Requests with v0-2 are still rejected.
  */
 const advertisedMin = new Map([["Produce", 0]]);
 
@@ -88,14 +88,14 @@ function tableOf(entry: ApiEntry): AnyApi {
   return apis[entry.name];
 }
 
-/** By API key; undefined = not spoken here. */
+/** Indexed by API key; undefined if unsupported. */
 export const entryByKey: readonly (ApiEntry | undefined)[] = (() => {
   const byKey: (ApiEntry | undefined)[] = [];
   for (const entry of entries) byKey[tableOf(entry).key] = entry;
   return byKey;
 })();
 
-/** What ApiVersions answers. */
+/** The version ranges in the ApiVersions response. */
 export const ranges: readonly ApiRange[] = entries.map((entry) => {
   const table = tableOf(entry);
   return {

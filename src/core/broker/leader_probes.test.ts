@@ -18,7 +18,7 @@ class Trial {
   }
 }
 
-test("broker: a leader is told to clients after a word of it", () => {
+test("broker: a Metadata response waits for a pong from the leader", () => {
   const trial = new Trial();
   trial.ask(0);
   trial.ask(0);
@@ -32,7 +32,7 @@ test("broker: a leader is told to clients after a word of it", () => {
   expect(trial.answers).toBe(2);
 });
 
-test("broker: whoever asks for a leader that is gone is told the next one, after a word of that", () => {
+test("broker: after a leader change, the response waits for the new leader", () => {
   const trial = new Trial();
   trial.ask(0);
   trial.named = [two];
@@ -42,7 +42,7 @@ test("broker: whoever asks for a leader that is gone is told the next one, after
   expect(trial.answers).toBe(1);
 });
 
-test("broker: a silent leader is waited for once, until it is heard again", () => {
+test("broker: an unreachable leader delays only one response until it responds again", () => {
   const trial = new Trial();
   trial.ask(0);
   trial.leaders.tick(leaderWordMsMax - 1);
@@ -56,7 +56,7 @@ test("broker: a silent leader is waited for once, until it is heard again", () =
   expect(trial.answers).toBe(2);
 });
 
-test("broker: a fenced node is named for a while, and no longer", () => {
+test("broker: a fenced node stays in the broker list for a limited time", () => {
   const { leaders } = new Trial();
   leaders.nodeChanged(one, true, 0);
   const before = fencedNodeNamedMs - 1;

@@ -1,20 +1,19 @@
-// What clients are told of leaders while a node goes. librdkafka asks for Metadata as soon as it loses a
-// leader, often before this node has noticed, and two answers cost it a second each:
+// Keeps Metadata responses useful during a failover (ADR 22). librdkafka requests Metadata as soon
+// as it loses a leader, often before this node has noticed. Two kinds of response cost it a second
+// each:
 //
-//   the old leader   it believes that, and asks again a second later. So an answer names only leaders
-//                    that have been heard since the question came: it waits for a word of each, or for
-//                    the metadata to name others.
-//   a list of nodes without the old leader   it gives that one up while the partition moves away from
-//                    it, and the partition belongs to nobody until it asks again. So a node stays in
-//                    the list for a while after it was fenced.
+// 1. One that names the failed leader. So a response waits until each leader that it names has
+//    responded to a ping or has been replaced.
+// 2. One that omits the failed leader from the broker list, which leaves the partition unassigned
+//    in the client. So a fenced node stays listed for a while.
 //
-// Who does not answer in time is not waited for until it is heard again.
+// A leader that times out is not waited for again until it responds.
 
 import type { NodeId, Slot } from "../../base/ids.ts";
 import { fencedNodeNamedMs, leaderWordMsMax } from "../../base/limits.ts";
 
 interface Question {
-  /** Leaders that the answer would name now, each with a partition that it leads. */
+  /** The leaders that the response would name now, each with one of its partitions. */
   readonly leaders: () => ReadonlyMap<NodeId, Slot>;
   readonly answer: () => void;
   readonly until: number;
@@ -27,14 +26,14 @@ export class LostLeaders {
   readonly #questions = new Map<number, Question>();
   #request = 0;
   readonly #silent = new Set<NodeId>();
-  /** Fenced nodes, and until when they are named all the same. */
+  /** When each fenced node leaves the broker list. */
   readonly #namedUntil = new Map<NodeId, number>();
 
   constructor(ask: (leader: NodeId, slot: Slot, request: number) => void) {
     this.#ask = ask;
   }
 
-  /** Runs `answer` when each leader has been heard since now, or has not for too long. */
+  /** Calls `respond` once every leader has responded to a new ping or timed out. */
   confirm(leaders: Question["leaders"], now: number, answer: () => void): void {
     this.#request += 1;
     const until = now + leaderWordMsMax;
@@ -43,7 +42,6 @@ export class LostLeaders {
     this.#judge(this.#request, question);
   }
 
-  /** A leader has answered. */
   heard(from: NodeId, request: number): void {
     this.#silent.delete(from);
     const question = this.#questions.get(request);
@@ -52,18 +50,16 @@ export class LostLeaders {
     this.#judge(request, question);
   }
 
-  /** The metadata may name other leaders now. */
   changed(): void {
     for (const [request, question] of this.#questions) this.#judge(request, question);
   }
 
-  /** The record of a node says so now. */
   nodeChanged(node: NodeId, isFenced: boolean, now: number): void {
     if (!isFenced) this.#namedUntil.delete(node);
     else if (!this.#namedUntil.has(node)) this.#namedUntil.set(node, now + fencedNodeNamedMs);
   }
 
-  /** True for a node that was fenced a moment ago. */
+  /** Whether the node was fenced recently enough to stay in the broker list. */
   isNamed(node: NodeId, now: number): boolean {
     return now < (this.#namedUntil.get(node) ?? 0);
   }
@@ -72,7 +68,7 @@ export class LostLeaders {
     for (const [request, question] of this.#questions) {
       for (const leader of question.until <= now ? question.leaders().keys() : [])
         if (!question.heard.has(leader)) this.#silent.add(leader);
-      // Whoever was not connected a moment ago may be now.
+      // Ping again: the connection may have come up since.
       question.asked.clear();
       this.#judge(request, question);
     }

@@ -1,5 +1,5 @@
-// What is written to each topic and read from it at this node, and what it takes of the disk: for the
-// metrics. Internal topics count as any other, as in Kafka.
+// Per-topic traffic and disk usage on this node, for metrics. Internal topics are included, as in
+// Kafka.
 
 import type { Slot } from "../../base/ids.ts";
 import { partitionsMeasuredMax, topicsMeasuredMax } from "../../base/limits.ts";
@@ -15,7 +15,7 @@ interface Counts {
 export class TopicCounts {
   readonly #image: ClusterImage;
   readonly #partitions: Pick<Partitions, "isStored">;
-  /** In the order in which they were first used: what is busy is among the first. */
+  /** In order of first use, so busy topics tend to be within the reporting limit. */
   readonly #counts = new Map<Topic, Counts>();
 
   constructor(image: ClusterImage, partitions: Pick<Partitions, "isStored">) {
@@ -39,7 +39,7 @@ export class TopicCounts {
     this.#counts.delete(topic);
   }
 
-  /** Names of topics that were used since the start. */
+  /** Counters of the topics used since startup, up to `topicsMeasuredMax`. */
   *used(): Generator<readonly [topic: string, counts: Readonly<Counts>]> {
     let left = topicsMeasuredMax;
     for (const [{ name }, counts] of this.#counts) {
@@ -49,11 +49,11 @@ export class TopicCounts {
     }
   }
 
-  /** Of topics with partitions on this node, the oldest first. */
+  /** Disk usage of the topics stored on this node, oldest topic first. */
   *diskBytes(bytesOf: (slot: Slot) => number): Generator<readonly [topic: string, bytes: number]> {
     let [topicsLeft, partitionsLeft] = [topicsMeasuredMax, partitionsMeasuredMax];
     for (const { name, slots } of this.#image.topics()) {
-      // A part of a topic would look like all of it.
+      // Skip the topic rather than report a partial sum.
       if (slots.length > partitionsLeft) continue;
       partitionsLeft -= slots.length;
       let bytes = -1;
@@ -68,7 +68,7 @@ export class TopicCounts {
     }
   }
 
-  /** Null: the topic was deleted. */
+  /** Returns null if the topic was deleted. */
   #of(slot: Slot): Counts | null {
     const topic = this.#image.slotTopic(slot);
     if (topic === undefined) return null;

@@ -1,11 +1,10 @@
-// One shard and its log: the partition of `__consumer_offsets` that keeps it. Loads the shard when it
-// is first touched, carries its turns out, and keeps the log short.
+// The coordinator runtime for one partition of `__consumer_offsets`: loads its shard on first use,
+// runs operations on it, and keeps the log short.
 //
-// A turn's records are applied at once and appended in the same order, so the shard is always the log
-// plus what waits for the disk. Its answers leave when everything appended up to there is committed;
-// so do answers of later turns without records, because they may have seen what is not committed yet.
-// When the log cannot take the records, or cannot commit them, the shard is dropped, whoever waits is
-// told to find the coordinator again, and the next touch loads it anew.
+// An operation's records are applied immediately and appended in the same order, so the shard
+// equals the log plus pending appends. Its responses wait until those are committed. Read-only
+// operations wait too, because they may have seen uncommitted state. If an append fails, the shard
+// is unloaded, waiting clients get a retriable error, and the next request loads it again.
 
 import { buildBatch, type NewRecord, readBatch } from "../../wire/records.ts";
 import { batchBytes } from "../../wire/batch.ts";
@@ -45,19 +44,19 @@ export interface CoordinatorHost extends Environment {
   >;
 }
 
-/** A batch on its way into the log, and whoever may be answered when it is committed. */
+/** An uncommitted batch and the responses that wait for it. */
 interface Append {
   readonly batch: Uint8Array;
   readonly count: number;
   readonly replies: Settled[];
 }
 
-/** A rewrite of the live records under way: the log below `from` is dead when it is committed. */
+/** A rewrite of the live records. Once it is committed, the log below `from` can be trimmed. */
 interface Rewrite {
   readonly from: Offset;
   readonly records: Iterator<GroupRecord>;
   bytes: number;
-  /** All of them are appended. */
+  /** Every live record has been appended. */
   complete: boolean;
 }
 
@@ -66,12 +65,12 @@ interface Parked {
   readonly plan: (shard: Shard, turn: Turn) => void;
 }
 
-/** How long a batch may wait for room on the disk (Kafka: offsets.commit.timeout.ms). */
+/** How long a batch may wait to be appended (Kafka: offsets.commit.timeout.ms). */
 const appendTimeoutMs = 5_000;
-/** After a failed load the next touch in the background waits so long. */
+/** Backoff before a failed load is retried in the background. */
 const loadRetryMs = 5_000;
 
-/** What a client of the coordinator is told when the log says `code`. */
+/** Maps a partition error to the code that group clients expect. */
 export function coordinatorCode(code: number): number {
   switch (code) {
     case ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
@@ -94,28 +93,28 @@ export class GroupLog {
   readonly #random: Random;
 
   #state: "closed" | "loading" | "loaded" = "closed";
-  /** Counts loads: whatever an older load asked for is void when it comes. */
+  /** Incremented by each load and unload. Callbacks from an older value are ignored. */
   #life = 0;
   #shard: Shard | null = null;
-  /** Requests that came during the load. */
+  /** Requests that arrived during the load. */
   #parked: Parked[] = [];
-  /** Everybody who has no answer yet. */
+  /** Every request that has no response yet. */
   readonly #waiting = new Set<Settled>();
-  /** In the order of the log; the first `#staged` have been handed to the disk. */
+  /** In log order. The first `#staged` have been appended to the partition. */
   #appends: Append[] = [];
   #staged = 0;
-  /** Monotonic ms since the oldest append that is not staged waits for the disk. */
+  /** Since when the oldest unstaged batch has been waiting, in monotonic ms. */
   #starvedSince = 0;
-  /** Where the load is, and where the log ended when it began. */
+  /** The next offset to load, and the log end offset when the load began. */
   #position = offset(0);
   #end = offset(0);
-  /** The log has to be committed up to its end before it is read. */
+  /** The load is waiting for the high watermark to reach the log end offset. */
   #awaitsCommit = false;
   #retryAt = 0;
-  /** Bytes since the last rewrite began, and bytes that the rewrite took. */
+  /** Bytes appended since the last rewrite began, and the size of that rewrite. */
   #grown = 0;
   #liveBytes = 0;
-  /** Bytes of the node's log when the last rewrite began, or the load. */
+  /** The node's total appended bytes when the last rewrite or load began. */
   #rewrittenAt = 0;
   #rewrite: Rewrite | null = null;
 
@@ -132,12 +131,11 @@ export class GroupLog {
     this.#random = random;
   }
 
-  /** This node coordinates its groups, or will when its epoch is open. */
+  /** Whether this node coordinates the shard's groups, or will once the partition is open. */
   get isOurs(): boolean {
     return this.#host.partitions.isLeader(this.slot);
   }
 
-  /** Another node has the partition now. */
   ceased(): void {
     if (this.#state !== "closed") this.#drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
   }
@@ -146,7 +144,7 @@ export class GroupLog {
     return this.#state === "loading";
   }
 
-  /** Runs the plan when the shard is loaded. The waiter is settled once, whatever happens. */
+  /** Runs `plan` once the shard is loaded. The waiter always completes exactly once. */
   run(waiter: Settled, plan: (shard: Shard, turn: Turn) => void): void {
     if (this.#shard !== null && this.#state === "loaded") {
       this.#waiting.add(waiter);
@@ -164,13 +162,13 @@ export class GroupLog {
     this.#settle(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
   }
 
-  /** It may be loaded although nobody asks for it. */
+  /** Whether a background load may start. */
   isDue(now: number): boolean {
     return this.#state === "closed" && now >= this.#retryAt;
   }
 
   loadInBackground(): void {
-    assert(this.#state === "closed", "a shard is loaded once at a time");
+    assert(this.#state === "closed", "a shard has one load at a time");
     this.#load();
   }
 
@@ -178,13 +176,14 @@ export class GroupLog {
     if (this.#state === "loading" && this.#awaitsCommit) this.#readWhenCommitted(this.#life);
     if (this.#shard === null || this.#state !== "loaded") return;
     this.#take(this.#shard, (shard, turn) => shard.tick(turn));
-    // A turn may drop the shard. The sweep has one of its own: on a full disk it is put off alone.
+    // Any operation may unload the shard. Offset expiry runs separately, so that a full disk
+    // postpones only that.
     if (this.#shard?.sweepDue(this.#host.now)) this.tell((shard, turn) => shard.sweep(turn));
     if (this.#shard !== null) this.#rewriteOn(this.#shard);
     this.#stage();
   }
 
-  /** A turn for which nobody waits. A shard that is not loaded does not take it. */
+  /** Runs an operation that has no response. Does nothing unless the shard is loaded. */
   tell(plan: (shard: Shard, turn: Turn) => void): void {
     if (this.#shard !== null && this.#state === "loaded") this.#take(this.#shard, plan);
   }
@@ -201,7 +200,7 @@ export class GroupLog {
       turn.records.length > 0 &&
       turn.records.every(isOffset)
     ) {
-      // Nothing but these records is lost: the shard may live on while the disk is full.
+      // Only these offsets are rejected, so the shard can stay loaded while the disk is full.
       for (const reply of turn.replies)
         this.#settle(reply, coordinatorCode(ErrorCode.KAFKA_STORAGE_ERROR));
       return;
@@ -212,7 +211,7 @@ export class GroupLog {
     this.#stage();
   }
 
-  /** When everything that was appended up to now is committed. */
+  /** Completes the waiter once everything appended so far is committed. */
   #settleWhenCommitted(waiter: Settled): void {
     const last = this.#appends.at(-1);
     if (last === undefined) this.#settle(waiter, ErrorCode.NONE);
@@ -220,12 +219,12 @@ export class GroupLog {
   }
 
   #settle(waiter: Settled, code: number): void {
-    // A member that answers and is dropped in one turn must not be answered twice.
+    // A member can be both responded to and removed in one operation.
     if (!this.#waiting.delete(waiter)) return;
     waiter.settle(code);
   }
 
-  /** Cuts the records into batches. */
+  /** Splits the records into batches and queues them. Returns their size in bytes. */
   #append(records: readonly GroupRecord[], wall: number): number {
     let batch: NewRecord[] = [];
     let bytes = 0;
@@ -248,12 +247,12 @@ export class GroupLog {
     return total;
   }
 
-  /** Hands to the disk what it takes now. */
+  /** Appends as many queued batches as the partition accepts. */
   #stage(): void {
     const life = this.#life;
     while (this.#staged < this.#appends.length) {
       const next = this.#appends[this.#staged];
-      assert(next !== undefined, "an append that is not staged is there");
+      assert(next !== undefined, "an unstaged batch is queued");
       const { partitions } = this.#host;
       if (partitions.checkAppend(this.slot, next.batch.byteLength) !== ErrorCode.NONE)
         return this.#starve();
@@ -268,7 +267,7 @@ export class GroupLog {
     this.#starvedSince = this.#host.now;
   }
 
-  /** The disk takes nothing now: a full ring passes, a full disk does not by itself. */
+  /** Backpressure clears by itself, but a full disk does not. */
   #starve(): void {
     if (!this.#host.partitions.disk.isWritable) return this.#drop(ErrorCode.KAFKA_STORAGE_ERROR);
     if (this.#host.now - this.#starvedSince >= appendTimeoutMs)
@@ -279,14 +278,14 @@ export class GroupLog {
     if (life !== this.#life) return;
     if (code !== ErrorCode.NONE) return this.#drop(code);
     const done = this.#appends.shift();
-    assert(done !== undefined, "what is committed was appended");
+    assert(done !== undefined, "a committed batch was queued");
     this.#staged -= 1;
     for (const reply of done.replies) this.#settle(reply, ErrorCode.NONE);
   }
 
-  /** Nothing of the shard can be trusted any more. The log has what is committed. */
+  /** Discards the shard, which may hold uncommitted state, and fails every waiting request. */
   #drop(code: number): void {
-    // That another node leads the partition now is no trouble.
+    // Losing leadership is routine.
     if (code !== ErrorCode.NOT_LEADER_OR_FOLLOWER)
       this.#host.effects.log("warn", "group-shard-dropped", { partition: this.#partition, code });
     this.#life += 1;
@@ -314,7 +313,7 @@ export class GroupLog {
     });
   }
 
-  /** Appends of an earlier life may be on their way: they belong to the log. */
+  /** Batches appended before the last unload may still be in flight, and must be loaded too. */
   #readWhenCommitted(life: number): void {
     const partitions = this.#host.partitions;
     this.#end = partitions.endOf(this.slot);
@@ -337,7 +336,7 @@ export class GroupLog {
     };
     this.#host.partitions.reads.read([part], groupLoadBytes, ([outcome]) => {
       if (life !== this.#life) return;
-      assert(outcome !== undefined, "a read answers each part");
+      assert(outcome !== undefined, "a read returns an outcome for each part");
       this.#readDone(life, shard, outcome);
     });
   }
@@ -346,11 +345,11 @@ export class GroupLog {
     switch (outcome.status) {
       case "ok":
         if (!this.#replay(shard, outcome.records)) return this.#unreadable();
-        // Nothing more below the limit: what is left of the range was never stored.
+        // An empty read means that nothing more is stored below the limit.
         this.#position = outcome.nextOffset > this.#position ? outcome.nextOffset : this.#end;
         return this.#readOn(life, shard);
       case "out-of-range": {
-        // Trimmed meanwhile: what is gone is dead, as every trim of ours is.
+        // Trimmed during the read. Only superseded records are ever trimmed.
         const start = this.#host.partitions.logStartOf(this.slot);
         if (start <= this.#position) return this.#drop(ErrorCode.KAFKA_STORAGE_ERROR);
         this.#position = start;
@@ -363,7 +362,7 @@ export class GroupLog {
     }
   }
 
-  /** Without what lies there the offsets of some group would go back: no group is served. */
+  /** Skipping the range could rewind a group's offsets, so the whole shard stays unavailable. */
   #unreadable(): void {
     this.#host.effects.log("error", "group-log-unreadable", {
       partition: this.#partition,
@@ -372,7 +371,7 @@ export class GroupLog {
     this.#drop(ErrorCode.KAFKA_STORAGE_ERROR);
   }
 
-  /** False when the bytes are no batches of ours. */
+  /** Returns false if the bytes cannot be decoded. */
   #replay(shard: Shard, bytes: Uint8Array): boolean {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     for (let at = 0; at < bytes.byteLength; ) {
@@ -398,16 +397,15 @@ export class GroupLog {
     const parked = this.#parked;
     this.#parked = [];
     for (const each of parked) {
-      // A turn may have dropped the shard: then its waiters have been told already.
+      // An earlier request may have unloaded the shard, which already failed the rest.
       if (this.#waiting.has(each.waiter) && this.#shard === shard)
         this.#admit(shard, each.waiter, each.plan);
     }
   }
 
   /**
-   * True when the shard's own log has grown by more than the limit and by more than what is alive;
-   * or when the log of the node has moved on so far that a few live records hold back segments that
-   * nobody else needs.
+   * Whether the shard's log has grown by more than both the limit and its live size, or the node's
+   * log has advanced so far that a few live records pin otherwise unused segments.
    */
   get #rewriteDue(): boolean {
     if (this.#grown > Math.max(groupLogGrowthMax, this.#liveBytes)) return true;
@@ -417,9 +415,7 @@ export class GroupLog {
     return partitions.endOf(this.slot) > partitions.logStartOf(this.slot);
   }
 
-  /**
-   * The live records are appended again, some per tick, and then everything below them is dead.
-   */
+  /** Appends one batch of live records per tick. The log below them is trimmed afterward. */
   #rewriteOn(shard: Shard): void {
     if (this.#staged < this.#appends.length || this.#appends.length > groupAppendsMax / 2) return;
     if (this.#rewrite === null) {
@@ -450,7 +446,6 @@ export class GroupLog {
     this.#settleWhenCommitted(committed);
   }
 
-  /** All live records are committed again. */
   #rewritten(rewrite: Rewrite): void {
     this.#rewrite = null;
     this.#liveBytes = rewrite.bytes;

@@ -1,5 +1,5 @@
-// The records of a shard as Kafka's keys and values of `__consumer_offsets`, in the versions that
-// Kafka 4.4 writes, and back from all versions that Kafka has written.
+// Encodes `__consumer_offsets` keys and values in the versions that Kafka 4.4 writes, and decodes
+// every version that Kafka has written.
 
 import {
   GroupMetadataKey,
@@ -16,10 +16,10 @@ import type { CommittedOffset, GroupMetadata, GroupRecord } from "./coordinator.
 
 const offsetKeyVersion = 1;
 const groupKeyVersion = 2;
-/** With the topic id, but without an expiry of its own, which only version 1 has. */
+/** Has the topic id but no expire timestamp, which only version 1 has. */
 const offsetValueVersion = 4;
 const expiringOffsetValueVersion = 1;
-/** The newest that is not flexible: what Kafka writes. */
+/** The newest non-flexible version, which is the one that Kafka writes. */
 const groupValueVersion = 3;
 
 /** `wall`: Unix ms, the record's timestamp. */
@@ -77,8 +77,9 @@ function groupValue(value: GroupMetadata): Uint8Array {
 }
 
 /**
- * Null: a record of another kind (groups of the newer protocols). Refused: malformed, or of a version
- * to come; to pass it over would lose what it says. What is kept of it is copied.
+ * Returns null for an unknown record type, such as those of newer group protocols. Returns an error
+ * for a malformed record or a future version, because skipping it would lose state. The result does
+ * not alias the input.
  */
 export function decodeGroupRecord({
   key,
@@ -128,8 +129,8 @@ function decodeGroup(key: Uint8Array, bytes: Uint8Array | null): GroupRecord | D
 }
 
 /**
- * Topics of a subscription in the consumer protocol; null when the bytes are none. Every version
- * begins with the fields of version 0, so newer ones are read as that.
+ * Returns the topics of a consumer protocol subscription, or null if it is malformed. Every version
+ * starts with the fields of version 0.
  */
 export function subscribedTopics(subscription: Uint8Array): readonly string[] | null {
   const version = versionOf(subscription);

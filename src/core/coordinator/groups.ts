@@ -1,9 +1,9 @@
-// The group coordinator of this node: which shard keeps a group, the topic that keeps the shards, and
-// the ticks that make silent members late. The API files bring requests here and get answers back.
+// The group coordinator of this node: routes each request to the shard that owns the group and
+// drives the shards' timers.
 //
-// `__consumer_offsets` is created when a client first looks for a coordinator. Shards are loaded when
-// they are touched, and one after the other in the background, so that members and offsets expire
-// after a restart although nobody asks for their group.
+// The first FindCoordinator request creates `__consumer_offsets`. Shards load on first use, and one
+// at a time in the background, so that members and offsets of inactive groups still expire after a
+// restart.
 
 import { assert } from "../../base/assert.ts";
 import { ErrorCode } from "../../base/error_code.ts";
@@ -26,15 +26,15 @@ export const groupsTopic = "__consumer_offsets";
 type Plan = (shard: Shard, turn: Turn) => void;
 
 const shownTextMax = 255;
-/** A stream of randomness of its own: member ids. */
+/** The random stream for member ids. */
 const randomConcern = 2;
 
 export class Groups {
   readonly #host: CoordinatorHost;
   readonly #random: Random;
-  /** By partition of the topic; filled when it is first seen. */
+  /** Indexed by partition of `__consumer_offsets`. */
   #logs: GroupLog[] = [];
-  /** Who waits for the topic; null = nobody has asked for it. */
+  /** Requests waiting for the topic to be created; null unless that is in progress. */
   #creating: ((code: number) => void)[] | null = null;
 
   constructor(host: CoordinatorHost) {
@@ -42,7 +42,7 @@ export class Groups {
     this.#random = new Random(host.settings.seed, randomConcern);
   }
 
-  /** Runs `then` with 0 once the topic exists (at once when it does), or with Kafka's code. */
+  /** Creates the topic if needed, then calls `then` with NONE or COORDINATOR_NOT_AVAILABLE. */
   whenTopicExists(then: (code: number) => void): void {
     const host = this.#host;
     if (host.image.topicByName(groupsTopic) !== undefined) return then(ErrorCode.NONE);
@@ -80,20 +80,20 @@ export class Groups {
     });
   }
 
-  /** Slot of the partition that keeps the group; undefined while the topic does not exist. */
+  /** The partition that stores the group; undefined until the topic exists. */
   slotOf(groupId: string): Slot | undefined {
     const topic = this.#host.image.topicByName(groupsTopic);
     return topic?.slotOf(shardOf(groupId, topic.slots.length));
   }
 
-  /** Runs the plan in the shard of the group. The waiter is settled once, whatever happens. */
+  /** Runs `plan` on the group's shard. The waiter always completes exactly once. */
   run(groupId: string, waiter: Settled, plan: Plan): void {
     const log = this.#logOf(groupId);
     if (log === undefined || !log.isOurs) return waiter.settle(ErrorCode.NOT_COORDINATOR);
     log.run(waiter, plan);
   }
 
-  /** Runs a plan that answers in its own turn. */
+  /** Like `run`, for a plan that returns its result directly. The result is null on an error. */
   ask<R>(
     groupId: string,
     plan: (shard: Shard, turn: Turn) => R,
@@ -103,7 +103,9 @@ export class Groups {
     this.run(groupId, waiter, (shard, turn) => turn.reply(waiter, plan(shard, turn)));
   }
 
-  /** The same in every shard of this node. Code: that of a shard that could not answer, or 0. */
+  /**
+   * Runs `plan` on every shard that this node leads. `code` is the error of any shard that failed.
+   */
   askAll<R>(plan: (shard: Shard) => R, done: (code: number, answers: readonly R[]) => void): void {
     const answers: R[] = [];
     let failed: number = ErrorCode.NONE;
@@ -113,7 +115,7 @@ export class Groups {
       const waiter = new Waiter<R>((code, answer) => {
         if (answer !== null) answers.push(answer);
         else if (code !== ErrorCode.NOT_COORDINATOR) failed = code;
-        // A shard that is elsewhere by now answers there; one that is still here answers nowhere.
+        // A shard that has moved is covered by its new coordinator. One that is still here is not.
         else if (log.isOurs) failed = ErrorCode.COORDINATOR_NOT_AVAILABLE;
         finished();
       });
@@ -121,7 +123,6 @@ export class Groups {
     }
   }
 
-  /** Another node is the coordinator of the groups that this partition keeps. */
   ceased(slot: Slot): void {
     for (const log of this.#logs) if (log.slot === slot) log.ceased();
   }
@@ -133,13 +134,13 @@ export class Groups {
       if (!log.isOurs) continue;
       log.tick();
       if (log.isLoading) loading = true;
-      // One that cannot be loaded now holds up no other.
+      // A shard whose load failed does not block the others.
       else if (log.isDue(now)) next ??= log;
     }
     if (!loading) next?.loadInBackground();
   }
 
-  /** What groups have committed for the topic is worthless now. */
+  /** Deletes the committed offsets of the topic. */
   topicDeleted(topic: Topic): void {
     for (const log of this.#logs)
       log.tell((shard, turn) => shard.topicDeleted(turn, topic.name, topic.id));
@@ -184,19 +185,21 @@ export class Groups {
   }
 }
 
-/** A group id in a sentence: cut short, so that the sentence fits in a string of Kafka's. */
+/** Truncates a group id so that an error message containing it fits in a Kafka string. */
 export function shownGroupId(groupId: string): string {
   return groupId.length <= shownTextMax
     ? groupId
     : `${groupId.slice(0, shownTextMax).toWellFormed()}...`;
 }
 
-/** A client's reason for the log, in the length that Kafka's clients keep to. */
+/** Truncates a join or leave reason for logging, to the 255 characters that Kafka clients use. */
 export function shownReason(reason: string | null): string {
   return (reason ?? "").slice(0, shownTextMax).toWellFormed();
 }
 
-/** Calls `done` after as many calls of what it returns; at once when there is nothing to wait for. */
+/**
+ * Returns a function that calls `done` on its `count`th call. If `count` is 0, calls `done` now.
+ */
 export function countdown(count: number, done: () => void): () => void {
   let left = count;
   if (left === 0) done();

@@ -1,5 +1,5 @@
-// The data thread's node: one step takes one input, and everything that it wants done goes into the
-// effects. The server and the simulator run exactly this.
+// The state machine of the data thread. Each step consumes one input and emits effects. The server
+// and the simulator run the same code.
 
 import { assert } from "../../base/assert.ts";
 import type { Effects, Input } from "../../base/node_contract.ts";
@@ -20,7 +20,7 @@ export class DataNode {
       handleGatewayApi(this.broker, input.call);
     } else if (input.kind === "request") {
       const entry = entryByKey[input.call.apiKey];
-      assert(entry !== undefined, "the door lets only known APIs in");
+      assert(entry !== undefined, "listeners admit only supported APIs");
       entry.plan(this.broker, input.call);
     } else {
       this.broker.take(input);

@@ -1,9 +1,9 @@
-// The unit that a thread runs and the simulator replays: pure machines wired into one step per
-// thread. The data thread runs DataNode, the control thread ControlNode.
+// The two state machines of a node: `DataNode` on the data thread and `ControlNode` on the control
+// thread.
 //
-// A step runs to completion, takes time and randomness from its inputs, and speaks through effects
-// only. Effects that must not be seen before something is durable are emitted by the step that
-// learns of it (`appended`), never earlier.
+// A step runs to completion, gets time and randomness from its inputs, and acts only through
+// effects. An effect that depends on a write being durable is emitted by the step that reports the
+// write.
 
 export {
   type ControlEffects,

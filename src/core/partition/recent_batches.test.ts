@@ -10,8 +10,8 @@ function keyOf(slot: number, at: number): number {
   return at * 4 + slot;
 }
 
-describe("broker: recent batches", () => {
-  test("what is read is what was added, for as long as there is room", () => {
+describe("partition: recent batches", () => {
+  test("reads return the added batches until they are evicted", () => {
     const added = fc.record({
       slot: fc.integer({ min: 0, max: 3 }),
       count: fc.integer({ min: 1, max: 5 }),
@@ -49,7 +49,7 @@ describe("broker: recent batches", () => {
     );
   });
 
-  test("what has left and what was dropped takes no memory", () => {
+  test("evicted and dropped batches are freed", () => {
     const megabyte = 2 ** 20;
     const recent = new RecentBatches(megabyte);
     const slot = 1 as Slot;
@@ -62,7 +62,7 @@ describe("broker: recent batches", () => {
     expect(heapStats().extraMemorySize - before).toBeLessThan(20 * megabyte);
   });
 
-  test("nothing above the limit is read, and nothing that was dropped", () => {
+  test("reads exclude dropped batches and those above the limit", () => {
     const recent = new RecentBatches(bytesMax);
     const slot = 1 as Slot;
     recent.add(slot, 0, 2, new Uint8Array(3));

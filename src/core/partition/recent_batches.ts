@@ -1,14 +1,12 @@
-// The newest committed batches of partitions that this node leads and does not keep: a consumer that
-// is up to date is served from here, and only who is behind needs the nodes that have the records.
-//
-// Batches leave in the order in which they came, whatever their partition, when they take more than
-// the limit.
+// Caches the newest committed batches of partitions that this node leads but does not store, so
+// that a caught-up consumer needs no remote read. Eviction is first in, first out across all
+// partitions.
 
 import { elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import type { Slot } from "../../base/ids.ts";
 
-/** Batches of one partition that follow each other, the oldest at `head`. */
+/** Consecutive batches of one partition. The oldest is at index `head`. */
 interface Tail {
   readonly slot: Slot;
   readonly bases: number[];
@@ -17,7 +15,7 @@ interface Tail {
   end: number;
 }
 
-/** Places of batches that have left are given back when there are so many. */
+/** Arrays are compacted once they have this many evicted entries. */
 const emptyPlacesMax = 1024;
 
 const noBytes = new Uint8Array(0);
@@ -25,7 +23,7 @@ const noBytes = new Uint8Array(0);
 export class RecentBatches {
   readonly #bytesMax: number;
   readonly #tails = new Map<Slot, Tail>();
-  /** Whose batch came when; those before `#oldest` have left. */
+  /** One entry per batch, in insertion order. Entries before `#oldest` are evicted. */
   #order: Tail[] = [];
   #oldest = 0;
   #bytes = 0;
@@ -55,13 +53,13 @@ export class RecentBatches {
 
   #evict(): void {
     const tail = this.#order[this.#oldest];
-    assert(tail !== undefined, "what takes room is in the order");
+    assert(tail !== undefined, "every cached batch is in the eviction queue");
     this.#oldest += 1;
     if (this.#oldest > emptyPlacesMax) {
       this.#order = this.#order.slice(this.#oldest);
       this.#oldest = 0;
     }
-    // What was dropped takes no room any more.
+    // A dropped partition's bytes were already subtracted.
     if (this.#tails.get(tail.slot) === tail) this.#shift(tail);
   }
 
@@ -76,7 +74,6 @@ export class RecentBatches {
     tail.head = 0;
   }
 
-  /** This node leads the partition no more. */
   drop(slot: Slot): void {
     const tail = this.#tails.get(slot);
     if (tail === undefined) return;
@@ -86,8 +83,8 @@ export class RecentBatches {
   }
 
   /**
-   * Whole batches from the one that holds `from` on, below `limit`: about `bytesMax`, at least one.
-   * Null: they are not here.
+   * Returns whole batches from the one containing `from` up to `limit`: about `bytesMax`, and at
+   * least one. Returns null on a cache miss.
    */
   read(
     slot: Slot,
@@ -118,7 +115,7 @@ export class RecentBatches {
   }
 }
 
-/** Place of the batch that holds the offset; -1 = it has left. */
+/** Returns the index of the batch that contains the offset, or -1 if it was evicted. */
 function placeOf(tail: Tail, offset: number): number {
   let low = tail.head;
   let high = tail.bases.length;

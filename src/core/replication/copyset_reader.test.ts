@@ -1,4 +1,4 @@
-// How many members of a row have to answer a read.
+// How many members of a copyset must respond to a read.
 
 import { expect, test } from "bun:test";
 import type { Placement } from "../../base/copyset.ts";
@@ -17,13 +17,13 @@ const owner: EpochRecord = {
 const copy = { base: offset(7), count: 1, checksum: 1, batch: new Uint8Array(1) };
 const present: ReadAnswer = { kind: "present", epoch: leaderEpoch(3), copy };
 
-test("replication: a read ends with the first member that has the record", () => {
+test("replication: a read finishes at the first member that has the batch", () => {
   const reader = new RowReader(owner, offset(7), 1);
   expect(reader.next()).toBe(nodeId(5));
   expect(reader.take(present)).toEqual({ kind: "present", copy });
 });
 
-test("replication: a record is lost when all members deny it, and not while one cannot tell", () => {
+test("replication: a batch is lost only if every member reports it absent", () => {
   const verdict = (answers: readonly ReadAnswer["kind"][]): string | undefined => {
     const reader = new RowReader(owner, offset(7), 0);
     let last: ReturnType<RowReader["take"]> = null;
@@ -38,7 +38,7 @@ test("replication: a record is lost when all members deny it, and not while one 
   expect(verdict(["absent", "unknown", "absent"])).toBe("retry");
 });
 
-test("replication: a copy of another epoch than the one that owns the offset is none", () => {
+test("replication: a batch from an epoch that does not own the offset is ignored", () => {
   const orphan: ReadAnswer = { kind: "present", epoch: leaderEpoch(2), copy };
   const reader = new RowReader(owner, offset(7), 0);
   reader.next();

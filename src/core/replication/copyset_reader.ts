@@ -1,9 +1,8 @@
-// One read of one committed offset by somebody who is no member: a proxy, or a client that computes
-// the row itself. It says whom to ask next and what the answers amount to.
+// Reads one committed offset directly from its copyset, as a placement-aware client does.
 //
-// W members hold the offset, so one of the first width - W + 1 that answer has it. A silent member and
-// one that answers "unknown" say nothing; only when every member of the row denies it are there no
-// copies, and that is an error to be told, never an end of the log.
+// W members store the offset, so one of the first width - W + 1 responses has it. A timeout or an
+// "unknown" response proves nothing. If every member reports it absent, that is data loss and never
+// the end of the log.
 
 import type { BatchCopy } from "../../base/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
@@ -15,9 +14,9 @@ import type { ReadAnswer } from "./messages.ts";
 export type ReadVerdict =
   | { readonly kind: "present"; readonly copy: BatchCopy }
   | { readonly kind: "trimmed"; readonly logStart: Offset }
-  /** Every member of the row denies it. */
+  /** Every member of the copyset reports the batch absent. */
   | { readonly kind: "lost" }
-  /** Nobody can say now; the epochs known here may be old. */
+  /** Inconclusive; the reader's metadata may be stale. */
   | { readonly kind: "retry" };
 
 export class RowReader {
@@ -27,14 +26,14 @@ export class RowReader {
   private asked = 0;
   private absent = 0;
 
-  /** `first`: which member is asked first, so that readers spread. */
+  /** `first` is the copyset position to try first, which spreads the load. */
   constructor(owner: EpochRecord, at: Offset, first: number) {
     this.owner = owner;
     this.row = rowOf(owner.placement, at);
     this.first = first;
   }
 
-  /** Null when every member was asked. */
+  /** Returns null once every member has been tried. */
   next(): NodeId | null {
     const { table } = this.owner.placement;
     if (this.asked === table.width) return null;
@@ -43,23 +42,23 @@ export class RowReader {
     return memberAt(table, this.row, position);
   }
 
-  /** Null: ask the next one. */
+  /** Returns null if the next member should be tried. */
   take(answer: ReadAnswer): ReadVerdict | null {
     if (answer.kind === "trimmed") return answer;
     if (answer.kind === "present") {
-      // Another epoch's copy is not what these epochs own: somebody's metadata is old.
+      // A batch from another epoch means that one side has stale metadata.
       const isOwned = answer.epoch === this.owner.epoch;
       return isOwned ? { kind: "present", copy: answer.copy } : { kind: "retry" };
     }
     if (answer.kind === "absent") this.absent += 1;
     const { width } = this.owner.placement.table;
-    assert(this.absent <= width, "each member is asked once");
+    assert(this.absent <= width, "each member responds once");
     if (this.absent === width) return { kind: "lost" };
     return this.asked === width ? { kind: "retry" } : null;
   }
 }
 
-/** Null: no epoch that is known here owns the offset. */
+/** Returns null if no known epoch owns the offset. */
 export function rowReader(epochs: PartitionEpochs, at: Offset, first: number): RowReader | null {
   const owner = ownerOf(epochs, at);
   return owner === undefined ? null : new RowReader(owner, at, first);

@@ -1,18 +1,21 @@
-// What the replication of one node asks of its host, and what it proposes to the metadata log. The
-// host performs or queues these calls and never calls back before the step has returned.
+// The effects and metadata proposals of the replicator. The host performs or queues them, and never
+// calls back during the same step.
 
 import type { BatchCopy } from "../../base/replica_batch.ts";
 import type { LeaderEpoch, NodeId, Offset, Slot, Ticket } from "../../base/ids.ts";
 import type { PeerMessage } from "./messages.ts";
 
-/** What is told when a produced batch is committed, or never will be by this node. Exactly once. */
+/** Receives the outcome of one produced batch, exactly once. */
 export interface Producing {
   committed(slot: Slot, base: Offset, end: Offset): void;
-  /** The batch may still be kept by the next epoch: the caller does not know. */
+  /** The outcome is unknown: the next leader may still recover the batch. */
   failed(slot: Slot): void;
 }
 
-/** Guarded where they are applied; the outcome is what the metadata then says of the partition. */
+/**
+ * Each is validated when the metadata applies it. The proposer sees the result only in the
+ * metadata.
+ */
 export type Proposal =
   | {
       readonly kind: "commit-seal";
@@ -29,9 +32,12 @@ export type Proposal =
       readonly incarnation: number;
       readonly end: Offset;
     }
-  /** A leader or recoverer asks for another epoch of somebody who can work. */
+  /**
+   * A leader or recovery that cannot make progress requests a new epoch, preferably on another
+   * node.
+   */
   | { readonly kind: "resign"; readonly slot: Slot; readonly epoch: LeaderEpoch }
-  /** This node holds its part of a partition that is gathered since that index. */
+  /** This node has pulled its batches for the reassignment that began at metadata index `since`. */
   | {
       readonly kind: "gathered";
       readonly node: NodeId;
@@ -39,36 +45,36 @@ export type Proposal =
       readonly slot: Slot;
       readonly since: number;
     }
-  /** All that this node may have lost has been pulled again. */
+  /** This node has pulled every batch that it may have lost, and can leave limbo. */
   | { readonly kind: "repaired"; readonly node: NodeId; readonly incarnation: number };
 
 export interface ReplicationEffects {
-  /** To itself as well: a leader that is a member stores by the same message. */
+  /** `to` may be this node. */
   send(to: NodeId, message: PeerMessage): void;
   /**
-   * Stages one copy and returns the ticket behind it. A copy that is already there stays as it is and
-   * its own ticket is returned, so a resend is answered when the first copy is durable and not before.
-   * Null: there is no room now. Whoever sent it hears nothing, and sends it again.
+   * Stages a batch and returns the log position after it. A batch that is already stored returns
+   * its existing position, so a retry is acknowledged only once the original is durable. Returns
+   * null if there is no space; the sender then gets no response and retries.
    */
   append(slot: Slot, epoch: LeaderEpoch, highWatermark: Offset, copy: BatchCopy): Ticket | null;
-  /** Stages a fence behind everything that is staged; null as for a copy. */
+  /** Stages a fence after everything staged so far. Returns null if there is no space. */
   fence(slot: Slot, epoch: LeaderEpoch): Ticket | null;
   /**
-   * Lists the copies of an epoch with from <= base < to that are durable at the topic's level; answered
-   * by `surveyed`. Copies that are damaged are not listed and make the survey uncertain.
+   * Lists the epoch's durable batches with base offsets in [from, to); completed by `onDigest`.
+   * Corrupt batches are omitted and make the digest uncertain.
    */
   survey(request: number, slot: Slot, epoch: LeaderEpoch, from: Offset, to: Offset): void;
-  /** Reads one copy by its base offset; answered by `copyRead`. */
+  /** Reads one batch; completed by `onBatchRead`. */
   readCopy(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void;
   /**
-   * Reads the copies that follow each other from the one that holds `at` on, below `limit`, about
-   * `bytesMax` of them and at least one; answered by `copyRead` as one copy of their bytes.
+   * Reads consecutive batches from the one containing `at` up to `limit`: about `bytesMax`, and at
+   * least one. Completed by `onBatchRead`.
    */
   readRun(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void;
-  /** Copies of the epoch and of older ones from `from` on are orphans: nobody may see them again. */
+  /** Discards orphans: batches at or above `from` that belong to `epoch` or an older one. */
   drop(slot: Slot, epoch: LeaderEpoch, from: Offset): void;
   trim(slot: Slot, logStart: Offset): void;
   propose(proposal: Proposal): void;
-  /** This node has met an epoch that its metadata does not know. */
+  /** A message referred to an epoch that is newer than this node's metadata. */
   pullMetadata(): void;
 }

@@ -1,5 +1,5 @@
-// What a member keeps of messages that come before it has learned their epoch, and of partitions that
-// are gone.
+// How a member handles messages that arrive before their epoch is known or after their partition is
+// removed.
 
 import { expect, test } from "bun:test";
 import type { Placement } from "../../base/copyset.ts";
@@ -20,7 +20,7 @@ const [self, leader] = [nodeId(0), nodeId(1)];
 const members = Int32Array.from([self, leader]);
 const table = { id: 1, strategy: "per_partition", width: 2, members } as const;
 const placement: Placement = { table, salt: 0, shift: 0, writeQuorum: 1 };
-const ticket = 5 as Ticket; // proof: any will do
+const ticket = 5 as Ticket; // proof: an arbitrary position
 
 function open(epoch: number): PartitionEpochs {
   const current = leaderEpoch(epoch);
@@ -30,7 +30,7 @@ function open(epoch: number): PartitionEpochs {
   return { ...rest, current, epochs: [record] };
 }
 
-/** A member with limits of its own, the batches that it has stored, and what it has asked the disk. */
+/** Creates a member with custom limits, and records its appends and digest reads. */
 function memberWith(limits: Partial<typeof replicationLimits>) {
   const member = new Member(self, 1, { ...replicationLimits, ...limits });
   const stored: string[] = [];
@@ -55,20 +55,20 @@ function memberWith(limits: Partial<typeof replicationLimits>) {
   return { member, effects, stored, store, surveys: () => surveys };
 }
 
-test("replication: early messages wait for their own partition, within a number and within bytes", () => {
+test("replication: early messages are buffered per partition, up to a count and byte limit", () => {
   const { member, effects, stored, store } = memberWith({
     earlyMessagesMax: 3,
     earlyBytesMax: 100,
   });
   const [one, two] = [slotOf(1), slotOf(2)];
   store(one, 0, 60);
-  store(two, 0, 60); // beyond the bytes: its leader sends it again
+  store(two, 0, 60); // exceeds the byte limit
   store(two, 1, 40);
   member.applied(two, open(1), effects);
   expect(stored).toEqual(["2@1"]);
   store(one, 1, 10);
   store(one, 2, 10);
-  store(one, 3, 10); // beyond the number
+  store(one, 3, 10); // exceeds the count limit
   member.applied(one, open(1), effects);
   expect(stored).toEqual(["2@1", "1@0", "1@1", "1@2"]);
   const three = slotOf(3);
@@ -78,7 +78,7 @@ test("replication: early messages wait for their own partition, within a number 
   expect(stored).toHaveLength(4);
 });
 
-test("replication: a seal that waits for the disk ends with its partition", () => {
+test("replication: removing a partition cancels its pending seal", () => {
   const { member, effects, surveys } = memberWith({});
   const seal = (slot: Slot): void => {
     member.applied(slot, open(1), effects);
@@ -92,7 +92,7 @@ test("replication: a seal that waits for the disk ends with its partition", () =
   expect(surveys()).toBe(1);
 });
 
-test("replication: whoever reads is sent nothing above the high watermark that he names", () => {
+test("replication: a read stops at the requester's high watermark", () => {
   const { member, effects } = memberWith({});
   const slot = slotOf(0);
   member.applied(slot, open(1), effects);

@@ -1,9 +1,10 @@
-// The storage node's side of replication, for all partitions of one node: fence, store, seal, answer.
-// It decides from one fence, one high watermark and one limbo mark a partition, in typed arrays.
+// The storage side of replication, for all partitions of one node: stores batches, enforces fences,
+// and serves seals, digests and reads.
 //
-// Invariants: a fence never falls, and one that was answered to a recovery is durable; nothing counts
-// as stored unless its epoch is at or above the fence at the moment of the answer; what may be lost is
-// never called absent; a high watermark is adopted only with the epochs below its own.
+// Invariants: a fence never decreases and survives a restart once a seal is acknowledged; a batch
+// counts toward the write quorum only if its epoch is at or above the fence when it is
+// acknowledged; a batch that may have been lost is never reported absent; a high watermark is
+// adopted only after all earlier epochs are known.
 
 import { elementAt, f64At, grown, i32At } from "../../base/arrays.ts";
 import type { CopyOutcome } from "../../base/replica_batch.ts";
@@ -29,14 +30,14 @@ import {
 } from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
-/** What recovery of the store found of one partition; all of it has been synced. */
+/** The state of one partition when the store opens it. All of it is synced. */
 export interface StoredStream {
   readonly slot: Slot;
   /** Highest fence frame; 0 = none. */
   readonly fence: number;
-  /** Highest epoch of a copy; 0 = none. */
+  /** Highest epoch of a stored batch; 0 = none. */
   readonly epoch: number;
-  /** Highest high watermark that a copy carries. */
+  /** Highest high watermark stored with a batch. */
   readonly highWatermark: number;
 }
 
@@ -47,7 +48,7 @@ interface PendingSeal {
   readonly ticket: Ticket;
 }
 
-/** A question that waits for the disk. */
+/** A peer's request that is waiting for a disk read. */
 type Asked =
   | { readonly kind: "seal"; readonly from: NodeId; readonly message: PendingSeal["message"] }
   | {
@@ -67,7 +68,7 @@ type Asked =
       readonly epoch: number;
     };
 
-/** An acknowledgment that waits for the disk to reach `ticket`. */
+/** An acknowledgment that waits for the disk to reach `logPosition`. */
 interface Ack {
   readonly ticket: Ticket;
   readonly kind: "stored" | "backfilled" | "recovery-stored";
@@ -90,12 +91,13 @@ export class Member {
   private readonly node: NodeId;
   private readonly incarnation: number;
   private readonly limits: ReplicationLimits;
+  /** Epochs below the fence get no acknowledgments. Raised by `seal` and by new metadata. */
   private fences = new Int32Array(slotsAtStart);
-  /** Highest fence that is staged or durable as a frame, and the ticket behind it. */
+  /** The highest fence written to the store, and the log position after its frame. */
   private fenceFrames = new Int32Array(slotsAtStart);
   private fenceTickets = new Float64Array(slotsAtStart);
   private highWatermarks = new Float64Array(slotsAtStart);
-  /** Copies of epochs up to this one may be lost. */
+  /** Batches of epochs up to this one may have been lost; 0 = not in limbo. */
   private limbos = new Int32Array(slotsAtStart);
   /** While this node leads as the sole replica: the offset up to which it has staged every batch. */
   private soleEnds = new Float64Array(slotsAtStart);
@@ -107,9 +109,9 @@ export class Member {
   private writtenTicket = 0;
   private durableTicket = 0;
   private readonly seals = new Map<Slot, PendingSeal>();
-  /** Seals whose copies are being listed, by their epochs: who asks again waits for the same list. */
+  /** The recovering epoch whose digest is being read. A repeated `seal` starts no second read. */
   private readonly listing = new Map<Slot, number>();
-  /** Messages of epochs that are not learned yet. */
+  /** Messages from epochs that this node's metadata has not opened yet. */
   private early: EarlyMessage[] = [];
   private earlyBytes = 0;
   private readonly asked = new Map<number, Asked>();
@@ -121,7 +123,7 @@ export class Member {
     this.limits = limits;
   }
 
-  /** Before anything else, once for each partition that the store holds. */
+  /** Call once per stored partition, before applying its metadata. */
   recovered({ slot, fence, epoch, highWatermark }: StoredStream): void {
     this.grow(slot);
     this.raise(slot, Math.max(fence, epoch));
@@ -140,8 +142,8 @@ export class Member {
   }
 
   /**
-   * The store may have lost what it had promised: nothing up to the current epoch is denied any more,
-   * and whoever is the leader now gets no vote from this node before its next epoch.
+   * The store may have lost acknowledged batches. For epochs up to `current`, this member no longer
+   * reports batches absent and no longer acknowledges writes.
    */
   enterLimbo(slot: Slot, current: number): void {
     this.grow(slot);
@@ -149,13 +151,13 @@ export class Member {
     this.raise(slot, current + 1);
   }
 
-  /** A fence may be among what is damaged: nobody up to the current epoch gets a vote any more. */
+  /** Corruption may have destroyed a stored fence, so epochs up to `current` are fenced. */
   fenceLost(slot: Slot, current: number): void {
     this.grow(slot);
     this.raise(slot, current + 1);
   }
 
-  /** All of it is back: the metadata says so. */
+  /** Call once the metadata records that repair has finished. */
   leaveLimbo(): void {
     this.limbos.fill(0);
   }
@@ -176,7 +178,6 @@ export class Member {
     return this.known.get(slot);
   }
 
-  /** The topic is gone. */
   removed(slot: Slot): void {
     this.known.delete(slot);
     this.soleEpochs.delete(slot);
@@ -189,7 +190,7 @@ export class Member {
     return this.known.keys();
   }
 
-  /** The metadata of a partition, applied in the order of its log. */
+  /** Applies a partition's metadata, in metadata log order. */
   applied(slot: Slot, epochs: PartitionEpochs, effects: ReplicationEffects): void {
     this.grow(slot);
     const before = this.known.get(slot);
@@ -201,7 +202,8 @@ export class Member {
       assert(had === undefined || had.end < 0 || had.end === end, "an epoch's end is set once");
       if (start < 0 || epoch === 1 || (had !== undefined && had.start >= 0)) continue;
       this.soleEnds[slot] = start;
-      // What older epochs wrote from there on is nobody's, also of those that have left the chain.
+      // Older epochs' batches from this offset on are orphans, even if those epochs are no longer
+      // listed.
       effects.drop(slot, leaderEpoch(epoch - 1), offset(start));
     }
     if (epochs.logStart > (before?.logStart ?? 0)) effects.trim(slot, epochs.logStart);
@@ -210,7 +212,10 @@ export class Member {
     this.readmit(slot, effects);
   }
 
-  /** Progress of the disk: tickets in the page cache, tickets that are synced. */
+  /**
+   * `written` is the log position that has reached the page cache, `durable` the one that is
+   * synced.
+   */
   appended(written: Ticket, durable: Ticket, effects: ReplicationEffects): void {
     assert(durable >= this.durableTicket, "the durable position never decreases");
     this.writtenTicket = written;
@@ -242,7 +247,7 @@ export class Member {
       case "read":
         return this.read(from, message, true, effects);
       default:
-        assert(false, "a member is sent questions and copies");
+        assert(false, "a member receives only requests");
     }
   }
 
@@ -255,7 +260,7 @@ export class Member {
       return false;
     }
     const fence = this.fenceOf(slot);
-    // Below a genuine high watermark no recovery can ever cut: it is kept whatever the fence says.
+    // Recovery never truncates below the high watermark, so a committed batch may pass the fence.
     const isCommitted = base + count <= highWatermark;
     if (epoch < fence && !isCommitted) {
       effects.send(from, { kind: "fenced-off", slot, epoch, fence: leaderEpoch(fence) });
@@ -289,7 +294,7 @@ export class Member {
     const { slot, by, target, base } = message;
     this.grow(slot);
     if (this.isPreempted(from, slot, by, effects)) return;
-    // The end is decided, and nobody waits for an answer: a late copy would be an orphan that stays.
+    // After the epoch is sealed, a late batch would be an orphan that is never truncated.
     const epochs = this.known.get(slot);
     const isOver = epochs !== undefined && epochs.current >= by;
     if (isOver && unsealedEpoch(epochs)?.epoch !== target) return;
@@ -313,12 +318,12 @@ export class Member {
     if (ticket === null) return;
     if (ticket <= this.durableTicket) return this.surveyTail(from, message, effects);
     if (this.seals.get(slot)?.message.by === by) return;
-    // In the order of their tickets.
+    // Reinsert to keep the map ordered by log position.
     this.seals.delete(slot);
     this.seals.set(slot, { from, message, ticket });
   }
 
-  /** The fence is durable: whatever was accepted before it and is not listed now never gets a vote. */
+  /** The fence is durable, so a batch that this digest omits will never be acknowledged. */
   private surveyTail(from: NodeId, message: MessageOf<"seal">, effects: ReplicationEffects): void {
     const { slot, by, target } = message;
     if (this.isPreempted(from, slot, by, effects) || this.listing.get(slot) === by) return;
@@ -333,7 +338,7 @@ export class Member {
     );
   }
 
-  /** `isCertain` = no copy of the range is damaged or unreadable. */
+  /** `isCertain` is false if any batch in the range is corrupt or unreadable. */
   surveyed(
     request: number,
     digest: Float64Array,
@@ -345,12 +350,12 @@ export class Member {
     this.asked.delete(request);
     if (asked.kind === "list") {
       const { slot, epoch, from, to } = asked.message;
-      if (!this.known.has(slot)) return; // it has given its copies away meanwhile
+      if (!this.known.has(slot)) return; // The replica was removed during the read.
       const limbo = !isCertain || this.inLimbo(slot) >= epoch;
       effects.send(asked.from, { kind: "listed", slot, epoch, from, to, limbo, digest });
       return;
     }
-    assert(asked.kind === "seal", "surveys are asked by seals and repairs");
+    assert(asked.kind === "seal", "only seals and repairs read digests");
     const { slot, by } = asked.message;
     if (this.listing.get(slot) === by) this.listing.delete(slot);
     if (this.isPreempted(asked.from, slot, by, effects)) return;
@@ -385,7 +390,9 @@ export class Member {
     effects.readCopy(request, slot, epoch, base);
   }
 
-  /** A repair asks for a sealed epoch only; who has not learned its end would list orphans. */
+  /**
+   * Serves repair, for sealed epochs only: without the end offset, the digest could list orphans.
+   */
   private list(from: NodeId, message: MessageOf<"list">, effects: ReplicationEffects): void {
     const { slot, epoch } = message;
     const epochs = this.known.get(slot);
@@ -400,7 +407,7 @@ export class Member {
     effects.survey(request, slot, epoch, offset(start), offset(Math.max(start, end)));
   }
 
-  /** `isTrusted`: the high watermark comes from a peer. One that a client names is never adopted. */
+  /** `isTrusted` is true for a peer. A client's high watermark is never adopted. */
   read(
     from: NodeId,
     message: MessageOf<"read">,
@@ -411,7 +418,7 @@ export class Member {
     this.grow(slot);
     if (isTrusted && this.isLearned(slot, highWatermarkEpoch)) this.adopt(slot, highWatermark);
     const epochs = this.known.get(slot);
-    // Whoever asks tells his own high watermark with what he is sent.
+    // The requester returns these records with its own high watermark, so they must not exceed it.
     const committed = Math.min(this.highWatermarkOf(slot), highWatermark);
     const answer = this.answerAtOnce(at, committed, epochs);
     if (answer !== null) {
@@ -425,7 +432,7 @@ export class Member {
     effects.readRun(ask, slot, at, offset(Math.min(end, committed)), message.bytesMax);
   }
 
-  /** Null: the disk has to be asked. */
+  /** Returns null if the response needs a disk read. */
   private answerAtOnce(
     at: Offset,
     committed: number,
@@ -447,7 +454,7 @@ export class Member {
       effects.send(asked.from, { kind: "copied", slot, epoch, base, by, copy });
       return;
     }
-    assert(asked.kind === "read", "copies are read for copy-outs and reads");
+    assert(asked.kind === "read", "only batch requests and reads read batches");
     const { slot } = asked.message;
     const answer = this.judgeRead(slot, asked.epoch, asked.message.offset, outcome);
     effects.send(asked.from, { kind: "read-answer", request: asked.message.request, slot, answer });
@@ -455,9 +462,9 @@ export class Member {
 
   private judgeRead(slot: Slot, epoch: number, at: Offset, outcome: CopyOutcome): ReadAnswer {
     const epochs = this.known.get(slot);
-    // This node has given its copies away while the disk looked for one.
+    // The replica was removed during the read.
     if (epochs === undefined) return { kind: "unknown" };
-    // The log start may have passed the offset meanwhile.
+    // The offset may have been trimmed during the read.
     if (at < epochs.logStart) return { kind: "trimmed", logStart: epochs.logStart };
     if (outcome.kind === "ok")
       return { kind: "present", epoch: leaderEpoch(epoch), copy: outcome.copy };
@@ -466,7 +473,7 @@ export class Member {
     return { kind: outcome.kind === "absent" && !mayBeLost ? "absent" : "unknown" };
   }
 
-  /** Who is not may still hold the offset: a batch lies where it begins, which may be a block before. */
+  /** A non-member may still have the offset, if its batch starts in the previous block. */
   private isInRow(epochs: PartitionEpochs, at: Offset): boolean {
     const placement = ownerOf(epochs, at)?.placement;
     if (placement === undefined) return false;
@@ -486,14 +493,14 @@ export class Member {
         effects.send(to, { kind, slot, by, target: epoch, base, incarnation });
         return;
       case "stored":
-        // The fence may have risen while the batch was on its way to the disk.
+        // The fence may have been raised while the batch was being written.
         if (epoch < fence)
           effects.send(to, { kind: "fenced-off", slot, epoch, fence: leaderEpoch(fence) });
         else effects.send(to, { kind, slot, epoch, base, incarnation });
     }
   }
 
-  /** A resend of what is durable is answered now. */
+  /** A retry of a batch that is already durable is acknowledged without waiting for the disk. */
   private answerWhenDurable(ack: Ack, effects: ReplicationEffects): void {
     const isWritten =
       ack.kind !== "recovery-stored" && this.known.get(ack.slot)?.durability === "os";
@@ -509,7 +516,7 @@ export class Member {
     if (count > 0) for (const ack of queue.splice(0, count)) this.answerStored(ack, effects);
   }
 
-  /** The fence rises to `by` and its frame is on the way to the disk, once. */
+  /** Raises the fence to `by` and stages its frame, unless that is already done. */
   private stageFence(slot: Slot, by: number, effects: ReplicationEffects): Ticket | null {
     this.raise(slot, by);
     if (i32At(this.fenceFrames, slot) < by) {
@@ -529,7 +536,7 @@ export class Member {
     return true;
   }
 
-  /** An epoch that still recovers is known by name only: where it starts is not decided. */
+  /** A recovering epoch does not count, because its start offset is not decided. */
   private isLearned(slot: Slot, epoch: number): boolean {
     const epochs = this.known.get(slot);
     if (epochs === undefined || epoch > epochs.current) return false;
@@ -537,9 +544,9 @@ export class Member {
   }
 
   /**
-   * True: the epoch is newer than what this node has learned, and the message waits. Once an epoch is
-   * learned, every older one's end is known and its orphans are dropped; before that a high watermark
-   * would show them.
+   * Buffers the message and returns true if its epoch is not open in this node's metadata. Until
+   * then, orphans of older epochs are not truncated, and the message's high watermark would expose
+   * them.
    */
   private isEarly(
     from: NodeId,
@@ -549,7 +556,7 @@ export class Member {
   ): boolean {
     this.grow(message.slot);
     if (this.isLearned(message.slot, epoch)) return false;
-    // Beyond the bound it is lost: the leader sends it again.
+    // Over the limit the message is dropped, and the leader resends it.
     const bytes = this.earlyBytes + batchBytesOf(message);
     const { earlyMessagesMax, earlyBytesMax } = this.limits;
     if (this.early.length < earlyMessagesMax && bytes <= earlyBytesMax) {
@@ -607,7 +614,7 @@ export class Member {
   }
 }
 
-/** The bytes of a message are valid while it is received. */
+/** Copies the payload, which is valid only during the step. */
 function kept(message: PeerMessage): PeerMessage {
   return message.kind === "store" ? { ...message, batch: new Uint8Array(message.batch) } : message;
 }

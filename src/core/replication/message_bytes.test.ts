@@ -9,7 +9,7 @@ const slot = 7 as Slot;
 function encoded(message: AnyMessage): Uint8Array {
   const head = new Uint8Array(messageHeadBytes);
   const payload = encodeMessage(message, new DataView(head.buffer));
-  // One byte in front: what arrives is not aligned.
+  // Offset by one byte: received frames are not aligned.
   const frame = new Uint8Array(1 + messageHeadBytes + payload.byteLength);
   frame.set(head, 1);
   frame.set(payload, 1 + messageHeadBytes);
@@ -119,7 +119,7 @@ const messages: fc.Arbitrary<AnyMessage> = fc.oneof(
   }),
 );
 
-test("replication: a message that was encoded is decoded as it was", () => {
+test("replication: every message survives an encode and decode", () => {
   fc.assert(
     fc.property(messages, (message) => {
       expect(decodeMessage(encoded(message), slot)).toEqual(message);
@@ -128,7 +128,7 @@ test("replication: a message that was encoded is decoded as it was", () => {
   );
 });
 
-test("replication: foreign bytes are no message or a sound one, and never an exception", () => {
+test("replication: corrupt or truncated bytes never make the decoder throw", () => {
   fc.assert(
     fc.property(messages, fc.nat(), fc.nat({ max: 255 }), (message, place, value) => {
       const frame = encoded(message).slice();

@@ -1,13 +1,12 @@
-// Messages between nodes as bytes: a head of 64 bytes, little-endian, with the same places for all
-// kinds, and a payload that only some have. 64-bit numbers travel as float64.
+// Wire format of partition messages: a 68-byte little-endian header with the same layout for every
+// kind, then an optional payload (batches, a digest of float64s, or producer state).
 //
-//    0 kind u8      1 flag u8        2 zero u16     4 partition u32    8 topic id, 16 bytes
-//   24 epoch i32   28 other i32     32 base f64    40 high watermark f64
-//   48 count u32   52 checksum u32  56 mark f64    64 payload: a batch, or a digest of float64
+//    0 kind u8      1 flag u8         2 zero u16    4 partition u32       8 topic id, 16 bytes
+//   24 epoch i32   28 other i32      32 base f64   40 high watermark f64
+//   48 count u32   52 batch CRC u32  56 id f64     64 message checksum i32
 //
-// `epoch` is the epoch that the message speaks of; of a recovery it is the one that recovers, and
-// `other` the one that ends. `mark` is an incarnation or the number of a request. Who decodes knows
-// the topic by its id and hands in the slot.
+// In recovery messages `epoch` is the recovering epoch and `other` the one being sealed. `id` is an
+// incarnation or a request id.
 
 import type { BatchCopy } from "../../base/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
@@ -30,7 +29,7 @@ const at = {
   mark: 56,
 } as const;
 
-/** Numbers of kinds are never used again for another one. */
+/** The index is the wire value. Append only. */
 const kinds = [
   "store",
   "stored",
@@ -96,11 +95,10 @@ function digestBytes(digest: Float64Array): Uint8Array {
 }
 
 /**
- * Writes all of the head but the name of the partition, and returns the payload: a view of what the
- * message holds.
+ * Writes the header except for the `envelope` fields, and returns the payload without copying it.
  */
 export function encodeMessage(message: AnyMessage, head: DataView): Uint8Array {
-  assert(head.byteLength === messageHeadBytes, "the head has its size");
+  assert(head.byteLength === messageHeadBytes, "the header buffer has the right size");
   head.setUint32(0, kinds.indexOf(message.kind), true);
   for (let i = at.epoch; i < envelope.checksum; i += 8) head.setFloat64(i, 0, true);
   switch (message.kind) {
@@ -219,7 +217,7 @@ function encodeAnswer(answer: ReadAnswer, head: DataView): Uint8Array {
   return putCopy(head, answer.copy);
 }
 
-/** A timestamp may be negative, so it has no place in the head. */
+/** A timestamp may be negative, which header fields may not, so it is sent as the payload. */
 function numberBytes(value: number): Uint8Array {
   const bytes = new Uint8Array(8);
   new DataView(bytes.buffer).setFloat64(0, value, true);
@@ -230,7 +228,7 @@ function isWhole(value: number): boolean {
   return Number.isSafeInteger(value) && value >= 0;
 }
 
-/** Null: a node of ours would not have sent it. The payload stays a view of `bytes`. */
+/** Returns null for a malformed message. The payload is a view of `bytes`. */
 export function decodeMessage(bytes: Uint8Array, slot: Slot): AnyMessage | null {
   if (bytes.byteLength < messageHeadBytes) return null;
   const head = new DataView(bytes.buffer, bytes.byteOffset, messageHeadBytes);
@@ -244,8 +242,8 @@ export function decodeMessage(bytes: Uint8Array, slot: Slot): AnyMessage | null 
   if (!isWhole(baseValue) || !isWhole(highWatermarkValue) || !isWhole(mark)) return null;
   const epoch = epochValue as LeaderEpoch; // proof: an int32 that is not negative
   const other = otherValue as LeaderEpoch; // proof: an int32 that is not negative
-  const base = baseValue as Offset; // proof: judged above
-  const highWatermark = highWatermarkValue as Offset; // proof: judged above
+  const base = baseValue as Offset; // proof: validated above
+  const highWatermark = highWatermarkValue as Offset; // proof: validated above
   const count = head.getUint32(at.count, true);
   const checksum = head.getUint32(at.checksum, true);
   const payload = bytes.subarray(messageHeadBytes);
@@ -358,7 +356,7 @@ function answerOf(
   }
 }
 
-/** A copy of its own: the payload need not be aligned, and answers are kept. */
+/** Copies the payload, because it may be unaligned and digests outlive the step. */
 function digestOf(payload: Uint8Array): Float64Array | null {
   const stride = digestStride * Float64Array.BYTES_PER_ELEMENT;
   if (payload.byteLength % stride !== 0) return null;

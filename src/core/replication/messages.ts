@@ -1,7 +1,7 @@
-// What nodes say to each other about copies: flat values, one per batch or per question. The door
-// that decodes them has checked the slot and the numbers; what they claim is judged by the rules.
+// Messages between nodes about partitions. The decoder checks ranges; the receiving state machine
+// checks epochs and fences.
 //
-// `slot` is the partition's number in this process: the wire names topic id and index.
+// `slot` is local to a process. On the wire a partition is its topic id and index.
 
 import type { BatchCopy } from "../../base/replica_batch.ts";
 import type { LeaderEpoch, Offset, Slot } from "../../base/ids.ts";
@@ -11,6 +11,7 @@ import type { LookupBy } from "../../base/node_contract.ts";
 export const digestStride = 3;
 export const noDigest = new Float64Array(0);
 
+/** Leader to member: store this batch. */
 export interface StoreMessage extends BatchCopy {
   readonly kind: "store";
   readonly slot: Slot;
@@ -20,7 +21,7 @@ export interface StoreMessage extends BatchCopy {
 
 export type PeerMessage =
   | StoreMessage
-  /** Durable at the level of the topic, under a fence that lets it count. */
+  /** Acknowledges `store`: durable at the topic's level, and counts toward the write quorum. */
   | {
       readonly kind: "stored";
       readonly slot: Slot;
@@ -28,7 +29,7 @@ export type PeerMessage =
       readonly base: Offset;
       readonly incarnation: number;
     }
-  /** A committed batch of a closed epoch is durable: a copy, never a vote. */
+  /** Acknowledges a committed batch of a fenced epoch. Does not count toward the write quorum. */
   | {
       readonly kind: "backfilled";
       readonly slot: Slot;
@@ -36,24 +37,27 @@ export type PeerMessage =
       readonly base: Offset;
       readonly incarnation: number;
     }
+  /** Rejects `store`: the epoch is below the member's fence. */
   | {
       readonly kind: "fenced-off";
       readonly slot: Slot;
       readonly epoch: LeaderEpoch;
       readonly fence: LeaderEpoch;
     }
-  /** The member may have lost what it had in this epoch; it is no seal. */
+  /** The member may have lost batches of this epoch, and needs the leader to start a new one. */
   | { readonly kind: "in-limbo"; readonly slot: Slot; readonly epoch: LeaderEpoch }
+  /** Leader to member: the high watermark has advanced. */
   | {
       readonly kind: "release";
       readonly slot: Slot;
       readonly epoch: LeaderEpoch;
       readonly highWatermark: Offset;
     }
+  /** New leader to member: fence the `target` epoch and report its tail. */
   | {
       readonly kind: "seal";
       readonly slot: Slot;
-      /** The epoch that recovers. */
+      /** The recovering epoch. */
       readonly by: LeaderEpoch;
       readonly target: LeaderEpoch;
     }
@@ -63,13 +67,13 @@ export type PeerMessage =
       readonly by: LeaderEpoch;
       readonly target: LeaderEpoch;
       readonly highWatermark: Offset;
-      /** True: what is not in the digest may be lost instead of absent. */
+      /** If true, a batch missing from the digest may have been lost rather than never stored. */
       readonly limbo: boolean;
       readonly incarnation: number;
       /** Durable batches of the target from the member's high watermark on. */
       readonly digest: Float64Array;
     }
-  /** A question of an epoch that is older than the fence. */
+  /** Rejects a recovery request whose epoch is below the member's fence. */
   | {
       readonly kind: "preempted";
       readonly slot: Slot;
@@ -90,7 +94,7 @@ export type PeerMessage =
       readonly base: Offset;
       readonly incarnation: number;
     }
-  /** Asks for the bytes of one batch. `by` = the epoch that recovers; 0 = a repair, of sealed epochs. */
+  /** Requests one batch. `by` is the recovering epoch, or 0 for repair. */
   | {
       readonly kind: "copy-out";
       readonly slot: Slot;
@@ -104,10 +108,10 @@ export type PeerMessage =
       readonly epoch: LeaderEpoch;
       readonly base: Offset;
       readonly by: LeaderEpoch;
-      /** Null: the member has lost it or cannot read it. */
+      /** Null if the member has lost the batch or cannot read it. */
       readonly copy: BatchCopy | null;
     }
-  /** Asks for the digest of a sealed epoch: batches with from <= base < to. */
+  /** Requests the digest of a sealed epoch's batches with base offsets in [from, to). */
   | {
       readonly kind: "list";
       readonly slot: Slot;
@@ -121,7 +125,7 @@ export type PeerMessage =
       readonly epoch: LeaderEpoch;
       readonly from: Offset;
       readonly to: Offset;
-      /** True: what is not in the digest may be there all the same. */
+      /** If true, the digest may be incomplete. */
       readonly limbo: boolean;
       readonly digest: Float64Array;
     }
@@ -130,7 +134,7 @@ export type PeerMessage =
       readonly request: number;
       readonly slot: Slot;
       readonly offset: Offset;
-      /** About how much is wanted; at least one batch is sent. */
+      /** A soft limit: at least one batch is returned. */
       readonly bytesMax: number;
       readonly highWatermarkEpoch: LeaderEpoch;
       readonly highWatermark: Offset;
@@ -142,12 +146,9 @@ export type PeerMessage =
       readonly answer: ReadAnswer;
     };
 
-/**
- * What the nodes tell each other of idempotent producers. Their state travels beside the batches, so
- * that a new leader of whatever strategy finds it: the newest sidecar, and the headers behind it.
- */
+/** Stores and loads idempotent producer state; see `partition/producer_loader.ts`. */
 type ProducerMessage =
-  /** The producers of all batches below `at`, as the leader of `epoch` knew them. */
+  /** The producer state after all batches below `at`, written by the leader of `epoch`. */
   | {
       readonly kind: "sidecar";
       readonly slot: Slot;
@@ -155,9 +156,9 @@ type ProducerMessage =
       readonly at: Offset;
       readonly state: Uint8Array;
     }
-  /** Asks for the newest sidecar. */
+  /** Requests the newest producer snapshot. */
   | { readonly kind: "sidecar-ask"; readonly slot: Slot; readonly request: number }
-  /** `at` 0: there is none. Without `isCertain` the member may have lost one. */
+  /** `at` is 0 if there is none. Unless `isCertain`, the member may have lost a newer one. */
   | {
       readonly kind: "sidecar-told";
       readonly slot: Slot;
@@ -167,7 +168,7 @@ type ProducerMessage =
       readonly at: Offset;
       readonly state: Uint8Array;
     }
-  /** Asks for headers of batches of idempotent producers with from <= base < limit. */
+  /** Requests the headers of idempotent batches with base offsets in [from, limit). */
   | {
       readonly kind: "headers-ask";
       readonly slot: Slot;
@@ -175,7 +176,10 @@ type ProducerMessage =
       readonly from: Offset;
       readonly limit: Offset;
     }
-  /** A page of them, `batchHeaderBytes` each; the next one begins at `next`. */
+  /**
+   * One page, `batchHeaderBytes` per header. The next starts at `next`, which is 0 after an I/O
+   * error.
+   */
   | {
       readonly kind: "headers-told";
       readonly slot: Slot;
@@ -185,7 +189,7 @@ type ProducerMessage =
       readonly headers: Uint8Array;
     };
 
-/** Looking for a batch by time: each member answers for what it holds. */
+/** Timestamp lookup. Each member searches the batches that it stores. */
 type LookupMessage =
   | {
       readonly kind: "lookup-ask";
@@ -196,7 +200,7 @@ type LookupMessage =
       readonly from: Offset;
       readonly limit: Offset;
     }
-  /** `batch`: uncompressed; empty where nothing fits. */
+  /** `batch` is decompressed, or empty if nothing matches. */
   | {
       readonly kind: "lookup-told";
       readonly slot: Slot;
@@ -205,20 +209,20 @@ type LookupMessage =
       readonly batch: Uint8Array;
     };
 
-/** Asks the leader of a partition for a word, which says that it lives. */
+/** Checks that a partition leader is reachable. */
 type WordMessage =
   | { readonly kind: "word-ask"; readonly slot: Slot; readonly request: number }
   | { readonly kind: "word"; readonly slot: Slot; readonly request: number };
 
-/** Everything that nodes say to each other about partitions. */
 export type AnyMessage = PeerMessage | ProducerMessage | LookupMessage | WordMessage;
 
 export type MessageOf<K extends AnyMessage["kind"]> = Extract<AnyMessage, { kind: K }>;
 
 /**
- * `absent` is a promise of a member that would know; `unknown` is no statement. `behind`: it does not
- * know yet that the offset is committed; `elsewhere`: it has none, and the row of the offset does not
- * name it.
+ * `absent`: the member is certain that it never stored the batch.
+ * `unknown`: it may have lost the batch or cannot read it.
+ * `behind`: its high watermark has not reached the offset.
+ * `elsewhere`: it has no such batch and is not in the offset's copyset.
  */
 export type ReadAnswer =
   | { readonly kind: "present"; readonly epoch: LeaderEpoch; readonly copy: BatchCopy }

@@ -1,14 +1,15 @@
-// Ends an epoch whose leader is gone: asks its members, finds the end, brings everything below it to W
-// copies, and has the metadata set the end. Only then does the next epoch open.
+// Seals the previous leader's epoch: fences its members, finds its end offset, brings every batch
+// below that to W replicas, and commits the end to the metadata. Only then does the next epoch
+// open.
 //
-// States: sealing (answers are missing) -> repairing (batches below W) -> committing (the end is
-// proposed). An answer that turns out to be lost leads back to sealing. The recovery is over when the
-// metadata opens its epoch or moves past it.
+// States: sealing (waiting for digests) -> repairing (some batches have fewer than W replicas) ->
+// committing (end proposed). If a member loses a batch that it reported, recovery returns to
+// sealing.
 //
-// Invariants: the end is the first offset that its row proves empty for good, by as many absent
-// answers as leave fewer than W members; a member that may have lost copies denies nothing; nothing
-// below the high watermark of any answer is cut; the end is proposed only when every batch from there
-// to the end has W durable copies.
+// Invariants: the end is the first offset that so many members of its copyset report absent that
+// fewer than W remain; a member in limbo never counts as absent; nothing below any member's high
+// watermark is truncated; the end is proposed only when every batch below it has W durable
+// replicas.
 
 import { f64At } from "../../base/arrays.ts";
 import type { BatchCopy } from "../../base/replica_batch.ts";
@@ -27,17 +28,20 @@ type Answer = MessageOf<"sealed" | "recovery-stored" | "copied" | "preempted">;
 interface TailBatch {
   readonly base: Offset;
   readonly count: number;
-  /** Members with a durable copy. */
+  /** Members that store the batch durably. */
   readonly holders: Set<NodeId>;
   copy: BatchCopy | null;
-  /** Times that its holders were asked for it in vain. */
+  /** Requests for the batch that got no response. */
   asks: number;
 }
 
-/** A holder that is silent for so many questions is taken for one that never answered. */
+/** After this many requests, a member's seal response is discarded. */
 const asksMax = 5;
 
-/** What the answers say: not yet, or an end; `isGivenUp` = no member holds more, and not all deny it. */
+/**
+ * With `lossPossible`, no member has the next batch but too few can prove that it was never
+ * committed.
+ */
 type Verdict =
   | { readonly kind: "undecided" }
   | { readonly kind: "end"; readonly end: number; readonly isGivenUp: boolean };
@@ -65,8 +69,8 @@ export class Recovery {
     of: PartitionEpochs,
     limits: ReplicationLimits,
   ) {
-    assert(target.start >= 0 && target.end < 0, "a recovery ends the one epoch that has no end");
-    assert(target.epoch < by, "an epoch is ended by a later one");
+    assert(target.start >= 0 && target.end < 0, "recovery targets the unsealed epoch");
+    assert(target.epoch < by, "an epoch is sealed by a later one");
     this.slot = slot;
     this.by = by;
     this.target = target;
@@ -79,13 +83,15 @@ export class Recovery {
     return this.by;
   }
 
-  /** The row whose answers are missing is gone for good: an operator says so. */
+  /**
+   * Stops waiting for unresponsive members, because an operator has declared them permanently lost.
+   */
   acceptLoss(effects: ReplicationEffects): void {
     this.lossAccepted = true;
     this.decide(effects);
   }
 
-  /** True: it has asked. */
+  /** Returns true if it sent or repeated its requests. */
   tick(now: number, effects: ReplicationEffects): boolean {
     if (now - this.askedAt < this.limits.askAgainMs) return false;
     this.askedAt = now;
@@ -118,14 +124,14 @@ export class Recovery {
       case "copied":
         return this.copied(from, message.base, message.copy, effects);
       case "preempted":
-        // A restart that may have lost copies raised that fence, or a later recovery did. Whoever is
-        // right, this epoch can go no further: the metadata knows whether anybody else was named.
+        // A later recovery or a restart with data loss raised the fence. This epoch cannot finish
+        // either way, so the controller has to assign a new one.
         this.resigns = true;
         effects.propose({ kind: "resign", slot: this.slot, epoch: leaderEpoch(this.by) });
     }
   }
 
-  /** A node has registered anew: what it said or kept may be lost. */
+  /** Discards the responses of a node that has restarted and may have lost data. */
   forget(node: NodeId, effects: ReplicationEffects): void {
     if (this.state === "committing") return;
     const hadAnswer = this.answers.delete(node);
@@ -151,7 +157,7 @@ export class Recovery {
     this.repair(effects);
   }
 
-  /** Below it everything is committed: it is known to have W copies. */
+  /** Every offset below the result is known to be committed. */
   private lowestEnd(): number {
     let from = Math.max(this.target.start, this.logStart);
     for (const { highWatermark } of this.answers.values()) from = Math.max(from, highWatermark);
@@ -159,8 +165,8 @@ export class Recovery {
   }
 
   /**
-   * Walks the offsets upwards and asks each one's row. A stale leader may still reach other rows, but
-   * it commits in order: the first proven hole stops it, so only the rows up to there have to answer.
+   * Walks up the offsets, checking each against its copyset's digests. A stale leader may still
+   * reach other copysets, but it commits in order, so the first proven hole stops it.
    */
   private judgeTail(from: number): Verdict {
     const { placement } = this.target;
@@ -182,7 +188,7 @@ export class Recovery {
         continue;
       }
       if (absent >= negativeQuorum(placement)) return { kind: "end", end: at, isGivenUp: false };
-      // Nobody holds it, and who may have lost it will never know better: waiting cannot help.
+      // If every member has responded and none has the batch, waiting cannot help.
       const isSilent = answered < placement.table.width && !this.lossAccepted;
       const mayGiveUp = this.durability === "os" || this.lossAccepted;
       if (isSilent || !mayGiveUp) return { kind: "undecided" };
@@ -214,8 +220,8 @@ export class Recovery {
   }
 
   /**
-   * True: the only holders of a batch fell silent before they gave it out, and their answers are
-   * dropped. Where the rest of the row denies the batch it may be cut; else the recovery waits.
+   * Returns true after discarding the responses of members that became unreachable before sending a
+   * batch that only they have. It is truncated if the rest of its copyset reports it absent.
    */
   private passOver(effects: ReplicationEffects): boolean {
     const lost = this.tail.find(({ copy, asks }) => copy === null && asks >= asksMax);
@@ -289,7 +295,7 @@ export class Recovery {
       this.storeCopy(batch, batch.copy, effects);
       return;
     }
-    // It has lost what it listed: it has to say again what it has.
+    // The member has lost a batch that it listed, so its digest is no longer valid.
     batch.holders.delete(from);
     this.answers.delete(from);
     this.reseal(effects);
@@ -326,7 +332,7 @@ export class Recovery {
   }
 }
 
-/** Count of the batch with this base offset in a digest; 0 = it is not there. */
+/** Returns the record count of the digest's batch at this base offset, or 0 if there is none. */
 function countAt(digest: Float64Array, base: number): number {
   for (let at = 0; at < digest.length; at += digestStride)
     if (digest[at] === base) return f64At(digest, at + 1);

@@ -1,4 +1,4 @@
-// What a member pulls of a sealed epoch, message by message.
+// The requests that repair sends for a sealed epoch.
 
 import { expect, test } from "bun:test";
 import type { Placement } from "../../base/copyset.ts";
@@ -28,7 +28,7 @@ function epochsFrom(logStart: number): PartitionEpochs {
   return { current, logStart: offset(logStart), durability, ...next, epochs };
 }
 
-test("replication: a repair asks for what is trimmed meanwhile no more, and ends", () => {
+test("replication: repair stops requesting batches once they are trimmed", () => {
   const member = new Member(self, 1, replicationLimits);
   const repair = new Repair(self, replicationLimits, member);
   let asked: PeerMessage[] = [];

@@ -1,12 +1,11 @@
-// Pulls what this node should have of sealed epochs and has not: what was written while it was away or
-// behind, what recovery left on W members, what a disk lost, and what is gathered here from other
-// nodes. One mechanism for all of them. A node compares its own list with those of the nodes that have
-// the epoch, and asks for the difference: window after window, so that memory is bounded, and so many
-// bytes at a time, so that clients do not notice.
+// Pulls the batches of sealed epochs that this node should store but lacks, whether it was offline,
+// lagged, lost data or is the target of a reassignment. It compares its own digest with those of
+// other replicas and requests the difference, one window of offsets at a time and under a rate
+// limit.
 //
-// Invariants: only epochs whose end is known are compared, so nothing pulled can be an orphan; a part
-// is whole only when so many were heard that no committed batch can be missing, and every copy pulled
-// is durable; a node that may have lost copies has to hear every other member of its rows.
+// Invariants: only sealed epochs are compared, so a pulled batch is never an orphan; an epoch is
+// complete only when the digests cover every committed batch and all pulled batches are durable; a
+// node that may have lost data needs a digest from every other member of its copysets.
 
 import { f64At } from "../../base/arrays.ts";
 import {
@@ -27,44 +26,43 @@ import type { Member } from "./member.ts";
 import { digestStride, type MessageOf } from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
-/** One sealed epoch of one partition that is compared. */
+/** The repair of one sealed epoch of one partition. */
 interface Job {
   readonly slot: Slot;
   readonly epoch: LeaderEpoch;
-  /** Where its copies lie. */
+  /** Where the epoch is stored now. */
   readonly source: Placement;
-  /** Where they are gathered; null: they stay. */
+  /** Where a reassignment moves it, or null. */
   readonly goal: Placement | null;
-  /** The window that is compared; -1 = none was yet. */
+  /** The window being compared; -1 before the first. */
   from: number;
   to: number;
   readonly lists: Map<NodeId, { readonly limbo: boolean; readonly digest: Float64Array }>;
-  /** Who was asked for its list since the last tick that asked again. */
+  /** Nodes sent a digest request since the last retry. */
   readonly questioned: Set<NodeId>;
-  /** Base offset -> who has it; neither pulled nor given up. */
+  /** Base offset of each missing batch -> nodes that have it. */
   readonly wanted: Map<number, NodeId[]>;
-  /** Bases of those that are asked for. */
+  /** Base offsets with a request in flight. */
   readonly asked: Set<number>;
   own: Float64Array | null;
-  /** A copy of its own may be lost: it is damaged. */
+  /** The local digest is uncertain because of corruption. */
   isDoubtful: boolean;
   isCompared: boolean;
-  /** Ticket behind the last copy that was pulled. */
+  /** Log position after the last pulled batch. */
   ticket: number;
-  /** Times it was asked for again. */
   turns: number;
 }
 
-/** An epoch that cannot go on lets the next one try after so many turns. */
+/** A stalled job moves to the back of the queue after this many retries. */
 const turnsAtATime = 4;
-/** From then on it is asked again at the same pace. */
+/** The longest backoff, in retry intervals. */
 const fruitlessMax = 10;
 
-/** What an epoch was compared for, or waits to be. */
+/** The placements for which an epoch has been repaired or queued. */
 interface Taken {
   readonly source: Placement;
   readonly goal: Placement;
-  /** There is a job, which knows these two and no others. */
+  /** A job for exactly these placements is queued. */
   isPending: boolean;
 }
 
@@ -72,21 +70,20 @@ export class Repair {
   private readonly node: NodeId;
   private readonly limits: ReplicationLimits;
   private readonly member: Member;
-  /** The first one is under way. */
+  /** The first job is the active one. */
   private jobs: Job[] = [];
   private readonly taken = new Map<Slot, Map<number, Taken>>();
-  /** Epochs that may still be open, and copies of them are lost or may be. */
+  /** Possibly still open epochs of which this node may have lost batches. */
   private readonly doubts = new Map<Slot, LeaderEpoch>();
   private doubtsToldAt = -Infinity;
-  /** Nodes that may answer one day. */
   private readonly registered = new Set<NodeId>();
-  /** Those of them that left a question unanswered: they are asked, and others beside them. */
+  /** Nodes that missed a request. They are still queried, but not counted on. */
   private readonly silent = new Set<NodeId>();
   private now = 0;
   private progressAt = -Infinity;
-  /** Times that something was asked again since the last epoch that could be compared. */
+  /** Retries since the last successful comparison. */
   private fruitless = 0;
-  /** Bytes that may be asked for. */
+  /** Token bucket for the rate limit, in bytes. */
   private credit = 0;
   private surveying: { readonly request: number; readonly job: Job } | null = null;
   private requests = 0;
@@ -98,12 +95,11 @@ export class Repair {
     this.member = member;
   }
 
-  /** Epochs that are compared or wait for it. */
   get jobCount(): number {
     return this.jobs.length;
   }
 
-  /** Nobody waits for a node that the cluster has forgotten. */
+  /** Repair does not wait for an unregistered node. */
   nodeKnown(node: NodeId, isRegistered: boolean): void {
     if (isRegistered) this.registered.add(node);
     else {
@@ -112,20 +108,22 @@ export class Repair {
     }
   }
 
-  /** Copies of epochs up to this one are lost, or may be: all that `applied` names is compared anew. */
+  /**
+   * Batches of epochs up to `epoch` may be lost, so the next `applyEpochs` queues every epoch
+   * again.
+   */
   doubted(slot: Slot, epoch: LeaderEpoch): void {
     this.removed(slot);
     this.doubts.set(slot, epoch);
   }
 
-  /** The store keeps nothing of the partition any more. */
   removed(slot: Slot): void {
     this.doubts.delete(slot);
-    // Whoever was never looked at has no jobs, and looking through them costs.
+    // Avoid scanning the queue for a partition that cannot have jobs.
     if (this.taken.delete(slot)) this.jobs = this.jobs.filter((job) => job.slot !== slot);
   }
 
-  /** Queues every sealed epoch of which this node should have a part that was not compared yet. */
+  /** Queues every sealed epoch that is placed on this node and has not been compared yet. */
   applied(slot: Slot, epochs: PartitionEpochs): void {
     const taken = this.taken.get(slot) ?? new Map<number, Taken>();
     this.taken.set(slot, taken);
@@ -149,7 +147,7 @@ export class Repair {
     return hasMember(table, this.node);
   }
 
-  /** What was asked and not answered is asked again. */
+  /** Refills the rate limit and retries requests that got no response. */
   tick(now: number, effects: ReplicationEffects): void {
     const { repairBytesPerMs, askAgainMs } = this.limits;
     const wasSpent = this.credit <= 0;
@@ -160,7 +158,7 @@ export class Repair {
       this.tellDoubts(effects);
     const job = this.jobs[0];
     if (job === undefined) return;
-    // Who waits for a node that is away asks less and less often.
+    // Back off while waiting for an offline node.
     if (now - this.progressAt < askAgainMs * Math.min(1 + this.fruitless, fruitlessMax)) {
       if (wasSpent) this.advance(false, effects);
       return;
@@ -176,7 +174,7 @@ export class Repair {
     this.advance(true, effects);
   }
 
-  /** Only what has ended can be compared: the leaders of open epochs are asked to end them. */
+  /** Only sealed epochs can be compared, so this prompts the leaders of open ones to bump them. */
   private tellDoubts(effects: ReplicationEffects): void {
     this.doubtsToldAt = this.now;
     for (const [slot, epoch] of this.doubts) {
@@ -237,7 +235,7 @@ export class Repair {
     const { slot, epoch, from, to } = job;
     if (job.own === null) {
       if (this.surveying !== null) return false;
-      this.requests -= 1; // negative: the other requests of this node are positive
+      this.requests -= 1; // Negative, to distinguish it from the member's request ids.
       this.surveying = { request: this.requests, job };
       effects.survey(this.requests, slot, epoch, offset(from), offset(to));
       this.askForLists(job, isTick ? this.holdersOf(job) : this.enoughOf(job), effects);
@@ -257,7 +255,7 @@ export class Repair {
     return job.wanted.size === 0;
   }
 
-  /** Nobody is asked twice before the next tick, and nobody who has said all that it had. */
+  /** Skips nodes that have a request in flight or have already sent a complete digest. */
   private askForLists(job: Job, nodes: readonly NodeId[], effects: ReplicationEffects): void {
     const { slot, epoch, lists, questioned } = job;
     const [from, to] = [offset(job.from), offset(job.to)];
@@ -281,7 +279,7 @@ export class Repair {
     effects.send(to, { ...question, base: offset(base), by: leaderEpoch(0) });
   }
 
-  /** True: the request was one of the repair. */
+  /** Returns false if the request id is not one of repair's. */
   surveyed(
     request: number,
     digest: Float64Array,
@@ -297,7 +295,7 @@ export class Repair {
     return true;
   }
 
-  /** Somebody has answered: nothing is asked again for a while. */
+  /** Records progress, which postpones the next retry. */
   private goOn(effects: ReplicationEffects): void {
     this.progressAt = this.now;
     this.advance(false, effects);
@@ -322,19 +320,19 @@ export class Repair {
     const job = this.jobOf(slot, epoch);
     if (job === undefined || !job.wanted.has(base)) return;
     if (copy === null) {
-      // Its list was true once: it is asked for a new one.
+      // That node's digest is out of date, so request a new one.
       job.lists.delete(from);
       job.isCompared = false;
       job.wanted.clear();
       job.asked.clear();
       return;
     }
-    // The end is decided, so it is a genuine high watermark.
+    // A sealed epoch's end offset is a valid high watermark.
     const end = this.member.epochsOf(slot)?.epochs.find((one) => one.epoch === epoch)?.end ?? 0;
     const ticket = effects.append(slot, epoch, offset(Math.max(end, 0)), copy);
     if (ticket === null) return;
     this.credit -= copy.batch.byteLength;
-    // One that is on its way to the disk already has the ticket of the first.
+    // A batch that was already staged returns its earlier position.
     job.ticket = Math.max(job.ticket, ticket);
     job.wanted.delete(base);
     job.asked.delete(base);
@@ -347,12 +345,12 @@ export class Repair {
     if (job !== undefined && job.wanted.size === 0 && job.isCompared) this.advance(false, effects);
   }
 
-  /** Partitions with epochs that are compared or wait for it. */
+  /** Partitions with queued jobs. */
   busy(): ReadonlySet<Slot> {
     return new Set(this.jobs.map(({ slot }) => slot));
   }
 
-  /** True when no epoch of the partition up to `last` is left to compare. */
+  /** Whether every epoch up to `last` has been repaired. */
   isWhole(slot: Slot, last: number, epochs: PartitionEpochs): boolean {
     const isOpen = epochs.epochs.some(
       ({ epoch, end, placement }) => end < 0 && epoch <= last && this.isIn(placement),
@@ -360,7 +358,7 @@ export class Repair {
     return !isOpen && !this.jobs.some((job) => job.slot === slot && job.epoch <= last);
   }
 
-  /** Nodes that may have copies which this one lacks. */
+  /** Nodes that may have batches that this node lacks. */
   private holdersOf({ source, goal }: Job): readonly NodeId[] {
     const { table } = source;
     const found = new Set<NodeId>();
@@ -373,7 +371,10 @@ export class Repair {
     return [...found].filter((node) => this.registered.has(node));
   }
 
-  /** So few that every row is heard once they have answered, and those that may be back. */
+  /**
+   * A small set of nodes that forms a quorum in every copyset, plus unresponsive ones that may be
+   * back.
+   */
   private enoughOf(job: Job): readonly NodeId[] {
     const { table, writeQuorum } = job.source;
     const { width } = table;
@@ -384,7 +385,7 @@ export class Repair {
       let missing = heardMin(isMember, width, writeQuorum);
       const unasked: NodeId[] = [];
       for (let turn = 0; turn < width; turn += 1) {
-        // Not everybody starts with the same one.
+        // Each node starts at a different member, to spread the load.
         const node = memberAt(table, row, (row + this.node + turn) % width);
         if (node === this.node || this.silent.has(node)) continue;
         if (found.has(node) || !this.registered.has(node)) missing -= 1;
@@ -396,10 +397,10 @@ export class Repair {
   }
 
   /**
-   * A batch that was committed has W copies in its row. Who lacks one that it should have shares the row
-   * with W others that had it; who was not in the row has to hear one more; who may have lost its own
-   * copy has to hear all. Those who may have lost theirs count where everybody was heard: more than
-   * all of them have is nowhere to be had.
+   * Whether the digests cover every committed batch, given that each is on W members of its
+   * copyset. A member that never had the batch needs width - W digests, a non-member one more, and
+   * a member that may have lost it needs all. Uncertain digests suffice only once every member has
+   * responded.
    */
   private isHeard({ source, goal, lists }: Job, isLimbo: boolean): boolean {
     const { table, writeQuorum } = source;
@@ -446,7 +447,7 @@ export class Repair {
   }
 }
 
-/** Old parts count only when they were compared to the end. */
+/** A pending job covers only its exact placements; a finished one covers either in any role. */
 function isCovered({ isPending, ...of }: Taken, source: Placement, goal: Placement): boolean {
   if (isPending) return samePlacement(of.source, source) && samePlacement(of.goal, goal);
   const isTaken = (one: Placement): boolean =>
@@ -454,7 +455,7 @@ function isCovered({ isPending, ...of }: Taken, source: Placement, goal: Placeme
   return isTaken(source) && isTaken(goal);
 }
 
-/** Members of a row, other than this node, whose lists name every committed batch that it may lack. */
+/** How many other members' digests are sure to list every committed batch that this node lacks. */
 function heardMin(isMember: boolean, width: number, writeQuorum: number): number {
   return isMember ? Math.max(1, width - writeQuorum) : width - writeQuorum + 1;
 }

@@ -1,4 +1,4 @@
-// Replicators of a few nodes that talk in memory, without faults; the faults are in the simulator.
+// A few replicators connected in memory. Fault injection is the simulator's job.
 
 import { describe, expect, test } from "bun:test";
 import { ModelStore } from "../../../test/sim/component/replication/store.ts";
@@ -48,7 +48,7 @@ function epochsOf(placement: Placement): PartitionEpochs {
   };
 }
 
-/** Nodes whose messages wait until they are carried. */
+/** Nodes whose messages are queued until `deliver` is called. */
 class Cluster {
   readonly replicators: Replicator[] = [];
   readonly copies: ModelStore[] = [];
@@ -123,13 +123,13 @@ class Cluster {
     return replicator.produce(slot, 1, checksum, bytes, producing, this.sink(0));
   }
 
-  /** The leader's next tick comes after so long, and was meant to. */
+  /** Ticks the leader after `ms`, when `intervalMs` was scheduled. */
   tick(ms: number, intervalMs = ms): void {
     this.#now += ms;
     this.of(0).replicator.tick(this.#now, this.sink(0), intervalMs);
   }
 
-  /** Delivers and syncs until nobody has anything to say. */
+  /** Delivers messages and syncs disks until no message is left. */
   carry(): void {
     for (let next = this.waiting.shift(); next !== undefined; next = this.waiting.shift()) {
       const { from, to, message } = next;
@@ -144,7 +144,7 @@ class Cluster {
 }
 
 describe("replication: many nodes", () => {
-  test("replication: a leader outside of its rows keeps no byte of its records", () => {
+  test("replication: a leader outside its copysets stores no records", () => {
     const cluster = new Cluster(4, placed([[1, 2, 3]], 2));
     for (let i = 0; i < 10; i += 1) {
       expect(cluster.produce(i)).toBe("taken");
@@ -154,7 +154,7 @@ describe("replication: many nodes", () => {
     expect(cluster.copies.map((copies) => copies.bytes)).toEqual([0, 1000, 1000, 1000]);
   });
 
-  test("replication: one node with one copy is a row of one", () => {
+  test("replication: a single node commits through a copyset of one", () => {
     const cluster = new Cluster(1, placed([[0]], 1));
     cluster.produce(1);
     expect(cluster.committed).toEqual([]);
@@ -167,7 +167,7 @@ describe("replication: many nodes", () => {
     [2, 1],
     [3, 0],
   ] as const)
-    test(`replication: W copies commit and fewer do not (W ${writeQuorum})`, () => {
+    test(`replication: W replicas commit a batch and fewer do not (W ${writeQuorum})`, () => {
       const cluster = new Cluster(4, placed([[1, 2, 3]], writeQuorum));
       for (let node = 1; node <= dead; node += 1) cluster.silent.add(node);
       cluster.produce(1);
@@ -179,7 +179,7 @@ describe("replication: many nodes", () => {
       expect(cluster.committed).toEqual([0]);
     });
 
-  test("replication: a slow row holds back the batches behind it, and they commit in order", () => {
+  test("replication: a slow copyset delays later batches, which commit in order", () => {
     const rows = [
       [1, 2, 3],
       [4, 5, 6],
@@ -196,7 +196,7 @@ describe("replication: many nodes", () => {
     expect(cluster.committed).toEqual([0, 1]);
   });
 
-  test("replication: what is held for a member that lags is bounded, and it is fed again", () => {
+  test("replication: the buffer for a lagging member is bounded, and the member can rejoin", () => {
     const limits = { ...replicationLimits, laggingBytesMax: 300 };
     const cluster = new Cluster(4, placed([[1, 2, 3]], 2), limits);
     cluster.silent.add(3);
@@ -213,7 +213,7 @@ describe("replication: many nodes", () => {
     expect(cluster.of(0).replicator.leaderOf(slot)?.laggingCount).toBe(0);
   });
 
-  test("replication: a leader below W resigns, but not for time in which it stood still itself", () => {
+  test("replication: a leader without a quorum resigns, not counting its own pauses", () => {
     const cluster = new Cluster(4, placed([[1, 2, 3]], 2));
     for (const node of [2, 3]) cluster.silent.add(node);
     cluster.produce(1);
@@ -225,7 +225,7 @@ describe("replication: many nodes", () => {
     expect(kinds()).toContain("resign");
   });
 
-  test("replication: a full window parks, a full queue refuses", () => {
+  test("replication: a full window queues batches, and a full queue rejects them", () => {
     const limits = { ...replicationLimits, batchesInFlightMax: 1, parkedBatchesMax: 1 };
     const cluster = new Cluster(4, placed([[1, 2, 3]], 2), limits);
     expect([cluster.produce(1), cluster.produce(2), cluster.produce(3)]).toEqual([
@@ -235,7 +235,7 @@ describe("replication: many nodes", () => {
     expect(cluster.committed).toEqual([0, 1]);
   });
 
-  test("replication: who does not lead takes nothing", () => {
+  test("replication: a follower rejects produced batches", () => {
     const cluster = new Cluster(4, placed([[1, 2, 3]], 2));
     const { replicator } = cluster.of(1);
     expect(replicator.produce(slot, 1, 1, bytes, null, cluster.sink(1))).toBe("not-leader");

@@ -1,10 +1,9 @@
-// Replication of one node: its member, the leaders and recoveries of the partitions that it was given,
-// and the repair of what it lacks. Messages go to whom they concern; roles begin and end as the
-// metadata says.
+// The replication state of one node: its member, its repair, and a leader or recovery for each
+// partition that it leads. Dispatches messages, and starts and ends roles as the metadata changes.
 //
-// Invariants: a process leads or recovers an epoch at most once and only one that names its own
-// incarnation, so that no offset is given out twice; a batch that is produced is answered exactly once;
-// an answer of a former life of a node counts for nothing.
+// Invariants: a process leads only epochs assigned to its own incarnation and never assigns an
+// offset twice in one epoch; every produced batch commits or fails exactly once; responses from a
+// node's earlier incarnation are ignored.
 
 import type { CopyOutcome } from "../../base/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
@@ -21,15 +20,15 @@ import { Recovery } from "./recovery.ts";
 import { Repair } from "./repair.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
-/** What the metadata says of a node. */
+/** A node's registration in the metadata. */
 export interface NodeRecord {
   readonly node: NodeId;
   /** Metadata index of its last registration. */
   readonly incarnation: number;
   readonly state: NodeState;
-  /** It may have lost copies and has not pulled them again. */
+  /** The node may have lost batches and has not repaired them yet. */
   readonly isLimbo: boolean;
-  /** In limbo: only copies of topics at durability "os" may be lost. By default any may be. */
+  /** In limbo, only topics with durability "os" are affected. Defaults to false. */
   readonly keptSynced?: boolean;
 }
 
@@ -40,7 +39,7 @@ interface ParkedBatch {
   readonly producing: Producing | null;
 }
 
-/** Batches of one partition that wait for an open epoch or for room. */
+/** Batches of one partition that wait for an open epoch or for space in the leader's window. */
 interface Parked {
   readonly batches: ParkedBatch[];
   bytes: number;
@@ -48,11 +47,11 @@ interface Parked {
 
 export type Produced = "taken" | "full" | "not-leader";
 
-/** Epochs with a gap that end in one tick: a node that returns has missed something in most of them. */
+/** Limits epoch bumps per tick: a returning node has a gap in most of its partitions. */
 const gapsAtATime = 16;
 /**
- * Recoveries that ask in one tick. When a node with thousands of partitions dies, all ask at once, and
- * asking again before the first answers are ready would keep everybody from answering.
+ * Limits recovery retries per tick. When a node with thousands of partitions fails, unlimited
+ * retries would keep the members from responding to the first requests.
  */
 const recoveriesAtATime = 256;
 
@@ -64,28 +63,28 @@ export class Replicator {
   private readonly incarnations = new Map<NodeId, number>();
   private readonly away = new Set<NodeId>();
   private readonly leaders = new Map<Slot, Leader>();
-  /** Those of them that may have something to do in the next tick. */
+  /** Leaders that may have work in the next tick. */
   private readonly busy = new Set<Slot>();
   private readonly recoveries = new Map<Slot, Recovery>();
   private readonly repair: Repair;
   private readonly parked = new Map<Slot, Parked>();
-  /** Highest epoch that this process has led, and has recovered: neither is done twice. */
+  /** The highest epoch that this process has led, and recovered. Neither is repeated. */
   private readonly ledTo = new Map<Slot, number>();
   private readonly recoveredTo = new Map<Slot, number>();
   private isLimbo = false;
   private readonly keptSynced: boolean;
   /**
-   * Milliseconds in which this node has listened: where nothing was heard since this node itself stood
-   * still, nobody was silent. All that is waited for is measured by it.
+   * The clock for all timeouts, in milliseconds. It excludes time in which this process was paused,
+   * so that a local pause does not make peers look unresponsive.
    */
   private now = 0;
   private tickedAt = 0;
   private repairedAt = -Infinity;
-  /** Partitions that are gathered, and this node has not said that it holds its part. */
+  /** Partitions being reassigned to this node for which it has not reported completion. */
   private readonly gathering = new Set<Slot>();
   private gatheredAt = -Infinity;
 
-  /** `streams`: what the store holds. Nothing is answered before the node's registration is applied. */
+  /** Create it only once this boot's registration is applied. `streams` is what the store holds. */
   constructor(self: NodeRecord, limits: ReplicationLimits, streams: readonly StoredStream[]) {
     this.node = self.node;
     this.incarnation = self.incarnation;
@@ -108,8 +107,8 @@ export class Replicator {
   }
 
   /**
-   * A partition as it was when this node registered, once, before any other change of it. A node in
-   * limbo may have lost copies of every epoch up to that one.
+   * Applies a partition's metadata as of this node's registration; must precede any later change. A
+   * node in limbo may have lost batches of every epoch up to that point.
    */
   registered(slot: Slot, epochs: PartitionEpochs, effects: ReplicationEffects): void {
     const isKept = this.keptSynced && epochs.durability === "fsync";
@@ -120,7 +119,7 @@ export class Replicator {
     this.applied(slot, epochs, effects);
   }
 
-  /** The store has found damage: what this node should have of the partition is compared again. */
+  /** The store has found corruption, so the partition is compared with other replicas again. */
   damaged(slot: Slot): void {
     const epochs = this.member.epochsOf(slot);
     if (epochs === undefined) return;
@@ -128,7 +127,7 @@ export class Replicator {
     this.repair.applied(slot, epochs);
   }
 
-  /** A node of the cluster, when it registers and when its record changes. */
+  /** Call when any node registers or changes state. */
   nodeApplied(record: NodeRecord, effects: ReplicationEffects): void {
     const { node, incarnation, isLimbo, state } = record;
     const before = this.incarnations.get(node);
@@ -147,7 +146,6 @@ export class Replicator {
     for (const recovery of this.recoveries.values()) recovery.forget(node, effects);
   }
 
-  /** The cluster has forgotten the node. */
   nodeGone(node: NodeId): void {
     this.repair.nodeKnown(node, false);
   }
@@ -213,7 +211,7 @@ export class Replicator {
     }
     if (current.state === "recovering" && current.epoch > (this.recoveredTo.get(slot) ?? 0)) {
       const target = unsealedEpoch(epochs);
-      assert(target !== undefined, "while an epoch recovers, another one has no end");
+      assert(target !== undefined, "a recovering epoch has an unsealed predecessor");
       this.recoveredTo.set(slot, current.epoch);
       const recovery = new Recovery(slot, current.epoch, target, epochs, this.limits);
       this.recoveries.set(slot, recovery);
@@ -221,7 +219,10 @@ export class Replicator {
     }
   }
 
-  /** The topic is gone, and with it every role. */
+  /**
+   * Drops every role and fails pending batches. The caller may apply the same epoch again later
+   * only if nothing was appended in it.
+   */
   removed(slot: Slot): void {
     this.leaders.get(slot)?.close();
     this.leaders.delete(slot);
@@ -264,13 +265,15 @@ export class Replicator {
       case "listed":
         return this.repair.listed(from, message, effects);
       case "read-answer":
-        return assert(false, "reads are answered to whoever asked, outside of the replicator");
+        return assert(false, "read responses are handled outside the replicator");
       default:
         return this.member.receive(from, message, effects);
     }
   }
 
-  /** `intervalMs`: how long it was meant to wait for this tick. What is beyond it stood still. */
+  /**
+   * `intervalMs` is the scheduled time since the last tick. Anything beyond it counts as a pause.
+   */
   tick(time: number, effects: ReplicationEffects, intervalMs = Infinity): void {
     this.now += Math.min(time - this.tickedAt, intervalMs + tickLateMsMax);
     this.tickedAt = time;
@@ -298,7 +301,7 @@ export class Replicator {
     this.proposeGathered(effects);
   }
 
-  /** In turn: whoever has asked goes behind those who have not. */
+  /** Round robin: a recovery that has sent its requests moves to the back. */
   private recover(now: number, effects: ReplicationEffects): void {
     let asks = 0;
     for (const [slot, recovery] of this.recoveries) {
@@ -321,7 +324,7 @@ export class Replicator {
     effects.propose({ kind: "repaired", node: this.node, incarnation: this.incarnation });
   }
 
-  /** Only where an open epoch lies there: what is sealed from now on needs no gathering. */
+  /** Waits until the open epoch uses the target placement, so that no later epoch needs to move. */
   private proposeGathered(effects: ReplicationEffects): void {
     if (this.gathering.size === 0 || this.isLimbo) return;
     if (this.now - this.gatheredAt < this.limits.askAgainMs) return;
@@ -398,8 +401,8 @@ export class Replicator {
   }
 
   /**
-   * A batch of a client. `taken`: it gets the next offset behind all that came before it, and
-   * `producing` is told how it ends, exactly once.
+   * Replicates a batch, retaining its bytes. If it is accepted, it gets the next offsets in call
+   * order and `waiter` receives its outcome exactly once.
    */
   produce(
     slot: Slot,

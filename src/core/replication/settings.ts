@@ -1,5 +1,5 @@
-// The bounds and intervals of replication, as one value: the server takes them as they are named in
-// `base/limits.ts`, the simulator makes them tiny.
+// Replication limits and intervals. `base/limits.ts` documents them; simulations use much smaller
+// ones.
 
 import * as limits from "../../base/limits.ts";
 
