@@ -1,0 +1,129 @@
+// Two nodes' request channels over real sockets. The test plays the API handlers.
+
+import { afterEach, beforeEach, expect, test } from "bun:test";
+import { until } from "../../../test/harness/until.ts";
+import { type NodeId, nodeId, noTopicId, offset, partitionIndex } from "../../base/ids.ts";
+import { peerBacklogBytesMax, peerPingsMissedMax, peerRequestsMax } from "../../base/limits.ts";
+import { resolveLibrary, Store } from "../../storage/storage.ts";
+import { Peers } from "../peers/peers.ts";
+import { PeerRequests } from "./peer_requests.ts";
+import type { ApiRequest, RequestName, RequestResult } from "./request.ts";
+
+const library = resolveLibrary(".");
+if (library.kind !== "found") throw new Error(library.tried.join("\n"));
+Store.of(library.path, 0); // Loads the native socket calls.
+
+class TestNode {
+  readonly data: Peers;
+  readonly requests: PeerRequests;
+  readonly received: { request: ApiRequest; complete(result: unknown): void }[] = [];
+  /** For each replication frame, the number of requests that arrived before it. */
+  readonly replicationFrames: number[] = [];
+
+  constructor(node: NodeId) {
+    const disk = `disk-${node}`.padEnd(22, "x");
+    this.data = Peers.listen({
+      self: { node, disk, cluster: null, levelKnown: 1, levelUsed: 1, secret: "s" },
+      channel: "data",
+      host: "127.0.0.1",
+      port: 0,
+      sink: { frame: () => void this.replicationFrames.push(this.received.length) },
+      log: { debug() {}, info() {}, warn() {}, error() {} },
+    });
+    this.requests = new PeerRequests(this.data);
+    this.requests.handler = this;
+  }
+
+  submit<N extends RequestName>(request: ApiRequest<N>): Promise<RequestResult<N>> {
+    return new Promise((complete) => this.received.push({ request, complete }));
+  }
+}
+
+const target = nodeId(2);
+const caller = { principal: "User:alice", clientAddress: "2001:db8::7" };
+let client: TestNode;
+let server: TestNode;
+
+beforeEach(async () => {
+  [client, server] = [new TestNode(nodeId(1)), new TestNode(target)];
+  client.data.know([{ node: target, host: "127.0.0.1", port: server.data.port }]);
+  const channels = [client.data, client.data.ownerOf("request")];
+  await until("connected", () => channels.every((each) => each.identityOf(target) !== null));
+});
+afterEach(() => {
+  client.data.close();
+  server.data.close();
+});
+
+function produce(records: Uint8Array = Uint8Array.of(1, 2, 3)): ApiRequest<"Produce"> {
+  const topics = [{ name: "", topicId: noTopicId, partitions: [{ index: partitionIndex(0), records }] }];
+  return { api: "Produce", caller, body: { transactionalId: null, acks: -1, timeoutMs: 1, topics } };
+}
+
+function response(throttleTimeMs: number): RequestResult<"Produce"> {
+  return { kind: "response", body: { topics: [], throttleTimeMs, nodeEndpoints: [] } };
+}
+
+const send = (request = produce()) => client.requests.send(target, request);
+const arrived = (count: number) => until("requests arrive", () => server.received.length === count);
+const canceled = () => until("canceled", () => server.received[0]?.request.signal?.aborted === true);
+
+test("server: a forwarded request keeps its caller and conditions, and completes out of order", async () => {
+  const request = { ...produce(), expectedEnd: offset(Number.MAX_SAFE_INTEGER), atMostOnce: true };
+  const [first, second] = [send(request), send()];
+  await arrived(2);
+  expect(server.received[0]?.request).toMatchObject(request);
+  expect(server.received[1]?.request).toMatchObject({ expectedEnd: -1, atMostOnce: false });
+  server.received[1]?.complete(response(2));
+  expect(await second).toEqual(response(2));
+  server.received[0]?.complete({ kind: "busy" });
+  expect(await first).toEqual({ kind: "busy" });
+});
+
+test("server: canceling a forwarded request cancels it on the peer", async () => {
+  const controller = new AbortController();
+  const result = send({ ...produce(), signal: controller.signal });
+  await arrived(1);
+  controller.abort();
+  expect(await result).toEqual({ kind: "canceled" });
+  await canceled();
+});
+
+test("server: a request is lost if it may have run, and unreachable if it cannot have", async () => {
+  const inFlight = send();
+  await arrived(1);
+  server.requests.handler = null;
+  expect(await send()).toEqual({ kind: "unreachable" });
+  server.data.close();
+  expect(await inFlight).toEqual({ kind: "lost" });
+  expect(await send()).toEqual({ kind: "unreachable" });
+});
+
+test("server: an unresponsive peer is disconnected, which cancels its side of the requests", async () => {
+  const result = send();
+  await arrived(1);
+  for (let i = 0; i < peerPingsMissedMax; i += 1) client.requests.checkLiveness();
+  expect(Bun.peek.status(result)).toBe("pending");
+  client.requests.checkLiveness();
+  expect(await result).toEqual({ kind: "lost" });
+  await canceled();
+});
+
+test("server: the number of requests in flight to a peer is bounded", async () => {
+  for (let i = 0; i < peerRequestsMax; i += 1) void send();
+  expect(await send()).toEqual({ kind: "busy" });
+  await arrived(peerRequestsMax);
+});
+
+test("server: a full request channel neither blocks nor delays replication", async () => {
+  const bytes = new Uint8Array(1024 * 1024);
+  let queued = 0;
+  while (Bun.peek.status(send(produce(bytes))) === "pending") {
+    queued += 1;
+    expect(queued * bytes.length).toBeLessThan(2 * peerBacklogBytesMax);
+  }
+  expect(client.data.send(target, [bytes, bytes])).toBe(true);
+  client.data.flush();
+  await until("the replication frame arrives", () => server.replicationFrames.length === 1);
+  expect(server.replicationFrames[0]).toBeLessThan(queued);
+});

@@ -1,0 +1,73 @@
+// Observes through the request log which Calls an HTTP or RPC request becomes, and on which nodes.
+
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { Connection } from "../../src/client/connection.ts";
+import { apis } from "../../src/wire/apis.ts";
+import { Cluster } from "../harness/cluster.ts";
+import { until } from "../harness/until.ts";
+
+const ids = [1, 2, 3];
+let cluster: Cluster;
+
+beforeAll(async () => {
+  // Peers connect from 127.0.0.1, so ::1 can only be the HTTP client.
+  const node = { "server.http_addr": "[::1]:0" };
+  cluster = await Cluster.start(ids.length, { node });
+  await Promise.all(ids.map(enableRequestLog));
+  await http("/v1/topics", { name: "t", partitions: ids.length });
+});
+afterAll(() => cluster?.dispose());
+
+async function enableRequestLog(id: number): Promise<void> {
+const options = { clientId: "t", connectTimeoutMs: 30_000, requestTimeoutMs: 30_000, tls: false };
+const connection = await Connection.open(cluster.server(id).address, options);
+const configs = [{ name: "kafka.request.logger", configOperation: 0, value: "DEBUG" }];
+const brokerLogger = 8;
+const { responses } = await connection.request(apis.IncrementalAlterConfigs, 1, { resources: [{ resourceType: brokerLogger, resourceName: String(id), configs }], validateOnly: false });
+connection.close();
+expect(responses[0]?.errorCode).toBe(0);
+}
+
+async function http(path: string, body?: object): Promise<unknown> {
+  const [, base = ""] = /HTTP\s+(http:\S+)/.exec(cluster.server(1).log()) ?? [];
+  const post = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
+  const response = await fetch(base + path, body === undefined ? {} : post);
+  if (!response.ok) throw new Error(`${path}: ${await response.text()}`);
+  return response.json();
+}
+
+function completed(id: number, apiKey: number): readonly string[] {
+  return cluster.server(id).log().split("\n").filter((line) => line.includes("request-completed") && line.includes(`"apiKey":${apiKey},`));
+}
+
+test("cluster: the leader sees the principal and address of a forwarded client", async () => {
+  for (const partition of ids.keys()) {
+    await http("/v1/topics/t/records", { partition, value: 1 });
+    await http("/pyralog.v1.PyralogService/Produce", { topic: "t", partition, records: [{}] });
+  }
+  const produces = (id: number) => completed(id, apis.Produce.key);
+  await until("all are logged", () => ids.flatMap(produces).length >= 2 * ids.length);
+  expect([2, 3].flatMap(produces)).not.toBeEmpty();
+  for (const line of ids.flatMap(produces))
+    expect(JSON.parse(line)).toMatchObject({ principal: "User:ANONYMOUS", clientAddress: "::1" });
+});
+
+test("cluster: a long poll costs each leader two fetches, however long it waits", async () => {
+  // Longer than the liveness timeout, so only pings keep the parked fetches alive.
+  expect(await http("/v1/topics/t/records?from=latest&wait=7s")).toMatchObject({ records: [] });
+  const counts = ids.map((id) => completed(id, apis.Fetch.key).length);
+  expect(counts.filter((count) => count > 0).length).toBeGreaterThan(1);
+  expect(Math.max(...counts)).toBeLessThanOrEqual(2);
+});
+
+test("cluster: a parked long poll returns a record from any leader", async () => {
+  const fetchCount = () => ids.flatMap((id) => completed(id, apis.Fetch.key)).length;
+  for (const partition of ids.keys()) {
+    const { next } = (await http("/v1/topics/t/records")) as { readonly next: string };
+    const before = fetchCount();
+    const poll = http(`/v1/topics/t/records?from=${next}&wait=60s`);
+    await until("the poll has found no records", () => fetchCount() > before);
+    await http("/v1/topics/t/records", { partition, value: "new" });
+    expect(await poll).toMatchObject({ records: [{ partition, value: "new" }] });
+  }
+});
