@@ -1,5 +1,5 @@
-// Administration: topics, their settings and partitions, nodes. What changes metadata goes to the
-// controller. Each call is about one thing and throws when that is refused.
+// The admin client: topics, configs, partitions and nodes. Metadata changes go to the controller.
+// Each method acts on one resource and throws a KafkaError if the request is rejected.
 
 import { ErrorCode } from "../base/error_code.ts";
 import { none, offset as offsetId, partitionIndex } from "../base/ids.ts";
@@ -21,13 +21,13 @@ import {
 
 export interface NewTopic {
   readonly name: string;
-  /** Default: the cluster's. */
+  /** Default: the cluster's num.partitions. */
   readonly partitions?: number;
-  /** Copies of each record. Default: the cluster's. */
+  /** Replication factor. Default: the cluster's default.replication.factor. */
   readonly replicas?: number;
-  /** Settings that differ from the defaults, under Kafka's names. */
+  /** Topic config overrides, by Kafka config name. */
   readonly configs?: Readonly<Record<string, string>>;
-  /** Check only. */
+  /** Validate the request without creating the topic. */
   readonly dryRun?: boolean;
 }
 
@@ -40,9 +40,9 @@ export interface CreatedTopic {
 
 export interface Setting {
   readonly name: string;
-  /** Null: secret, or not set. */
+  /** Null if the config is sensitive or unset. */
   readonly value: string | null;
-  /** Who said so. */
+  /** Where the value comes from. */
   readonly source: "topic" | "node" | "cluster" | "file" | "default" | "unknown";
   readonly readOnly: boolean;
   readonly documentation: string | null;
@@ -54,9 +54,9 @@ export interface PartitionSize extends PartitionId {
   readonly bytes: number;
 }
 
-/** A partition whose older records are not yet on the nodes that are to have them. */
+/** A reassignment in progress: older records are still being copied to the new replicas. */
 export interface PartitionMove extends PartitionId {
-  /** Node ids: who gets copies, and who gives them away. */
+  /** Node IDs of the replicas being added (`to`) and removed (`from`). */
   readonly to: readonly number[];
   readonly from: readonly number[];
 }
@@ -68,7 +68,7 @@ const sources: Readonly<Record<number, Setting["source"]>> = {
   4: "file",
   5: "default",
 };
-const seenMsMax = 10_000;
+const propagationMsMax = 10_000;
 const topicResource = 2;
 const set = 0;
 const unset = 1;
@@ -83,7 +83,7 @@ export class Admin {
     this.groups = new Groups(network);
   }
 
-  /** Nodes, and all topics or those named. With leaders that are silent, topics take a while. */
+  /** Returns the nodes and the named topics (null: all). Slower while a leader is unresponsive. */
   cluster(topics: readonly string[] | null = null): Promise<ClusterMetadata> {
     return this.#network.cluster(topics);
   }
@@ -94,7 +94,7 @@ export class Admin {
     return this.#network.topic(name);
   }
 
-  /** The replication factor of each topic, which may be less than the nodes that a partition lies on. */
+  /** Returns each topic's replication factor, which can be smaller than a partition's nodeset. */
   async copies(topics: readonly TopicMetadata[]): Promise<readonly number[]> {
     const tables = await tablesOf(this.#network, topics);
     return topics.map(
@@ -102,22 +102,22 @@ export class Admin {
     );
   }
 
-  /** Partitions with fewer copies in sync than min.insync.replicas: they refuse acks=all. */
+  /** Returns the partitions whose ISR is below min.insync.replicas. They reject acks=all. */
   underMinInSync(topics: readonly TopicMetadata[]): Promise<readonly PartitionId[]> {
     return underMinInSync(this.#network, topics);
   }
 
   /** @throws KafkaError TOPIC_ALREADY_EXISTS and others. */
   async createTopic(topic: NewTopic): Promise<CreatedTopic> {
-    const made = await this.#create(topic);
+    const result = await this.#create(topic);
     if (topic.dryRun !== true) await this.seen(topic.name);
-    return made;
+    return result;
   }
 
   #create(topic: NewTopic): Promise<CreatedTopic> {
     return this.#network.atController(async (connection) => {
       const version = connection.versionOf(apis.CreateTopics);
-      const answer = await connection.request(apis.CreateTopics, version, {
+      const response = await connection.request(apis.CreateTopics, version, {
         topics: [
           {
             name: topic.name,
@@ -130,14 +130,14 @@ export class Admin {
         timeoutMs: this.#timeoutMs,
         validateOnly: topic.dryRun ?? false,
       });
-      const made = only(answer.topics, `topic ${topic.name}`);
-      check(made.errorCode, `topic ${topic.name}`, made.errorMessage);
+      const result = only(response.topics, `topic ${topic.name}`);
+      check(result.errorCode, `topic ${topic.name}`, result.errorMessage);
       this.#network.forget(topic.name);
       return {
-        name: made.name,
-        topicId: made.topicId,
-        partitions: made.numPartitions,
-        replicas: made.replicationFactor,
+        name: result.name,
+        topicId: result.topicId,
+        partitions: result.numPartitions,
+        replicas: result.replicationFactor,
       };
     });
   }
@@ -146,14 +146,14 @@ export class Admin {
   async deleteTopic(name: string): Promise<void> {
     await this.#network.atController(async (connection) => {
       const version = connection.versionOf(apis.DeleteTopics, 5);
-      const answer = await connection.request(apis.DeleteTopics, version, {
+      const response = await connection.request(apis.DeleteTopics, version, {
         topics: [],
         topicNames: [name],
         timeoutMs: this.#timeoutMs,
       });
       this.#network.forget(name);
-      const gone = only(answer.responses, `topic ${name}`);
-      lasting(gone.errorCode, `topic ${name}`, gone.errorMessage);
+      const result = only(response.responses, `topic ${name}`);
+      lasting(result.errorCode, `topic ${name}`, result.errorMessage);
     });
   }
 
@@ -161,24 +161,24 @@ export class Admin {
   async addPartitions(name: string, count: number): Promise<void> {
     await this.#network.atController(async (connection) => {
       const version = connection.versionOf(apis.CreatePartitions);
-      const answer = await connection.request(apis.CreatePartitions, version, {
+      const response = await connection.request(apis.CreatePartitions, version, {
         topics: [{ name, count, assignments: null }],
         timeoutMs: this.#timeoutMs,
         validateOnly: false,
       });
       this.#network.forget(name);
-      const grown = only(answer.results, `topic ${name}`);
-      lasting(grown.errorCode, `topic ${name}`, grown.errorMessage);
+      const result = only(response.results, `topic ${name}`);
+      lasting(result.errorCode, `topic ${name}`, result.errorMessage);
     });
     await this.seen(name, count);
   }
 
   /**
-   * What the controller has decided, other nodes learn a little later: waits until the one that
-   * answers us knows it, so that the next call finds what this one made. Not for ever: it is decided.
+   * Waits until the node that this client uses has the topic in its metadata, so that the next call
+   * finds it. Returns after 10 s at most, because the controller has already committed the change.
    */
   async seen(name: string, partitions = 1): Promise<void> {
-    const deadline = performance.now() + seenMsMax;
+    const deadline = performance.now() + propagationMsMax;
     for (let attempts = 0; performance.now() < deadline; attempts += 1) {
       try {
         const topic = await this.topic(name);
@@ -190,19 +190,19 @@ export class Admin {
     }
   }
 
-  /** All settings of a topic with where each came from. */
+  /** Returns all configs of a topic and their sources. */
   async topicConfigs(name: string): Promise<readonly Setting[]> {
     return this.#network.patiently(async () => {
       const connection = await this.#network.any();
       const version = connection.versionOf(apis.DescribeConfigs);
-      const answer = await connection.request(apis.DescribeConfigs, version, {
+      const response = await connection.request(apis.DescribeConfigs, version, {
         resources: [{ resourceType: topicResource, resourceName: name, configurationKeys: null }],
         includeSynonyms: false,
         includeDocumentation: true,
       });
-      const found = only(answer.results, `topic ${name}`);
-      lasting(found.errorCode, `topic ${name}`, found.errorMessage);
-      return found.configs.map(({ name: key, value, configSource, readOnly, documentation }) => ({
+      const result = only(response.results, `topic ${name}`);
+      lasting(result.errorCode, `topic ${name}`, result.errorMessage);
+      return result.configs.map(({ name: key, value, configSource, readOnly, documentation }) => ({
         name: key,
         value,
         source: sources[configSource] ?? "unknown",
@@ -212,14 +212,14 @@ export class Admin {
     });
   }
 
-  /** Sets single settings of a topic; null takes one back to its default. Others stay. */
+  /** Changes the given topic configs and leaves the rest. Null resets a config to its default. */
   async configureTopic(
     name: string,
     changes: Readonly<Record<string, string | null>>,
   ): Promise<void> {
     await this.#network.atController(async (connection) => {
       const version = connection.versionOf(apis.IncrementalAlterConfigs);
-      const answer = await connection.request(apis.IncrementalAlterConfigs, version, {
+      const response = await connection.request(apis.IncrementalAlterConfigs, version, {
         resources: [
           {
             resourceType: topicResource,
@@ -233,17 +233,17 @@ export class Admin {
         ],
         validateOnly: false,
       });
-      const changed = only(answer.responses, `topic ${name}`);
-      lasting(changed.errorCode, `topic ${name}`, changed.errorMessage);
+      const result = only(response.responses, `topic ${name}`);
+      lasting(result.errorCode, `topic ${name}`, result.errorMessage);
     });
   }
 
-  /** Has the partition lie on these nodes, the preferred leader first; older records follow later. */
+  /** Starts a reassignment to these nodes, preferred leader first. Does not wait for completion. */
   async movePartition(topic: string, partition: number, nodes: readonly number[]): Promise<void> {
     const id = { topic, partition };
     await this.#network.atController(async (connection) => {
       const version = connection.versionOf(apis.AlterPartitionReassignments);
-      const answer = await connection.request(apis.AlterPartitionReassignments, version, {
+      const response = await connection.request(apis.AlterPartitionReassignments, version, {
         timeoutMs: this.#timeoutMs,
         allowReplicationFactorChange: true,
         topics: [
@@ -253,25 +253,25 @@ export class Admin {
           },
         ],
       });
-      check(answer.errorCode, keyOf(id), answer.errorMessage);
+      check(response.errorCode, keyOf(id), response.errorMessage);
       this.#network.forget(topic);
-      const moved = only(only(answer.responses, keyOf(id)).partitions, keyOf(id));
-      lasting(moved.errorCode, keyOf(id), moved.errorMessage);
+      const result = only(only(response.responses, keyOf(id)).partitions, keyOf(id));
+      lasting(result.errorCode, keyOf(id), result.errorMessage);
     });
   }
 
-  /** Partitions of a topic that are on their way to other nodes. */
+  /** Returns the topic's reassignments in progress. */
   async moves({ name, partitions }: TopicMetadata): Promise<readonly PartitionMove[]> {
     return this.#network.patiently(async () => {
       const connection = await this.#network.any();
       const version = connection.versionOf(apis.ListPartitionReassignments);
       const partitionIndexes = partitions.map(({ partition }) => partitionIndex(partition));
-      const answer = await connection.request(apis.ListPartitionReassignments, version, {
+      const response = await connection.request(apis.ListPartitionReassignments, version, {
         timeoutMs: this.#timeoutMs,
         topics: [{ name, partitionIndexes }],
       });
-      check(answer.errorCode, `topic ${name}`, answer.errorMessage);
-      return answer.topics.flatMap((of) =>
+      check(response.errorCode, `topic ${name}`, response.errorMessage);
+      return response.topics.flatMap((of) =>
         of.partitions.map(({ partitionIndex: partition, addingReplicas, removingReplicas }) => ({
           topic: of.name,
           partition,
@@ -282,14 +282,16 @@ export class Admin {
     });
   }
 
-  /** Offsets by time, or `Time.earliest` and `Time.latest`, in the order of the queries. */
+  /**
+   * Looks up offsets by timestamp, `Time.earliest` or `Time.latest`. Results are in query order.
+   */
   offsets(queries: readonly TimeQuery[]): Promise<readonly FoundOffset[]> {
     return listOffsets(this.#network, queries);
   }
 
   /**
-   * Deletes the records of a partition below `before`; -1 = all that are committed.
-   * @returns the first offset that is left.
+   * Deletes the records below offset `before`; -1 means the high watermark.
+   * @returns the new log start offset.
    */
   async deleteRecords(topic: string, partition: number, before: number): Promise<number> {
     const id = { topic, partition };
@@ -297,20 +299,20 @@ export class Admin {
       const connection = await this.#network.node(await leaderOf(this.#network, id));
       const version = connection.versionOf(apis.DeleteRecords);
       const offset = before < 0 ? none : offsetId(before);
-      const answer = await connection.request(apis.DeleteRecords, version, {
+      const response = await connection.request(apis.DeleteRecords, version, {
         topics: [
           { name: topic, partitions: [{ partitionIndex: partitionIndex(partition), offset }] },
         ],
         timeoutMs: this.#timeoutMs,
       });
-      const trimmed = only(only(answer.topics, keyOf(id)).partitions, keyOf(id));
-      if (trimmed.errorCode === ErrorCode.NOT_LEADER_OR_FOLLOWER) this.#network.forget(topic);
-      check(trimmed.errorCode, keyOf(id));
-      return trimmed.lowWatermark;
+      const result = only(only(response.topics, keyOf(id)).partitions, keyOf(id));
+      if (result.errorCode === ErrorCode.NOT_LEADER_OR_FOLLOWER) this.#network.forget(topic);
+      check(result.errorCode, keyOf(id));
+      return result.lowWatermark;
     });
   }
 
-  /** Bytes of partitions in the logs of all nodes; null = of all topics. */
+  /** Returns the size of every replica of a topic (null: of all topics). */
   async sizes(topic: string | null = null): Promise<readonly PartitionSize[]> {
     const topics =
       topic === null
@@ -323,11 +325,11 @@ export class Admin {
               ),
             },
           ];
-    const each = await this.#network.eachNode(async (connection, id) => {
+    const perNode = await this.#network.eachNode(async (connection, id) => {
       const version = connection.versionOf(apis.DescribeLogDirs);
-      const answer = await connection.request(apis.DescribeLogDirs, version, { topics });
-      check(answer.errorCode, `node ${id}`);
-      return answer.results.flatMap((dir) =>
+      const response = await connection.request(apis.DescribeLogDirs, version, { topics });
+      check(response.errorCode, `node ${id}`);
+      return response.results.flatMap((dir) =>
         dir.topics.flatMap(({ name, partitions }) =>
           partitions.map(({ partitionIndex: partition, partitionSize }) => ({
             node: id,
@@ -338,21 +340,21 @@ export class Admin {
         ),
       );
     });
-    return each.flat();
+    return perNode.flat();
   }
 
-  /** Nodes whose disks have no room for what is produced, as far as they answer in time. */
+  /** Returns the nodes that report a full disk. Unreachable nodes are omitted. */
   async fullNodes(timeoutMs = this.#timeoutMs): Promise<readonly number[]> {
-    const each = await this.#network.eachNode(async (connection, id) => {
+    const perNode = await this.#network.eachNode(async (connection, id) => {
       const version = connection.versionOf(apis.DescribeLogDirs);
       const request = { topics: [] };
-      const answer = await connection.request(apis.DescribeLogDirs, version, request, timeoutMs);
-      const isFull = answer.results.some(
+      const response = await connection.request(apis.DescribeLogDirs, version, request, timeoutMs);
+      const isFull = response.results.some(
         ({ errorCode }) => errorCode === ErrorCode.KAFKA_STORAGE_ERROR,
       );
       return isFull ? [id] : [];
     });
-    return each.flat();
+    return perNode.flat();
   }
 
   get #timeoutMs(): number {

@@ -1,24 +1,24 @@
-// What every answer is asked first: was it refused, and is what was asked for in it.
+// Error checks shared by all responses.
 
 import { ErrorCode } from "../base/error_code.ts";
 import { KafkaError } from "./failures.ts";
 
-export function check(code: number, subject: string, words: string | null = null): void {
-  if (code !== ErrorCode.NONE) throw new KafkaError(code, subject, words);
+export function check(code: number, subject: string, message: string | null = null): void {
+  if (code !== ErrorCode.NONE) throw new KafkaError(code, subject, message);
 }
 
-/** As `check`; a topic that is not there is not waited for. */
-export function lasting(code: number, subject: string, words: string | null): void {
+/** Like `check`, but an unknown topic is not retriable. */
+export function lasting(code: number, subject: string, message: string | null): void {
   if (code === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) {
     throw new KafkaError(code, subject, null, false);
   }
-  check(code, subject, words);
+  check(code, subject, message);
 }
 
-export function only<T>(found: readonly T[], subject: string): T {
-  const [first] = found;
+export function only<T>(entries: readonly T[], subject: string): T {
+  const [first] = entries;
   if (first === undefined) {
-    throw new KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, subject, "the node left out an answer");
+    throw new KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, subject, "the response has no entry for it");
   }
   return first;
 }

@@ -1,5 +1,5 @@
-// The front door: a Kafka client for Bun. One `Client` per cluster holds the connections; producers,
-// consumers and administration share what it knows of nodes and leaders.
+// A Kafka client for Bun. One `Client` per cluster holds the connections and the metadata cache,
+// which its producers, consumers and admin client share.
 //
 //   const client = new Client({ bootstrap: ["127.0.0.1:9092"] });
 //   const producer = client.producer();
@@ -52,28 +52,28 @@ export type { Delivered, OnDelivery, Producer, ProducerOptions } from "./produce
 export type { Bytes, ConsumedRecord, OutgoingRecord } from "./records.ts";
 
 export interface ClientOptions {
-  /** Addresses of nodes to begin with, `host:port`; the others are learnt from them. */
+  /** Bootstrap servers as `host:port`, with an IPv6 host in brackets. */
   readonly bootstrap: readonly string[];
-  /** Shown in the nodes' logs and in the list of a group's members. Default "pyralog-bun". */
+  /** Kafka's client.id, shown in broker logs. Default "pyralog-bun". */
   readonly clientId?: string;
   /** Default 5 s. */
   readonly connectTimeoutMs?: number;
-  /** For an answer, beside what the node is asked to wait. Default 30 s. */
+  /** Time to wait for a response, in addition to any long-poll wait. Default 30 s. */
   readonly requestTimeoutMs?: number;
-  /** How long something is tried again while nodes are away or leaders change. Default 30 s. */
+  /** How long to retry while nodes are unreachable or leaders change. Default 30 s. */
   readonly retryMs?: number;
-  /** True, or certificates as Bun's `connect` takes them. Default false. */
+  /** True to use the system's CAs, or TLS options for `Bun.connect`. Default false. */
   readonly tls?: boolean | Bun.TLSOptions;
 }
 
 export class Client implements AsyncDisposable {
-  /** Topics, settings, partitions, nodes, groups. */
+  /** Administers topics, configs, partitions, nodes and groups. */
   readonly admin: Admin;
   readonly #network: Network;
   readonly #producers = new Set<Producer>();
   readonly #consumers = new Set<Consumer>();
 
-  /** Connects to nobody yet. @throws WrongUse for an address that is none. */
+  /** Connects lazily. @throws UsageError if a bootstrap address is invalid. */
   constructor(options: ClientOptions) {
     this.#network = new Network({
       bootstrap: options.bootstrap,
@@ -86,27 +86,27 @@ export class Client implements AsyncDisposable {
     this.admin = new Admin(this.#network);
   }
 
-  /** A producer of its own: its order and its acknowledgements are not mixed with another's. */
+  /** Creates a producer with its own producer ID, buffer and ordering. */
   producer(options: ProducerOptions = {}): Producer {
     const producer = new Producer(this.#network, options);
     this.#producers.add(producer);
     return producer;
   }
 
-  /** What a node last said to records of any producer that wait to be sent again; null: nothing. */
+  /** The last broker error for a batch that is waiting for a retry, in any producer; or null. */
   get refusal(): KafkaError | null {
     for (const { refusal } of this.#producers) if (refusal !== null) return refusal;
     return null;
   }
 
-  /** Reads what is assigned, without a group; iterate over it. */
+  /** Creates a consumer with manually assigned partitions. Iterate over it to read. */
   consumer(assignments: readonly Assignment[], options: ConsumerOptions = {}): Consumer {
     const consumer = new Consumer(this.#network, assignments, options);
     this.#consumers.add(consumer);
     return consumer;
   }
 
-  /** Flushes the producers, ends the consumers, closes the connections. */
+  /** Flushes the producers, then closes the consumers and the connections. */
   async close(): Promise<void> {
     for (const consumer of this.#consumers) consumer.close();
     try {

@@ -21,7 +21,7 @@ afterEach(() => {
   for (const listener of listeners.splice(0)) listener.stop(true);
 });
 
-/** A certificate for localhost that signs itself, of this run alone. */
+/** Generates a self-signed certificate for localhost. */
 function certificate(): { readonly key: string; readonly cert: string } {
   const folder = scratchDir("client-tls");
   const key = join(folder, "key.pem");
@@ -38,25 +38,27 @@ function certificate(): { readonly key: string; readonly cert: string } {
     "2",
   ];
   run([openssl, "req", "-x509", ...kind, "-keyout", key, "-out", cert, ...names], folder);
-  const made = { key: readFileSync(key, "utf8"), cert: readFileSync(cert, "utf8") };
+  const pair = { key: readFileSync(key, "utf8"), cert: readFileSync(cert, "utf8") };
   removeScratchDir(folder);
-  return made;
+  return pair;
 }
 
-type Answer = (correlationId: number, apiKey: number) => Uint8Array | null;
+type Responder = (correlationId: number, apiKey: number) => Uint8Array | null;
 
-/** A peer that answers each frame by `answer`; null = it stays silent. */
-function peer(answer: Answer, tls: Bun.TLSOptions | null = null): string {
+/**
+ * Starts a server that responds to each frame with `respond`, or not at all if that returns null.
+ */
+function startServer(respond: Responder, tls: Bun.TLSOptions | null = null): string {
   const listener = Bun.listen({
     hostname: "127.0.0.1",
     port: 0,
     ...(tls === null ? {} : { tls }),
     socket: {
       data(socket, chunk) {
-        // The requests of these tests are small and come whole; an alert of TLS is shorter.
+        // Test requests are small enough to arrive in one chunk. A TLS alert is shorter.
         for (let at = 0; at + 12 <= chunk.length; at += 4 + chunk.readInt32BE(at)) {
-          const said = answer(chunk.readInt32BE(at + 8), chunk.readInt16BE(at + 4));
-          if (said !== null) socket.write(said);
+          const response = respond(chunk.readInt32BE(at + 8), chunk.readInt16BE(at + 4));
+          if (response !== null) socket.write(response);
         }
       },
     },
@@ -97,27 +99,27 @@ function groups(correlationId: number, name: string): Uint8Array {
   return writer.written().slice();
 }
 
-const listed = { statesFilter: [], typesFilter: [] };
+const listRequest = { statesFilter: [], typesFilter: [] };
 
 describe("client: a connection", () => {
-  test("client: many requests are under way at once, and answers arriving in pieces find theirs", async () => {
-    const held: number[] = [];
-    let piecemeal: Bun.Socket | null = null;
+  test("client: pipelined requests are matched with responses that arrive byte by byte", async () => {
+    const pending: number[] = [];
+    let serverSocket: Bun.Socket | null = null;
     const listener = Bun.listen({
       hostname: "127.0.0.1",
       port: 0,
       socket: {
         async data(socket, chunk) {
-          piecemeal = socket;
+          serverSocket = socket;
           for (let at = 0; at + 4 <= chunk.length; at += 4 + chunk.readInt32BE(at)) {
             const correlationId = chunk.readInt32BE(at + 8);
             if (chunk.readInt16BE(at + 4) === 18) socket.write(versions(correlationId));
-            else held.push(correlationId);
+            else pending.push(correlationId);
           }
-          if (held.length < 3) return;
-          const all = Buffer.concat(held.splice(0).map((id) => groups(id, `group-${id}`)));
+          if (pending.length < 3) return;
+          const all = Buffer.concat(pending.splice(0).map((id) => groups(id, `group-${id}`)));
           for (const byte of all) {
-            piecemeal.write(new Uint8Array([byte]));
+            serverSocket.write(new Uint8Array([byte]));
             await Bun.sleep(0);
           }
         },
@@ -128,10 +130,10 @@ describe("client: a connection", () => {
       ...options,
       requestTimeoutMs: 20_000,
     });
-    const answers = await Promise.all(
-      [1, 2, 3].map(() => connection.request(apis.ListGroups, 5, listed)),
+    const responses = await Promise.all(
+      [1, 2, 3].map(() => connection.request(apis.ListGroups, 5, listRequest)),
     );
-    expect(answers.map(({ groups: [first] }) => first?.groupId)).toEqual([
+    expect(responses.map(({ groups: [first] }) => first?.groupId)).toEqual([
       "group-2",
       "group-3",
       "group-4",
@@ -139,11 +141,11 @@ describe("client: a connection", () => {
     connection.close();
   });
 
-  test("client: no answer in time ends the connection, and everything that waits", async () => {
-    const address = peer((id, key) => (key === 18 ? versions(id) : null));
+  test("client: a request timeout closes the connection and fails all pending requests", async () => {
+    const address = startServer((id, key) => (key === 18 ? versions(id) : null));
     const connection = await Connection.open(address, options);
-    const first = connection.request(apis.ListGroups, 5, listed);
-    const second = connection.request(apis.ListGroups, 5, listed);
+    const first = connection.request(apis.ListGroups, 5, listRequest);
+    const second = connection.request(apis.ListGroups, 5, listRequest);
     const errors = await Promise.all([rejectionOf(first), rejectionOf(second)]);
     for (const error of errors) {
       expect(error).toBeInstanceOf(Unreachable);
@@ -152,24 +154,24 @@ describe("client: a connection", () => {
     expect(connection.lost).toBe(true);
   });
 
-  test("client: an answer out of order, or of rubbish, ends the connection", async () => {
-    const late = peer((id, key) => (key === 18 ? versions(id) : groups(id + 1, "x")));
-    const connection = await Connection.open(late, options);
-    expect((await rejectionOf(connection.request(apis.ListGroups, 5, listed))).message).toContain(
+  test("client: an out-of-order or malformed response closes the connection", async () => {
+    const misordered = startServer((id, key) => (key === 18 ? versions(id) : groups(id + 1, "x")));
+    const connection = await Connection.open(misordered, options);
+    expect((await rejectionOf(connection.request(apis.ListGroups, 5, listRequest))).message).toContain(
       "out of order",
     );
-    const http = peer(() => new TextEncoder().encode("HTTP/1.1 400 Bad Request\r\n\r\n"));
+    const http = startServer(() => new TextEncoder().encode("HTTP/1.1 400 Bad Request\r\n\r\n"));
     expect((await rejectionOf(Connection.open(http, options))).message).toContain("does not speak");
   });
 
-  test("client: a node that only knows ApiVersions 0 says so, and is asked in its way", async () => {
-    let asked = 0;
-    const address = peer((id, key) => {
+  test("client: version negotiation falls back to ApiVersions v0", async () => {
+    let requestCount = 0;
+    const address = startServer((id, key) => {
       if (key !== 18) return null;
-      asked += 1;
+      requestCount += 1;
       const writer = new Writer();
       encodeResponseFrame(apis.ApiVersions, 0, id, writer, {
-        errorCode: asked === 1 ? 35 : 0,
+        errorCode: requestCount === 1 ? 35 : 0,
         apiKeys: [{ apiKey: 16, minVersion: 0, maxVersion: 2 }],
         throttleTimeMs: 0,
         supportedFeatures: [],
@@ -180,32 +182,32 @@ describe("client: a connection", () => {
       return writer.written().slice();
     });
     const connection = await Connection.open(address, options);
-    expect(asked).toBe(2);
+    expect(requestCount).toBe(2);
     expect(connection.versionOf(apis.ListGroups)).toBe(2);
     expect(() => connection.versionOf(apis.Fetch)).toThrow("UNSUPPORTED_VERSION");
     connection.close();
   });
 
-  test("[system] client: TLS is spoken with a peer whose certificate is trusted, and with no other", async () => {
-    const own = certificate();
-    const answer: Answer = (id, key) => (key === 18 ? versions(id) : groups(id, "secret"));
-    const address = peer(answer, own);
-    const patient = { ...options, requestTimeoutMs: 10_000 };
-    const trusting = { ...patient, tls: { ca: own.cert } };
+  test("[system] client: TLS connects only to a server with a trusted certificate", async () => {
+    const pair = certificate();
+    const respond: Responder = (id, key) => (key === 18 ? versions(id) : groups(id, "secret"));
+    const address = startServer(respond, pair);
+    const longTimeout = { ...options, requestTimeoutMs: 10_000 };
+    const trusting = { ...longTimeout, tls: { ca: pair.cert } };
     const connection = await Connection.open(address, trusting);
-    const found = await connection.request(apis.ListGroups, 5, listed);
+    const found = await connection.request(apis.ListGroups, 5, listRequest);
     expect(found.groups[0]?.groupId).toBe("secret");
     connection.close();
     for (const tls of [true, { ca: certificate().cert }]) {
-      const error = await rejectionOf(Connection.open(address, { ...patient, tls }));
+      const error = await rejectionOf(Connection.open(address, { ...longTimeout, tls }));
       expect(error).toBeInstanceOf(TlsMismatch);
       expect(error).toMatchObject({ problem: "not-trusted" });
     }
-    const clear = peer(answer);
-    expect(await rejectionOf(Connection.open(clear, trusting))).toMatchObject({
+    const plaintext = startServer(respond);
+    expect(await rejectionOf(Connection.open(plaintext, trusting))).toMatchObject({
       problem: "no-tls",
     });
-    expect(await rejectionOf(Connection.open(address, patient))).toMatchObject({
+    expect(await rejectionOf(Connection.open(address, longTimeout))).toMatchObject({
       problem: "only-tls",
     });
   });

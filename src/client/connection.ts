@@ -1,6 +1,5 @@
-// One connection to one node: requests go out in order and are not waited for one by one; answers
-// come back in the same order. The connection negotiates versions (ApiVersions) before it is handed
-// out. A late answer ends it, since no later one could come before that.
+// A connection to one node. Requests are pipelined and responses arrive in request order, so one
+// timeout closes the whole connection. `open` negotiates API versions first.
 
 import { assert } from "../base/assert.ts";
 import { ErrorCode } from "../base/error_code.ts";
@@ -19,44 +18,44 @@ import { Writer } from "../wire/writer.ts";
 import { KafkaError, TlsMismatch, Unreachable } from "./failures.ts";
 
 export interface ConnectionOptions {
-  /** Named in the requests, for whoever looks at the node's logs. */
+  /** Sent in every request header. */
   readonly clientId: string;
   readonly connectTimeoutMs: number;
-  /** Until an answer must be there, beside what the node was asked to wait. */
+  /** Time to wait for a response, in addition to any long-poll wait. */
   readonly requestTimeoutMs: number;
-  /** Of Bun's `connect`: true, or certificates; false = cleartext. */
+  /** Passed to `Bun.connect`. False means plaintext. */
   readonly tls: boolean | Bun.TLSOptions;
 }
 
-/** Requests that one connection has under way at most; more wait for an answer. */
+/** Further requests wait until a response arrives. */
 const requestsInFlightMax = 64;
-/** Deadlines are looked at this often. */
+/** Interval between timeout checks. */
 const sweepMs = 250;
 const softwareName = "pyralog-bun";
 const softwareVersion = "0.1.0";
 
-interface Waiting {
+interface PendingRequest {
   readonly api: AnyApi;
   readonly version: number;
   readonly correlationId: number;
   readonly deadline: number;
-  readonly take: (bytes: Uint8Array, version: number, bodyStart: number) => void;
+  readonly complete: (bytes: Uint8Array, version: number, bodyStart: number) => void;
   readonly fail: (error: Error) => void;
 }
 
 export class Connection {
   readonly address: string;
   readonly #options: ConnectionOptions;
-  readonly #input = new FrameCutter();
+  readonly #input = new FrameDecoder();
   readonly #output: Uint8Array[] = [];
-  /** In the order in which they were sent. */
-  readonly #waiting: Waiting[] = [];
-  readonly #turns: (() => void)[] = [];
-  readonly #forOutput: (() => void)[] = [];
+  /** Requests in flight, in send order. */
+  readonly #pending: PendingRequest[] = [];
+  readonly #slotWaiters: (() => void)[] = [];
+  readonly #drainWaiters: (() => void)[] = [];
   #socket: Bun.Socket | null = null;
   #versions: ReadonlyMap<number, readonly [min: number, max: number]> = new Map();
   #correlationId = 0;
-  #lost: Error | null = null;
+  #closeReason: Error | null = null;
   #sweep: Timer | null = null;
 
   private constructor(address: string, options: ConnectionOptions) {
@@ -64,7 +63,7 @@ export class Connection {
     this.#options = options;
   }
 
-  /** Connects and learns which versions the node speaks. */
+  /** Connects and negotiates API versions. */
   static async open(address: string, options: ConnectionOptions): Promise<Connection> {
     const connection = new Connection(address, options);
     try {
@@ -78,16 +77,16 @@ export class Connection {
   }
 
   get lost(): boolean {
-    return this.#lost !== null;
+    return this.#closeReason !== null;
   }
 
-  /** Requests without an answer. */
+  /** The number of requests waiting for a response. */
   get inFlight(): number {
-    return this.#waiting.length;
+    return this.#pending.length;
   }
 
   close(): void {
-    this.#fail(new Unreachable(this.address, "closed by this side"));
+    this.#fail(new Unreachable(this.address, "the client closed the connection"));
   }
 
   speaks(api: AnyApi): boolean {
@@ -95,21 +94,21 @@ export class Connection {
   }
 
   /**
-   * The newest version of `api` that both sides speak, at most `cap`.
-   * @throws KafkaError UNSUPPORTED_VERSION when there is none.
+   * Returns the newest version of `api`, up to `cap`, that both sides support.
+   * @throws KafkaError UNSUPPORTED_VERSION if there is none.
    */
   versionOf(api: AnyApi, cap = api.versions[1]): number {
-    const spoken = this.#versions.get(api.key);
-    const version = Math.min(cap, api.versions[1], spoken?.[1] ?? -1);
-    if (spoken === undefined || version < Math.max(api.versions[0], spoken[0])) {
+    const supported = this.#versions.get(api.key);
+    const version = Math.min(cap, api.versions[1], supported?.[1] ?? -1);
+    if (supported === undefined || version < Math.max(api.versions[0], supported[0])) {
       throw new KafkaError(ErrorCode.UNSUPPORTED_VERSION, `${api.name} at ${this.address}`);
     }
     return version;
   }
 
   /**
-   * One request and its answer. `waitMs`: what the node may take on top, as in a long poll.
-   * @throws Unreachable when there is no answer; the outcome is then unknown.
+   * Sends a request and returns its response. `waitMs` extends the timeout, for a long poll.
+   * @throws UnreachableError if no response arrives. The request may have been executed.
    */
   async request<Q extends Fields, R extends Fields>(
     api: Api<Q, R>,
@@ -117,62 +116,62 @@ export class Connection {
     value: Struct<Q>,
     waitMs = 0,
   ): Promise<Struct<R>> {
-    while (this.#waiting.length >= requestsInFlightMax && this.#lost === null) {
+    while (this.#pending.length >= requestsInFlightMax && this.#closeReason === null) {
       const { promise, resolve } = Promise.withResolvers<void>();
-      this.#turns.push(resolve);
+      this.#slotWaiters.push(resolve);
       await promise;
     }
-    return this.#ask(api, version, value, waitMs);
+    return this.#sendRequest(api, version, value, waitMs);
   }
 
-  /** Produce with acks=0, which has no answer. Resolves when the system has taken the bytes. */
+  /** For Produce with acks=0. Resolves once the socket has accepted the bytes. */
   async tell<Q extends Fields, R extends Fields>(
     api: Api<Q, R>,
     version: number,
     value: Struct<Q>,
   ): Promise<void> {
-    this.#needAlive();
+    this.#throwIfClosed();
     this.#send(api, version, value);
     while (this.#output.length > 0) {
       const { promise, resolve } = Promise.withResolvers<void>();
-      this.#forOutput.push(resolve);
+      this.#drainWaiters.push(resolve);
       await promise;
     }
-    this.#needAlive();
+    this.#throwIfClosed();
   }
 
-  #needAlive(): void {
-    if (this.#lost !== null) throw this.#lost;
+  #throwIfClosed(): void {
+    if (this.#closeReason !== null) throw this.#closeReason;
   }
 
-  #ask<Q extends Fields, R extends Fields>(
+  #sendRequest<Q extends Fields, R extends Fields>(
     api: Api<Q, R>,
     version: number,
     value: Struct<Q>,
     waitMs: number,
   ): Promise<Struct<R>> {
     const { promise, resolve, reject } = Promise.withResolvers<Struct<R>>();
-    if (this.#lost !== null) {
-      reject(this.#lost);
+    if (this.#closeReason !== null) {
+      reject(this.#closeReason);
       return promise;
     }
     const correlationId = this.#send(api, version, value);
-    this.#waiting.push({
-      api: api as AnyApi, // proof: only its key, name and header are used, which no type variable touches
+    this.#pending.push({
+      api: api as AnyApi, // proof: only the key, name and header are used, and they are not generic
       version,
       correlationId,
       deadline: performance.now() + this.#options.requestTimeoutMs + waitMs,
-      take: (bytes, spoken, bodyStart) => {
-        const answer = decodeResponse(api, spoken, bytes, bodyStart, bytes.length);
-        if (answer instanceof DecodeRefusal) {
+      complete: (bytes, supported, bodyStart) => {
+        const response = decodeResponse(api, supported, bytes, bodyStart, bytes.length);
+        if (response instanceof DecodeRefusal) {
           const error = new Unreachable(
             this.address,
-            `sent an answer to ${api.name} that makes no sense`,
+            `sent a malformed ${api.name} response`,
           );
           reject(error);
           this.#fail(error);
         } else {
-          resolve(answer);
+          resolve(response);
         }
       },
       fail: reject,
@@ -186,7 +185,7 @@ export class Connection {
     value: Struct<Q>,
   ): number {
     this.#correlationId = (this.#correlationId + 1) % 0x7fffffff;
-    // Its bytes are handed over to the socket, so each request has a writer of its own.
+    // The output queue retains the bytes, so each request needs its own writer.
     const writer = new Writer(256);
     const { clientId } = this.#options;
     encodeRequestFrame(api, version, this.#correlationId, clientId, writer, value);
@@ -201,7 +200,7 @@ export class Connection {
     for (;;) {
       const first = this.#output[0];
       if (first === undefined) {
-        for (const taken of this.#forOutput.splice(0)) taken();
+        for (const resume of this.#drainWaiters.splice(0)) resume();
         return;
       }
       const taken = Math.max(0, socket.write(first));
@@ -217,11 +216,11 @@ export class Connection {
     const { address } = this;
     const { connectTimeoutMs, tls } = this.#options;
     const parsed = parseAddress(address);
-    if (parsed === null) throw new Unreachable(address, "it is no address");
+    if (parsed === null) throw new Unreachable(address, "invalid address");
     const { host, port } = parsed;
-    const { promise: late, reject } = Promise.withResolvers<never>();
+    const { promise: timeout, reject } = Promise.withResolvers<never>();
     const timer = setTimeout(
-      () => reject(new Unreachable(address, `no connection within ${connectTimeoutMs} ms`)),
+      () => reject(new Unreachable(address, `connection timed out after ${connectTimeoutMs} ms`)),
       connectTimeoutMs,
     );
     const { promise: secured, resolve: secure, reject: insecure } = Promise.withResolvers<void>();
@@ -232,7 +231,7 @@ export class Connection {
       ...(tls === false ? {} : { tls }),
       socket: {
         binaryType: "uint8array",
-        data: (_, chunk) => this.#take(chunk),
+        data: (_, chunk) => this.#receive(chunk),
         drain: () => this.#flush(),
         close: () => this.#fail(new Unreachable(address, "the node closed the connection")),
         error: (_, error) => this.#fail(new Unreachable(address, error.message)),
@@ -244,9 +243,9 @@ export class Connection {
       },
     });
     try {
-      const socket = await Promise.race([opening, late]);
+      const socket = await Promise.race([opening, timeout]);
       this.#socket = socket;
-      await Promise.race([secured, late]);
+      await Promise.race([secured, timeout]);
       socket.setNoDelay(true);
     } catch (error) {
       opening.then((socket) => socket.terminate()).catch(() => {});
@@ -254,36 +253,36 @@ export class Connection {
       throw new Unreachable(address, reasonOf(error));
     } finally {
       clearTimeout(timer);
-      late.catch(() => {});
+      timeout.catch(() => {});
       secured.catch(() => {});
     }
     this.#sweep = setInterval(() => this.#expire(), sweepMs);
   }
 
   async #negotiate(): Promise<void> {
-    const asked = {
+    const request = {
       clientSoftwareName: softwareName,
       clientSoftwareVersion: softwareVersion,
       clusterId: null,
       nodeId: -1 as const,
     };
-    let answer = await this.#ask(apis.ApiVersions, 3, asked, 0);
-    // A node that does not know the version answers in the form of v0, with its ranges.
-    if (answer.errorCode === ErrorCode.UNSUPPORTED_VERSION) {
-      answer = await this.#ask(apis.ApiVersions, 0, asked, 0);
+    let response = await this.#sendRequest(apis.ApiVersions, 3, request, 0);
+    // A broker that does not support this version responds in the v0 format.
+    if (response.errorCode === ErrorCode.UNSUPPORTED_VERSION) {
+      response = await this.#sendRequest(apis.ApiVersions, 0, request, 0);
     }
-    if (answer.errorCode !== ErrorCode.NONE) {
-      throw new KafkaError(answer.errorCode, `ApiVersions at ${this.address}`);
+    if (response.errorCode !== ErrorCode.NONE) {
+      throw new KafkaError(response.errorCode, `ApiVersions at ${this.address}`);
     }
     this.#versions = new Map(
-      answer.apiKeys.map(({ apiKey, minVersion, maxVersion }) => [
+      response.apiKeys.map(({ apiKey, minVersion, maxVersion }) => [
         apiKey,
         [minVersion, maxVersion] as const,
       ]),
     );
   }
 
-  #take(chunk: Uint8Array): void {
+  #receive(chunk: Uint8Array): void {
     this.#input.push(chunk);
     for (;;) {
       const frame = this.#input.next();
@@ -296,54 +295,58 @@ export class Connection {
         this.#fail(new TlsMismatch(this.address, "only-tls"));
         return;
       }
-      this.#answer(frame);
+      this.#handleResponse(frame);
     }
   }
 
-  #answer(frame: Uint8Array): void {
-    const waiting = this.#waiting.shift();
-    if (waiting === undefined) {
-      this.#fail(new Unreachable(this.address, "sent an answer that nobody asked for"));
+  #handleResponse(frame: Uint8Array): void {
+    const pending = this.#pending.shift();
+    if (pending === undefined) {
+      this.#fail(new Unreachable(this.address, "sent an unexpected response"));
       return;
     }
-    this.#turns.shift()?.();
-    let version = waiting.version;
-    // The one answer whose form may differ from what was asked: see #negotiate.
-    if (waiting.api === apis.ApiVersions && frame[5] === ErrorCode.UNSUPPORTED_VERSION) version = 0;
-    const header = decodeResponseHeader(waiting.api, version, frame, 0, frame.length);
-    if (header instanceof DecodeRefusal || header.correlationId !== waiting.correlationId) {
-      const error = new Unreachable(this.address, "sent an answer out of order");
-      waiting.fail(error);
+    this.#slotWaiters.shift()?.();
+    let version = pending.version;
+    // Only this response can have a different version than its request; see #negotiate.
+    if (pending.api === apis.ApiVersions && frame[5] === ErrorCode.UNSUPPORTED_VERSION) version = 0;
+    const header = decodeResponseHeader(pending.api, version, frame, 0, frame.length);
+    if (header instanceof DecodeRefusal || header.correlationId !== pending.correlationId) {
+      const error = new Unreachable(this.address, "sent a response out of order");
+      pending.fail(error);
       this.#fail(error);
       return;
     }
-    waiting.take(frame, version, header.bodyStart);
+    pending.complete(frame, version, header.bodyStart);
   }
 
   #expire(): void {
-    const first = this.#waiting[0];
+    const first = this.#pending[0];
     if (first === undefined || performance.now() < first.deadline) return;
-    this.#fail(new Unreachable(this.address, `no answer to ${first.api.name} in time`));
+    this.#fail(new Unreachable(this.address, `${first.api.name} request timed out`));
   }
 
   #fail(error: Error): void {
-    if (this.#lost !== null) return;
-    this.#lost = error;
+    if (this.#closeReason !== null) return;
+    this.#closeReason = error;
     if (this.#sweep !== null) clearInterval(this.#sweep);
     this.#socket?.terminate();
     this.#output.length = 0;
-    for (const waiting of this.#waiting.splice(0)) waiting.fail(error);
-    for (const turn of this.#turns.splice(0)) turn();
-    for (const taken of this.#forOutput.splice(0)) taken();
+    for (const pending of this.#pending.splice(0)) pending.fail(error);
+    for (const resume of this.#slotWaiters.splice(0)) resume();
+    for (const resume of this.#drainWaiters.splice(0)) resume();
   }
 }
 
-/** The first bytes of what a node that speaks TLS says to one that does not (RFC 8446, 5.1). */
+/**
+ * A TLS listener responds to plaintext with an alert that starts with these bytes (RFC 8446, 5.1).
+ */
 const tlsAlert = 0x15;
 const tlsMajor = 3;
 
-/** Cuts what arrives into frames, each in bytes of its own: views of an answer stay valid. */
-class FrameCutter {
+/**
+ * Splits incoming bytes into frames. Each frame has its own buffer, so views into it stay valid.
+ */
+class FrameDecoder {
   readonly #head = new Uint8Array(frameHeadBytes);
   #headFilled = 0;
   #body: Uint8Array | null = null;
@@ -351,11 +354,13 @@ class FrameCutter {
   #chunk: Uint8Array = new Uint8Array(0);
 
   push(chunk: Uint8Array): void {
-    assert(this.#chunk.length === 0, "a chunk is used up before the next one");
+    assert(this.#chunk.length === 0, "a chunk is consumed before the next one is pushed");
     this.#chunk = chunk;
   }
 
-  /** The next whole frame without its length; null: more bytes are needed. "tls": an alert of TLS. */
+  /**
+   * Returns the next frame without its length prefix, "tls" for a TLS alert, or null if incomplete.
+   */
   next(): Uint8Array | "wrong" | "tls" | null {
     while (this.#chunk.length > 0) {
       if (this.#body === null) {
@@ -387,9 +392,9 @@ class FrameCutter {
   }
 }
 
-/** What the peer sent is no TLS, or it has sent nothing: a listener without TLS closes at the greeting. */
+/** A plaintext listener closes the connection on a ClientHello, or responds with non-TLS bytes. */
 const noTls = /^ECONNRESET$|WRONG_VERSION_NUMBER/;
-/** No way leads from the certificate to one that is trusted. */
+/** The certificate does not chain to a trusted CA. */
 const notTrusted = /SELF_SIGNED|ISSUER|VERIFY_LEAF|UNTRUSTED/;
 
 function handshakeFailure(address: string, error: Error | null): Unreachable {
@@ -402,12 +407,12 @@ function handshakeFailure(address: string, error: Error | null): Unreachable {
 
 function reasonOf(error: unknown): string {
   const code = error instanceof Error && "code" in error ? error.code : null;
-  if (code === "ECONNREFUSED") return "nobody listens there";
-  if (code === "ENOTFOUND" || code === "DNS_ENOTFOUND") return "there is no such host";
+  if (code === "ECONNREFUSED") return "connection refused";
+  if (code === "ENOTFOUND" || code === "DNS_ENOTFOUND") return "unknown host";
   return error instanceof Error ? error.message : String(error);
 }
 
-/** `host:port`, an IPv6 host in brackets; without a port Kafka's 9092. Null: it is no address. */
+/** Parses `host[:port]`, with an IPv6 host in brackets and 9092 as default. Null if invalid. */
 export function parseAddress(
   address: string,
 ): { readonly host: string; readonly port: number } | null {

@@ -1,9 +1,10 @@
-// Reads partitions that the caller chose, from where he said, without a group. One fetch at a time is
-// under way to each leader; what it brings waits, up to a bound, for the caller's loop. `#advance`
-// decides what can be fetched: it runs after everything that may change that.
+// A consumer with manually assigned partitions and no group. It keeps one fetch in flight per
+// leader and buffers a bounded amount of data for the caller. `#advance` starts fetches and runs
+// after every state change.
 //
-// A partition whose copies change along the log is read from the nodes that hold them, in lanes of
-// their own: it moves from node to node, and would wait there for the long polls of others.
+// A partition whose copyset varies along the log is read directly from the replicas, over separate
+// connections (lanes). Its fetches move from node to node and would otherwise queue behind the long
+// polls of other partitions.
 
 import { ErrorCode } from "../base/error_code.ts";
 import { Attribute } from "../base/batch_summary.ts";
@@ -31,7 +32,7 @@ import { backoffMs, type Network, type Purpose } from "./network.ts";
 import { type FoundOffset, keyOf, leaderOf, listOffsets, Time } from "./offsets.ts";
 import type { ConsumedRecord } from "./records.ts";
 
-/** Where to begin: the first record, the end, an offset, the first record since a time, the last n. */
+/** The start position: log start, log end, an offset, a timestamp, or the last n records. */
 export type StartAt =
   | "earliest"
   | "latest"
@@ -41,29 +42,29 @@ export type StartAt =
 
 export interface Assignment {
   readonly topic: string;
-  /** By default all partitions that the topic has at the start. */
+  /** Default: all partitions that exist when the consumer starts. */
   readonly partition?: number;
   /** Default earliest. */
   readonly from?: StartAt;
 }
 
 export interface ConsumerOptions {
-  /** Ends the iteration at the ends that the partitions have at the start. Default: it never ends. */
+  /** Stop at the end offsets that the partitions had when the consumer started. Default false. */
   readonly untilEnd?: boolean;
   /**
-   * When records that were to be read are trimmed away: go on there, or throw. Default throw. Who began
-   * behind the end goes on at the end.
+   * Like Kafka's auto.offset.reset. Default "throw". With either other value, a position beyond the
+   * log end resets to the log end.
    */
   readonly onOutOfRange?: "earliest" | "latest" | "throw";
-  /** How long a node waits for records before it answers without. Default 500 ms. */
+  /** Kafka's fetch.max.wait.ms. Default 500 ms. */
   readonly maxWaitMs?: number;
-  /** How long nodes may be away before the iteration throws. Default: the client's `retryMs`. */
+  /** How long to retry before the iteration throws. Default: the client's `retryMs`. */
   readonly retryMs?: number;
-  /** Bytes of one answer, and what may wait for the caller. Default 16 MiB. */
+  /** Maximum bytes per fetch response, and buffered for the caller. Default 16 MiB. */
   readonly fetchBytes?: number;
-  /** Bytes of one partition in an answer. Default 1 MiB. */
+  /** Maximum bytes per partition in a fetch response. Default 1 MiB. */
   readonly partitionBytes?: number;
-  /** Where the caller stands: copies in this rack are read first. Default: not said. */
+  /** Kafka's client.rack: prefer replicas in this rack. Default: none. */
   readonly rack?: string | null;
 }
 
@@ -72,71 +73,71 @@ export interface ConsumedBatch {
   readonly topic: string;
   readonly partition: number;
   readonly records: readonly ConsumedRecord[];
-  /** The next offset that the partition would have given out, when this was read. */
+  /** The partition's high watermark when the batch was fetched. */
   readonly highWatermark: number;
-  /** As stored, with its header. */
+  /** Stored size of the batch, including its header. */
   readonly bytes: number;
 }
 
 export interface Position {
   readonly topic: string;
   readonly partition: number;
-  /** The next offset that is read. */
+  /** The next offset to fetch. */
   readonly offset: number;
-  /** Records behind it, as of the last answer; -1 = unknown. */
+  /** Records after `offset` as of the last response; -1 if unknown. */
   readonly lag: number;
-  /** The next offset that the partition gives out, as of the last answer. */
+  /** The high watermark as of the last response. */
   readonly end: number;
 }
 
-interface Reading {
+interface PartitionState {
   readonly topic: string;
   readonly partition: number;
   position: number;
-  /** Where reading ends; null = nowhere. */
+  /** Offset at which to stop; null to follow the log. */
   readonly end: number | null;
   highWatermark: number;
   readonly lane: number;
-  /** Leader epoch that another node than the leader is told; -1 = the leader is asked. */
+  /** Leader epoch to send when fetching from a follower; -1 when fetching from the leader. */
   epoch: number;
-  busy: boolean;
-  /** Since when no answer has brought anything; 0 = the last one did. */
-  troubleSince: number;
+  isFetching: boolean;
+  /** When the current run of errors began; 0 after a successful fetch. */
+  failingSince: number;
   failures: number;
   notBefore: number;
 }
 
-/** Partitions that are asked for together. */
-interface Batch {
+/** Partitions that share one fetch request. */
+interface FetchGroup {
   readonly node: number;
   readonly purpose: Purpose;
-  readonly readings: Reading[];
+  readonly states: PartitionState[];
 }
 
 const lanesMax = 8;
 
-type FetchAnswer = ResponseOf<typeof apis.Fetch>;
-type PartitionAnswer = FetchAnswer["responses"][number]["partitions"][number];
+type FetchResponse = ResponseOf<typeof apis.Fetch>;
+type PartitionResponse = FetchResponse["responses"][number]["partitions"][number];
 
 export class Consumer implements AsyncIterable<ConsumedBatch> {
   readonly #network: Network;
   readonly #options: Required<ConsumerOptions>;
   readonly #assignments: readonly Assignment[];
-  readonly #readings = new Map<string, Reading>();
+  readonly #partitions = new Map<string, PartitionState>();
   readonly #copysets: Copysets;
   readonly #fetching = new Set<string>();
-  readonly #found: ConsumedBatch[] = [];
-  #foundBytes = 0;
-  /** Nothing is fetched, since enough waits for the caller. */
+  readonly #buffer: ConsumedBatch[] = [];
+  #bufferedBytes = 0;
+  /** Fetching is paused because the buffer is full. */
   #stalled = false;
   #started: Promise<void> | null = null;
-  #wanted: (() => void) | null = null;
+  #resumeIterator: (() => void) | null = null;
   #failure: Error | null = null;
   #timer: Timer | null = null;
   #closed = false;
 
   constructor(network: Network, assignments: readonly Assignment[], options: ConsumerOptions) {
-    if (assignments.length === 0) throw new WrongUse("say what to read");
+    if (assignments.length === 0) throw new WrongUse("assign at least one topic or partition");
     this.#network = network;
     this.#assignments = assignments;
     this.#options = {
@@ -152,17 +153,17 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   }
 
   /**
-   * Looks up where to begin, once; iterating does so by itself. Afterwards `positions` is known, and
-   * records that are produced from then on will be read, also from "latest".
+   * Resolves the start offsets; iteration calls it implicitly. Afterward `positions` is available,
+   * and a consumer starting at "latest" sees every record produced from then on.
    */
   start(): Promise<void> {
-    this.#started ??= this.#begin();
+    this.#started ??= this.#resolveStartOffsets();
     return this.#started;
   }
 
-  /** Of every partition that is read. */
+  /** The position of every assigned partition. */
   get positions(): readonly Position[] {
-    return [...this.#readings.values()].map(({ topic, partition, position, highWatermark }) => ({
+    return [...this.#partitions.values()].map(({ topic, partition, position, highWatermark }) => ({
       topic,
       partition,
       offset: position,
@@ -179,24 +180,24 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   }
 
   /**
-   * Batches as they come, of all partitions mixed, each partition in order.
-   * @throws KafkaError when a node refuses for good, Unreachable when none could be reached in time.
+   * Yields batches in offset order within each partition. Partitions are interleaved.
+   * @throws KafkaError on a non-retriable error, UnreachableError when `retryMs` expires.
    */
   async *[Symbol.asyncIterator](): AsyncGenerator<ConsumedBatch, void, undefined> {
     try {
       await this.start();
       for (;;) {
-        const batch = this.#found.shift();
+        const batch = this.#buffer.shift();
         if (batch !== undefined) {
-          this.#foundBytes -= batch.bytes;
-          if (this.#stalled && this.#foundBytes < this.#options.fetchBytes / 2) this.#advance();
+          this.#bufferedBytes -= batch.bytes;
+          if (this.#stalled && this.#bufferedBytes < this.#options.fetchBytes / 2) this.#advance();
           yield batch;
           continue;
         }
         if (this.#failure !== null) throw this.#failure;
         if (this.#closed || this.#isAtEnd) return;
         const { promise, resolve } = Promise.withResolvers<void>();
-        this.#wanted = resolve;
+        this.#resumeIterator = resolve;
         this.#advance();
         await promise;
       }
@@ -206,104 +207,104 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   }
 
   get #isAtEnd(): boolean {
-    for (const { end, position } of this.#readings.values()) {
+    for (const { end, position } of this.#partitions.values()) {
       if (end === null || position < end) return false;
     }
     return true;
   }
 
   #wake(): void {
-    this.#wanted?.();
-    this.#wanted = null;
+    this.#resumeIterator?.();
+    this.#resumeIterator = null;
   }
 
-  async #begin(): Promise<void> {
-    const wanted = new Map<string, { topic: string; partition: number; from: StartAt }>();
+  async #resolveStartOffsets(): Promise<void> {
+    const assigned = new Map<string, { topic: string; partition: number; from: StartAt }>();
     for (const { topic, partition, from = "earliest" } of this.#assignments) {
       const metadata = await this.#network.topic(topic);
       const all = metadata.partitions.map((each) => each.partition);
       for (const each of partition === undefined ? all : [partition]) {
-        wanted.set(keyOf({ topic, partition: each }), { topic, partition: each, from });
+        assigned.set(keyOf({ topic, partition: each }), { topic, partition: each, from });
       }
     }
-    const readings = [...wanted.values()];
+    const states = [...assigned.values()];
     const at = (timestamp: number): Promise<readonly FoundOffset[]> =>
       listOffsets(
         this.#network,
-        readings.map(({ topic, partition }) => ({ topic, partition, timestamp })),
+        states.map(({ topic, partition }) => ({ topic, partition, timestamp })),
       );
     const [starts, ends] = await Promise.all([at(Time.earliest), at(Time.latest)]);
-    const timed = readings.flatMap(({ topic, partition, from }) =>
+    const timed = states.flatMap(({ topic, partition, from }) =>
       typeof from === "object" && "timestamp" in from
         ? [{ topic, partition, timestamp: from.timestamp }]
         : [],
     );
     const found = timed.length > 0 ? await listOffsets(this.#network, timed) : [];
     const byTime = new Map(timed.map((query, index) => [keyOf(query), found[index]?.offset ?? -1]));
-    readings.forEach(({ topic, partition, from }, index) => {
+    states.forEach(({ topic, partition, from }, index) => {
       const start = starts[index]?.offset ?? 0;
       const end = ends[index]?.offset ?? 0;
       const key = keyOf({ topic, partition });
-      const late = byTime.get(key) ?? -1;
-      this.#readings.set(key, {
+      const timeOffset = byTime.get(key) ?? -1;
+      this.#partitions.set(key, {
         topic,
         partition,
-        position: positionOf(from, start, end, late < 0 ? end : late),
+        position: positionOf(from, start, end, timeOffset < 0 ? end : timeOffset),
         end: this.#options.untilEnd ? end : null,
         highWatermark: end,
         lane: index % lanesMax,
         epoch: none,
-        busy: false,
-        troubleSince: 0,
+        isFetching: false,
+        failingSince: 0,
         failures: 0,
         notBefore: 0,
       });
     });
   }
 
-  /** Fetches from every node that has something to give and is not asked already. */
+  /** Starts a fetch for every node that has fetchable partitions and no fetch in flight. */
   #advance(): void {
-    this.#place().catch((error: unknown) => this.#fail(error));
+    this.#startFetches().catch((error: unknown) => this.#fail(error));
   }
 
-  async #place(): Promise<void> {
+  async #startFetches(): Promise<void> {
     if (this.#closed || this.#failure !== null) return;
-    this.#stalled = this.#foundBytes >= this.#options.fetchBytes;
+    this.#stalled = this.#bufferedBytes >= this.#options.fetchBytes;
     if (this.#stalled) return;
     const now = performance.now();
     let next = Number.POSITIVE_INFINITY;
-    const batches = new Map<string, Batch>();
-    for (const reading of this.#readings.values()) {
-      if (reading.busy || (reading.end !== null && reading.position >= reading.end)) continue;
-      if (reading.notBefore > now) {
-        next = Math.min(next, reading.notBefore);
+    const batches = new Map<string, FetchGroup>();
+    for (const state of this.#partitions.values()) {
+      if (state.isFetching || (state.end !== null && state.position >= state.end)) continue;
+      if (state.notBefore > now) {
+        next = Math.min(next, state.notBefore);
         continue;
       }
-      const source = await this.#source(reading);
+      const source = await this.#source(state);
       if (source === null) {
-        next = Math.min(next, reading.notBefore);
+        next = Math.min(next, state.notBefore);
         continue;
       }
-      // Another turn may have taken it while this one waited.
-      if (reading.busy) continue;
+      // A concurrent call may have started a fetch during the await.
+      if (state.isFetching) continue;
       const { node, epoch } = source;
-      reading.epoch = epoch;
-      const purpose: Purpose = epoch < 0 ? "fetch" : `fetch ${reading.lane}`;
+      state.epoch = epoch;
+      const purpose: Purpose = epoch < 0 ? "fetch" : `fetch ${state.lane}`;
       const key = `${purpose} ${node}`;
       const batch = batches.get(key);
-      if (batch === undefined) batches.set(key, { node, purpose, readings: [reading] });
-      else batch.readings.push(reading);
+      if (batch === undefined) batches.set(key, { node, purpose, states: [state] });
+      else batch.states.push(state);
     }
     for (const [key, batch] of batches) {
       if (this.#fetching.has(key)) continue;
       this.#fetching.add(key);
-      const { readings } = batch;
-      for (const reading of readings) reading.busy = true;
+      const { states } = batch;
+      for (const state of states) state.isFetching = true;
       this.#fetch(batch)
         .catch((error: unknown) => this.#retry(batch, error))
         .finally(() => {
           this.#fetching.delete(key);
-          for (const reading of readings) reading.busy = false;
+          for (const state of states) state.isFetching = false;
           this.#wake();
           this.#advance();
         });
@@ -319,34 +320,34 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     }
   }
 
-  /** Null: there is none at the moment, or nobody could be asked. */
-  async #source(reading: Reading): Promise<Source | null> {
+  /** Returns null if the partition has no leader or no node is reachable. */
+  async #source(state: PartitionState): Promise<Source | null> {
     try {
-      const leader = await leaderOf(this.#network, reading);
-      return await this.#copysets.sourceOf(reading, reading.position, leader);
+      const leader = await leaderOf(this.#network, state);
+      return await this.#copysets.sourceOf(state, state.position, leader);
     } catch (error) {
-      if (!this.#isPassing(error, reading)) throw error;
-      this.#pause(reading);
+      if (!this.#canRetry(error, state)) throw error;
+      this.#backOff(state);
       return null;
     }
   }
 
-  /** It may go by itself, and has not lasted too long. */
-  #isPassing(error: unknown, reading: Reading): boolean {
+  /** True if the error is retriable and `retryMs` has not expired. */
+  #canRetry(error: unknown, state: PartitionState): boolean {
     if (!(error instanceof Unreachable) && !(error instanceof KafkaError && error.retriable)) {
       return false;
     }
     const now = performance.now();
-    if (reading.troubleSince === 0) reading.troubleSince = now;
-    return now - reading.troubleSince <= this.#options.retryMs;
+    if (state.failingSince === 0) state.failingSince = now;
+    return now - state.failingSince <= this.#options.retryMs;
   }
 
-  async #fetch({ node, purpose, readings }: Batch): Promise<void> {
+  async #fetch({ node, purpose, states }: FetchGroup): Promise<void> {
     const connection = await this.#network.node(node, purpose);
     const version = connection.versionOf(apis.Fetch, 12);
     const { maxWaitMs, fetchBytes, partitionBytes } = this.#options;
-    const byTopic = Map.groupBy(readings, ({ topic }) => topic);
-    const answer = await connection.request(
+    const byTopic = Map.groupBy(states, ({ topic }) => topic);
+    const response = await connection.request(
       apis.Fetch,
       version,
       {
@@ -378,53 +379,53 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       },
       maxWaitMs,
     );
-    if (answer.errorCode !== ErrorCode.NONE) throw new KafkaError(answer.errorCode, "fetch");
-    for (const { topic, partitions } of answer.responses) {
+    if (response.errorCode !== ErrorCode.NONE) throw new KafkaError(response.errorCode, "fetch");
+    for (const { topic, partitions } of response.responses) {
       for (const partition of partitions) {
-        const reading = this.#readings.get(keyOf({ topic, partition: partition.partitionIndex }));
-        if (reading !== undefined) await this.#take(reading, partition, node);
+        const state = this.#partitions.get(keyOf({ topic, partition: partition.partitionIndex }));
+        if (state !== undefined) await this.#handlePartition(state, partition, node);
       }
     }
   }
 
-  async #take(reading: Reading, answer: PartitionAnswer, node: number): Promise<void> {
-    const { errorCode: code } = answer;
+  async #handlePartition(state: PartitionState, response: PartitionResponse, node: number): Promise<void> {
+    const { errorCode: code } = response;
     if (code === ErrorCode.NONE) {
-      reading.failures = 0;
-      reading.troubleSince = 0;
-      reading.highWatermark = answer.highWatermark;
-      if (answer.records === null) return;
-      const epoch = this.#read(reading, answer.records);
-      if (await this.#copysets.isOld(reading, epoch)) this.#copysets.forget(reading.topic);
+      state.failures = 0;
+      state.failingSince = 0;
+      state.highWatermark = response.highWatermark;
+      if (response.records === null) return;
+      const epoch = this.#read(state, response.records);
+      if (await this.#copysets.isOld(state, epoch)) this.#copysets.forget(state.topic);
       return;
     }
-    const key = keyOf(reading);
-    const words = `offset ${reading.position} cannot be read`;
-    // The leader has asked all nodes; what one of them lacks another may have.
-    const isLostForGood = code === ErrorCode.CORRUPT_MESSAGE && reading.epoch < 0;
+    const key = keyOf(state);
+    const message = `offset ${state.position} cannot be read`;
+    // The leader reports corruption only after trying every replica. A follower's may be local.
+    const isUnrecoverable = code === ErrorCode.CORRUPT_MESSAGE && state.epoch < 0;
     if (code === ErrorCode.OFFSET_OUT_OF_RANGE && this.#options.onOutOfRange !== "throw") {
-      const isBeyond = reading.position > reading.highWatermark;
+      const isBeyond = state.position > state.highWatermark;
       const timestamp = isBeyond ? Time.latest : Time[this.#options.onOutOfRange];
-      const { topic, partition } = reading;
+      const { topic, partition } = state;
       const [found] = await listOffsets(this.#network, [{ topic, partition, timestamp }]);
-      reading.position = found?.offset ?? reading.position;
-    } else if (isRetriable(code) && !isLostForGood) {
-      if (!this.#isPassing(new KafkaError(code, key), reading))
-        throw new KafkaError(code, key, words, false);
-      if (isStale(code)) this.#forget(reading);
-      // Of an old epoch any node would say so.
-      if (reading.epoch >= 0 && code !== ErrorCode.FENCED_LEADER_EPOCH) this.#copysets.avoid(node);
-      this.#pause(reading);
+      state.position = found?.offset ?? state.position;
+    } else if (isRetriable(code) && !isUnrecoverable) {
+      if (!this.#canRetry(new KafkaError(code, key), state))
+        throw new KafkaError(code, key, message, false);
+      if (isStale(code)) this.#invalidate(state);
+      // Every node would reject a stale epoch, so that is no reason to avoid this one.
+      if (state.epoch >= 0 && code !== ErrorCode.FENCED_LEADER_EPOCH) this.#copysets.avoid(node);
+      this.#backOff(state);
     } else {
-      throw new KafkaError(code, key, words, false);
+      throw new KafkaError(code, key, message, false);
     }
   }
 
   /**
-   * Whole batches; what is cut short at the end comes again with the next answer. Returns the leader
-   * epoch of the last one; -1 = there is none.
+   * Buffers complete batches; a truncated last batch is fetched again. Returns the leader epoch of
+   * the last complete batch, or -1 if there is none.
    */
-  #read(reading: Reading, bytes: Uint8Array): number {
+  #read(state: PartitionState, bytes: Uint8Array): number {
     let epoch: number = none;
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     let at = 0;
@@ -433,68 +434,68 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       if (size < batchHeaderBytes || at + size > bytes.length) break;
       const next = batchBaseOffset(view, at) + batchLastOffsetDelta(view, at) + 1;
       const isControl = (batchAttributes(view, at) & Attribute.control) !== 0;
-      if (!isControl && next > reading.position) this.#keep(reading, view, bytes, at, size);
-      reading.position = Math.max(reading.position, next);
+      if (!isControl && next > state.position) this.#bufferBatch(state, view, bytes, at, size);
+      state.position = Math.max(state.position, next);
       epoch = batchLeaderEpoch(view, at);
       at += size;
     }
     if (at === 0 && bytes.length > 0) {
       throw new CorruptBatchError(
-        `${keyOf(reading)}: what lies at ${reading.position} is no batch`,
+        `${keyOf(state)}: no valid batch at offset ${state.position}`,
       );
     }
     return epoch;
   }
 
-  #keep(reading: Reading, view: DataView, bytes: Uint8Array, at: number, size: number): void {
-    const place = `${keyOf(reading)} at offset ${batchBaseOffset(view, at)}`;
+  #bufferBatch(state: PartitionState, view: DataView, bytes: Uint8Array, at: number, size: number): void {
+    const location = `${keyOf(state)} at offset ${batchBaseOffset(view, at)}`;
     if (batchMagicOf(view, at) !== batchMagic) {
-      throw new CorruptBatchError(`${place}: a batch of a format before Kafka 0.11`);
+      throw new CorruptBatchError(`${location}: message formats older than Kafka 0.11 are not supported`);
     }
     if (batchCrc(view, at) !== crc32c(bytes, at + 21, at + size)) {
-      throw new CorruptBatchError(`${place}: the checksum of the batch is wrong`);
+      throw new CorruptBatchError(`${location}: the batch failed its CRC check`);
     }
     const attributes = batchAttributes(view, at);
     const section = bytes.subarray(at + batchHeaderBytes, at + size);
-    const opened = openAt(place, section, attributes & Attribute.codecMask);
-    const all = readRecords(bytes.subarray(at), opened);
+    const decompressed = decompressAt(location, section, attributes & Attribute.codecMask);
+    const all = readRecords(bytes.subarray(at), decompressed);
     if (all instanceof DecodeRefusal)
-      throw new CorruptBatchError(`${place}: a record is malformed`);
-    const { position, end } = reading;
+      throw new CorruptBatchError(`${location}: a record is malformed`);
+    const { position, end } = state;
     const outside = (offset: number): boolean =>
       offset < position || (end !== null && offset >= end);
     const first = all[0];
     const last = all.at(-1);
     if (first === undefined || last === undefined) return;
-    const whole = !outside(first.offset) && !outside(last.offset);
-    const records = whole ? all : all.filter(({ offset }) => !outside(offset));
+    const isInRange = !outside(first.offset) && !outside(last.offset);
+    const records = isInRange ? all : all.filter(({ offset }) => !outside(offset));
     if (records.length === 0) return;
-    const { topic, partition, highWatermark } = reading;
-    this.#found.push({ topic, partition, records, highWatermark, bytes: size });
-    this.#foundBytes += size;
+    const { topic, partition, highWatermark } = state;
+    this.#buffer.push({ topic, partition, records, highWatermark, bytes: size });
+    this.#bufferedBytes += size;
   }
 
-  #pause(reading: Reading): void {
-    reading.notBefore = performance.now() + backoffMs(reading.failures);
-    reading.failures += 1;
+  #backOff(state: PartitionState): void {
+    state.notBefore = performance.now() + backoffMs(state.failures);
+    state.failures += 1;
   }
 
-  /** Who leads it and where it lies is asked again. */
-  #forget({ topic }: Reading): void {
+  /** Discards the topic's cached leaders and copysets. */
+  #invalidate({ topic }: PartitionState): void {
     this.#network.forget(topic);
     this.#copysets.forget(topic);
   }
 
-  /** A fetch failed as a whole. */
-  #retry({ node, readings }: Batch, error: unknown): void {
-    if (!readings.every((reading) => this.#isPassing(error, reading))) {
+  /** Handles the failure of a whole fetch request. */
+  #retry({ node, states }: FetchGroup, error: unknown): void {
+    if (!states.every((state) => this.#canRetry(error, state))) {
       this.#fail(error);
       return;
     }
     this.#copysets.avoid(node);
-    for (const reading of readings) {
-      this.#forget(reading);
-      this.#pause(reading);
+    for (const state of states) {
+      this.#invalidate(state);
+      this.#backOff(state);
     }
   }
 
@@ -512,11 +513,11 @@ function positionOf(from: StartAt, start: number, end: number, atTime: number): 
   return atTime;
 }
 
-function openAt(place: string, section: Uint8Array, codec: number): Uint8Array {
+function decompressAt(location: string, section: Uint8Array, codec: number): Uint8Array {
   try {
     return decompressSection(section, codec);
   } catch (error) {
-    const words = error instanceof Error ? error.message : String(error);
-    throw new CorruptBatchError(`${place}: the records cannot be decompressed: ${words}`);
+    const message = error instanceof Error ? error.message : String(error);
+    throw new CorruptBatchError(`${location}: the records cannot be decompressed: ${message}`);
   }
 }

@@ -1,9 +1,9 @@
-// Where the records of partitions lie, for a consumer that reads each of them from a node that has it.
-// Where copies change along the log, the leader would have to fetch them from those nodes itself.
+// A cache of copysets, which lets the consumer fetch each record from a replica that stores it.
+// Otherwise the leader would have to proxy those reads.
 //
-// What is known here may be old: a node that lacks a record finds it elsewhere, and one that another
-// node leads by now refuses. `forget` then asks again. A node that fails is left out for a while; where
-// none is left, or the cluster does not tell (Apache Kafka), the leader is asked.
+// The cache may be stale. A node that lacks a record reads it from another replica, and a stale
+// leader epoch is rejected, after which the consumer calls `invalidate`. A failing node is avoided
+// for a while. The leader is the fallback, and the only choice against Apache Kafka.
 
 import { blockOf, memberAt, type PlacedRows, rowOf, type Rows, rowsOf } from "../base/copyset.ts";
 import { ErrorCode } from "../base/error_code.ts";
@@ -13,10 +13,10 @@ import { apis } from "../wire/apis.ts";
 import type { Network, TopicMetadata } from "./network.ts";
 import type { PartitionId } from "./offsets.ts";
 
-/** Whom to ask for records. */
+/** The node to fetch from. */
 export interface Source {
   readonly node: number;
-  /** The leader's epoch, which another node wants to be told; -1 = this is the leader. */
+  /** The leader epoch to send to a follower; -1 if the node is the leader. */
   readonly epoch: number;
 }
 
@@ -24,19 +24,19 @@ interface Range extends PlacedRows {
   readonly start: number;
 }
 
-interface Known {
+interface PartitionCopysets {
   readonly epoch: number;
-  /** By rising start. */
+  /** Sorted by start offset. */
   readonly ranges: readonly Range[];
 }
 
-const awayMs = 2000;
-/** An answer has a limit, and tells of each partition where its copies were before. */
-const partitionsAtOnce = 50_000;
+const avoidMs = 2000;
+/** Keeps a response, which includes each partition's past copysets, below the size limit. */
+const partitionsPerRequest = 50_000;
 
 /**
- * The rows that partitions are written to, by the names of their topics. Apache Kafka does not tell: there
- * a partition has one, its replicas.
+ * Returns the current copyset table of each partition, by topic name. Empty for Apache Kafka, where
+ * a partition's only copyset is its replica list.
  */
 export async function tablesOf(
   network: Network,
@@ -48,16 +48,16 @@ export async function tablesOf(
   for (const [i, topic] of topics.entries()) {
     names.push(topic.name);
     partitions += topic.partitions.length;
-    const next = topics[i + 1]?.partitions.length ?? partitionsAtOnce;
-    if (partitions + next < partitionsAtOnce) continue;
-    for (const [name, tables] of await askTables(network, names)) found.set(name, tables);
+    const next = topics[i + 1]?.partitions.length ?? partitionsPerRequest;
+    if (partitions + next < partitionsPerRequest) continue;
+    for (const [name, tables] of await requestTables(network, names)) found.set(name, tables);
     names = [];
     partitions = 0;
   }
   return found;
 }
 
-function askTables(
+function requestTables(
   network: Network,
   topics: readonly string[],
 ): Promise<ReadonlyMap<string, readonly (Rows | undefined)[]>> {
@@ -65,10 +65,10 @@ function askTables(
     const connection = await network.any();
     if (!connection.speaks(apis.DescribeCopysets)) return new Map();
     const version = connection.versionOf(apis.DescribeCopysets);
-    const answer = await connection.request(apis.DescribeCopysets, version, { topics });
-    const tables = answer.tables.map(tableOf);
+    const response = await connection.request(apis.DescribeCopysets, version, { topics });
+    const tables = response.tables.map(tableOf);
     return new Map(
-      answer.topics.map(({ name, partitions }) => [
+      response.topics.map(({ name, partitions }) => [
         name,
         partitions.map(({ ranges }) => tables[ranges.at(-1)?.table ?? -1]),
       ]),
@@ -76,19 +76,19 @@ function askTables(
   });
 }
 
-type TableAnswer = ResponseOf<typeof apis.DescribeCopysets>["tables"][number];
+type TableResponse = ResponseOf<typeof apis.DescribeCopysets>["tables"][number];
 
-function tableOf({ width, members }: TableAnswer): Rows {
+function tableOf({ width, members }: TableResponse): Rows {
   return { width, members: Int32Array.from(members) };
 }
 
 export class Copysets {
   readonly #network: Network;
   readonly #rack: string | null;
-  /** Consumers spread over the members of a row. */
-  readonly #turn = Math.floor(Math.random() * 1000);
-  readonly #topics = new Map<string, Promise<readonly Known[]>>();
-  readonly #awayUntil = new Map<number, number>();
+  /** Spreads consumers over the members of a copyset. */
+  readonly #rotation = Math.floor(Math.random() * 1000);
+  readonly #topics = new Map<string, Promise<readonly PartitionCopysets[]>>();
+  readonly #avoidUntil = new Map<number, number>();
 
   constructor(network: Network, rack: string | null) {
     this.#network = network;
@@ -99,60 +99,60 @@ export class Copysets {
     this.#topics.delete(topic);
   }
 
-  /** The node did not answer, or could not. */
+  /** Stops choosing a node for a while after it has failed. */
   avoid(node: number): void {
-    this.#awayUntil.set(node, performance.now() + awayMs);
+    this.#avoidUntil.set(node, performance.now() + avoidMs);
   }
 
-  /** True: the partition has gone on in an epoch that is not known here. */
+  /** True if the partition has reached a newer epoch than the cached one. */
   async isOld({ topic, partition }: PartitionId, epoch: number): Promise<boolean> {
-    const known = (await this.#known(topic))[partition];
-    return known !== undefined && known.epoch < epoch;
+    const cached = (await this.#load(topic))[partition];
+    return cached !== undefined && cached.epoch < epoch;
   }
 
   async sourceOf(id: PartitionId, position: number, leader: number): Promise<Source> {
-    const known = (await this.#known(id.topic))[id.partition];
-    const range = known?.ranges.findLast(({ start }) => start <= position);
+    const cached = (await this.#load(id.topic))[id.partition];
+    const range = cached?.ranges.findLast(({ start }) => start <= position);
     const node = range === undefined ? leader : this.#pick(range, position, leader);
-    return { node, epoch: node === leader ? none : (known?.epoch ?? none) };
+    return { node, epoch: node === leader ? none : (cached?.epoch ?? none) };
   }
 
   #pick(range: Range, position: number, leader: number): number {
     const { table, shift } = range;
-    const row = rowOf(range, position);
+    const copyset = rowOf(range, position);
     const now = performance.now();
-    const members = Array.from({ length: table.width }, (_, at) => memberAt(table, row, at));
-    const there = this.#network.nodes.filter(
-      ({ id }) => members.some((each) => each === id) && (this.#awayUntil.get(id) ?? 0) <= now,
+    const members = Array.from({ length: table.width }, (_, at) => memberAt(table, copyset, at));
+    const available = this.#network.nodes.filter(
+      ({ id }) => members.some((each) => each === id) && (this.#avoidUntil.get(id) ?? 0) <= now,
     );
-    const near = there.filter(({ rack }) => this.#rack !== null && rack === this.#rack);
-    if (near.some(({ id }) => id === leader)) return leader;
-    // One row for all records: the leader has them, and the newest first.
-    const isWhole = rowsOf(table) === 1 && members.some((each) => each === leader);
-    if (isWhole && near.length === 0) return leader;
-    const equals = near.length > 0 ? near : there.filter(({ id }) => id !== leader);
-    return equals[(blockOf(shift, position) + this.#turn) % equals.length]?.id ?? leader;
+    const inRack = available.filter(({ rack }) => this.#rack !== null && rack === this.#rack);
+    if (inRack.some(({ id }) => id === leader)) return leader;
+    // With a single copyset the leader has every record, and has new ones first.
+    const leaderHasAll = rowsOf(table) === 1 && members.some((each) => each === leader);
+    if (leaderHasAll && inRack.length === 0) return leader;
+    const candidates = inRack.length > 0 ? inRack : available.filter(({ id }) => id !== leader);
+    return candidates[(blockOf(shift, position) + this.#rotation) % candidates.length]?.id ?? leader;
   }
 
-  #known(topic: string): Promise<readonly Known[]> {
-    let known = this.#topics.get(topic);
-    if (known === undefined) {
-      known = this.#ask(topic);
-      this.#topics.set(topic, known);
-      known.catch(() => this.#topics.delete(topic));
+  #load(topic: string): Promise<readonly PartitionCopysets[]> {
+    let cached = this.#topics.get(topic);
+    if (cached === undefined) {
+      cached = this.#describe(topic);
+      this.#topics.set(topic, cached);
+      cached.catch(() => this.#topics.delete(topic));
     }
-    return known;
+    return cached;
   }
 
-  async #ask(topic: string): Promise<readonly Known[]> {
+  async #describe(topic: string): Promise<readonly PartitionCopysets[]> {
     const connection = await this.#network.any();
     if (!connection.speaks(apis.DescribeCopysets)) return [];
     const version = connection.versionOf(apis.DescribeCopysets);
-    const answer = await connection.request(apis.DescribeCopysets, version, { topics: [topic] });
-    const [found] = answer.topics;
-    // A node that has not heard of a new topic yet: the next question may find one that has.
+    const response = await connection.request(apis.DescribeCopysets, version, { topics: [topic] });
+    const [found] = response.topics;
+    // The node may not know a new topic yet, so do not cache the error.
     if (found?.errorCode !== ErrorCode.NONE) this.#topics.delete(topic);
-    const tables = answer.tables.map(tableOf);
+    const tables = response.tables.map(tableOf);
     return (found?.partitions ?? []).map(({ leaderEpoch, ranges }) => ({
       epoch: leaderEpoch,
       ranges: ranges.flatMap(({ startOffset: start, table: number, salt, shift }) => {

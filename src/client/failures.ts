@@ -1,10 +1,10 @@
-// What can go wrong for a client, as three classes: the cluster said no (KafkaError), nobody could be
-// reached (Unreachable), or what was asked for makes no sense (WrongUse). A caller that has to choose
-// what to do next reads the class and `retriable`, never the words.
+// Client errors: the cluster rejected a request (KafkaError), no node responded (UnreachableError),
+// or the caller made a mistake (UsageError). Branch on the class and on `retriable`, never on the
+// message.
 
 import { ErrorCode } from "../base/error_code.ts";
 
-/** Codes after which the same request may succeed, as Kafka's own clients know them. */
+/** Error codes that Kafka's own clients retry. */
 const retriableCodes: ReadonlySet<number> = new Set([
   ErrorCode.CORRUPT_MESSAGE,
   ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
@@ -30,7 +30,7 @@ const retriableCodes: ReadonlySet<number> = new Set([
   ErrorCode.INCONSISTENT_TOPIC_ID,
 ]);
 
-/** Retriable codes that say that what is known of leaders or coordinators is out of date. */
+/** Retriable codes that indicate a stale leader, coordinator or controller. */
 const staleCodes: ReadonlySet<number> = new Set([
   ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
   ErrorCode.LEADER_NOT_AVAILABLE,
@@ -63,8 +63,8 @@ export function isStale(code: number): boolean {
   return staleCodes.has(code);
 }
 
-/** Retriable refusals of a produce that come before a leader appends; the others may come after it. */
-const nothingAppended: ReadonlySet<number> = new Set([
+/** Retriable produce errors that the leader returns before it appends. */
+const notAppendedCodes: ReadonlySet<number> = new Set([
   ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
   ErrorCode.LEADER_NOT_AVAILABLE,
   ErrorCode.NOT_ENOUGH_REPLICAS,
@@ -72,30 +72,30 @@ const nothingAppended: ReadonlySet<number> = new Set([
   ErrorCode.UNKNOWN_TOPIC_ID,
 ]);
 
-/** A batch that is refused like this may be in the log all the same, or get there. */
+/** True if a batch that failed with this code may be in the log, now or later. */
 export function mayBeAppended(code: number): boolean {
-  return !nothingAppended.has(code);
+  return !notAppendedCodes.has(code);
 }
 
-/** The cluster refused. `retriable`: the same request may succeed later. */
+/** The cluster rejected a request. If `retriable`, the same request may succeed later. */
 export class KafkaError extends Error {
   override readonly name = "KafkaError";
-  /** Kafka's number. */
+  /** The Kafka error code. */
   readonly code: number;
   /** Kafka's name, such as "TOPIC_ALREADY_EXISTS". */
   readonly codeName: string;
   readonly retriable: boolean;
-  /** What it was about: "topic orders", "orders/3"; empty when the whole request was refused. */
+  /** The affected resource, such as "topic orders" or "orders/3"; empty for the whole request. */
   readonly subject: string;
 
   constructor(
     code: number,
     subject: string,
-    words: string | null = null,
+    message: string | null = null,
     retriable = isRetriable(code),
   ) {
-    const said = words === null || words === "" ? codeName(code) : `${words} (${codeName(code)})`;
-    super(subject === "" ? said : `${subject}: ${said}`);
+    const text = message === null || message === "" ? codeName(code) : `${message} (${codeName(code)})`;
+    super(subject === "" ? text : `${subject}: ${text}`);
     this.code = code;
     this.codeName = codeName(code);
     this.retriable = retriable;
@@ -103,31 +103,28 @@ export class KafkaError extends Error {
   }
 }
 
-/**
- * A connection could not be made, broke, or gave no answer in time. Whether a request that was
- * under way has been carried out is unknown.
- */
+/** A connection failed or timed out. A request that was in flight may have been executed. */
 export class Unreachable extends Error {
   override readonly name = "Unreachable";
-  /** host:port, or the partition that records were for. */
+  /** `host:port`, or the partition for a delivery timeout. */
   readonly address: string;
-  /** Kafka's name of what a node last said to them, such as "NOT_ENOUGH_REPLICAS"; null: nothing. */
+  /** For a delivery timeout, the last broker error, such as "NOT_ENOUGH_REPLICAS"; or null. */
   readonly refusal: string | null;
 
-  constructor(address: string, words: string, refusal: string | null = null) {
-    super(`${address}: ${words}`);
+  constructor(address: string, message: string, refusal: string | null = null) {
+    super(`${address}: ${message}`);
     this.address = address;
     this.refusal = refusal;
   }
 }
 
 const tlsProblems = {
-  "only-tls": "the node speaks TLS, and this side does not",
-  "no-tls": "the node ended the TLS handshake; it may speak without TLS",
-  "not-trusted": "the certificate of the node is not trusted",
+  "only-tls": "the node requires TLS",
+  "no-tls": "the node closed the connection during the TLS handshake; it may not use TLS",
+  "not-trusted": "the node's certificate is not trusted",
 } as const;
 
-/** Somebody listens there, and the two sides do not agree on TLS. */
+/** The node is listening, but its TLS settings do not match the client's. */
 export class TlsMismatch extends Unreachable {
   readonly problem: keyof typeof tlsProblems;
 
@@ -137,7 +134,7 @@ export class TlsMismatch extends Unreachable {
   }
 }
 
-/** The caller asked for what cannot be: a partition that is not there, a client that is closed. */
+/** An invalid call, such as naming a nonexistent partition or using a closed client. */
 export class WrongUse extends Error {
   override readonly name = "WrongUse";
 }

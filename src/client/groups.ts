@@ -1,5 +1,5 @@
-// Consumer groups from outside: which there are, who is in them, how far they have read, and how far
-// that is from the end. Joining one is not part of this library.
+// Consumer group administration: listing, members, committed offsets and lag. This library does not
+// join groups.
 
 import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId, none, offset as offsetId, partitionIndex } from "../base/ids.ts";
@@ -14,7 +14,7 @@ export interface GroupSummary {
   readonly group: string;
   /** "Stable", "Empty", ... */
   readonly state: string;
-  /** "classic", "consumer", ...; empty where the node does not say. */
+  /** "classic", "consumer", ...; empty if the broker does not report it. */
   readonly type: string;
   /** "consumer" for groups that read topics. */
   readonly protocol: string;
@@ -43,25 +43,25 @@ export interface GroupLag extends PartitionId {
   /** The next offset that the group will read; null: it has committed none. */
   readonly offset: number | null;
   readonly metadata: string;
-  /** Where the partition ends; null: it has no leader that could say. */
+  /** The log end offset; null if the partition has no leader. */
   readonly end: number | null;
-  /** Null: nobody knows, since nothing is committed and there are records, or there is no leader. */
+  /** Null if the partition has no leader, or has records but no committed offset. */
   readonly lag: number | null;
 }
 
-/** Some coordinators do not answer, so a list of all groups cannot be told. */
+/** Some coordinators are unavailable, so the list of groups is incomplete. */
 export class IncompleteList extends KafkaError {
-  /** Those that are known all the same. */
+  /** The groups that the available coordinators returned. */
   readonly found: readonly GroupSummary[];
 
   constructor(found: readonly GroupSummary[], missing: number, partitions: number) {
-    const words = `${missing} of ${partitions} partitions of ${groupsTopic} have no coordinator that answers, and their groups are missing`;
-    super(ErrorCode.COORDINATOR_NOT_AVAILABLE, "groups", words);
+    const message = `${missing} of ${partitions} partitions of ${groupsTopic} have no available coordinator, so their groups are missing`;
+    super(ErrorCode.COORDINATOR_NOT_AVAILABLE, "groups", message);
     this.found = found;
   }
 }
 
-/** Whoever leads one of its partitions coordinates the groups that it keeps. */
+/** The leader of each partition of this topic coordinates the groups stored in it. */
 const groupsTopic = "__consumer_offsets";
 
 export class Groups {
@@ -72,17 +72,17 @@ export class Groups {
   }
 
   /**
-   * All groups of all nodes.
-   * @throws IncompleteList when nobody answers for some of them
+   * Lists the groups of all coordinators.
+   * @throws IncompleteListError if a coordinator is unavailable.
    */
   async list(): Promise<readonly GroupSummary[]> {
     return this.#network.patiently(async () => {
-      const answers = await this.#network.eachNode(async (connection, id) => {
+      const responses = await this.#network.eachNode(async (connection, id) => {
         const version = connection.versionOf(apis.ListGroups);
         const request = { statesFilter: [], typesFilter: [] };
         return { id, ...(await connection.request(apis.ListGroups, version, request)) };
       });
-      const found = answers
+      const found = responses
         .flatMap(({ groups }) => groups)
         .map(({ groupId, protocolType, groupState, groupType }) => ({
           group: groupId,
@@ -91,10 +91,10 @@ export class Groups {
           protocol: protocolType,
         }))
         .sort((a, b) => (a.group < b.group ? -1 : 1));
-      const whole = answers.filter(({ errorCode }) => errorCode === ErrorCode.NONE);
+      const successful = responses.filter(({ errorCode }) => errorCode === ErrorCode.NONE);
       const { topics } = await this.#network.cluster([groupsTopic]);
       const partitions = topics.flatMap((topic) => topic.partitions);
-      const missing = partitions.filter(({ leader }) => !whole.some(({ id }) => id === leader));
+      const missing = partitions.filter(({ leader }) => !successful.some(({ id }) => id === leader));
       if (missing.length > 0) throw new IncompleteList(found, missing.length, partitions.length);
       return found;
     });
@@ -104,11 +104,11 @@ export class Groups {
   async describe(group: string): Promise<GroupDescription> {
     return this.#network.atCoordinator(group, async (connection) => {
       const version = connection.versionOf(apis.DescribeGroups);
-      const answer = await connection.request(apis.DescribeGroups, version, {
+      const response = await connection.request(apis.DescribeGroups, version, {
         groups: [group],
         includeAuthorizedOperations: false,
       });
-      const found = only(answer.groups, `group ${group}`);
+      const found = only(response.groups, `group ${group}`);
       check(found.errorCode, `group ${group}`, found.errorMessage);
       if (found.groupState === "Dead") {
         throw new KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, `group ${group}`);
@@ -129,18 +129,18 @@ export class Groups {
     });
   }
 
-  /** Everything that the group has committed. */
+  /** Returns all committed offsets of the group. */
   async offsets(group: string): Promise<readonly CommittedOffset[]> {
     return this.#network.atCoordinator(group, async (connection) => {
       const version = connection.versionOf(apis.OffsetFetch, 9);
       const single = version < 8;
-      const answer = await connection.request(apis.OffsetFetch, version, {
+      const response = await connection.request(apis.OffsetFetch, version, {
         groupId: single ? group : "",
         topics: single ? null : [],
         groups: single ? [] : [{ groupId: group, memberId: null, memberEpoch: -1, topics: null }],
         requireStable: false,
       });
-      const found = single ? answer : only(answer.groups, `group ${group}`);
+      const found = single ? response : only(response.groups, `group ${group}`);
       check(found.errorCode, `group ${group}`);
       return found.topics.flatMap(({ name, partitions }) =>
         partitions
@@ -156,16 +156,16 @@ export class Groups {
   }
 
   /**
-   * Every partition that the group has committed or that a member has, with how far the end is. Topics
-   * that are gone are left out.
+   * Returns the lag of every partition that has a committed offset or is assigned to a member.
+   * Deleted topics are omitted.
    */
   async lag(group: string): Promise<readonly GroupLag[]> {
     const [committed, assigned] = await Promise.all([this.offsets(group), this.#assigned(group)]);
-    const known = new Set(committed.map(keyOf));
+    const committedKeys = new Set(committed.map(keyOf));
     const all = [
       ...committed,
       ...assigned
-        .filter((each) => !known.has(keyOf(each)))
+        .filter((each) => !committedKeys.has(keyOf(each)))
         .map((each) => ({ ...each, offset: null, metadata: "" })),
     ];
     const { topics } = await this.#network.cluster([...new Set(all.map((each) => each.topic))]);
@@ -174,13 +174,13 @@ export class Groups {
         partitions.map(({ partition, leader }) => [keyOf({ topic: name, partition }), leader]),
       ),
     );
-    const isLed = (each: PartitionId): boolean => (leaders.get(keyOf(each)) ?? -1) >= 0;
-    const led = all.filter(isLed);
+    const hasLeader = (each: PartitionId): boolean => (leaders.get(keyOf(each)) ?? -1) >= 0;
+    const online = all.filter(hasLeader);
     const found = await listOffsets(
       this.#network,
-      led.map(({ topic, partition }) => ({ topic, partition, timestamp: Time.latest })),
+      online.map(({ topic, partition }) => ({ topic, partition, timestamp: Time.latest })),
     );
-    const ends = new Map(led.map((each, index) => [keyOf(each), found[index]?.offset]));
+    const ends = new Map(online.map((each, index) => [keyOf(each), found[index]?.offset]));
     return all
       .filter((each) => leaders.has(keyOf(each)))
       .map((each) => {
@@ -192,7 +192,7 @@ export class Groups {
       );
   }
 
-  /** Partitions of its members; of a group that cannot be described, none. */
+  /** Returns the partitions assigned to members; none if the group does not exist. */
   async #assigned(group: string): Promise<readonly PartitionId[]> {
     try {
       return (await this.describe(group)).members.flatMap(({ assigned }) => assigned);
@@ -202,7 +202,7 @@ export class Groups {
     }
   }
 
-  /** Commits for a group without members. @throws KafkaError UNKNOWN_MEMBER_ID when it has some. */
+  /** Commits offsets for an empty group. @throws KafkaError UNKNOWN_MEMBER_ID if it has members. */
   async commit(
     group: string,
     offsets: readonly (PartitionId & { readonly offset: number })[],
@@ -210,7 +210,7 @@ export class Groups {
     await this.#network.atCoordinator(group, async (connection) => {
       const version = connection.versionOf(apis.OffsetCommit, 9);
       const byTopic = Map.groupBy(offsets, ({ topic }) => topic);
-      const answer = await connection.request(apis.OffsetCommit, version, {
+      const response = await connection.request(apis.OffsetCommit, version, {
         groupId: group,
         generationIdOrMemberEpoch: -1,
         memberId: "",
@@ -227,7 +227,7 @@ export class Groups {
           })),
         })),
       });
-      for (const { name, partitions } of answer.topics) {
+      for (const { name, partitions } of response.topics) {
         for (const { partitionIndex: partition, errorCode } of partitions) {
           check(errorCode, `group ${group}, ${keyOf({ topic: name, partition })}`);
         }
@@ -235,19 +235,19 @@ export class Groups {
     });
   }
 
-  /** Forgets an empty group with its offsets. */
+  /** Deletes an empty group and its offsets. */
   async delete(group: string): Promise<void> {
     await this.#network.atCoordinator(group, async (connection) => {
       const version = connection.versionOf(apis.DeleteGroups);
-      const answer = await connection.request(apis.DeleteGroups, version, { groupsNames: [group] });
-      const gone = only(answer.results, `group ${group}`);
-      check(gone.errorCode, `group ${group}`, gone.errorMessage);
+      const response = await connection.request(apis.DeleteGroups, version, { groupsNames: [group] });
+      const result = only(response.results, `group ${group}`);
+      check(result.errorCode, `group ${group}`, result.errorMessage);
     });
   }
 }
 
 function lagOf(offset: number | null, end: number): number | null {
   if (offset !== null) return Math.max(0, end - offset);
-  // Wherever it begins, there has never been anything to read.
+  // A partition that has never had a record has no lag, whatever the reset policy.
   return end === 0 ? 0 : null;
 }

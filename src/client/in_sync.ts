@@ -1,5 +1,4 @@
-// Partitions that have fewer copies in sync than min.insync.replicas asks for, and so refuse what is
-// sent with acks=all.
+// Finds partitions whose ISR is below min.insync.replicas. They reject acks=all.
 
 import { fewestOf } from "../base/copyset.ts";
 import { ErrorCode } from "../base/error_code.ts";
@@ -8,14 +7,14 @@ import { tablesOf } from "./copysets.ts";
 import type { Network, TopicMetadata } from "./network.ts";
 import type { PartitionId } from "./offsets.ts";
 
-const topicsAtOnce = 10_000;
+const topicsPerRequest = 10_000;
 const topicResource = 2;
-const ofTopic = 1;
+const topicConfigSource = 1;
 
-interface Wanted {
-  readonly copies: number;
-  /** The topic has chosen it; what it inherits is met by all copies that it has. */
-  readonly isOwn: boolean;
+interface MinIsr {
+  readonly required: number;
+  /** Set on the topic. An inherited value is capped at the replication factor. */
+  readonly isOverride: boolean;
 }
 
 export async function underMinInSync(
@@ -24,34 +23,34 @@ export async function underMinInSync(
 ): Promise<readonly PartitionId[]> {
   const tables = await tablesOf(network, topics);
   const found: PartitionId[] = [];
-  for (let from = 0; from < topics.length; from += topicsAtOnce) {
-    const some = topics.slice(from, from + topicsAtOnce);
-    const wanted = await minInSyncOf(
+  for (let from = 0; from < topics.length; from += topicsPerRequest) {
+    const page = topics.slice(from, from + topicsPerRequest);
+    const minIsr = await minInSyncOf(
       network,
-      some.map(({ name }) => name),
+      page.map(({ name }) => name),
     );
-    for (const { name: topic, partitions } of some) {
-      const { copies = 1, isOwn = false } = wanted.get(topic) ?? {};
+    for (const { name: topic, partitions } of page) {
+      const { required = 1, isOverride = false } = minIsr.get(topic) ?? {};
       for (const { partition, inSync, replicas } of partitions) {
         const table = tables.get(topic)?.[partition];
         const width = table?.width ?? replicas.length;
-        const there = table === undefined ? inSync.length : fewestOf(table, inSync);
-        if (there < (isOwn ? copies : Math.min(copies, width))) found.push({ topic, partition });
+        const inSyncCount = table === undefined ? inSync.length : fewestOf(table, inSync);
+        if (inSyncCount < (isOverride ? required : Math.min(required, width))) found.push({ topic, partition });
       }
     }
   }
   return found;
 }
 
-/** A topic that is gone by now has none. */
+/** Deleted topics are omitted. */
 function minInSyncOf(
   network: Network,
   names: readonly string[],
-): Promise<ReadonlyMap<string, Wanted>> {
+): Promise<ReadonlyMap<string, MinIsr>> {
   return network.patiently(async () => {
     const connection = await network.any();
     const version = connection.versionOf(apis.DescribeConfigs);
-    const answer = await connection.request(apis.DescribeConfigs, version, {
+    const response = await connection.request(apis.DescribeConfigs, version, {
       resources: names.map((resourceName) => ({
         ...{ resourceType: topicResource, resourceName },
         configurationKeys: ["min.insync.replicas"],
@@ -60,10 +59,10 @@ function minInSyncOf(
       includeDocumentation: false,
     });
     return new Map(
-      answer.results.flatMap(({ errorCode, resourceName, configs: [setting] }) => {
-        if (errorCode !== ErrorCode.NONE || setting === undefined) return [];
-        const wanted = { copies: Number(setting.value), isOwn: setting.configSource === ofTopic };
-        return [[resourceName, wanted]];
+      response.results.flatMap(({ errorCode, resourceName, configs: [config] }) => {
+        if (errorCode !== ErrorCode.NONE || config === undefined) return [];
+        const minIsr = { required: Number(config.value), isOverride: config.configSource === topicConfigSource };
+        return [[resourceName, minIsr]];
       }),
     );
   });

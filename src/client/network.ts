@@ -1,6 +1,5 @@
-// What a client knows of the cluster, and its connections: nodes by address, topics with the leaders
-// of their partitions, coordinators of groups. Everything here may be out of date: whoever is told so
-// by a node calls `forget` and asks again, within a bounded time.
+// The client's connections and its cache of nodes, partition leaders and group coordinators. When a
+// response shows that the cache is stale, the caller invalidates it and retries.
 
 import { formatAddress } from "../base/address.ts";
 import { ErrorCode } from "../base/error_code.ts";
@@ -11,9 +10,9 @@ import { Connection, type ConnectionOptions, parseAddress } from "./connection.t
 import { isStale, KafkaError, Unreachable, WrongUse } from "./failures.ts";
 
 export interface NetworkOptions extends ConnectionOptions {
-  /** Addresses to begin with, `host:port`. */
+  /** Bootstrap servers as `host:port`. */
   readonly bootstrap: readonly string[];
-  /** How long a request is tried again while nodes cannot be reached or leaders change. */
+  /** How long to retry a request while nodes are unreachable or leaders change. */
   readonly retryMs: number;
 }
 
@@ -27,13 +26,13 @@ export interface NodeAddress {
 
 export interface PartitionMetadata {
   readonly partition: number;
-  /** Node id; -1 = there is none at the moment. */
+  /** Node ID; -1 if the partition has no leader. */
   readonly leader: number;
   readonly leaderEpoch: number;
-  /** Node ids that hold copies, and those of them that hold everything committed. */
+  /** Node IDs of the replicas and of the in-sync replicas. */
   readonly replicas: readonly number[];
   readonly inSync: readonly number[];
-  /** Node ids of copies that are away with their nodes. */
+  /** Node IDs of the offline replicas. */
   readonly offline: readonly number[];
 }
 
@@ -42,7 +41,7 @@ export interface TopicMetadata {
   /** 22 characters of base64url. */
   readonly topicId: string;
   readonly internal: boolean;
-  /** By number, without a hole. */
+  /** Indexed by partition number. */
   readonly partitions: readonly PartitionMetadata[];
 }
 
@@ -54,19 +53,19 @@ export interface ClusterMetadata {
   readonly topics: readonly TopicMetadata[];
 }
 
-/** A long poll holds up what is behind it on its connection, so each purpose has its own. */
-export type Purpose = "ask" | "produce" | `fetch${string}`;
+/** A long poll blocks later requests on its connection, so each purpose has its own connection. */
+export type Purpose = "admin" | "produce" | `fetch${string}`;
 
 const metadataAgeMsMax = 300_000;
 const backoffMsMin = 25;
-/** For a node that is asked because another one was left behind. */
-const otherViewMsMax = 1000;
+/** Wait for metadata from another node after one reported no controller. */
+const fallbackMetadataMs = 1000;
 const backoffMsMax = 1000;
 
-type MetadataAnswer = ResponseOf<typeof apis.Metadata>;
-type TopicAnswer = MetadataAnswer["topics"][number];
+type MetadataResponse = ResponseOf<typeof apis.Metadata>;
+type TopicResponse = MetadataResponse["topics"][number];
 
-interface Known {
+interface CachedTopic {
   readonly topic: TopicMetadata;
   readonly since: number;
 }
@@ -75,22 +74,22 @@ export class Network {
   readonly options: NetworkOptions;
   readonly #connections = new Map<string, Promise<Connection>>();
   readonly #nodes = new Map<number, NodeAddress>();
-  readonly #topics = new Map<string, Known>();
+  readonly #topics = new Map<string, CachedTopic>();
   readonly #coordinators = new Map<string, number>();
-  /** Look-ups under way, so that many askers cost one request. */
+  /** Lookups in flight, so that concurrent callers share one request. */
   readonly #lookups = new Map<string, Promise<TopicMetadata>>();
   #controller = -1;
-  /** Address of the node that `any` found last. */
-  #proven: string | null = null;
-  /** Which node is asked first when none has proven itself. */
-  #turn = 0;
+  /** Address of the node that `any` returned last. */
+  #preferredAddress: string | null = null;
+  /** Index of the node to try first if there is no preferred address. */
+  #rotation = 0;
   #closed = false;
 
   constructor(options: NetworkOptions) {
-    if (options.bootstrap.length === 0) throw new WrongUse("say at least one bootstrap address");
+    if (options.bootstrap.length === 0) throw new WrongUse("specify at least one bootstrap address");
     for (const address of options.bootstrap) {
       if (parseAddress(address) === null) {
-        throw new WrongUse(`"${address}" is no address; say host:port`);
+        throw new WrongUse(`"${address}" is not a valid address; use host:port, or [host]:port for IPv6`);
       }
     }
     this.options = options;
@@ -103,11 +102,11 @@ export class Network {
     for (const each of open) if (each.status === "fulfilled") each.value.close();
   }
 
-  /** What is known of a topic, looked up when it is not or no longer. */
+  /** Returns a topic's metadata, from the cache if it is fresh. */
   async topic(name: string): Promise<TopicMetadata> {
-    const known = this.#topics.get(name);
-    if (known !== undefined && performance.now() - known.since < metadataAgeMsMax) {
-      return known.topic;
+    const cached = this.#topics.get(name);
+    if (cached !== undefined && performance.now() - cached.since < metadataAgeMsMax) {
+      return cached.topic;
     }
     let lookup = this.#lookups.get(name);
     if (lookup === undefined) {
@@ -117,30 +116,30 @@ export class Network {
     return lookup;
   }
 
-  /** Everything: all topics, or those named, and the nodes. */
+  /** Fetches the nodes and the named topics (null: all). */
   async cluster(names: readonly string[] | null = null): Promise<ClusterMetadata> {
     return this.patiently(async () => {
-      const answer = await this.#view(names);
+      const response = await this.#freshMetadata(names);
       return {
-        clusterId: answer.clusterId,
-        controller: answer.controllerId,
+        clusterId: response.clusterId,
+        controller: response.controllerId,
         nodes: [...this.#nodes.values()],
-        topics: answer.topics
+        topics: response.topics
           .filter(({ errorCode, name }) => errorCode === ErrorCode.NONE && name !== null)
           .map((topic) => topicOf(topic)),
       };
     });
   }
 
-  /** The partition's leader moved, or its topic is another one by now: look it up again. */
+  /** Marks a topic's cached metadata as stale. */
   forget(name: string): void {
-    const known = this.#topics.get(name);
-    if (known !== undefined) this.#topics.set(name, { ...known, since: -Infinity });
+    const cached = this.#topics.get(name);
+    if (cached !== undefined) this.#topics.set(name, { ...cached, since: -Infinity });
   }
 
   /**
-   * Runs `attempt` until it succeeds, fails for good, or `retryMs` is over; between two attempts it
-   * waits, longer each time.
+   * Retries `attempt` with exponential backoff until it succeeds, throws a non-retriable error, or
+   * `retryMs` expires.
    */
   async patiently<T>(attempt: () => Promise<T>, retryMs = this.options.retryMs): Promise<T> {
     const deadline = performance.now() + retryMs;
@@ -148,26 +147,26 @@ export class Network {
       try {
         return await attempt();
       } catch (error) {
-        const again =
+        const canRetry =
           error instanceof Unreachable || (error instanceof KafkaError && error.retriable);
         const pauseMs = backoffMs(attempts);
-        if (!again || this.#closed || performance.now() + pauseMs > deadline) throw error;
+        if (!canRetry || this.#closed || performance.now() + pauseMs > deadline) throw error;
         await Bun.sleep(pauseMs);
       }
     }
   }
 
-  /** The node that answered last, else the first that can be reached. */
+  /** Connects to the most recently used node, or else to the first reachable one. */
   async any(): Promise<Connection> {
     const nodes = [...this.#nodes.values()].map(({ address }) => address);
-    const from = nodes.length === 0 ? 0 : this.#turn % nodes.length;
-    const known = [...nodes.slice(from), ...nodes.slice(0, from)];
-    const proven = this.#proven === null ? [] : [this.#proven];
+    const from = nodes.length === 0 ? 0 : this.#rotation % nodes.length;
+    const cached = [...nodes.slice(from), ...nodes.slice(0, from)];
+    const preferred = this.#preferredAddress === null ? [] : [this.#preferredAddress];
     let last: unknown = null;
-    for (const address of new Set([...proven, ...known, ...this.options.bootstrap])) {
+    for (const address of new Set([...preferred, ...cached, ...this.options.bootstrap])) {
       try {
-        const connection = await this.#open("ask", address);
-        this.#proven = address;
+        const connection = await this.#open("admin", address);
+        this.#preferredAddress = address;
         return connection;
       } catch (error) {
         if (!(error instanceof Unreachable)) throw error;
@@ -177,7 +176,7 @@ export class Network {
     throw last;
   }
 
-  async node(id: number, purpose: Purpose = "ask"): Promise<Connection> {
+  async node(id: number, purpose: Purpose = "admin"): Promise<Connection> {
     let node = this.#nodes.get(id);
     if (node === undefined) {
       await this.#metadata([]);
@@ -187,36 +186,35 @@ export class Network {
       throw new KafkaError(
         ErrorCode.LEADER_NOT_AVAILABLE,
         `node ${id}`,
-        "it is not in the cluster",
+        "not found in the cluster metadata",
       );
     }
     return this.#open(purpose, node.address);
   }
 
   /**
-   * What each node answers. One that is away is left out, as it is from then on when the cluster no
-   * longer lists it.
-   * @throws Unreachable when no node answers
+   * Sends a request to every node. Unreachable nodes are omitted from the result.
+   * @throws UnreachableError if no node responds.
    */
   async eachNode<T>(
-    ask: (connection: Connection, id: number) => Promise<T>,
+    send: (connection: Connection, id: number) => Promise<T>,
   ): Promise<readonly T[]> {
     await this.cluster([]);
-    const away: Unreachable[] = [];
-    const asked = this.nodes.map(({ id }) =>
+    const errors: Unreachable[] = [];
+    const requests = this.nodes.map(({ id }) =>
       this.patiently(async () => {
         try {
-          return [await ask(await this.node(id), id)];
+          return [await send(await this.node(id), id)];
         } catch (error) {
           if (!(error instanceof Unreachable)) throw error;
-          away.push(error);
+          errors.push(error);
           return [];
         }
       }),
     );
-    const answers = (await Promise.all(asked)).flat();
-    if (answers.length === 0 && away[0] !== undefined) throw away[0];
-    return answers;
+    const responses = (await Promise.all(requests)).flat();
+    if (responses.length === 0 && errors[0] !== undefined) throw errors[0];
+    return responses;
   }
 
   async controller(): Promise<Connection> {
@@ -224,47 +222,47 @@ export class Network {
     return this.#controller < 0 ? this.any() : this.node(this.#controller);
   }
 
-  /** Nodes as of the last look-up. */
+  /** The nodes in the latest Metadata response. */
   get nodes(): readonly NodeAddress[] {
     return [...this.#nodes.values()];
   }
 
-  /** Where groups live; `use` runs again when it has moved. */
+  /** Runs `use` against the group's coordinator, and retries if the coordinator moves. */
   async atCoordinator<T>(group: string, use: (connection: Connection) => Promise<T>): Promise<T> {
     return this.patiently(async () => {
       try {
         return await use(await this.#coordinator(group));
       } catch (error) {
-        if (isLost(error)) this.#coordinators.delete(group);
+        if (invalidatesCache(error)) this.#coordinators.delete(group);
         throw error;
       }
     });
   }
 
-  /** What changes metadata goes to the controller; `use` runs again when that has moved. */
+  /** Runs `use` against the controller, and retries if the controller moves. */
   async atController<T>(use: (connection: Connection) => Promise<T>): Promise<T> {
     return this.patiently(async () => {
       try {
         return await use(await this.controller());
       } catch (error) {
-        if (isLost(error)) this.#controller = -1;
+        if (invalidatesCache(error)) this.#controller = -1;
         throw error;
       }
     });
   }
 
   async #coordinator(group: string): Promise<Connection> {
-    const known = this.#coordinators.get(group);
-    if (known !== undefined) return this.node(known);
+    const cached = this.#coordinators.get(group);
+    if (cached !== undefined) return this.node(cached);
     const connection = await this.any();
     const version = connection.versionOf(apis.FindCoordinator);
     const single = version < 4;
-    const answer = await connection.request(apis.FindCoordinator, version, {
+    const response = await connection.request(apis.FindCoordinator, version, {
       key: single ? group : "",
       keyType: 0,
       coordinatorKeys: single ? [] : [group],
     });
-    const found = single ? answer : answer.coordinators[0];
+    const found = single ? response : response.coordinators[0];
     if (found === undefined) {
       throw new KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, `group ${group}`);
     }
@@ -277,71 +275,71 @@ export class Network {
 
   async #lookUp(name: string): Promise<TopicMetadata> {
     const before = this.#topics.get(name)?.topic;
-    const answer = await this.#metadata([name]);
-    const topic = answer.topics[0];
+    const response = await this.#metadata([name]);
+    const topic = response.topics[0];
     if (topic === undefined) throw new KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, `topic ${name}`);
     if (topic.errorCode !== ErrorCode.NONE) {
       const retriable = topic.errorCode === ErrorCode.LEADER_NOT_AVAILABLE;
-      if (retriable) this.#askAnother();
+      if (retriable) this.#rotateNode();
       throw new KafkaError(topic.errorCode, `topic ${name}`, null, retriable);
     }
     const found = topicOf(topic);
-    if (before !== undefined && !hasNews(before, found)) this.#askAnother();
+    if (before !== undefined && !hasNewerEpoch(before, found)) this.#rotateNode();
     return newest(before, found);
   }
 
-  /** The others may have left a node behind: the next look-up asks one of them. */
-  #askAnother(): void {
-    this.#proven = null;
-    this.#turn += 1;
+  /** The current node may be partitioned from the cluster, so use another for the next lookup. */
+  #rotateNode(): void {
+    this.#preferredAddress = null;
+    this.#rotation += 1;
   }
 
-  /** Who hears no leader of the metadata knows what was: then the others are asked, one after another. */
-  async #view(names: readonly string[] | null): Promise<MetadataAnswer> {
-    let answer = await this.#metadata(names);
-    for (let left = this.#nodes.size; answer.controllerId < 0 && left > 1; left -= 1) {
+  /** A node without a controller may have stale metadata, so try the other nodes in turn. */
+  async #freshMetadata(names: readonly string[] | null): Promise<MetadataResponse> {
+    let response = await this.#metadata(names);
+    for (let left = this.#nodes.size; response.controllerId < 0 && left > 1; left -= 1) {
       try {
-        answer = await this.#metadata(names, otherViewMsMax);
+        response = await this.#metadata(names, fallbackMetadataMs);
       } catch (error) {
         if (!(error instanceof Unreachable)) throw error;
-        this.#askAnother();
+        this.#rotateNode();
       }
     }
-    return answer;
+    return response;
   }
 
   async #metadata(
     names: readonly string[] | null,
     timeoutMs = this.options.requestTimeoutMs,
-  ): Promise<MetadataAnswer> {
+  ): Promise<MetadataResponse> {
     const connection = await this.any();
     const version = connection.versionOf(apis.Metadata, 12);
     const request = metadataRequest(names);
-    const answer = await connection.request(apis.Metadata, version, request, timeoutMs);
+    const response = await connection.request(apis.Metadata, version, request, timeoutMs);
     this.#nodes.clear();
-    for (const { nodeId, host, port, rack } of answer.brokers) {
+    for (const { nodeId, host, port, rack } of response.brokers) {
       const address = formatAddress({ host, port });
       this.#nodes.set(nodeId, { id: nodeId, address, rack });
     }
-    this.#controller = answer.controllerId;
-    if (answer.controllerId < 0) this.#askAnother();
+    this.#controller = response.controllerId;
+    if (response.controllerId < 0) this.#rotateNode();
     const since = performance.now();
-    for (const topic of answer.topics) {
+    for (const topic of response.topics) {
       if (topic.errorCode !== ErrorCode.NONE || topic.name === null) continue;
       const found = newest(this.#topics.get(topic.name)?.topic, topicOf(topic));
       this.#topics.set(topic.name, { topic: found, since });
     }
-    return answer;
+    return response;
   }
 
   async #open(purpose: Purpose, address: string): Promise<Connection> {
     if (this.#closed) throw new WrongUse("the client is closed");
     const key = `${purpose} ${address}`;
-    const known = this.#connections.get(key);
-    if (known !== undefined) {
-      const connection = await known;
+    const cached = this.#connections.get(key);
+    if (cached !== undefined) {
+      const connection = await cached;
       if (!connection.lost) return connection;
-      if (this.#connections.get(key) === known) this.#connections.delete(key);
+      if (this.#connections.get(key) === cached) this.#connections.delete(key);
       return this.#open(purpose, address);
     }
     const opening = Connection.open(address, this.options);
@@ -355,15 +353,15 @@ export class Network {
   }
 }
 
-/** After which what was known of a coordinator or controller is to be forgotten. */
-function isLost(error: unknown): boolean {
+/** True if the error invalidates the cached coordinator or controller. */
+function invalidatesCache(error: unknown): boolean {
   return error instanceof Unreachable || (error instanceof KafkaError && isStale(error.code));
 }
 
-/** Doubles with every attempt up to a second, with a third of chance so that clients spread. */
-export function backoffMs(attempts: number, dice = Math.random()): number {
+/** Exponential backoff up to one second, with ±17% jitter. */
+export function backoffMs(attempts: number, random = Math.random()): number {
   const base = Math.min(backoffMsMin * 2 ** attempts, backoffMsMax);
-  return base * (0.83 + dice / 3);
+  return base * (0.83 + random / 3);
 }
 
 function metadataRequest(names: readonly string[] | null): RequestOf<typeof apis.Metadata> {
@@ -375,24 +373,26 @@ function metadataRequest(names: readonly string[] | null): RequestOf<typeof apis
   };
 }
 
-/** Of each partition the later leader: a node that was left behind names an earlier one (KIP-320). */
+/**
+ * Keeps the higher leader epoch of each partition, since a lagging node reports old ones (KIP-320).
+ */
 function newest(before: TopicMetadata | undefined, found: TopicMetadata): TopicMetadata {
   if (before?.topicId !== found.topicId) return found;
   const partitions = found.partitions.map((each, i) => {
-    const known = before.partitions[i];
-    return known !== undefined && known.leaderEpoch > each.leaderEpoch ? known : each;
+    const cached = before.partitions[i];
+    return cached !== undefined && cached.leaderEpoch > each.leaderEpoch ? cached : each;
   });
   return { ...found, partitions };
 }
 
-function hasNews(before: TopicMetadata, found: TopicMetadata): boolean {
+function hasNewerEpoch(before: TopicMetadata, found: TopicMetadata): boolean {
   if (before.topicId !== found.topicId) return true;
   return found.partitions.some(
     ({ leaderEpoch }, i) => leaderEpoch > (before.partitions[i]?.leaderEpoch ?? -1),
   );
 }
 
-function topicOf({ name, topicId, isInternal, partitions }: TopicAnswer): TopicMetadata {
+function topicOf({ name, topicId, isInternal, partitions }: TopicResponse): TopicMetadata {
   return {
     name: name ?? "",
     topicId,

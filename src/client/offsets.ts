@@ -1,4 +1,4 @@
-// Offsets by time, asked of the leaders: one request per leader, again where a leader has moved.
+// ListOffsets: one request per leader, retried if a leader moves.
 
 import { ErrorCode } from "../base/error_code.ts";
 import { none, partitionIndex } from "../base/ids.ts";
@@ -16,18 +16,18 @@ export interface TimeQuery extends PartitionId {
   readonly timestamp: number;
 }
 
-/** Special times of ListOffsets. */
+/** Special timestamps of ListOffsets. */
 export const Time = {
-  /** The offset that the next record will get, as far as records may be read. */
+  /** The high watermark. */
   latest: -1,
-  /** The first offset that can be read. */
+  /** The log start offset. */
   earliest: -2,
 } as const;
 
 export interface FoundOffset {
-  /** -1: no record is as late as that. */
+  /** -1 if no record has this timestamp or a later one. */
   readonly offset: number;
-  /** Of the record found; -1 for special times. */
+  /** The record's timestamp; -1 for a special timestamp. */
   readonly timestamp: number;
 }
 
@@ -35,50 +35,50 @@ export function keyOf({ topic, partition }: PartitionId): string {
   return `${topic}/${partition}`;
 }
 
-/** Answers in the order of the queries. */
+/** Returns the results in query order. */
 export async function listOffsets(
   network: Network,
   queries: readonly TimeQuery[],
 ): Promise<readonly FoundOffset[]> {
   const found = new Array<FoundOffset | null>(queries.length).fill(null);
   await network.patiently(async () => {
-    const open = queries
+    const pending = queries
       .map((query, index) => ({ query, index }))
       .filter(({ index }) => found[index] === null);
-    const byLeader = new Map<number, typeof open>();
-    for (const each of open) {
+    const byLeader = new Map<number, typeof pending>();
+    for (const each of pending) {
       const leader = await leaderOf(network, each.query);
-      const others = byLeader.get(leader);
-      if (others === undefined) byLeader.set(leader, [each]);
-      else others.push(each);
+      const group = byLeader.get(leader);
+      if (group === undefined) byLeader.set(leader, [each]);
+      else group.push(each);
     }
-    const asked = [...byLeader].map(async ([leader, each]) => {
-      const answers = await askLeader(
+    const requests = [...byLeader].map(async ([leader, each]) => {
+      const responses = await listOffsetsAt(
         network,
         leader,
         each.map(({ query }) => query),
       );
       let failed: KafkaError | null = null;
       for (const { query, index } of each) {
-        const answer = answers.get(keyOf(query));
-        if (answer === undefined) continue;
-        if (answer instanceof KafkaError) failed = answer;
-        else found[index] = answer;
-        if (answer instanceof KafkaError && isStale(answer.code)) network.forget(query.topic);
+        const response = responses.get(keyOf(query));
+        if (response === undefined) continue;
+        if (response instanceof KafkaError) failed = response;
+        else found[index] = response;
+        if (response instanceof KafkaError && isStale(response.code)) network.forget(query.topic);
       }
       if (failed !== null) throw failed;
     });
-    const outcomes = await Promise.allSettled(asked);
+    const outcomes = await Promise.allSettled(requests);
     for (const outcome of outcomes) {
       if (outcome.status === "fulfilled") continue;
-      for (const { query } of open) network.forget(query.topic);
+      for (const { query } of pending) network.forget(query.topic);
       throw outcome.reason;
     }
   });
   return found.map((each) => each ?? { offset: -1, timestamp: -1 });
 }
 
-/** @throws KafkaError LEADER_NOT_AVAILABLE, WrongUse for a partition that is not there. */
+/** @throws KafkaError LEADER_NOT_AVAILABLE, or UsageError if the partition does not exist. */
 export async function leaderOf(network: Network, id: PartitionId): Promise<number> {
   const metadata = await network.topic(id.topic);
   const partition = metadata.partitions[id.partition];
@@ -93,7 +93,7 @@ export async function leaderOf(network: Network, id: PartitionId): Promise<numbe
   return partition.leader;
 }
 
-async function askLeader(
+async function listOffsetsAt(
   network: Network,
   leader: number,
   queries: readonly TimeQuery[],
@@ -101,7 +101,7 @@ async function askLeader(
   const connection = await network.node(leader);
   const version = connection.versionOf(apis.ListOffsets);
   const byTopic = Map.groupBy(queries, ({ topic }) => topic);
-  const answer = await connection.request(apis.ListOffsets, version, {
+  const response = await connection.request(apis.ListOffsets, version, {
     replicaId: none,
     isolationLevel: 0,
     topics: [...byTopic].map(([name, each]) => ({
@@ -115,11 +115,11 @@ async function askLeader(
     timeoutMs: network.options.requestTimeoutMs,
   });
   const found = new Map<string, FoundOffset | KafkaError>();
-  for (const { name, partitions } of answer.topics) {
+  for (const { name, partitions } of response.topics) {
     for (const { partitionIndex: partition, errorCode, offset, timestamp } of partitions) {
       const key = keyOf({ topic: name, partition });
-      const refused = errorCode !== ErrorCode.NONE;
-      found.set(key, refused ? new KafkaError(errorCode, key) : { offset, timestamp });
+      const isError = errorCode !== ErrorCode.NONE;
+      found.set(key, isError ? new KafkaError(errorCode, key) : { offset, timestamp });
     }
   }
   return found;

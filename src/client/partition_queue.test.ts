@@ -13,14 +13,16 @@ const identity = { producerId: 7, producerEpoch: 0 };
 
 const leader = 1;
 
-/** A queue with `count` closed batches of two records each, whose leader knows nothing of the producer. */
+/**
+ * Returns a queue of `count` closed two-record batches. The leader has no state for the producer.
+ */
 function fresh(count: number): PartitionQueue {
   const queue = new PartitionQueue("t", 0, identity);
   fill(queue, count);
   return queue;
 }
 
-/** The same behind one that the leader has taken: the first sequence is 2. */
+/** Like `fresh`, after one acknowledged batch, so the first sequence is 2. */
 function filled(count: number): PartitionQueue {
   const queue = fresh(1);
   queue.done(take(queue));
@@ -51,7 +53,7 @@ function stamped({ bytes }: Batch): readonly [id: number, sequence: number] {
 }
 
 describe("client: a partition's queue", () => {
-  test("client: batches go out in order, five at a time", () => {
+  test("client: batches are sent in order, with at most five in flight", () => {
     const queue = filled(8);
     const out = Array.from({ length: batchesInFlightMax }, () => take(queue));
     expect(out.map(stamped)).toEqual([2, 4, 6, 8, 10].map((each) => [7, each] as const));
@@ -61,7 +63,7 @@ describe("client: a partition's queue", () => {
     expect(stamped(take(queue))).toEqual([7, 12]);
   });
 
-  test("client: nothing passes the first batch at a leader that knows nothing of the producer", () => {
+  test("client: only one batch is in flight until the leader knows the producer", () => {
     const queue = fresh(3);
     const first = take(queue);
     expect(queue.take(leader, 100)).toBeNull();
@@ -72,7 +74,7 @@ describe("client: a partition's queue", () => {
     expect(queue.take(leader + 1, 100)).toBeNull();
   });
 
-  test("client: a new leader gets one batch first, once the old one has answered all", () => {
+  test("client: a new leader gets a single batch after the old leader has responded to all", () => {
     const queue = filled(3);
     queue.done(take(queue));
     const moved = queue.take(leader + 1, 100);
@@ -82,7 +84,7 @@ describe("client: a partition's queue", () => {
     expect(queue.take(leader + 1, 100)?.sequence).toBe(6);
   });
 
-  test("client: after a failure nothing new goes out until every answer is in, then in order", () => {
+  test("client: after a failure, in-flight batches drain before any is resent in order", () => {
     const queue = filled(4);
     const [a, b, c] = [take(queue), take(queue), take(queue)];
     queue.again(b, false, 0);
@@ -95,7 +97,7 @@ describe("client: a partition's queue", () => {
     ).toEqual([2, 4, 6, 8]);
   });
 
-  test("client: nothing passes a batch that may have been appended, refused later on or not", () => {
+  test("client: no batch overtakes one that may have been appended, even if its retry is rejected", () => {
     const queue = filled(3);
     queue.again(take(queue), true, 0);
     const again = take(queue);
@@ -106,14 +108,14 @@ describe("client: a partition's queue", () => {
     expect([take(queue), take(queue)].map(({ sequence }) => sequence)).toEqual([4, 6]);
   });
 
-  test("client: a batch that failed is not sent before its pause is over", () => {
+  test("client: a failed batch is not resent before its backoff expires", () => {
     const queue = filled(1);
     queue.again(take(queue), false, 500);
     expect(queue.take(leader, 499)).toBeNull();
     expect(take(queue, 500).attempts).toBe(2);
   });
 
-  test("client: sequences of a refused batch go to those behind it, not to those before", () => {
+  test("client: later batches reuse the sequences of a rejected batch", () => {
     const queue = filled(4);
     const [a, b, c] = [take(queue), take(queue), take(queue)];
     queue.again(a, false, 0);
@@ -127,7 +129,7 @@ describe("client: a partition's queue", () => {
     expect(stamped(take(queue))[1]).toBe(8);
   });
 
-  test("client: only the first of those under way can be out of order by itself", () => {
+  test("client: an out-of-order error is genuine only for the first batch in flight", () => {
     const queue = filled(3);
     const [a, b] = [take(queue), take(queue)];
     expect(queue.isExpected(a)).toBe(true);
@@ -136,13 +138,13 @@ describe("client: a partition's queue", () => {
     expect(queue.isExpected(b)).toBe(false);
   });
 
-  test("client: what waited too long is given up, and leaves no gap", () => {
+  test("client: expired batches leave no sequence gap", () => {
     const queue = filled(4);
     expect(queue.expire(2).map(({ sequence }) => sequence)).toEqual([2, 4]);
     expect([take(queue), take(queue)].map((each) => stamped(each)[1])).toEqual([2, 4]);
   });
 
-  test("client: a new producer begins at 0, and batches in doubt can be taken out before", () => {
+  test("client: a new producer ID restarts at sequence 0 without the in-doubt batches", () => {
     const queue = filled(3);
     queue.again(take(queue), true, 0);
     expect(queue.takeDoubtful().map(({ sequence }) => sequence)).toEqual([2]);
@@ -155,7 +157,7 @@ describe("client: a partition's queue", () => {
     ]);
   });
 
-  test("client: a batch that is too large comes again as two, with the same sequences", () => {
+  test("client: an oversized batch is split in two and keeps its sequences", () => {
     const queue = filled(2);
     const [a, b] = [take(queue), take(queue)];
     queue.split(a, "none");

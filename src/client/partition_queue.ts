@@ -1,19 +1,19 @@
-// Records of one partition on their way to its leader, in batches. A batch gets its sequence when it
-// is closed; it goes out in order, at most `batchesInFlightMax` at once, so that the leader, which
-// remembers as many, can tell a repeated batch from a new one. After a failure nothing new goes out
-// until every answer is in: what failed then goes first, in the order of its sequences.
+// The producer's queue of batches for one partition. A batch gets its sequence when it is closed.
+// Batches are sent in order with at most `batchesInFlightMax` in flight, which is as many as the
+// leader can deduplicate. After a failure, nothing is sent until all in-flight batches have
+// completed; the failed ones are then resent in sequence order.
 
 import { assert } from "../base/assert.ts";
 import { batchHeaderBytes, stampProducer } from "../wire/batch.ts";
 import { buildBatch, type NewRecord } from "../wire/records.ts";
 import { type Compression, compressBatch } from "./compression.ts";
 
-/** Kafka's bound for idempotent producers: the leader remembers five batches of each. */
+/** The leader remembers the last five batches of each idempotent producer. */
 export const batchesInFlightMax = 5;
-/** Length, attributes, deltas and counts of a record, at most. */
+/** Upper bound for a record's length, attributes, deltas and counts. */
 const recordOverheadBytes = 24;
 
-/** Told once per record: where it went, or why it did not. */
+/** Called once per record, with its offset or an error. */
 export type Acknowledge = (error: Error | null, offset: number, timestamp: number) => void;
 
 export interface Identity {
@@ -34,16 +34,16 @@ export function recordBytes(record: NewRecord): number {
 export interface Batch {
   readonly records: readonly NewRecord[];
   readonly acknowledge: readonly (Acknowledge | null)[];
-  /** Estimate that was taken from the producer's room. */
+  /** Estimated bytes reserved in the producer's buffer. */
   readonly reserved: number;
   readonly since: number;
-  /** As it goes out; its producer and sequence are stamped anew when they change. */
+  /** The encoded batch. Its producer ID and sequence are rewritten when they change. */
   bytes: Uint8Array;
   sequence: number;
   attempts: number;
-  /** It was sent and may have been appended, as far as is known. */
-  doubtful: boolean;
-  /** Kafka's code of the last refusal; 0 = there was none. */
+  /** An earlier attempt may have been appended. */
+  isInDoubt: boolean;
+  /** Kafka error code of the last failed attempt, or 0. */
   refusal: number;
 }
 
@@ -54,20 +54,20 @@ export class PartitionQueue {
   #acknowledge: (Acknowledge | null)[] = [];
   #openBytes = 0;
   #openSince = 0;
-  /** Closed batches that are not under way, by sequence. */
+  /** Closed batches that are not in flight, in sequence order. */
   readonly #ready: Batch[] = [];
   readonly #inFlight: Batch[] = [];
   #identity: Identity;
   #nextSequence = 0;
-  /** A batch has failed: what is under way is waited for. */
+  /** A batch has failed, and the queue is waiting for the batches in flight. */
   #draining = false;
-  /** First sequence that was given up and is not taken over yet; -1 = none. */
+  /** First sequence of a dropped batch that has not been reassigned yet, or -1. */
   #gap = -1;
-  /** Node that the last batch went to; -1 = there was none of this producer. */
+  /** Node that the last batch was sent to, or -1. */
   #leader = -1;
-  /** That node has taken a batch, so it refuses what comes out of order. */
-  #isKnown = false;
-  /** The next attempt is not before this time. */
+  /** That node has acknowledged a batch, so it checks this producer's sequences. */
+  #isKnownToLeader = false;
+  /** End of the retry backoff, in monotonic ms. */
   notBefore = 0;
 
   constructor(topic: string, partition: number, identity: Identity) {
@@ -84,27 +84,27 @@ export class PartitionQueue {
     return this.#inFlight.length;
   }
 
-  /** The oldest record that is not acknowledged; null when there is none. */
+  /** Enqueue time of the oldest unacknowledged record, or null. */
   get oldest(): number | null {
     const batch = this.#inFlight[0] ?? this.#ready[0];
     if (batch !== undefined) return batch.since;
     return this.#records.length === 0 ? null : this.#openSince;
   }
 
-  /** Kafka's code of what was last said to the oldest batch; 0 = nothing. */
+  /** Last Kafka error code of the oldest batch, or 0. */
   get refusal(): number {
     return (this.#inFlight[0] ?? this.#ready[0])?.refusal ?? 0;
   }
 
-  /** When the open batch shall be closed though it is not full; null without one. */
+  /** Returns when the open batch's linger time expires, or null if there is no open batch. */
   openUntil(lingerMs: number): number | null {
     return this.#records.length === 0 ? null : this.#openSince + lingerMs;
   }
 
-  /** True: the record did not fit into the open batch, which is closed now. */
+  /** Returns true if the record did not fit and the open batch was closed. */
   add(
     record: NewRecord,
-    /** `recordBytes` of it. */
+    /** `recordBytes(record)`. */
     size: number,
     acknowledge: Acknowledge | null,
     limits: { readonly batchBytes: number; readonly compression: Compression },
@@ -141,34 +141,33 @@ export class PartitionQueue {
   #close(
     records: readonly NewRecord[],
     acknowledge: readonly (Acknowledge | null)[],
-    about: Pick<Batch, "reserved" | "since" | "sequence">,
+    fields: Pick<Batch, "reserved" | "since" | "sequence">,
     compression: Compression,
   ): Batch {
-    const { sequence } = about;
+    const { sequence } = fields;
     const baseSequence = this.#identity.producerId >= 0 ? sequence : -1;
     const bytes = buildBatch(records, { ...this.#identity, baseSequence });
     return {
-      ...about,
+      ...fields,
       records,
       acknowledge,
       bytes: compressBatch(bytes, compression),
       attempts: 0,
-      doubtful: false,
+      isInDoubt: false,
       refusal: 0,
     };
   }
 
   /**
-   * The next batch to send to node `leader`, now under way; null when there is none or the turn is
-   * another's.
+   * Returns the next batch for `leader` and marks it in flight, or null if none may be sent now.
    */
   take(leader: number, nowMs: number): Batch | null {
     if (this.#draining || nowMs < this.notBefore) return null;
-    if (leader !== this.#leader) this.#isKnown = false;
-    // Who knows nothing of a producer takes any sequence: a second batch could pass the first.
-    if (this.#inFlight.length >= (this.#isKnown ? batchesInFlightMax : 1)) return null;
-    // It may be there already, and those behind it would pass it: leaders remember only five batches.
-    if (this.#inFlight.at(-1)?.doubtful === true) return null;
+    if (leader !== this.#leader) this.#isKnownToLeader = false;
+    // A leader accepts any sequence from an unknown producer, so a second batch could overtake.
+    if (this.#inFlight.length >= (this.#isKnownToLeader ? batchesInFlightMax : 1)) return null;
+    // Later batches could push an in-doubt batch out of the leader's five-batch window.
+    if (this.#inFlight.at(-1)?.isInDoubt === true) return null;
     const batch = this.#ready.shift();
     if (batch === undefined) return null;
     this.#leader = leader;
@@ -181,84 +180,83 @@ export class PartitionQueue {
     return this.#ready.length > 0;
   }
 
-  /** Nothing before it has failed or is under way: a sequence that is wrong is wrong by itself. */
+  /** True if no earlier batch has failed or is in flight, which could explain a sequence error. */
   isExpected(batch: Batch): boolean {
     return !this.#draining && this.#inFlight[0] === batch;
   }
 
-  /** Acknowledged. */
+  /** Removes an acknowledged batch. */
   done(batch: Batch): void {
-    this.#isKnown = true;
-    this.#leave(batch);
+    this.#isKnownToLeader = true;
+    this.#removeInFlight(batch);
   }
 
   /**
-   * Shall be sent again, after those before it. `doubtful`: it may have been appended; a refusal later
-   * on says nothing of that.
+   * Requeues a batch in sequence order. Once `isInDoubt`, it stays so: a later rejection does not
+   * prove that the earlier attempt was not appended.
    */
-  again(batch: Batch, doubtful: boolean, notBefore: number): void {
+  again(batch: Batch, isInDoubt: boolean, notBefore: number): void {
     this.#draining = true;
-    batch.doubtful ||= doubtful;
+    batch.isInDoubt ||= isInDoubt;
     this.notBefore = Math.max(this.notBefore, notBefore);
-    this.#back(batch);
-    this.#leave(batch);
+    this.#requeue(batch);
+    this.#removeInFlight(batch);
   }
 
   /**
-   * Refused for its size, and not appended: shall be sent again as two, whose records have the
-   * sequences that they had.
+   * Requeues a batch that was rejected as too large as two halves. Records keep their sequences.
    */
   split(batch: Batch, compression: Compression): void {
     this.#draining = true;
     const { records, acknowledge, sequence, since } = batch;
     const middle = Math.ceil(records.length / 2);
-    assert(middle < records.length, "a batch that is split has two records");
+    assert(middle < records.length, "only a batch with at least two records is split");
     const parts = [[0, middle] as const, [middle, records.length] as const];
     for (const [from, to] of parts) {
       const first = sequenceAfter(sequence, from);
-      const [some, tell] = [records.slice(from, to), acknowledge.slice(from, to)];
-      const reserved = some.reduce((sum, record) => sum + recordBytes(record), 0);
-      const about = { reserved, since, sequence: first };
-      this.#back(this.#close(some, tell, about, compression));
+      const [half, callbacks] = [records.slice(from, to), acknowledge.slice(from, to)];
+      const reserved = half.reduce((sum, record) => sum + recordBytes(record), 0);
+      const fields = { reserved, since, sequence: first };
+      this.#requeue(this.#close(half, callbacks, fields, compression));
     }
-    this.#leave(batch);
+    this.#removeInFlight(batch);
   }
 
   /**
-   * Given up, and not appended: its sequences go to those behind it. What is under way behind it is
-   * refused by the leader, since a sequence is missing, and comes back.
+   * Drops a batch that was not appended; later batches take over its sequences. The leader rejects
+   * those that are already in flight because of the gap, so they are requeued.
    */
   refused(batch: Batch): void {
     this.#draining = true;
-    this.#missing(batch.sequence);
-    this.#leave(batch);
+    this.#recordGap(batch.sequence);
+    this.#removeInFlight(batch);
   }
 
-  /** Batches that wait since `before`; they are given up, and were not appended unless doubtful. */
+  /** Removes and returns the waiting batches that were created before `before`. */
   expire(before: number): readonly Batch[] {
     const expired = this.#ready.filter((batch) => batch.since < before);
     if (expired.length === 0) return expired;
     const rest = this.#ready.filter((batch) => batch.since >= before);
     this.#ready.splice(0, this.#ready.length, ...rest);
-    for (const batch of expired) this.#missing(batch.sequence);
+    for (const batch of expired) this.#recordGap(batch.sequence);
     if (this.#inFlight.length > 0) this.#draining = true;
-    this.#settle();
+    this.#finishDraining();
     return expired;
   }
 
-  /** Batches that wait and may have been appended: under a new identity they might be doubled. */
+  /** Removes and returns the in-doubt batches, which a new producer ID could duplicate. */
   takeDoubtful(): readonly Batch[] {
-    const doubtful = this.#ready.filter((batch) => batch.doubtful);
-    const rest = this.#ready.filter((batch) => !batch.doubtful);
+    const inDoubt = this.#ready.filter((batch) => batch.isInDoubt);
+    const rest = this.#ready.filter((batch) => !batch.isInDoubt);
     this.#ready.splice(0, this.#ready.length, ...rest);
-    return doubtful;
+    return inDoubt;
   }
 
-  /** A new producer: sequences begin at 0. Nothing is under way. */
+  /** Switches to a new producer ID and restarts sequences at 0. */
   identify(identity: Identity): void {
-    assert(this.#inFlight.length === 0, "a producer changes when nothing is under way");
+    assert(this.#inFlight.length === 0, "the producer ID changes only with no batch in flight");
     this.#identity = identity;
-    this.#isKnown = false;
+    this.#isKnownToLeader = false;
     this.#gap = -1;
     this.#renumber(0);
   }
@@ -276,7 +274,7 @@ export class PartitionQueue {
     this.#nextSequence = sequence;
   }
 
-  #back(batch: Batch): void {
+  #requeue(batch: Batch): void {
     let at = 0;
     while (at < this.#ready.length && isBefore(this.#ready[at]?.sequence ?? 0, batch.sequence)) {
       at += 1;
@@ -284,22 +282,22 @@ export class PartitionQueue {
     this.#ready.splice(at, 0, batch);
   }
 
-  #leave(batch: Batch): void {
+  #removeInFlight(batch: Batch): void {
     const at = this.#inFlight.indexOf(batch);
-    assert(at >= 0, "a batch leaves once");
+    assert(at >= 0, "a batch completes once");
     this.#inFlight.splice(at, 1);
-    this.#settle();
+    this.#finishDraining();
   }
 
-  #missing(sequence: number): void {
+  #recordGap(sequence: number): void {
     if (this.#gap === -1 || isBefore(sequence, this.#gap)) this.#gap = sequence;
   }
 
-  #settle(): void {
+  #finishDraining(): void {
     if (this.#inFlight.length > 0) return;
     this.#draining = false;
     if (this.#gap < 0) return;
-    // What waits in front of the gap keeps its sequences.
+    // Batches before the gap keep their sequences.
     const first = this.#ready[0]?.sequence ?? this.#gap;
     this.#renumber(isBefore(first, this.#gap) ? first : this.#gap);
     this.#gap = -1;

@@ -1,11 +1,10 @@
-// Which partition a record without a key goes to: one until its batch is full, then another (KIP-480).
-// With a key it is `partitionOfKey` of the wire room, as Kafka's Java client does it.
+// The sticky partitioner (KIP-480): records without a key go to one partition until its batch is
+// full. Records with a key use `partitionOfKey`, as in Kafka's Java client.
 
-/** Where records without a key go. */
 export class StickyPartitioner {
   #current = -1;
 
-  /** A partition of `usable`, the same one until `turn`. */
+  /** Returns the same partition from `usable` until `rotate` is called. */
   pick(usable: readonly number[]): number {
     if (!usable.includes(this.#current)) {
       this.#current = usable[Math.floor(Math.random() * usable.length)] ?? 0;
@@ -13,7 +12,7 @@ export class StickyPartitioner {
     return this.#current;
   }
 
-  /** The batch for `partition` is full: the next pick is another partition, where there is one. */
+  /** Moves to another partition, if there is one, because the batch for `partition` is full. */
   turn(partition: number, usable: readonly number[]): void {
     if (partition !== this.#current) return;
     const others = usable.filter((each) => each !== partition);

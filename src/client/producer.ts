@@ -1,6 +1,6 @@
-// The idempotent producer. Records wait in a queue per partition until a batch is full or has waited
-// long enough; batches go to the leaders, those of several partitions in one request. One method,
-// `#pump`, decides what can be sent: it runs after everything that may change that.
+// The idempotent producer. Records queue per partition until a batch is full or its linger time
+// expires. Batches for the same leader share a request. `#pump` sends whatever is ready and runs
+// after every state change.
 
 import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId, none, partitionIndex } from "../base/ids.ts";
@@ -32,57 +32,57 @@ import { StickyPartitioner } from "./partitioner.ts";
 import { newRecord, type OutgoingRecord } from "./records.ts";
 
 export interface ProducerOptions {
-  /** Whose acknowledgement counts: W durable copies, the leader alone, or nobody's. Default all. */
+  /** Kafka's acks=all, 1 or 0. Only "all" is idempotent. Default "all". */
   readonly acks?: "all" | "leader" | "none";
   /** Default none. */
   readonly compression?: Compression;
-  /** How long a record waits for others to share its batch. Default 5 ms. */
+  /** Kafka's linger.ms. Default 5 ms. */
   readonly lingerMs?: number;
-  /** Bytes of a batch before compression. Default 1,000,000: Kafka's default for a topic takes it. */
+  /** Batch size before compression. Default 1,000,000, which fits the default max.message.bytes. */
   readonly batchBytes?: number;
-  /** Bytes of records that wait or are under way; `send` waits for room. Default 64 MiB. */
+  /** Maximum bytes of unacknowledged records; `send` waits for capacity. Default 64 MiB. */
   readonly bufferBytes?: number;
-  /** After so long a record that could not be delivered is given up. Default 120 s. */
+  /** Kafka's delivery.timeout.ms. Default 120 s. */
   readonly deliveryMs?: number;
 }
 
-/** Where a record went. */
+/** The position of an acknowledged record. */
 export interface Delivered {
   readonly topic: string;
   readonly partition: number;
   /** -1 with `acks: "none"`. */
   readonly offset: number;
-  /** The record's, or the node's where the topic says LogAppendTime. */
+  /** The record's timestamp, or the broker's if the topic uses LogAppendTime. */
   readonly timestamp: number;
 }
 
-/** Told of one record: `delivered` is null exactly when there is an error. */
+/** Called once per record. `delivered` is null if and only if there is an error. */
 export type OnDelivery = (error: Error | null, delivered: Delivered | null) => void;
 
-/** Requests to one leader that are not answered. */
+/** Requests in flight per leader. */
 const requestsPerLeaderMax = 5;
 const requestBytesMax = 8 * 1024 * 1024;
-/** Records that wait for room or for what is known of their topic. */
+/** Calls to `send` that may wait for buffer capacity. */
 const waitingMax = 100_000;
 const metadataAgeMs = 60_000;
-const identifyPauseMs = 250;
+const initBackoffMs = 250;
 const acksOf = { all: -1, leader: 1, none: 0 } as const;
 
-type PartitionAnswer = ResponseOf<typeof apis.Produce>["topics"][number]["partitions"][number];
+type PartitionResponse = ResponseOf<typeof apis.Produce>["topics"][number]["partitions"][number];
 
-/** Until when a batch that failed waits. */
-type Pause = (batch: Batch) => number;
+/** Returns the time before which a failed batch is not retried. */
+type Backoff = (batch: Batch) => number;
 
-/** Batches that failed in one request go into one again: each alone would be a request of its own. */
-function pauseOfAll(): Pause {
+/** Gives all batches of a failed request the same jitter, so that they share a request again. */
+function sharedBackoff(): Backoff {
   const now = performance.now();
-  const dice = Math.random();
-  return ({ attempts }) => now + backoffMs(attempts - 1, dice);
+  const random = Math.random();
+  return ({ attempts }) => now + backoffMs(attempts - 1, random);
 }
 
-interface Waiting {
+interface PendingRecord {
   readonly record: NewRecord;
-  /** Taken from the producer's room. */
+  /** Reserved in the producer's buffer. */
   readonly bytes: number;
   readonly partition: number | null;
   readonly acknowledge: OnDelivery | null;
@@ -92,12 +92,12 @@ interface Topic {
   metadata: TopicMetadata | null;
   since: number;
   loading: boolean;
-  /** Partitions with a leader; all of them while none has one. */
+  /** Partitions that have a leader, or all partitions if none has. */
   usable: readonly number[];
   readonly sticky: StickyPartitioner;
   readonly queues: Map<number, PartitionQueue>;
-  /** Until the topic is known. */
-  readonly waiting: Waiting[];
+  /** Records waiting for the topic's metadata. */
+  readonly waiting: PendingRecord[];
 }
 
 interface Leader {
@@ -113,12 +113,12 @@ export class Producer {
   readonly #options: Required<ProducerOptions>;
   readonly #topics = new Map<string, Topic>();
   readonly #leaders = new Map<number, Leader>();
-  /** Callers that wait for room, in order. */
-  readonly #forRoom: (() => void)[] = [];
-  readonly #forEmpty: (() => void)[] = [];
+  /** Callers waiting for buffer capacity, in call order. */
+  readonly #capacityWaiters: (() => void)[] = [];
+  readonly #flushWaiters: (() => void)[] = [];
   #identity: Identity = noIdentity;
-  /** The producer id is asked for; nothing is sent before it is there. */
-  #identifying = false;
+  /** InitProducerId is in flight. Nothing is sent until it completes. */
+  #isInitializing = false;
   #needsIdentity: boolean;
   #reserved = 0;
   #unacknowledged = 0;
@@ -141,10 +141,10 @@ export class Producer {
   }
 
   /**
-   * Sends one record and waits until it is acknowledged. Call it without awaiting each call to have
-   * records share batches; order within a partition is the order of the calls.
-   * @throws KafkaError when the cluster refuses the record.
-   * @throws Unreachable when it could not be delivered in time; whether it was appended is unknown.
+   * Sends one record and resolves when it is acknowledged. Concurrent calls share batches, and
+   * records of one partition keep their call order.
+   * @throws KafkaError if the cluster rejects the record.
+   * @throws UnreachableError if delivery times out. The record may have been appended.
    */
   send(record: OutgoingRecord): Promise<Delivered> {
     const { promise, resolve, reject } = Promise.withResolvers<Delivered>();
@@ -153,45 +153,45 @@ export class Producer {
         if (delivered === null) reject(error ?? new WrongUse("not delivered"));
         else resolve(delivered);
       });
-    if (this.#forRoom.length === 0 && this.hasRoom) take();
-    else if (this.#forRoom.length >= waitingMax) {
-      reject(new WrongUse(`${waitingMax} records wait for room; await some of them`));
-    } else this.#forRoom.push(take);
+    if (this.#capacityWaiters.length === 0 && this.hasRoom) take();
+    else if (this.#capacityWaiters.length >= waitingMax) {
+      reject(new WrongUse(`${waitingMax} records are waiting for buffer capacity; await some sends first`));
+    } else this.#capacityWaiters.push(take);
     return promise;
   }
 
   /**
-   * Takes a record at once; `onDelivery` is told later, in any case. The cheap way for many records:
-   * await `room()` now and then, and `flush()` at the end.
+   * Buffers a record without waiting; `onDelivery` is always called. This is cheaper than `send`
+   * for many records. Await `waitForCapacity()` regularly and `flush()` at the end.
    */
   enqueue(record: OutgoingRecord, onDelivery: OnDelivery | null = null): void {
     if (this.#closed) throw new WrongUse("the producer is closed");
-    const made = newRecord(record);
-    const bytes = recordBytes(made);
+    const encoded = newRecord(record);
+    const bytes = recordBytes(encoded);
     this.#reserved += bytes;
     this.#unacknowledged += 1;
     const now = performance.now();
     const topic = this.#topic(record.topic, now);
     const partition = record.partition ?? null;
-    const waiting = { record: made, bytes, partition, acknowledge: onDelivery };
+    const waiting = { record: encoded, bytes, partition, acknowledge: onDelivery };
     if (topic.metadata === null) topic.waiting.push(waiting);
-    else this.#place(record.topic, topic, topic.metadata, waiting, now);
+    else this.#assignPartition(record.topic, topic, topic.metadata, waiting, now);
   }
 
-  /** False: `bufferBytes` of records wait for their acknowledgement. */
+  /** False while `bufferBytes` of records are unacknowledged. */
   get hasRoom(): boolean {
     return this.#reserved < this.#options.bufferBytes;
   }
 
-  /** Resolves as soon as there is room for more records. */
+  /** Resolves when the buffer has capacity for more records. */
   room(): Promise<void> {
     if (this.hasRoom) return Promise.resolve();
     const { promise, resolve } = Promise.withResolvers<void>();
-    this.#forRoom.push(resolve);
+    this.#capacityWaiters.push(resolve);
     return promise;
   }
 
-  /** What a node last said to records that wait to be sent again; null: nothing. */
+  /** The last broker error for a batch that is waiting for a retry, or null. */
   get refusal(): KafkaError | null {
     for (const [name, { queues }] of this.#topics)
       for (const { partition, refusal } of queues.values())
@@ -199,13 +199,13 @@ export class Producer {
     return null;
   }
 
-  /** Sends everything without further waiting; resolves when every record has its answer. */
+  /** Sends all buffered records without lingering. Resolves when each has succeeded or failed. */
   async flush(): Promise<void> {
     this.#flushing += 1;
     try {
-      while (this.#unacknowledged > 0 || this.#forRoom.length > 0) {
+      while (this.#unacknowledged > 0 || this.#capacityWaiters.length > 0) {
         const { promise, resolve } = Promise.withResolvers<void>();
-        this.#forEmpty.push(resolve);
+        this.#flushWaiters.push(resolve);
         this.#pump();
         await promise;
       }
@@ -214,7 +214,7 @@ export class Producer {
     }
   }
 
-  /** Flushes, then takes no more. */
+  /** Flushes, then rejects further records. */
   async close(): Promise<void> {
     await this.flush();
     this.#closed = true;
@@ -241,14 +241,14 @@ export class Producer {
     return topic;
   }
 
-  /** Looks the topic up in the background, once at a time. */
+  /** Refreshes the topic's metadata in the background, unless a refresh is in flight. */
   #load(name: string, topic: Topic): void {
     if (topic.loading) return;
     topic.loading = true;
     topic.since = performance.now();
     this.#network
       .topic(name)
-      .then((metadata) => this.#loaded(name, topic, metadata))
+      .then((metadata) => this.#applyMetadata(name, topic, metadata))
       .catch((error: unknown) => this.#failTopic(name, topic, error))
       .finally(() => {
         topic.loading = false;
@@ -256,35 +256,35 @@ export class Producer {
       });
   }
 
-  #loaded(name: string, topic: Topic, metadata: TopicMetadata): void {
-    const led = metadata.partitions.filter(({ leader }) => leader >= 0);
-    const usable = led.length > 0 ? led : metadata.partitions;
+  #applyMetadata(name: string, topic: Topic, metadata: TopicMetadata): void {
+    const online = metadata.partitions.filter(({ leader }) => leader >= 0);
+    const usable = online.length > 0 ? online : metadata.partitions;
     topic.usable = usable.map(({ partition }) => partition);
     topic.metadata = metadata;
     const now = performance.now();
-    for (const waiting of topic.waiting.splice(0)) this.#place(name, topic, metadata, waiting, now);
+    for (const waiting of topic.waiting.splice(0)) this.#assignPartition(name, topic, metadata, waiting, now);
   }
 
-  /** What was sent before stays queued until its time is over: the topic was there once. */
+  /** Fails the records waiting for metadata. Queued batches stay until their delivery timeout. */
   #failTopic(name: string, topic: Topic, error: unknown): void {
     const reason = error instanceof Error ? error : new Error(String(error));
     if (topic.metadata === null) this.#topics.delete(name);
     for (const { bytes, acknowledge } of topic.waiting.splice(0)) {
-      this.#acknowledged(bytes);
+      this.#release(bytes);
       acknowledge?.(reason, null);
     }
   }
 
-  #place(name: string, topic: Topic, metadata: TopicMetadata, waiting: Waiting, now: number): void {
+  #assignPartition(name: string, topic: Topic, metadata: TopicMetadata, waiting: PendingRecord, now: number): void {
     const { record, bytes, acknowledge } = waiting;
     const count = metadata.partitions.length;
     const picked = record.key === null ? topic.sticky.pick(topic.usable) : null;
     const partition =
       waiting.partition ?? picked ?? partitionOfKey(record.key ?? new Uint8Array(0), count);
     if (partition < 0 || partition >= count || !Number.isInteger(partition)) {
-      this.#acknowledged(bytes);
-      const words = `topic ${name} has partitions 0 to ${count - 1}, not ${partition}`;
-      acknowledge?.(new WrongUse(words), null);
+      this.#release(bytes);
+      const message = `topic ${name} has partitions 0 to ${count - 1}, not ${partition}`;
+      acknowledge?.(new WrongUse(message), null);
       return;
     }
     let queue = topic.queues.get(partition);
@@ -292,7 +292,7 @@ export class Producer {
       queue = new PartitionQueue(name, partition, this.#identity);
       topic.queues.set(partition, queue);
     }
-    const tell: Acknowledge | null =
+    const callback: Acknowledge | null =
       acknowledge === null
         ? null
         : (error, offset, timestamp) =>
@@ -300,7 +300,7 @@ export class Producer {
               error,
               error === null ? { topic: name, partition, offset, timestamp } : null,
             );
-    if (queue.add(record, bytes, tell, this.#options, now)) {
+    if (queue.add(record, bytes, callback, this.#options, now)) {
       if (record.key === null) topic.sticky.turn(partition, topic.usable);
       this.#pump();
     } else {
@@ -308,7 +308,7 @@ export class Producer {
     }
   }
 
-  /** Pumps at `at`, or earlier when that was asked for before. */
+  /** Schedules `#pump` for `at`, unless it is already scheduled earlier. */
   #wake(at: number): void {
     if (at >= this.#wakeAt) return;
     if (this.#timer !== null) clearTimeout(this.#timer);
@@ -316,7 +316,7 @@ export class Producer {
     this.#timer = setTimeout(() => this.#pump(), Math.max(0, at - performance.now()));
   }
 
-  /** Sends what can be sent, gives up what is too old, and sets the time to look again. */
+  /** Sends ready batches, expires old ones and schedules the next run. */
   #pump(): void {
     if (this.#closed) return;
     if (this.#timer !== null) clearTimeout(this.#timer);
@@ -348,13 +348,13 @@ export class Producer {
         } else next = Math.min(next, topic.since + 101);
       }
     }
-    if (this.#needsIdentity) this.#identify();
-    else for (const [id, queues] of byLeader) next = Math.min(next, this.#serve(id, queues, now));
+    if (this.#needsIdentity) this.#initProducerId();
+    else for (const [id, queues] of byLeader) next = Math.min(next, this.#sendToLeader(id, queues, now));
     if (next < Number.POSITIVE_INFINITY) this.#wake(next);
   }
 
-  /** Sends to one leader; returns when to look again. */
-  #serve(id: number, queues: readonly PartitionQueue[], now: number): number {
+  /** Sends batches to one leader and returns the time of the next attempt. */
+  #sendToLeader(id: number, queues: readonly PartitionQueue[], now: number): number {
     let leader = this.#leaders.get(id);
     if (leader === undefined) {
       leader = { connection: null, opening: false, inFlight: 0, failures: 0, notBefore: 0 };
@@ -391,7 +391,7 @@ export class Producer {
         leader.failures = 0;
       })
       .catch(() => {
-        // The node may be gone for good: its partitions may have other leaders by now.
+        // The node's partitions may have new leaders.
         leader.notBefore = performance.now() + backoffMs(leader.failures);
         leader.failures += 1;
         for (const [name, topic] of this.#topics) {
@@ -427,60 +427,60 @@ export class Producer {
       })),
     };
     leader.inFlight += 1;
-    const answered = this.#answered(connection, request, acks === 0);
-    answered
+    const responded = this.#request(connection, request, acks === 0);
+    responded
       .then((find) => {
-        const pause = pauseOfAll();
+        const backoff = sharedBackoff();
         for (const [queue, batch] of batches) {
-          const answer = find(queue);
-          if (answer === null) this.#deliver(queue, batch, -1, -1);
-          else this.#judge(queue, batch, answer, pause);
+          const response = find(queue);
+          if (response === null) this.#deliver(queue, batch, -1, -1);
+          else this.#handleResponse(queue, batch, response, backoff);
         }
       })
-      .catch((error: unknown) => this.#lost(batches, error))
+      .catch((error: unknown) => this.#handleFailure(batches, error))
       .finally(() => {
         leader.inFlight -= 1;
         this.#pump();
       });
   }
 
-  /** Finds the answer about a queue's batch; null where none was asked for. */
-  async #answered(
+  /** Returns a function that finds a queue's partition response, which is null for acks=0. */
+  async #request(
     connection: Connection,
     request: RequestOf<typeof apis.Produce>,
-    silent: boolean,
-  ): Promise<(queue: PartitionQueue) => PartitionAnswer | null> {
+    isFireAndForget: boolean,
+  ): Promise<(queue: PartitionQueue) => PartitionResponse | null> {
     const version = connection.versionOf(apis.Produce, 12);
-    if (silent) {
-      await connection.tell(apis.Produce, version, request);
+    if (isFireAndForget) {
+      await connection.callback(apis.Produce, version, request);
       return () => null;
     }
-    const answer = await connection.request(
+    const response = await connection.request(
       apis.Produce,
       version,
       request,
       this.#network.options.requestTimeoutMs,
     );
     const topics = new Map(
-      answer.topics.map(({ name, partitions }) => [
+      response.topics.map(({ name, partitions }) => [
         name,
-        new Map(partitions.map((each): [number, PartitionAnswer] => [each.index, each])),
+        new Map(partitions.map((each): [number, PartitionResponse] => [each.index, each])),
       ]),
     );
     return (queue) => {
       const found = topics.get(queue.topic)?.get(queue.partition);
-      if (found === undefined) throw new Unreachable(connection.address, "left out an answer");
+      if (found === undefined) throw new Unreachable(connection.address, "omitted a partition from its Produce response");
       return found;
     };
   }
 
-  #judge(queue: PartitionQueue, batch: Batch, answer: PartitionAnswer, pause: Pause): void {
-    const { errorCode: code, baseOffset, logAppendTimeMs, errorMessage, recordErrors } = answer;
+  #handleResponse(queue: PartitionQueue, batch: Batch, response: PartitionResponse, backoff: Backoff): void {
+    const { errorCode: code, baseOffset, logAppendTimeMs, errorMessage, recordErrors } = response;
     if (code === ErrorCode.NONE || code === ErrorCode.DUPLICATE_SEQUENCE_NUMBER) {
       this.#deliver(queue, batch, baseOffset, logAppendTimeMs);
       return;
     }
-    const notBefore = pause(batch);
+    const notBefore = backoff(batch);
     batch.refusal = code;
     if (code === ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER && this.#options.acks === "all") {
       if (queue.isExpected(batch)) this.#needsIdentity = true;
@@ -497,25 +497,25 @@ export class Producer {
     } else if (
       code === ErrorCode.MESSAGE_TOO_LARGE &&
       batch.records.length > 1 &&
-      !batch.doubtful
+      !batch.isInDoubt
     ) {
       queue.split(batch, this.#options.compression);
     } else {
       const first = recordErrors[0];
-      const words = errorMessage ?? first?.message ?? null;
-      this.#refused(queue, batch, new KafkaError(code, `${queue.topic}/${queue.partition}`, words));
+      const message = errorMessage ?? first?.message ?? null;
+      this.#reject(queue, batch, new KafkaError(code, `${queue.topic}/${queue.partition}`, message));
     }
   }
 
-  #lost(batches: readonly (readonly [PartitionQueue, Batch])[], error: unknown): void {
-    const lasting = !(error instanceof Unreachable);
-    const pause = pauseOfAll();
+  #handleFailure(batches: readonly (readonly [PartitionQueue, Batch])[], error: unknown): void {
+    const isFatal = !(error instanceof Unreachable);
+    const backoff = sharedBackoff();
     for (const [queue, batch] of batches) {
-      if (lasting) {
-        this.#refused(queue, batch, error instanceof Error ? error : new Error(String(error)));
+      if (isFatal) {
+        this.#reject(queue, batch, error instanceof Error ? error : new Error(String(error)));
       } else {
         this.#reload(queue.topic);
-        queue.again(batch, true, pause(batch));
+        queue.again(batch, true, backoff(batch));
       }
     }
   }
@@ -528,7 +528,7 @@ export class Producer {
 
   #deliver(queue: PartitionQueue, batch: Batch, baseOffset: number, appendTime: number): void {
     queue.done(batch);
-    this.#acknowledged(batch.reserved, batch.records.length);
+    this.#release(batch.reserved, batch.records.length);
     for (let i = 0; i < batch.records.length; i += 1) {
       const timestamp = appendTime >= 0 ? appendTime : (batch.records[i]?.timestamp ?? -1);
       batch.acknowledge[i]?.(null, baseOffset < 0 ? -1 : baseOffset + i, timestamp);
@@ -536,76 +536,77 @@ export class Producer {
   }
 
   #fail(batch: Batch, error: Error): void {
-    this.#acknowledged(batch.reserved, batch.records.length);
+    this.#release(batch.reserved, batch.records.length);
     for (const acknowledge of batch.acknowledge) acknowledge?.(error, -1, -1);
   }
 
-  #refused(queue: PartitionQueue, batch: Batch, error: Error): void {
+  #reject(queue: PartitionQueue, batch: Batch, error: Error): void {
     queue.refused(batch);
     this.#abandon(batch);
     this.#fail(batch, error);
   }
 
   /**
-   * The sequences of a batch go to those behind it. Where it may have been appended, the leader would
-   * take them for its repetition and acknowledge what it never stored: they get a new producer.
+   * Later batches reuse the sequences of a dropped batch. If that batch may have been appended, the
+   * leader would acknowledge them as duplicates without storing them, so they need a new producer
+   * ID.
    */
   #abandon(batch: Batch): void {
-    if (batch.doubtful) this.#needsIdentity ||= this.#options.acks === "all";
+    if (batch.isInDoubt) this.#needsIdentity ||= this.#options.acks === "all";
   }
 
   #expire(queue: PartitionQueue, before: number): void {
     for (const batch of queue.expire(before)) {
       this.#abandon(batch);
-      const place = `${queue.topic}/${queue.partition}`;
-      const words = batch.doubtful
+      const location = `${queue.topic}/${queue.partition}`;
+      const message = batch.isInDoubt
         ? "whether they were appended is unknown"
         : "they were not appended";
       const refusal = batch.refusal === 0 ? null : codeName(batch.refusal);
-      const said = refusal === null ? "" : `; the last answer was ${refusal}`;
-      const late = `${batch.records.length} records not delivered in time; ${words}${said}`;
-      this.#fail(batch, new Unreachable(place, late, refusal));
+      const suffix = refusal === null ? "" : `; the last error was ${refusal}`;
+      const timeout = `${batch.records.length} records not delivered in time; ${message}${suffix}`;
+      this.#fail(batch, new Unreachable(location, timeout, refusal));
     }
   }
 
-  #acknowledged(bytes: number, records = 1): void {
+  #release(bytes: number, records = 1): void {
     this.#reserved -= bytes;
     this.#unacknowledged -= records;
-    while (this.#forRoom.length > 0 && this.hasRoom) this.#forRoom.shift()?.();
-    if (this.#unacknowledged === 0) for (const tell of this.#forEmpty.splice(0)) tell();
+    while (this.#capacityWaiters.length > 0 && this.hasRoom) this.#capacityWaiters.shift()?.();
+    if (this.#unacknowledged === 0) for (const callback of this.#flushWaiters.splice(0)) callback();
   }
 
   /**
-   * A new producer id, once nothing is under way. Batches that may have been appended under the old
-   * one are given up: under the new one they could be there twice.
+   * Requests a new producer ID once no batch is in flight. Batches that may have been appended
+   * under the old ID fail, because resending them could create duplicates.
    */
-  #identify(): void {
+  #initProducerId(): void {
     const queues = [...this.#topics.values()].flatMap(({ queues: each }) => [...each.values()]);
-    if (this.#identifying || queues.some(({ inFlight }) => inFlight > 0)) return;
+    if (this.#isInitializing || queues.some(({ inFlight }) => inFlight > 0)) return;
     if (queues.every(({ isEmpty }) => isEmpty)) return;
-    this.#identifying = true;
+    this.#isInitializing = true;
     this.#newIdentity()
       .then((identity) => {
         this.#needsIdentity = false;
         this.#identity = identity;
         for (const queue of queues) {
           for (const batch of queue.takeDoubtful()) {
-            const place = `${queue.topic}/${queue.partition}`;
+            const location = `${queue.topic}/${queue.partition}`;
             const refusal = batch.refusal === 0 ? null : codeName(batch.refusal);
-            const said = refusal === null ? "" : `; the last answer was ${refusal}`;
-            const words = `the producer was renewed; whether the records were appended is unknown${said}`;
-            this.#fail(batch, new Unreachable(place, words, refusal));
+            const suffix = refusal === null ? "" : `; the last error was ${refusal}`;
+            const message = `the producer ID was reset; whether the records were appended is unknown${suffix}`;
+            this.#fail(batch, new Unreachable(location, message, refusal));
           }
           queue.identify(identity);
         }
-        // Queues that were made meanwhile.
+        // Queues created while the request was in flight.
         for (const { queues: each } of this.#topics.values()) {
           for (const queue of each.values()) if (!queues.includes(queue)) queue.identify(identity);
         }
       })
       .catch((error: unknown) => {
-        if (!(error instanceof KafkaError) || error.retriable) return Bun.sleep(identifyPauseMs);
-        // No producer will ever be given: everything that waits has failed.
+        if (!(error instanceof KafkaError) || error.retriable) return Bun.sleep(initBackoffMs);
+        // The error is not retriable, so fail all queued records.
         for (const queue of queues) {
           queue.seal("none");
           for (const batch of queue.expire(Number.POSITIVE_INFINITY)) this.#fail(batch, error);
@@ -613,7 +614,7 @@ export class Producer {
         return null;
       })
       .finally(() => {
-        this.#identifying = false;
+        this.#isInitializing = false;
         this.#pump();
       });
   }
@@ -621,15 +622,15 @@ export class Producer {
   async #newIdentity(): Promise<Identity> {
     const connection = await this.#network.patiently(() => this.#network.any());
     const version = connection.versionOf(apis.InitProducerId);
-    const answer = await connection.request(apis.InitProducerId, version, {
+    const response = await connection.request(apis.InitProducerId, version, {
       transactionalId: null,
       transactionTimeoutMs: 60_000,
       producerId: none,
       producerEpoch: -1,
     });
-    if (answer.errorCode !== ErrorCode.NONE) {
-      throw new KafkaError(answer.errorCode, "a producer id");
+    if (response.errorCode !== ErrorCode.NONE) {
+      throw new KafkaError(response.errorCode, "InitProducerId");
     }
-    return { producerId: answer.producerId, producerEpoch: answer.producerEpoch };
+    return { producerId: response.producerId, producerEpoch: response.producerEpoch };
   }
 }

@@ -1,4 +1,4 @@
-// Records as the users of this library see them, on their way in and out.
+// The record types of the client's public API.
 
 import type { NewRecord, RecordHeader } from "../wire/records.ts";
 
@@ -13,13 +13,13 @@ export interface OutgoingRecord {
   readonly value: Bytes;
   /** Pairs, such as `Object.entries({ trace: "1" })`. */
   readonly headers?: Iterable<readonly [name: string, value: Bytes]>;
-  /** By default the key decides, or without one the producer. */
+  /** Default: chosen by the key's hash, or by the sticky partitioner if there is no key. */
   readonly partition?: number;
   /** Milliseconds since 1970; by default the time of the call. */
   readonly timestamp?: number;
 }
 
-/** A record that was read. Key, value and header values are views of the answer that brought them. */
+/** A consumed record. The key, value and header values are views into the fetch response. */
 export interface ConsumedRecord {
   readonly offset: number;
   /** Milliseconds since 1970; -1 = none. */

@@ -1,5 +1,5 @@
-// The client library against a real node: what it writes others read, what it asks it understands,
-// and no record is lost, doubled or out of order when connections break or the node is killed.
+// The client library against a real node: interoperability with kcat, the admin API, and no lost,
+// duplicated or reordered records when the node is killed.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { rejectionOf } from "../harness/rejection.ts";
@@ -42,7 +42,7 @@ async function readAll(topic: string, reader = client): Promise<string[][]> {
   return found;
 }
 
-test("client: a record comes back as it was sent, with key, headers and time", async () => {
+test("client: a record round-trips with its key, headers and timestamp", async () => {
   await client.admin.createTopic({ name: "whole", partitions: 3 });
   const producer = client.producer();
   const sent = await producer.send({
@@ -73,7 +73,7 @@ test("client: a record comes back as it was sent, with key, headers and time", a
 });
 
 for (const compression of ["none", "gzip", "zstd"] as const) {
-  test(`[system] client: kcat reads what it wrote (${compression})`, async () => {
+  test(`[system] client: kcat reads the produced records (${compression})`, async () => {
     const topic = `kcat-${compression}`;
     await client.admin.createTopic({ name: topic, partitions: 4 });
     const producer = client.producer({ compression });
@@ -92,7 +92,7 @@ for (const compression of ["none", "gzip", "zstd"] as const) {
   });
 }
 
-test("[system] client: a key lies where librdkafka puts it with Kafka's partitioner", async () => {
+test("[system] client: keys map to the same partitions as with librdkafka's murmur2 partitioner", async () => {
   await client.admin.createTopic({ name: "keys", partitions: 7 });
   const keys = Array.from({ length: 200 }, (_, i) => `${"k".repeat(i % 9)}${i}`);
   const args = ["-t", "keys", "-P", "-K:", "-X", "topic.partitioner=murmur2_random"];
@@ -131,12 +131,12 @@ test("client: records keep their order in a partition through many batches", asy
   expect(odd).toEqual(Array.from({ length: count / 2 }, (_, i) => `${2 * i + 1}`));
 });
 
-test("client: a node that is killed and comes back has each record once, in order", async () => {
-  const own = await Server.start();
+test("client: records are stored once and in order across node crashes", async () => {
+  const crashingServer = await Server.start();
   try {
-    await using mine = new Client({ bootstrap: [own.address], requestTimeoutMs: 10_000 });
-    await mine.admin.createTopic({ name: "killed", partitions: 2 });
-    const producer = mine.producer({ batchBytes: 1000, lingerMs: 0 });
+    await using crashClient = new Client({ bootstrap: [crashingServer.address], requestTimeoutMs: 10_000 });
+    await crashClient.admin.createTopic({ name: "killed", partitions: 2 });
+    const producer = crashClient.producer({ batchBytes: 1000, lingerMs: 0 });
     const count = 6000;
     let acknowledged = 0;
     const failures: Error[] = [];
@@ -150,52 +150,52 @@ test("client: a node that is killed and comes back has each record once, in orde
       if (i % 50 === 0) await Bun.sleep(0);
       if (i === 2000 || i === 4000) {
         await until("some are acknowledged", () => acknowledged > i / 4);
-        await own.kill9();
-        await own.start();
+        await crashingServer.kill9();
+        await crashingServer.start();
       }
     }
     await producer.flush();
     expect(failures).toEqual([]);
     expect(acknowledged).toBe(count);
-    const [even, odd] = await readAll("killed", mine);
+    const [even, odd] = await readAll("killed", crashClient);
     expect(even).toEqual(Array.from({ length: count / 2 }, (_, i) => `${2 * i}`));
     expect(odd).toEqual(Array.from({ length: count / 2 }, (_, i) => `${2 * i + 1}`));
   } finally {
-    await own.dispose();
+    await crashingServer.dispose();
   }
 }, 120_000);
 
-test("client: a consumer that follows goes on when its node is killed and comes back", async () => {
-  const own = await Server.start();
-  const mine = new Client({ bootstrap: [own.address], retryMs: 60_000 });
+test("client: a consumer continues after its node crashes and restarts", async () => {
+  const crashingServer = await Server.start();
+  const crashClient = new Client({ bootstrap: [crashingServer.address], retryMs: 60_000 });
   try {
-    await mine.admin.createTopic({ name: "followed", partitions: 2 });
-    const producer = mine.producer();
+    await crashClient.admin.createTopic({ name: "followed", partitions: 2 });
+    const producer = crashClient.producer();
     const seen: string[] = [];
     const reading = (async () => {
-      for await (const { records } of mine.consumer([{ topic: "followed" }])) {
+      for await (const { records } of crashClient.consumer([{ topic: "followed" }])) {
         seen.push(...records.map(({ value }) => text(value) ?? ""));
         if (seen.length === 30) return;
       }
     })();
-    for (let life = 0; life < 3; life += 1) {
+    for (let boot = 0; boot < 3; boot += 1) {
       for (let i = 0; i < 10; i += 1) {
-        await producer.send({ topic: "followed", key: `${i}`, value: `${life}-${i}` });
+        await producer.send({ topic: "followed", key: `${i}`, value: `${boot}-${i}` });
       }
-      await until("they are read", () => seen.length === 10 * (life + 1));
-      if (life === 2) break;
-      await own.kill9();
-      await own.start();
+      await until("they are read", () => seen.length === 10 * (boot + 1));
+      if (boot === 2) break;
+      await crashingServer.kill9();
+      await crashingServer.start();
     }
     await reading;
     expect(new Set(seen).size).toBe(30);
   } finally {
-    await mine.close();
-    await own.dispose();
+    await crashClient.close();
+    await crashingServer.dispose();
   }
 }, 120_000);
 
-test("client: a refused record fails alone, those around it arrive", async () => {
+test("client: a rejected record does not fail its neighbors", async () => {
   await client.admin.createTopic({
     name: "small",
     partitions: 1,
@@ -215,7 +215,7 @@ test("client: a refused record fails alone, those around it arrive", async () =>
   expect(all).toEqual(Array.from({ length: 20 }, (_, i) => `${i}`).filter((each) => each !== "7"));
 });
 
-test("client: batches that are too large for a topic are split until only records are", async () => {
+test("client: oversized batches are split until only an oversized record fails", async () => {
   const configs = { "max.message.bytes": "1000" };
   await client.admin.createTopic({ name: "split", partitions: 1, configs });
   const producer = client.producer();
@@ -234,7 +234,7 @@ test("client: batches that are too large for a topic are split until only record
   expect(await readAll("split")).toEqual([values.filter((_, i) => i !== 150)]);
 });
 
-test("client: without acknowledgements, or with the leader's alone, records arrive too", async () => {
+test("client: records are delivered with acks=0 and acks=1", async () => {
   await client.admin.createTopic({ name: "acks", partitions: 1 });
   for (const acks of ["leader", "none"] as const) {
     const producer = client.producer({ acks });
@@ -246,7 +246,7 @@ test("client: without acknowledgements, or with the leader's alone, records arri
   expect(await readAll("acks")).toEqual([["leader", "none"]]);
 });
 
-test("client: begins at the end, at an offset, at a time and at the last n", async () => {
+test("client: a consumer starts at the end, an offset, a timestamp or the last n records", async () => {
   await client.admin.createTopic({ name: "where", partitions: 1 });
   const producer = client.producer();
   for (let i = 0; i < 10; i += 1) {
@@ -276,7 +276,7 @@ test("client: begins at the end, at an offset, at a time and at the last n", asy
   }
 });
 
-test("client: trimmed records are an error, or the reader goes on where it was told", async () => {
+test("client: an offset below the log start throws or resets, as configured", async () => {
   await client.admin.createTopic({ name: "trimmed", partitions: 1 });
   const producer = client.producer();
   for (let i = 0; i < 5; i += 1) await producer.send({ topic: "trimmed", value: `${i}` });
@@ -298,10 +298,10 @@ test("client: trimmed records are an error, or the reader goes on where it was t
   expect((await rejectionOf(read("throw"))).message).toContain("OFFSET_OUT_OF_RANGE");
 });
 
-test("client: topics are made, grown, configured, described and deleted", async () => {
+test("client: topics are created, expanded, configured, described and deleted", async () => {
   const { admin } = client;
-  const made = await admin.createTopic({ name: "life", partitions: 2, replicas: 1 });
-  expect(made).toMatchObject({ name: "life", partitions: 2, replicas: 1 });
+  const created = await admin.createTopic({ name: "life", partitions: 2, replicas: 1 });
+  expect(created).toMatchObject({ name: "life", partitions: 2, replicas: 1 });
   expect((await rejectionOf(admin.createTopic({ name: "life" }))).message).toContain(
     "TOPIC_ALREADY_EXISTS",
   );
@@ -348,7 +348,7 @@ test("client: groups are listed, described with lag, and deleted", async () => {
   );
 });
 
-test("client: records that are given up carry what the node last said to them", async () => {
+test("client: a delivery timeout reports the last broker error", async () => {
   const configs = { "min.insync.replicas": "2" };
   await client.admin.createTopic({ name: "wary", partitions: 1, configs });
   const producer = client.producer({ deliveryMs: 500 });
@@ -357,7 +357,7 @@ test("client: records that are given up carry what the node last said to them", 
   expect(failure).toMatchObject({ refusal: "NOT_ENOUGH_REPLICAS" });
 });
 
-test("client: an unknown topic, a wrong partition and a dead address are told at once", async () => {
+test("client: an unknown topic, an invalid partition and an unreachable address fail promptly", async () => {
   const producer = client.producer();
   expect((await rejectionOf(producer.send({ topic: "nowhere", value: "x" }))).message).toContain(
     "UNKNOWN_TOPIC_OR_PARTITION",

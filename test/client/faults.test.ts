@@ -1,6 +1,6 @@
-// The idempotent producer against a cluster that moves leaders, cuts connections before and after it
-// appends, and refuses: whatever a seed makes happen, each record is there once, in order, at the
-// offset that its sender was told.
+// The idempotent producer against a cluster that moves leaders, rejects requests and drops
+// connections before and after appending. For every seed, each record must be stored once, in
+// order, at the acknowledged offset.
 
 import { describe, expect, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
@@ -14,26 +14,26 @@ import { FakeCluster } from "../harness/servers/fake_cluster.ts";
 const partitions = 3;
 const records = 900;
 
-interface Life {
+interface Run {
   readonly cluster: FakeCluster;
-  /** What each partition holds, by offset. */
+  /** The values of each partition, by offset. */
   readonly stored: readonly (readonly string[])[];
-  /** "partition@offset" that the sender of each record was told; an error's words otherwise. */
-  readonly told: readonly string[];
+  /** For each record, the acknowledged "partition@offset" or the error message. */
+  readonly results: readonly string[];
 }
 
-async function live(seed: number, faults: FakeCluster["faults"]): Promise<Life> {
+async function runProducer(seed: number, faults: FakeCluster["faults"]): Promise<Run> {
   const random = new Random([seed, 2, 3, 4], 0);
   const chance = (): number => random.uint32() / 2 ** 32;
   const cluster = new FakeCluster(3, partitions, chance);
   cluster.faults = faults;
   const client = new Client({ bootstrap: cluster.addresses, retryMs: 30_000 });
-  const told: string[] = new Array<string>(records).fill("nothing");
+  const results: string[] = new Array<string>(records).fill("nothing");
   try {
     const producer = client.producer({ batchBytes: 300, lingerMs: 0 });
     for (let i = 0; i < records; i += 1) {
-      producer.enqueue({ topic: "t", partition: i % partitions, value: `${i}` }, (error, place) => {
-        told[i] = error === null ? `${place?.partition}@${place?.offset}` : error.message;
+      producer.enqueue({ topic: "t", partition: i % partitions, value: `${i}` }, (error, delivered) => {
+        results[i] = error === null ? `${delivered?.partition}@${delivered?.offset}` : error.message;
       });
       if (random.below(20) === 0) await Bun.sleep(0);
     }
@@ -49,26 +49,26 @@ async function live(seed: number, faults: FakeCluster["faults"]): Promise<Life> 
       return found.map(({ value }) => new TextDecoder().decode(value ?? new Uint8Array(0)));
     }),
   );
-  return { cluster, stored, told };
+  return { cluster, stored, results };
 }
 
-function expectOnceInOrder({ stored, told }: Life): void {
+function expectOnceInOrder({ stored, results }: Run): void {
   for (let partition = 0; partition < partitions; partition += 1) {
     const sent = Array.from({ length: records }, (_, i) => i).filter(
       (i) => i % partitions === partition,
     );
     expect(stored[partition]).toEqual(sent.map(String));
-    expect(sent.map((i) => told[i])).toEqual(sent.map((_, index) => `${partition}@${index}`));
+    expect(sent.map((i) => results[i])).toEqual(sent.map((_, index) => `${partition}@${index}`));
   }
 }
 
 describe("client: an idempotent producer", () => {
-  const single = { disconnectBefore: 0, disconnectAfter: 0, reject: 0, move: 0, loseLeadership: 0 };
+  const noFaults = { disconnectBefore: 0, disconnectAfter: 0, reject: 0, move: 0, loseLeadership: 0 };
 
   test("client: without faults every batch arrives at the first attempt", async () => {
-    const life = await live(1, single);
-    expectOnceInOrder(life);
-    expect(life.cluster.counts).toMatchObject({ duplicates: 0, gaps: 0 });
+    const run = await runProducer(1, noFaults);
+    expectOnceInOrder(run);
+    expect(run.cluster.counts).toMatchObject({ duplicates: 0, gaps: 0 });
   });
 
   for (const fault of [
@@ -78,26 +78,26 @@ describe("client: an idempotent producer", () => {
     "move",
     "loseLeadership",
   ] as const) {
-    test(`client: each record is there once, in order (${fault})`, async () => {
-      const life = await live(7, { ...single, [fault]: 0.08 });
-      expectOnceInOrder(life);
-      expect(life.cluster.counts[fault]).toBeGreaterThan(0);
-      // What was appended before the cut came again, and was known.
-      if (fault === "disconnectAfter") expect(life.cluster.counts.duplicates).toBeGreaterThan(0);
+    test(`client: each record is stored once, in order (${fault})`, async () => {
+      const run = await runProducer(7, { ...noFaults, [fault]: 0.08 });
+      expectOnceInOrder(run);
+      expect(run.cluster.counts[fault]).toBeGreaterThan(0);
+      // Batches appended before the disconnect were resent and deduplicated.
+      if (fault === "disconnectAfter") expect(run.cluster.counts.duplicates).toBeGreaterThan(0);
     });
   }
 
   for (let seed = 1; seed <= 12; seed += 1) {
-    test(`client: each record is there once, in order (everything, seed ${seed})`, async () => {
-      const life = await live(seed, {
+    test(`client: each record is stored once, in order (all faults, seed ${seed})`, async () => {
+      const run = await runProducer(seed, {
         ...{ disconnectBefore: 0.03, disconnectAfter: 0.03, reject: 0.05 },
         ...{ move: 0.03, loseLeadership: 0.03 },
       });
-      expectOnceInOrder(life);
+      expectOnceInOrder(run);
     });
   }
 
-  test("client: a leader that forgot its producers gets a new one, and no record is lost or doubled", async () => {
+  test("client: the producer resets its ID without loss or duplicates when the leader loses its state", async () => {
     const random = new Random([5, 5, 5, 5], 0);
     const cluster = new FakeCluster(2, 1, () => random.uint32() / 2 ** 32);
     const client = new Client({ bootstrap: cluster.addresses });
@@ -115,21 +115,21 @@ describe("client: an idempotent producer", () => {
     }
   });
 
-  test("client: what comes behind a batch that was given up and is there is no repetition of it", async () => {
+  test("client: records after an expired but appended batch are not mistaken for duplicates", async () => {
     const cluster = new FakeCluster(2, 1, () => 0.5);
     const client = new Client({ bootstrap: cluster.addresses });
     try {
       const producer = client.producer({ lingerMs: 0, deliveryMs: 300 });
       await producer.send({ topic: "t", value: "first" });
-      cluster.faults = { ...single, loseLeadership: 1 };
-      const given = producer.send({ topic: "t", value: "given up" });
-      expect(given).rejects.toThrow("whether they were appended is unknown");
-      await given.catch(() => {});
-      cluster.faults = single;
-      const places = [];
+      cluster.faults = { ...noFaults, loseLeadership: 1 };
+      const expired = producer.send({ topic: "t", value: "given up" });
+      expect(expired).rejects.toThrow("whether they were appended is unknown");
+      await expired.catch(() => {});
+      cluster.faults = noFaults;
+      const offsets = [];
       for (const value of ["second", "third"])
-        places.push((await producer.send({ topic: "t", value })).offset);
-      expect(places).toEqual([2, 3]);
+        offsets.push((await producer.send({ topic: "t", value })).offset);
+      expect(offsets).toEqual([2, 3]);
       expect(cluster.partitions[0]?.end).toBe(4);
     } finally {
       await client.close();
@@ -137,15 +137,15 @@ describe("client: an idempotent producer", () => {
     }
   });
 
-  test("client: what cannot be delivered in time is given up, and says whether it may be there", async () => {
-    // Always the last refusal of the list: too few copies, before anything is appended.
+  test("client: a delivery timeout reports whether the records may have been appended", async () => {
+    // Always picks the last error, NOT_ENOUGH_REPLICAS, which is returned before the append.
     const cluster = new FakeCluster(3, partitions, () => 0.99);
-    cluster.faults = { ...single, reject: 1 };
+    cluster.faults = { ...noFaults, reject: 1 };
     const client = new Client({ bootstrap: cluster.addresses });
     try {
       const producer = client.producer({ lingerMs: 0, deliveryMs: 300 });
-      const words = await producer.send({ topic: "t", value: "x" }).catch(String);
-      expect(words).toContain("not delivered in time; they were not appended");
+      const message = await producer.send({ topic: "t", value: "x" }).catch(String);
+      expect(message).toContain("not delivered in time; they were not appended");
       expect(cluster.partitions.map(({ end }) => end)).toEqual([0, 0, 0]);
     } finally {
       await client.close();
@@ -154,7 +154,7 @@ describe("client: an idempotent producer", () => {
   });
 });
 
-test("client: a consumer gives up on what nobody can read, though other partitions are read", async () => {
+test("client: a consumer times out on an unreadable partition even while others make progress", async () => {
   const cluster = new FakeCluster(3, partitions, () => 1);
   const client = new Client({ bootstrap: cluster.addresses });
   try {
@@ -175,15 +175,15 @@ test("client: a consumer gives up on what nobody can read, though other partitio
   }
 });
 
-test("client: where a batch cannot be decompressed is told", async () => {
+test("client: a decompression error names the partition and offset", async () => {
   const cluster = new FakeCluster(1, 1, () => 1);
   const client = new Client({ bootstrap: cluster.addresses });
   try {
     const producer = client.producer({ lingerMs: 0 });
     for (const value of ["one", "two"]) await producer.send({ topic: "t", value });
     const { batches = [] } = cluster.partitions[0] ?? {};
-    const begun = Buffer.from([0x1f, 0x8b, 8, 0xff, 0xff]);
-    batches[1] = withSection(batches[1] ?? begun, begun, Codec.gzip);
+    const truncatedGzip = Buffer.from([0x1f, 0x8b, 8, 0xff, 0xff]);
+    batches[1] = withSection(batches[1] ?? truncatedGzip, truncatedGzip, Codec.gzip);
     const read = async (): Promise<void> => {
       for await (const _batch of client.consumer([{ topic: "t" }], { maxWaitMs: 10 }));
     };
@@ -194,7 +194,7 @@ test("client: where a batch cannot be decompressed is told", async () => {
   }
 });
 
-test("client: a node that was left behind is not asked for ever, though it is the first one", async () => {
+test("client: the client moves on from a bootstrap node with stale metadata", async () => {
   const cluster = new FakeCluster(3, partitions, () => 1);
   cluster.isolated.add(0);
   const client = new Client({ bootstrap: cluster.addresses, retryMs: 2_000 });

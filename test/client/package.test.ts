@@ -1,5 +1,5 @@
-// The packed client library as a stranger uses it: installed from its tarball into an empty folder,
-// its examples run against a node, and its declarations check under strict settings.
+// Installs the client's tarball into an empty project, runs its examples against a node, and
+// type-checks its declarations in strict mode.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -33,7 +33,7 @@ function example(name: string): Promise<string> {
 test("client: the packed examples run in an empty project", async () => {
   expect(readdirSync(join(folder, "node_modules"))).toEqual(["pyralog-client"]);
   expect(await example("produce")).toMatch(
-    /^order 1 is record 0 of partition [0-2]\n999 more, 0 of them refused\n$/,
+    /^order 1 is record 0 of partition [0-2]\n999 more, 0 of them failed\n$/,
   );
   const read = await example("consume");
   expect(read).toEndWith("1000 records\n");
@@ -41,12 +41,12 @@ test("client: the packed examples run in an empty project", async () => {
   expect(await example("lag")).toBe("1 nodes, 1 topics\n");
 }, 120_000);
 
-test("client: every example of the sources is packed", () => {
+test("client: the package contains every example", () => {
   const packed = readdirSync(join(folder, "node_modules/pyralog-client/examples")).sort();
   expect(packed).toEqual(readdirSync(join(root, "src/client/examples")).sort());
 });
 
-test("client: the packed declarations check in a strict project, and catch a wrong use", async () => {
+test("client: the package's declarations pass a strict type check and catch misuse", async () => {
   const good = readFileSync(join(root, "src/client/examples/produce.ts"), "utf8");
   writeFileSync(join(folder, "good.ts"), good.replace('"../client.ts"', '"pyralog-client"'));
   writeFileSync(

@@ -1,4 +1,4 @@
-// Partitions that move while records arrive, and what tools are told: four real processes.
+// Reassignment under load and the admin tools, on four real processes.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readdirSync, readFileSync } from "node:fs";
@@ -30,8 +30,8 @@ afterAll(async () => {
   await cluster?.dispose();
 });
 
-/** The newest version, at one node. */
-async function ask<Q extends Fields, R extends Fields>(
+/** Sends a request to one node in the newest API version. */
+async function requestAt<Q extends Fields, R extends Fields>(
   id: number,
   api: Api<Q, R>,
   request: Struct<Q>,
@@ -50,7 +50,7 @@ async function ask<Q extends Fields, R extends Fields>(
   }
 }
 
-async function placed(): Promise<{
+async function assignment(): Promise<{
   readonly leader: number;
   readonly replicas: readonly number[];
 }> {
@@ -59,14 +59,14 @@ async function placed(): Promise<{
   return { leader: found?.leader ?? -1, replicas: found?.replicas ?? [] };
 }
 
-test("cluster: a partition moves to other nodes and leaders while records arrive", async () => {
+test("cluster: a partition is reassigned to a new leader under load", async () => {
   const producer = client.producer({ lingerMs: 0 });
   let sent = 0;
-  let refused = 0;
+  let failed = 0;
   const send = async (count: number): Promise<void> => {
     for (let i = 0; i < count; i += 1) {
       producer.enqueue({ topic, partition, value: String(sent) }, (error) => {
-        if (error !== null) refused += 1;
+        if (error !== null) failed += 1;
       });
       sent += 1;
       await producer.room();
@@ -74,25 +74,25 @@ test("cluster: a partition moves to other nodes and leaders while records arrive
     }
   };
   await send(2000);
-  const before = await placed();
+  const before = await assignment();
   const spare = ids.find((id) => !before.replicas.includes(id)) ?? 0;
-  // The leader keeps nothing from now on, and the node that had nothing is preferred.
+  // Replace the leader with the spare node, which becomes the preferred leader.
   const replicas = [spare, ...before.replicas.filter((id) => id !== before.leader)];
-  const moving = ask(1, apis.AlterPartitionReassignments, {
+  const moving = requestAt(1, apis.AlterPartitionReassignments, {
     ...{ timeoutMs: 10_000, allowReplicationFactorChange: false },
     topics: [{ name: topic, partitions: [{ partitionIndex: partition, replicas }] }],
   });
   await send(2000);
   expect((await moving).responses[0]?.partitions[0]).toMatchObject({ errorCode: 0 });
   await until("the partition has moved", async () => {
-    const { leader, replicas: now } = await placed();
+    const { leader, replicas: now } = await assignment();
     return leader === spare && now.join() === replicas.join();
   });
-  const list = () => ask(2, apis.ListPartitionReassignments, { timeoutMs: 0, topics: null });
-  await until("older records have followed", async () => (await list()).topics.length === 0);
+  const list = () => requestAt(2, apis.ListPartitionReassignments, { timeoutMs: 0, topics: null });
+  await until("the reassignment completes", async () => (await list()).topics.length === 0);
   await send(2000);
   await producer.close();
-  expect(refused).toBe(0);
+  expect(failed).toBe(0);
 
   const found: number[] = [];
   const decoder = new TextDecoder();
@@ -101,7 +101,7 @@ test("cluster: a partition moves to other nodes and leaders while records arrive
   expect(found).toEqual(Array.from({ length: sent }, (_, i) => i));
 });
 
-/** The nodes whose files hold this text. */
+/** Returns the nodes whose data files contain the text. */
 function holders(text: string): number[] {
   return ids.filter((id) => {
     const { dataDir } = cluster.server(id);
@@ -136,7 +136,7 @@ test.each([...copysetStrategies])(
         readonly nodes: readonly number[];
       };
       const named = [...nodes].sort();
-      await until("its copies are where they belong", () => holders(value).join() === named.join());
+      await until("the expected nodes store the record", () => holders(value).join() === named.join());
       return named;
     };
     const [drained = 0] = await check(0);
@@ -154,7 +154,7 @@ test.each([...copysetStrategies])(
   },
 );
 
-test("cluster: a list of topics has the copies of a record, wherever others lie", async () => {
+test("cluster: topic list shows the replication factor, not the nodeset size", async () => {
   for (const strategy of copysetStrategies) {
     const configs = { "pyralog.copyset.strategy": strategy };
     await client.admin.createTopic({
@@ -176,39 +176,39 @@ test("cluster: a list of topics has the copies of a record, wherever others lie"
   expect(partitions[0]?.replicas).toHaveLength(3);
 });
 
-test("cluster: partitions count as below min.insync.replicas where a record would be", async () => {
+test("cluster: min.insync.replicas is compared with the copyset, not the nodeset", async () => {
   const topics = [
     ...copysetStrategies.map((strategy) => ({
       strategy,
       replicas: 2,
-      wanted: "2",
-      isShort: false,
+      minIsr: "2",
+      isUnderMinIsr: false,
     })),
-    { strategy: "per_record_coordinator", replicas: 2, wanted: "3", isShort: true },
-    { strategy: "per_partition", replicas: 1, wanted: null, isShort: false },
+    { strategy: "per_record_coordinator", replicas: 2, minIsr: "3", isUnderMinIsr: true },
+    { strategy: "per_partition", replicas: 1, minIsr: null, isUnderMinIsr: false },
   ].map((each, i) => ({ ...each, name: `short-${i}` }));
-  for (const { name, strategy, replicas, wanted } of topics) {
-    const min = wanted === null ? {} : { "min.insync.replicas": wanted };
+  for (const { name, strategy, replicas, minIsr } of topics) {
+    const min = minIsr === null ? {} : { "min.insync.replicas": minIsr };
     const configs = { "pyralog.copyset.strategy": strategy, ...min };
     await client.admin.createTopic({ name, partitions: 1, replicas, configs });
   }
-  const short = topics.filter(({ isShort }) => isShort).map(({ name }) => `${name}/0`);
-  await until("those and no others are found", async () => {
-    const made = (await client.admin.cluster()).topics.filter(({ name }) =>
+  const expected = topics.filter(({ isUnderMinIsr }) => isUnderMinIsr).map(({ name }) => `${name}/0`);
+  await until("exactly these partitions are reported", async () => {
+    const created = (await client.admin.cluster()).topics.filter(({ name }) =>
       name.startsWith("short-"),
     );
-    const found = await client.admin.underMinInSync(made);
+    const found = await client.admin.underMinInSync(created);
     const names = found.map((each) => `${each.topic}/${each.partition}`);
-    return made.length === topics.length && names.join() === short.join();
+    return created.length === topics.length && names.join() === expected.join();
   });
-  // A node with the only copy of a partition is never forgotten, which the next test asks for.
+  // The next test unregisters a node, which fails if it holds a partition's only replica.
   for (const { name } of topics) await client.admin.deleteTopic(name);
 });
 
-test("cluster: every node describes the same quorum, and a node that is gone is forgotten", async () => {
+test("cluster: every node describes the same quorum, and a dead node can be unregistered", async () => {
   const quorum = { topicName: "__cluster_metadata", partitions: [{ partitionIndex: partition }] };
   for (const id of ids) {
-    const { topics, errorCode } = await ask(id, apis.DescribeQuorum, { topics: [quorum] });
+    const { topics, errorCode } = await requestAt(id, apis.DescribeQuorum, { topics: [quorum] });
     const [described] = topics[0]?.partitions ?? [];
     expect([errorCode, described?.leaderId]).toEqual([0, nodeId(cluster.controller)]);
     const { currentVoters = [], observers = [] } = described ?? {};
@@ -217,18 +217,18 @@ test("cluster: every node describes the same quorum, and a node that is gone is 
       ids.map(nodeId),
     );
   }
-  const gone = cluster.controller === 4 ? 3 : 4;
-  const asked = cluster.controller;
+  const dead = cluster.controller === 4 ? 3 : 4;
+  const controller = cluster.controller;
   const unregister = async (): Promise<number> =>
-    (await ask(asked, apis.UnregisterBroker, { brokerId: gone })).errorCode;
+    (await requestAt(controller, apis.UnregisterBroker, { brokerId: dead })).errorCode;
   expect(await unregister()).toBe(42);
-  await cluster.server(gone).kill9();
-  await tool(asked, "cluster", "drain", String(gone));
-  await until("the node is forgotten", async () => (await unregister()) === 0);
-  const { brokers } = await ask(asked, apis.DescribeCluster, {
+  await cluster.server(dead).kill9();
+  await tool(controller, "cluster", "drain", String(dead));
+  await until("the node is unregistered", async () => (await unregister()) === 0);
+  const { brokers } = await requestAt(controller, apis.DescribeCluster, {
     ...{ includeClusterAuthorizedOperations: false, endpointType: 1, includeFencedBrokers: true },
   });
   expect(brokers.map(({ brokerId }) => brokerId).sort()).toEqual(
-    ids.filter((id) => id !== gone).map(nodeId),
+    ids.filter((id) => id !== dead).map(nodeId),
   );
 });

@@ -1,10 +1,10 @@
-// A node that hears from none of its others: it waits for them, and stops when it is told to.
+// A node that cannot reach its peers waits for them and still handles SIGTERM.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Cluster } from "../harness/servers/cluster.ts";
 
-/** Less than a proposal waits before it is refused: a person is told sooner. */
-const saidMsMax = 10_000;
+/** Shorter than the proposal timeout: the operator must see a warning before that expires. */
+const logWaitMsMax = 10_000;
 
 let cluster: Cluster;
 
@@ -14,27 +14,27 @@ beforeAll(async () => {
 });
 afterAll(() => cluster?.dispose());
 
-async function said(id: number, words: string): Promise<void> {
-  const deadline = performance.now() + saidMsMax;
-  while (!cluster.server(id).log().includes(words)) {
-    if (performance.now() > deadline) throw new Error(`node ${id} never says ${words}`);
+async function waitForLog(id: number, text: string): Promise<void> {
+  const deadline = performance.now() + logWaitMsMax;
+  while (!cluster.server(id).log().includes(text)) {
+    if (performance.now() > deadline) throw new Error(`node ${id} did not log ${text}`);
     await Bun.sleep(20);
   }
 }
 
-test("cluster: a node that finds no majority ends at SIGTERM, and with the others it is ready", async () => {
+test("cluster: a node without a quorum stops on SIGTERM, and becomes ready once its peers start", async () => {
   const node = cluster.server(1);
   await node.launch();
-  await said(1, "not-registered");
+  await waitForLog(1, "not-registered");
   await node.stop();
   expect(node.log()).toContain('"event":"stopped"');
   await Promise.all([1, 2, 3].map((id) => cluster.server(id).launch()));
   await cluster.whenReady();
 });
 
-test("cluster: a new node that waits for its founders ends at SIGTERM", async () => {
+test("cluster: a node that is waiting to bootstrap stops on SIGTERM", async () => {
   await Promise.all([2, 3].map((id) => cluster.server(id).kill9()));
   const node = await cluster.wipe(1);
-  await said(1, "starting");
+  await waitForLog(1, "starting");
   await node.stop();
 });

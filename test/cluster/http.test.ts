@@ -1,4 +1,4 @@
-// HTTP at any node of a cluster is HTTP at the cluster: who leads or coordinates does not matter.
+// Every node serves HTTP for the whole cluster, regardless of leaders and coordinators.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Client, IncompleteList, Time } from "../../src/client/client.ts";
@@ -39,7 +39,7 @@ async function readAll(id: number): Promise<unknown[]> {
   return page.records.map(({ value }) => value).sort();
 }
 
-test("cluster: records go to all partitions and come from them over HTTP at any node", async () => {
+test("cluster: every node produces to and consumes from all partitions over HTTP", async () => {
   const sent: string[] = [];
   for (const id of ids)
     for (let partition = 0; partition < partitions; partition += 1) {
@@ -52,7 +52,7 @@ test("cluster: records go to all partitions and come from them over HTTP at any 
   for (const id of ids) expect(await readAll(id)).toEqual(sent.sort());
 });
 
-test("cluster: a wait for records at one node ends when they come to another's partition", async () => {
+test("cluster: a long poll returns records that a Kafka client produces", async () => {
   const { next } = (await (await at(1, "/v1/topics/t/records?limit=1000")).json()) as Page;
   for (let partition = 0; partition < partitions; partition += 1) {
     const waiting = at(1, `/v1/topics/t/records?wait=30s&from=${encodeURIComponent(next)}`);
@@ -64,7 +64,7 @@ test("cluster: a wait for records at one node ends when they come to another's p
   }
 });
 
-test("cluster: offsets of groups are set, read and listed at any node", async () => {
+test("cluster: every node commits offsets, reports lag and lists groups", async () => {
   const offsets = [{ topic: "t", partition: 0, offset: 1 }];
   const headers = { "content-type": "application/json" };
   const names = ids.map((id) => `g${id}`);
@@ -87,7 +87,7 @@ async function leaderOf(partition: number): Promise<number> {
   return topics.find(({ name }) => name === "t")?.partitions[partition]?.leader ?? -1;
 }
 
-test("cluster: an expected offset is kept at any node, and of many writers one wins", async () => {
+test("cluster: every node enforces an expected offset, and one of several concurrent writers wins", async () => {
   const headers = { "content-type": "application/json" };
   const query = { topic: "t", partition: 0, timestamp: Time.latest };
   const [found] = await client.admin.offsets([query]);
@@ -107,24 +107,24 @@ test("cluster: an expected offset is kept at any node, and of many writers one w
   expect(all.toSorted()).toEqual([200, ...Array.from({ length: 8 }, () => 409)]);
 });
 
-test("cluster: a request that waits for a leader that stands still is answered by the next one", async () => {
+test("cluster: a request to a frozen leader is retried on the new leader", async () => {
   const stopped = await leaderOf(1);
-  const asked = ids.find((id) => id !== stopped) ?? 0;
+  const entryNode = ids.find((id) => id !== stopped) ?? 0;
   const { pid } = cluster.server(stopped);
   process.kill(pid, "SIGSTOP");
   try {
-    // The first one ends with the leader, whose outcome nobody knows, unless it may be sent again.
+    // The outcome on the frozen leader is unknown, so only an idempotent request can be retried.
     const headers = { "content-type": "application/json", "idempotency-key": "once" };
     const body = JSON.stringify({ partition: 1, value: "kept" });
-    await at(asked, "/v1/topics/t/records", { method: "POST", headers, body });
-    const read = await at(asked, "/v1/topics/t/records?partition=1&from=-1");
+    await at(entryNode, "/v1/topics/t/records", { method: "POST", headers, body });
+    const read = await at(entryNode, "/v1/topics/t/records?partition=1&from=-1");
     expect(((await read.json()) as Page).records.map(({ value }) => value)).toEqual(["kept"]);
   } finally {
     process.kill(pid, "SIGCONT");
   }
 });
 
-test("cluster: without a majority a request ends soon, and says when to come again", async () => {
+test("cluster: without a quorum, a read gets 503 and an appended write gets 504", async () => {
   const leaders = await Promise.all(Array.from({ length: partitions }, (_, i) => leaderOf(i)));
   const [alone = 0] = leaders;
   const others = ids.filter((id) => id !== alone);
@@ -134,26 +134,26 @@ test("cluster: without a majority a request ends soon, and says when to come aga
   const pids = others.map((id) => cluster.server(id).pid);
   for (const pid of pids) process.kill(pid, "SIGSTOP");
   try {
-    // What it takes while it still leads may get its copies later: sent again, it could be stored twice.
+    // The batch may still commit after the timeout, so a retry could duplicate it.
     const body = JSON.stringify({ partition: 0, value: "in doubt" });
     const headers = { "content-type": "application/json" };
-    const taken = fetch(`${base}/v1/topics/t/records`, { method: "POST", headers, body });
+    const write = fetch(`${base}/v1/topics/t/records`, { method: "POST", headers, body });
     const response = await fetch(`${base}/v1/topics/t/records?partition=${partition}`);
     expect([response.status, response.headers.get("retry-after")]).toEqual([503, "1"]);
-    const answered = await taken;
-    const { type } = (await answered.json()) as { readonly type: string };
-    expect([answered.status, type]).toEqual([504, "https://pyralog.dev/problems/timed-out"]);
+    const writeResponse = await write;
+    const { type } = (await writeResponse.json()) as { readonly type: string };
+    expect([writeResponse.status, type]).toEqual([504, "https://pyralog.dev/problems/timed-out"]);
   } finally {
     for (const pid of pids) process.kill(pid, "SIGCONT");
   }
 });
 
-test("cluster: a list that lacks the groups of nodes that are away is an error", async () => {
-  const [left = 0, ...gone] = ids;
-  const [, base = ""] = /HTTP\s+(http:\S+)/.exec(cluster.server(left).log()) ?? [];
-  await Promise.all(gone.map((id) => cluster.server(id).kill9()));
+test("cluster: listing groups fails while coordinators are down", async () => {
+  const [survivor = 0, ...dead] = ids;
+  const [, base = ""] = /HTTP\s+(http:\S+)/.exec(cluster.server(survivor).log()) ?? [];
+  await Promise.all(dead.map((id) => cluster.server(id).kill9()));
   expect((await fetch(`${base}/v1/groups`)).status).toBe(503);
-  const { address } = cluster.server(left);
+  const { address } = cluster.server(survivor);
   const alone = new Client({ bootstrap: [address], retryMs: 0 });
   expect(await rejectionOf(alone.admin.groups.list())).toBeInstanceOf(IncompleteList);
   await alone.close();

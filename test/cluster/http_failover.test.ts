@@ -1,5 +1,5 @@
-// The leader of a partition is replaced, and its next one killed, while clients write and read over HTTP
-// at the third node.
+// Leadership moves and the new leader is killed while HTTP clients produce and consume through the
+// third node.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
@@ -14,16 +14,16 @@ const writers = 12;
 let cluster: Cluster;
 let client: Client;
 let base: string;
-/** The node that is asked, the one that leads at first, and the next one. */
-let [asked, first, next] = [0, 0, 0];
+/** The node that receives the requests, the first leader and the second leader. */
+let [entryNode, first, next] = [0, 0, 0];
 
 beforeAll(async () => {
   cluster = await Cluster.start(3, { node: { "server.http_addr": "127.0.0.1:0" } });
   client = new Client({ bootstrap: [cluster.server(1).address] });
   await client.admin.createTopic({ name: "t", partitions: 1 });
   first = await leader();
-  [next = 0, asked = 0] = [1, 2, 3].filter((id) => id !== first);
-  [, base = ""] = /HTTP\s+(http:\S+)/.exec(cluster.server(asked).log()) ?? [];
+  [next = 0, entryNode = 0] = [1, 2, 3].filter((id) => id !== first);
+  [, base = ""] = /HTTP\s+(http:\S+)/.exec(cluster.server(entryNode).log()) ?? [];
 });
 afterAll(async () => {
   await client?.close();
@@ -43,7 +43,7 @@ async function write(value: string, headers: Readonly<Record<string, string>>): 
   return response.status;
 }
 
-test("cluster: a lost leader ends no stream, and no answer denies a record that is stored", async () => {
+test("cluster: streams survive a failover, and no stored record is reported as failed", async () => {
   const url = `${base}/v1/topics/t/records`;
   const events = await fetch(url, { headers: { accept: "text/event-stream" } });
   let seen = "";
@@ -51,29 +51,29 @@ test("cluster: a lost leader ends no stream, and no answer denies a record that 
     const decoder = new TextDecoder();
     for await (const chunk of events.body ?? []) seen += decoder.decode(chunk, { stream: true });
   };
-  read().catch(() => {}); // it ends with the cluster
+  read().catch(() => {}); // The stream breaks when the cluster stops.
   await until("the stream begins", () => seen.includes("event: position"));
 
   const statuses = new Map<string, number>();
-  let isOver = false;
+  let isDone = false;
   const writing = Array.from({ length: writers }, async (_, writer) => {
-    for (let n = 0; !isOver; n += 1) {
+    for (let n = 0; !isDone; n += 1) {
       const value = `${writer}-${n}`;
-      // Every other writer may be repeated by the node itself.
-      const once = writer % 2 === 0 ? { "idempotency-key": value } : {};
-      statuses.set(value, await write(value, once));
+      // Half of the writers are idempotent, so the node may retry their requests.
+      const headers = writer % 2 === 0 ? { "idempotency-key": value } : {};
+      statuses.set(value, await write(value, headers));
     }
   });
   await until("records are stored", () => statuses.size > 10 * writers);
-  await client.admin.movePartition("t", 0, [next, first, asked]);
-  const connection = await Connection.open(cluster.server(asked).address);
+  await client.admin.movePartition("t", 0, [next, first, entryNode]);
+  const connection = await Connection.open(cluster.server(entryNode).address);
   await electPreferred(connection, "t", 0);
   connection.close();
   await until("the next node leads", async () => (await leader()) === next);
   await cluster.server(next).kill9();
   const before = statuses.size;
   await until("another node leads", () => statuses.size > before + 10 * writers);
-  isOver = true;
+  isDone = true;
   await Promise.all(writing);
   expect(await write("last", {})).toBe(200);
   await until("the stream has the last record", () => seen.includes('"last"'));
@@ -81,13 +81,13 @@ test("cluster: a lost leader ends no stream, and no answer denies a record that 
   expect(seen).not.toContain("event: error");
   const stored = [...seen.matchAll(/"value":"([^"]+)"/g)].map(([, value = ""]) => value);
   expect(new Set(stored).size).toBe(stored.length);
-  const lied = [...statuses].filter(([value, status]) => {
+  const misreported = [...statuses].filter(([value, status]) => {
     if (status === 504) return false;
     return stored.includes(value) !== (status === 200);
   });
-  expect(lied).toEqual([]);
+  expect(misreported).toEqual([]);
   const keyed = [...statuses].filter(([value]) => Number(value.split("-")[0]) % 2 === 0);
   expect(keyed.filter(([, status]) => status !== 200)).toEqual([]);
-  // What the loss met was under way, and nobody knows of it.
+  // Requests that were in flight during the failover have an unknown outcome.
   expect([...statuses.values()].every((status) => status === 200 || status === 504)).toBe(true);
 });

@@ -1,4 +1,4 @@
-// What a node says of itself when most of those that agree on the metadata are gone.
+// What a node reports when the metadata quorum is lost.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { cli } from "../harness/process/cli.ts";
@@ -6,17 +6,17 @@ import { Cluster } from "../harness/servers/cluster.ts";
 import { until } from "../harness/until.ts";
 
 let cluster: Cluster;
-/** The one that stays: as the leader it has to notice by itself that nobody follows. */
-let last = 0;
+/** The surviving node. It is the controller, so it must detect the loss of its followers. */
+let survivor = 0;
 
 beforeAll(async () => {
   cluster = await Cluster.start(3, { node: { "server.http_addr": "127.0.0.1:0" } });
-  last = cluster.controller;
+  survivor = cluster.controller;
 }, 60_000);
 afterAll(() => cluster?.dispose());
 
 function base(): string {
-  return /HTTP\s+(http:\S+)/.exec(cluster.server(last).log())?.[1] ?? "";
+  return /HTTP\s+(http:\S+)/.exec(cluster.server(survivor).log())?.[1] ?? "";
 }
 
 function get(path: string): Promise<Response> {
@@ -24,22 +24,22 @@ function get(path: string): Promise<Response> {
 }
 
 async function hasController(): Promise<number | undefined> {
-  return (await cluster.metrics(last)).get("pyralog_has_controller");
+  return (await cluster.metrics(survivor)).get("pyralog_has_controller");
 }
 
-/** States of partitions that the node counts. */
-async function statesCounted(): Promise<readonly string[]> {
-  const names = [...(await cluster.metrics(last)).keys()];
+/** Returns the `state` labels of the pyralog_partitions metric. */
+async function partitionStates(): Promise<readonly string[]> {
+  const names = [...(await cluster.metrics(survivor)).keys()];
   return names.flatMap((name) => /^pyralog_partitions\{state="(\w+)"/.exec(name)?.[1] ?? []);
 }
 
-test("cluster: a node without a majority is not ready, says why, and is ready again with it", async () => {
-  const others = [1, 2, 3].filter((id) => id !== last);
-  const health = ["health", "-b", cluster.server(last).address];
+test("cluster: a node without a quorum is unready, reports why, and recovers with the quorum", async () => {
+  const others = [1, 2, 3].filter((id) => id !== survivor);
+  const health = ["health", "-b", cluster.server(survivor).address];
   expect((await get("/readyz")).status).toBe(200);
   expect(await hasController()).toBe(1);
   const states = ["all", "leaderless", "under_replicated", "under_min_isr"];
-  expect(await statesCounted()).toEqual(states);
+  expect(await partitionStates()).toEqual(states);
   expect((await cli(health)).code).toBe(0);
 
   for (const lost of others) await cluster.server(lost).kill9();
@@ -47,7 +47,7 @@ test("cluster: a node without a majority is not ready, says why, and is ready ag
   expect(await (await get("/readyz")).text()).toContain("start most of the nodes");
   expect((await get("/healthz")).status).toBe(200);
   expect(await hasController()).toBe(0);
-  expect(await statesCounted()).toEqual(["all"]);
+  expect(await partitionStates()).toEqual(["all"]);
   expect(await (await get("/v1/cluster")).json()).toMatchObject({ controller: null });
   const bad = await cli(health);
   expect(bad.code).toBe(1);

@@ -1,5 +1,5 @@
-// A node that leads thousands of partitions dies: each is writable again, and the metadata log grows by
-// a few entries, not by one for each partition.
+// When a node that leads thousands of partitions dies, all of them become writable again and the
+// metadata log grows by a few entries, not by one per partition.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
@@ -14,7 +14,7 @@ const entriesMax = 100;
 const metadata = {
   topicName: "__cluster_metadata",
   partitions: [{ partitionIndex: 0 as PartitionIndex }],
-}; // proof: its only one
+}; // proof: the metadata topic has one partition
 
 let cluster: Cluster;
 let client: Client;
@@ -43,18 +43,18 @@ async function entries(id: number): Promise<number> {
   return topics[0]?.partitions[0]?.highWatermark ?? -1;
 }
 
-/** One record to each partition; resolves when all are acknowledged. */
+/** Produces one record to each partition and waits for the acknowledgments. */
 async function writeAll(value: string): Promise<void> {
   const producer = client.producer({ lingerMs: 0 });
-  let refused = 0;
+  let failed = 0;
   for (let partition = 0; partition < count; partition += 1) {
     producer.enqueue({ topic: "many", partition, value }, (error) => {
-      if (error !== null) refused += 1;
+      if (error !== null) failed += 1;
     });
     await producer.room();
   }
   await producer.close();
-  expect(refused).toBe(0);
+  expect(failed).toBe(0);
 }
 
 test("cluster: ten thousand partitions are writable again after a node has died", async () => {
@@ -66,7 +66,7 @@ test("cluster: ten thousand partitions are writable again after a node has died"
   await cluster.server(victim).kill9();
   await writeAll("after");
   const ms = Math.round(performance.now() - startMs);
-  const grown = (await entries(survivor)) - before;
-  console.log(JSON.stringify({ partitions: count, entries: grown, ms }));
-  expect(grown).toBeLessThan(entriesMax);
+  const newEntries = (await entries(survivor)) - before;
+  console.log(JSON.stringify({ partitions: count, entries: newEntries, ms }));
+  expect(newEntries).toBeLessThan(entriesMax);
 }, 300_000);

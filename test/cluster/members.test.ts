@@ -1,4 +1,4 @@
-// Nodes that die, fall silent, come back, come without their disk, and come for the first time.
+// Membership changes: nodes crash, freeze, restart, lose their disk and join.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { createTopic, metadata } from "../harness/kafka/apis.ts";
@@ -11,13 +11,13 @@ let cluster: Cluster;
 beforeAll(async () => {
   cluster = await Cluster.start(3);
   const connection = await Connection.open(cluster.server(1).address);
-  const made = await createTopic(connection, "t", { partitions: 6, replicationFactor: 3 });
-  expect(made).toMatchObject({ error: 0 });
+  const created = await createTopic(connection, "t", { partitions: 6, replicationFactor: 3 });
+  expect(created).toMatchObject({ error: 0 });
   connection.close();
 });
 afterAll(() => cluster?.dispose());
 
-/** Leaders of the partitions as one node sees them; none while it sees no topic. */
+/** Returns the partition leaders in one node's metadata; empty if it does not know the topic. */
 async function leaders(seenBy: number): Promise<readonly number[]> {
   const connection = await Connection.open(cluster.server(seenBy).address);
   const [topic] = await metadata(connection, ["t"]);
@@ -25,49 +25,49 @@ async function leaders(seenBy: number): Promise<readonly number[]> {
   return topic?.partitions.map(({ leader }) => leader) ?? [];
 }
 
-async function othersLead(gone: number, seenBy: number): Promise<void> {
-  await until(`node ${gone} leads nothing`, async () => {
+async function waitForFailover(node: number, seenBy: number): Promise<void> {
+  await until(`node ${node} leads nothing`, async () => {
     const found = await leaders(seenBy);
-    return found.length === 6 && !found.includes(gone);
+    return found.length === 6 && !found.includes(node);
   });
 }
 
-test("cluster: what a dead node led goes to the others, whether it led the metadata or not", async () => {
+test("cluster: a dead node's partitions get new leaders, even if it was the controller", async () => {
   expect((await leaders(1)).length).toBe(6);
   const follower = cluster.controller === 1 ? 2 : 1;
   for (const dead of [follower, cluster.controller]) {
     const seenBy = [1, 2, 3].find((id) => id !== dead) ?? 0;
     await cluster.server(dead).kill9();
-    await othersLead(dead, seenBy);
+    await waitForFailover(dead, seenBy);
     await cluster.server(dead).start();
   }
 });
 
-test("cluster: a node that is stopped and goes on is fenced, and trusted again", async () => {
-  const silent = cluster.controller === 3 ? 2 : 3;
+test("cluster: a frozen node is fenced, and unfenced when it resumes", async () => {
+  const frozen = cluster.controller === 3 ? 2 : 3;
   const seenBy = cluster.controller;
-  const { pid } = cluster.server(silent);
+  const { pid } = cluster.server(frozen);
   process.kill(pid, "SIGSTOP");
   try {
-    // It may lead nothing yet since its last start: that alone does not show that it is fenced.
-    const fenced = `"node":${silent},"because":"it is silent"`;
+    // The node may have led nothing since its restart, so check the log as well as the leaders.
+    const fenced = `"node":${frozen},"because":"it is silent"`;
     await until("it is fenced", () => cluster.hasLogged(fenced));
-    await othersLead(silent, seenBy);
+    await waitForFailover(frozen, seenBy);
   } finally {
     process.kill(pid, "SIGCONT");
   }
-  const line = `"node":${silent},"event":"node-returned"`;
-  await until("it is trusted again", () => cluster.hasLogged(line));
+  const line = `"node":${frozen},"event":"node-returned"`;
+  await until("it is unfenced", () => cluster.hasLogged(line));
 });
 
-test("cluster: a node that comes without its disk is a new member of the metadata", async () => {
+test("cluster: a node with a wiped disk joins the metadata quorum as a new member", async () => {
   const wiped = cluster.controller === 1 ? 2 : 1;
   const server = await cluster.wipe(wiped);
   await server.whenReady();
   expect(server.log()).toContain("cluster-joined");
   expect((await leaders(wiped)).length).toBe(6);
-  await until("three vote again", () => cluster.hasLogged('"voters":3,"learners":0'));
-  // Its vote is needed: of the other two one is gone.
+  await until("there are three voters", () => cluster.hasLogged('"voters":3,"learners":0'));
+  // With another voter down, the quorum depends on the new member.
   const [other = 0] = [1, 2, 3].filter((id) => id !== wiped && id !== cluster.controller);
   await cluster.server(other).kill9();
   const connection = await Connection.open(server.address);
@@ -76,16 +76,16 @@ test("cluster: a node that comes without its disk is a new member of the metadat
   await cluster.server(other).start();
 });
 
-test("cluster: a fourth node joins, learns, and is given work", async () => {
+test("cluster: a fourth node joins and is assigned partitions", async () => {
   const server = await cluster.add(4);
   await server.whenReady();
   expect((await leaders(4)).length).toBe(6);
   const connection = await Connection.open(server.address);
-  let made = 0;
-  // On a busy machine it may be fenced for a moment, and a topic lies elsewhere then.
+  let created = 0;
+  // On a busy machine the node may be fenced briefly, and a topic created then avoids it.
   await until("it leads partitions of a new topic", async () => {
-    made += 1;
-    const name = `wide-${made}`;
+    created += 1;
+    const name = `wide-${created}`;
     expect(
       (await createTopic(connection, name, { partitions: 8, replicationFactor: 3 })).error,
     ).toBe(0);

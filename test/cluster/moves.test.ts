@@ -1,5 +1,5 @@
-// Old records move: a node is taken out for good, one is lost, and a partition is reassigned, on real
-// processes. What counts is what lies in the files of the nodes that are left.
+// Existing records move when a partition is reassigned and when a node is lost or drained. The
+// tests inspect the data files of real processes.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Connection } from "../../src/client/connection.ts";
@@ -45,9 +45,9 @@ test(
     });
     expect(responses[0]?.partitions[0]?.errorCode).toBe(0);
     await until("the list of reassignments is empty", async () => {
-      const asked = { timeoutMs: 10_000, topics: null };
+      const request = { timeoutMs: 10_000, topics: null };
       return (
-        (await connection.request(apis.ListPartitionReassignments, 0, asked)).topics.length === 0
+        (await connection.request(apis.ListPartitionReassignments, 0, request)).topics.length === 0
       );
     });
     connection.close();
@@ -59,7 +59,7 @@ test(
 );
 
 test(
-  "cluster: a node that is lost for good is rebuilt on the others",
+  "cluster: the replicas of a lost node are rebuilt on the remaining nodes",
   async () => {
     const topics = copysetStrategies.map((strategy) => `lost-${strategy}`);
     for (const [i, topic] of topics.entries())
@@ -71,7 +71,7 @@ test(
     const [lost = 0] = await watched.reportedReplicas(topics[0] ?? "", 0);
     await watched.cluster.server(lost).kill9();
     await until(
-      "others have what it had",
+      "its replicas are rebuilt",
       async () => (await watched.statusOf(lost))?.replicaCount === 0,
     );
     expect((await watched.statusOf(lost))?.state).toBe("lost");
@@ -84,7 +84,7 @@ test(
     await watched.cluster.server(lost).launch();
     await watched.cluster.server(lost).whenReady();
     await until(
-      "it is trusted again",
+      "it is active again",
       async () => (await watched.statusOf(lost))?.state === "active",
     );
   },
@@ -92,7 +92,7 @@ test(
 );
 
 test(
-  "cluster: a node is drained under load, removed, and its disk erased: nothing is missing",
+  "cluster: no record is lost when a node is drained under load, removed and wiped",
   async () => {
     const topics = [
       ...copysetStrategies.map((strategy) => `drained-${strategy}`),
@@ -109,14 +109,14 @@ test(
     );
     expect((await watched.runCli("cluster", "drain", String(drained))).code).toBe(0);
     await until(
-      "the node has nothing that is needed",
+      "the node has no replicas",
       async () => (await watched.statusOf(drained))?.replicaCount === 0,
     );
-    // What the operator wants of it outlives its process.
+    // The drain persists across a restart.
     await watched.cluster.server(drained).kill9();
     await watched.cluster.server(drained).launch();
     await watched.cluster.server(drained).whenReady();
-    await until("the node is drained still", async () => {
+    await until("the node is still draining", async () => {
       const row = await watched.statusOf(drained);
       return row?.state === "draining" && row.replicaCount === 0;
     });

@@ -1,5 +1,5 @@
-// Consumers that say where they stand read from the node beside them (KIP-392), on three real processes,
-// and lose nothing when that node or the leader dies.
+// Consumers with client.rack fetch from the follower in their rack (KIP-392) and miss no record
+// when that follower or the leader dies.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { copysetStrategies } from "../../src/base/copyset.ts";
@@ -35,8 +35,8 @@ async function leaderOf(topic: string): Promise<number> {
   return topics.find(({ name }) => name === topic)?.partitions[0]?.leader ?? -1;
 }
 
-/** Bytes of records that each node has given to clients. */
-async function given(): Promise<ReadonlyMap<number, number>> {
+/** Returns the record bytes that each node has served to clients. */
+async function fetchedBytes(): Promise<ReadonlyMap<number, number>> {
   const found = new Map<number, number>();
   for (const id of ids) {
     const metrics = await cluster.metrics(id);
@@ -49,19 +49,19 @@ async function given(): Promise<ReadonlyMap<number, number>> {
 
 async function produce(topic: string, from: number, to: number): Promise<void> {
   const producer = client.producer({ lingerMs: 0 });
-  const refused: Error[] = [];
+  const errors: Error[] = [];
   for (let i = from; i < to; i += 1) {
     producer.enqueue({ topic, partition: 0, value: value(i) }, (error) => {
-      if (error !== null) refused.push(error);
+      if (error !== null) errors.push(error);
     });
     await producer.room();
     if (i % 50 === 0) await Bun.sleep(1);
   }
   await producer.close();
-  expect(refused).toEqual([]);
+  expect(errors).toEqual([]);
 }
 
-const wanted = Array.from({ length: count }, (_, i) => value(i));
+const expected = Array.from({ length: count }, (_, i) => value(i));
 
 test.each([...copysetStrategies])(
   "[system] cluster: kcat reads from the node in its rack (%s)",
@@ -71,64 +71,64 @@ test.each([...copysetStrategies])(
     await client.admin.createTopic({ name: topic, partitions: 1, configs });
     await produce(topic, 0, count);
     const leader = await leaderOf(topic);
-    const near = ids.find((id) => id !== leader) ?? 0;
-    const before = await given();
-    const args = ["-C", "-t", topic, "-e", "-q", "-X", `client.rack=r${near}`];
+    const follower = ids.find((id) => id !== leader) ?? 0;
+    const before = await fetchedBytes();
+    const args = ["-C", "-t", topic, "-e", "-q", "-X", `client.rack=r${follower}`];
     const lines = (await kcat(bootstrap, args)).toString().trimEnd().split("\n");
-    expect(lines).toEqual(wanted);
-    const after = await given();
-    const more = (id: number): number => (after.get(id) ?? 0) - (before.get(id) ?? 0);
-    expect([more(leader), more(near) > count * 100]).toEqual([0, true]);
+    expect(lines).toEqual(expected);
+    const after = await fetchedBytes();
+    const delta = (id: number): number => (after.get(id) ?? 0) - (before.get(id) ?? 0);
+    expect([delta(leader), delta(follower) > count * 100]).toEqual([0, true]);
   },
 );
 
-/** Kills the leader, then the node beside the reader, while records come. */
-async function disturbed(topic: string, near: number, from = 0): Promise<void> {
+/** Kills the leader and then the consumer's follower while producing. */
+async function produceWithFailures(topic: string, follower: number, from = 0): Promise<void> {
   await produce(topic, from, count / 4);
   const dead = await leaderOf(topic);
   await cluster.server(dead).kill9();
   await produce(topic, count / 4, count / 2);
   await cluster.server(dead).start();
-  await until("all copies are fed again", async () => {
+  await until("all replicas are in sync", async () => {
     const { topics } = await client.admin.cluster();
     return topics.find(({ name }) => name === topic)?.partitions[0]?.inSync.length === 3;
   });
-  await cluster.server(near).kill9();
+  await cluster.server(follower).kill9();
   await produce(topic, count / 2, (count / 4) * 3);
-  await cluster.server(near).start();
+  await cluster.server(follower).start();
   await produce(topic, (count / 4) * 3, count);
 }
 
-test("[system] cluster: kcat has every record once while leader and follower die", async () => {
+test("[system] cluster: kcat reads every record once while the leader and the follower die", async () => {
   const topic = "restless-kcat";
   await client.admin.createTopic({ name: topic, partitions: 1 });
   const leader = await leaderOf(topic);
-  const near = ids.find((id) => id !== leader) ?? 0;
-  const args = ["-C", "-t", topic, "-c", String(count), "-q", "-u", "-X", `client.rack=r${near}`];
+  const follower = ids.find((id) => id !== leader) ?? 0;
+  const args = ["-C", "-t", topic, "-c", String(count), "-q", "-u", "-X", `client.rack=r${follower}`];
   const reader = Bun.spawn(kcatCommand(bootstrap, args), { stdout: "pipe", stderr: "inherit" });
   try {
     const text = new Response(reader.stdout).text();
-    await disturbed(topic, near);
-    expect((await text).trimEnd().split("\n")).toEqual(wanted);
+    await produceWithFailures(topic, follower);
+    expect((await text).trimEnd().split("\n")).toEqual(expected);
   } finally {
     reader.kill("SIGKILL");
   }
 });
 
-test("cluster: the Java client has every record once while leader and follower die", async () => {
+test("cluster: the Java client reads every record once while the leader and the follower die", async () => {
   const topic = "restless-java";
   await client.admin.createTopic({ name: topic, partitions: 1 });
   const leader = await leaderOf(topic);
-  const near = ids.find((id) => id !== leader) ?? 0;
-  const session = await javaSession(bootstrap, `r${near}`);
-  const before = await given();
+  const follower = ids.find((id) => id !== leader) ?? 0;
+  const session = await javaSession(bootstrap, `r${follower}`);
+  const before = await fetchedBytes();
   const reading = session.consume(topic, { group: null, count });
   await produce(topic, 0, 100);
   await until("the follower serves it", async () => {
-    return ((await given()).get(near) ?? 0) > (before.get(near) ?? 0);
+    return ((await fetchedBytes()).get(follower) ?? 0) > (before.get(follower) ?? 0);
   });
-  await disturbed(topic, near, 100);
+  await produceWithFailures(topic, follower, 100);
   const values = (await reading).map((record) => Buffer.from(record.value ?? []).toString());
-  expect(values).toEqual(wanted);
+  expect(values).toEqual(expected);
   await session.close();
 });

@@ -1,4 +1,4 @@
-// Records on three real processes: copies, failover in mid-stream, and a node that comes back.
+// Replication, failover under load and restart, on three real processes.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { copysetStrategies } from "../../src/base/copyset.ts";
@@ -38,17 +38,17 @@ async function readAll(topic: string): Promise<number[]> {
 }
 
 test.each([...copysetStrategies])(
-  "cluster: what is acknowledged while its leader dies is there once, in order (%s)",
+  "cluster: records acknowledged during a leader crash are stored exactly once (%s)",
   async (strategy) => {
     const topic = `of-${strategy}`;
     const configs = { "pyralog.copyset.strategy": strategy };
     await client.admin.createTopic({ name: topic, partitions, configs });
     const producer = client.producer({ lingerMs: 0 });
-    let refused = 0;
+    let failed = 0;
     let dead = -1;
     for (let i = 0; i < count; i += 1) {
       producer.enqueue({ topic, partition: i % partitions, value: String(i) }, (error) => {
-        if (error !== null) refused += 1;
+        if (error !== null) failed += 1;
       });
       await producer.room();
       if (i % 100 === 0) await Bun.sleep(0);
@@ -57,25 +57,25 @@ test.each([...copysetStrategies])(
       await cluster.server(dead).kill9();
     }
     await producer.close();
-    expect(refused).toBe(0);
+    expect(failed).toBe(0);
     const all = Array.from({ length: count }, (_, i) => i);
     expect(await readAll(topic)).toEqual(all);
     await cluster.server(dead).start();
-    // When it has what it missed, another one may go.
+    // The next strategy kills another node.
     await until("the node has come back", async () => (await leaderOf(topic)) > 0);
     expect(await readAll(topic)).toEqual(all);
   },
 );
 
-test("cluster: a topic changes its strategy while it is written to", async () => {
+test("cluster: a topic changes its copyset strategy under load", async () => {
   const topic = "restless";
   await client.admin.createTopic({ name: topic, partitions });
   const producer = client.producer({ lingerMs: 0 });
-  let [refused, sent] = [0, 0];
+  let [failed, sent] = [0, 0];
   const send = async (until: number): Promise<void> => {
     for (; sent < until; sent += 1) {
       producer.enqueue({ topic, partition: sent % partitions, value: String(sent) }, (error) => {
-        if (error !== null) refused += 1;
+        if (error !== null) failed += 1;
       });
       await producer.room();
       if (sent % 100 === 0) await Bun.sleep(1);
@@ -88,6 +88,6 @@ test("cluster: a topic changes its strategy while it is written to", async () =>
     await changing;
   }
   await producer.close();
-  expect(refused).toBe(0);
+  expect(failed).toBe(0);
   expect(await readAll(topic)).toEqual(Array.from({ length: sent }, (_, i) => i));
 });

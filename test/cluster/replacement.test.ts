@@ -1,5 +1,5 @@
-// Three nodes, and no spare: what is lost with one of them waits for the next that comes, be it the
-// same node on an empty disk or a new one.
+// Three nodes and no spare: lost replicas are rebuilt when the node returns with an empty disk or a
+// new node joins.
 
 import { afterEach, beforeEach, test } from "bun:test";
 import { copysetStrategies } from "../../src/base/copyset.ts";
@@ -9,8 +9,8 @@ import { valueOf, ClusterFixture } from "../harness/servers/cluster_fixture.ts";
 const copies = 3;
 const partitions = 4;
 const testMsMax = 120_000;
-/** Of every partition one, the first of all records among them, and a later one. */
-const looked = [0, 1, 2, 3, 401];
+/** The first record of each partition, and one later record. */
+const samples = [0, 1, 2, 3, 401];
 
 let watched: ClusterFixture;
 
@@ -26,23 +26,23 @@ async function leaderOf(topic: string): Promise<number> {
 }
 
 test.each([...copysetStrategies])(
-  "cluster: a leader is lost for good, its topic goes on, and has all copies again with the next node (%s)",
+  "cluster: a topic stays available after losing its leader and is rebuilt on the replacement (%s)",
   async (strategy) => {
     const topic = `replaced-${strategy}`;
     const { cluster } = watched;
     await watched.create(topic, strategy, copies);
     const writing = watched.load(topic);
-    const areWhole = (): boolean =>
-      looked.every((at) => watched.nodesStoring(valueOf(topic, at)).length >= copies);
+    const isFullyReplicated = (): boolean =>
+      samples.every((at) => watched.nodesStoring(valueOf(topic, at)).length >= copies);
     await until("there are records", () => watched.nodesStoring(valueOf(topic, 401)).length >= 2);
 
-    const emptied = await leaderOf(topic);
-    await cluster.wipe(emptied);
+    const wiped = await leaderOf(topic);
+    await cluster.wipe(wiped);
     await cluster.whenReady();
-    await until("a node on an empty disk has what it had", areWhole);
+    await until("the wiped node's replicas are rebuilt", isFullyReplicated);
     await until(
-      "the cluster counts on it",
-      async () => (await watched.statusOf(emptied))?.recovering === false,
+      "the node is out of limbo",
+      async () => (await watched.statusOf(wiped))?.recovering === false,
     );
 
     const lost = await leaderOf(topic);
@@ -52,10 +52,10 @@ test.each([...copysetStrategies])(
     const next = Math.max(...cluster.servers.keys(), lost) + 1;
     await cluster.add(next);
     await cluster.whenReady();
-    await until("a new node has what the lost one had", areWhole);
+    await until("the replicas are rebuilt on the new node", isFullyReplicated);
     const nodes = [...cluster.servers.keys()].toSorted().join();
     await until(
-      "readers are sent to it",
+      "the copyset includes the new node",
       async () => (await watched.reportedReplicas(topic, 0)).join() === nodes,
     );
     await watched.expectRecordCount(topic, await writing.end());

@@ -1,5 +1,5 @@
-// The project's own consumer where copies change along the log: it computes which nodes hold a record,
-// and the leader has nothing to fetch for it.
+// With per-record copysets, Pyralog's consumer fetches directly from the replicas, so the leader
+// proxies nothing.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { type CopysetStrategy, copysetStrategies } from "../../src/base/copyset.ts";
@@ -37,32 +37,32 @@ async function create(topic: string, strategy: CopysetStrategy): Promise<void> {
 
 async function produce(topic: string, from: number, to: number): Promise<void> {
   const producer = client.producer({ lingerMs: 1 });
-  let refused = 0;
+  let failed = 0;
   for (let i = from; i < to; i += 1) {
     producer.enqueue({ topic, partition: 0, value: String(i).padStart(100, "0") }, (error) => {
-      if (error !== null) refused += 1;
+      if (error !== null) failed += 1;
     });
     await producer.room();
     if (i % 200 === 0) await Bun.sleep(1);
   }
   await producer.close();
-  expect(refused).toBe(0);
+  expect(failed).toBe(0);
 }
 
-/** Values in the order in which they came; ends with the last of `total`. */
-async function read(topic: string, total: number, came: (count: number) => void = () => {}) {
+/** Reads `total` values and returns them in arrival order. */
+async function read(topic: string, total: number, onProgress: (count: number) => void = () => {}) {
   const found: number[] = [];
   const decoder = new TextDecoder();
   for await (const { records } of client.consumer([{ topic }])) {
     for (const { value } of records) found.push(Number(decoder.decode(value ?? undefined)));
-    came(found.length);
+    onProgress(found.length);
     if (found.length >= total) break;
   }
   return found;
 }
 
-/** Bytes that leaders gave to clients, and that nodes read from each other for that. */
-async function counted(): Promise<readonly [given: number, proxied: number]> {
+/** Returns the bytes that leaders served to clients, and the bytes proxied between nodes. */
+async function byteCounters(): Promise<readonly [served: number, proxied: number]> {
   const all = await Promise.all(ids.map((id) => cluster.metrics(id)));
   const sum = (name: string): number =>
     all.reduce((bytes, each) => bytes + (each.get(`pyralog_${name}`) ?? Number.NaN), 0);
@@ -71,36 +71,36 @@ async function counted(): Promise<readonly [given: number, proxied: number]> {
 
 const all = Array.from({ length: count }, (_, i) => i);
 
-test("[system] cluster: a leader without copies has nothing to do for a consumer that knows the rows", async () => {
+test("[system] cluster: a copyset-aware consumer bypasses a leader that stores no data", async () => {
   const topic = "spread";
   await create(topic, "per_record_coordinator");
   await produce(topic, 0, count);
   const leader = await leaderOf(topic);
-  // The newest records are in the leader's memory: after a new start it has none.
+  // Restart the leader to empty its cache of recent batches.
   await cluster.server(leader).kill9();
-  await until("another one leads", async () => {
+  await until("a new leader is elected", async () => {
     const now = await leaderOf(topic);
     return now > 0 && now !== leader;
   });
   await cluster.server(leader).start();
-  const before = await counted();
+  const before = await byteCounters();
   expect(await read(topic, count)).toEqual(all);
-  expect(await counted()).toEqual(before);
-  // A client that asks the leader for all makes it fetch what lies on other nodes.
+  expect(await byteCounters()).toEqual(before);
+  // An ordinary client fetches from the leader, which must proxy the reads.
   const lines = await kcat(cluster.server(1).address, ["-C", "-t", topic, "-e", "-q"]);
   expect(lines.toString().trimEnd().split("\n").map(Number)).toEqual(all);
-  const [given, proxied] = await counted();
-  expect([given - before[0] > count * 100, proxied > before[1]]).toEqual([true, true]);
+  const [served, proxied] = await byteCounters();
+  expect([served - before[0] > count * 100, proxied > before[1]]).toEqual([true, true]);
 });
 
 test.each([...copysetStrategies])(
-  "cluster: a consumer has every record once and in order while the leader dies (%s)",
+  "cluster: a consumer reads every record once and in order while the leader dies (%s)",
   async (strategy) => {
     const topic = `while-${strategy}`;
     await create(topic, strategy);
     const halfway = Promise.withResolvers<void>();
-    const reading = read(topic, count, (came) => {
-      if (came > count / 3) halfway.resolve();
+    const reading = read(topic, count, (received) => {
+      if (received > count / 3) halfway.resolve();
     });
     const writing = produce(topic, 0, count);
     await halfway.promise;

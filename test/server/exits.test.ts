@@ -1,5 +1,5 @@
-// How a node says no and ends: one exit code per reason, and words that name the directory and what
-// to do. Against real files, a real mount and a disk that fails.
+// Fatal errors: each has its own exit code and a message that names the directory and the remedy.
+// The tests use real files, a real mount and injected disk failures.
 
 import { afterAll, expect, test } from "bun:test";
 import { chmodSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -16,21 +16,21 @@ import { nodeCommand } from "../harness/servers/pyralog.ts";
 const testMsMax = 120_000;
 const readyMsMax = 60_000;
 const folder = scratchDir("exits");
-const living: Child[] = [];
+const children: Child[] = [];
 let logs = 0;
 
 afterAll(async () => {
-  await Promise.all(living.map((child) => child.stop()));
+  await Promise.all(children.map((child) => child.stop()));
   removeScratchDir(folder);
 });
 
-interface Around {
+interface SpawnOptions {
   readonly env?: Readonly<Record<string, string>>;
-  /** Words before the command, such as `unshare -m ...`. */
+  /** A command prefix, such as `unshare -m ...`. */
   readonly before?: readonly string[];
 }
 
-function spawn(dataDir: string, { env = {}, before = [] }: Around = {}): Child {
+function spawn(dataDir: string, { env = {}, before = [] }: SpawnOptions = {}): Child {
   logs += 1;
   const child = new Child({
     command: [
@@ -41,7 +41,7 @@ function spawn(dataDir: string, { env = {}, before = [] }: Around = {}): Child {
     logPath: join(folder, `node-${logs}.log`),
     env,
   });
-  living.push(child);
+  children.push(child);
   return child;
 }
 
@@ -51,9 +51,9 @@ async function ready(child: Child): Promise<string> {
   );
 }
 
-/** Code and words of a node that does not start. */
-async function refusal(dataDir: string, around: Around = {}): Promise<readonly [number, string]> {
-  const child = spawn(dataDir, around);
+/** Returns the exit code and error message of a node that fails to start. */
+async function startupFailure(dataDir: string, options: SpawnOptions = {}): Promise<readonly [number, string]> {
+  const child = spawn(dataDir, options);
   const code = await child.exited;
   const line =
     child
@@ -63,8 +63,8 @@ async function refusal(dataDir: string, around: Around = {}): Promise<readonly [
   return [code, line];
 }
 
-/** A directory that a node has made and left. */
-async function made(name: string): Promise<string> {
+/** Returns a data directory that a node has initialized and closed. */
+async function initializedDir(name: string): Promise<string> {
   const path = join(folder, name);
   const child = spawn(path);
   await ready(child);
@@ -73,52 +73,52 @@ async function made(name: string): Promise<string> {
 }
 
 test(
-  "server: a second process on a directory is refused, and names the first",
+  "server: a locked data directory is rejected with the owner's PID",
   async () => {
     const path = join(folder, "shared");
     const first = spawn(path);
     await ready(first);
-    const [code, words] = await refusal(path);
+    const [code, message] = await startupFailure(path);
     expect(code).toBe(ExitCode.locked);
-    expect(words).toContain(`data directory ${path} is in use by process ${first.pid}.`);
-    expect(words).toContain("another server.data_dir");
+    expect(message).toContain(`data directory ${path} is in use by process ${first.pid}.`);
+    expect(message).toContain("another server.data_dir");
     expect(await first.stop()).toBe(ExitCode.ok);
   },
   testMsMax,
 );
 
 test(
-  "[system] server: a directory that cannot be written is refused, and stays as it is",
+  "[system] server: a read-only data directory is rejected and left unchanged",
   async () => {
-    const path = await made("readonly");
-    let around: Around = {};
+    const path = await initializedDir("readonly");
+    let options: SpawnOptions = {};
     if (process.getuid?.() === 0) {
-      // Root may write whatever the mode says; a mount of this process alone says no.
+      // Root ignores file modes, so use a read-only mount in a private namespace.
       const mount = 'mount --bind "$0" "$0" && mount -o remount,ro,bind "$0" && exec "$@"';
-      around = { before: ["unshare", "-m", "sh", "-c", mount, path] };
+      options = { before: ["unshare", "-m", "sh", "-c", mount, path] };
     } else {
       chmodSync(path, 0o500);
       chmodSync(join(path, "LOCK"), 0o400);
     }
     const before = readFileSync(join(path, "boot"));
-    const [code, words] = await refusal(path, around);
+    const [code, message] = await startupFailure(path, options);
     chmodSync(path, 0o700);
     expect(code).toBe(ExitCode.readOnly);
-    expect(words).toContain(`data directory ${path} cannot be written`);
-    expect(words).toContain("write permission");
+    expect(message).toContain(`data directory ${path} cannot be written`);
+    expect(message).toContain("write permission");
     expect(readFileSync(join(path, "boot"))).toEqual(before);
   },
   testMsMax,
 );
 
-/** Bytes of a record of the file up to its checksum; it lies there twice. */
+/** Size of each file's record without its checksum. The file stores the record twice. */
 const records = { identity: 60, boot: 76 } as const;
 
 for (const [name, size] of Object.entries(records)) {
   test(
     `server: a directory of a newer format is refused, and stays as it is (${name})`,
     async () => {
-      const path = await made(`newer-${name}`);
+      const path = await initializedDir(`newer-${name}`);
       const file = join(path, name);
       const bytes = readFileSync(file);
       for (const start of [0, 4096]) {
@@ -126,10 +126,10 @@ for (const [name, size] of Object.entries(records)) {
         bytes.writeUInt32LE(crc32c(bytes, start, start + size), start + size);
       }
       writeFileSync(file, bytes);
-      const [code, words] = await refusal(path);
+      const [code, message] = await startupFailure(path);
       expect(code).toBe(ExitCode.format);
-      expect(words).toContain(`data directory ${path} has an unknown newer or foreign format`);
-      expect(words).toContain("Nothing was changed");
+      expect(message).toContain(`data directory ${path} has an unknown newer or foreign format`);
+      expect(message).toContain("Nothing was changed");
       expect(readFileSync(file)).toEqual(bytes);
     },
     testMsMax,
@@ -137,16 +137,16 @@ for (const [name, size] of Object.entries(records)) {
 }
 
 test(
-  "server: a data directory that is a file, or lies below one, is refused in words",
+  "server: a data directory path that is a file or is inside one gets a clear error",
   async () => {
     const file = join(folder, "file");
     writeFileSync(file, "mine");
     for (const path of [file, join(file, "below")]) {
-      const [code, words] = await refusal(path);
+      const [code, message] = await startupFailure(path);
       expect(code).toBe(ExitCode.usage);
-      expect(words).toContain(`server.data_dir ${path}`);
-      expect(words).toContain(path === file ? "is a file" : "lies below a file");
-      expect(words).not.toContain("EEXIST");
+      expect(message).toContain(`server.data_dir ${path}`);
+      expect(message).toContain(path === file ? "is a file" : "has a file as a parent");
+      expect(message).not.toContain("EEXIST");
     }
     expect(readFileSync(file, "utf8")).toBe("mine");
   },
@@ -154,19 +154,19 @@ test(
 );
 
 test(
-  "server: a directory of another node id is a wrong configuration, not a failed disk",
+  "server: another node's data directory is a configuration error, not a disk failure",
   async () => {
-    const path = await made("numbered");
-    const [code, words] = await refusal(path, { env: { PYRALOG_NODE_ID: "2" } });
+    const path = await initializedDir("numbered");
+    const [code, message] = await startupFailure(path, { env: { PYRALOG_NODE_ID: "2" } });
     expect(code).toBe(ExitCode.usage);
-    expect(words).toContain("belongs to node 1, not to node 2: set server.node_id = 1");
+    expect(message).toContain("belongs to node 1, not to node 2: set server.node_id = 1");
   },
   testMsMax,
 );
 
 /**
- * From now on the first write and the first sync of each thread fail. The ones after them succeed, as they
- * do on Linux although the bytes of the first are gone: trying again proves nothing.
+ * Makes each thread's next write and next sync fail. Later calls succeed, as they do on Linux even
+ * though the data is lost, so a successful retry proves nothing.
  */
 async function failDisk(pid: number): Promise<void> {
   const calls = "pwritev2,fdatasync,fsync";
@@ -181,7 +181,7 @@ async function failDisk(pid: number): Promise<void> {
     `${pid}`,
   ];
   const tracer = new Child({ command, logPath: join(folder, "strace.log") });
-  living.push(tracer);
+  children.push(tracer);
   await waitUntil("strace is attached", tracer, readyMsMax, () =>
     tracer.log().includes("attached") ? true : undefined,
   );
@@ -193,7 +193,7 @@ function record(text: string): Buffer {
 }
 
 test(
-  "[system] server: a failed sync ends the process, acknowledges nothing more, and loses nothing before it",
+  "[system] server: a failed sync exits without further acknowledgments and keeps earlier records",
   async () => {
     const path = join(folder, "failing");
     mkdirSync(path);
@@ -202,27 +202,27 @@ test(
     expect((await createTopic(connection, "t")).error).toBe(0);
     expect(await produce(connection, "t", 0, record("kept"))).toMatchObject({ error: 0 });
     await failDisk(child.pid);
-    // More than one: some come after the failure and before the process has heard of it.
+    // Send many, so that some arrive after the failure but before the data thread notices it.
     const outcomes = await Promise.all(
       Array.from({ length: 200 }, () =>
         produce(connection, "t", 0, record("lost")).then(
           ({ error }) => error,
-          () => "no answer",
+          () => "no response",
         ),
       ),
     );
-    expect(new Set(outcomes)).toEqual(new Set(["no answer"]));
+    expect(new Set(outcomes)).toEqual(new Set(["no response"]));
     expect(await child.exited).toBe(ExitCode.diskFailed);
     expect(child.log()).toContain(`a write or sync of the log in ${path} failed (error 5)`);
     expect(child.log()).toContain("Check the disk");
-    const again = spawn(path);
-    const reader = await Connection.open(await ready(again));
+    const restarted = spawn(path);
+    const reader = await Connection.open(await ready(restarted));
     const found = await fetchPartition(reader, "t", 0, 0);
     expect(found.error).toBe(0);
     expect(found.bytes.includes("kept")).toBe(true);
-    expect(again.log()).toContain("failed-sync");
+    expect(restarted.log()).toContain("failed-sync");
     reader.close();
-    expect(await again.stop()).toBe(ExitCode.ok);
+    expect(await restarted.stop()).toBe(ExitCode.ok);
   },
   testMsMax,
 );

@@ -1,4 +1,4 @@
-// SIGHUP: what may change while a node runs does so, and the log names the rest.
+// SIGHUP applies the reloadable settings and logs the changes that need a restart.
 
 import { afterAll, expect, test } from "bun:test";
 import { join } from "node:path";
@@ -17,18 +17,18 @@ afterAll(async () => {
   removeScratchDir(folder);
 });
 
-async function configure(more: string): Promise<void> {
+async function configure(extra: string): Promise<void> {
   const server = `bind_addr = "127.0.0.1:0"\nhttp_addr = "off"\ndata_dir = "${folder}/data"\n`;
-  await Bun.write(file, `[server]\n${server}${more}`);
+  await Bun.write(file, `[server]\n${server}${extra}`);
 }
 
-/** Lines of the log with this event. */
-function told(log: string, event: string): readonly Readonly<Record<string, unknown>>[] {
+/** Returns the parsed log lines for an event. */
+function logEvents(log: string, event: string): readonly Readonly<Record<string, unknown>>[] {
   const lines = log.split("\n").filter((line) => line.includes(`"event":"${event}"`));
   return lines.map((line) => JSON.parse(line));
 }
 
-test("server: SIGHUP reads the configuration again (log level, limits, what waits, what is wrong)", async () => {
+test("server: SIGHUP reloads the log level and limits, and reports deferred and invalid changes", async () => {
   await configure("[storage]\nsegment_max_size = 16777216\n");
   const child = new Child({
     command: [...nodeCommand(), "--config", file],
@@ -37,12 +37,12 @@ test("server: SIGHUP reads the configuration again (log level, limits, what wait
   node = child;
   await until("a node", () => child.log().includes("ready in"));
   const address = /Kafka\s+(\S+:\d+)/.exec(child.log())?.[1] ?? "";
-  const reload = async (more: string, event: string): Promise<unknown> => {
-    const before = told(child.log(), event).length;
-    await configure(more);
+  const reload = async (extra: string, event: string): Promise<unknown> => {
+    const before = logEvents(child.log(), event).length;
+    await configure(extra);
     child.kill("SIGHUP");
-    await until(`it says ${event}`, () => told(child.log(), event).length > before);
-    return told(child.log(), event).at(-1);
+    await until(`the node logs ${event}`, () => logEvents(child.log(), event).length > before);
+    return logEvents(child.log(), event).at(-1);
   };
 
   const limits = "[kafka]\nmax_connections = 1\n[observability]\nlog_level = 'debug'\n";
@@ -55,11 +55,11 @@ test("server: SIGHUP reads the configuration again (log level, limits, what wait
   await two.whenClosed();
   expect(one.isClosed).toBe(false);
   one.close();
-  await until("the first one is gone", async () => {
+  await until("the first connection is closed", async () => {
     const described = await cli(["topic", "list", "-b", address]);
     return described.code === 0;
   });
-  expect(told(child.log(), "connection-closed").length).toBeGreaterThan(0);
+  expect(logEvents(child.log(), "connection-closed").length).toBeGreaterThan(0);
 
   expect(await reload("node_id = 'x'\n", "reload-refused")).toMatchObject({
     problem: expect.stringContaining("node.toml:5:1: server.node_id must be a whole number"),

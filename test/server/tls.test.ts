@@ -1,4 +1,4 @@
-// TLS of both listeners with the clients that people have: kcat over SSL, curl by ALPN, openssl.
+// TLS on the Kafka, HTTP and gRPC listeners, tested with kcat, curl and openssl.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { copyFileSync, readFileSync } from "node:fs";
@@ -17,18 +17,18 @@ import { until } from "../harness/until.ts";
 import { curl, type HttpServer, startHttp } from "../http/http.ts";
 
 const folder = scratchDir("tls");
-/** What the node shows; its files are replaced while it runs. */
-const shown: Certificate = { cert: join(folder, "node.pem"), key: join(folder, "node.key") };
+/** The node's certificate files, which are replaced while it runs. */
+const installed: Certificate = { cert: join(folder, "node.pem"), key: join(folder, "node.key") };
 let first: Certificate;
 let second: Certificate;
 let node: HttpServer;
 
-function show({ cert, key }: Certificate): void {
-  copyFileSync(cert, shown.cert);
-  copyFileSync(key, shown.key);
+function install({ cert, key }: Certificate): void {
+  copyFileSync(cert, installed.cert);
+  copyFileSync(key, installed.key);
 }
 
-const settings = { "security.tls.cert": shown.cert, "security.tls.key": shown.key };
+const settings = { "security.tls.cert": installed.cert, "security.tls.key": installed.key };
 const trusting = ({ cert }: Certificate) => [
   "-X",
   "security.protocol=ssl",
@@ -39,7 +39,7 @@ const trusting = ({ cert }: Certificate) => [
 beforeAll(async () => {
   first = createCertificate(folder, "first");
   second = createCertificate(folder, "second");
-  show(first);
+  install(first);
   node = await startHttp({ node: { ...settings, "server.grpc_addr": "127.0.0.1:0" } });
 });
 
@@ -48,16 +48,16 @@ afterAll(async () => {
   removeScratchDir(folder);
 });
 
-test("[system] server: kcat produces and consumes over SSL, and the command line with it", async () => {
+test("[system] server: kcat and the CLI work over TLS", async () => {
   const { address } = node.server;
   await kcat(address, [...trusting(first), "-P", "-t", "t"], "hello\n");
   const read = await kcat(address, [...trusting(first), "-C", "-t", "t", "-e", "-q"]);
   expect(read.toString()).toBe("hello\n");
-  const told = await cli(["consume", "t", "--raw", "-b", address, "--tls-ca", first.cert]);
-  expect(told).toMatchObject({ code: 0, out: "hello\n" });
+  const output = await cli(["consume", "t", "--raw", "-b", address, "--tls-ca", first.cert]);
+  expect(output).toMatchObject({ code: 0, out: "hello\n" });
 });
 
-test("[system] server: the command line says how TLS is spoken with the node", async () => {
+test("[system] server: the CLI explains a TLS mismatch", async () => {
   const list = ["topic", "list", "-b", node.server.address];
   const plain = await cli(list);
   expect([plain.code, plain.err]).toEqual([
@@ -66,8 +66,8 @@ test("[system] server: the command line says how TLS is spoken with the node", a
       "  next: add --tls, or --tls-ca FILE where the system does not know its authority\n",
   ]);
   for (const trust of [["--tls"], ["--tls-ca", second.cert]]) {
-    const strange = await cli([...list, ...trust]);
-    expect([strange.code, strange.err]).toEqual([
+    const untrusted = await cli([...list, ...trust]);
+    expect([untrusted.code, untrusted.err]).toEqual([
       5,
       `pyralog: ${node.server.address}: the certificate of the node is not trusted (self signed certificate)\n` +
         "  next: add --tls-ca FILE: its certificate, or that of its authority\n",
@@ -95,22 +95,22 @@ function handshake(args: readonly string[], address = node.server.address): numb
   return Bun.spawnSync([...command, ...at, ...args], { stdin: "ignore" }).exitCode;
 }
 
-test("[system] server: who speaks no TLS, an old one or trusts another authority gets no answer", async () => {
+test("[system] server: plaintext, TLS 1.1 and a client that trusts another CA all fail", async () => {
   expect(handshake(["-tls1_2"])).toBe(0);
   expect(handshake(["-tls1_3"])).toBe(0);
   expect(handshake(["-tls1_1", "-cipher", "ALL:@SECLEVEL=0"])).not.toBe(0);
   expect(handshake(["-CAfile", second.cert])).not.toBe(0);
   const [, before] = /pyralog_connections (\d+)/.exec(await metrics()) ?? [];
-  const silent = connect({ port: node.server.port, host: "127.0.0.1" });
-  await until("a client that is silent counts before its handshake", async () =>
+  const idle = connect({ port: node.server.port, host: "127.0.0.1" });
+  await until("a connection counts before its handshake", async () =>
     (await metrics()).includes(`pyralog_connections ${Number(before) + 1}`),
   );
-  silent.destroy();
+  idle.destroy();
   const plain = await Connection.open(node.server.address);
   expect((await rejectionOf(createTopic(plain, "plain"))).message).toContain("closed");
 });
 
-test("[system] server: SIGHUP replaces the certificates, and nobody is cut off", async () => {
+test("[system] server: SIGHUP replaces the certificates without dropping connections", async () => {
   const url = `${node.base()}/v1/topics/t/records`;
   const before = await Connection.open(node.server.address, readFileSync(first.cert, "utf8"));
   expect((await createTopic(before, "before")).error).toBe(0);
@@ -119,16 +119,16 @@ test("[system] server: SIGHUP replaces the certificates, and nobody is cut off",
   const send = (text: string) => lines.write(Buffer.from(`{"value":"${text}"}\n`));
   const media = "application/x-ndjson";
   void send("one");
-  const answer = await fetch(url, {
+  const response = await fetch(url, {
     method: "POST",
     headers: { "content-type": media, accept: media },
     body: readable,
     tls: { ca: readFileSync(first.cert, "utf8") },
   });
-  const told = answer.body?.pipeThrough(new TextDecoderStream()).getReader();
-  expect((await told?.read())?.value).toContain('"line":1');
+  const output = response.body?.pipeThrough(new TextDecoderStream()).getReader();
+  expect((await output?.read())?.value).toContain('"line":1');
 
-  show(second);
+  install(second);
   process.kill(node.server.pid, "SIGHUP");
   await until("the certificates are replaced", () =>
     node.server.logTail().includes('"changed":"security.tls"'),
@@ -142,22 +142,22 @@ test("[system] server: SIGHUP replaces the certificates, and nobody is cut off",
 
   expect((await createTopic(before, "after")).error).toBe(0);
   await send("two");
-  expect((await told?.read())?.value).toContain('"line":2');
+  expect((await output?.read())?.value).toContain('"line":2');
   await lines.close();
-  expect((await told?.read())?.value).toContain('"failed":0');
+  expect((await output?.read())?.value).toContain('"failed":0');
   before.close();
 });
 
-test("[system] server: a pair that does not fit is refused at SIGHUP, and the node goes on", async () => {
-  copyFileSync(first.key, shown.key);
+test("[system] server: SIGHUP rejects a mismatched key and keeps the old certificate", async () => {
+  copyFileSync(first.key, installed.key);
   process.kill(node.server.pid, "SIGHUP");
-  await until("the pair is refused", () => node.server.logTail().includes("reload-refused"));
+  await until("the key is rejected", () => node.server.logTail().includes("reload-refused"));
   expect(node.server.logTail()).toContain("key is not the private key of cert");
   const [, status] = await curl(["--cacert", second.cert, `${node.base()}/healthz`]);
   expect(status).toBe("200");
 });
 
-test("[system] server: what is no pair is told apart, and beyond this machine a good one is enough", async () => {
+test("[system] server: certificates are validated, and a valid one allows non-loopback listeners", async () => {
   const text = (path: string) => readFileSync(path, "utf8");
   const [cert, key, other] = [text(first.cert), text(first.key), text(second.key)];
   expect(certificatesProblem({ cert, key, clientCa: null })).toBeNull();
@@ -174,31 +174,31 @@ test("[system] server: what is no pair is told apart, and beyond this machine a 
   expect(checked).toMatchObject({ code: 0, err: "the configuration is good\n" });
 });
 
-test("[system] server: with client_ca only clients of that authority get in", async () => {
+test("[system] server: client_ca admits only clients with a certificate from that CA", async () => {
   const authority = createCertificate(folder, "authority");
-  const friend = createCertificate(folder, "friend", authority);
-  show(first);
-  const closed = await startHttp({
+  const trusted = createCertificate(folder, "friend", authority);
+  install(first);
+  const mutualTls = await startHttp({
     node: { ...settings, "security.tls.client_ca": authority.cert },
   });
   try {
-    const url = `${closed.base()}/healthz`;
-    const pair = ["--cert", friend.cert, "--key", friend.key];
+    const url = `${mutualTls.base()}/healthz`;
+    const pair = ["--cert", trusted.cert, "--key", trusted.key];
     const [, status] = await curl(["--cacert", first.cert, ...pair, url]);
     expect(status).toBe("200");
     expect((await rejectionOf(curl(["--cacert", first.cert, url]))).message).toContain("exit code");
-    const stranger = ["--cert", second.cert, "--key", second.key];
-    expect((await rejectionOf(curl(["--cacert", first.cert, ...stranger, url]))).message).toContain(
+    const untrusted = ["--cert", second.cert, "--key", second.key];
+    expect((await rejectionOf(curl(["--cacert", first.cert, ...untrusted, url]))).message).toContain(
       "exit code",
     );
-    const known = [`ssl.certificate.location=${friend.cert}`, `ssl.key.location=${friend.key}`];
-    const { address } = closed.server;
-    const shows = known.flatMap((each) => ["-X", each]);
-    await kcat(address, [...trusting(first), ...shows, "-L"]);
+    const clientConfig = [`ssl.certificate.location=${trusted.cert}`, `ssl.key.location=${trusted.key}`];
+    const { address } = mutualTls.server;
+    const clientArgs = clientConfig.flatMap((each) => ["-X", each]);
+    await kcat(address, [...trusting(first), ...clientArgs, "-L"]);
     expect(
       (await rejectionOf(kcat(address, [...trusting(first), "-m", "3", "-L"]))).message,
     ).toContain("exit code");
   } finally {
-    await closed.server.dispose();
+    await mutualTls.server.dispose();
   }
 });

@@ -1,5 +1,5 @@
-// A peer that asks without a pause gets one answer per turn of the loop, so that others are served in
-// between, and one per millisecond where it does not stop.
+// A client that pipelines requests gets one response per event loop iteration, so that other
+// clients are served in between. If it keeps going, it is throttled to one per millisecond.
 
 import { expect, test } from "bun:test";
 import { connectionTurnsMax } from "../../src/base/limits.ts";
@@ -8,23 +8,23 @@ import { encodeRequestFrame } from "../../src/wire/frame.ts";
 import { Writer } from "../../src/wire/writer.ts";
 import { DoorNode, Peer } from "../fuzz/door.ts";
 
-const asked = connectionTurnsMax + 40;
+const requestCount = connectionTurnsMax + 40;
 
-function metadataTimes(count: number): Uint8Array {
+function metadataRequests(count: number): Uint8Array {
   const writer = new Writer();
-  const everything = {
+  const request = {
     topics: null,
     allowAutoTopicCreation: false,
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
   };
   for (let id = 0; id < count; id += 1)
-    encodeRequestFrame(apis.Metadata, 9, id, "flood", writer, everything);
+    encodeRequestFrame(apis.Metadata, 9, id, "flood", writer, request);
   return writer.written().slice();
 }
 
-/** Correlation ids of whole answers. */
-function answersOf(peer: Peer): number[] {
+/** Returns the correlation IDs of the responses received so far. */
+function responseIds(peer: Peer): number[] {
   const bytes = peer.take();
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const ids: number[] = [];
@@ -32,22 +32,22 @@ function answersOf(peer: Peer): number[] {
   return ids;
 }
 
-test("server: a flood of requests is answered one per turn, in order, and others in between", () => {
+test("server: a flood of requests is served in order without starving other connections", () => {
   const node = new DoorNode({});
   const [flooding, other] = [new Peer(), new Peer()];
   const flood = node.connect(flooding);
-  const patient = node.connect(other);
-  node.receive(flood, metadataTimes(asked));
-  expect(answersOf(flooding)).toEqual([0]);
+  const otherConnection = node.connect(other);
+  node.receive(flood, metadataRequests(requestCount));
+  expect(responseIds(flooding)).toEqual([0]);
   expect(flooding.paused).toBe(true);
-  node.receive(patient, metadataTimes(1));
-  expect(answersOf(other)).toEqual([0]);
-  expect(answersOf(flooding)).toEqual([]);
+  node.receive(otherConnection, metadataRequests(1));
+  expect(responseIds(other)).toEqual([0]);
+  expect(responseIds(flooding)).toEqual([]);
   node.settle();
-  expect(answersOf(flooding)).toEqual(Array.from({ length: asked - 1 }, (_, i) => i + 1));
+  expect(responseIds(flooding)).toEqual(Array.from({ length: requestCount - 1 }, (_, i) => i + 1));
   expect(flooding.paused).toBe(false);
   expect(node.delays).toEqual([
     ...Array.from({ length: connectionTurnsMax }, () => 0),
-    ...Array.from({ length: asked - 1 - connectionTurnsMax }, () => 1),
+    ...Array.from({ length: requestCount - 1 - connectionTurnsMax }, () => 1),
   ]);
 });

@@ -1,4 +1,4 @@
-// Reads a topic from its first record to the end that it has now.
+// Reads a topic from the beginning to its current end.
 //
 //   bun consume.ts 127.0.0.1:9092
 

@@ -1,4 +1,4 @@
-// How far every consumer group is behind.
+// Prints the lag of every consumer group.
 //
 //   bun lag.ts 127.0.0.1:9092
 

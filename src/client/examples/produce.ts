@@ -1,4 +1,4 @@
-// Sends records: one and its place, then many, which share batches.
+// Sends one record and prints its offset, then sends many records in batches.
 //
 //   bun produce.ts 127.0.0.1:9092
 
@@ -10,7 +10,7 @@ await using client = new Client({ bootstrap: [address] });
 try {
   await client.admin.createTopic({ name: "orders", partitions: 3 });
 } catch (error) {
-  // Somebody made it before.
+  // The topic may already exist.
   if (!(error instanceof KafkaError && error.codeName === "TOPIC_ALREADY_EXISTS")) throw error;
 }
 
@@ -24,13 +24,13 @@ const { partition, offset } = await producer.send({
 });
 console.log(`order 1 is record ${offset} of partition ${partition}`);
 
-let refused = 0;
+let failed = 0;
 for (let id = 2; id <= 1000; id += 1) {
   const value = JSON.stringify({ id, item: "tea" });
   producer.enqueue({ topic: "orders", key: `customer-${id % 100}`, value }, (error) => {
-    if (error !== null) refused += 1;
+    if (error !== null) failed += 1;
   });
   await producer.room();
 }
 await producer.flush();
-console.log(`999 more, ${refused} of them refused`);
+console.log(`999 more, ${failed} of them failed`);
