@@ -138,5 +138,7 @@ function greet(nodes: DevNodes, version: string, ms: number): void {
   else talk("\n  for the other commands:");
   talk(`    export PYRALOG_BOOTSTRAP=${nodes.bootstrap}`);
   talk(`    export PYRALOG_HTTP=${nodes.http}`);
-  talk(`  ready in ${milliseconds(ms)} ms · Ctrl-C stops it · try:  pyralog dev kill ${count}`);
+  talk(
+    `  ready in ${milliseconds(ms)} ms · press Ctrl-C to stop · try:  pyralog dev kill ${count}`,
+  );
 }

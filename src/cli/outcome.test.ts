@@ -15,5 +15,5 @@ test("cli: records that too few copies could take are no sign of a node that is 
   const refused = failureOf(new KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS, "t/0"));
   expect(failureOf(late)).toMatchObject({ code: 4, next: refused?.next });
   expect(refused?.next).toMatch(/pyralog health .*min\.insync\.replicas/);
-  expect(failureOf(new Unreachable("h:1", "nobody listens there"))).toMatchObject({ code: 5 });
+  expect(failureOf(new Unreachable("h:1", "connection refused"))).toMatchObject({ code: 5 });
 });

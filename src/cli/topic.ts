@@ -284,7 +284,10 @@ function needSetting(name: string, known: readonly { readonly name: string }[]):
   if (names.includes(name)) return;
   const near = nearest(name, names);
   const hint = near === null ? "" : `; did you mean "${near}"?`;
-  throw usageError(`there is no setting "${name}"${hint}`, "see them: pyralog topic config NAME");
+  throw usageError(
+    `there is not a known setting "${name}"${hint}`,
+    "see them: pyralog topic config NAME",
+  );
 }
 
 export async function addPartitions(target: Target, name: string, text: string): Promise<void> {

@@ -4,11 +4,11 @@
 import { ErrorCode } from "../base/error_code.ts";
 import { none, offset as offsetId, partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
-import { check, lasting, only } from "./answers.ts";
+import { check, lasting, only } from "./responses.ts";
 import { tablesOf } from "./copysets.ts";
-import { KafkaError } from "./failures.ts";
+import { KafkaError } from "./errors.ts";
 import { Groups } from "./groups.ts";
-import { underMinInSync } from "./in_sync.ts";
+import { underMinInSync } from "./min_isr.ts";
 import { backoffMs, type ClusterMetadata, type Network, type TopicMetadata } from "./network.ts";
 import {
   type FoundOffset,

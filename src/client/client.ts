@@ -9,7 +9,7 @@
 
 import { Admin } from "./admin.ts";
 import { type Assignment, Consumer, type ConsumerOptions } from "./consumer.ts";
-import type { KafkaError } from "./failures.ts";
+import type { KafkaError } from "./errors.ts";
 import { Network } from "./network.ts";
 import { Producer, type ProducerOptions } from "./producer.ts";
 
@@ -30,7 +30,7 @@ export type {
   Position,
   StartAt,
 } from "./consumer.ts";
-export { codeName, KafkaError, TlsMismatch, Unreachable, WrongUse } from "./failures.ts";
+export { codeName, KafkaError, TlsMismatch, Unreachable, WrongUse } from "./errors.ts";
 export {
   type CommittedOffset,
   type GroupDescription,

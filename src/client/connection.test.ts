@@ -8,7 +8,7 @@ import { apis } from "../wire/apis.ts";
 import { encodeResponseFrame } from "../wire/frame.ts";
 import { Writer } from "../wire/writer.ts";
 import { Connection, parseAddress } from "./connection.ts";
-import { TlsMismatch, Unreachable } from "./failures.ts";
+import { TlsMismatch, Unreachable } from "./errors.ts";
 
 const options = {
   clientId: "t",
@@ -149,7 +149,7 @@ describe("client: a connection", () => {
     const errors = await Promise.all([rejectionOf(first), rejectionOf(second)]);
     for (const error of errors) {
       expect(error).toBeInstanceOf(Unreachable);
-      expect(error.message).toContain("no answer to ListGroups in time");
+      expect(error.message).toContain("ListGroups request timed out");
     }
     expect(connection.lost).toBe(true);
   });
@@ -157,9 +157,9 @@ describe("client: a connection", () => {
   test("client: an out-of-order or malformed response closes the connection", async () => {
     const misordered = startServer((id, key) => (key === 18 ? versions(id) : groups(id + 1, "x")));
     const connection = await Connection.open(misordered, options);
-    expect((await rejectionOf(connection.request(apis.ListGroups, 5, listRequest))).message).toContain(
-      "out of order",
-    );
+    expect(
+      (await rejectionOf(connection.request(apis.ListGroups, 5, listRequest))).message,
+    ).toContain("out of order");
     const http = startServer(() => new TextEncoder().encode("HTTP/1.1 400 Bad Request\r\n\r\n"));
     expect((await rejectionOf(Connection.open(http, options))).message).toContain("does not speak");
   });

@@ -15,7 +15,7 @@ import {
 } from "../wire/frame.ts";
 import { DecodeRefusal } from "../wire/refusal.ts";
 import { Writer } from "../wire/writer.ts";
-import { KafkaError, TlsMismatch, Unreachable } from "./failures.ts";
+import { KafkaError, TlsMismatch, Unreachable } from "./errors.ts";
 
 export interface ConnectionOptions {
   /** Sent in every request header. */
@@ -164,10 +164,7 @@ export class Connection {
       complete: (bytes, supported, bodyStart) => {
         const response = decodeResponse(api, supported, bytes, bodyStart, bytes.length);
         if (response instanceof DecodeRefusal) {
-          const error = new Unreachable(
-            this.address,
-            `sent a malformed ${api.name} response`,
-          );
+          const error = new Unreachable(this.address, `sent a malformed ${api.name} response`);
           reject(error);
           this.#fail(error);
         } else {
@@ -287,7 +284,7 @@ export class Connection {
     for (;;) {
       const frame = this.#input.next();
       if (frame === null) return;
-      if (frame === "wrong") {
+      if (frame === "invalid") {
         this.#fail(new Unreachable(this.address, "does not speak the Kafka protocol"));
         return;
       }
@@ -361,7 +358,7 @@ class FrameDecoder {
   /**
    * Returns the next frame without its length prefix, "tls" for a TLS alert, or null if incomplete.
    */
-  next(): Uint8Array | "wrong" | "tls" | null {
+  next(): Uint8Array | "invalid" | "tls" | null {
     while (this.#chunk.length > 0) {
       if (this.#body === null) {
         this.#headFilled += this.#fill(this.#head, this.#headFilled);
@@ -369,7 +366,7 @@ class FrameDecoder {
         const size = frameSize(this.#head, 0, frameHeadBytes, responseBytesMax);
         if (size < frameHeadBytes + 4) {
           this.#chunk = this.#chunk.subarray(this.#chunk.length);
-          return this.#head[0] === tlsAlert && this.#head[1] === tlsMajor ? "tls" : "wrong";
+          return this.#head[0] === tlsAlert && this.#head[1] === tlsMajor ? "tls" : "invalid";
         }
         this.#body = new Uint8Array(size - frameHeadBytes);
         this.#bodyFilled = 0;

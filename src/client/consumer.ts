@@ -26,7 +26,7 @@ import { crc32c } from "../wire/crc32c.ts";
 import { readRecords } from "../wire/records.ts";
 import { DecodeRefusal } from "../wire/refusal.ts";
 import { CorruptBatchError, decompressSection } from "./compression.ts";
-import { isRetriable, isStale, KafkaError, Unreachable, WrongUse } from "./failures.ts";
+import { isRetriable, isStale, KafkaError, Unreachable, WrongUse } from "./errors.ts";
 import { Copysets, type Source } from "./copysets.ts";
 import { backoffMs, type Network, type Purpose } from "./network.ts";
 import { type FoundOffset, keyOf, leaderOf, listOffsets, Time } from "./offsets.ts";
@@ -388,7 +388,11 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     }
   }
 
-  async #handlePartition(state: PartitionState, response: PartitionResponse, node: number): Promise<void> {
+  async #handlePartition(
+    state: PartitionState,
+    response: PartitionResponse,
+    node: number,
+  ): Promise<void> {
     const { errorCode: code } = response;
     if (code === ErrorCode.NONE) {
       state.failures = 0;
@@ -440,17 +444,23 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       at += size;
     }
     if (at === 0 && bytes.length > 0) {
-      throw new CorruptBatchError(
-        `${keyOf(state)}: no valid batch at offset ${state.position}`,
-      );
+      throw new CorruptBatchError(`${keyOf(state)}: no valid batch at offset ${state.position}`);
     }
     return epoch;
   }
 
-  #bufferBatch(state: PartitionState, view: DataView, bytes: Uint8Array, at: number, size: number): void {
+  #bufferBatch(
+    state: PartitionState,
+    view: DataView,
+    bytes: Uint8Array,
+    at: number,
+    size: number,
+  ): void {
     const location = `${keyOf(state)} at offset ${batchBaseOffset(view, at)}`;
     if (batchMagicOf(view, at) !== batchMagic) {
-      throw new CorruptBatchError(`${location}: message formats older than Kafka 0.11 are not supported`);
+      throw new CorruptBatchError(
+        `${location}: message formats older than Kafka 0.11 are not supported`,
+      );
     }
     if (batchCrc(view, at) !== crc32c(bytes, at + 21, at + size)) {
       throw new CorruptBatchError(`${location}: the batch failed its CRC check`);

@@ -131,7 +131,9 @@ export class Copysets {
     const leaderHasAll = rowsOf(table) === 1 && members.some((each) => each === leader);
     if (leaderHasAll && inRack.length === 0) return leader;
     const candidates = inRack.length > 0 ? inRack : available.filter(({ id }) => id !== leader);
-    return candidates[(blockOf(shift, position) + this.#rotation) % candidates.length]?.id ?? leader;
+    return (
+      candidates[(blockOf(shift, position) + this.#rotation) % candidates.length]?.id ?? leader
+    );
   }
 
   #load(topic: string): Promise<readonly PartitionCopysets[]> {

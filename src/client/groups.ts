@@ -5,8 +5,8 @@ import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId, none, offset as offsetId, partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
 import { assignmentOf } from "../wire/assignment.ts";
-import { check, only } from "./answers.ts";
-import { KafkaError } from "./failures.ts";
+import { check, only } from "./responses.ts";
+import { KafkaError } from "./errors.ts";
 import type { Network } from "./network.ts";
 import { keyOf, listOffsets, type PartitionId, Time } from "./offsets.ts";
 
@@ -94,7 +94,9 @@ export class Groups {
       const successful = responses.filter(({ errorCode }) => errorCode === ErrorCode.NONE);
       const { topics } = await this.#network.cluster([groupsTopic]);
       const partitions = topics.flatMap((topic) => topic.partitions);
-      const missing = partitions.filter(({ leader }) => !successful.some(({ id }) => id === leader));
+      const missing = partitions.filter(
+        ({ leader }) => !successful.some(({ id }) => id === leader),
+      );
       if (missing.length > 0) throw new IncompleteList(found, missing.length, partitions.length);
       return found;
     });
@@ -239,7 +241,9 @@ export class Groups {
   async delete(group: string): Promise<void> {
     await this.#network.atCoordinator(group, async (connection) => {
       const version = connection.versionOf(apis.DeleteGroups);
-      const response = await connection.request(apis.DeleteGroups, version, { groupsNames: [group] });
+      const response = await connection.request(apis.DeleteGroups, version, {
+        groupsNames: [group],
+      });
       const result = only(response.results, `group ${group}`);
       check(result.errorCode, `group ${group}`, result.errorMessage);
     });

@@ -7,7 +7,7 @@ import { noTopicId } from "../base/ids.ts";
 import type { RequestOf, ResponseOf } from "../../proto/schema.ts";
 import { apis } from "../wire/apis.ts";
 import { Connection, type ConnectionOptions, parseAddress } from "./connection.ts";
-import { isStale, KafkaError, Unreachable, WrongUse } from "./failures.ts";
+import { isStale, KafkaError, Unreachable, WrongUse } from "./errors.ts";
 
 export interface NetworkOptions extends ConnectionOptions {
   /** Bootstrap servers as `host:port`. */
@@ -86,10 +86,13 @@ export class Network {
   #closed = false;
 
   constructor(options: NetworkOptions) {
-    if (options.bootstrap.length === 0) throw new WrongUse("specify at least one bootstrap address");
+    if (options.bootstrap.length === 0)
+      throw new WrongUse("specify at least one bootstrap address");
     for (const address of options.bootstrap) {
       if (parseAddress(address) === null) {
-        throw new WrongUse(`"${address}" is not a valid address; use host:port, or [host]:port for IPv6`);
+        throw new WrongUse(
+          `"${address}" is not a valid address; use host:port, or [host]:port for IPv6`,
+        );
       }
     }
     this.options = options;

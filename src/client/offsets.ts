@@ -3,7 +3,7 @@
 import { ErrorCode } from "../base/error_code.ts";
 import { none, partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
-import { isStale, KafkaError, WrongUse } from "./failures.ts";
+import { isStale, KafkaError, WrongUse } from "./errors.ts";
 import type { Network } from "./network.ts";
 
 export interface PartitionId {

@@ -18,7 +18,7 @@ import {
   mayBeAppended,
   Unreachable,
   WrongUse,
-} from "./failures.ts";
+} from "./errors.ts";
 import { backoffMs, type Network, type TopicMetadata } from "./network.ts";
 import {
   type Acknowledge,
@@ -155,7 +155,11 @@ export class Producer {
       });
     if (this.#capacityWaiters.length === 0 && this.hasRoom) take();
     else if (this.#capacityWaiters.length >= waitingMax) {
-      reject(new WrongUse(`${waitingMax} records are waiting for buffer capacity; await some sends first`));
+      reject(
+        new WrongUse(
+          `${waitingMax} records are waiting for buffer capacity; await some sends first`,
+        ),
+      );
     } else this.#capacityWaiters.push(take);
     return promise;
   }
@@ -262,7 +266,8 @@ export class Producer {
     topic.usable = usable.map(({ partition }) => partition);
     topic.metadata = metadata;
     const now = performance.now();
-    for (const waiting of topic.waiting.splice(0)) this.#assignPartition(name, topic, metadata, waiting, now);
+    for (const waiting of topic.waiting.splice(0))
+      this.#assignPartition(name, topic, metadata, waiting, now);
   }
 
   /** Fails the records waiting for metadata. Queued batches stay until their delivery timeout. */
@@ -275,7 +280,13 @@ export class Producer {
     }
   }
 
-  #assignPartition(name: string, topic: Topic, metadata: TopicMetadata, waiting: PendingRecord, now: number): void {
+  #assignPartition(
+    name: string,
+    topic: Topic,
+    metadata: TopicMetadata,
+    waiting: PendingRecord,
+    now: number,
+  ): void {
     const { record, bytes, acknowledge } = waiting;
     const count = metadata.partitions.length;
     const picked = record.key === null ? topic.sticky.pick(topic.usable) : null;
@@ -349,7 +360,9 @@ export class Producer {
       }
     }
     if (this.#needsIdentity) this.#initProducerId();
-    else for (const [id, queues] of byLeader) next = Math.min(next, this.#sendToLeader(id, queues, now));
+    else
+      for (const [id, queues] of byLeader)
+        next = Math.min(next, this.#sendToLeader(id, queues, now));
     if (next < Number.POSITIVE_INFINITY) this.#wake(next);
   }
 
@@ -452,7 +465,7 @@ export class Producer {
   ): Promise<(queue: PartitionQueue) => PartitionResponse | null> {
     const version = connection.versionOf(apis.Produce, 12);
     if (isFireAndForget) {
-      await connection.callback(apis.Produce, version, request);
+      await connection.tell(apis.Produce, version, request);
       return () => null;
     }
     const response = await connection.request(
@@ -469,12 +482,18 @@ export class Producer {
     );
     return (queue) => {
       const found = topics.get(queue.topic)?.get(queue.partition);
-      if (found === undefined) throw new Unreachable(connection.address, "omitted a partition from its Produce response");
+      if (found === undefined)
+        throw new Unreachable(connection.address, "omitted a partition from its Produce response");
       return found;
     };
   }
 
-  #handleResponse(queue: PartitionQueue, batch: Batch, response: PartitionResponse, backoff: Backoff): void {
+  #handleResponse(
+    queue: PartitionQueue,
+    batch: Batch,
+    response: PartitionResponse,
+    backoff: Backoff,
+  ): void {
     const { errorCode: code, baseOffset, logAppendTimeMs, errorMessage, recordErrors } = response;
     if (code === ErrorCode.NONE || code === ErrorCode.DUPLICATE_SEQUENCE_NUMBER) {
       this.#deliver(queue, batch, baseOffset, logAppendTimeMs);
@@ -503,7 +522,11 @@ export class Producer {
     } else {
       const first = recordErrors[0];
       const message = errorMessage ?? first?.message ?? null;
-      this.#reject(queue, batch, new KafkaError(code, `${queue.topic}/${queue.partition}`, message));
+      this.#reject(
+        queue,
+        batch,
+        new KafkaError(code, `${queue.topic}/${queue.partition}`, message),
+      );
     }
   }
 

@@ -1,5 +1,5 @@
-// The data thread's connections to the other nodes: batches to their acknowledgements back.
-// Who they are the metadata says.
+// The data thread's connections to the nodes in the metadata, for replication and forwarded
+// requests.
 
 import type { NodeId } from "../base/ids.ts";
 import type { Company, Host } from "./host.ts";
@@ -11,7 +11,7 @@ import { Peers, type PeerSelf, type PeerSink } from "./peers/peers.ts";
 export interface DataPeersOptions {
   readonly self: PeerSelf;
   readonly hostname: string;
-  /** 0 takes a free one. */
+  /** 0 picks a free port. */
   readonly port: number;
   readonly host: Host;
   readonly log: Log;
@@ -33,15 +33,15 @@ export class DataPeers implements PeerSink, Company {
     return this.#peers.port;
   }
 
-  /** The metadata has changed: dials the nodes that it names now. */
+  /** Updates the peer list after a metadata change. */
   refresh(): void {
     const { image, settings } = this.#host.node.broker;
     if (image.clusterId !== "") this.#peers.join(image.clusterId, image.featureLevel);
-    const others = [...image.nodes()].filter(({ node }) => node !== settings.nodeId);
+    const peers = [...image.nodes()].filter(({ node }) => node !== settings.nodeId);
     // Fail over without waiting for the liveness check.
-    for (const { node, state } of others) if (isAway(state)) this.requests.down(node);
+    for (const { node, state } of peers) if (isAway(state)) this.requests.down(node);
     this.#peers.know(
-      others.map(({ node, peerHost, dataPort }) => ({ node, host: peerHost, port: dataPort })),
+      peers.map(({ node, peerHost, dataPort }) => ({ node, host: peerHost, port: dataPort })),
     );
   }
 

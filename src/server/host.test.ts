@@ -1,17 +1,16 @@
-// The host around a node: the process must not go on after half a step, and sockets wait for the end of
-// one.
+// A step is atomic: the process exits if it throws, and sockets are flushed only after it ends.
 
 import { expect, test } from "bun:test";
 import { join } from "node:path";
 
-const beginning = `
+const preamble = `
   import { Host } from ${JSON.stringify(join(import.meta.dir, "host.ts"))};
   const settings = { nodeId: 1, clusterId: "c", version: "v", starts: 1, segmentBytes: 1, durability: "fsync",
     replicationFactor: 1, writeQuorum: 1, copysetStrategy: "per_partition", kafka: new Map(), seed: [1, 2, 3, 4] };
   const host = new Host(settings, {}, {}, { debug() {}, info() {}, warn() {}, error() {} });
 `;
 const script = `
-  ${beginning}
+  ${preamble}
   try {
     host.input({ kind: "read-done", request: 77, parts: [] });
   } catch {}
@@ -19,26 +18,26 @@ const script = `
 `;
 
 const flushing = `
-  ${beginning}
-  const door = {
-    answer() { console.log("answered"); host.dirty(door); host.flush(); },
+  ${preamble}
+  const client = {
+    answer() { console.log("answered"); host.dirty(client); host.flush(); },
     flush() { console.log("flushed"); }, resume() {}, close() {},
   };
-  const connection = host.addConnection(door);
+  const connection = host.addConnection(client);
   host.request({ connection, order: 0, apiKey: 18, version: 3, correlationId: 0, clientId: "t", host: "", port: 0,
     clientAddress: "t", request: { clientSoftwareName: "t", clientSoftwareVersion: "1" }, facts: new Float64Array(0), receivedMs: 0 });
   console.log("step over");
   host.flush();
 `;
 
-test("server: a bug in a step ends the process with code 127, whoever called it", () => {
+test("server: an exception in a step exits with code 127, even if the caller catches it", () => {
   const child = Bun.spawnSync([process.execPath, "-e", script]);
   expect(child.exitCode).toBe(127);
   expect(child.stdout.toString()).toBe("");
   expect(child.stderr.toString()).toContain("a request completes once");
 });
 
-test("server: what is flushed within a step leaves behind it", () => {
+test("server: a flush during a step is deferred until the step ends", () => {
   const child = Bun.spawnSync([process.execPath, "-e", flushing]);
   expect(child.stderr.toString()).toBe("");
   expect(child.stdout.toString()).toBe("answered\nstep over\nflushed\n");

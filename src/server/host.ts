@@ -1,7 +1,8 @@
-// The data thread around its node: feeds inputs, performs effects, and writes what was answered.
+// Runs the pure DataNode on the data thread: feeds it inputs, performs its effects and delivers its
+// responses.
 //
-// Effects run while the step runs and never call back into it: whatever they bring at once waits in
-// a queue and becomes the next input. Answers are encoded at once and leave when the event is over.
+// Effects run during a step and never re-enter it. An immediate result is queued as the next input.
+// Responses are encoded immediately and written at the end of the event.
 
 import { nativeCrc32c } from "../storage/storage.ts";
 import type { Command, Outcome } from "../base/commands.ts";
@@ -33,25 +34,24 @@ import { apiOf } from "../wire/apis.ts";
 import type { Log } from "./observability/log.ts";
 import type { ProduceRequest } from "../../proto/kafka/00_produce.ts";
 import { ProduceValidator } from "./validation/produce_validator.ts";
-import type { Owed } from "./kafka/output.ts";
 
 const produceKey = 0;
 const noFacts = new Float64Array(0);
 
-/** A request as it comes in from outside. */
+/** A Call with its arrival time. */
 export interface ReceivedCall extends Call {
-  /** By `performance.now()`, when all of it was there. */
+  /** `performance.now()` when the complete request had arrived. */
   readonly receivedMs: number;
 }
 
-/** What takes answers: a Kafka connection, later an HTTP request. */
+/** Receives responses: a Kafka connection or the request dispatcher. */
 export interface Door {
   answer(call: Call, response: unknown): void;
   flush(): void;
   close(reason: string): void;
-  /** The disk takes bytes again. */
+  /** Called after `waitForDisk` when the disk has made progress. */
   resume(): void;
-  /** Bytes of one answer that its peer is trusted to take; absent = none. */
+  /** The response size in bytes that the client has shown it can consume. Default 0. */
   readonly appetite?: number;
 }
 
@@ -60,19 +60,18 @@ export interface ControlPort {
   propose(request: number, command: Command): void;
 }
 
-/** What a node that is one of many has besides: copies of batches, and connections to the others. */
+/** The data thread's connections to other nodes. */
 export interface Company {
-  /** Both parts are copied; a node that cannot be reached gets nothing. */
+  /** Copies both parts. The message is dropped if the node is unreachable. */
   send(to: NodeId, head: Uint8Array, payload: Uint8Array): void;
   flush(): void;
-  /** The metadata has changed: nodes may have come or gone. */
+  /** Updates the peer list after a metadata change. */
   refresh(): void;
   cut(nodes: ReadonlySet<NodeId>): void;
-  /** Hears and tells nothing from now on. */
   close(): void;
 }
 
-/** What the effects need of a disk; a test brings one in memory. */
+/** The disk operations that effects use. Tests provide an in-memory implementation. */
 export type HostDisk = Pick<
   Disk,
   | "bytesOf"
@@ -96,15 +95,15 @@ interface QueuedRead {
   readonly bytesMax: number;
 }
 
-/** Plain numbers, read when somebody asks. */
+/** Counters that are read when metrics are scraped. */
 export class Counters {
   requests = 0;
   bytesIn = 0;
   steps = 0;
   readonly refusals = new Map<string, number>();
-  /** In answers: one may have many, one for each partition. */
+  /** Error codes in responses, counted per partition. */
   readonly errors = new ResponseErrors();
-  /** Of all requests but those that waited for records: nobody knows how long these take. */
+  /** Excludes long polls, whose duration depends on producers. */
   readonly requestDuration = createRequestDuration();
 }
 
@@ -112,28 +111,25 @@ export class Host implements Effects {
   readonly node: DataNode;
   readonly validator: ProduceValidator;
   readonly counters = new Counters();
-  /** Called when something comes in from outside, before it is looked at: an idle node ticks then. */
+  /** Called before an external event is processed, so that an idle node ticks first. */
   work: () => void = () => {};
-  /**
-   * Runs something when the loop has looked at every socket again, or after so many milliseconds;
-   * tests choose when that is.
-   */
+  /** Runs a callback on the next event loop iteration, or after `delayMs`. Tests replace it. */
   soon: (run: () => void, delayMs: number) => void = (run, delayMs) =>
     void (delayMs === 0 ? setImmediate(run) : setTimeout(run, delayMs));
-  /** Answers that sockets have not taken. */
-  readonly owed: Owed = { bytes: 0 };
-  /** Null: there are no other nodes. */
+  /** Response bytes that have not been written to their sockets. */
+  readonly owed = { bytes: 0 };
+  /** Null if the node has no peer listener. */
   company: Company | null = null;
   readonly #disk: HostDisk;
   readonly #control: ControlPort;
   readonly #log: Log;
-  readonly #bug: (words: string) => never;
-  readonly #doors = new Map<number, Door>();
+  readonly #onBug: (message: string) => never;
+  readonly #connections = new Map<number, Door>();
   #nextConnection = 1;
   readonly #queue: Input[] = [];
-  /** Reads that the steps asked for. */
+  /** Reads requested by steps and not yet started. */
   readonly #reads: QueuedRead[] = [];
-  #stepping = false;
+  #isStepping = false;
   #dirty: Door[] = [];
   #waiting: Pick<Door, "resume">[] = [];
 
@@ -142,7 +138,7 @@ export class Host implements Effects {
     disk: HostDisk,
     control: ControlPort,
     log: Log,
-    bug: (words: string) => never = endProcess,
+    onBug: (message: string) => never = exitOnBug,
   ) {
     this.node = new DataNode(settings);
     this.validator = new ProduceValidator({
@@ -153,37 +149,37 @@ export class Host implements Effects {
     this.#disk = disk;
     this.#control = control;
     this.#log = log;
-    this.#bug = bug;
+    this.#onBug = onBug;
   }
 
-  /** Monotonic milliseconds of the newest tick: exact enough for idle times. */
+  /** Monotonic ms at the last tick, which is precise enough for idle timeouts. */
   now(): number {
     return this.node.broker.now;
   }
 
-  addConnection(door: Door): number {
+  addConnection(client: Door): number {
     this.work();
     const id = this.#nextConnection;
     this.#nextConnection += 1;
-    this.#doors.set(id, door);
+    this.#connections.set(id, client);
     return id;
   }
 
-  removeConnection(door: Door & { readonly id: number }): void {
-    this.#doors.delete(door.id);
-    this.input({ kind: "closed", connection: door.id });
+  removeConnection(client: Door & { readonly id: number }): void {
+    this.#connections.delete(client.id);
+    this.input({ kind: "closed", connection: client.id });
   }
 
-  /** Inputs that come now wait until the step is over. */
+  /** True during a step, when new inputs are queued. */
   get stepping(): boolean {
-    return this.#stepping;
+    return this.#isStepping;
   }
 
-  /** One input, and everything that its effects bring at once. Flushing is the caller's. */
+  /** Processes an input and all inputs that its effects queue. The caller must flush afterward. */
   input(input: Input): void {
     this.#queue.push(input);
-    if (this.#stepping) return;
-    this.#stepping = true;
+    if (this.#isStepping) return;
+    this.#isStepping = true;
     try {
       do {
         for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift()) {
@@ -192,16 +188,16 @@ export class Host implements Effects {
         }
       } while (this.#readNext());
     } catch (error) {
-      // Bun would hand it to a socket's `error` handler and run on after half a step.
-      this.#bug(error instanceof Error ? (error.stack ?? error.message) : String(error));
+      // Otherwise Bun would pass it to a socket's `error` handler and continue with a partial step.
+      this.#onBug(error instanceof Error ? (error.stack ?? error.message) : String(error));
     } finally {
-      this.#stepping = false;
+      this.#isStepping = false;
     }
   }
 
   /**
-   * One read at a time, when no input waits: what it brings lies in a buffer that the next read uses
-   * again, so the node must have answered from it before.
+   * Starts one read, and only when no input is queued. Reads share a buffer, so the node must
+   * consume each result before the next read starts.
    */
   #readNext(): boolean {
     const next = this.#reads.shift();
@@ -227,27 +223,27 @@ export class Host implements Effects {
   }
 
   /**
-   * Writes out the answers of everything since the last flush. Within a step it does nothing: sockets
-   * would bring requests whose bytes are not valid any more when their turn comes. Whoever began the
-   * step flushes behind it.
+   * Writes all pending responses and peer messages. Does nothing during a step, because a flush can
+   * resume a connection whose queued requests would outlive their buffers. The caller that started
+   * the step flushes after it.
    */
   flush(): void {
-    if (this.#stepping) return;
+    if (this.#isStepping) return;
     while (this.#dirty.length > 0) {
-      const doors = this.#dirty;
+      const clients = this.#dirty;
       this.#dirty = [];
-      for (const door of doors) door.flush();
+      for (const client of clients) client.flush();
     }
     this.company?.flush();
   }
 
-  dirty(door: Door): void {
-    if (this.#dirty[this.#dirty.length - 1] !== door) this.#dirty.push(door);
+  dirty(client: Door): void {
+    if (this.#dirty[this.#dirty.length - 1] !== client) this.#dirty.push(client);
   }
 
   /**
-   * False while a produce of this size has to wait. A full disk takes it in order to refuse it. Nobody
-   * waits for more than a disk at rest has to give: half of a segment, or one request in the ring.
+   * Returns false while a produce of this size must wait. A full disk returns true, so that the
+   * request is rejected instead. The required credit is capped at what an idle disk can grant.
    */
   takes(bytes: number): boolean {
     return !this.validator.isFull && this.#hasCredit(bytes);
@@ -255,27 +251,28 @@ export class Host implements Effects {
 
   #hasCredit(bytes: number): boolean {
     const { broker } = this.node;
-    const most = Math.min(requestBytesMax, broker.settings.segmentBytes / 2);
+    const creditMax = Math.min(requestBytesMax, broker.settings.segmentBytes / 2);
     return (
-      !broker.partitions.disk.isWritable || broker.partitions.disk.credit >= Math.min(bytes, most)
+      !broker.partitions.disk.isWritable ||
+      broker.partitions.disk.credit >= Math.min(bytes, creditMax)
     );
   }
 
-  waitForDisk(door: Pick<Door, "resume">): void {
-    this.#waiting.push(door);
+  waitForDisk(client: Pick<Door, "resume">): void {
+    this.#waiting.push(client);
   }
 
-  /** The disk has made progress: whoever waited for room tries again. */
+  /** Resumes the connections that were waiting for disk credit. */
   progressed(): void {
     if (this.#waiting.length > 0) {
-      const doors = this.#waiting;
+      const clients = this.#waiting;
       this.#waiting = [];
-      for (const door of doors) door.resume();
+      for (const client of clients) client.resume();
     }
     this.flush();
   }
 
-  /** Counts a refusal at the door; the counters are what tests and operators look at. */
+  /** Counts a connection that a listener rejected or closed. */
   refused(reason: string, peer: string): void {
     this.counters.refusals.set(reason, (this.counters.refusals.get(reason) ?? 0) + 1);
     this.#log.debug("connection-closed", { reason, peer });
@@ -345,23 +342,23 @@ export class Host implements Effects {
   }
 
   read(request: number, parts: readonly ReadPart[], bytesMax: number, connection: number): void {
-    const limit = this.#readBytesMax(this.#doors.get(connection));
+    const limit = this.#readBytesMax(this.#connections.get(connection));
     this.#reads.push({ request, parts, bytesMax: Math.min(bytesMax, limit) });
   }
 
-  /** What a connection may owe before its next request waits: nothing when others owe much. */
+  /** Unsent bytes above which a connection's next request waits; 0 under memory pressure. */
   get outputMax(): number {
     return this.owed.bytes * 2 > outputBytesMax ? 0 : connectionOutputBytesMax;
   }
 
   /**
-   * Half of the memory that is left, so that many answers at once fit in it. Those who take what they
-   * ask for get as much again when others have filled it: up to twice the memory may be owed then.
+   * Limits a read to half of the remaining output memory, so that many responses fit at once.
+   * Clients that keep up retain their send budget until twice the memory limit is in use.
    */
-  #readBytesMax(door: Door | undefined): number {
+  #readBytesMax(client: Door | undefined): number {
     const { bytes } = this.owed;
-    const trusted = bytes < 2 * outputBytesMax ? (door?.appetite ?? 0) : 0;
-    return Math.max(readBytesMin, trusted, Math.floor((outputBytesMax - bytes) / 2));
+    const budget = bytes < 2 * outputBytesMax ? (client?.appetite ?? 0) : 0;
+    return Math.max(readBytesMin, budget, Math.floor((outputBytesMax - bytes) / 2));
   }
 
   lookup(
@@ -404,7 +401,7 @@ export class Host implements Effects {
   }
 
   reply(call: Call, response: unknown, waited = false): void {
-    this.#doors.get(call.connection)?.answer(call, response);
+    this.#connections.get(call.connection)?.answer(call, response);
     const logger = "kafka.request.logger";
     if (this.node.broker.image.configs.loggers.isEnabled(logger, "DEBUG")) {
       const { apiKey, version, correlationId, principal, clientAddress } = call;
@@ -421,14 +418,14 @@ export class Host implements Effects {
     if (call.apiKey < 0) return; // Request metrics cover Kafka APIs only.
     this.counters.errors.add(call.apiKey, response);
     if (waited) return;
-    const { receivedMs } = call as ReceivedCall; // proof: calls come in by `request` only
+    const { receivedMs } = call as ReceivedCall; // proof: every Call enters through `request`
     const api = apiOf(call.apiKey)?.name;
     if (api !== undefined)
       this.counters.requestDuration.observe({ api }, (performance.now() - receivedMs) / 1000);
   }
 
   close(connection: number, reason: string): void {
-    this.#doors.get(connection)?.close(reason);
+    this.#connections.get(connection)?.close(reason);
   }
 
   log(
@@ -440,7 +437,7 @@ export class Host implements Effects {
   }
 }
 
-function endProcess(words: string): never {
-  process.stderr.write(`pyralog: bug in the data thread: ${words}\n`);
+function exitOnBug(message: string): never {
+  process.stderr.write(`pyralog: bug in the data thread: ${message}\n`);
   process.exit(ExitCode.bug);
 }

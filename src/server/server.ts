@@ -1,5 +1,5 @@
-// One node on a data directory that is open: registers with the metadata, then opens the doors; and
-// stops in the reverse order.
+// Runs a node on an open data directory: registers it with the controller, then starts the
+// listeners. Shutdown happens in reverse order.
 
 import { closeSync, openSync, statfsSync } from "node:fs";
 import { resolve } from "node:path";
@@ -40,24 +40,26 @@ import { Pulse } from "./observability/event_loop_monitor.ts";
 import { reloaded } from "./config/reload.ts";
 import { KafkaListener, type KafkaLimits } from "./kafka/listener.ts";
 
-/** Idle and slow connections are looked for this often. */
+/** Interval between checks for idle and slow connections. */
 const sweepMs = 1000;
-/** A stop waits so long for the disk and for clients that take their answers. */
-const finishMsMax = 5000;
+/** How long shutdown waits for in-flight requests to complete. */
+const drainMsMax = 5000;
 
-/** Runs a node until it is told to stop; returns the exit code. `started` = in ns of Bun's clock. */
+/**
+ * Runs a node until it is stopped and returns the exit code. `started` is from `Bun.nanoseconds`.
+ */
 export async function serve(
-  opening: Opening,
+  startup: Opening,
   started: number,
-  told: Promise<void>,
+  stopSignal: Promise<void>,
 ): Promise<number> {
-  const node = await Node.start(opening, told);
+  const node = await Node.start(startup, stopSignal);
   obeyHolder(node);
   const onTerminal = process.stderr.isTTY;
   process.on("SIGHUP", () => {
-    // A terminal that closes sends it as well, and leaves nobody to stop the node.
+    // Closing the terminal also sends SIGHUP, and would leave the node running unattended.
     if (onTerminal && !hasTerminal()) void node.stop();
-    else node.reload(opening.read);
+    else node.reload(startup.read);
   });
   node.announce((Bun.nanoseconds() - started) / 1e6);
   return node.stopped;
@@ -80,28 +82,28 @@ class Node {
   readonly #directory: Directory;
   readonly #host: Host;
   readonly #control: ControlThread;
-  /** Null until the metadata is there: before that no request could be answered right. */
+  /** Null until the metadata is loaded. */
   #listener: KafkaListener | null = null;
   #dispatcher: Dispatcher | null = null;
   #peerRequests: PeerRequests | null = null;
   #http: HttpListener | null = null;
   #grpc: GrpcListener | null = null;
-  #watch: MetricsListener | null = null;
+  #metricsListener: MetricsListener | null = null;
   #metrics: Promise<Registry> | null = null;
   readonly #pulse: Pulse;
-  readonly #fullCollection = new FullCollection();
-  readonly #pace: Pace;
+  readonly #periodicGc = new FullCollection();
+  readonly #ticker: Pace;
   #stop: (code: number) => void = () => {};
   #stopping = false;
   #sweptAt = 0;
   readonly #ticks: Float64Array;
 
-  static async start(opening: Opening, told: Promise<void>): Promise<Node> {
-    const { config, directory, settings, control, beats } = opening;
+  static async start(startup: Opening, stopSignal: Promise<void>): Promise<Node> {
+    const { config, directory, settings, control, beats } = startup;
     const log = createLog(config.observability.log_level);
     const { opened } = directory;
-    const orderly = opened.bootKind === "first" || opened.bootKind === "clean";
-    if (!orderly || opened.damagedRanges > 0) {
+    const wasClean = opened.bootKind === "first" || opened.bootKind === "clean";
+    if (!wasClean || opened.damagedRanges > 0) {
       log.warn("recovered", {
         boot: opened.bootKind,
         tornBytes: opened.tornBytes,
@@ -111,19 +113,19 @@ class Node {
     if (config.storage.io === "direct" && !opened.direct) {
       log.warn("io-buffered", {
         dataDir: resolve(config.server.data_dir),
-        because: "the file system takes no direct I/O; segments are written through the page cache",
+        reason: "the file system does not support direct I/O; using the page cache",
       });
     }
     const disk = new Disk(directory.log);
     const host = new Host(settings, disk, control, log);
     host.node.broker.image.configs.loggers = log.loggers;
-    const node = new Node(opening, log, host, disk);
-    // Also while it starts.
-    void told.then(() => node.stop());
-    // What the core decides by chance can be repeated from these four numbers.
+    const node = new Node(startup, log, host, disk);
+    // Signals are handled during startup too.
+    void stopSignal.then(() => node.stop());
+    // The seed reproduces the core's random choices.
     log.info("starting", { seed: settings.seed.join(","), starts: opened.starts });
-    const company = meet(config, host, opened.diskId, log);
-    // Loaded while the control thread is busy; what fails here fails where it is used.
+    const company = listenForPeers(config, host, opened.diskId, log);
+    // Preload while the control thread is busy. An import error surfaces at the real import.
     if (config.server.http_addr !== null) import("./http/listener.ts").catch(() => {});
     await control.register(
       {
@@ -131,7 +133,8 @@ class Node {
         ...advertisedAddress(config.server),
         dataPort: company?.port ?? 0,
         rack: config.kafkaSettings.get("broker.rack") ?? null,
-        // What is damaged the store knows by its place, and never calls absent.
+        // Corruption does not count: the store tracks corrupt ranges and never reports them as
+        // absent.
         isLossy: opened.bootKind === "failed-sync",
         lostCache: opened.bootKind === "power-cut",
         diskId: opened.diskId,
@@ -148,20 +151,20 @@ class Node {
     node.#dispatcher = dispatcher;
     node.#peerRequests = company?.requests ?? null;
     if (company !== null) company.requests.handler = dispatcher;
-    if (beats !== null) await node.#serve(dispatcher, beats);
-    if (config.certificates !== null) tellCertificate(log, config.certificates);
+    if (beats !== null) await node.#startOptionalListeners(dispatcher, beats);
+    if (config.certificates !== null) logCertificate(log, config.certificates);
     return node;
   }
 
-  /** Doors that are loaded only where they are asked for: they would cost the start of every node. */
-  async #serve(
+  /** Starts the HTTP, gRPC and metrics listeners. They are imported lazily to keep startup fast. */
+  async #startOptionalListeners(
     dispatcher: Dispatcher,
     beats: Record<"data" | "control", Float64Array>,
   ): Promise<void> {
     const { server, observability } = this.#config;
     const monitoring: Monitoring = {
-      metrics: () => (this.#metrics ??= this.#gather(beats)),
-      notReadyReasons: () => this.#unready(),
+      metrics: () => (this.#metrics ??= this.#createRegistry(beats)),
+      notReadyReasons: () => this.#notReadyReasons(),
     };
     if (server.http_addr !== null || server.grpc_addr !== null) {
       const { Gateway } = await import("./gateway/gateway.ts");
@@ -173,7 +176,11 @@ class Node {
     if (observability.metrics_port === null) return;
     const { startMetricsListener } = await import("./http/metrics_listener.ts");
     try {
-      this.#watch = startMetricsListener(monitoring, watchHost, observability.metrics_port);
+      this.#metricsListener = startMetricsListener(
+        monitoring,
+        watchHost,
+        observability.metrics_port,
+      );
     } catch (error) {
       throw bindFailure(`${watchHost}:${observability.metrics_port}`, error, metricsSetting);
     }
@@ -220,7 +227,7 @@ class Node {
     }
   }
 
-  async #gather(beats: Record<"data" | "control", Float64Array>): Promise<Registry> {
+  async #createRegistry(beats: Record<"data" | "control", Float64Array>): Promise<Registry> {
     const { createRegistry } = await import("./observability/metrics.ts");
     return createRegistry({
       version: this.#version,
@@ -233,44 +240,43 @@ class Node {
     });
   }
 
-  #unready(): readonly string[] {
+  #notReadyReasons(): readonly string[] {
     const reasons: string[] = [];
-    if (!this.#host.node.broker.partitions.disk.isWritable)
-      reasons.push("the log has no room for writes");
+    if (!this.#host.node.broker.partitions.disk.isWritable) reasons.push("the disk is full");
     if (!this.#host.node.broker.hasController)
-      reasons.push("no leader of the metadata is heard: start most of the nodes");
-    if (this.#stopping) reasons.push("the node stops");
+      reasons.push("no active controller: start a majority of the nodes");
+    if (this.#stopping) reasons.push("the node is shutting down");
     return reasons;
   }
 
-  private constructor(opening: Opening, log: LevelledLog, host: Host, disk: Disk) {
-    const { config } = opening;
+  private constructor(startup: Opening, log: LevelledLog, host: Host, disk: Disk) {
+    const { config } = startup;
     this.#config = config;
-    this.#pulse = new Pulse(opening.beats?.data ?? null);
-    this.#version = opening.settings.version;
+    this.#pulse = new Pulse(startup.beats?.data ?? null);
+    this.#version = startup.settings.version;
     this.#log = log;
-    this.#directory = opening.directory;
+    this.#directory = startup.directory;
     this.#host = host;
-    this.#control = opening.control;
-    this.#ticks = opening.ticks;
+    this.#control = startup.control;
+    this.#ticks = startup.ticks;
     this.stopped = new Promise((resolve) => {
       this.#stop = resolve;
     });
     disk.attach({
       input: (input) => host.input(input),
       stepping: () => host.stepping,
-      space: (takesWrites) => this.#space(takesWrites),
+      space: (isWritable) => this.#logDiskState(isWritable),
       progressed: () => host.progressed(),
       failed: (number) =>
         this.#fatal(new FatalError(ExitCode.diskFailed, diskFailure(config, number))),
-      damaged: (completion, slot) => this.#damaged(completion, slot),
+      damaged: (completion, slot) => this.#reportCorruption(completion, slot),
     });
-    this.#pace = new Pace(
+    this.#ticker = new Pace(
       (now, intervalMs) => this.#tick(now, intervalMs),
       () => host.node.broker.partitions.hasBacklog,
     );
-    host.work = () => this.#pace.touch();
-    this.#pace.start();
+    host.work = () => this.#ticker.touch();
+    this.#ticker.start();
   }
 
   announce(readyMs: number): void {
@@ -281,7 +287,7 @@ class Node {
       certificates === null
         ? ["any Kafka client, no auth", "http"]
         : [
-            `over TLS, ${certificates.clientCa === null ? "no login" : "with a certificate"}`,
+            `TLS, ${certificates.clientCa === null ? "no auth" : "client certificate required"}`,
             "https",
           ];
     process.stderr.write(
@@ -289,10 +295,12 @@ class Node {
         `  Kafka     ${address}        ${kafka}\n` +
         (this.#http === null
           ? ""
-          : `  HTTP      ${http}://${this.#http.address}   API, /docs for the page\n`) +
+          : `  HTTP      ${http}://${this.#http.address}   API reference at /docs\n`) +
         (this.#grpc === null ? "" : `  gRPC      ${this.#grpc.address}\n`) +
-        (this.#watch === null ? "" : `  Metrics   http://${this.#watch.address}/metrics\n`) +
-        `  ready in ${readyMs.toFixed(0)} ms · Ctrl-C stops it\n`,
+        (this.#metricsListener === null
+          ? ""
+          : `  Metrics   http://${this.#metricsListener.address}/metrics\n`) +
+        `  ready in ${readyMs.toFixed(0)} ms · press Ctrl-C to stop\n`,
     );
     this.#log.info("ready", { address, ms: Math.round(readyMs) });
   }
@@ -302,16 +310,16 @@ class Node {
     this.#host.company?.cut(nodes);
   }
 
-  /** Takes over what may change while the node runs, and says what does not. */
+  /** Applies the reloadable settings and logs the changes that need a restart. */
   reload(read: () => Config): void {
     try {
-      const { config, now, later, texts } = reloaded(this.#config, read());
+      const { config, applied, deferred, texts } = reloaded(this.#config, read());
       const { certificates, observability, kafka } = config;
-      if (certificates !== null && now.includes("security.tls")) {
+      if (certificates !== null && applied.includes("security.tls")) {
         this.#listener?.renew(tlsOptions(certificates));
         this.#http?.renew(tlsOptions(certificates));
         this.#grpc?.renew(tlsOptions(certificates));
-        tellCertificate(this.#log, certificates);
+        logCertificate(this.#log, certificates);
       }
       this.#config = config;
       this.#log.level(observability.log_level);
@@ -319,19 +327,21 @@ class Node {
       if (this.#listener !== null) this.#listener.limits = limitsOf(config);
       if (this.#http !== null) this.#http.idleMsMax = kafka.connections_max_idle_ms;
       this.#log.info("reloaded", {
-        changed: now.join(", ") || "nothing",
-        ...(later.length > 0 && { needsRestart: later.join(", ") }),
+        changed: applied.join(", ") || "nothing",
+        ...(deferred.length > 0 && { needsRestart: deferred.join(", ") }),
       });
     } catch (error) {
       const problem = error instanceof Error ? error.message : String(error);
-      const remedy = "the node goes on as before; correct it and send SIGHUP again";
-      this.#log.error("reload-refused", { problem, remedy });
+      const remedy =
+        "the previous configuration stays in effect; fix the error and send SIGHUP again";
+      this.#log.error("reload-failed", { problem, remedy });
     }
   }
 
   /**
-   * A clean stop: no new work, what is staged becomes durable and is answered, then the clean mark. A
-   * produce that was taken and not answered would be sent again, and stored twice.
+   * Shuts down cleanly: stops accepting requests, completes those in flight, and marks the data
+   * directory clean. A produce that was appended but not acknowledged would be resent and
+   * duplicated.
    */
   async stop(): Promise<void> {
     if (this.#stopping) return;
@@ -340,24 +350,24 @@ class Node {
     this.#listener?.stopAccepting();
     this.#http?.stopAccepting();
     this.#grpc?.stopAccepting();
-    const deadline = Bun.nanoseconds() + finishMsMax * 1e6;
-    while (!this.#finished() && Bun.nanoseconds() < deadline) await Bun.sleep(1);
+    const deadline = Bun.nanoseconds() + drainMsMax * 1e6;
+    while (!this.#isDrained() && Bun.nanoseconds() < deadline) await Bun.sleep(1);
     this.#listener?.closeAll();
     this.#http?.closeAll();
     this.#grpc?.closeAll();
-    this.#watch?.stop();
-    this.#pace.stop();
+    this.#metricsListener?.stop();
+    this.#ticker.stop();
     await this.#control.stop();
-    // What another node would have stored now finds no store.
+    // Close the peers first, because replication writes need the store.
     this.#host.company?.close();
     this.#directory.close(true);
     await this.#log.last("stopped");
-    // It was not ready yet, and who started it still waits for that.
+    // Startup is still waiting for the registration and would never return.
     if (this.#listener === null) process.exit(ExitCode.ok);
     this.#stop(ExitCode.ok);
   }
 
-  #finished(): boolean {
+  #isDrained(): boolean {
     const kafka = this.#listener?.finish() ?? true;
     const http = this.#http?.finish() ?? true;
     const grpc = this.#grpc?.finish() ?? true;
@@ -366,7 +376,7 @@ class Node {
 
   #tick(now: number, intervalMs: number): void {
     this.#pulse.beat(now, intervalMs);
-    this.#fullCollection.beat();
+    this.#periodicGc.beat();
     this.#ticks[0] = (this.#ticks[0] ?? 0) + 1;
     this.#host.input({ kind: "tick", now: Math.floor(now), wall: Date.now(), intervalMs });
     this.#host.flush();
@@ -377,39 +387,39 @@ class Node {
     this.#http?.sweep(this.#host.now());
   }
 
-  #space(takesWrites: boolean): void {
+  #logDiskState(isWritable: boolean): void {
     const dataDir = resolve(this.#config.server.data_dir);
     const freeBytes = freeBytesOf(dataDir);
-    // By free space, or by a segment that holds nothing any more: then little may be free.
-    if (takesWrites) return this.#log.info("disk-recovered", { dataDir, freeBytes });
+    // Recycling a segment also ends the condition, so `freeBytes` may still be small.
+    if (isWritable) return this.#log.info("disk-recovered", { dataDir, freeBytes });
     const neededBytes = this.#directory.log.stats()["space_least"] ?? 0;
-    const refused = "writes, with KAFKA_STORAGE_ERROR; reads and deletions go on";
+    const impact = "writes fail with KAFKA_STORAGE_ERROR; reads and deletions still work";
     if (freeBytes >= neededBytes) {
-      const remedy = "look at its permissions, at the limit of open files, and at dmesg";
-      return this.#log.error("no-next-segment", { dataDir, freeBytes, refused, remedy });
+      const remedy = "check the directory's permissions, the open file limit and dmesg";
+      return this.#log.error("segment-creation-failed", { dataDir, freeBytes, impact, remedy });
     }
-    const remedy = "free space there, or delete topics or records; writes go on by themselves";
-    this.#log.warn("disk-full", { dataDir, freeBytes, neededBytes, refused, remedy });
+    const remedy = "free disk space, or delete topics or records; writes resume automatically";
+    this.#log.warn("disk-full", { dataDir, freeBytes, neededBytes, impact, remedy });
   }
 
-  #damaged(at: Completion, slot: Slot | null): void {
+  #reportCorruption(at: Completion, slot: Slot | null): void {
     const { image } = this.#host.node.broker;
     if (slot !== null) this.#host.input({ kind: "damaged", slot });
-    this.#log.error("damaged", {
+    this.#log.error("corruption", {
       topic: (slot === null ? undefined : image.slotTopic(slot)?.name) ?? "",
       partition: slot === null ? -1 : image.slotPartition(slot),
       ...damageFields("log", at),
     });
   }
 
-  /** Nothing more may be acknowledged: leave at once, without a clean mark. */
+  /** Exits immediately, without a clean mark, because nothing more may be acknowledged. */
   #fatal(error: FatalError): void {
     process.stderr.write(`pyralog: ${error.message}\n`);
     process.exit(error.code);
   }
 }
 
-/** -1 when the system does not say. */
+/** Returns -1 if statfs fails. */
 function freeBytesOf(path: string): number {
   try {
     const { bavail, bsize } = statfsSync(path);
@@ -423,11 +433,11 @@ function diskFailure(config: Config, number: number): string {
   return `a write or sync of the log in ${config.server.data_dir} failed (error ${number}). Nothing after the last durable position was acknowledged. Check the disk; the next start re-validates the log.`;
 }
 
-function tellCertificate(log: Log, { cert }: Certificates): void {
-  const told = describeCertificate(cert);
-  if (told.until > new Date().toISOString()) return log.info("certificate", told);
-  const remedy = "clients refuse it; put another into its place and send SIGHUP";
-  log.warn("certificate-expired", { ...told, remedy });
+function logCertificate(log: Log, { cert }: Certificates): void {
+  const details = describeCertificate(cert);
+  if (details.until > new Date().toISOString()) return log.info("certificate", details);
+  const remedy = "replace the certificate file and send SIGHUP";
+  log.warn("certificate-expired", { ...details, remedy });
 }
 
 function limitsOf({ kafka }: Config): KafkaLimits {
@@ -457,8 +467,8 @@ function listen(config: Config, host: Host): KafkaListener {
   }
 }
 
-/** The data thread's connections to other nodes; null where there are none. */
-function meet(config: Config, host: Host, diskId: string, log: Log): DataPeers | null {
+/** Starts the replication listener. Returns null if none is configured. */
+function listenForPeers(config: Config, host: Host, diskId: string, log: Log): DataPeers | null {
   const { peer_addr, node_id } = config.server;
   const address = replicationAddress(config.server);
   if (peer_addr === null || address === null) return null;

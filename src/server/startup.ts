@@ -1,5 +1,5 @@
-// The first half of a start: reads the configuration, opens the data directory, and lets the control
-// thread read the metadata. It imports nothing else, because meanwhile the rest is loaded.
+// The first phase of startup: loads the configuration, opens the data directory and starts the
+// metadata replay. The rest of the server is imported during the replay.
 
 import { mkdirSync, readFileSync } from "node:fs";
 import { resolve } from "node:path";
@@ -20,7 +20,7 @@ export interface StartOptions {
   readonly version: string;
 }
 
-/** What a node is made of. */
+/** The result of the first phase of startup. */
 export interface Opening {
   readonly config: Config;
   /** Reads the configuration again. */
@@ -28,9 +28,9 @@ export interface Opening {
   readonly directory: Directory;
   readonly settings: Settings;
   readonly control: ControlThread;
-  /** How the loops of both threads run; null = nobody will ask. */
+  /** Event loop statistics of both threads; null if the node has only a Kafka listener. */
   readonly beats: Record<"data" | "control", Float64Array> | null;
-  /** Counted for the control thread, which cannot ask a thread that hangs. */
+  /** The data thread's tick count, shared so that the control thread can detect a stall. */
   readonly ticks: Float64Array;
 }
 
@@ -43,15 +43,15 @@ export function open({ configFile, set, version }: StartOptions, control: Contro
       readFile: (path) => readFileSync(path, "utf8"),
       warn: (line) => process.stderr.write(`pyralog: warning: ${line}\n`),
     });
-  const config = firstRead(read);
+  const config = readOrExit(read);
   const libraryPath = loadLibrary(config);
   probePorts(config);
   const directory = openDirectory(config, libraryPath);
   const settings = settingsOf(config, version, directory.opened);
-  const isWatched =
+  const hasOptionalListener =
     (config.server.http_addr ?? config.server.grpc_addr ?? config.observability.metrics_port) !==
     null;
-  const beats = isWatched ? { data: newBeats(), control: newBeats() } : null;
+  const beats = hasOptionalListener ? { data: newBeats(), control: newBeats() } : null;
   const ticks = new Float64Array(new SharedArrayBuffer(8));
   control.start({
     kind: "start",
@@ -69,7 +69,7 @@ export function open({ configFile, set, version }: StartOptions, control: Contro
   return { config, read, directory, settings, control, beats, ticks };
 }
 
-function firstRead(read: () => Config): Config {
+function readOrExit(read: () => Config): Config {
   try {
     return read();
   } catch (error) {
@@ -111,16 +111,16 @@ function makeDirectory(path: string): void {
   } catch (error) {
     const code = error instanceof Error && "code" in error ? error.code : "";
     if (code === "EEXIST" || code === "ENOTDIR") {
-      const what = code === "EEXIST" ? "is a file" : "lies below a file";
+      const what = code === "EEXIST" ? "is a file" : "has a file as a parent";
       throw new FatalError(
         ExitCode.usage,
-        `server.data_dir ${path} ${what}. Name a directory, or a path where one can be made.`,
+        `server.data_dir ${path} ${what}. Specify a directory, or a path where one can be created.`,
       );
     }
-    const words = error instanceof Error ? error.message : String(error);
+    const reason = error instanceof Error ? error.message : String(error);
     throw new FatalError(
       ExitCode.readOnly,
-      `data directory ${path} cannot be made: ${words}. Give the user of this process write permission, or set another server.data_dir.`,
+      `data directory ${path} cannot be created: ${reason}. Give the user of this process write permission, or set another server.data_dir.`,
     );
   }
 }
@@ -148,7 +148,7 @@ function openFailure(config: Config, failure: OpenFailure): FatalError {
     case "disk_full":
       return new FatalError(
         ExitCode.diskFull,
-        `no room in ${path} for what a start has to write. Free space there; a first start needs room for two segments of storage.segment_max_size and two of 16 MiB.`,
+        `not enough disk space in ${path} to start. Free some space; a new node needs two segments of storage.segment_max_size and two of 16 MiB.`,
       );
     default:
       return new FatalError(
@@ -158,7 +158,7 @@ function openFailure(config: Config, failure: OpenFailure): FatalError {
   }
 }
 
-/** Null: the node has no door for others. */
+/** Returns null if the node has no peer listener. */
 function peersOf(config: Config): PeersStart | null {
   const { server, cluster, clusterSecret: secret } = config;
   if (server.peer_addr === null) return null;

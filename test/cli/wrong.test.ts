@@ -132,7 +132,7 @@ const wrongs: readonly Wrong[] = [
     what: "no node",
     args: () => ["topic", "list", "-b", "127.0.0.1:1"],
     code: 5,
-    words: ["127.0.0.1:1: nobody listens there", "pyralog doctor"],
+    words: ["127.0.0.1:1: connection refused", "pyralog doctor"],
   },
   {
     what: "TLS to a node without it",

@@ -134,7 +134,10 @@ test("client: records keep their order in a partition through many batches", asy
 test("client: records are stored once and in order across node crashes", async () => {
   const crashingServer = await Server.start();
   try {
-    await using crashClient = new Client({ bootstrap: [crashingServer.address], requestTimeoutMs: 10_000 });
+    await using crashClient = new Client({
+      bootstrap: [crashingServer.address],
+      requestTimeoutMs: 10_000,
+    });
     await crashClient.admin.createTopic({ name: "killed", partitions: 2 });
     const producer = crashClient.producer({ batchBytes: 1000, lingerMs: 0 });
     const count = 6000;

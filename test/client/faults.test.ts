@@ -32,9 +32,13 @@ async function runProducer(seed: number, faults: FakeCluster["faults"]): Promise
   try {
     const producer = client.producer({ batchBytes: 300, lingerMs: 0 });
     for (let i = 0; i < records; i += 1) {
-      producer.enqueue({ topic: "t", partition: i % partitions, value: `${i}` }, (error, delivered) => {
-        results[i] = error === null ? `${delivered?.partition}@${delivered?.offset}` : error.message;
-      });
+      producer.enqueue(
+        { topic: "t", partition: i % partitions, value: `${i}` },
+        (error, delivered) => {
+          results[i] =
+            error === null ? `${delivered?.partition}@${delivered?.offset}` : error.message;
+        },
+      );
       if (random.below(20) === 0) await Bun.sleep(0);
     }
     await producer.flush();
@@ -63,7 +67,13 @@ function expectOnceInOrder({ stored, results }: Run): void {
 }
 
 describe("client: an idempotent producer", () => {
-  const noFaults = { disconnectBefore: 0, disconnectAfter: 0, reject: 0, move: 0, loseLeadership: 0 };
+  const noFaults = {
+    disconnectBefore: 0,
+    disconnectAfter: 0,
+    reject: 0,
+    move: 0,
+    loseLeadership: 0,
+  };
 
   test("client: without faults every batch arrives at the first attempt", async () => {
     const run = await runProducer(1, noFaults);

@@ -136,7 +136,10 @@ test.each([...copysetStrategies])(
         readonly nodes: readonly number[];
       };
       const named = [...nodes].sort();
-      await until("the expected nodes store the record", () => holders(value).join() === named.join());
+      await until(
+        "the expected nodes store the record",
+        () => holders(value).join() === named.join(),
+      );
       return named;
     };
     const [drained = 0] = await check(0);
@@ -192,7 +195,9 @@ test("cluster: min.insync.replicas is compared with the copyset, not the nodeset
     const configs = { "pyralog.copyset.strategy": strategy, ...min };
     await client.admin.createTopic({ name, partitions: 1, replicas, configs });
   }
-  const expected = topics.filter(({ isUnderMinIsr }) => isUnderMinIsr).map(({ name }) => `${name}/0`);
+  const expected = topics
+    .filter(({ isUnderMinIsr }) => isUnderMinIsr)
+    .map(({ name }) => `${name}/0`);
   await until("exactly these partitions are reported", async () => {
     const created = (await client.admin.cluster()).topics.filter(({ name }) =>
       name.startsWith("short-"),

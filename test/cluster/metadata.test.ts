@@ -71,7 +71,7 @@ test("cluster: a node repairs its corrupt metadata log from its peers", async ()
   await server.kill9();
   expect(cluster.corruptMetadata(corrupted, "handed-over")).toBeGreaterThan(0);
   await server.start();
-  expect(server.log()).toContain("journal-damaged");
+  expect(server.log()).toContain("journal-corrupt");
   expect(await hasTopic(corrupted, "handed-over")).toBe(true);
 });
 

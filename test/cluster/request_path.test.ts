@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Connection } from "../../src/client/connection.ts";
 import { apis } from "../../src/wire/apis.ts";
-import { Cluster } from "../harness/cluster.ts";
+import { Cluster } from "../harness/servers/cluster.ts";
 import { until } from "../harness/until.ts";
 
 const ids = [1, 2, 3];
@@ -19,25 +19,36 @@ beforeAll(async () => {
 afterAll(() => cluster?.dispose());
 
 async function enableRequestLog(id: number): Promise<void> {
-const options = { clientId: "t", connectTimeoutMs: 30_000, requestTimeoutMs: 30_000, tls: false };
-const connection = await Connection.open(cluster.server(id).address, options);
-const configs = [{ name: "kafka.request.logger", configOperation: 0, value: "DEBUG" }];
-const brokerLogger = 8;
-const { responses } = await connection.request(apis.IncrementalAlterConfigs, 1, { resources: [{ resourceType: brokerLogger, resourceName: String(id), configs }], validateOnly: false });
-connection.close();
-expect(responses[0]?.errorCode).toBe(0);
+  const options = { clientId: "t", connectTimeoutMs: 30_000, requestTimeoutMs: 30_000, tls: false };
+  const connection = await Connection.open(cluster.server(id).address, options);
+  const configs = [{ name: "kafka.request.logger", configOperation: 0, value: "DEBUG" }];
+  const brokerLogger = 8;
+  const { responses } = await connection.request(apis.IncrementalAlterConfigs, 1, {
+    resources: [{ resourceType: brokerLogger, resourceName: String(id), configs }],
+    validateOnly: false,
+  });
+  connection.close();
+  expect(responses[0]?.errorCode).toBe(0);
 }
 
 async function http(path: string, body?: object): Promise<unknown> {
   const [, base = ""] = /HTTP\s+(http:\S+)/.exec(cluster.server(1).log()) ?? [];
-  const post = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
+  const post = {
+    method: "POST",
+    headers: { "content-type": "application/json" },
+    body: JSON.stringify(body),
+  };
   const response = await fetch(base + path, body === undefined ? {} : post);
   if (!response.ok) throw new Error(`${path}: ${await response.text()}`);
   return response.json();
 }
 
 function completed(id: number, apiKey: number): readonly string[] {
-  return cluster.server(id).log().split("\n").filter((line) => line.includes("request-completed") && line.includes(`"apiKey":${apiKey},`));
+  return cluster
+    .server(id)
+    .log()
+    .split("\n")
+    .filter((line) => line.includes("request-completed") && line.includes(`"apiKey":${apiKey},`));
 }
 
 test("cluster: the leader sees the principal and address of a forwarded client", async () => {

@@ -29,7 +29,7 @@ test("e2e: a next segment that cannot be made is told, and writes go on once it 
     const batch = encodeBatch([{ timestamp: 0, key: null, value }]);
     const send = async () => (await produce(connection, "t", 0, batch)).error;
     await until("a produce is refused", async () => (await send()) === storageError);
-    await until("the log tells why", () => server.log().includes("no-next-segment"));
+    await until("the log tells why", () => server.log().includes("segment-creation-failed"));
     for (const path of inTheWay) rmdirSync(path);
     await until("writes go on", async () => (await send()) === 0);
     expect(server.log()).toContain("disk-recovered");

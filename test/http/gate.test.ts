@@ -29,7 +29,7 @@ test("[system] http: a page of another site can neither write, call a method nor
       await send(rpc, "POST", {}, { ...jsonType, origin }),
       await send(`${base}/v1/stream`, "GET", undefined, { origin }),
     ])
-      expect([origin, answer.status, slugOf(answer)]).toEqual([origin, 403, "foreign-site"]);
+      expect([origin, answer.status, slugOf(answer)]).toEqual([origin, 403, "cross-origin"]);
   }
   const upgrade = ["connection: upgrade", "upgrade: websocket", "sec-websocket-version: 13"];
   const asked = [

@@ -52,7 +52,10 @@ async function ready(child: Child): Promise<string> {
 }
 
 /** Returns the exit code and error message of a node that fails to start. */
-async function startupFailure(dataDir: string, options: SpawnOptions = {}): Promise<readonly [number, string]> {
+async function startupFailure(
+  dataDir: string,
+  options: SpawnOptions = {},
+): Promise<readonly [number, string]> {
   const child = spawn(dataDir, options);
   const code = await child.exited;
   const line =

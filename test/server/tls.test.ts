@@ -62,14 +62,14 @@ test("[system] server: the CLI explains a TLS mismatch", async () => {
   const plain = await cli(list);
   expect([plain.code, plain.err]).toEqual([
     5,
-    `pyralog: ${node.server.address}: the node speaks TLS, and this side does not\n` +
+    `pyralog: ${node.server.address}: the node requires TLS\n` +
       "  next: add --tls, or --tls-ca FILE where the system does not know its authority\n",
   ]);
   for (const trust of [["--tls"], ["--tls-ca", second.cert]]) {
     const untrusted = await cli([...list, ...trust]);
     expect([untrusted.code, untrusted.err]).toEqual([
       5,
-      `pyralog: ${node.server.address}: the certificate of the node is not trusted (self signed certificate)\n` +
+      `pyralog: ${node.server.address}: the node's certificate is not trusted (self signed certificate)\n` +
         "  next: add --tls-ca FILE: its certificate, or that of its authority\n",
     ]);
   }
@@ -151,7 +151,7 @@ test("[system] server: SIGHUP replaces the certificates without dropping connect
 test("[system] server: SIGHUP rejects a mismatched key and keeps the old certificate", async () => {
   copyFileSync(first.key, installed.key);
   process.kill(node.server.pid, "SIGHUP");
-  await until("the key is rejected", () => node.server.logTail().includes("reload-refused"));
+  await until("the key is rejected", () => node.server.logTail().includes("reload-failed"));
   expect(node.server.logTail()).toContain("key is not the private key of cert");
   const [, status] = await curl(["--cacert", second.cert, `${node.base()}/healthz`]);
   expect(status).toBe("200");
@@ -162,12 +162,12 @@ test("[system] server: certificates are validated, and a valid one allows non-lo
   const [cert, key, other] = [text(first.cert), text(first.key), text(second.key)];
   expect(certificatesProblem({ cert, key, clientCa: null })).toBeNull();
   expect(certificatesProblem({ cert, key, clientCa: cert })).toBeNull();
-  expect(certificatesProblem({ cert: key, key, clientCa: null })).toContain("cert holds no");
-  expect(certificatesProblem({ cert, key: cert, clientCa: null })).toContain("key holds no");
+  expect(certificatesProblem({ cert: key, key, clientCa: null })).toContain("cert contains no");
+  expect(certificatesProblem({ cert, key: cert, clientCa: null })).toContain("key contains no");
   expect(certificatesProblem({ cert, key: other, clientCa: null })).toContain(
     "not the private key",
   );
-  expect(certificatesProblem({ cert, key, clientCa: key })).toContain("client_ca holds no");
+  expect(certificatesProblem({ cert, key, clientCa: key })).toContain("client_ca contains no");
   const pair = [`security.tls.cert=${first.cert}`, `security.tls.key=${first.key}`];
   const all = ["server.bind_addr=0.0.0.0:9092", "server.http_addr=0.0.0.0:8080", ...pair];
   const checked = await cli(["config", "check", ...all.flatMap((each) => ["--set", each])]);
@@ -188,10 +188,13 @@ test("[system] server: client_ca admits only clients with a certificate from tha
     expect(status).toBe("200");
     expect((await rejectionOf(curl(["--cacert", first.cert, url]))).message).toContain("exit code");
     const untrusted = ["--cert", second.cert, "--key", second.key];
-    expect((await rejectionOf(curl(["--cacert", first.cert, ...untrusted, url]))).message).toContain(
-      "exit code",
-    );
-    const clientConfig = [`ssl.certificate.location=${trusted.cert}`, `ssl.key.location=${trusted.key}`];
+    expect(
+      (await rejectionOf(curl(["--cacert", first.cert, ...untrusted, url]))).message,
+    ).toContain("exit code");
+    const clientConfig = [
+      `ssl.certificate.location=${trusted.cert}`,
+      `ssl.key.location=${trusted.key}`,
+    ];
     const { address } = mutualTls.server;
     const clientArgs = clientConfig.flatMap((each) => ["-X", each]);
     await kcat(address, [...trusting(first), ...clientArgs, "-L"]);

@@ -259,7 +259,7 @@ export class ControlNode {
     const settings = { member, electionTimeoutMs, heartbeatMs, seed, limits: limits.raft };
     this.#raft = new Raft(settings, this.#journal.stored(mark));
     if (this.#raft.isUnrecoverable)
-      return this.#fatal("journal-damaged", "there is no other copy of it");
+      return this.#fatal("journal-corrupt", "there is no other copy of it");
     this.#step({ kind: "tick", now: this.#now });
   }
 

@@ -2,7 +2,7 @@
 // keeps book, so that a new leader knows how long everybody has been silent. The leader proposes what
 // follows from it.
 //
-//   active  -> fenced   its process has ended: nobody listens there any more; at once
+//   active  -> fenced   its process has ended: connection refused any more; at once
 //                       it was silent for `silentMsMax`
 //                       its data thread hangs behind a control thread that is well
 //   fenced  -> active   it has been heard for a while without a break, by the process that registered

@@ -1,17 +1,17 @@
-// The certificate that the listeners show, read and judged before anything listens: a pair that does
-// not fit would otherwise show as a handshake that fails, to every client.
+// Validates the listeners' certificate at startup and on reload. A mismatched key would otherwise
+// show up only as failed client handshakes.
 
-/** PEM texts. */
+/** PEM-encoded. */
 export interface Certificates {
   readonly cert: string;
   readonly key: string;
-  /** Authorities of clients; null lets in clients without a certificate. */
+  /** CAs for client certificates. If null, clients need no certificate. */
   readonly clientCa: string | null;
 }
 
-/** What is wrong with them, to be read after "security.tls: "; null when they serve. */
+/** Returns an error message to follow "security.tls: ", or null if the files are valid. */
 export function certificatesProblem({ cert, key, clientCa }: Certificates): string | null {
-  // Where there is no TLS nothing pays for loading this.
+  // Loaded lazily to keep startup fast without TLS.
   const { createPrivateKey, X509Certificate } = process.getBuiltinModule("node:crypto");
   const parse = <T>(make: () => T): T | null => {
     try {
@@ -21,24 +21,23 @@ export function certificatesProblem({ cert, key, clientCa }: Certificates): stri
     }
   };
   const certificate = parse(() => new X509Certificate(cert));
-  if (certificate === null) return "cert holds no certificate in PEM form";
-  const secret = parse(() => createPrivateKey(key));
-  if (secret === null)
-    return "key holds no private key in PEM form that opens without a passphrase";
-  if (!certificate.checkPrivateKey(secret)) return "key is not the private key of cert";
+  if (certificate === null) return "cert contains no PEM certificate";
+  const privateKey = parse(() => createPrivateKey(key));
+  if (privateKey === null) return "key contains no unencrypted PEM private key";
+  if (!certificate.checkPrivateKey(privateKey)) return "key is not the private key of cert";
   if (clientCa !== null && parse(() => new X509Certificate(clientCa)) === null)
-    return "client_ca holds no certificate in PEM form";
+    return "client_ca contains no PEM certificate";
   return null;
 }
 
-/** Whom it names and until when it holds, for the log. */
+/** Returns the certificate's names and expiration time, for the log. */
 export function describeCertificate(cert: string): { names: string; until: string } {
   const { X509Certificate } = process.getBuiltinModule("node:crypto");
   const { subject, subjectAltName, validTo } = new X509Certificate(cert);
   return { names: subjectAltName ?? subject, until: new Date(validTo).toISOString() };
 }
 
-/** As Bun's listeners and Node's take it. */
+/** TLS options for Bun and Node listeners. */
 export interface ServerTls {
   readonly cert: string;
   readonly key: string;

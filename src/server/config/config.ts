@@ -1,6 +1,6 @@
-// Reads the configuration of a node. Defaults, then the file (TOML), then PYRALOG_SECTION_KEY of the
-// environment, then `--set section.key=value`: the later wins. What is wrong stops the start with
-// the place and the way out; what changes nothing is a warning.
+// Loads the node configuration. In increasing precedence: defaults, the TOML file,
+// PYRALOG_SECTION_KEY variables, and `--set section.key=value`. An invalid setting stops the
+// startup with its location and a remedy. A setting without effect causes a warning.
 
 import { hostname } from "node:os";
 import { parse, TomlError } from "smol-toml";
@@ -24,14 +24,14 @@ import { configWarning } from "../../base/ineffective_configs.ts";
 
 export const watchHost = "127.0.0.1";
 
-/** Settings of `[kafka]` that the server itself obeys; all others are the core's. */
+/** The `[kafka]` settings that the server applies. The core applies the rest. */
 const serverKafkaNames = [
   "connections_max_idle_ms",
   "log_retention_check_interval_ms",
   "socket_request_max_bytes",
 ] as const;
 
-/** Those of them that hold at once when they are read again. */
+/** The listener limits, which take effect on reload. */
 export const doorLimits: ReadonlySet<string> = new Set([
   "connections.max.idle.ms",
   "max.connections",
@@ -40,12 +40,12 @@ export const doorLimits: ReadonlySet<string> = new Set([
 ]);
 
 export interface Config extends Sections {
-  /** What the files of `[security.tls]` hold; null: the listeners speak in the clear. */
+  /** The contents of the `[security.tls]` files; null for plaintext listeners. */
   readonly certificates: Certificates | null;
-  /** What the nodes of the cluster know each other by; null: only this machine is trusted. */
+  /** Authenticates peers. If null, only loopback peers are trusted. */
   readonly clusterSecret: string | null;
   readonly kafka: { readonly [K in (typeof serverKafkaNames)[number]]: number };
-  /** Everything set in `[kafka]`, as it was given, under Kafka's names ("num.partitions"). */
+  /** The explicit `[kafka]` settings as text, by Kafka name ("num.partitions"). */
   readonly kafkaSettings: ReadonlyMap<string, string>;
 }
 
@@ -66,31 +66,33 @@ export class ConfigError extends Error {
   readonly line: number | null;
   readonly column: number | null;
 
-  constructor(message: string, place: Place = nowhere) {
+  constructor(message: string, location: Location = noLocation) {
     super(
-      place.file === null ? message : `${place.file}:${place.line}:${place.column}: ${message}`,
+      location.file === null
+        ? message
+        : `${location.file}:${location.line}:${location.column}: ${message}`,
     );
-    this.file = place.file;
-    this.line = place.line;
-    this.column = place.column;
+    this.file = location.file;
+    this.line = location.line;
+    this.column = location.column;
   }
 }
 
-interface Place {
+interface Location {
   readonly file: string | null;
   readonly line: number | null;
   readonly column: number | null;
 }
 
-const nowhere: Place = { file: null, line: null, column: null };
+const noLocation: Location = { file: null, line: null, column: null };
 
-/** Variables of ours that are no settings. */
+/** PYRALOG_ variables that are not settings. */
 const otherVariables = new Set([
   ...["PYRALOG_BOOTSTRAP", "PYRALOG_HTTP", "PYRALOG_PROFILE"],
   ...["PYRALOG_NATIVE_LIB", "PYRALOG_TRACE_FFI", "PYRALOG_ZIG"],
 ]);
 
-/** Names of `[kafka]` that have a setting of their own here. */
+/** Kafka configs that must be set through a Pyralog setting. */
 export const ownSettings: ReadonlyMap<string, string> = new Map([
   ["advertised.listeners", "server.advertised_addr"],
   ["broker.id", "server.node_id"],
@@ -101,23 +103,23 @@ export const ownSettings: ReadonlyMap<string, string> = new Map([
   ["pyralog.durability", "replication.durability"],
 ]);
 
-/** Names of `[kafka]` that say the same as a setting of ours, and may be used for it. */
+/** Kafka configs that are accepted as aliases of a Pyralog setting. */
 const aliases: ReadonlyMap<string, string> = new Map([
   ["kafka.default_replication_factor", "replication.replication_factor"],
   ["kafka.min_insync_replicas", "replication.write_quorum"],
 ]);
 
-/** Settings of `[kafka]` that have the value of one of ours, unless they are given. */
+/** Kafka configs that default to the value of a Pyralog setting. */
 export const followers: ReadonlyMap<string, string> = new Map([
   ...aliases,
   ["kafka.offsets_topic_replication_factor", "replication.replication_factor"],
 ]);
 
-/** The default in words where it depends on whether there are other nodes; null: it does not. */
+/** Describes a default that differs between a cluster and a single node; otherwise null. */
 export function defaultWords(path: string): string | null {
   const key = keyByPath.get(followers.get(path) ?? path);
   if (key === undefined || key.clusterDefault === null) return null;
-  return `${key.clusterDefault} in a cluster, ${String(key.default)} alone`;
+  return `${key.clusterDefault} in a cluster, ${String(key.default)} on a single node`;
 }
 
 /** Path in the file -> Kafka's name. */
@@ -142,14 +144,14 @@ const pathByVariable: ReadonlyMap<string, string> = new Map([
   ["PYRALOG_NODE_ID", "server.node_id"],
 ]);
 
-/** Who gave a value: a file, a variable or "--set", and under which path. */
+/** The source of a value (a file, a variable or "--set") and the key as it was written. */
 export interface Origin {
-  readonly where: string;
+  readonly source: string;
   readonly given: string;
 }
 
-/** What has been given so far, and where; a later source overwrites an earlier one. */
-class Given {
+/** Collects values and their origins. A later source overrides an earlier one. */
+class ConfigBuilder {
   readonly values = new Map<string, unknown>();
   readonly kafka = new Map<string, string>();
   /** By path, `[kafka]` included. */
@@ -160,55 +162,61 @@ class Given {
     this.#warn = warn;
   }
 
-  /** `where` reads as "node.toml", "--set"; `place` is known for values of a file. */
-  set(given: string, raw: unknown, fromText: boolean, where: string, place: Place): void {
+  /** `source` is a name such as "node.toml" or "--set". */
+  set(given: string, raw: unknown, fromText: boolean, source: string, location: Location): void {
     const path = aliases.get(given) ?? given;
     const kafkaName = kafkaPaths.get(path);
     if (kafkaName !== undefined) {
-      this.#setKafka(given, kafkaName, raw, place);
-      this.origins.set(path, { where, given });
+      this.#setKafka(given, kafkaName, raw, location);
+      this.origins.set(path, { source, given });
       return;
     }
     const key = keyByPath.get(path);
-    if (key === undefined) throw new ConfigError(`unknown setting "${given}"${hint(given)}`, place);
+    if (key === undefined)
+      throw new ConfigError(`unknown setting "${given}"${hint(given)}`, location);
     const read = key.read(fromText && typeof raw === "string" ? key.ofText(raw) : raw);
-    if (read.kind === "wrong") {
-      throw new ConfigError(`${given} must be ${read.wanted}, not ${shown(raw)}`, place);
+    if (read.kind === "invalid") {
+      throw new ConfigError(`${given} must be ${read.expected}, not ${formatValue(raw)}`, location);
     }
-    if (key.inert !== null) this.#warn(`${given} (${where}) changes nothing: ${key.inert}`);
+    if (key.inert !== null) this.#warn(`${given} (${source}) has no effect: ${key.inert}`);
     this.values.set(path, read.value);
-    this.origins.set(path, { where, given });
+    this.origins.set(path, { source, given });
   }
 
-  /** How many copies there are, and how many acknowledge, where nobody has said it. */
-  defaultCopies(): void {
+  /** Fills in the replication factor and write quorum if they are unset. */
+  applyReplicationDefaults(): void {
     const peers = this.values.get("cluster.bootstrap_servers");
     const isClustered = Array.isArray(peers) && peers.length > 0;
     const [factor, quorum] = ["replication.replication_factor", "replication.write_quorum"];
-    const { default: alone, clusterDefault } = configKeys.replication.replication_factor;
-    const copies = Number(this.values.get(factor) ?? (isClustered ? clusterDefault : alone));
-    this.values.set(factor, copies);
-    if (!this.values.has(quorum)) this.values.set(quorum, Math.floor(copies / 2) + 1);
-    if (isClustered && copies === 1)
+    const { default: singleNodeDefault, clusterDefault } =
+      configKeys.replication.replication_factor;
+    const replicas = Number(
+      this.values.get(factor) ?? (isClustered ? clusterDefault : singleNodeDefault),
+    );
+    this.values.set(factor, replicas);
+    if (!this.values.has(quorum)) this.values.set(quorum, Math.floor(replicas / 2) + 1);
+    if (isClustered && replicas === 1)
       this.#warn(
-        `${factor} = 1: there are other nodes, and none has a copy of what this one loses; leave it out for ${clusterDefault} copies`,
+        `${factor} = 1: records are not replicated, so losing one node loses data; remove the setting to use ${clusterDefault}`,
       );
   }
 
-  #setKafka(given: string, name: string, raw: unknown, place: Place): void {
-    const own = ownSettings.get(name);
-    if (own !== undefined) throw new ConfigError(`${given} is set by ${own} here`, place);
+  #setKafka(given: string, name: string, raw: unknown, location: Location): void {
+    const replacement = ownSettings.get(name);
+    if (replacement !== undefined)
+      throw new ConfigError(`${given} must be set through ${replacement}`, location);
     const text = kafkaText(raw);
-    if (text === null) throw new ConfigError(`${given} must be a text, a number or a list`, place);
+    if (text === null)
+      throw new ConfigError(`${given} must be a string, a number or a list`, location);
     const problem = kafkaSettingProblem(name, text);
-    if (problem !== null) throw new ConfigError(`${given}: ${problem}`, place);
+    if (problem !== null) throw new ConfigError(`${given}: ${problem}`, location);
     const warning = configWarning(name, text);
     if (warning !== null) this.#warn(warning);
     this.kafka.set(name, text);
   }
 }
 
-/** Kafka's settings are text; a number keeps every digit that was given. */
+/** Kafka configs are strings. A 64-bit integer keeps its full precision. */
 function kafkaText(raw: unknown): string | null {
   switch (typeof raw) {
     case "string":
@@ -224,7 +232,7 @@ function kafkaText(raw: unknown): string | null {
   }
 }
 
-function shown(raw: unknown): string {
+function formatValue(raw: unknown): string {
   return typeof raw === "bigint" ? raw.toString() : (JSON.stringify(raw) ?? String(raw));
 }
 
@@ -234,14 +242,16 @@ function hint(given: string): string {
     (_, name: string) => `kafka.${name.replaceAll(".", "_")}`,
   );
   const last = given.slice(given.lastIndexOf(".") + 1);
-  // Where a listener has a section of its own elsewhere, here it is a setting of the server.
+  // Other systems have a section per listener, such as [http]. Here they are in [server].
   const listener = `server.${given.slice(0, given.indexOf("."))}_addr`;
   const isListener = /addr|port|listen/.test(last) && paths.includes(listener);
   const moved = paths.find((path) => path.endsWith(`.${last}`));
   const near = nearest(given, paths) ?? nearest(given, sections);
   const other = isListener ? listener : (near ?? moved ?? null);
   const best = paths.includes(dotted) ? dotted : other;
-  return best === null ? "; pyralog config init - prints all" : `; did you mean "${best}"?`;
+  return best === null
+    ? "; `pyralog config init -` lists all settings"
+    : `; did you mean "${best}"?`;
 }
 
 function isTable(value: unknown): value is Readonly<Record<string, unknown>> {
@@ -252,7 +262,7 @@ function isTable(value: unknown): value is Readonly<Record<string, unknown>> {
 
 type Leaf = readonly [path: readonly string[], value: unknown];
 
-/** Every value of the file, depth first; of an unknown section without any, the section. */
+/** Returns all values, depth first. An empty unknown section counts as a value. */
 function leaves(table: Readonly<Record<string, unknown>>, prefix: readonly string[]): Leaf[] {
   return Object.entries(table).flatMap(([name, value]): Leaf[] => {
     const path = [...prefix, name];
@@ -266,7 +276,7 @@ function parseToml(text: string): Readonly<Record<string, unknown>> {
   return parse(text, { integersAsBigInt: "asNeeded" });
 }
 
-function holds(table: unknown, path: readonly string[]): boolean {
+function hasPath(table: unknown, path: readonly string[]): boolean {
   let at = table;
   for (const name of path) {
     if (!isTable(at) || !Object.hasOwn(at, name)) return false;
@@ -276,19 +286,19 @@ function holds(table: unknown, path: readonly string[]): boolean {
 }
 
 /**
- * Where a value stands. The parser does not say, so it is asked about ever longer beginnings of the
- * file: the statement that ends the first one to hold the value is the one.
+ * Finds a key's line and column. The parser does not report positions, so this parses longer and
+ * longer prefixes of the file until one contains the key.
  */
-export function locate(file: string, text: string, path: readonly string[]): Place {
+export function locate(file: string, text: string, path: readonly string[]): Location {
   const lines = text.split("\n");
   let start = 0;
   for (let end = 1; end <= lines.length; end += 1) {
     try {
-      const found = holds(parseToml(lines.slice(0, end).join("\n")), path);
+      const found = hasPath(parseToml(lines.slice(0, end).join("\n")), path);
       if (found) break;
       start = end;
     } catch (error) {
-      // A beginning that stops inside a statement does not parse; the next line may end it.
+      // A prefix that ends inside a statement does not parse.
       if (!(error instanceof TomlError)) throw error;
     }
   }
@@ -298,20 +308,20 @@ export function locate(file: string, text: string, path: readonly string[]): Pla
   return { file, line: start + 1, column: Math.max(line.indexOf(name), 0) + 1 };
 }
 
-/** smol-toml knows the place, Bun's parser has the better words. */
+/** smol-toml reports the position, and Bun's parser has the clearer message. */
 function syntaxError(file: string, text: string, error: TomlError): ConfigError {
-  let words = error.message.split("\n")[0]?.replace("Invalid TOML document: ", "") ?? "";
+  let message = error.message.split("\n")[0]?.replace("Invalid TOML document: ", "") ?? "";
   try {
     Bun.TOML.parse(text);
   } catch (other) {
-    if (other instanceof Error) words = other.message.replace("TOML Parse error: ", "");
+    if (other instanceof Error) message = other.message.replace("TOML Parse error: ", "");
   }
-  const place = { file, line: error.line, column: error.column };
+  const location = { file, line: error.line, column: error.column };
   const next = `Correct it, then: pyralog config check ${file}`;
-  return new ConfigError(`${words}\n\n${error.codeblock.trimEnd()}\n\n${next}`, place);
+  return new ConfigError(`${message}\n\n${error.codeblock.trimEnd()}\n\n${next}`, location);
 }
 
-function readToml(file: string, input: ConfigInput, given: Given): void {
+function readToml(file: string, input: ConfigInput, given: ConfigBuilder): void {
   let text: string;
   try {
     text = input.readFile(file);
@@ -327,9 +337,9 @@ function readToml(file: string, input: ConfigInput, given: Given): void {
   }
   for (const [path, raw] of leaves(table, [])) {
     try {
-      given.set(path.join("."), raw, false, file, nowhere);
+      given.set(path.join("."), raw, false, file, noLocation);
     } catch (error) {
-      // Only a value that is wrong needs its place.
+      // Locating a key is slow, so do it only for errors.
       if (error instanceof ConfigError)
         throw new ConfigError(error.message, locate(file, text, path));
       throw error;
@@ -337,18 +347,18 @@ function readToml(file: string, input: ConfigInput, given: Given): void {
   }
 }
 
-function readEnvironment(input: ConfigInput, given: Given): void {
+function readEnvironment(input: ConfigInput, given: ConfigBuilder): void {
   for (const [name, text] of Object.entries(input.env)) {
     if (!name.startsWith("PYRALOG_") || otherVariables.has(name)) continue;
     if (text === undefined || text === "") continue;
     const path = pathByVariable.get(name);
     if (path === undefined) {
       const best = nearest(name, pathByVariable.keys());
-      input.warn(`${name} is no setting${best === null ? "" : `; did you mean ${best}?`}`);
+      input.warn(`${name} is not a known setting${best === null ? "" : `; did you mean ${best}?`}`);
       continue;
     }
     try {
-      given.set(path, text, true, name, nowhere);
+      given.set(path, text, true, name, noLocation);
     } catch (error) {
       if (error instanceof ConfigError) throw new ConfigError(`${name}: ${error.message}`);
       throw error;
@@ -356,17 +366,17 @@ function readEnvironment(input: ConfigInput, given: Given): void {
   }
 }
 
-function readArguments(input: ConfigInput, given: Given): void {
+function readArguments(input: ConfigInput, given: ConfigBuilder): void {
   for (const argument of input.set) {
     const at = argument.indexOf("=");
-    if (at <= 0) throw new ConfigError(`--set ${argument}: say section.key=value`);
+    if (at <= 0) throw new ConfigError(`--set ${argument}: expected section.key=value`);
     try {
       given.set(
         argument.slice(0, at).trim(),
         argument.slice(at + 1).trim(),
         true,
         "--set",
-        nowhere,
+        noLocation,
       );
     } catch (error) {
       if (error instanceof ConfigError) throw new ConfigError(`--set: ${error.message}`);
@@ -394,25 +404,25 @@ export function advertisedAddress({
   return { host: !isWildcard(peerHost) && covers(host, peerHost) ? peerHost : hostname(), port };
 }
 
-/** Relations between settings; each names what to change. */
-function check(given: Sections, kafka: ReadonlyMap<string, string>): void {
+/** Validates constraints between settings. */
+function validate(given: Sections, kafka: ReadonlyMap<string, string>): void {
   const { cluster, replication, raft, security } = given;
-  const copies: readonly (readonly [string, number])[] = [
+  const replicas: readonly (readonly [string, number])[] = [
     ["replication.replication_factor", replication.replication_factor],
     [
       "kafka.offsets_topic_replication_factor",
       numberOf(kafka.get("offsets.topic.replication.factor") ?? "1"),
     ],
   ];
-  for (const [name, count] of copies) {
+  for (const [name, count] of replicas) {
     if (count > 1 && cluster.bootstrap_servers.length === 0)
       throw new ConfigError(
-        `${name} = ${count} needs ${count} nodes, and this is one; set it to 1, or name the others in cluster.bootstrap_servers`,
+        `${name} = ${count} needs ${count} nodes, but this is a single node; set it to 1, or list the nodes in cluster.bootstrap_servers`,
       );
   }
   if (raft.heartbeat_interval_ms * 2 > raft.election_timeout_ms)
     throw new ConfigError(
-      `raft.election_timeout_ms = ${raft.election_timeout_ms} has to be at least twice raft.heartbeat_interval_ms = ${raft.heartbeat_interval_ms}`,
+      `raft.election_timeout_ms = ${raft.election_timeout_ms} must be at least twice raft.heartbeat_interval_ms = ${raft.heartbeat_interval_ms}`,
     );
   const { replication_factor: factor, write_quorum: quorum } = replication;
   if (quorum > factor) {
@@ -423,14 +433,14 @@ function check(given: Sections, kafka: ReadonlyMap<string, string>): void {
   const derived = factor - quorum + 1;
   if (replication.read_quorum !== null && replication.read_quorum !== derived) {
     throw new ConfigError(
-      `replication.read_quorum follows from the other two and is ${derived}, not ${replication.read_quorum}; leave it out`,
+      `replication.read_quorum must be replication_factor - write_quorum + 1, which is ${derived}, not ${replication.read_quorum}; remove it`,
     );
   }
-  refuseShared(given);
-  if (security.tls.cert === null) refuseOpen(given);
+  rejectPortConflicts(given);
+  if (security.tls.cert === null) rejectInsecureListeners(given);
 }
 
-/** Where copies of records come in: beside the other nodes' own port unless it is said. */
+/** Returns the replication listener's address. The default is the peer port + 1. */
 export function replicationAddress({
   peer_addr,
   replication_addr,
@@ -440,8 +450,8 @@ export function replicationAddress({
   return formatAddress({ host, port: port === 0 ? 0 : port + 1 });
 }
 
-/** A start would blame another process for a port that this node itself has taken. */
-function refuseShared({ server, observability }: Sections): void {
+/** Without this check, the bind error would blame another process. */
+function rejectPortConflicts({ server, observability }: Sections): void {
   const { metrics_port } = observability;
   const listeners = [
     ["server.bind_addr", server.bind_addr],
@@ -451,15 +461,15 @@ function refuseShared({ server, observability }: Sections): void {
     ["server.replication_addr", replicationAddress(server)],
     ["observability.metrics_port", metrics_port === null ? null : `${watchHost}:${metrics_port}`],
   ] as const;
-  const taken: (readonly [name: string, address: string])[] = [];
+  const bound: (readonly [name: string, address: string])[] = [];
   for (const [name, address] of listeners) {
     if (address === null || port(address) === 0) continue;
-    const other = taken.find(([, each]) => overlaps(parseAddress(each), parseAddress(address)));
+    const other = bound.find(([, each]) => overlaps(parseAddress(each), parseAddress(address)));
     if (other !== undefined)
       throw new ConfigError(
-        `${name} (${address}) is where ${other[0]} (${other[1]}) listens already; give it another port`,
+        `${name} (${address}) conflicts with ${other[0]} (${other[1]}); use a different port`,
       );
-    taken.push([name, address]);
+    bound.push([name, address]);
   }
 }
 
@@ -472,26 +482,26 @@ function covers(bound: string, host: string): boolean {
   return bound === host || (isWildcard(bound) && (bound.includes(":") || !host.includes(":")));
 }
 
-/** What the nodes of the cluster know each other by; null: only this machine is trusted. */
+/** Validates the cluster settings and returns the secret, if any. */
 function clusterSecretOf({ server, cluster }: Sections, input: ConfigInput): string | null {
   const { bootstrap_servers, secret, secret_file } = cluster;
   if (bootstrap_servers.length > 0 && server.peer_addr === null)
     throw new ConfigError(
-      'cluster.bootstrap_servers names other nodes, which cannot reach this one: set server.peer_addr, such as "127.0.0.1:7070"',
+      'cluster.bootstrap_servers requires a peer listener: set server.peer_addr, such as "127.0.0.1:7070"',
     );
   if (bootstrap_servers.length > 0 && port(server.advertised_addr ?? server.bind_addr) === 0)
     throw new ConfigError(
-      `server.bind_addr = "${server.bind_addr}" takes a free port, and the other nodes have to tell clients which: name one`,
+      `server.bind_addr = "${server.bind_addr}" picks a random port, but a cluster member must advertise a fixed one; specify a port`,
     );
   if (secret !== null && secret_file !== null)
-    throw new ConfigError("cluster.secret and cluster.secret_file are two answers; leave out one");
+    throw new ConfigError("cluster.secret and cluster.secret_file are mutually exclusive");
   const found = secret_file === null ? secret : readSecret(secret_file, input);
-  if (found === "") throw new ConfigError("the secret of the cluster is empty");
+  if (found === "") throw new ConfigError("the cluster secret is empty");
   for (const name of ["peer_addr", "replication_addr"] as const) {
     const address = server[name];
     if (found !== null || address === null || isLoopback(parseAddress(address).host)) continue;
     throw new ConfigError(
-      `server.${name} = "${address}" is open to the network, and nodes know each other by a secret: set the same cluster.secret (or secret_file) on all of them`,
+      `server.${name} = "${address}" is reachable from the network, so peers must authenticate: set the same cluster.secret (or secret_file) on all nodes`,
     );
   }
   return found;
@@ -505,8 +515,8 @@ function readSecret(path: string, input: ConfigInput): string {
   }
 }
 
-/** Beyond this machine a listener without TLS has to be wanted by name. */
-function refuseOpen({ server, security }: Sections): void {
+/** A plaintext listener outside loopback must be listed in security.insecure_listeners. */
+function rejectInsecureListeners({ server, security }: Sections): void {
   const listeners = [
     ["kafka", "bind_addr", server.bind_addr],
     ["http", "http_addr", server.http_addr],
@@ -519,13 +529,13 @@ function refuseOpen({ server, security }: Sections): void {
   const [first] = open;
   if (first === undefined) return;
   const local = open.map(({ name, address }) => `  ${name} = "127.0.0.1:${port(address)}"\n`);
-  const named = [...security.insecure_listeners, ...open.map(({ listener }) => listener)];
+  const allowed = [...security.insecure_listeners, ...open.map(({ listener }) => listener)];
   throw new ConfigError(
-    `server.${first.name} = "${first.address}" lets everybody on the network in and read along: this listener has no TLS.\n` +
-      'With a certificate:\n  [security]\n  tls = { cert = "node.pem", key = "node.key" }\n' +
-      `For this machine only:\n  [server]\n${local.join("")}` +
-      "To open it all the same:\n" +
-      `  [security]\n  insecure_listeners = ${JSON.stringify(named).replaceAll(",", ", ")}`,
+    `server.${first.name} = "${first.address}" is open to anyone on the network and has no TLS.\n` +
+      'To enable TLS:\n  [security]\n  tls = { cert = "node.pem", key = "node.key" }\n' +
+      `To accept local connections only:\n  [server]\n${local.join("")}` +
+      "To allow plaintext anyway:\n" +
+      `  [security]\n  insecure_listeners = ${JSON.stringify(allowed).replaceAll(",", ", ")}`,
   );
 }
 
@@ -535,7 +545,7 @@ function certificatesOf({ security }: Sections, input: ConfigInput): Certificate
   if (cert === null || key === null) {
     const missing = cert === null ? "cert" : "key";
     throw new ConfigError(
-      `security.tls.${missing} is missing: TLS needs the files of both a certificate and its key`,
+      `security.tls.${missing} is missing: TLS needs both a certificate and its key`,
     );
   }
   const read = (name: string, path: string): string => {
@@ -543,7 +553,7 @@ function certificatesOf({ security }: Sections, input: ConfigInput): Certificate
       return input.readFile(path);
     } catch (error) {
       throw new ConfigError(
-        `security.tls.${name}: cannot read ${path}: ${readProblem(error)}. A pair to try with:\n` +
+        `security.tls.${name}: cannot read ${path}: ${readProblem(error)}. To generate a self-signed pair:\n` +
           `  openssl req -x509 -newkey rsa:2048 -nodes -days 90 -subj /CN=localhost -addext subjectAltName=DNS:localhost,IP:127.0.0.1 -out ${cert} -keyout ${key}`,
       );
     }
@@ -564,7 +574,7 @@ function readProblem(error: unknown): string {
   return code === "ENOENT" ? "there is no such file" : String(error);
 }
 
-/** What Kafka's tools want to see, though it is set elsewhere here. */
+/** Kafka configs that are derived from Pyralog settings, so that Kafka's tools can show them. */
 function derivedKafka(given: Sections): readonly (readonly [string, string])[] {
   const { bind_addr, data_dir } = given.server;
   const protocol = given.security.tls.cert === null ? "PLAINTEXT" : "SSL";
@@ -579,18 +589,18 @@ export function loadConfig(input: ConfigInput): Config {
   return explainConfig(input).config;
 }
 
-/** The configuration, and who gave what of it; a path without an origin has its default. */
+/** Returns the configuration and the origin of each value. Defaults have no origin. */
 export function explainConfig(input: ConfigInput): {
   readonly config: Config;
   readonly origins: ReadonlyMap<string, Origin>;
 } {
-  const given = new Given(input.warn);
+  const given = new ConfigBuilder(input.warn);
   if (input.file !== null) readToml(input.file, input, given);
   readEnvironment(input, given);
   readArguments(input, given);
-  given.defaultCopies();
+  given.applyReplicationDefaults();
   const values = sectionsOf(given.values);
-  check(values, given.kafka);
+  validate(values, given.kafka);
   for (const [name, text] of derivedKafka(values)) given.kafka.set(name, text);
   const number = (snake: string): number => {
     const name = kafkaPaths.get(`kafka.${snake}`) ?? "";

@@ -1,36 +1,36 @@
-// The settings of a node, declared once: section, name, type, default, range and meaning. Reading,
-// the type `Sections` and every message about a setting come from this table. The section `[kafka]`
-// is not here: its names are Kafka's and are declared in core/cluster.
+// Declares every node setting: section, name, type, default, range and description. Parsing, the
+// `Sections` type, error messages and the reference page derive from this table. The `[kafka]`
+// settings are declared in core/metadata.
 
 import { isWildcard, parseAddress } from "../../base/address.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../base/copyset.ts";
 import { requestBytesMax, segmentBytesMin, stagingBytes } from "../../base/limits.ts";
 
-/** A value that came from TOML or, as text, from the environment or the command line. */
+/** The result of validating one value. */
 export type Read<T> =
   | { readonly kind: "value"; readonly value: T }
-  /** What the setting takes instead, to be read after "must be". */
-  | { readonly kind: "wrong"; readonly wanted: string };
+  /** `expected` completes the sentence "... must be". */
+  | { readonly kind: "invalid"; readonly expected: string };
 
 export interface Key<T> {
   readonly default: T;
-  /** What it is in a cluster; null: the same. */
+  /** The default in a cluster, if it differs. */
   readonly clusterDefault: number | null;
   readonly documentation: string;
-  /** May change while the node runs. */
+  /** Takes effect on SIGHUP. */
   readonly reloadable: boolean;
-  /** Why setting it changes nothing; null for a setting that works. */
+  /** Why the setting has no effect, or null if it has one. */
   readonly inert: string | null;
-  /** The value is told to nobody. */
+  /** The value is never printed. */
   readonly isSecret: boolean;
   /** JSON schema of its value in the file, for editors. */
   readonly schema: Readonly<Record<string, unknown>>;
   read(value: unknown): Read<T>;
-  /** The TOML value that a text stands for. */
+  /** Converts text from the environment or the command line to its TOML value. */
   ofText(text: string): unknown;
 }
 
-interface About {
+interface KeyOptions {
   readonly clusterDefault?: number;
   readonly reloadable?: boolean;
   readonly inert?: string;
@@ -41,22 +41,22 @@ interface About {
 function key<T>(
   fallback: T,
   documentation: string,
-  about: About,
+  options: KeyOptions,
   read: (value: unknown) => Read<T>,
   ofText: (text: string) => unknown = (text) => text,
 ): Key<T> {
-  const { clusterDefault = null, reloadable = false, inert = null, isSecret = false } = about;
-  const { schema = { type: "string" } } = about;
+  const { clusterDefault = null, reloadable = false, inert = null, isSecret = false } = options;
+  const { schema = { type: "string" } } = options;
   const flags = { reloadable, inert, isSecret };
   return { default: fallback, clusterDefault, documentation, ...flags, schema, read, ofText };
 }
 
-function value<T>(it: T): Read<T> {
-  return { kind: "value", value: it };
+function value<T>(entry: T): Read<T> {
+  return { kind: "value", value: entry };
 }
 
-function wrong(wanted: string): { readonly kind: "wrong"; readonly wanted: string } {
-  return { kind: "wrong", wanted };
+function invalid(expected: string): { readonly kind: "invalid"; readonly expected: string } {
+  return { kind: "invalid", expected };
 }
 
 interface Range {
@@ -66,12 +66,12 @@ interface Range {
   readonly step?: number;
 }
 
-function readInteger(range: Range, given: unknown): Read<number> {
+function readInteger(range: Range, raw: unknown): Read<number> {
   const { min, max, step = 1 } = range;
   const multiple = step === 1 ? "" : `, a multiple of ${step}`;
-  const wanted = wrong(`a whole number from ${min} to ${max}${multiple}`);
-  if (typeof given !== "number" || !Number.isSafeInteger(given)) return wanted;
-  return given < min || given > max || given % step !== 0 ? wanted : value(given);
+  const expected = invalid(`a whole number from ${min} to ${max}${multiple}`);
+  if (typeof raw !== "number" || !Number.isSafeInteger(raw)) return expected;
+  return raw < min || raw > max || raw % step !== 0 ? expected : value(raw);
 }
 
 function integerSchema({ min, max, step }: Range): Readonly<Record<string, unknown>> {
@@ -87,30 +87,30 @@ function integer(
   fallback: number,
   range: Range,
   documentation: string,
-  about: About = {},
+  options: KeyOptions = {},
 ): Key<number> {
-  const read = (given: unknown): Read<number> => readInteger(range, given);
+  const read = (raw: unknown): Read<number> => readInteger(range, raw);
   const schema = integerSchema(range);
-  return key(fallback, documentation, { ...about, schema }, read, integerOfText);
+  return key(fallback, documentation, { ...options, schema }, read, integerOfText);
 }
 
 /** Null until it is set. */
 function optionalInteger(
   range: Range,
   documentation: string,
-  about: About = {},
+  options: KeyOptions = {},
 ): Key<number | null> {
-  const read = (given: unknown): Read<number | null> => readInteger(range, given);
+  const read = (raw: unknown): Read<number | null> => readInteger(range, raw);
   const schema = integerSchema(range);
-  return key<number | null>(null, documentation, { ...about, schema }, read, integerOfText);
+  return key<number | null>(null, documentation, { ...options, schema }, read, integerOfText);
 }
 
-function boolean(fallback: boolean, documentation: string, about: About = {}): Key<boolean> {
+function boolean(fallback: boolean, documentation: string, options: KeyOptions = {}): Key<boolean> {
   return key(
     fallback,
     documentation,
-    { ...about, schema: { type: "boolean" } },
-    (given) => (typeof given === "boolean" ? value(given) : wrong("true or false")),
+    { ...options, schema: { type: "boolean" } },
+    (raw) => (typeof raw === "boolean" ? value(raw) : invalid("true or false")),
     (text) => (text === "true" ? true : text === "false" ? false : text),
   );
 }
@@ -119,12 +119,12 @@ function choice<const T extends string>(
   fallback: T,
   values: readonly T[],
   documentation: string,
-  about: About = {},
+  options: KeyOptions = {},
 ): Key<T> {
-  return key(fallback, documentation, { ...about, schema: { enum: values } }, (given) => {
-    const found = values.find((each) => each === given);
+  return key(fallback, documentation, { ...options, schema: { enum: values } }, (raw) => {
+    const found = values.find((each) => each === raw);
     return found === undefined
-      ? wrong(values.map((each) => `"${each}"`).join(" or "))
+      ? invalid(values.map((each) => `"${each}"`).join(" or "))
       : value(found);
   });
 }
@@ -135,77 +135,77 @@ function isAddress(text: string): boolean {
   return match !== null && Number(match[2]) <= 65_535;
 }
 
-function readAddress(given: unknown): Read<string> {
-  if (typeof given === "string" && isAddress(given)) return value(given);
-  return wrong('an address such as "127.0.0.1:9092" or "[::1]:9092"');
+function readAddress(raw: unknown): Read<string> {
+  if (typeof raw === "string" && isAddress(raw)) return value(raw);
+  return invalid('an address such as "127.0.0.1:9092" or "[::1]:9092"');
 }
 
-function address(fallback: string, documentation: string, about: About = {}): Key<string> {
-  return key(fallback, documentation, about, readAddress);
+function address(fallback: string, documentation: string, options: KeyOptions = {}): Key<string> {
+  return key(fallback, documentation, options, readAddress);
 }
 
-/** The address, or null where nothing shall listen. */
+/** Null if the listener is disabled. */
 function addressOrOff(fallback: string, documentation: string): Key<string | null> {
-  const read = (given: unknown): Read<string | null> => {
-    if (given === "off") return value(null);
-    const found = readAddress(given);
-    return found.kind === "value" ? found : wrong(`${found.wanted}, or "off"`);
+  const read = (raw: unknown): Read<string | null> => {
+    if (raw === "off") return value(null);
+    const found = readAddress(raw);
+    return found.kind === "value" ? found : invalid(`${found.expected}, or "off"`);
   };
   return key<string | null>(fallback, documentation, {}, read);
 }
 
-function optionalAddress(documentation: string, about: About = {}): Key<string | null> {
-  return key<string | null>(null, documentation, about, readAddress);
+function optionalAddress(documentation: string, options: KeyOptions = {}): Key<string | null> {
+  return key<string | null>(null, documentation, options, readAddress);
 }
 
-/** Null until it is set. Clients come back to it, so it names a machine and a port. */
+/** Null until it is set. Clients connect to it, so it needs a concrete host and port. */
 function advertisedAddress(documentation: string): Key<string | null> {
-  return key<string | null>(null, documentation, {}, (given) => {
-    const read = readAddress(given);
-    if (read.kind === "wrong") return read;
+  return key<string | null>(null, documentation, {}, (raw) => {
+    const read = readAddress(raw);
+    if (read.kind === "invalid") return read;
     const { host, port } = parseAddress(read.value);
     if (!isWildcard(host) && port !== 0) return read;
-    return wrong("an address that clients can reach, which neither 0.0.0.0 nor port 0 is");
+    return invalid("an address that clients can reach (no wildcard host or port 0)");
   });
 }
 
 function path(fallback: string, documentation: string): Key<string> {
-  return key(fallback, documentation, {}, (given) => {
-    const usable = typeof given === "string" && given !== "" && !given.includes("\0");
-    return usable ? value(given) : wrong("the path of a directory");
+  return key(fallback, documentation, {}, (raw) => {
+    const isValid = typeof raw === "string" && raw !== "" && !raw.includes("\0");
+    return isValid ? value(raw) : invalid("the path of a directory");
   });
 }
 
 /** Null until it is set. */
-function optionalFile(documentation: string, about: About = {}): Key<string | null> {
-  return key<string | null>(null, documentation, { reloadable: true, ...about }, (given) => {
-    const usable = typeof given === "string" && given !== "" && !given.includes("\0");
-    return usable ? value(given) : wrong("the path of a file");
+function optionalFile(documentation: string, options: KeyOptions = {}): Key<string | null> {
+  return key<string | null>(null, documentation, { reloadable: true, ...options }, (raw) => {
+    const isValid = typeof raw === "string" && raw !== "" && !raw.includes("\0");
+    return isValid ? value(raw) : invalid("the path of a file");
   });
 }
 
-function optionalText(documentation: string, about: About = {}): Key<string | null> {
-  return key<string | null>(null, documentation, about, (given) =>
-    typeof given === "string" ? value(given) : wrong("a text"),
+function optionalText(documentation: string, options: KeyOptions = {}): Key<string | null> {
+  return key<string | null>(null, documentation, options, (raw) =>
+    typeof raw === "string" ? value(raw) : invalid("a string"),
   );
 }
 
-/** In the environment and on the command line the elements stand between commas. */
+/** In the environment and on the command line, elements are separated by commas. */
 function list(
   documentation: string,
   isElement: (text: string) => boolean,
-  wanted: string,
-  about: About = {},
+  expected: string,
+  options: KeyOptions = {},
 ): Key<readonly string[]> {
   return key<readonly string[]>(
     [],
     documentation,
-    { ...about, schema: { type: "array", items: { type: "string" } } },
-    (given) => {
-      if (!Array.isArray(given)) return wrong(wanted);
-      const texts = given.filter((each) => typeof each === "string");
-      const usable = texts.length === given.length && texts.every(isElement);
-      return usable ? value(texts) : wrong(wanted);
+    { ...options, schema: { type: "array", items: { type: "string" } } },
+    (raw) => {
+      if (!Array.isArray(raw)) return invalid(expected);
+      const texts = raw.filter((each) => typeof each === "string");
+      const isValid = texts.length === raw.length && texts.every(isElement);
+      return isValid ? value(texts) : invalid(expected);
     },
     (text) => {
       const inside = text.trim().replace(/^\[(.*)\]$/s, "$1");
@@ -215,19 +215,19 @@ function list(
   );
 }
 
-/** Also as the names of types: "PerPartition". */
-function readStrategy(given: unknown): Read<CopysetStrategy> {
+/** Also accepts PascalCase, such as "PerPartition". */
+function readStrategy(raw: unknown): Read<CopysetStrategy> {
   const found = copysetStrategies.find(
     (each) =>
-      typeof given === "string" && each === given.replace(/(?<!^)([A-Z])/g, "_$1").toLowerCase(),
+      typeof raw === "string" && each === raw.replace(/(?<!^)([A-Z])/g, "_$1").toLowerCase(),
   );
   const names = copysetStrategies.map((each) => `"${each}"`).join(" or ");
-  return found === undefined ? wrong(names) : value(found);
+  return found === undefined ? invalid(names) : value(found);
 }
 
 /**
- * A strategy, or a table with its `type`: "PerRecord" with `leader_stores_data` is the hybrid one.
- * Rows are dealt out without chance, so a `seed` is read and means nothing.
+ * Accepts a strategy name or a table with a `type`. "PerRecord" with `leader_stores_data` selects
+ * the hybrid strategy. Copysets are deterministic, so `seed` is accepted and ignored.
  */
 function strategy(documentation: string): Key<CopysetStrategy> {
   const names = { enum: copysetStrategies };
@@ -242,12 +242,12 @@ function strategy(documentation: string): Key<CopysetStrategy> {
     },
   };
   const schema = { anyOf: [names, table] };
-  return key<CopysetStrategy>("per_partition", documentation, { schema }, (given) => {
-    if (typeof given !== "object" || given === null) return readStrategy(given);
-    const { type, seed = 0, leader_stores_data: stores = true, ...rest } = { type: null, ...given };
+  return key<CopysetStrategy>("per_partition", documentation, { schema }, (raw) => {
+    if (typeof raw !== "object" || raw === null) return readStrategy(raw);
+    const { type, seed = 0, leader_stores_data: stores = true, ...rest } = { type: null, ...raw };
     const unknown = Object.keys(rest)[0];
     if (unknown !== undefined || !Number.isSafeInteger(seed) || typeof stores !== "boolean")
-      return wrong("a strategy, or a table with type, seed and leader_stores_data");
+      return invalid("a strategy, or a table with type, seed and leader_stores_data");
     const perRecord = stores ? "per_record_hybrid" : "per_record_coordinator";
     return type === "PerRecord" || type === "per_record" ? value(perRecord) : readStrategy(type);
   });
@@ -258,154 +258,159 @@ const listeners = ["kafka", "http", "grpc", "peer", "metrics"];
 
 export const configKeys = {
   server: {
-    node_id: integer(
-      1,
-      { min: 0, max: 2_147_483_647 },
-      "Number of this node, unique in its cluster.",
+    node_id: integer(1, { min: 0, max: 2_147_483_647 }, "ID of this node, unique in its cluster."),
+    bind_addr: address(
+      "127.0.0.1:9092",
+      "Address of the Kafka listener. Port 0 picks a free port. Write an IPv6 host in brackets.",
     ),
-    bind_addr: address("127.0.0.1:9092", "Where Kafka clients connect; port 0 takes a free one."),
     http_addr: addressOrOff(
       "127.0.0.1:8080",
-      'Where HTTP clients connect; port 0 takes a free one, "off" serves no HTTP.',
+      'Address of the HTTP listener. Port 0 picks a free port; "off" disables HTTP.',
     ),
-    grpc_addr: optionalAddress(
-      "Where gRPC clients connect. Connect and gRPC-Web are spoken on http_addr.",
-    ),
-    http2: boolean(true, "Speak HTTP/2 beside HTTP/1.1 on the same port."),
+    grpc_addr: optionalAddress("Address of the gRPC listener. Connect and gRPC-Web use http_addr."),
+    http2: boolean(true, "Serve HTTP/2 as well as HTTP/1.1 on http_addr."),
     peer_addr: optionalAddress(
-      "Where other nodes connect for the metadata; needed where there are others.",
+      "Address for metadata traffic between nodes. Required in a cluster.",
     ),
     replication_addr: optionalAddress(
-      "Where other nodes connect for records; by default the port behind that of peer_addr.",
+      "Address for replication and forwarded requests. Defaults to the port of peer_addr plus 1.",
     ),
-    data_dir: path("./pyralog-data", "Directory of everything that the node keeps."),
+    data_dir: path("./pyralog-data", "Directory for all of the node's data."),
     advertised_addr: advertisedAddress(
-      "Address that clients are told to come back to; by default the one that they used.",
+      "Kafka address that clients receive in metadata. Defaults to bind_addr. If that is a wildcard, the node reports the address that the client connected to, and other nodes report the host of its peer_addr or its host name.",
     ),
   },
   cluster: {
-    name: optionalText("Name of the cluster, for people.", { inert: "nothing shows it yet" }),
+    name: optionalText("Descriptive name of the cluster.", {
+      inert: "it is not displayed anywhere",
+    }),
     bootstrap_servers: list(
-      "Peer addresses of the nodes that found the cluster, this one among them, the same on all; or of some to join. Empty for a single node.",
+      "Peer addresses of the initial nodes, including this one; use the same list on all of them. A node that joins later can list any members. Empty for a single node.",
       isAddress,
       'a list of addresses such as ["node1:7070"]',
     ),
     secret: optionalText(
-      "What the nodes of a cluster know each other by; needed beyond this machine.",
+      "Shared secret that authenticates the nodes. Required unless all peers use loopback.",
       { isSecret: true },
     ),
-    secret_file: optionalFile("File with the secret, instead of it.", { reloadable: false }),
+    secret_file: optionalFile("File that contains the cluster secret.", { reloadable: false }),
   },
   storage: {
     segment_max_size: integer(
       268_435_456,
       { min: segmentBytesMin, max: 2_147_483_648, step: 4096 },
-      "Bytes of one segment of the log that all partitions share.",
+      "Size in bytes of a segment of the log, which all partitions share.",
     ),
     index_interval: integer(
       4096,
       { min: 512, max: 1_048_576 },
-      "Bytes of neighbouring frames of one partition that share an entry of the directory.",
+      "Bytes of adjacent batches of a partition per segment index entry.",
     ),
     enable_mmap: boolean(
       false,
-      "Read sealed segments through mmap: an I/O error is then a signal, not an error code.",
+      "Read sealed segments through mmap. An I/O error then raises SIGBUS instead of returning an error.",
     ),
     io: choice(
       "buffered",
       ["buffered", "direct"],
-      "How segments are written: through the page cache, or past it (O_DIRECT), which is less proven.",
+      "Write segments through the page cache or with O_DIRECT, which is less tested.",
     ),
     scrub_rate: integer(
       8_388_608,
       { min: 0, max: 4_294_967_295 },
-      "Bytes per second at which sealed segments are read again to find rot; 0 = never.",
+      "Bytes per second at which sealed segments are checked for corruption. 0 disables scrubbing.",
     ),
     scrub_interval_ms: integer(
       86_400_000,
       { min: 1000, max: 31_536_000_000 },
-      "Time from the start of one reading of all sealed segments to the start of the next.",
+      "Time between the starts of two scrub passes.",
     ),
     cache: {
       max_size: integer(
         stagingBytes,
         { min: 2 * requestBytesMax, max: 4_294_967_296, step: 4096 },
-        "Bytes of the staging ring: what waits for the disk, and the newest records for readers.",
+        "Size in bytes of the staging ring, which buffers writes and caches the newest records.",
       ),
-      max_records: optionalInteger({ min: 0, max: Number.MAX_SAFE_INTEGER }, "Bounds nothing.", {
+      max_records: optionalInteger({ min: 0, max: Number.MAX_SAFE_INTEGER }, "Ignored.", {
         inert: "storage.cache.max_size bounds the cache",
       }),
       flush_interval_ms: integer(
         1000,
         { min: 1, max: 3_600_000 },
-        'Longest time until records of topics at durability "os" are synced.',
+        'Maximum time before records of topics with durability "os" are synced.',
       ),
     },
   },
   replication: {
-    replication_factor: integer(1, { min: 1, max: 9 }, "Copies of each record.", {
-      clusterDefault: 3,
-    }),
+    replication_factor: integer(
+      1,
+      { min: 1, max: 9 },
+      "Default number of replicas of each record.",
+      {
+        clusterDefault: 3,
+      },
+    ),
     write_quorum: integer(
       1,
       { min: 1, max: 9 },
-      "Durable copies that acks=all waits for; Kafka's min.insync.replicas. Unless it is set, more than half of replication_factor.",
+      "Replicas that acks=all waits for (Kafka's min.insync.replicas). Defaults to a majority of replication_factor.",
       { clusterDefault: 2 },
     ),
     read_quorum: optionalInteger(
       { min: 1, max: 9 },
-      "Follows from the other two: replication_factor - write_quorum + 1.",
+      "If set, must equal replication_factor - write_quorum + 1.",
     ),
     copyset_strategy: strategy(
-      "How the nodes that hold a record are chosen: per_partition, per_record_hybrid or per_record_coordinator.",
+      "How replicas are placed: per_partition, per_record_hybrid or per_record_coordinator.",
     ),
     durability: choice(
       "fsync",
       ["fsync", "os"],
-      'What an acknowledgement promises: "fsync" = on stable storage, "os" = in the page cache.',
+      'What an acknowledgment guarantees: "fsync" means on stable storage, "os" means in the page cache.',
     ),
     rebuild_delay_ms: integer(
       600_000,
       { min: 1000, max: 31_536_000_000 },
-      "Silence after which a node counts as gone for good: others make new copies of what it had.",
+      "How long a node can be unreachable before its replicas are rebuilt on other nodes.",
     ),
   },
   raft: {
     election_timeout_ms: integer(
       500,
       { min: 50, max: 600_000 },
-      "Silence after which another node stands for election as leader of the metadata.",
+      "Time without a heartbeat from the controller before a voter starts an election.",
     ),
-    heartbeat_interval_ms: integer(
-      50,
-      { min: 10, max: 600_000 },
-      "Pause between two signs of life of a node.",
-    ),
+    heartbeat_interval_ms: integer(50, { min: 10, max: 600_000 }, "Time between heartbeats."),
   },
   observability: {
     metrics_port: optionalInteger(
       port,
-      "Port on loopback for /metrics (Prometheus), /healthz and /readyz; 0 takes a free one.",
+      "Loopback port for /metrics (Prometheus), /healthz and /readyz. 0 picks a free port.",
     ),
     tracing_endpoint: optionalText("Where traces are sent (OTLP over HTTP).", {
       inert: "this version sends no traces",
     }),
-    log_level: choice("info", ["debug", "info", "warn", "error"], "Least level that is logged.", {
-      reloadable: true,
-    }),
+    log_level: choice(
+      "info",
+      ["debug", "info", "warn", "error"],
+      "Minimum level of log messages.",
+      {
+        reloadable: true,
+      },
+    ),
   },
   security: {
     tls: {
       cert: optionalFile(
-        "PEM file with the certificate of this node and what leads to its authority. With it all listeners speak TLS, but metrics_port, which is for this machine.",
+        "PEM file with this node's certificate chain. Enables TLS on the Kafka, HTTP and gRPC listeners, but not on the peer, replication or metrics ports.",
       ),
       key: optionalFile("PEM file with the private key of the certificate, without a passphrase."),
       client_ca: optionalFile(
-        "PEM file with authorities: only clients with a certificate of one of them get in.",
+        "PEM file with CA certificates. If set, clients must present a certificate signed by one of them.",
       ),
     },
     insecure_listeners: list(
-      "Listeners that may be bound beyond loopback without TLS.",
+      "Listeners that may bind to a non-loopback address without TLS.",
       (text) => listeners.includes(text),
       `a list of ${listeners.map((each) => `"${each}"`).join(", ")}`,
     ),
@@ -420,14 +425,14 @@ interface Table {
   readonly [name: string]: Key<unknown> | Table;
 }
 
-function isKey(it: Key<unknown> | Table): it is Key<unknown> {
-  return typeof it["read"] === "function";
+function isKey(entry: Key<unknown> | Table): entry is Key<unknown> {
+  return typeof entry["read"] === "function";
 }
 
 function collect(table: Table, prefix: string, into: Map<string, Key<unknown>>): void {
-  for (const [name, it] of Object.entries(table)) {
-    if (isKey(it)) into.set(prefix + name, it);
-    else collect(it, `${prefix}${name}.`, into);
+  for (const [name, entry] of Object.entries(table)) {
+    if (isKey(entry)) into.set(prefix + name, entry);
+    else collect(entry, `${prefix}${name}.`, into);
   }
 }
 
@@ -440,16 +445,16 @@ function flatten(): ReadonlyMap<string, Key<unknown>> {
 /** "storage.cache.max_size" and so on, in the order of the table. */
 export const keyByPath: ReadonlyMap<string, Key<unknown>> = flatten();
 
-function build(table: Table, prefix: string, given: ReadonlyMap<string, unknown>): object {
-  const entries = Object.entries(table).map(([name, it]): [string, unknown] => {
-    if (!isKey(it)) return [name, build(it, `${prefix}${name}.`, given)];
+function build(table: Table, prefix: string, raw: ReadonlyMap<string, unknown>): object {
+  const entries = Object.entries(table).map(([name, entry]): [string, unknown] => {
+    if (!isKey(entry)) return [name, build(entry, `${prefix}${name}.`, raw)];
     const path = prefix + name;
-    return [name, given.has(path) ? given.get(path) : it.default];
+    return [name, raw.has(path) ? raw.get(path) : entry.default];
   });
   return Object.freeze(Object.fromEntries<unknown>(entries));
 }
 
-/** `given` holds values that the `read` of their key returned. */
-export function sectionsOf(given: ReadonlyMap<string, unknown>): Sections {
-  return build(configKeys, "", given) as Sections; // proof: same table, values read by its keys
+/** Each value in `raw` must have been validated by its key's `read`. */
+export function sectionsOf(raw: ReadonlyMap<string, unknown>): Sections {
+  return build(configKeys, "", raw) as Sections; // proof: same table, values read by its keys
 }

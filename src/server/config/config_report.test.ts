@@ -15,7 +15,7 @@ function load(text: string) {
   return { config, warnings };
 }
 
-test("server: the written configuration is the defaults, and says every key", () => {
+test("server: the template lists every key and loads as the defaults", () => {
   const none = load("");
   const written = load(template());
   expect(written).toEqual(none);
@@ -24,24 +24,24 @@ test("server: the written configuration is the defaults, and says every key", ()
   }
 });
 
-test("server: with its comments taken away it still is the defaults", () => {
+test("server: the template still loads as the defaults when its values are uncommented", () => {
   const bare = template().replace(/^# ([\w]+ = .+)$/gm, "$1");
   const { config } = load(bare);
-  const { kafkaSettings: _, ...given } = config;
+  const { kafkaSettings: _, ...actual } = config;
   const { kafkaSettings: __, ...expected } = load("").config;
-  expect(given).toEqual(expected);
+  expect(actual).toEqual(expected);
 });
 
-test("server: a default that depends on other nodes is no value that one could uncomment", () => {
+test("server: the template has no value for a default that depends on the cluster size", () => {
   const text = template();
   for (const name of ["replication_factor", "write_quorum", "min_insync_replicas"])
     expect(text).toContain(`# ${name} =\n`);
-  expect(text).toContain("Default: 3 in a cluster, 1 alone.");
+  expect(text).toContain("Default: 3 in a cluster, 1 on a single node.");
 });
 
-test("server: Kafka's names of the copies have the values that the node answers with", () => {
+test("server: Kafka's replication configs are reported with their effective values", () => {
   const peers = ["server.peer_addr=127.0.0.1:7070", "cluster.bootstrap_servers=127.0.0.1:7080"];
-  const shown = (...set: readonly string[]) => {
+  const reported = (...set: readonly string[]) => {
     const all = origins(null, [...peers, ...set], () => {});
     const names = ["default_replication_factor", "min_insync_replicas"];
     return [...names, "offsets_topic_replication_factor"].map((name) => {
@@ -50,9 +50,9 @@ test("server: Kafka's names of the copies have the values that the node answers 
     });
   };
   const unset = "default";
-  expect(shown()).toEqual([3, 2, 3].map((value) => [value, unset]));
+  expect(reported()).toEqual([3, 2, 3].map((value) => [value, unset]));
   expect(
-    shown("replication.replication_factor=5", "kafka.offsets_topic_replication_factor=2"),
+    reported("replication.replication_factor=5", "kafka.offsets_topic_replication_factor=2"),
   ).toEqual([
     [5, "--set"],
     [3, unset],
@@ -70,7 +70,7 @@ test("server: every key has an origin", () => {
   expect(all.length).toBeGreaterThan(keyByPath.size);
 });
 
-test("server: the schema has every key where the file has it, with its range and default", () => {
+test("server: the JSON schema has every key with its range and default", () => {
   const at = (path: string): Record<string, unknown> => {
     let found: unknown = schema();
     for (const name of path.split(".")) {

@@ -1,5 +1,5 @@
-// A configuration for people: the file to begin with, and every value that a node would use with
-// where it comes from. Both are made from the tables that the node reads its configuration by.
+// Output of `pyralog config`: the template, the JSON schema, and the effective values with their
+// origins. All derive from the tables that the node uses to load its configuration.
 
 import { readFileSync } from "node:fs";
 import { brokerConfigByName, documentationOf } from "../../core/metadata/metadata.ts";
@@ -17,7 +17,7 @@ import { keyByPath } from "./config_keys.ts";
 
 const width = 96;
 
-/** Lines of a comment. */
+/** Wraps text into TOML comment lines. */
 function comment(text: string): string {
   const lines: string[] = [];
   let line = "#";
@@ -31,32 +31,32 @@ function comment(text: string): string {
   return `${[...lines, line].join("\n")}\n`;
 }
 
-/** A default that depends on other nodes is told in words alone: nobody uncomments the wrong one. */
+/** A default that depends on the cluster size is only described, so it cannot be uncommented. */
 function setting(path: string, value: unknown, documentation: string): string {
   const name = path.slice(path.lastIndexOf(".") + 1);
   const unset = value === null || value === undefined || defaultWords(path) !== null;
-  const about = comment(documentation + byDefault(path));
+  const about = comment(documentation + defaultNote(path));
   return `${about}# ${name} =${unset ? "" : ` ${JSON.stringify(value)}`}\n\n`;
 }
 
-function byDefault(path: string): string {
-  const words = defaultWords(path);
-  return words === null ? "" : ` Default: ${words}.`;
+function defaultNote(path: string): string {
+  const description = defaultWords(path);
+  return description === null ? "" : ` Default: ${description}.`;
 }
 
-/** Kafka's defaults are text; what reads as a number is written as one. */
+/** Kafka's defaults are strings. Numeric ones are written as TOML numbers. */
 function kafkaValue(text: string | null | undefined): unknown {
   if (text === null || text === undefined) return null;
   const number = Number(text);
   return text !== "" && Number.isSafeInteger(number) && String(number) === text ? number : text;
 }
 
-/** Every key, its meaning and its default, all of it commented out. */
+/** Returns a file with every key, its description and its default, all commented out. */
 export function template(): string {
   const bySection = Map.groupBy(keyByPath, ([path]) => path.slice(0, path.lastIndexOf(".")));
   const sections = [...bySection].map(([section, keys]) => {
     const lines = keys.map(([path, key]) => {
-      const inert = key.inert === null ? "" : ` Changes nothing: ${key.inert}.`;
+      const inert = key.inert === null ? "" : ` Has no effect: ${key.inert}.`;
       return setting(path, key.default, key.documentation + inert);
     });
     return `[${section}]\n${lines.join("")}`;
@@ -73,34 +73,34 @@ export function template(): string {
     });
   return (
     "# Configuration of a Pyralog node: pyralog --config THIS-FILE\n" +
-    "# What is commented out is the default. A key can also be given as PYRALOG_SECTION_KEY in the\n" +
-    "# environment and as --set section.key=value; the later of these wins.\n" +
-    "# For editors: pyralog config schema > node.schema.json, and here as the first line\n" +
+    "# The commented-out values are the defaults. PYRALOG_SECTION_KEY environment variables override\n" +
+    "# this file, and --set section.key=value overrides both.\n" +
+    "# For editor support, run `pyralog config schema > node.schema.json` and make this the first line:\n" +
     "#   #:schema ./node.schema.json\n\n" +
-    `${sections.join("")}# Settings of Kafka under their own names, with "_" for ".".\n[kafka]\n${kafka.join("")}`
+    `${sections.join("")}# Kafka broker configs, with "_" in place of ".".\n[kafka]\n${kafka.join("")}`
   );
 }
 
 type Schema = Record<string, unknown>;
 
-const atOnce = "May change while the node runs (SIGHUP).";
+const reloadNote = "Reloaded on SIGHUP.";
 
 function objectOf(properties: Schema): Schema {
   return { type: "object", additionalProperties: false, properties };
 }
 
-/** JSON schema of the file: editors complete the keys, show what they mean and mark wrong ones. */
+/** Returns the file's JSON schema, for completion and validation in editors. */
 export function schema(): object {
   const root: Schema = {};
   for (const [path, key] of keyByPath) {
     const { default: value, documentation, inert, reloadable } = key;
     const notes = [
-      ...(inert === null ? [] : [`Changes nothing: ${inert}.`]),
-      ...(reloadable ? [atOnce] : []),
+      ...(inert === null ? [] : [`Has no effect: ${inert}.`]),
+      ...(reloadable ? [reloadNote] : []),
     ];
     put(root, path.split("."), {
       ...key.schema,
-      description: [documentation + byDefault(path), ...notes].join(" "),
+      description: [documentation + defaultNote(path), ...notes].join(" "),
       ...(value === null || defaultWords(path) !== null ? {} : { default: value }),
     });
   }
@@ -111,8 +111,8 @@ export function schema(): object {
     put(root, path.split("."), {
       type: ["string", "number", "boolean", "array"],
       description: [
-        (spec === undefined ? name : documentationOf(spec)) + byDefault(path),
-        ...(doorLimits.has(name) ? [atOnce] : []),
+        (spec === undefined ? name : documentationOf(spec)) + defaultNote(path),
+        ...(doorLimits.has(name) ? [reloadNote] : []),
       ].join(" "),
       ...(value === null || defaultWords(path) !== null ? {} : { default: value }),
     });
@@ -124,14 +124,14 @@ export function schema(): object {
   };
 }
 
-/** Puts a leaf into nested objects, which are made on the way. */
+/** Sets a nested property, creating its parent objects as needed. */
 function put(properties: Schema, [name = "", ...rest]: readonly string[], leaf: Schema): void {
   if (rest.length === 0) {
     properties[name] = leaf;
     return;
   }
-  const made = properties[name];
-  const inner: Schema = isObject(made) ? made.properties : {};
+  const existing = properties[name];
+  const inner: Schema = isObject(existing) ? existing.properties : {};
   properties[name] = objectOf(inner);
   put(inner, rest, leaf);
 }
@@ -146,7 +146,7 @@ export interface OriginOfValue {
   readonly origin: string;
 }
 
-/** @throws ConfigError as a start would. */
+/** @throws ConfigError if the node would fail to start with this configuration. */
 export function origins(
   file: string | null,
   set: readonly string[],
@@ -156,7 +156,7 @@ export function origins(
   const input = { file, set, env: process.env, readFile, warn };
   const { config, origins: found } = explainConfig(input);
   const text = file === null ? "" : readFile(file);
-  const origin = (path: string): string => placeOf(found.get(path), file, text);
+  const origin = (path: string): string => locationOf(found.get(path), file, text);
   const own = [...keyByPath].map(([path, { isSecret }]) => {
     const value = valueAt(config, path);
     return { path, value: isSecret && value !== null ? "(secret)" : value, origin: origin(path) };
@@ -165,18 +165,18 @@ export function origins(
     .filter(([, name]) => !ownSettings.has(name))
     .map(([path, name]) => {
       const given = config.kafkaSettings.get(name);
-      const followed = followers.get(path);
-      if (given === undefined && followed !== undefined)
-        return { path, value: valueAt(config, followed), origin: origin(followed) };
+      const inherited = followers.get(path);
+      if (given === undefined && inherited !== undefined)
+        return { path, value: valueAt(config, inherited), origin: origin(inherited) };
       const value = kafkaValue(given ?? brokerConfigByName.get(name)?.default);
       return { path, value, origin: origin(path) };
     });
   return [...own, ...kafka];
 }
 
-function placeOf(origin: Origin | undefined, file: string | null, text: string): string {
+function locationOf(origin: Origin | undefined, file: string | null, text: string): string {
   if (origin === undefined) return "default";
-  if (origin.where !== file) return origin.where;
+  if (origin.source !== file) return origin.source;
   return `${file}:${locate(file, text, origin.given.split(".")).line}`;
 }
 

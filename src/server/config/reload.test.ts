@@ -9,28 +9,28 @@ function load(...set: readonly string[]): Config {
 
 const pem = (cert: string) => ({ cert, key: "k", clientCa: null });
 
-test("server: a reload takes what may change at once and names what waits", () => {
+test("server: a reload applies reloadable settings and lists those that need a restart", () => {
   const after = load(
     ...["observability.log_level=debug", "server.node_id=2", "storage.cache.flush_interval_ms=5"],
     ...["kafka.max_connections=7", "kafka.num_partitions=3"],
   );
-  const { config, now, later, texts } = reloaded(load(), after);
-  expect(now).toEqual(["observability.log_level", "kafka.max_connections"]);
-  expect(later).toEqual([
+  const { config, applied, deferred, texts } = reloaded(load(), after);
+  expect(applied).toEqual(["observability.log_level", "kafka.max_connections"]);
+  expect(deferred).toEqual([
     ...["server.node_id", "storage.cache.flush_interval_ms", "kafka.num_partitions"],
   ]);
   expect(texts).toEqual(new Map([["max.connections", "7"]]));
   expect(config.kafkaSettings.get("max.connections")).toBe("7");
   expect(config.server.node_id).toBe(1);
-  // What waits is told again at the next signal, what was taken is not.
-  expect(reloaded(config, after)).toMatchObject({ now: [], later });
+  // The next reload reports the deferred changes again, but not the applied ones.
+  expect(reloaded(config, after)).toMatchObject({ applied: [], deferred });
   const back = reloaded(config, load());
-  expect(back.now).toEqual(["observability.log_level", "kafka.max_connections"]);
+  expect(back.applied).toEqual(["observability.log_level", "kafka.max_connections"]);
   expect(back.texts).toEqual(new Map([["max.connections", null]]));
   expect(back.config).toEqual(load());
 });
 
-test("server: every key that is said to be reloadable is taken over", () => {
+test("server: every reloadable key is applied", () => {
   const reloadable = [...keyByPath].filter(([, key]) => key.reloadable).map(([path]) => path);
   expect(reloadable).toEqual([
     ...["observability.log_level", "security.tls.cert", "security.tls.key"],
@@ -38,17 +38,29 @@ test("server: every key that is said to be reloadable is taken over", () => {
   ]);
   const limits = [...doorLimits].map((name) => `kafka.${name.replaceAll(".", "_")}=9`);
   const after = load("observability.log_level=error", ...limits);
-  const { config, later } = reloaded(load(), after);
-  expect(later).toEqual([]);
+  const { config, deferred } = reloaded(load(), after);
+  expect(deferred).toEqual([]);
   expect(config).toEqual(after);
 });
 
-test("server: certificates change at once, whether there is TLS does not", () => {
+test("server: certificates can be reloaded, but enabling or disabling TLS needs a restart", () => {
   const plain = load();
   const [one, two] = [pem("1"), pem("2")].map((certificates) => ({ ...plain, certificates }));
   if (one === undefined || two === undefined) throw new Error("two configurations");
-  expect(reloaded(one, two)).toMatchObject({ now: ["security.tls"], later: [], config: two });
-  expect(reloaded(one, one)).toMatchObject({ now: [], later: [] });
-  expect(reloaded(plain, two)).toMatchObject({ now: [], later: ["security.tls"], config: plain });
-  expect(reloaded(two, plain)).toMatchObject({ now: [], later: ["security.tls"], config: two });
+  expect(reloaded(one, two)).toMatchObject({
+    applied: ["security.tls"],
+    deferred: [],
+    config: two,
+  });
+  expect(reloaded(one, one)).toMatchObject({ applied: [], deferred: [] });
+  expect(reloaded(plain, two)).toMatchObject({
+    applied: [],
+    deferred: ["security.tls"],
+    config: plain,
+  });
+  expect(reloaded(two, plain)).toMatchObject({
+    applied: [],
+    deferred: ["security.tls"],
+    config: two,
+  });
 });

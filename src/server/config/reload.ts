@@ -1,41 +1,42 @@
-// What a configuration that was read again changes: some of it while the node runs, the rest at its
-// next start. Both are told, because a value that was written and does not hold misleads.
+// Splits a reloaded configuration into changes that apply now and changes that need a restart. Both
+// are logged, so the operator knows which values are in effect.
 
 import { type Config, doorLimits, ownSettings } from "./config.ts";
 import { keyByPath } from "./config_keys.ts";
 
 export interface Reloaded {
-  /** What the node runs with from now on; the rest of the new one waits. */
+  /** The running configuration with the reloadable changes applied. */
   readonly config: Config;
-  /** Paths of the file that hold from now on. */
-  readonly now: readonly string[];
-  /** Paths that wait for the next start. */
-  readonly later: readonly string[];
-  /** Node settings among the former, by Kafka's names; null: the default. */
+  /** Changed keys that are now in effect. */
+  readonly applied: readonly string[];
+  /** Changed keys that need a restart. */
+  readonly deferred: readonly string[];
+  /** The applied broker configs by Kafka name. Null means the default. */
   readonly texts: ReadonlyMap<string, string | null>;
 }
 
 export function reloaded(before: Config, after: Config): Reloaded {
-  const now: string[] = [];
-  const later: string[] = [];
+  const applied: string[] = [];
+  const deferred: string[] = [];
   for (const [path, { reloadable }] of keyByPath) {
     if (path.startsWith("security.tls.") || valueAt(before, path) === valueAt(after, path))
       continue;
-    (reloadable ? now : later).push(path);
+    (reloadable ? applied : deferred).push(path);
   }
-  // The files may have the same names and hold others. A listener speaks TLS or it does not.
+  // Compare contents, because the file names may be unchanged. Turning TLS on or off needs a
+  // restart.
   const keepsTls = (before.certificates === null) === (after.certificates === null);
   if (!Bun.deepEquals(before.certificates, after.certificates))
-    (keepsTls ? now : later).push("security.tls");
+    (keepsTls ? applied : deferred).push("security.tls");
   const texts = new Map<string, string | null>();
   for (const name of new Set([...before.kafkaSettings.keys(), ...after.kafkaSettings.keys()])) {
     const text = after.kafkaSettings.get(name);
     if (ownSettings.has(name) || before.kafkaSettings.get(name) === text) continue;
     const isLimit = doorLimits.has(name);
     if (isLimit) texts.set(name, text ?? null);
-    (isLimit ? now : later).push(`kafka.${name.replaceAll(".", "_")}`);
+    (isLimit ? applied : deferred).push(`kafka.${name.replaceAll(".", "_")}`);
   }
-  return { config: merged(before, after, keepsTls, texts), now, later, texts };
+  return { config: merged(before, after, keepsTls, texts), applied, deferred, texts };
 }
 
 function valueAt(config: Config, path: string): string {

@@ -1,41 +1,41 @@
-// What the data thread and the control thread tell each other. Messages are small and bounded;
-// committed metadata crosses as bytes in a transferred buffer.
+// Messages between the data thread and the control thread. They are small and bounded; committed
+// metadata is passed in a transferred buffer.
 
 import type { Command, Outcome } from "../../base/commands.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Settings } from "../../base/settings.ts";
 
-/** Where the control threads of a cluster meet. */
+/** The configuration of the control thread's peer transport. */
 export interface PeersStart {
-  /** What to listen on; port 0 takes a free one. */
+  /** The address to bind. Port 0 picks a free port. */
   readonly host: string;
   readonly port: number;
-  /** Shared by the nodes of the cluster; null: only this machine is trusted. */
+  /** The cluster secret. If null, only loopback peers are trusted. */
   readonly secret: string | null;
-  /** Addresses of the configuration; empty: this node founds a cluster alone. */
+  /** cluster.bootstrap_servers. If empty, this node bootstraps a cluster of one. */
   readonly servers: readonly { readonly host: string; readonly port: number }[];
 }
 
 export interface ControlStart {
   readonly kind: "start";
-  /** The library that main has loaded: the same path is the same instance. */
+  /** The native library that the main thread loaded. The same path yields the same instance. */
   readonly libraryPath: string;
   /** Handle of the metadata store. */
   readonly store: number;
   readonly diskId: string;
   readonly settings: Settings;
-  /** Where the thread counts how its loop runs; null = nobody will read it. */
+  /** Shared memory for the thread's event loop statistics; null if metrics are not served. */
   readonly beats: Float64Array | null;
-  /** The data thread counts its ticks here: one that hangs is found out. */
+  /** The data thread's tick count, which lets the control thread detect a stall. */
   readonly dataTicks: Float64Array;
-  /** Null: there are no other nodes. */
+  /** Null if the node has no peer listener. */
   readonly peers: PeersStart | null;
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
   readonly rebuildDelayMs: number;
 }
 
-/** What the data thread knows of the command that registers this node. */
+/** The data thread's part of the command that registers this node. */
 export type Registration = Omit<
   Extract<Command, { kind: "register" }>,
   "kind" | "clusterId" | "life" | "peerHost" | "peerPort"
@@ -43,16 +43,16 @@ export type Registration = Omit<
 
 export type ToControl =
   | ControlStart
-  /** The data thread is there: `ready` answers when this node is registered. */
+  /** The data thread has started. The response is `ready`. */
   | { readonly kind: "register"; readonly registration: Registration }
   | { readonly kind: "propose"; readonly request: number; readonly command: Command }
-  /** Silence between this node and these, and none with others. */
-  | { readonly kind: "cut"; readonly nodes: ReadonlySet<NodeId> }
-  /** No more proposals; answered by `stopped` when everything appended is durable. */
+  /** Simulates a network partition from exactly these nodes. */
+  | { readonly kind: "isolate"; readonly nodes: ReadonlySet<NodeId> }
+  /** Starts the shutdown. The response is `stopped`, once all appends are durable. */
   | { readonly kind: "stop" };
 
 export type FromControl =
-  /** The metadata is replayed and this node is registered: requests may come. */
+  /** The metadata is replayed and the node is registered, so it can serve requests. */
   | { readonly kind: "ready" }
   | { readonly kind: "metadata"; readonly batches: Uint8Array }
   | { readonly kind: "controller-state"; readonly hasController: boolean }
@@ -65,6 +65,6 @@ export type FromControl =
     }
   /** The metadata store failed, or its bytes cannot be read. */
   | { readonly kind: "failed"; readonly message: string }
-  /** The cluster does not take this node as it is configured. */
-  | { readonly kind: "refused"; readonly message: string }
+  /** The controller rejected this node's registration. */
+  | { readonly kind: "rejected"; readonly message: string }
   | { readonly kind: "stopped" };

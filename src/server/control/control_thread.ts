@@ -1,5 +1,5 @@
-// The control thread as the data thread sees it: a Worker that runs the metadata, so that slow data
-// never looks like a dead node, nor the reverse.
+// The data thread's handle to the control thread. Metadata runs in its own Worker, so that a busy
+// data thread does not delay heartbeats, and metadata work does not delay records.
 
 import type { NodeId } from "../../base/ids.ts";
 import type { ControlStart, FromControl, Registration, ToControl } from "./control_messages.ts";
@@ -9,13 +9,13 @@ import type { Log } from "../observability/log.ts";
 
 export class ControlThread implements ControlPort {
   readonly #worker = new Worker(new URL("../workers/control.ts", import.meta.url).href);
-  /** What it tells before there is a node to hear it: the metadata on disk, once. */
-  #early: FromControl[] = [];
-  #hear = (told: FromControl): void => void this.#early.push(told);
-  #stopped: () => void = () => {};
+  /** Messages that arrive before `register`: the metadata replayed from disk. */
+  #earlyMessages: FromControl[] = [];
+  #onMessage = (received: FromControl): void => void this.#earlyMessages.push(received);
+  #onStopped: () => void = () => {};
 
   constructor() {
-    this.#worker.onmessage = (event: MessageEvent<FromControl>) => this.#hear(event.data);
+    this.#worker.onmessage = (event: MessageEvent<FromControl>) => this.#onMessage(event.data);
     // An uncaught error in the Worker is a bug: the metadata of this process cannot be trusted.
     this.#worker.onerror = (event) => {
       process.stderr.write(`pyralog: bug in the control thread: ${event.message}\n`);
@@ -23,12 +23,12 @@ export class ControlThread implements ControlPort {
     };
   }
 
-  /** It reads the metadata, and founds or finds its cluster. */
+  /** The thread replays the metadata log, then bootstraps or joins its cluster. */
   start(message: ControlStart): void {
-    this.#tell(message);
+    this.#post(message);
   }
 
-  /** Resolved when the node is registered, with all metadata until then. */
+  /** Resolves when the node is registered and has applied the metadata up to that point. */
   register(
     registration: Registration,
     host: Host,
@@ -36,52 +36,55 @@ export class ControlThread implements ControlPort {
     fail: (code: ExitCode, message: string) => void,
   ): Promise<void> {
     return new Promise((resolve) => {
-      this.#hear = (told) => {
+      this.#onMessage = (received) => {
         host.work();
-        switch (told.kind) {
+        switch (received.kind) {
           case "ready":
             return resolve();
           case "metadata":
-            host.input({ kind: "metadata", batches: told.batches });
+            host.input({ kind: "metadata", batches: received.batches });
             host.company?.refresh();
             return host.flush();
           case "controller-state":
-            return host.input(told);
+            return host.input(received);
           case "outcome":
-            host.proposed(told.request, told.outcome);
+            host.proposed(received.request, received.outcome);
             return host.flush();
           case "log":
-            return log[told.level](told.event, { ...told.fields, logger: "kafka.controller" });
+            return log[received.level](received.event, {
+              ...received.fields,
+              logger: "kafka.controller",
+            });
           case "failed":
-            return fail(ExitCode.diskFailed, told.message);
-          case "refused":
-            return fail(ExitCode.usage, told.message);
+            return fail(ExitCode.diskFailed, received.message);
+          case "rejected":
+            return fail(ExitCode.usage, received.message);
           case "stopped":
-            return this.#stopped();
+            return this.#onStopped();
         }
       };
-      for (const told of this.#early) this.#hear(told);
-      this.#early = [];
-      this.#tell({ kind: "register", registration });
+      for (const received of this.#earlyMessages) this.#onMessage(received);
+      this.#earlyMessages = [];
+      this.#post({ kind: "register", registration });
     });
   }
 
   cut(nodes: ReadonlySet<NodeId>): void {
-    this.#tell({ kind: "cut", nodes });
+    this.#post({ kind: "isolate", nodes });
   }
 
   propose(request: number, command: Parameters<ControlPort["propose"]>[1]): void {
-    this.#tell({ kind: "propose", request, command });
+    this.#post({ kind: "propose", request, command });
   }
 
   stop(): Promise<void> {
     return new Promise((resolve) => {
-      this.#stopped = resolve;
-      this.#tell({ kind: "stop" });
+      this.#onStopped = resolve;
+      this.#post({ kind: "stop" });
     });
   }
 
-  #tell(message: ToControl): void {
+  #post(message: ToControl): void {
     this.#worker.postMessage(message);
   }
 }

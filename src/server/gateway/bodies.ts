@@ -3,26 +3,26 @@
 import { frameMsMax, httpBodiesBytesMax } from "../../base/limits.ts";
 import { busy, Problem } from "./problems.ts";
 
-/** A request whose body is awaited. */
+/** A request body that has not fully arrived. */
 export interface Reading {
-  /** Monotonic ms when that began. */
+  /** Monotonic ms at which the read started. */
   readonly since: number;
-  /** The body did not come in time. */
+  /** Called when the deadline passes. */
   late(): void;
 }
 
-/** The bodies that are being read: their memory, and how long they take. */
+/** Tracks the memory and deadlines of all request bodies that are being read. */
 export class Bodies {
   readonly #now: () => number;
   #bytes = 0;
-  /** In the order in which they began. */
-  readonly #readings = new Set<Reading>();
+  /** Oldest first. */
+  readonly #pending = new Set<Reading>();
 
   constructor(now: () => number) {
     this.#now = now;
   }
 
-  /** The problem is thrown when there is no memory left. */
+  /** Throws `busy` if the budget is exhausted. */
   reserve(bytes: number): void {
     if (this.#bytes + bytes > httpBodiesBytesMax) throw busy();
     this.#bytes += bytes;
@@ -32,29 +32,29 @@ export class Bodies {
     this.#bytes -= bytes;
   }
 
-  await(reading: Reading): void {
-    this.#readings.add(reading);
+  await(pending: Reading): void {
+    this.#pending.add(pending);
   }
 
-  arrived(reading: Reading): void {
-    this.#readings.delete(reading);
+  arrived(pending: Reading): void {
+    this.#pending.delete(pending);
   }
 
-  /** The outcome of a body that comes in time. */
+  /** Rejects with `slow-body` if the body misses its deadline. */
   inTime<T>(body: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
-      const reading = { since: this.#now(), late: () => reject(slowBody()) };
-      this.await(reading);
-      body.then(resolve, reject).finally(() => this.arrived(reading));
+      const pending = { since: this.#now(), late: () => reject(slowBody()) };
+      this.await(pending);
+      body.then(resolve, reject).finally(() => this.arrived(pending));
     });
   }
 
-  /** Called about once a second: gives up what drips, which would hold its memory from others. */
+  /** Call about once a second. Expires slow bodies, which would otherwise hold the budget. */
   sweep(now: number): void {
-    for (const reading of this.#readings) {
-      if (now - reading.since <= frameMsMax) return;
-      this.#readings.delete(reading);
-      reading.late();
+    for (const pending of this.#pending) {
+      if (now - pending.since <= frameMsMax) return;
+      this.#pending.delete(pending);
+      pending.late();
     }
   }
 }
@@ -62,6 +62,6 @@ export class Bodies {
 export function slowBody(): Problem {
   return new Problem(
     "slow-body",
-    `the body was not whole within ${frameMsMax} ms. Send it faster, or in parts.`,
+    `the request body did not arrive within ${frameMsMax} ms. Send it faster, or in smaller requests.`,
   );
 }

@@ -1,11 +1,10 @@
-// Conditions of a produce that its headers state: once (Idempotency-Key, by the IETF's draft), and only
-// at the end that the client knows (Pyralog-Expected-Offset).
+// Conditional produce: Idempotency-Key (IETF draft) and Pyralog-Expected-Offset.
 //
-// A key needs no store of its own. The batch carries a producer id that is made of the key and a
-// sequence that is made of the payload: the rules for idempotent producers answer a repeat with the
-// first offset, also after a restart, and refuse the same key with another payload as out of
-// sequence. The partition of a record without a key is made of the Idempotency-Key, so a repeat is
-// not known again once the topic has got more partitions, nor once the partition has seen
+// Keys need no separate store. The batch gets a producer ID hashed from the key and a sequence
+// hashed from the payload. The idempotent producer rules then return the original offset for a
+// retry, even after a restart, and reject the same key with another payload as out of order.
+// Records without a record key are partitioned by the Idempotency-Key. A retry is no longer
+// recognized after partitions are added, or after the partition has seen
 // `keyedProducersPerPartitionMax` other keys.
 
 import { keyedProducerIdMin, type Offset, offset } from "../../base/ids.ts";
@@ -16,7 +15,7 @@ export const keyHeader = "idempotency-key";
 export const expectedHeader = "pyralog-expected-offset";
 const keyCharsMax = 255;
 
-/** `payload`: everything of the request that makes it another one. */
+/** `payload` returns every part of the request that distinguishes it from another. */
 export function conditionsOf(
   request: Pick<Request, "headers">,
   payload: () => readonly (string | Uint8Array)[],
@@ -24,43 +23,43 @@ export function conditionsOf(
   const key = request.headers.get(keyHeader);
   const expected = request.headers.get(expectedHeader);
   const conditions: Conditions = {
-    ...(key !== null && { once: onceOf(key, payload()) }),
-    ...(expected !== null && { expectedEnd: expectedOf(expected) }),
+    ...(key !== null && { once: idempotencyOf(key, payload()) }),
+    ...(expected !== null && { expectedEnd: parseExpectedOffset(expected) }),
   };
   return conditions;
 }
 
-/** A stream of lines and a batch of a producer have neither. */
+/** For NDJSON streams and raw record batches, which support neither header. */
 export function refuseConditions(request: Request, what: string): void {
   for (const name of [keyHeader, expectedHeader]) {
     if (!request.headers.has(name)) continue;
-    const next = "Leave it out, or send the records as application/json.";
-    throw new Problem("validation", `${what} take no ${name}. ${next}`);
+    const remedy = "Remove the header, or send the records as application/json.";
+    throw new Problem("validation", `${what} do not support ${name}. ${remedy}`);
   }
 }
 
-function onceOf(key: string, payload: readonly (string | Uint8Array)[]): Once {
+function idempotencyOf(key: string, payload: readonly (string | Uint8Array)[]): Once {
   if (key.length === 0 || key.length > keyCharsMax) {
-    const next = "A UUID is a good one.";
+    const remedy = "Use a UUID, for example.";
     throw new Problem(
       "validation",
-      `an Idempotency-Key has 1 to ${keyCharsMax} characters. ${next}`,
+      `an Idempotency-Key must have 1 to ${keyCharsMax} characters. ${remedy}`,
     );
   }
-  const ofKey = numbersOf([key]);
-  const ofPayload = numbersOf(payload);
-  const high = ofKey.getUint32(0) % 2 ** 20;
+  const keyHash = hashOf([key]);
+  const payloadHash = hashOf(payload);
+  const high = keyHash.getUint32(0) % 2 ** 20;
   return {
-    producerId: keyedProducerIdMin + high * 2 ** 32 + ofKey.getUint32(4),
-    sequence: ofPayload.getUint32(0) >>> 1,
-    turn: ofKey.getUint32(8),
+    producerId: keyedProducerIdMin + high * 2 ** 32 + keyHash.getUint32(4),
+    sequence: payloadHash.getUint32(0) >>> 1,
+    turn: keyHash.getUint32(8),
   };
 }
 
-function numbersOf(parts: readonly (string | Uint8Array)[]): DataView {
+function hashOf(parts: readonly (string | Uint8Array)[]): DataView {
   const hasher = new Bun.CryptoHasher("sha256");
   for (const part of parts) {
-    // Lengths between the parts: otherwise two different lists could read the same.
+    // Length prefixes keep different lists from hashing to the same value.
     hasher.update(`${part.length}:`);
     hasher.update(part);
   }
@@ -68,9 +67,12 @@ function numbersOf(parts: readonly (string | Uint8Array)[]): DataView {
   return new DataView(buffer, byteOffset, byteLength);
 }
 
-function expectedOf(text: string): Offset {
+function parseExpectedOffset(text: string): Offset {
   const value = /^\d{1,16}$/.test(text) ? Number(text) : Number.NaN;
   if (Number.isSafeInteger(value)) return offset(value);
-  const next = "Send the offset that the next record shall get.";
-  throw new Problem("validation", `Pyralog-Expected-Offset "${text}" is no offset. ${next}`);
+  const remedy = "Send the offset that the next record should get.";
+  throw new Problem(
+    "validation",
+    `Pyralog-Expected-Offset "${text}" is not a valid offset. ${remedy}`,
+  );
 }

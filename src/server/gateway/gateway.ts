@@ -1,9 +1,9 @@
 // The gateway is the only way from the HTTP and RPC listeners to the broker. It holds what their
 // requests share: routing, memory budgets and open streams. Each request runs in a `Session`.
 
-import { unmapAddress } from "../../base/address.ts";
 import { httpProduceBytesMax, httpRequestsMax } from "../../base/limits.ts";
-import { anonymous } from "../../base/node_contract.ts";
+import type { Caller } from "../../base/node_contract.ts";
+import type { Topic } from "../../core/metadata/metadata.ts";
 import type { Host } from "../host.ts";
 import type { Log } from "../observability/log.ts";
 import type { Dispatcher } from "../requests/dispatcher.ts";
@@ -11,7 +11,6 @@ import type { PeerRequests } from "../requests/peer_requests.ts";
 import { Bodies } from "./bodies.ts";
 import { busy, stopped } from "./problems.ts";
 import { Router } from "./router.ts";
-import { Session } from "./session.ts";
 
 /** A long-lived request or response: NDJSON, server-sent events, a WebSocket or an RPC stream. */
 export interface Stream {
@@ -54,10 +53,9 @@ export class Gateway {
     });
   }
 
-  /** `clientAddress` is the client's IP address. */
-  session(clientAddress: string): Session {
-    const caller = { principal: anonymous, clientAddress: unmapAddress(clientAddress) };
-    return new Session(this, this.#dispatcher, caller);
+  /** Sends DescribeTopic, which the local node serves synchronously. */
+  describeTopic(caller: Caller, name: string): Topic | null {
+    return this.#dispatcher.describeTopic({ api: "DescribeTopic", body: { name }, caller });
   }
 
   /** Runs a request that retains `bytes` until it completes. Rejects with `busy` over the limits. */

@@ -1,5 +1,5 @@
-// Reading records over HTTP: positions in partitions, one Fetch at a time, and the records of the
-// batches that it brings, opened within bounds.
+// A consumer for HTTP and RPC requests: tracks a position per partition, sends one Fetch at a time
+// and decodes the batches within a budget.
 
 import { Attribute } from "../../base/batch_summary.ts";
 import { ErrorCode } from "../../base/error_code.ts";
@@ -17,14 +17,14 @@ import {
 import { readBatch, type StoredRecord } from "../../wire/records.ts";
 import { isRefused } from "../../wire/refusal.ts";
 import { runOnWorker, tryInline } from "../validation/task_scheduler.ts";
-import { type Session } from "./session.ts";
+import type { Session } from "./session.ts";
 import { Problem, problemOf } from "./problems.ts";
 import { partitionsIn } from "./routing.ts";
 
 /** Next offset by partition. */
 export type Positions = Map<PartitionIndex, number>;
 
-interface Fetched {
+interface FetchedPartition {
   readonly partition: PartitionIndex;
   readonly start: number;
   readonly end: number;
@@ -69,10 +69,10 @@ export class Poll {
   readonly #topic: Topic;
   readonly #session: Session;
   readonly #abort = new AbortController();
-  /** Moved by `next` to behind what it has given. */
+  /** `next` advances these past the records that it returns. */
   readonly positions: Positions;
   readonly #bytesMax: number;
-  /** An offset below the first record means that one. */
+  /** Resets an out-of-range position to the nearest valid offset instead of failing. */
   readonly #clamp: boolean;
   #stopped = false;
 
@@ -91,7 +91,7 @@ export class Poll {
     session.gateway.polls.add(this.#abort);
   }
 
-  /** Nobody waits for more. */
+  /** Cancels the fetch in flight. Must be called when the poll is no longer needed. */
   stop(): void {
     this.#stopped = true;
     this.#abort.abort();
@@ -111,33 +111,33 @@ export class Poll {
   }
 
   /**
-   * Gives up to `limit` records to `give`, after a wait of at most `waitMs` for the first; how many
-   * there were. Each partition stands behind its last record then.
+   * Passes up to `limit` records to `onRecord` and returns their count. Waits up to `waitMs` for
+   * the first record.
    */
   async next(
     limit: number,
     waitMs: number,
-    give: (partition: PartitionIndex, record: StoredRecord) => void,
+    onRecord: (partition: PartitionIndex, record: StoredRecord) => void,
   ): Promise<number> {
     const fetched = await this.#fetch(waitMs);
     const bytes = Math.max(this.#bytesMax, decodedBytesMax);
     const budget = { records: limit, bytes, headers: decodedHeadersMax };
     for (const { partition, records } of fetched)
-      await this.#decode(partition, records, budget, give);
+      await this.#decode(partition, records, budget, onRecord);
     return limit - budget.records;
   }
 
-  /** The batch at the position of the only partition; empty where nothing is committed there. */
+  /** Returns the raw batch at the position of a single partition; empty at the end of the log. */
   async batch(): Promise<Uint8Array> {
     const [found] = await this.#fetch(0);
     return found?.records ?? new Uint8Array(0);
   }
 
-  async #fetch(waitMs: number): Promise<readonly Fetched[]> {
+  async #fetch(waitMs: number): Promise<readonly FetchedPartition[]> {
     const request = requestOf(this.#topic, this.positions, waitMs, this.#bytesMax);
     const { responses } = await this.#session.fetch(request, this.#abort.signal);
     const partitions = partitionsIn(responses).sort((a, b) => a.partitionIndex - b.partitionIndex);
-    const fetched: Fetched[] = [];
+    const fetched: FetchedPartition[] = [];
     for (const {
       partitionIndex,
       errorCode,
@@ -158,18 +158,19 @@ export class Poll {
     return fetched;
   }
 
-  #problem(code: number, ends: Omit<Fetched, "records">, at: number): Problem {
+  #problem(code: number, ends: Omit<FetchedPartition, "records">, at: number): Problem {
     const { partition, start, end } = ends;
     const where = `partition ${partition} of "${this.#topic.name}"`;
     if (code === ErrorCode.CORRUPT_MESSAGE) {
-      const next = "The node's log names the offsets that are lost: read on behind them.";
-      const words = `${where} cannot be read at offset ${at}. ${next}`;
-      return new Problem("records-damaged", words, { kafkaCode: code, partition, offset: at });
+      const next =
+        "The node's log lists the corrupt offsets. Retry after repair, or continue past them.";
+      const detail = `${where} cannot be read at offset ${at}. ${next}`;
+      return new Problem("records-corrupt", detail, { kafkaCode: code, partition, offset: at });
     }
     if (code !== ErrorCode.OFFSET_OUT_OF_RANGE) return problemOf(code, `${where} cannot be read`);
     return new Problem(
       "offset-out-of-range",
-      `${where} has no offset ${at}: it begins at ${start} and ends before ${end}. Ask for one of these, or add clamp=true.`,
+      `offset ${at} is out of range for ${where}: the log starts at ${start} and ends at ${end}. Use an offset in that range, or add clamp=true.`,
       { kafkaCode: code, partition, start, end },
     );
   }
@@ -231,14 +232,14 @@ function undecodable(
   return new Problem("corrupt-batch", detail, { partition, next });
 }
 
-/** `p:o,p:o`: what an event's id, and `from`, say. */
+/** Formats positions as `partition:offset,...`, as used by `from` and event IDs. */
 export function textOfPositions(positions: Positions): string {
   let text = "";
   for (const [partition, at] of positions) text += `${text === "" ? "" : ","}${partition}:${at}`;
   return text;
 }
 
-/** Null: the text does not name positions. */
+/** Parses `partition:offset,...`. Returns null if the text is malformed. */
 export function positionsOf(text: string): ReadonlyMap<number, number> | null {
   if (!/^\d{1,10}:\d{1,16}(,\d{1,10}:\d{1,16})*$/.test(text)) return null;
   const positions = new Map<number, number>();

@@ -1,4 +1,4 @@
-// Where a reader begins: the places that `from` can name.
+// Resolves the `from` parameter of a consume request to start offsets.
 
 import { ErrorCode } from "../../base/error_code.ts";
 import { none, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
@@ -15,26 +15,29 @@ const earliest = -2;
 const listOffsetsTimeoutMs = 30_000;
 const rfc3339 = /^(\+\d{2})?\d{4}-\d{2}-\d{2}T\d{2}:\d{2}:\d{2}(\.\d+)?(Z|[+-]\d{2}:\d{2})$/i;
 
-/** The one that is wanted, or all, where their offsets fit a header. */
-export function partitionsOf(topic: Topic, wanted: number | undefined): readonly PartitionIndex[] {
-  if (wanted !== undefined) return [partitionOf(topic, wanted)];
+/** Returns the selected partition, or all partitions if their offsets fit in an HTTP header. */
+export function partitionsOf(
+  topic: Topic,
+  selected: number | undefined,
+): readonly PartitionIndex[] {
+  if (selected !== undefined) return [partitionOf(topic, selected)];
   const count = topic.slots.length;
   if (count <= httpPartitionsMax) return Array.from({ length: count }, (_, i) => partitionIndex(i));
   throw new Problem(
     "validation",
-    `"${topic.name}" has ${count} partitions, and a request follows up to ${httpPartitionsMax}. Name one with partition=.`,
+    `"${topic.name}" has ${count} partitions, but one request can read at most ${httpPartitionsMax}. Select one with partition=.`,
     { pointer: "/partition" },
   );
 }
 
-/** Where to begin in the partitions that are asked for. */
+/** Returns the start offset of the selected partition, or of all partitions. */
 export async function positionsFrom(
   session: Session,
   topic: Topic,
-  wanted: number | undefined,
+  selected: number | undefined,
   from: string,
 ): Promise<Positions> {
-  const partitions = partitionsOf(topic, wanted);
+  const partitions = partitionsOf(topic, selected);
   const at = await startOf(session, topic, partitions, from);
   const positions: Positions = new Map();
   for (const partition of partitions) positions.set(partition, at(partition));
@@ -69,26 +72,26 @@ async function startOf(
       return first < 0 ? (ends[partition] ?? 0) : first;
     };
   }
-  const named = /^offset:\d{1,16}$/.test(from)
+  const explicit = /^offset:\d{1,16}$/.test(from)
     ? new Map(partitions.map((partition) => [partition, Number(from.slice("offset:".length))]))
     : positionsOf(from);
-  const safe = named !== null && [...named.values()].every(Number.isSafeInteger);
-  if (!safe) {
+  const isValid = explicit !== null && [...explicit.values()].every(Number.isSafeInteger);
+  if (!isValid) {
     throw new Problem(
       "validation",
-      `from="${from}" names no place. Use earliest, latest, offset:N, time:2026-01-02T03:04:05Z, -N, or the next of an answer.`,
+      `from="${from}" is not a valid position. Use earliest, latest, offset:N, time:2026-01-02T03:04:05Z, -N, or the "next" value of a response.`,
       { pointer: "/from" },
     );
   }
   if (from.startsWith("offset:") && partitions.length > 1) {
     throw new Problem(
       "validation",
-      `an offset belongs to one partition, and "${topic.name}" has ${partitions.length}. Add partition=, or name positions as 0:12,1:40.`,
+      `offset:N needs a single partition, but "${topic.name}" has ${partitions.length}. Add partition=, or list positions such as 0:12,1:40.`,
       { pointer: "/from" },
     );
   }
-  // Partitions that came later are read from their beginning.
-  return (partition) => named.get(partition) ?? 0;
+  // Partitions that were added later start at offset 0.
+  return (partition) => explicit.get(partition) ?? 0;
 }
 
 /** Returns the log start offset and the high watermark of every partition. */

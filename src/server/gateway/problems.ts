@@ -1,60 +1,60 @@
-// What an HTTP request is told when the answer is no: RFC 9457. One table has the status and title of
-// every problem, another leads from Kafka's codes to it.
+// Errors of the HTTP and RPC APIs, as RFC 9457 problem details. One table defines the status and
+// title of each problem type, and another maps Kafka error codes to them.
 
 import { ErrorCode } from "../../base/error_code.ts";
 
 export const problems = {
   "malformed-json": [400, "The JSON text is malformed"],
-  "bad-parameter": [400, "A parameter cannot be read"],
-  "foreign-site": [403, "The request is one of another web site"],
+  "bad-parameter": [400, "A parameter is malformed"],
+  "cross-origin": [403, "Cross-origin request rejected"],
   "unknown-topic": [404, "No such topic"],
   "unknown-partition": [404, "No such partition"],
   "unknown-group": [404, "No such group"],
   "unknown-setting": [404, "No such setting"],
-  "not-found": [404, "Nothing is here"],
-  "method-not-allowed": [405, "The path does not take this method"],
-  "not-acceptable": [406, "No such representation"],
-  "slow-body": [408, "The body came too slowly"],
-  "topic-exists": [409, "The topic exists already"],
-  "offset-mismatch": [409, "The partition ends elsewhere"],
+  "not-found": [404, "Not found"],
+  "method-not-allowed": [405, "Method not allowed"],
+  "not-acceptable": [406, "No acceptable media type"],
+  "slow-body": [408, "The request body timed out"],
+  "topic-exists": [409, "The topic already exists"],
+  "offset-mismatch": [409, "The log end offset is not the expected offset"],
   "group-not-empty": [409, "The group has members"],
   "body-too-large": [413, "The body is too large"],
   "record-too-large": [413, "The record is too large"],
-  "unsupported-media-type": [415, "The media type is not taken here"],
-  "offset-out-of-range": [416, "The partition has no such offset"],
-  "upgrade-required": [426, "The path speaks another protocol"],
-  validation: [422, "A value is not what it must be"],
-  "invalid-topic-name": [422, "The name cannot be a topic's"],
-  "invalid-config": [422, "The setting cannot have this value"],
-  "invalid-partitions": [422, "The number of partitions is not possible"],
-  "invalid-replication-factor": [422, "The replication factor is not possible"],
+  "unsupported-media-type": [415, "Unsupported media type"],
+  "offset-out-of-range": [416, "Offset out of range"],
+  "upgrade-required": [426, "Protocol upgrade required"],
+  validation: [422, "Validation failed"],
+  "invalid-topic-name": [422, "Invalid topic name"],
+  "invalid-config": [422, "Invalid config"],
+  "invalid-partitions": [422, "Invalid number of partitions"],
+  "invalid-replication-factor": [422, "Invalid replication factor"],
   "invalid-timestamp": [422, "The timestamp is out of range"],
-  "corrupt-batch": [422, "The record batch is broken"],
-  "invalid-record": [422, "A record cannot be stored"],
-  "idempotency-reused": [422, "The key was used with another payload"],
-  "internal-topic": [422, "The node itself writes this topic"],
-  refused: [422, "The cluster refuses it"],
-  "quota-exceeded": [429, "The quota is used up"],
-  "internal-error": [500, "A bug of the node"],
-  "records-damaged": [500, "Records are damaged on the disk"],
-  "not-leader": [503, "Another node leads the partition"],
-  "not-enough-replicas": [503, "Too few copies can be written"],
-  "coordinator-loading": [503, "The coordinator of the group is not there yet"],
-  "shutting-down": [503, "The node stops"],
-  busy: [503, "The node has as much to do as it takes"],
-  "storage-failed": [503, "The storage does not answer"],
-  "timed-out": [504, "It was not done in time; the outcome is unknown"],
+  "corrupt-batch": [422, "The record batch is corrupt"],
+  "invalid-record": [422, "Invalid record"],
+  "idempotency-reused": [422, "The Idempotency-Key was used with a different payload"],
+  "internal-topic": [422, "The topic is internal"],
+  rejected: [422, "The cluster rejected the request"],
+  "quota-exceeded": [429, "Quota exceeded"],
+  "internal-error": [500, "Internal server error"],
+  "records-corrupt": [500, "Stored records are corrupt"],
+  "not-leader": [503, "The leader is unavailable"],
+  "not-enough-replicas": [503, "Not enough in-sync replicas"],
+  "coordinator-loading": [503, "The group coordinator is unavailable"],
+  "shutting-down": [503, "The node is shutting down"],
+  busy: [503, "The node is overloaded"],
+  "storage-failed": [503, "Storage error"],
+  "timed-out": [504, "The request timed out and its outcome is unknown"],
   "disk-full": [507, "The disk is full"],
 } as const satisfies Record<string, readonly [status: number, title: string]>;
 
 export type Slug = keyof typeof problems;
 
-/** Members beside those of every problem. */
+/** Extension members (RFC 9457, section 3.2). */
 type Extra = Readonly<Record<string, unknown>>;
 
 const base = "https://pyralog.dev/problems/";
 
-/** Thrown by whatever answers a request; the listener turns it into the answer. */
+/** Thrown by request handlers. The listener converts it to a response. */
 export class Problem extends Error {
   readonly slug: Slug;
   readonly extra: Extra;
@@ -77,7 +77,7 @@ export class Problem extends Error {
     return problems[this.slug][0];
   }
 
-  /** As a member of a larger answer. */
+  /** Returns the problem as JSON, for embedding in a larger response. */
   body(): Readonly<Record<string, unknown>> {
     const [status, title] = problems[this.slug];
     const detail = this.message;
@@ -93,12 +93,15 @@ export class Problem extends Error {
   }
 }
 
-type Known = readonly [slug: Slug, next: string];
+type Mapping = readonly [slug: Slug, remedy: string];
 
-const again = "Send it again after a pause.";
-const byCode: ReadonlyMap<number, Known> = new Map<number, Known>([
-  [ErrorCode.OFFSET_OUT_OF_RANGE, ["offset-out-of-range", "Ask for an offset between its ends."]],
-  [ErrorCode.CORRUPT_MESSAGE, ["corrupt-batch", "Build the batch again and send it."]],
+const retryLater = "Retry after a short delay.";
+const byCode: ReadonlyMap<number, Mapping> = new Map<number, Mapping>([
+  [
+    ErrorCode.OFFSET_OUT_OF_RANGE,
+    ["offset-out-of-range", "Use an offset between the log start and the log end."],
+  ],
+  [ErrorCode.CORRUPT_MESSAGE, ["corrupt-batch", "Rebuild the batch and retry."]],
   [
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ["unknown-topic", "GET /v1/topics lists the topics; POST /v1/topics creates one."],
@@ -107,10 +110,10 @@ const byCode: ReadonlyMap<number, Known> = new Map<number, Known>([
     ErrorCode.UNKNOWN_TOPIC_ID,
     ["unknown-topic", "GET /v1/topics lists the topics; POST /v1/topics creates one."],
   ],
-  [ErrorCode.LEADER_NOT_AVAILABLE, ["not-leader", again]],
-  [ErrorCode.OFFSET_NOT_AVAILABLE, ["not-leader", again]],
-  [ErrorCode.NOT_LEADER_OR_FOLLOWER, ["not-leader", again]],
-  [ErrorCode.REQUEST_TIMED_OUT, ["timed-out", "Look whether it was done before you repeat it."]],
+  [ErrorCode.LEADER_NOT_AVAILABLE, ["not-leader", retryLater]],
+  [ErrorCode.OFFSET_NOT_AVAILABLE, ["not-leader", retryLater]],
+  [ErrorCode.NOT_LEADER_OR_FOLLOWER, ["not-leader", retryLater]],
+  [ErrorCode.REQUEST_TIMED_OUT, ["timed-out", "Check whether it took effect before you retry."]],
   [
     ErrorCode.MESSAGE_TOO_LARGE,
     ["record-too-large", "Send a smaller record, or raise max.message.bytes of the topic."],
@@ -119,47 +122,50 @@ const byCode: ReadonlyMap<number, Known> = new Map<number, Known>([
     ErrorCode.RECORD_LIST_TOO_LARGE,
     ["record-too-large", "Send fewer records at a time, or raise segment.bytes of the topic."],
   ],
-  [ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ["coordinator-loading", again]],
-  [ErrorCode.COORDINATOR_NOT_AVAILABLE, ["coordinator-loading", again]],
-  [ErrorCode.NOT_COORDINATOR, ["coordinator-loading", again]],
+  [ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ["coordinator-loading", retryLater]],
+  [ErrorCode.COORDINATOR_NOT_AVAILABLE, ["coordinator-loading", retryLater]],
+  [ErrorCode.NOT_COORDINATOR, ["coordinator-loading", retryLater]],
   [
     ErrorCode.INVALID_TOPIC_EXCEPTION,
     [
       "invalid-topic-name",
-      "Take up to 249 letters, digits, dots, dashes and underscores; names of the node itself are not for clients.",
+      "Use up to 249 letters, digits, dots, dashes and underscores. Internal topic names are reserved.",
     ],
   ],
-  [ErrorCode.NOT_ENOUGH_REPLICAS, ["not-enough-replicas", again]],
-  [ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND, ["not-enough-replicas", again]],
+  [ErrorCode.NOT_ENOUGH_REPLICAS, ["not-enough-replicas", retryLater]],
+  [ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND, ["not-enough-replicas", retryLater]],
   [
     ErrorCode.INVALID_TIMESTAMP,
     [
       "invalid-timestamp",
-      "Leave the timestamp out, or keep to message.timestamp.before.max.ms and after.max.ms.",
+      "Omit the timestamp, or stay within message.timestamp.before.max.ms and after.max.ms.",
     ],
   ],
-  [ErrorCode.TOPIC_ALREADY_EXISTS, ["topic-exists", "Use it, or take another name."]],
-  [ErrorCode.INVALID_PARTITIONS, ["invalid-partitions", "Take a larger number, up to 10000."]],
+  [
+    ErrorCode.TOPIC_ALREADY_EXISTS,
+    ["topic-exists", "Use the existing topic, or choose another name."],
+  ],
+  [ErrorCode.INVALID_PARTITIONS, ["invalid-partitions", "Use a larger number, up to 10000."]],
   [
     ErrorCode.INVALID_REPLICATION_FACTOR,
-    ["invalid-replication-factor", "Take at most as many copies as there are nodes."],
+    ["invalid-replication-factor", "Use a replication factor no larger than the number of nodes."],
   ],
   [
     ErrorCode.INVALID_CONFIG,
     ["invalid-config", "GET /v1/topics/{topic}/config shows names and values."],
   ],
-  [ErrorCode.KAFKA_STORAGE_ERROR, ["storage-failed", again]],
+  [ErrorCode.KAFKA_STORAGE_ERROR, ["storage-failed", retryLater]],
   [ErrorCode.NON_EMPTY_GROUP, ["group-not-empty", "Stop its members first."]],
   [ErrorCode.GROUP_ID_NOT_FOUND, ["unknown-group", "GET /v1/groups lists the groups."]],
   [ErrorCode.INVALID_GROUP_ID, ["unknown-group", "GET /v1/groups lists the groups."]],
   [ErrorCode.INVALID_RECORD, ["invalid-record", "Correct the record and send it again."]],
-  [ErrorCode.THROTTLING_QUOTA_EXCEEDED, ["quota-exceeded", again]],
+  [ErrorCode.THROTTLING_QUOTA_EXCEEDED, ["quota-exceeded", retryLater]],
 ]);
 
-/** It was taken, and who would know how it ended is gone. */
-export function unknownOutcome(because: string): Problem {
-  const next = "Look before you repeat it, or send the same Idempotency-Key each time.";
-  return new Problem("timed-out", `${because}, and whether it was done is not known. ${next}`);
+/** For a request that may or may not have been executed. */
+export function unknownOutcome(reason: string): Problem {
+  const remedy = "Check before you retry, or send the same Idempotency-Key with every attempt.";
+  return new Problem("timed-out", `${reason}, so the outcome is unknown. ${remedy}`);
 }
 
 const retryable = new Set<Slug>([
@@ -167,12 +173,12 @@ const retryable = new Set<Slug>([
   ...(["busy", "storage-failed", "quota-exceeded", "disk-full"] as const),
 ]);
 
-/** What the type of a problem says to whoever follows it. */
+/** The document served at a problem type's URI. */
 export interface ProblemType {
   readonly type: string;
   readonly title: string;
   readonly status: number;
-  /** Kafka's codes that lead to it. */
+  /** The Kafka error codes that map to this type. */
   readonly kafkaCodes: readonly number[];
   /** The same request may succeed later. */
   readonly retryable: boolean;
@@ -180,23 +186,25 @@ export interface ProblemType {
 
 export const problemTypes: ReadonlyMap<string, ProblemType> = new Map(
   Object.entries(problems).map(([slug, [status, title]]) => {
-    const codes = [...byCode].filter(([, known]) => known[0] === slug).map(([code]) => code);
+    const codes = [...byCode].filter(([, mapping]) => mapping[0] === slug).map(([code]) => code);
     const isRetryable = [...retryable].some((each) => each === slug);
     return [slug, { type: base + slug, title, status, kafkaCodes: codes, retryable: isRetryable }];
   }),
 );
 
-/** The problem that a code of Kafka means. `words` say what was wrong, without a full stop. */
-export function problemOf(code: number, words: string, full = false): Problem {
-  const known = byCode.get(code);
+/** Converts a Kafka error code to a problem. An empty `message` is replaced by the title. */
+export function problemOf(code: number, message: string, isDiskFull = false): Problem {
+  const mapping = byCode.get(code);
   const slug =
-    full && code === ErrorCode.KAFKA_STORAGE_ERROR ? "disk-full" : (known?.[0] ?? "refused");
-  const next =
+    isDiskFull && code === ErrorCode.KAFKA_STORAGE_ERROR
+      ? "disk-full"
+      : (mapping?.[0] ?? "rejected");
+  const remedy =
     slug === "disk-full"
-      ? "Free space there, or delete topics or records; writes go on by themselves."
-      : (known?.[1] ?? "Correct the request and send it again.");
-  const text = words === "" ? problems[slug][1] : words.replace(/\.$/, "");
-  return new Problem(slug, `${text}. ${next}`, {
+      ? "Free disk space, or delete topics or records; writes resume automatically."
+      : (mapping?.[1] ?? "Correct the request and send it again.");
+  const text = message === "" ? problems[slug][1] : message.replace(/\.$/, "");
+  return new Problem(slug, `${text}. ${remedy}`, {
     kafkaCode: code,
     retryable: retryable.has(slug),
   });
@@ -205,7 +213,7 @@ export function problemOf(code: number, words: string, full = false): Problem {
 export function stopped(): Problem {
   return new Problem(
     "shutting-down",
-    "the node stops. Ask another node, or this one again later.",
+    "the node is shutting down. Retry on another node, or later.",
     {
       retryable: true,
     },
@@ -213,7 +221,7 @@ export function stopped(): Problem {
 }
 
 export function busy(): Problem {
-  return new Problem("busy", "too many requests wait for the node. Send it again after a pause.", {
+  return new Problem("busy", "too many requests are in flight. Retry after a short delay.", {
     retryable: true,
   });
 }

@@ -1,5 +1,4 @@
-// The records of one request on their way into batches, one at a time for each partition. What was
-// sent in one go becomes one batch per partition, and one produce.
+// Partitions the records of a request, builds one batch per partition and produces the batches.
 
 import { type Offset, type PartitionIndex } from "../../base/ids.ts";
 import { type Topic } from "../../core/metadata/metadata.ts";
@@ -8,12 +7,12 @@ import { BatchBuilder, type NewRecord } from "../../wire/records.ts";
 import { type Session, partitionOf } from "./session.ts";
 import { Problem } from "./problems.ts";
 
-/** A batch is no larger, whatever its topic takes: neighbours of it want to go on. */
-const batchBytesWanted = 512 * 1024;
-/** Of a record beside its key, value and headers. */
+/** Caps a batch even if the topic allows more, so that it does not delay other requests. */
+const batchBytesTarget = 512 * 1024;
+/** Upper bound for a record's size without its key, value and headers. */
 const recordBytesExtra = 40;
 
-/** What became of records that were sent together, in their order. */
+/** The results of records that were sent together, in request order. */
 export class Outcomes {
   readonly partitions: number[] = [];
   /** -1: see `problems`. */
@@ -25,12 +24,12 @@ export class Outcomes {
     return this.offsets.length;
   }
 
-  /** A record that was not sent. */
+  /** Adds a record that failed before it was sent. */
   refused(problem: Problem): void {
     this.problems.set(this.take(-1, -1), problem);
   }
 
-  /** Index of a record that is on its way. */
+  /** Adds a record without an offset yet, and returns its index. */
   take(partition: number, timestamp: number): number {
     this.partitions.push(partition);
     this.timestamps.push(timestamp);
@@ -38,24 +37,24 @@ export class Outcomes {
   }
 }
 
-class Lane {
+class OpenBatch {
   readonly builder = new BatchBuilder();
-  /** Indexes of the records in their outcomes. */
-  places: number[] = [];
+  /** Each record's index in its `ProduceResults`. */
+  indexes: number[] = [];
 }
 
-/** What a request wants of its batches beside their records. */
+/** Conditions that apply to every batch of a request. */
 export interface Conditions {
-  /** The request is the same as another one with these numbers, and is stored once. */
+  /** Requests with the same values are stored only once. */
   readonly once?: Once;
-  /** The partition ends here, or nothing is stored. */
+  /** Append only if this is the log end offset. */
   readonly expectedEnd?: Offset;
 }
 
 export interface Once {
   readonly producerId: number;
   readonly sequence: number;
-  /** Decides the partition of records that name none and have no key. */
+  /** Selects the partition of records that have neither a partition nor a key. */
   readonly turn: number;
 }
 
@@ -63,11 +62,11 @@ export class Spread {
   readonly #session: Session;
   readonly #topic: Topic;
   readonly #acks: number;
-  readonly #lanes = new Map<PartitionIndex, Lane>();
+  readonly #batches = new Map<PartitionIndex, OpenBatch>();
   readonly #bytesMax: number;
-  /** Where records without a key go until the next batch. */
+  /** Selects the partition of keyless records until the next flush. */
   #sticky: number;
-  /** Bytes of batches without an answer. */
+  /** Bytes of unacknowledged batches. */
   bytesInFlight = 0;
 
   readonly #conditions: Conditions;
@@ -77,105 +76,133 @@ export class Spread {
     this.#session = session;
     this.#topic = topic;
     this.#acks = acks;
-    this.#bytesMax = this.#isOne
+    this.#bytesMax = this.#isConditional
       ? topic.maxMessageBytes
-      : Math.min(batchBytesWanted, topic.maxMessageBytes);
+      : Math.min(batchBytesTarget, topic.maxMessageBytes);
     this.#sticky = conditions.once?.turn ?? session.gateway.nextRoundRobin();
   }
 
-  /** A condition is one of a whole batch. */
-  get #isOne(): boolean {
+  /** A condition covers one batch, so the records of a partition must not be split. */
+  get #isConditional(): boolean {
     return this.#conditions.once !== undefined || this.#conditions.expectedEnd !== undefined;
   }
 
-  /** The partition of a record, or the problem that there is none such. */
+  /** Returns the record's partition. Throws `unknown-partition` if it does not exist. */
   place({ partition, key }: { partition: number | null; key: Uint8Array | null }): PartitionIndex {
     const count = this.#topic.slots.length;
-    const wanted = partition ?? (key === null ? this.#sticky % count : partitionOfKey(key, count));
-    return partitionOf(this.#topic, wanted);
+    const index = partition ?? (key === null ? this.#sticky % count : partitionOfKey(key, count));
+    return partitionOf(this.#topic, index);
   }
 
-  /** Puts a record into the batch of its partition. Batches that became full are sent. */
-  add(record: NewRecord, at: PartitionIndex, outcomes: Outcomes, sent: Promise<void>[]): void {
-    let lane = this.#lanes.get(at);
-    if (lane === undefined) {
-      lane = new Lane();
-      this.#lanes.set(at, lane);
+  /** Adds a record to its partition's batch, and sends the batch first if it is full. */
+  add(
+    record: NewRecord,
+    partition: PartitionIndex,
+    results: Outcomes,
+    appends: Promise<void>[],
+  ): void {
+    let open = this.#batches.get(partition);
+    if (open === undefined) {
+      open = new OpenBatch();
+      this.#batches.set(partition, open);
     }
-    const bytes = lane.builder.position + bytesOf(record);
-    if (lane.builder.count > 0 && bytes > this.#bytesMax) {
-      if (this.#isOne) throw tooManyAtOnce(this.#topic);
-      sent.push(this.#send(at, lane, outcomes));
+    const bytes = open.builder.position + bytesOf(record);
+    if (open.builder.count > 0 && bytes > this.#bytesMax) {
+      if (this.#isConditional) throw batchTooLarge(this.#topic);
+      appends.push(this.#send(partition, open, results));
     }
-    lane.builder.add(record);
-    lane.places.push(outcomes.take(at, record.timestamp));
+    open.builder.add(record);
+    open.indexes.push(results.take(partition, record.timestamp));
   }
 
-  /** Sends what is there; the promises never fail. */
-  flush(outcomes: Outcomes, sent: Promise<void>[]): void {
-    if (this.#conditions.expectedEnd !== undefined && this.#lanes.size > 1) {
+  /** Sends all open batches. Failures go into `results`; the promises never reject. */
+  flush(results: Outcomes, appends: Promise<void>[]): void {
+    if (this.#conditions.expectedEnd !== undefined && this.#batches.size > 1) {
       throw new Problem(
         "validation",
-        "an expected offset belongs to one partition, and the records go to several. Name it with ?partition=.",
+        "an expected offset needs a single partition, but the records map to several. Select one with ?partition=.",
       );
     }
-    for (const [at, lane] of this.#lanes) {
-      if (lane.builder.count > 0) sent.push(this.#send(at, lane, outcomes));
+    for (const [partition, open] of this.#batches) {
+      if (open.builder.count > 0) appends.push(this.#send(partition, open, results));
     }
     this.#sticky += 1;
   }
 
-  #send(at: PartitionIndex, lane: Lane, outcomes: Outcomes): Promise<void> {
+  #send(partition: PartitionIndex, open: OpenBatch, results: Outcomes): Promise<void> {
     const { once } = this.#conditions;
-    const batch = lane.builder.finish(
+    const batch = open.builder.finish(
       once === undefined
         ? {}
         : { producerId: once.producerId, producerEpoch: 0, baseSequence: once.sequence },
     );
-    const places = lane.places;
-    lane.builder.reset();
-    lane.places = [];
-    return this.#produce(at, batch, places, outcomes);
+    const indexes = open.indexes;
+    open.builder.reset();
+    open.indexes = [];
+    return this.#produce(partition, batch, indexes, results);
   }
 
-  /** `places`: indexes of the records of the batch in their outcomes. */
+  /** `indexes` are the positions of the batch's records in `results`. */
   async #produce(
-    at: PartitionIndex,
+    partition: PartitionIndex,
     batch: Uint8Array,
-    places: readonly number[],
-    outcomes: Outcomes,
+    indexes: readonly number[],
+    results: Outcomes,
   ): Promise<void> {
     const bytes = batch.byteLength;
     const { expectedEnd } = this.#conditions;
     this.bytesInFlight += bytes;
     try {
-      const produced = await this.#session.produce(this.#topic, at, batch, this.#acks, expectedEnd);
+      const produced = await this.#session.produce(
+        this.#topic,
+        partition,
+        batch,
+        this.#acks,
+        expectedEnd,
+      );
       const { baseOffset, logAppendTimeMs } = produced;
-      for (let i = 0; i < places.length; i += 1) {
-        const place = places[i] ?? 0;
-        outcomes.offsets[place] = baseOffset + i;
-        if (logAppendTimeMs >= 0) outcomes.timestamps[place] = logAppendTimeMs;
+      for (let i = 0; i < indexes.length; i += 1) {
+        const index = indexes[i] ?? 0;
+        results.offsets[index] = baseOffset + i;
+        if (logAppendTimeMs >= 0) results.timestamps[index] = logAppendTimeMs;
       }
     } catch (error) {
-      fail(places, outcomes, asProblem(error));
+      fail(indexes, results, asProblem(error));
     } finally {
       this.bytesInFlight -= bytes;
     }
   }
 }
 
-function tooManyAtOnce(topic: Topic): Problem {
+/** Throws synchronously, before anything is sent, if a record names a partition that does not exist. */
+export function sendRecords(
+  batcher: Spread,
+  records: readonly (NewRecord & { readonly partition?: number | null })[],
+  defaultPartition: number | null = null,
+): Promise<Outcomes> {
+  const routed = records.map((record) => ({
+    record,
+    partition: batcher.place({ key: record.key, partition: record.partition ?? defaultPartition }),
+  }));
+  const results = new Outcomes();
+  const appends: Promise<void>[] = [];
+  for (const { record, partition } of routed) batcher.add(record, partition, results, appends);
+  batcher.flush(results, appends);
+  return Promise.all(appends).then(() => results);
+}
+
+function batchTooLarge(topic: Topic): Problem {
   return new Problem(
     "record-too-large",
-    `records under an Idempotency-Key or an expected offset are one batch for each partition, of at most max.message.bytes (${topic.maxMessageBytes}). Send fewer at a time.`,
+    `with an Idempotency-Key or an expected offset, each partition's records must fit in one batch of max.message.bytes (${topic.maxMessageBytes}). Send fewer at a time.`,
   );
 }
 
-function fail(places: readonly number[], outcomes: Outcomes, problem: Problem): void {
-  for (const place of places) outcomes.problems.set(place, problem);
+function fail(indexes: readonly number[], results: Outcomes, problem: Problem): void {
+  for (const index of indexes) results.problems.set(index, problem);
 }
 
-/** The session rejects with nothing else; what else there is, is a bug and stays one. */
+/** Any other error is a bug and is rethrown. */
 function asProblem(error: unknown): Problem {
   if (error instanceof Problem) return error;
   throw error;

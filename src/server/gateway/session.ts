@@ -2,6 +2,7 @@
 // client's principal and address, on this node or on the node that the request is forwarded to.
 // Failures are thrown as a `Problem`.
 
+import { unmapAddress } from "../../base/address.ts";
 import { assert } from "../../base/assert.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import {
@@ -12,11 +13,10 @@ import {
   type PartitionIndex,
   partitionIndex,
 } from "../../base/ids.ts";
-import type { Caller } from "../../base/node_contract.ts";
+import { anonymous, type Caller } from "../../base/node_contract.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import type { ApiName } from "../../wire/apis.ts";
 import { batchHeaderBytes, batchProducerId } from "../../wire/batch.ts";
-import type { Dispatcher } from "../requests/dispatcher.ts";
 import type { RequestBody, RequestName, ResponseBody } from "../requests/request.ts";
 import type { Gateway } from "./gateway.ts";
 import { Problem, problemOf, unknownOutcome } from "./problems.ts";
@@ -28,17 +28,15 @@ const produceTimeoutMs = 30_000;
 export class Session {
   readonly gateway: Gateway;
   readonly caller: Caller;
-  readonly #dispatcher: Dispatcher;
 
-  constructor(gateway: Gateway, dispatcher: Dispatcher, caller: Caller) {
+  /** `clientAddress` is the client's IP address. */
+  constructor(gateway: Gateway, clientAddress: string) {
     this.gateway = gateway;
-    this.#dispatcher = dispatcher;
-    this.caller = caller;
+    this.caller = { principal: anonymous, clientAddress: unmapAddress(clientAddress) };
   }
 
   findTopic(name: string): Topic | undefined {
-    const request = { api: "DescribeTopic", body: { name }, caller: this.caller } as const;
-    return this.#dispatcher.describeTopic(request) ?? undefined;
+    return this.gateway.describeTopic(this.caller, name) ?? undefined;
   }
 
   /** Throws `unknown-topic` if the topic does not exist. */

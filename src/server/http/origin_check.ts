@@ -25,7 +25,7 @@ export class OriginCheck {
     const origin = request.headers.get("origin");
     if (origin === null || origin.endsWith(this.#originSuffix)) return;
     throw new Problem(
-      "foreign-site",
+      "cross-origin",
       `cross-origin requests are not allowed (Origin: ${origin}). Use a non-browser client, or a proxy that allows your site and removes the Origin header.`,
     );
   }
@@ -36,7 +36,7 @@ export class OriginCheck {
     const host = match?.[1] ?? headers.get("host") ?? "";
     if (host !== "" && !this.#isAllowed(host)) {
       throw new Problem(
-        "foreign-site",
+        "cross-origin",
         `host ${host} is not allowed on a loopback listener. Use localhost or an IP address, or set this name in server.advertised_addr.`,
       );
     }

@@ -2,6 +2,7 @@
 
 import { type DocumentDecoration, Elysia } from "elysia";
 import type { Gateway } from "../gateway/gateway.ts";
+import { Session } from "../gateway/session.ts";
 
 /**
  * Gives each handler the caller's `session`, and `disableTimeout` for long polls and streams. `detail`
@@ -9,7 +10,7 @@ import type { Gateway } from "../gateway/gateway.ts";
  */
 export function routeGroup(gateway: Gateway, detail: DocumentDecoration) {
   return new Elysia({ detail }).derive(({ request, server }) => ({
-    session: gateway.session(server?.requestIP(request)?.address ?? ""),
+    session: new Session(gateway, server?.requestIP(request)?.address ?? ""),
     disableTimeout: (): void => server?.timeout(request, 0),
   }));
 }

@@ -1,5 +1,5 @@
-// How the process ends when the environment leaves no way to go on: one exit code per reason, and
-// one line that says what happened, to what, and what to do next. Bugs exit with 127.
+// Fatal errors. Each reason has its own exit code and a one-line message that says what happened
+// and what to do. Bugs exit with 127.
 
 export const ExitCode = {
   ok: 0,
@@ -17,7 +17,7 @@ export const ExitCode = {
   bind: 14,
   /** The storage library could not be loaded. */
   library: 15,
-  /** No room for what a start has to write; a full disk with a log on it is opened. */
+  /** Not enough space to start. An existing log can still be opened on a full disk. */
   diskFull: 16,
   bug: 127,
 } as const;

@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import { connectionsOf } from "./fd_limit.ts";
 
-test("server: connections leave descriptors for the log", () => {
+test("server: the connection limit reserves file descriptors for the log", () => {
   const line = "Max open files            1024                 524288               files     \n";
   expect(connectionsOf(`Limit  Soft Limit  Hard Limit  Units\n${line}`)).toBe(768);
   expect(connectionsOf(line.replace("1024", "64"))).toBe(1);

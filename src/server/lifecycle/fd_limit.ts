@@ -1,18 +1,18 @@
-// How many connections the limit of open files leaves room for. Where it is reached, files of the log
-// cannot be opened either.
+// Derives a connection limit from the open file limit, so that clients cannot use up the
+// descriptors that the log needs.
 
 import { readFileSync } from "node:fs";
 
-/** For segments, directories, peers, and connections of HTTP. */
-const descriptorsKept = 256;
+/** Reserved for segments, indexes, peers and HTTP connections. */
+const reservedDescriptors = 256;
 
-/** Of the text of /proc/self/limits; at least one, so that somebody can look. */
+/** Parses /proc/self/limits. Returns at least 1, so that an operator can still connect. */
 export function connectionsOf(limits: string): number {
   const [, soft = ""] = /^Max open files\s+(\d+)/m.exec(limits) ?? [];
-  return soft === "" ? Number.POSITIVE_INFINITY : Math.max(1, Number(soft) - descriptorsKept);
+  return soft === "" ? Number.POSITIVE_INFINITY : Math.max(1, Number(soft) - reservedDescriptors);
 }
 
-/** Without a bound where the system does not tell. */
+/** Returns infinity if /proc is unavailable. */
 export function connectionsWithin(): number {
   try {
     return connectionsOf(readFileSync("/proc/self/limits", "utf8"));

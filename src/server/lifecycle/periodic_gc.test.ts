@@ -1,12 +1,12 @@
 import { expect, test } from "bun:test";
 import { FullCollection } from "./periodic_gc.ts";
 
-test("server: a heap is collected once a minute, a large one more often and beside its thread", () => {
+test("server: a small heap is collected once a minute, a large one more often and concurrently", () => {
   let now = 0;
   let heapBytes = 10e6;
   const collections: string[] = [];
   const collection = new FullCollection(
-    (atOnce) => void collections.push(`${now / 1000} s, ${atOnce ? "at once" : "beside"}`),
+    (isSync) => void collections.push(`${now / 1000} s, ${isSync ? "sync" : "concurrent"}`),
     () => heapBytes,
     () => now,
   );
@@ -14,5 +14,5 @@ test("server: a heap is collected once a minute, a large one more often and besi
     if (now === 100_000) heapBytes = 80e6;
     collection.beat();
   }
-  expect(collections).toEqual(["60 s, at once", "100 s, beside", "110 s, beside"]);
+  expect(collections).toEqual(["60 s, sync", "100 s, concurrent", "110 s, concurrent"]);
 });

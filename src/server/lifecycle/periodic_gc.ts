@@ -1,26 +1,26 @@
-// A thread collects its whole heap from time to time. Left alone, the engine collects what is young
-// and lets the rest spread, and resident memory creeps up by some percent an hour under steady load.
+// Forces a periodic full garbage collection. Otherwise JavaScriptCore collects mostly young
+// objects, and resident memory grows by a few percent per hour under steady load.
 
 const intervalMs = 60_000;
-/** Of a large heap, which leaves more garbage and is not stopped for it. */
+/** A large heap produces more garbage and is collected without a pause. */
 const largeIntervalMs = 10_000;
 
 /**
- * A heap up to this size is collected at once, in some 10 ms. A larger one, of a hundred thousand
- * partitions, stood still for 600 ms: there the engine is only asked, and collects beside the thread.
+ * A heap up to this size is collected synchronously, in about 10 ms. With 100,000 partitions that
+ * pause is 600 ms, so a larger heap is collected concurrently.
  */
 const heapBytesMax = 32 * 1024 * 1024;
 
 export class FullCollection {
-  readonly #collect: (atOnce: boolean) => void;
+  readonly #collect: (isSync: boolean) => void;
   readonly #heapBytes: () => number;
   readonly #clock: () => number;
   #dueAt: number;
   #lastAt: number;
 
-  /** `clock` counts monotonic ms. */
+  /** `clock` returns monotonic ms. */
   constructor(
-    collect = (atOnce: boolean) => void Bun.gc(atOnce),
+    collect = (isSync: boolean) => void Bun.gc(isSync),
     heapBytes = () => process.memoryUsage().heapUsed,
     clock = () => performance.now(),
   ) {
@@ -31,7 +31,7 @@ export class FullCollection {
     this.#dueAt = this.#lastAt + largeIntervalMs;
   }
 
-  /** A tick of the thread's loop. */
+  /** Call on every tick of the thread. */
   beat(): void {
     const now = this.#clock();
     if (now < this.#dueAt) return;

@@ -1,4 +1,4 @@
-// The ports of a node: whether they are free, and the words for one that is not.
+// Checks that the node's ports are free, and explains bind errors.
 
 import { parseAddress } from "../../base/address.ts";
 import { type Config, watchHost } from "../config/config.ts";
@@ -8,23 +8,26 @@ export const httpSetting = "server.http_addr=127.0.0.1:PORT";
 export const grpcSetting = "server.grpc_addr=127.0.0.1:PORT";
 export const metricsSetting = "observability.metrics_port=PORT";
 
-/** Before anything is made on the disk: a second node started by mistake leaves no trace. */
+/**
+ * Runs before the data directory is created, so a node started by mistake leaves nothing behind.
+ */
 export function probePorts(config: Config): void {
   const { bind_addr, http_addr, grpc_addr, peer_addr } = config.server;
   const { metrics_port } = config.observability;
-  const wanted: [address: string, setting: string][] = [
+  const listeners: [address: string, setting: string][] = [
     [bind_addr, "server.bind_addr=127.0.0.1:PORT"],
   ];
-  if (http_addr !== null) wanted.push([http_addr, `${httpSetting}, or none: server.http_addr=off`]);
-  if (grpc_addr !== null) wanted.push([grpc_addr, grpcSetting]);
-  if (peer_addr !== null) wanted.push([peer_addr, "server.peer_addr=127.0.0.1:PORT"]);
-  if (metrics_port !== null) wanted.push([`${watchHost}:${metrics_port}`, metricsSetting]);
-  const held: { stop(closeAll: boolean): void }[] = [];
+  if (http_addr !== null)
+    listeners.push([http_addr, `${httpSetting}, or none: server.http_addr=off`]);
+  if (grpc_addr !== null) listeners.push([grpc_addr, grpcSetting]);
+  if (peer_addr !== null) listeners.push([peer_addr, "server.peer_addr=127.0.0.1:PORT"]);
+  if (metrics_port !== null) listeners.push([`${watchHost}:${metrics_port}`, metricsSetting]);
+  const sockets: { stop(closeAll: boolean): void }[] = [];
   try {
-    // All at the same time, so that the same port for two of them is found out as well.
-    for (const [address, setting] of wanted) held.push(probe(address, setting));
+    // Hold all ports at once, to detect two listeners configured with the same one.
+    for (const [address, setting] of listeners) sockets.push(probe(address, setting));
   } finally {
-    for (const each of held) each.stop(true);
+    for (const each of sockets) each.stop(true);
   }
 }
 
@@ -40,28 +43,28 @@ function probe(address: string, setting: string): { stop(closeAll: boolean): voi
 
 export function bindFailure(address: string, error: unknown, setting: string): FatalError {
   const code = error instanceof Error && "code" in error ? error.code : "";
-  const choose = `choose another: --set ${setting}`;
+  const remedy = `choose another: --set ${setting}`;
   switch (code) {
     case "EADDRINUSE":
       return new FatalError(
         ExitCode.bind,
-        `cannot listen on ${address}: another process uses the port. Stop it, or ${choose}`,
+        `cannot listen on ${address}: another process uses the port. Stop it, or ${remedy}`,
       );
     case "EADDRNOTAVAIL":
       return new FatalError(
         ExitCode.bind,
-        `cannot listen on ${address}: this machine does not have that address. Set server.bind_addr to one that it has, or 0.0.0.0 for all.`,
+        `cannot listen on ${address}: no network interface has that address. Use a local address, or 0.0.0.0 or [::] for all interfaces.`,
       );
     case "EACCES":
       return new FatalError(
         ExitCode.bind,
-        `cannot listen on ${address}: no permission; ports below 1024 need it. Grant it, or ${choose}`,
+        `cannot listen on ${address}: permission denied. Ports below 1024 need CAP_NET_BIND_SERVICE. Grant it, or ${remedy}`,
       );
     default: {
-      const words = error instanceof Error ? error.message : String(error);
+      const message = error instanceof Error ? error.message : String(error);
       return new FatalError(
         ExitCode.bind,
-        `cannot listen on ${address}: ${words}. Check that the host has an address on this machine, or ${choose}`,
+        `cannot listen on ${address}: ${message}. Check that the host has an address on this machine, or ${remedy}`,
       );
     }
   }

@@ -1,15 +1,15 @@
-// `pyralog dev` holds a node: it has a channel to the process, by which it may cut the node off from
-// others, and with which the node ends.
+// Under `pyralog dev`, the node has an IPC channel to its supervisor. The supervisor uses it to
+// simulate network partitions, and the node stops when it closes.
 
 import { nodeId, type NodeId } from "../../base/ids.ts";
 
 export interface Held {
-  /** Silence between this node and these, and none with others. */
+  /** Simulates a network partition from exactly these nodes. */
   cut(nodes: ReadonlySet<NodeId>): void;
   stop(): Promise<void>;
 }
 
-/** Without a holder nothing happens. */
+/** Does nothing if the process has no IPC channel. */
 export function obeyHolder(node: Held): void {
   if (process.send === undefined) return;
   process.on("message", (message: unknown) => {

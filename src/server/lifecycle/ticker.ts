@@ -1,28 +1,28 @@
-// The ticks of a thread: every 10 ms while there is something to do, and ten times as slow once there
-// was nothing for a second, so that an idle node costs next to nothing. Work that comes in brings the
-// next tick at once and the quick pace back; what waits for a time is then late by 100 ms at most.
+// Ticks every 10 ms while the thread has work, and every 100 ms after an idle second, so that an
+// idle node uses almost no CPU. New work triggers an immediate tick and restores the fast rate. On
+// an idle node, timers fire up to 100 ms late.
 
 export const tickMs = 10;
 const idleTickMs = 100;
-/** Quick ticks without work before the pace falls. */
-const quietTicks = 100;
+/** Fast ticks without work before the ticker slows down. */
+const idleTicksMin = 100;
 
 export class Pace {
   readonly #tick: (now: number, intervalMs: number) => void;
-  readonly #busy: () => boolean;
+  readonly #isBusy: () => boolean;
   #timer: ReturnType<typeof setInterval> | null = null;
   #intervalMs = tickMs;
-  /** Quick ticks since the last work. */
-  #quiet = 0;
+  /** Ticks since the last work. */
+  #idleTicks = 0;
 
-  /** `tick` gets exact monotonic ms and how long it was meant to wait; `busy` = work of its own. */
-  constructor(tick: (now: number, intervalMs: number) => void, busy: () => boolean) {
+  /** `tick` receives monotonic ms and the scheduled interval. `isBusy` reports background work. */
+  constructor(tick: (now: number, intervalMs: number) => void, isBusy: () => boolean) {
     this.#tick = tick;
-    this.#busy = busy;
+    this.#isBusy = isBusy;
   }
 
   start(): void {
-    this.#beat();
+    this.#fire();
     this.#run(tickMs);
   }
 
@@ -31,25 +31,25 @@ export class Pace {
     this.#timer = null;
   }
 
-  /** Work has come in. */
+  /** Reports new work. */
   touch(): void {
-    this.#quiet = 0;
+    this.#idleTicks = 0;
     if (this.#timer === null || this.#intervalMs === tickMs) return;
     this.#run(tickMs);
-    this.#beat();
+    this.#fire();
   }
 
   #run(intervalMs: number): void {
     this.stop();
     this.#intervalMs = intervalMs;
-    this.#timer = setInterval(() => this.#beat(), intervalMs);
+    this.#timer = setInterval(() => this.#fire(), intervalMs);
   }
 
-  #beat(): void {
+  #fire(): void {
     this.#tick(Bun.nanoseconds() / 1e6, this.#intervalMs);
-    this.#quiet = this.#busy() ? 0 : this.#quiet + 1;
+    this.#idleTicks = this.#isBusy() ? 0 : this.#idleTicks + 1;
     if (this.#timer === null) return;
-    if (this.#quiet >= quietTicks && this.#intervalMs === tickMs) this.#run(idleTickMs);
-    else if (this.#quiet === 0 && this.#intervalMs !== tickMs) this.#run(tickMs);
+    if (this.#idleTicks >= idleTicksMin && this.#intervalMs === tickMs) this.#run(idleTickMs);
+    else if (this.#idleTicks === 0 && this.#intervalMs !== tickMs) this.#run(tickMs);
   }
 }

@@ -1,4 +1,4 @@
-// What the connections between nodes need, tell and share.
+// Types shared by the peer transport and its connections.
 
 import { isLoopback } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -7,32 +7,32 @@ import type { AssemblyPool } from "../kafka/frame_decoder.ts";
 import type { Channel, Identity } from "./handshake.ts";
 
 export interface PeerAddress {
-  /** Null: whoever answers there, as with the addresses that a configuration names. */
+  /** The expected node. Null for a bootstrap address, where any node may be listening. */
   readonly node: NodeId | null;
   readonly host: string;
   readonly port: number;
 }
 
 export interface PeerSelf extends Identity {
-  /** Shared by all nodes of the cluster; null: only loopback is trusted. */
+  /** The cluster secret. If null, only loopback connections are accepted. */
   readonly secret: string | null;
 }
 
-/** Why a peer cannot be reached: its connection ended, in order or not; nobody listens there. */
+/** Why a peer is unreachable: its connection was reset, refused or closed cleanly. */
 export type Loss = "reset" | "refused" | "closed";
 
 export interface PeerSink {
-  /** A view, valid during the call. */
+  /** `frame` is a view that is valid only during the call. */
   frame(from: NodeId, frame: Uint8Array): void;
-  /** All frames of one read event were delivered. */
+  /** Called after all frames of one read event have been delivered. */
   idle?(): void;
-  /** Our connection to it is authenticated. */
+  /** The outbound connection to the node is authenticated. */
   up?(node: NodeId): void;
   /**
-   * Our connection to it is over; then, if nobody listens any more at any address that led to it, once
-   * again with "refused", which comes at once when a process has died.
+   * The outbound connection to the node has ended. Called again with "refused" once every known
+   * address of the node refuses connections, which detects a dead process immediately.
    */
-  down?(node: NodeId, why: Loss): void;
+  down?(node: NodeId, reason: Loss): void;
   /** The connection from the peer has closed. */
   inboundClosed?(node: NodeId): void;
 }
@@ -41,13 +41,13 @@ export interface PeerOptions {
   readonly self: PeerSelf;
   readonly channel: Channel;
   readonly host: string;
-  /** 0 takes a free one. */
+  /** 0 picks a free port. */
   readonly port: number;
   readonly sink: PeerSink;
   readonly log: Log;
 }
 
-/** What every connection of a node works with. */
+/** The parts of the transport that every connection uses. */
 export interface Company {
   readonly self: PeerSelf;
   readonly channel: Channel;
@@ -58,7 +58,7 @@ export interface Company {
   deliver(from: NodeId, frame: Uint8Array): void;
 }
 
-/** Without a secret, whoever is not on this machine is a stranger. */
+/** Without a cluster secret, only loopback peers are trusted. */
 export function trusted({ secret }: PeerSelf, address: string): boolean {
   return secret !== null || isLoopback(address);
 }

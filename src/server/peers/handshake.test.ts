@@ -9,57 +9,59 @@ const level = { levelKnown: 1, levelUsed: 1 };
 const one: Identity = { node: nodeId(1), disk: "disk-1xxxxxxxxxxxxxxxx", cluster, ...level };
 const two: Identity = { node: nodeId(2), disk: "disk-2xxxxxxxxxxxxxxxx", cluster, ...level };
 
-function said(step: Step): Uint8Array {
-  if (!("bytes" in step) || step.bytes === null) throw new Error(`${step.kind} says nothing`);
+function messageOf(step: Step): Uint8Array {
+  if (!("bytes" in step) || step.bytes === null) throw new Error(`${step.kind} has no message`);
   return step.bytes;
 }
 
-test("server: a handshake makes both sides known in four messages of at most 256 bytes", () => {
-  const dialling = new Dialling(one, "s", "control");
-  const accepting = new Accepting(two, "s", "control");
-  const challenge = said(accepting.take(dialling.hello));
-  const proof = said(dialling.take(challenge));
-  const welcomed = accepting.take(proof);
-  expect(welcomed).toMatchObject({ kind: "known", peer: one });
-  expect(dialling.take(said(welcomed))).toMatchObject({ kind: "known", peer: two });
-  for (const each of [dialling.hello, challenge, proof, said(welcomed)])
+test("server: the handshake authenticates both sides in four messages of at most 256 bytes", () => {
+  const client = new Dialling(one, "s", "control");
+  const server = new Accepting(two, "s", "control");
+  const challenge = messageOf(server.take(client.hello));
+  const proof = messageOf(client.take(challenge));
+  const accepted = server.take(proof);
+  expect(accepted).toMatchObject({ kind: "authenticated", peer: one });
+  expect(client.take(messageOf(accepted))).toMatchObject({ kind: "authenticated", peer: two });
+  for (const each of [client.hello, challenge, proof, messageOf(accepted)])
     expect(each.byteLength).toBeLessThanOrEqual(peerHelloBytesMax);
 });
 
-test("server: whoever sends back what it was sent proves nothing", () => {
+test("server: a proof relayed from another handshake is rejected", () => {
   const honest = new Dialling(one, "s", "control");
-  const accepting = new Accepting(two, "s", "control");
-  // The mirror has no secret: it answers a hello by dialling the same node, and hands everything on.
-  const challenge = said(accepting.take(new Dialling(one, "", "control").hello));
-  const proof = said(honest.take(challenge));
-  expect(accepting.take(proof)).toMatchObject({ kind: "refused", why: "secret" });
+  const server = new Accepting(two, "s", "control");
+  // The attacker has no secret. It opens its own connection and relays the challenge and proof.
+  const challenge = messageOf(server.take(new Dialling(one, "", "control").hello));
+  const proof = messageOf(honest.take(challenge));
+  expect(server.take(proof)).toMatchObject({ kind: "rejected", reason: "secret" });
 });
 
-test("server: a welcome without the secret is refused", () => {
-  const dialling = new Dialling(one, "s", "control");
-  const thief = new Accepting(two, "guess", "control");
-  dialling.take(said(thief.take(dialling.hello)));
+test("server: a welcome signed with the wrong secret is rejected", () => {
+  const client = new Dialling(one, "s", "control");
+  const impostor = new Accepting(two, "guess", "control");
+  client.take(messageOf(impostor.take(client.hello)));
   const other = new Dialling(one, "guess", "control");
-  const fooled = new Accepting(two, "guess", "control");
-  const welcome = said(fooled.take(said(other.take(said(fooled.take(other.hello))))));
-  expect(dialling.take(welcome)).toMatchObject({ kind: "refused", why: "secret" });
+  const accomplice = new Accepting(two, "guess", "control");
+  const welcome = messageOf(
+    accomplice.take(messageOf(other.take(messageOf(accomplice.take(other.hello))))),
+  );
+  expect(client.take(welcome)).toMatchObject({ kind: "rejected", reason: "secret" });
 });
 
-test("server: any bytes end a handshake or take it on, and never throw", () => {
-  const good = new Dialling(one, "s", "control").hello;
+test("server: arbitrary bytes never authenticate and never throw", () => {
+  const hello = new Dialling(one, "s", "control").hello;
   fc.assert(
     fc.property(
       fc.array(fc.uint8Array({ minLength: 1, maxLength: peerHelloBytesMax }), { maxLength: 3 }),
-      fc.nat(good.byteLength - 1),
+      fc.nat(hello.byteLength - 1),
       fc.nat(255),
       (messages, at, byte) => {
-        const bent = new Uint8Array(good);
-        bent[at] = byte;
-        const accepting = new Accepting(two, "s", "control");
-        const dialling = new Dialling(one, "s", "control");
-        for (const each of [bent, ...messages]) {
-          expect(accepting.take(each).kind).not.toBe("known");
-          expect(dialling.take(each).kind).not.toBe("known");
+        const mutated = new Uint8Array(hello);
+        mutated[at] = byte;
+        const server = new Accepting(two, "s", "control");
+        const client = new Dialling(one, "s", "control");
+        for (const each of [mutated, ...messages]) {
+          expect(server.take(each).kind).not.toBe("authenticated");
+          expect(client.take(each).kind).not.toBe("authenticated");
         }
       },
     ),

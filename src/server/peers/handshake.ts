@@ -1,13 +1,13 @@
-// How two nodes make sure of each other before anything else is read: four messages of at most 256
-// bytes, and a secret that never travels.
+// Mutual authentication of two nodes. It takes four messages of at most 256 bytes, and the secret
+// is never sent.
 //
-//   dialler  -> hello      who I am, 32 random bytes
-//   acceptor -> challenge  32 random bytes
-//   dialler  -> proof      HMAC-SHA256 of the secret over all of the above
-//   acceptor -> welcome    who I am, and the same proof from this side; or `refused` with a reason
+//   client -> hello      identity, channel and a 32-byte nonce
+//   server -> challenge  a 32-byte nonce
+//   client -> proof      HMAC-SHA256 of both messages, keyed with the secret
+//   server -> welcome    identity and the server's HMAC; or `rejected` with a reason
 //
-// The dialler proves first, so whoever merely connects gets nothing to guess the secret from. Without
-// a secret the proofs are made with an empty one, and both ends have to be on loopback.
+// The client proves itself first, so merely connecting yields nothing for guessing the secret
+// offline. Without a secret the key is empty, and both ends must be on loopback.
 
 import { createHmac, timingSafeEqual } from "node:crypto";
 import { type NodeId, nodeId } from "../../base/ids.ts";
@@ -20,14 +20,14 @@ export function channelOf(hello: Uint8Array): Channel | undefined {
   return channels[hello[6] ?? -1];
 }
 
-/** What a node says of itself. */
+/** The identity that a node presents in the handshake. */
 export interface Identity {
   readonly node: NodeId;
-  /** 22 characters: a wiped disk is another peer. */
+  /** 22 characters. A node with a wiped disk has a new disk ID. */
   readonly disk: string;
   /** 22 characters; null while the node belongs to no cluster. */
   readonly cluster: string | null;
-  /** The highest feature level that this executable knows, and the one that its cluster uses. */
+  /** The highest feature level that this executable supports, and the level its cluster uses. */
   readonly levelKnown: number;
   readonly levelUsed: number;
 }
@@ -43,19 +43,19 @@ export const refusals = [
 ] as const;
 export type Refused = (typeof refusals)[number];
 
-/** What to do about a refusal, for the log. */
+/** The advice that is logged with each rejection. */
 export const remedies: Readonly<Record<Refused, string>> = {
-  version: "run versions of Pyralog on both that can speak to each other",
-  channel: "the address is that of the other listener of this node; check server.peer_addr",
-  secret: "set the same cluster.secret on both",
+  version: "run compatible Pyralog versions on both nodes",
+  channel: "the peer port and the replication port are mixed up; check server.peer_addr",
+  secret: "set the same cluster.secret on both nodes",
   self: "the address is this node's own",
   "node-id-in-use":
-    "two nodes have the same server.node_id; give each its own. One that takes the place of a lost node is let in within 20 s",
+    "two nodes have the same server.node_id; give each a unique ID. A replacement for a dead node is accepted within 20 s",
   cluster: "the other node belongs to another cluster; check cluster.bootstrap_servers",
-  "feature-level": "the cluster uses features that the older version does not know; upgrade it",
+  "feature-level": "the cluster uses features that the older version does not support; upgrade it",
 };
 
-const Kind = { hello: 1, challenge: 2, proof: 3, welcome: 4, refused: 5 } as const;
+const Kind = { hello: 1, challenge: 2, proof: 3, welcome: 4, rejected: 5 } as const;
 const protocolVersion = 1;
 const magic = 0x50_59_52_41; // "PYRA"
 const nonceBytes = 32;
@@ -79,7 +79,7 @@ function putId(view: DataView, at: number, id: string): void {
   for (let i = 0; i < idBytes; i += 1) view.setUint8(at + i, id.length > i ? id.charCodeAt(i) : 0);
 }
 
-/** Null: it holds what no node says. */
+/** Returns null if the identity is malformed. */
 function identityAt(view: DataView, at: number): Identity | null {
   const node = view.getUint32(at);
   const disk = idAt(view, at + 8);
@@ -105,13 +105,17 @@ function viewOf(bytes: Uint8Array): DataView {
   return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }
 
-function macOf(secret: string, side: "dialler" | "acceptor", said: readonly Uint8Array[]): Bytes {
+function macOf(
+  secret: string,
+  side: "client" | "server",
+  transcript: readonly Uint8Array[],
+): Bytes {
   const hmac = createHmac("sha256", secret).update(side);
-  for (const each of said) hmac.update(each);
+  for (const each of transcript) hmac.update(each);
   return new Uint8Array(hmac.digest());
 }
 
-function same(mac: Uint8Array, expected: Uint8Array): boolean {
+function macEquals(mac: Uint8Array, expected: Uint8Array): boolean {
   return mac.byteLength === expected.byteLength && timingSafeEqual(mac, expected);
 }
 
@@ -119,31 +123,36 @@ function nonce(): Bytes {
   return crypto.getRandomValues(new Uint8Array(nonceBytes));
 }
 
-/** Why these two may not speak, seen from `self`; null: they may. */
-function quarrel(self: Identity, other: Identity): Refused | null {
+/** Returns the reason why the two nodes must not connect, or null. */
+function incompatibility(self: Identity, other: Identity): Refused | null {
   if (self.disk === other.disk) return "self";
   if (self.node === other.node) return "node-id-in-use";
-  const foreign = self.cluster !== null && other.cluster !== null && self.cluster !== other.cluster;
-  if (foreign) return "cluster";
-  const old = other.levelKnown < self.levelUsed || self.levelKnown < other.levelUsed;
-  return old ? "feature-level" : null;
+  const isForeign =
+    self.cluster !== null && other.cluster !== null && self.cluster !== other.cluster;
+  if (isForeign) return "cluster";
+  const isOutdated = other.levelKnown < self.levelUsed || self.levelKnown < other.levelUsed;
+  return isOutdated ? "feature-level" : null;
 }
 
-/** What a message of the other side leads to. */
+/** The result of processing one handshake message. */
 export type Step =
-  | { readonly kind: "say"; readonly bytes: Uint8Array }
-  /** The other side is who it says it is; `bytes` is what it has to be told, if anything. */
-  | { readonly kind: "known"; readonly peer: Identity; readonly bytes: Uint8Array | null }
-  /** Refused by us (`bytes` tells the other side) or by them. */
-  | { readonly kind: "refused"; readonly why: Refused; readonly bytes: Uint8Array | null }
+  | { readonly kind: "send"; readonly bytes: Uint8Array }
+  /** The peer is authenticated. `bytes` is the final message to send, if any. */
+  | { readonly kind: "authenticated"; readonly peer: Identity; readonly bytes: Uint8Array | null }
+  /** Rejected by this side, which must send `bytes`, or by the peer. */
+  | { readonly kind: "rejected"; readonly reason: Refused; readonly bytes: Uint8Array | null }
   /** Not a message of this protocol. */
-  | { readonly kind: "nonsense" };
+  | { readonly kind: "malformed" };
 
-export function refuse(why: Refused): Step {
-  return { kind: "refused", why, bytes: new Uint8Array([Kind.refused, refusals.indexOf(why)]) };
+export function refuse(reason: Refused): Step {
+  return {
+    kind: "rejected",
+    reason,
+    bytes: new Uint8Array([Kind.rejected, refusals.indexOf(reason)]),
+  };
 }
 
-/** The side that connects. */
+/** The connecting side. */
 export class Dialling {
   readonly #self: Identity;
   readonly #secret: string;
@@ -168,34 +177,36 @@ export class Dialling {
   }
 
   take(message: Uint8Array): Step {
-    if (message[0] === Kind.refused && message.byteLength === 2) {
-      const why = refusals[message[1] ?? -1];
-      return why === undefined ? { kind: "nonsense" } : { kind: "refused", why, bytes: null };
+    if (message[0] === Kind.rejected && message.byteLength === 2) {
+      const reason = refusals[message[1] ?? -1];
+      return reason === undefined
+        ? { kind: "malformed" }
+        : { kind: "rejected", reason, bytes: null };
     }
     if (this.#challenge === null) {
       if (message[0] !== Kind.challenge || message.byteLength !== 1 + nonceBytes)
-        return { kind: "nonsense" };
+        return { kind: "malformed" };
       this.#challenge = new Uint8Array(message);
       const bytes = new Uint8Array(1 + macBytes);
       bytes[0] = Kind.proof;
-      bytes.set(macOf(this.#secret, "dialler", [this.#hello, this.#challenge]), 1);
-      return { kind: "say", bytes };
+      bytes.set(macOf(this.#secret, "client", [this.#hello, this.#challenge]), 1);
+      return { kind: "send", bytes };
     }
     if (message[0] !== Kind.welcome || message.byteLength !== welcomeBytes)
-      return { kind: "nonsense" };
-    const said = message.subarray(0, welcomeBytes - macBytes);
-    const mac = macOf(this.#secret, "acceptor", [this.#hello, this.#challenge, said]);
-    if (!same(message.subarray(welcomeBytes - macBytes), mac))
-      return { kind: "refused", why: "secret", bytes: null };
+      return { kind: "malformed" };
+    const transcript = message.subarray(0, welcomeBytes - macBytes);
+    const mac = macOf(this.#secret, "server", [this.#hello, this.#challenge, transcript]);
+    if (!macEquals(message.subarray(welcomeBytes - macBytes), mac))
+      return { kind: "rejected", reason: "secret", bytes: null };
     const peer = identityAt(viewOf(message), 1);
-    if (peer === null) return { kind: "nonsense" };
-    const why = quarrel(this.#self, peer);
-    if (why !== null) return { kind: "refused", why, bytes: null };
-    return { kind: "known", peer, bytes: null };
+    if (peer === null) return { kind: "malformed" };
+    const reason = incompatibility(this.#self, peer);
+    if (reason !== null) return { kind: "rejected", reason, bytes: null };
+    return { kind: "authenticated", peer, bytes: null };
   }
 }
 
-/** The side that listens. */
+/** The listening side. */
 export class Accepting {
   readonly #self: Identity;
   readonly #secret: string;
@@ -211,38 +222,41 @@ export class Accepting {
 
   take(message: Uint8Array): Step {
     return this.#hello === null || this.#challenge === null
-      ? this.#greet(message)
-      : this.#prove(message, this.#hello, this.#challenge);
+      ? this.#receiveHello(message)
+      : this.#receiveProof(message, this.#hello, this.#challenge);
   }
 
-  #greet(message: Uint8Array): Step {
+  #receiveHello(message: Uint8Array): Step {
     const view = viewOf(message);
     if (message.byteLength < 7 || view.getUint32(0) !== magic || message[4] !== Kind.hello)
-      return { kind: "nonsense" };
+      return { kind: "malformed" };
     if (message[5] !== protocolVersion) return refuse("version");
-    if (message.byteLength !== helloBytes) return { kind: "nonsense" };
+    if (message.byteLength !== helloBytes) return { kind: "malformed" };
     if (channelOf(message) !== this.#channel) return refuse("channel");
     this.#hello = new Uint8Array(message);
     this.#challenge = new Uint8Array(1 + nonceBytes);
     this.#challenge[0] = Kind.challenge;
     this.#challenge.set(nonce(), 1);
-    return { kind: "say", bytes: this.#challenge };
+    return { kind: "send", bytes: this.#challenge };
   }
 
-  #prove(message: Uint8Array, hello: Bytes, challenge: Bytes): Step {
+  #receiveProof(message: Uint8Array, hello: Bytes, challenge: Bytes): Step {
     if (message[0] !== Kind.proof || message.byteLength !== 1 + macBytes)
-      return { kind: "nonsense" };
-    const mac = macOf(this.#secret, "dialler", [hello, challenge]);
-    if (!same(message.subarray(1), mac)) return refuse("secret");
+      return { kind: "malformed" };
+    const mac = macOf(this.#secret, "client", [hello, challenge]);
+    if (!macEquals(message.subarray(1), mac)) return refuse("secret");
     const peer = identityAt(viewOf(hello), 7);
-    if (peer === null) return { kind: "nonsense" };
-    const why = quarrel(this.#self, peer);
-    if (why !== null) return refuse(why);
+    if (peer === null) return { kind: "malformed" };
+    const reason = incompatibility(this.#self, peer);
+    if (reason !== null) return refuse(reason);
     const bytes = new Uint8Array(welcomeBytes);
     bytes[0] = Kind.welcome;
     putIdentity(viewOf(bytes), 1, this.#self);
-    const said = bytes.subarray(0, welcomeBytes - macBytes);
-    bytes.set(macOf(this.#secret, "acceptor", [hello, challenge, said]), welcomeBytes - macBytes);
-    return { kind: "known", peer, bytes };
+    const transcript = bytes.subarray(0, welcomeBytes - macBytes);
+    bytes.set(
+      macOf(this.#secret, "server", [hello, challenge, transcript]),
+      welcomeBytes - macBytes,
+    );
+    return { kind: "authenticated", peer, bytes };
   }
 }

@@ -1,4 +1,5 @@
-// A connection that another node has made to this one: it brings frames and gets none.
+// A connection that a peer opened to this node. After the handshake, this node writes to it only to
+// respond on the request channel.
 
 import type { Socket } from "bun";
 import type { NodeId } from "../../base/ids.ts";
@@ -25,41 +26,41 @@ export type GuestSocket = Socket<Guest | undefined>;
 export interface GuestOwner extends Company {
   /** The transport that serves a channel on this listener; itself if there is none. */
   ownerOf(channel: Channel | undefined): GuestOwner;
-  /** Another disk has this node id, and its node is connected. */
+  /** True if a connected peer with a different disk ID has this node ID. */
   isTaken(peer: Identity): boolean;
-  /** It has proved whose it is. */
-  met(guest: Guest, node: NodeId): void;
-  left(guest: Guest): void;
+  /** Registers an authenticated connection. */
+  met(connection: Guest, node: NodeId): void;
+  left(connection: Guest): void;
 }
 
 export class Guest implements FrameSink {
-  #peers: GuestOwner;
+  #transport: GuestOwner;
   readonly #socket: GuestSocket;
   #handshake: Accepting | null = null;
   readonly #outbox = new Outbox();
-  #cutter: FrameCutter;
+  #decoder: FrameCutter;
   #deadline: Timer | null;
   #closed = false;
   peer: Identity | null = null;
 
-  constructor(peers: GuestOwner, socket: GuestSocket) {
-    this.#peers = peers;
+  constructor(transport: GuestOwner, socket: GuestSocket) {
+    this.#transport = transport;
     this.#socket = socket;
-    this.#cutter = new FrameCutter(this, peers.pool, peerHelloBytesMax);
+    this.#decoder = new FrameCutter(this, transport.pool, peerHelloBytesMax);
     this.#deadline = setTimeout(() => this.close(), peerHandshakeMs);
     socket.setNoDelay(true);
   }
 
   received(chunk: Uint8Array): void {
     if (this.#closed) return;
-    // Plain from here on: `slice` of a Buffer would not copy.
-    this.#cutter.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength));
+    // Convert the Buffer, whose `slice` does not copy.
+    this.#decoder.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength));
     if (this.peer === null) return;
-    if (this.#cutter.partial) this.#cutter.pull(this.#read);
-    this.#peers.sink.idle?.();
+    if (this.#decoder.partial) this.#decoder.pull(this.#read);
+    this.#transport.sink.idle?.();
   }
 
-  /** For the cutter: into a buffer, what the socket has. */
+  /** Reads from the socket directly into the decoder's buffer. */
   readonly #read = (target: Uint8Array, start: number, end: number): number =>
     this.#closed ? 0 : receiveFrom(descriptorOf(this.#socket), target.subarray(start, end));
 
@@ -73,41 +74,41 @@ export class Guest implements FrameSink {
 
   frame(bytes: Uint8Array, start: number, end: number): void {
     const frame = bytes.subarray(start, end);
-    if (this.peer !== null) return this.#peers.deliver(this.peer.node, frame);
-    const step = this.#judge(frame);
-    if (step.kind === "nonsense") return this.close();
+    if (this.peer !== null) return this.#transport.deliver(this.peer.node, frame);
+    const step = this.#authenticate(frame);
+    if (step.kind === "malformed") return this.close();
     if (step.bytes !== null) this.send(step.bytes);
-    if (step.kind === "refused") this.#refuse(step.why);
-    if (step.kind === "known") this.#know(step.peer);
+    if (step.kind === "rejected") this.#reject(step.reason);
+    if (step.kind === "authenticated") this.#activate(step.peer);
   }
 
-  #judge(frame: Uint8Array): Step {
-    if (!trusted(this.#peers.self, this.#socket.remoteAddress)) return refuse("secret");
+  #authenticate(frame: Uint8Array): Step {
+    if (!trusted(this.#transport.self, this.#socket.remoteAddress)) return refuse("secret");
     if (this.#handshake === null) {
-      this.#peers = this.#peers.ownerOf(channelOf(frame));
-      const { self, channel } = this.#peers;
+      this.#transport = this.#transport.ownerOf(channelOf(frame));
+      const { self, channel } = this.#transport;
       this.#handshake = new Accepting(self, self.secret ?? "", channel);
     }
     const step = this.#handshake.take(frame);
-    const isTaken = step.kind === "known" && this.#peers.isTaken(step.peer);
+    const isTaken = step.kind === "authenticated" && this.#transport.isTaken(step.peer);
     return isTaken ? refuse("node-id-in-use") : step;
   }
 
-  #know(peer: Identity): void {
+  #activate(peer: Identity): void {
     this.peer = peer;
     if (this.#deadline !== null) clearTimeout(this.#deadline);
     this.#deadline = null;
-    // The other side has to hear its welcome before it sends anything, so nothing is in the old one.
-    this.#cutter = new FrameCutter(this, this.#peers.pool, peerFrameBytesMax);
+    // The peer sends nothing until it has the welcome, so the old decoder holds no bytes.
+    this.#decoder = new FrameCutter(this, this.#transport.pool, peerFrameBytesMax);
     keepAlive(this.#socket);
-    this.#peers.met(this, peer.node);
+    this.#transport.met(this, peer.node);
   }
 
-  #refuse(why: Refused): void {
-    // A node that finds itself among the addresses that it was given is no news.
-    const level = why === "self" ? "debug" : "warn";
+  #reject(reason: Refused): void {
+    // A node normally finds its own address among the bootstrap servers.
+    const level = reason === "self" ? "debug" : "warn";
     const from = this.#socket.remoteAddress;
-    this.#peers.log[level]("peer-refused", { from, because: why, remedy: remedies[why] });
+    this.#transport.log[level]("peer-rejected", { from, reason, remedy: remedies[reason] });
     this.close();
   }
 
@@ -132,7 +133,7 @@ export class Guest implements FrameSink {
     if (this.#closed) return;
     this.#closed = true;
     if (this.#deadline !== null) clearTimeout(this.#deadline);
-    this.#cutter.release();
-    this.#peers.left(this);
+    this.#decoder.release();
+    this.#transport.left(this);
   }
 }

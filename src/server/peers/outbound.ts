@@ -1,7 +1,7 @@
-// A connection that this node makes to another one, and makes again when it is lost: at once at
-// first, then with growing pauses. It carries frames away and brings none.
+// A connection from this node to a peer. It reconnects immediately after a failure, then with
+// exponential backoff. After the handshake it receives only responses on the request channel.
 //
-//   waiting -> dialling -> greeting -> up -> waiting ...          any -> forgotten
+//   waiting -> connecting -> handshaking -> up -> waiting ...          any -> removed
 
 import type { Socket } from "bun";
 import { formatAddress } from "../../base/address.ts";
@@ -19,47 +19,47 @@ import { Dialling, type Identity, type Refused, remedies } from "./handshake.ts"
 import { keepAlive } from "./keep_alive.ts";
 import { Outbox } from "./outbox.ts";
 
-type LinkSocket = Socket<Attempt>;
+type OutboundSocket = Socket<Attempt>;
 
-/** One dial and what became of it; events of an older one mean nothing any more. */
+/** One connection attempt. Socket events from an earlier attempt are ignored. */
 interface Attempt {
   readonly handshake: Dialling;
-  cutter: FrameCutter;
+  decoder: FrameCutter;
 }
 
 export interface LinkOwner extends Company {
-  /** It has found out who answers. False: another one leads there already. */
-  linked(link: Link, node: NodeId): boolean;
-  unlinked(link: Link, node: NodeId, why: Loss): void;
-  /** Nobody listens any more at the address where the node was, or should be. */
+  /** Registers an authenticated connection. Returns false if the node already has one. */
+  linked(connection: Link, node: NodeId): boolean;
+  unlinked(connection: Link, node: NodeId, reason: Loss): void;
+  /** An address of the node refused the connection. */
   refused(node: NodeId): void;
-  /** This node itself is what answers at an address that it was given. */
+  /** The address turned out to be this node's own. */
   answersItself(address: PeerAddress): void;
 }
 
 export class Link implements FrameSink {
-  readonly #peers: LinkOwner;
+  readonly #transport: LinkOwner;
   #address: PeerAddress;
-  #state: "waiting" | "dialling" | "greeting" | "up" | "forgotten" = "waiting";
+  #state: "waiting" | "connecting" | "handshaking" | "up" | "removed" = "waiting";
   #attempt: Attempt | null = null;
-  #socket: LinkSocket | null = null;
-  /** Of the next dial, or for the end of the handshake. */
+  #socket: OutboundSocket | null = null;
+  /** The reconnect timer or the handshake timeout. */
   #timer: Timer | null = null;
-  #pauseMs = peerRedialMsMin;
-  /** Who was there last. */
+  #backoffMs = peerRedialMsMin;
+  /** The node that last authenticated at this address. */
   lastNode: NodeId | null = null;
   #upSince = 0;
-  /** Nobody listens there, or did when it was dialled last. */
+  /** The last attempt failed with ECONNREFUSED. */
   isRefused = false;
-  /** What was said of this address already, until it is up again. */
-  readonly #told = new Set<string>();
+  /** Errors already logged since the connection was last up. */
+  readonly #loggedErrors = new Set<string>();
   outbox = new Outbox();
   dirty = false;
-  /** Who answers, while it is up. */
+  /** The peer's identity while the connection is up. */
   peer: Identity | null = null;
 
-  constructor(peers: LinkOwner, address: PeerAddress) {
-    this.#peers = peers;
+  constructor(transport: LinkOwner, address: PeerAddress) {
+    this.#transport = transport;
     this.#address = address;
   }
 
@@ -71,166 +71,169 @@ export class Link implements FrameSink {
     return this.#node === node;
   }
 
-  /** Who was met there, or else who should be. */
+  /** The node last seen at this address, or else the expected node. */
   get #node(): NodeId | null {
     return this.lastNode ?? this.#address.node;
   }
 
   /**
-   * The peer lives: nobody waits for the next dial, nor for one that no host has answered. That one may
-   * go to an address that the name had before; so may the new one, as names are remembered for a second
-   * at least, and it does not get long.
+   * Skips the backoff or abandons a hanging connect, because the peer is known to be alive. That
+   * connect may use a stale DNS result. So may the new one, because results are cached for at least
+   * a second, and it therefore gets a short timeout.
    */
   hurry(): void {
-    if (this.#state === "waiting" || this.#state === "dialling") this.dial(peerRedialMsMax);
+    if (this.#state === "waiting" || this.#state === "connecting") this.dial(peerRedialMsMax);
   }
 
   dial(limitMs = peerHandshakeMs): void {
-    this.#setTimer(limitMs, () => this.#lost("closed"));
-    this.#state = "dialling";
-    const { self, channel, pool } = this.#peers;
+    this.#setTimer(limitMs, () => this.#fail("closed"));
+    this.#state = "connecting";
+    const { self, channel, pool } = this.#transport;
     const attempt: Attempt = {
       handshake: new Dialling(self, self.secret ?? "", channel),
-      cutter: new FrameCutter(this, pool, peerHelloBytesMax),
+      decoder: new FrameCutter(this, pool, peerHelloBytesMax),
     };
     this.#attempt = attempt;
-    const current = (): boolean => this.#attempt === attempt;
+    const isCurrent = (): boolean => this.#attempt === attempt;
     const { host, port } = this.#address;
     Bun.connect<Attempt>({
       hostname: host,
       port,
       data: attempt,
       socket: {
-        open: (socket) => (current() ? this.#greet(socket, attempt) : void socket.end()),
+        open: (socket) => (isCurrent() ? this.#startHandshake(socket, attempt) : void socket.end()),
         data: (_, chunk) => {
-          if (current()) this.#received(chunk, attempt);
+          if (isCurrent()) this.#receive(chunk, attempt);
         },
         drain: (socket) => {
-          if (current()) this.outbox.flush(socket);
+          if (isCurrent()) this.outbox.flush(socket);
         },
         close: (_, error) => {
-          if (current()) this.#lost(error === undefined ? "closed" : "reset");
+          if (isCurrent()) this.#fail(error === undefined ? "closed" : "reset");
         },
         error: () => {
-          if (current()) this.#lost("reset");
+          if (isCurrent()) this.#fail("reset");
         },
       },
     }).catch((error: unknown) => {
-      if (current()) this.#unreachable(error);
+      if (isCurrent()) this.#handleConnectError(error);
     });
   }
 
-  #greet(socket: LinkSocket, { handshake }: Attempt): void {
+  #startHandshake(socket: OutboundSocket, { handshake }: Attempt): void {
     this.#socket = socket;
-    if (!trusted(this.#peers.self, socket.remoteAddress)) return this.#refused("secret");
-    this.#state = "greeting";
+    if (!trusted(this.#transport.self, socket.remoteAddress))
+      return this.#handleRejection("secret");
+    this.#state = "handshaking";
     socket.setNoDelay(true);
-    this.#say(handshake.hello);
+    this.#sendHandshake(handshake.hello);
   }
 
-  #received(chunk: Uint8Array, { cutter }: Attempt): void {
-    cutter.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength));
+  #receive(chunk: Uint8Array, { decoder }: Attempt): void {
+    decoder.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength));
   }
 
   accepts(): boolean {
-    return this.#state === "greeting" || this.#state === "up";
+    return this.#state === "handshaking" || this.#state === "up";
   }
 
   badLength(): void {
-    this.#complain("peer-speaks-otherwise", "something else than Pyralog listens there");
-    this.#lost("closed");
+    this.#logOnce("peer-protocol-mismatch", "the address is not a Pyralog peer listener");
+    this.#fail("closed");
   }
 
   frame(bytes: Uint8Array, start: number, end: number): void {
     if (this.#attempt === null) return;
-    if (this.peer !== null) return this.#peers.deliver(this.peer.node, bytes.subarray(start, end));
+    if (this.peer !== null)
+      return this.#transport.deliver(this.peer.node, bytes.subarray(start, end));
     const step = this.#attempt.handshake.take(bytes.subarray(start, end));
     switch (step.kind) {
-      case "say":
-        return this.#say(step.bytes);
-      case "known":
-        this.#attempt.cutter = new FrameCutter(this, this.#peers.pool, peerFrameBytesMax);
-        return this.#know(step.peer);
-      case "refused":
-        return this.#refused(step.why);
-      case "nonsense":
+      case "send":
+        return this.#sendHandshake(step.bytes);
+      case "authenticated":
+        this.#attempt.decoder = new FrameCutter(this, this.#transport.pool, peerFrameBytesMax);
+        return this.#activate(step.peer);
+      case "rejected":
+        return this.#handleRejection(step.reason);
+      case "malformed":
         return this.badLength();
     }
   }
 
-  #know(peer: Identity): void {
+  #activate(peer: Identity): void {
     const { node } = this.#address;
-    // Nodes may have taken each other's addresses, and find a leader only if they speak.
+    // Keep the connection: nodes that swapped addresses still need to elect a controller.
     if (node !== null && node !== peer.node)
-      this.#complain("peer-is-another", `node ${peer.node} answers where node ${node} was`);
+      this.#logOnce("peer-id-mismatch", `expected node ${node}, found node ${peer.node}`);
     this.peer = peer;
     this.#state = "up";
     this.lastNode = peer.node;
     this.#upSince = performance.now();
     this.isRefused = false;
     this.#setTimer(0, null);
-    this.#pauseMs = peerRedialMsMin;
+    this.#backoffMs = peerRedialMsMin;
     if (this.#socket !== null) keepAlive(this.#socket);
-    this.#told.clear();
-    if (this.#peers.linked(this, peer.node)) return;
-    // It waits until the other address is of no use any more.
+    this.#loggedErrors.clear();
+    if (this.#transport.linked(this, peer.node)) return;
+    // Stay idle until the connection to the node's other address fails.
     this.#end();
     this.#state = "waiting";
   }
 
-  #refused(why: Refused): void {
-    if (why === "self") {
-      this.lastNode = this.#peers.self.node;
-      this.#peers.answersItself(this.#address);
+  #handleRejection(reason: Refused): void {
+    if (reason === "self") {
+      this.lastNode = this.#transport.self.node;
+      this.#transport.answersItself(this.#address);
       return this.forget();
     }
-    this.#complain("peer-refuses", why, remedies[why]);
-    this.#pauseMs = peerRedialMsMax;
-    this.#lost("closed");
+    this.#logOnce("rejected-by-peer", reason, remedies[reason]);
+    this.#backoffMs = peerRedialMsMax;
+    this.#fail("closed");
   }
 
-  #unreachable(error: unknown): void {
+  #handleConnectError(error: unknown): void {
     const code = error instanceof Error && "code" in error ? String(error.code) : String(error);
-    this.#complain("peer-unreachable", code);
+    this.#logOnce("peer-unreachable", code);
     const node = this.#node;
     if (code === "ECONNREFUSED" && node !== null && !this.isRefused) {
       this.isRefused = true;
-      this.#peers.refused(node);
+      this.#transport.refused(node);
     }
-    if (this.#state === "dialling") this.#lost("refused");
+    if (this.#state === "connecting") this.#fail("refused");
   }
 
-  /** The attempt or the connection is over; the next one follows after a pause. */
-  #lost(why: Loss): void {
+  /** Tears down the attempt or connection and schedules the next attempt. */
+  #fail(reason: Loss): void {
     const wasUp = this.#state === "up";
     const node = this.peer?.node;
     this.#end();
     this.#state = "waiting";
-    if (wasUp && node !== undefined) this.#peers.unlinked(this, node, why);
-    // The sink may have changed its mind about this peer.
+    if (wasUp && node !== undefined) this.#transport.unlinked(this, node, reason);
+    // The sink may have removed or reconnected this peer.
     if (this.#state !== "waiting") return;
-    // Two nodes with one id would take each other's place without end.
+    // Back off after a short-lived connection, or two nodes with one ID would evict each other
+    // forever.
     if (wasUp && performance.now() - this.#upSince > peerRedialMsMax) return this.dial();
-    this.#setTimer(this.#pauseMs * (0.5 + Math.random()), () => this.dial());
-    this.#pauseMs = Math.min(this.#pauseMs * 2, peerRedialMsMax);
+    this.#setTimer(this.#backoffMs * (0.5 + Math.random()), () => this.dial());
+    this.#backoffMs = Math.min(this.#backoffMs * 2, peerRedialMsMax);
   }
 
-  /** Another connection to the same peer. */
+  /** Closes the connection and connects again. */
   renew(): void {
-    this.#lost("closed");
+    this.#fail("closed");
   }
 
   forget(): void {
     const node = this.peer?.node;
     this.#end();
-    this.#state = "forgotten";
+    this.#state = "removed";
     this.#setTimer(0, null);
-    if (node !== undefined) this.#peers.unlinked(this, node, "closed");
+    if (node !== undefined) this.#transport.unlinked(this, node, "closed");
   }
 
   #end(): void {
     const socket = this.#socket;
-    this.#attempt?.cutter.release();
+    this.#attempt?.decoder.release();
     this.#attempt = null;
     this.#socket = null;
     this.peer = null;
@@ -238,7 +241,7 @@ export class Link implements FrameSink {
     socket?.end();
   }
 
-  /** False: too much waits for it. */
+  /** Returns false if the send buffer is full. */
   send(parts: readonly Uint8Array[]): boolean {
     return this.outbox.put(parts, this.#socket);
   }
@@ -248,22 +251,22 @@ export class Link implements FrameSink {
     if (this.#socket !== null) this.outbox.flush(this.#socket);
   }
 
-  #say(message: Uint8Array): void {
+  #sendHandshake(message: Uint8Array): void {
     this.send([message]);
     this.flush();
   }
 
-  /** Once for each reason, until the peer is up: it is dialled again and again. */
-  #complain(event: string, because: string, remedy = ""): void {
-    if (this.#told.has(event + because)) return;
-    this.#told.add(event + because);
+  /** Logs each distinct error once per outage, not on every attempt. */
+  #logOnce(event: string, reason: string, remedy = ""): void {
+    if (this.#loggedErrors.has(event + reason)) return;
+    this.#loggedErrors.add(event + reason);
     const { host, port } = this.#address;
     const fields = {
       peer: formatAddress({ host, port }),
-      because,
+      reason,
       ...(remedy === "" ? {} : { remedy }),
     };
-    this.#peers.log[event === "peer-unreachable" ? "info" : "warn"](event, fields);
+    this.#transport.log[event === "peer-unreachable" ? "info" : "warn"](event, fields);
   }
 
   #setTimer(afterMs: number, then: (() => void) | null): void {

@@ -1,6 +1,5 @@
-// Frames that wait for the socket of one peer, one behind the other in one buffer. It leaves by one
-// write for everything since the last, and is bounded: what does not fit is not taken. A large part goes
-// to the socket at once from where it lies; only what that does not take is copied.
+// The bounded send buffer of one peer connection. Small frames are coalesced into one write per
+// flush. A large part is written directly from its source, and only the unsent rest is copied.
 
 import type { Socket } from "bun";
 import { assert } from "../../base/assert.ts";
@@ -9,11 +8,11 @@ import { sendTo } from "../../storage/storage.ts";
 import { descriptorOf } from "../kafka/descriptor.ts";
 
 const bytesMin = 16 * 1024;
-/** A larger buffer is given to the collector when it is empty. */
-const keptBytesMax = 4 * 1024 * 1024;
-/** Parts from here on do not wait for the flush. */
-const sentAtOnceBytesMin = 64 * 1024;
-const nothing = new Uint8Array(0);
+/** A larger buffer is released once it is empty. */
+const retainedBytesMax = 4 * 1024 * 1024;
+/** Parts of at least this size are written without waiting for the flush. */
+const directWriteBytesMin = 64 * 1024;
+const empty = new Uint8Array(0);
 
 export class Outbox {
   #bytes = new Uint8Array(bytesMin);
@@ -24,7 +23,7 @@ export class Outbox {
     return this.#end - this.#start;
   }
 
-  /** One frame: its length, then its parts. False: too much waits already. */
+  /** Queues the parts as one length-prefixed frame. Returns false if the buffer is full. */
   put(parts: readonly Uint8Array[], socket: Socket<unknown> | null): boolean {
     let length = 0;
     for (const part of parts) length += part.byteLength;
@@ -40,42 +39,42 @@ export class Outbox {
     bytes[this.#end + 3] = length;
     this.#end += 4;
     for (const part of parts) {
-      const isLarge = part.byteLength >= sentAtOnceBytesMin;
-      const left = isLarge && socket !== null ? this.#sendNow(part, socket) : part;
-      this.#reserve(left.byteLength);
-      this.#bytes.set(left, this.#end);
-      this.#end += left.byteLength;
+      const isLarge = part.byteLength >= directWriteBytesMin;
+      const rest = isLarge && socket !== null ? this.#sendNow(part, socket) : part;
+      this.#reserve(rest.byteLength);
+      this.#bytes.set(rest, this.#end);
+      this.#end += rest.byteLength;
     }
     return true;
   }
 
-  /** Everything that waits and a part behind it; returns what the socket did not take of the part. */
+  /** Writes the buffered bytes followed by `part`, and returns the unsent rest of `part`. */
   #sendNow(part: Uint8Array, socket: Socket<unknown>): Uint8Array {
     const before = this.#bytes.subarray(this.#start, this.#end);
-    const taken = sendTo(descriptorOf(socket), before, part, nothing);
-    this.#start += Math.min(taken, before.byteLength);
-    return part.subarray(Math.max(0, taken - before.byteLength));
+    const written = sendTo(descriptorOf(socket), before, part, empty);
+    this.#start += Math.min(written, before.byteLength);
+    return part.subarray(Math.max(0, written - before.byteLength));
   }
 
-  /** Hands to the socket what it takes. */
+  /** Writes as much as the socket accepts. */
   flush(socket: Socket<unknown>): void {
     if (this.pending === 0) return;
-    const taken = socket.write(this.#bytes, this.#start, this.pending);
-    if (taken > 0) this.#start += taken;
+    const written = socket.write(this.#bytes, this.#start, this.pending);
+    if (written > 0) this.#start += written;
     if (this.#start < this.#end) return;
     this.#start = 0;
     this.#end = 0;
-    if (this.#bytes.byteLength > keptBytesMax) this.#bytes = new Uint8Array(bytesMin);
+    if (this.#bytes.byteLength > retainedBytesMax) this.#bytes = new Uint8Array(bytesMin);
   }
 
-  /** Moves what waits to the front while that is the smaller part, else to a larger buffer. */
-  #reserve(wanted: number): void {
-    if (this.#end + wanted <= this.#bytes.byteLength) return;
+  /** Compacts the buffer if it would be at most half full, and grows it otherwise. */
+  #reserve(count: number): void {
+    if (this.#end + count <= this.#bytes.byteLength) return;
     const { pending } = this;
     const old = this.#bytes;
-    if (pending + wanted > old.byteLength / 2) {
+    if (pending + count > old.byteLength / 2) {
       let size = old.byteLength;
-      while (size < 2 * (pending + wanted)) size *= 2;
+      while (size < 2 * (pending + count)) size *= 2;
       this.#bytes = new Uint8Array(size);
     }
     this.#bytes.set(old.subarray(this.#start, this.#end), 0);

@@ -10,10 +10,10 @@ import { type PeerAddress, Peers, type PeerSelf, type PeerSink } from "./peers.t
 
 const library = resolveLibrary(".");
 if (library.kind !== "found") throw new Error(library.tried.join("\n"));
-Store.of(library.path, 0); // loads it
+Store.of(library.path, 0); // Loads the native socket calls.
 
-/** A node that writes down what it is told. */
-class Witness implements PeerSink {
+/** A node that records its frames, connection events and log lines. */
+class TestNode implements PeerSink {
   readonly frames: string[] = [];
   readonly events: string[] = [];
   readonly lines: string[] = [];
@@ -54,8 +54,8 @@ class Witness implements PeerSink {
   up(node: NodeId): void {
     this.events.push(`up ${node}`);
   }
-  down(node: NodeId, why: string): void {
-    this.events.push(`${why} ${node}`);
+  down(node: NodeId, reason: string): void {
+    this.events.push(`${reason} ${node}`);
   }
 }
 
@@ -67,12 +67,12 @@ afterEach(() => {
   for (const peers of open.splice(0)) peers.close();
 });
 
-function text(words: string): Uint8Array {
-  return new TextEncoder().encode(words);
+function text(content: string): Uint8Array {
+  return new TextEncoder().encode(content);
 }
 
-test("server: every node dials every other, and frames arrive whole and in order", async () => {
-  const nodes = [one, two, three].map((node) => new Witness({ node }));
+test("server: all nodes connect to each other, and frames arrive intact and in order", async () => {
+  const nodes = [one, two, three].map((node) => new TestNode({ node }));
   for (const { peers } of nodes) peers.know(nodes.map((each) => each.address));
   await until("all are connected", () => nodes.every((each) => each.events.length === 2));
   for (const { peers } of nodes)
@@ -82,7 +82,7 @@ test("server: every node dials every other, and frames arrive whole and in order
           self.node !== peers.self.node,
         );
   for (const { peers } of nodes) peers.flush();
-  await until("all frames are there", () => nodes.every((each) => each.frames.length === 6));
+  await until("all frames arrive", () => nodes.every((each) => each.frames.length === 6));
   for (const { frames, peers } of nodes) {
     for (const from of [1, 2, 3].filter((node) => node !== peers.self.node))
       expect(frames.filter((each) => each.startsWith(`${from} `))).toEqual([
@@ -94,36 +94,36 @@ test("server: every node dials every other, and frames arrive whole and in order
   expect(nodes.every((each) => each.idles > 0)).toBe(true);
 });
 
-test("server: a peer that ends is gone at once, and is dialled until it is back", async () => {
-  const [here, there] = [new Witness({ node: one }), new Witness({ node: two })];
-  const { address } = there;
-  here.peers.know([address]);
-  await until("up", () => here.events.length === 1);
-  there.peers.close();
-  await until("refused", () => here.events.at(-1) === "refused 2");
-  expect(here.events).toEqual(["up 2", "closed 2", "refused 2"]);
-  expect(here.peers.send(two, [text("x")])).toBe(false);
-  new Witness({ node: two }, "data", address.port);
-  await until("up again", () => here.events.at(-1) === "up 2");
-  expect(here.events).toEqual(["up 2", "closed 2", "refused 2", "up 2"]);
+test("server: a closed peer is reported immediately and reconnected when it returns", async () => {
+  const [local, remote] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  const { address } = remote;
+  local.peers.know([address]);
+  await until("up", () => local.events.length === 1);
+  remote.peers.close();
+  await until("refused", () => local.events.at(-1) === "refused 2");
+  expect(local.events).toEqual(["up 2", "closed 2", "refused 2"]);
+  expect(local.peers.send(two, [text("x")])).toBe(false);
+  new TestNode({ node: two }, "data", address.port);
+  await until("up again", () => local.events.at(-1) === "up 2");
+  expect(local.events).toEqual(["up 2", "closed 2", "refused 2", "up 2"]);
 });
 
-test("server: a peer that has moved is not gone when its old address refuses, only when both do", async () => {
-  const old = new Witness({ node: two });
+test("server: a peer that moved is reported as refused only when all its addresses refuse", async () => {
+  const old = new TestNode({ node: two });
   old.peers.close();
-  const [here, there] = [new Witness({ node: one }), new Witness({ node: two })];
-  here.peers.know([{ ...there.address, node: null }]);
-  await until("up", () => here.events.length === 1);
-  here.peers.know([old.address, { ...there.address, node: null }]);
-  await until("refused", () => here.lines.some((line) => line.includes("ECONNREFUSED")));
-  expect(here.events).toEqual(["up 2"]);
-  there.peers.close();
-  await until("gone", () => here.events.at(-1) === "refused 2");
-  expect(here.events).toEqual(["up 2", "closed 2", "refused 2"]);
+  const [local, remote] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  local.peers.know([{ ...remote.address, node: null }]);
+  await until("up", () => local.events.length === 1);
+  local.peers.know([old.address, { ...remote.address, node: null }]);
+  await until("refused", () => local.lines.some((line) => line.includes("ECONNREFUSED")));
+  expect(local.events).toEqual(["up 2"]);
+  remote.peers.close();
+  await until("gone", () => local.events.at(-1) === "refused 2");
+  expect(local.events).toEqual(["up 2", "closed 2", "refused 2"]);
 });
 
-/** A host that answers no dial: one connection fills what it would accept. */
-const swallowing = `
+/** A listener whose accept queue is full, so that further connects hang. */
+const fullBacklogScript = `
 import socket, sys
 host = socket.socket()
 host.bind(("127.0.0.1", 0))
@@ -133,16 +133,16 @@ print(host.getsockname()[1], flush=True)
 sys.stdin.read()
 `;
 
-/** Dials to this port of loopback that nobody has answered yet. */
-function dialsTo(port: number): number {
+/** Counts the sockets in SYN_SENT to this port. */
+function pendingConnects(port: number): number {
   const sent = `:${port.toString(16).toUpperCase().padStart(4, "0")} 02 `;
   return readFileSync("/proc/net/tcp", "utf8").split(sent).length - 1;
 }
 
-test("server: a peer that is heard from is dialled anew, though an older dial waits for an answer", async () => {
-  const host = Bun.spawn(["python3", "-c", swallowing], { stdin: "pipe", stdout: "pipe" });
+test("server: an inbound connection from a peer replaces a hanging connect to it", async () => {
+  const host = Bun.spawn(["python3", "-c", fullBacklogScript], { stdin: "pipe", stdout: "pipe" });
   const { setTimeout: start } = globalThis;
-  // No dial is given up here: only the peer can bring about another.
+  // Disable the connect timeout, so that only the peer can trigger a second attempt.
   const timer = spyOn(globalThis, "setTimeout").mockImplementation(
     Object.assign(
       (run: () => void, ms?: number) => start(ms === peerHandshakeMs ? () => {} : run, ms),
@@ -152,87 +152,87 @@ test("server: a peer that is heard from is dialled anew, though an older dial wa
   try {
     const { value } = await host.stdout.getReader().read();
     const port = Number(new TextDecoder().decode(value));
-    const here = new Witness({ node: one });
-    here.peers.know([{ node: two, host: "127.0.0.1", port }]);
-    await until("the dial waits", () => dialsTo(port) === 1);
-    const there = new Witness({ node: two });
-    there.peers.know([here.address]);
-    await until("there is another dial", () => dialsTo(port) > 1);
+    const local = new TestNode({ node: one });
+    local.peers.know([{ node: two, host: "127.0.0.1", port }]);
+    await until("the connect hangs", () => pendingConnects(port) === 1);
+    const remote = new TestNode({ node: two });
+    remote.peers.know([local.address]);
+    await until("a second connect starts", () => pendingConnects(port) > 1);
   } finally {
     timer.mockRestore();
     host.kill();
   }
 });
 
-test("server: a cut is silence both ways without the loss of a connection, until it is healed", async () => {
-  const all = [one, two, three].map((node) => new Witness({ node }));
-  const [here, there, other] = all;
-  if (here === undefined || there === undefined || other === undefined) throw new Error("three");
+test("server: a simulated network partition drops frames both ways and keeps connections open", async () => {
+  const all = [one, two, three].map((node) => new TestNode({ node }));
+  const [local, remote, other] = all;
+  if (local === undefined || remote === undefined || other === undefined) throw new Error("three");
   for (const { peers } of all) peers.know(all.map((each) => each.address));
   await until("all are connected", () => all.every((each) => each.events.length === 2));
-  const say = (from: Witness, to: NodeId, words: string): void => {
-    expect(from.peers.send(to, [text(words)])).toBe(true);
+  const sendText = (from: TestNode, to: NodeId, content: string): void => {
+    expect(from.peers.send(to, [text(content)])).toBe(true);
     from.peers.flush();
   };
-  here.peers.cut(new Set([two]));
-  say(here, two, "lost");
-  say(there, one, "lost");
-  say(here, three, "heard");
-  say(other, one, "heard");
-  // It goes the way of the lost one, behind it.
-  await until("others hear", () => other.frames.length + here.frames.length === 2);
-  expect([here.events.length, there.events.length]).toEqual([2, 2]);
-  here.peers.cut(new Set());
-  const isBack = ({ events }: Witness, node: number) =>
+  local.peers.cut(new Set([two]));
+  sendText(local, two, "lost");
+  sendText(remote, one, "lost");
+  sendText(local, three, "heard");
+  sendText(other, one, "heard");
+  // These frames were sent after the dropped ones.
+  await until("the other frames arrive", () => other.frames.length + local.frames.length === 2);
+  expect([local.events.length, remote.events.length]).toEqual([2, 2]);
+  local.peers.cut(new Set());
+  const isBack = ({ events }: TestNode, node: number) =>
     events.filter((each) => each === `up ${node}`).length === 2;
-  await until("both have connected anew", () => isBack(here, 2) && isBack(there, 1));
-  say(here, two, "again");
-  say(there, one, "again");
-  await until("both hear", () => here.frames.length === 2 && there.frames.length === 1);
-  expect([here.frames, there.frames]).toEqual([["3 heard", "2 again"], ["1 again"]]);
+  await until("both have reconnected", () => isBack(local, 2) && isBack(remote, 1));
+  sendText(local, two, "again");
+  sendText(remote, one, "again");
+  await until("both frames arrive", () => local.frames.length === 2 && remote.frames.length === 1);
+  expect([local.frames, remote.frames]).toEqual([["3 heard", "2 again"], ["1 again"]]);
 });
 
-test("server: a peer that nobody has met is told to be refused, once", async () => {
-  const gone = new Witness({ node: two });
+test("server: a peer that never connected is reported as refused once", async () => {
+  const gone = new TestNode({ node: two });
   gone.peers.close();
-  const here = new Witness({ node: one });
-  here.peers.know([gone.address]);
-  await until("told", () => here.events.length > 0);
-  here.peers.know([]);
-  expect(here.events).toEqual(["refused 2"]);
+  const local = new TestNode({ node: one });
+  local.peers.know([gone.address]);
+  await until("reported", () => local.events.length > 0);
+  local.peers.know([]);
+  expect(local.events).toEqual(["refused 2"]);
 });
 
-test("server: a node whose id is in use on another disk is refused, until the first one is gone", async () => {
-  const [here, first] = [new Witness({ node: one }), new Witness({ node: two })];
-  first.peers.know([here.address]);
+test("server: a duplicate node ID is rejected until the original disconnects", async () => {
+  const [local, first] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  first.peers.know([local.address]);
   await until("the first is up", () => first.events.length === 1);
-  const second = new Witness({ node: two, disk: "another-disk-xxxxxxxxx" });
-  second.peers.know([here.address]);
-  await until("the second is told", () =>
+  const second = new TestNode({ node: two, disk: "another-disk-xxxxxxxxx" });
+  second.peers.know([local.address]);
+  await until("the duplicate is rejected", () =>
     second.lines.some((line) => line.includes("two nodes have the same server.node_id")),
   );
   first.peers.send(one, [text("here still")]);
   first.peers.flush();
-  await until("the first is heard", () => here.frames.length === 1);
+  await until("the original's frame arrives", () => local.frames.length === 1);
   expect([first.events, second.events]).toEqual([["up 1"], []]);
   first.peers.close();
-  await until("the second is let in", () => second.events.length === 1);
+  await until("the second is accepted", () => second.events.length === 1);
 });
 
-test("server: an address without a node leads to whoever answers, also to the node itself", async () => {
-  const [here, there] = [new Witness({ node: one, cluster: null }), new Witness({ node: two })];
-  const nameless = [here, there].map((each) => ({ ...each.address, node: null }));
-  here.peers.know(nameless);
-  await until("found", () => here.peers.ownAddress !== null && here.events.length === 1);
-  expect(here.peers.ownAddress?.port).toBe(here.peers.port);
-  expect(here.peers.identityOf(two)).toMatchObject({ node: 2, cluster });
-  here.peers.know([there.address]);
-  expect(here.events).toEqual(["up 2"]);
-  here.peers.know([]);
-  expect(here.events).toEqual(["up 2", "closed 2"]);
+test("server: a bootstrap address resolves to the node listening there, including this one", async () => {
+  const [local, remote] = [new TestNode({ node: one, cluster: null }), new TestNode({ node: two })];
+  const bootstrap = [local, remote].map((each) => ({ ...each.address, node: null }));
+  local.peers.know(bootstrap);
+  await until("found", () => local.peers.ownAddress !== null && local.events.length === 1);
+  expect(local.peers.ownAddress?.port).toBe(local.peers.port);
+  expect(local.peers.identityOf(two)).toMatchObject({ node: 2, cluster });
+  local.peers.know([remote.address]);
+  expect(local.events).toEqual(["up 2"]);
+  local.peers.know([]);
+  expect(local.events).toEqual(["up 2", "closed 2"]);
 });
 
-const quarrels: readonly (readonly [string, Partial<PeerSelf>, Channel, string])[] = [
+const mismatches: readonly (readonly [string, Partial<PeerSelf>, Channel, string])[] = [
   ["another secret", { secret: "other" }, "data", "set the same cluster.secret"],
   ["no secret", { secret: null }, "data", "set the same cluster.secret"],
   ["another cluster", { cluster: "another-cluster-xxxxxx" }, "data", "belongs to another cluster"],
@@ -242,57 +242,57 @@ const quarrels: readonly (readonly [string, Partial<PeerSelf>, Channel, string])
     "data",
     "same server.node_id",
   ],
-  ["the other listener", {}, "control", "the other listener"],
+  ["the wrong channel", {}, "control", "are mixed up"],
   ["an older version", { levelKnown: 0, levelUsed: 0 }, "data", "upgrade it"],
 ];
 
-for (const [what, self, channel, remedy] of quarrels) {
-  test(`server: peers do not connect over ${what}, and say what to do`, async () => {
-    const here = new Witness({ node: one });
-    const there = new Witness({ node: two, ...self }, channel);
-    here.peers.know([{ ...there.address, node: null }]);
-    there.peers.know([{ ...here.address, node: null }]);
-    await until("both complain", () =>
-      [here, there].every(({ lines }) => lines.some((line) => line.includes(remedy))),
+for (const [what, self, channel, remedy] of mismatches) {
+  test(`server: a peer with ${what} is rejected, and the remedy is logged`, async () => {
+    const local = new TestNode({ node: one });
+    const remote = new TestNode({ node: two, ...self }, channel);
+    local.peers.know([{ ...remote.address, node: null }]);
+    remote.peers.know([{ ...local.address, node: null }]);
+    await until("both log it", () =>
+      [local, remote].every(({ lines }) => lines.some((line) => line.includes(remedy))),
     );
-    expect(here.events).toEqual([]);
-    expect(there.events).toEqual([]);
-    const complaints = here.lines.filter((line) => line.startsWith("peer-refuses"));
-    expect(complaints.length).toBe(1);
+    expect(local.events).toEqual([]);
+    expect(remote.events).toEqual([]);
+    const rejections = local.lines.filter((line) => line.startsWith("rejected-by-peer"));
+    expect(rejections.length).toBe(1);
   });
 }
 
-test("server: another node where one is expected is a peer, and gets no frame of that one", async () => {
-  const [here, there] = [new Witness({ node: one }), new Witness({ node: two })];
-  here.peers.know([{ ...there.address, node: three }]);
-  await until("found out", () => here.lines.some((line) => line.includes("peer-is-another")));
-  await until("up", () => here.events.length === 1);
-  expect(here.events).toEqual(["up 2"]);
-  expect(here.peers.send(three, [text("x")])).toBe(false);
+test("server: an unexpected node at an address connects but gets no frames for the expected one", async () => {
+  const [local, remote] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  local.peers.know([{ ...remote.address, node: three }]);
+  await until("found out", () => local.lines.some((line) => line.includes("peer-id-mismatch")));
+  await until("up", () => local.events.length === 1);
+  expect(local.events).toEqual(["up 2"]);
+  expect(local.peers.send(three, [text("x")])).toBe(false);
 });
 
-test("server: strangers are few, say at most 256 bytes, and are cut off when it is nonsense", async () => {
-  const here = new Witness({ node: one });
-  const { port } = here.peers;
+test("server: unauthenticated connections are limited in number and closed on invalid input", async () => {
+  const local = new TestNode({ node: one });
+  const { port } = local.peers;
   let closed = 0;
   const socket = { data: () => {}, close: () => void (closed += 1) };
   const dial = (): ReturnType<typeof Bun.connect> =>
     Bun.connect({ hostname: "127.0.0.1", port, socket });
-  const silent = await dial();
+  const idle = await dial();
   for (let i = 0; i < peerStrangersMax; i += 1) await dial();
-  await until("the oldest stranger has made room", () => closed === 1);
-  expect(silent.readyState).toBeLessThan(1);
+  await until("the oldest connection is evicted", () => closed === 1);
+  expect(idle.readyState).toBeLessThan(1);
   const long = await dial();
   long.write(new Uint8Array([0, 0, 1, 1]));
-  await until("a long hello is refused by its length", () => closed === 3);
-  const nonsense = await dial();
-  nonsense.write(new Uint8Array([0, 0, 0, 2, 1, 2]));
-  await until("nonsense is refused", () => closed === 4);
-  expect(here.frames).toEqual([]);
+  await until("an oversized hello is rejected", () => closed === 3);
+  const malformed = await dial();
+  malformed.write(new Uint8Array([0, 0, 0, 2, 1, 2]));
+  await until("a malformed hello is rejected", () => closed === 4);
+  expect(local.frames).toEqual([]);
 });
 
-/** Lets peers in and reads nothing afterwards. */
-function deaf(): PeerAddress {
+/** Starts a peer that completes the handshake and then stops reading. */
+function stalledPeer(): PeerAddress {
   const self = { node: two, disk: "disk-2".padEnd(22, "x"), cluster, levelKnown: 1, levelUsed: 1 };
   const listener = Bun.listen<Accepting>({
     hostname: "127.0.0.1",
@@ -303,7 +303,7 @@ function deaf(): PeerAddress {
         const step = socket.data.take(new Uint8Array(chunk).subarray(4));
         if (!("bytes" in step) || step.bytes === null) return;
         socket.write(new Uint8Array([0, 0, 0, step.bytes.byteLength, ...step.bytes]));
-        if (step.kind === "known") socket.pause();
+        if (step.kind === "authenticated") socket.pause();
       },
     },
   });
@@ -311,33 +311,33 @@ function deaf(): PeerAddress {
   return { node: two, host: "127.0.0.1", port: listener.port };
 }
 
-test("server: what waits for a peer that does not read is bounded", async () => {
-  const here = new Witness({ node: one });
-  here.peers.know([deaf()]);
-  await until("up", () => here.events.length === 1);
+test("server: the send buffer for a peer that does not read is bounded", async () => {
+  const local = new TestNode({ node: one });
+  local.peers.know([stalledPeer()]);
+  await until("up", () => local.events.length === 1);
   const part = new Uint8Array(peerFrameBytesMax / 2);
-  let taken = 0;
-  while (here.peers.send(two, [part, part])) {
-    here.peers.flush();
-    taken += 1;
-    expect(taken).toBeLessThan(20);
+  let queued = 0;
+  while (local.peers.send(two, [part, part])) {
+    local.peers.flush();
+    queued += 1;
+    expect(queued).toBeLessThan(20);
   }
-  expect(taken).toBeGreaterThan(2);
-  expect(here.events).toEqual(["up 2"]);
+  expect(queued).toBeGreaterThan(2);
+  expect(local.events).toEqual(["up 2"]);
 });
 
-test("server: the largest frames arrive while the socket takes them bit by bit", async () => {
-  const [here, there] = [new Witness({ node: one }), new Witness({ node: two })];
-  here.peers.know([there.address]);
-  await until("up", () => here.events.length === 1);
+test("server: maximum-size frames survive partial writes", async () => {
+  const [local, remote] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  local.peers.know([remote.address]);
+  await until("up", () => local.events.length === 1);
   const frame = new Uint8Array(peerFrameBytesMax);
   for (let sent = 0; sent < 8; ) {
-    if (here.peers.send(two, [frame])) sent += 1;
-    here.peers.flush();
+    if (local.peers.send(two, [frame])) sent += 1;
+    local.peers.flush();
     await Bun.sleep(0);
   }
-  here.peers.send(two, [text("last")]);
-  here.peers.flush();
-  await until("all is there", () => there.frames.length === 1);
-  expect(there.bytes).toBe(8 * peerFrameBytesMax + 4);
+  local.peers.send(two, [text("last")]);
+  local.peers.flush();
+  await until("all frames arrive", () => remote.frames.length === 1);
+  expect(remote.bytes).toBe(8 * peerFrameBytesMax + 4);
 });

@@ -1,10 +1,9 @@
-// Connections between nodes, the same for the control thread and the data thread. Every node dials
-// every other and sends on the connection that it made, so there are two for a pair, each for one
-// direction, and nobody has to decide whose is kept. handshake.ts makes sure who speaks.
+// The transport between nodes, used by the control thread and the data thread. Every node connects
+// to every other and sends on its own connection, so a pair has two connections and needs no
+// tie-break. handshake.ts authenticates them.
 //
-// A frame arrives whole or not at all, in the order in which it was sent, while a connection lasts;
-// whoever needs more sends again. Nothing is queued for a peer that is not there, and what waits for
-// one that is has a limit.
+// Within one connection, frames arrive complete and in order. Frames may be lost when it breaks,
+// and callers must resend. Nothing is queued for a disconnected peer, and send buffers are bounded.
 
 import type { TCPSocketListener } from "bun";
 import type { NodeId } from "../../base/ids.ts";
@@ -24,23 +23,23 @@ export class Peers implements LinkOwner, GuestOwner {
   readonly log: Log;
   readonly pool = new AssemblyPool();
   self: PeerSelf;
-  /** Which of the addresses that it was given leads to this node itself. */
+  /** The configured address that turned out to be this node's own. */
   ownAddress: PeerAddress | null = null;
-  /** By address. */
-  readonly #links = new Map<string, Link>();
-  /** Those that are up. */
+  /** By `host:port`. */
+  readonly #outbound = new Map<string, Link>();
+  /** Authenticated outbound connections. */
   readonly #up = new Map<NodeId, Link>();
-  readonly #strangers: Set<Guest>;
+  readonly #unauthenticated: Set<Guest>;
   /** Further channels on the same listener. They follow this transport's peer list. */
   readonly #channels: Peers[] = [];
-  readonly #guests = new Map<NodeId, Guest>();
-  /** Nodes whose frames vanish in both directions. */
-  #cut: ReadonlySet<NodeId> = new Set();
+  readonly #inbound = new Map<NodeId, Guest>();
+  /** Nodes whose frames are dropped in both directions. */
+  #blocked: ReadonlySet<NodeId> = new Set();
   #dirty: Link[] = [];
   #isClosed = false;
   readonly #listener: TCPSocketListener<Guest | undefined>;
 
-  /** Throws what `Bun.listen` throws when the address cannot be had. */
+  /** Throws the error from `Bun.listen` if the address cannot be bound. */
   static listen(options: PeerOptions): Peers {
     return new Peers(options, null);
   }
@@ -50,7 +49,7 @@ export class Peers implements LinkOwner, GuestOwner {
     this.channel = channel;
     this.sink = sink;
     this.log = log;
-    this.#strangers = parent === null ? new Set() : parent.#strangers;
+    this.#unauthenticated = parent === null ? new Set() : parent.#unauthenticated;
     this.#listener = parent === null ? this.#listen(host, port) : parent.#listener;
   }
 
@@ -59,7 +58,7 @@ export class Peers implements LinkOwner, GuestOwner {
       hostname: host,
       port,
       socket: {
-        open: (socket) => this.#welcome(socket),
+        open: (socket) => this.#accept(socket),
         data: (socket, chunk) => socket.data?.received(chunk),
         drain: (socket) => socket.data?.flush(),
         close: (socket) => socket.data?.ended(),
@@ -87,139 +86,139 @@ export class Peers implements LinkOwner, GuestOwner {
     return this.#listener.port;
   }
 
-  /** From now on the node belongs to this cluster. */
+  /** Sets the cluster ID and feature level for future handshakes. */
   join(cluster: string, levelUsed: number): void {
     this.self = { ...this.self, cluster, levelUsed };
     for (const channel of this.#channels) channel.join(cluster, levelUsed);
   }
 
-  /** Dials those that are new and forgets those that are not named any more. */
+  /** Connects to new addresses and disconnects from those that are no longer listed. */
   know(addresses: readonly PeerAddress[]): void {
     if (this.#isClosed) return;
     for (const channel of this.#channels) channel.know(addresses);
-    const wanted = new Map<string, PeerAddress>();
+    const targets = new Map<string, PeerAddress>();
     for (const each of addresses) {
       const key = `${each.host}:${each.port}`;
-      if (each.node !== this.self.node && !(wanted.get(key)?.node ?? null)) wanted.set(key, each);
+      if (each.node !== this.self.node && !(targets.get(key)?.node ?? null)) targets.set(key, each);
     }
-    for (const [key, link] of this.#links) {
-      if (wanted.has(key)) continue;
-      this.#links.delete(key);
-      link.forget();
+    for (const [key, outbound] of this.#outbound) {
+      if (targets.has(key)) continue;
+      this.#outbound.delete(key);
+      outbound.forget();
     }
-    for (const [key, address] of wanted) {
-      const link = this.#links.get(key);
-      if (link !== undefined) link.expect(address.node);
+    for (const [key, address] of targets) {
+      const outbound = this.#outbound.get(key);
+      if (outbound !== undefined) outbound.expect(address.node);
       else {
-        const made = new Link(this, address);
-        this.#links.set(key, made);
-        made.dial();
+        const created = new Link(this, address);
+        this.#outbound.set(key, created);
+        created.dial();
       }
     }
   }
 
-  /** Who answers at these addresses, which it was told to dial; null while one has not. */
+  /** Returns the nodes at these addresses, or null until every address has been reached. */
   answering(addresses: readonly Pick<PeerAddress, "host" | "port">[]): readonly NodeId[] | null {
     const nodes = new Set<NodeId>();
     for (const { host, port } of addresses) {
-      const node = this.#links.get(`${host}:${port}`)?.lastNode ?? null;
+      const node = this.#outbound.get(`${host}:${port}`)?.lastNode ?? null;
       if (node === null) return null;
       nodes.add(node);
     }
     return [...nodes];
   }
 
-  /** Who the peer is, while our connection to it is up. */
+  /** Returns the peer's identity if the outbound connection is up. */
   identityOf(node: NodeId): Identity | null {
     return this.#up.get(node)?.peer ?? null;
   }
 
   /**
-   * For trying: from now on there is silence between this node and these, as on a broken network, and
-   * with all others there is none. Connections last, and are made anew with whoever is heard again: a
-   * gap within one would be something that no network does.
+   * Simulates a network partition from exactly these nodes, for `pyralog dev`. Connections stay
+   * open and are reestablished on healing, because TCP never loses frames within a connection.
    */
   cut(nodes: ReadonlySet<NodeId>): void {
-    const healed = [...this.#cut].filter((node) => !nodes.has(node));
-    this.#cut = nodes;
+    const healed = [...this.#blocked].filter((node) => !nodes.has(node));
+    this.#blocked = nodes;
     for (const channel of this.#channels) channel.cut(nodes);
     for (const node of healed) this.reconnect(node);
   }
 
   /** Closes both connections with the peer. Each side then connects again. */
   reconnect(node: NodeId): void {
-    this.#guests.get(node)?.close();
+    this.#inbound.get(node)?.close();
     this.#up.get(node)?.renew();
   }
 
   deliver(from: NodeId, frame: Uint8Array): void {
-    if (!this.#cut.has(from)) this.sink.frame(from, frame);
+    if (!this.#blocked.has(from)) this.sink.frame(from, frame);
   }
 
   /** Like `send` followed by `flush`, but on the connection that the peer opened. */
   reply(to: NodeId, frame: Uint8Array): boolean {
-    return this.#cut.has(to) || (this.#guests.get(to)?.send(frame) ?? false);
+    return this.#blocked.has(to) || (this.#inbound.get(to)?.send(frame) ?? false);
   }
 
-  /** One frame made of several parts, copied. False: not connected, or too much waits for it. */
+  /** Copies the parts into one frame. Returns false if disconnected or the send buffer is full. */
   send(to: NodeId, parts: readonly Uint8Array[]): boolean {
-    if (this.#cut.has(to)) return true;
-    const link = this.#up.get(to);
-    if (link === undefined || !link.send(parts)) return false;
-    if (!link.dirty) {
-      link.dirty = true;
-      this.#dirty.push(link);
+    if (this.#blocked.has(to)) return true;
+    const outbound = this.#up.get(to);
+    if (outbound === undefined || !outbound.send(parts)) return false;
+    if (!outbound.dirty) {
+      outbound.dirty = true;
+      this.#dirty.push(outbound);
     }
     return true;
   }
 
-  /** One write per peer for everything since the last. */
+  /** Writes the queued frames, with one write per peer. */
   flush(): void {
     if (this.#dirty.length === 0) return;
-    const links = this.#dirty;
+    const dirtyConnections = this.#dirty;
     this.#dirty = [];
-    for (const link of links) link.flush();
+    for (const outbound of dirtyConnections) outbound.flush();
   }
 
   close(): void {
     this.#isClosed = true;
     for (const channel of this.#channels) channel.close();
     this.#listener.stop(true);
-    for (const link of this.#links.values()) link.forget();
-    for (const guest of [...this.#strangers, ...this.#guests.values()]) guest.close();
-    this.#links.clear();
+    for (const outbound of this.#outbound.values()) outbound.forget();
+    for (const inbound of [...this.#unauthenticated, ...this.#inbound.values()]) inbound.close();
+    this.#outbound.clear();
   }
 
-  #welcome(socket: GuestSocket): void {
-    const oldest = this.#strangers.values().next();
-    if (this.#strangers.size >= peerStrangersMax && !oldest.done) oldest.value.close();
-    const guest = new Guest(this, socket);
-    socket.data = guest;
-    this.#strangers.add(guest);
+  #accept(socket: GuestSocket): void {
+    const oldest = this.#unauthenticated.values().next();
+    if (this.#unauthenticated.size >= peerStrangersMax && !oldest.done) oldest.value.close();
+    const inbound = new Guest(this, socket);
+    socket.data = inbound;
+    this.#unauthenticated.add(inbound);
   }
 
-  /** A link has found out who answers; false: another one leads there already. */
-  linked(link: Link, node: NodeId): boolean {
+  linked(outbound: Link, node: NodeId): boolean {
     if (this.#up.has(node)) return false;
-    this.#up.set(node, link);
+    this.#up.set(node, outbound);
     this.sink.up?.(node);
     return true;
   }
 
-  unlinked(link: Link, node: NodeId, why: Loss): void {
-    if (this.#up.get(node) !== link) return;
+  unlinked(outbound: Link, node: NodeId, reason: Loss): void {
+    if (this.#up.get(node) !== outbound) return;
     this.#up.delete(node);
-    this.sink.down?.(node, why);
+    this.sink.down?.(node, reason);
     // Another address that leads to the same node may still be good.
-    for (const each of this.#links.values()) if (each !== link && each.leadsTo(node)) each.hurry();
+    for (const each of this.#outbound.values())
+      if (each !== outbound && each.leadsTo(node)) each.hurry();
   }
 
   /**
-   * A process that has ended, as far as this can be told: but one that has moved is refused at its old
-   * address while it lives at the new one.
+   * Reports the node only when all its addresses refuse: a node that moved refuses at its old
+   * address while it is alive at the new one.
    */
   refused(node: NodeId): void {
-    for (const link of this.#links.values()) if (link.leadsTo(node) && !link.isRefused) return;
+    for (const outbound of this.#outbound.values())
+      if (outbound.leadsTo(node) && !outbound.isRefused) return;
     this.sink.down?.(node, "refused");
   }
 
@@ -228,28 +227,28 @@ export class Peers implements LinkOwner, GuestOwner {
   }
 
   /**
-   * Whoever is connected stays: a second node with its id would otherwise take its place again and
-   * again. A disk that replaces a lost one gets in when the system has found the old connection dead.
+   * The connected node wins, or two nodes with one ID would keep evicting each other. A replacement
+   * is accepted once the old connection has timed out.
    */
   isTaken({ node, disk }: Identity): boolean {
-    const known = [this.#guests.get(node)?.peer, this.#up.get(node)?.peer];
-    return known.some((peer) => (peer?.disk ?? disk) !== disk);
+    const identities = [this.#inbound.get(node)?.peer, this.#up.get(node)?.peer];
+    return identities.some((peer) => (peer?.disk ?? disk) !== disk);
   }
 
-  /** A connection that came in has proved whose it is. An older one of the same node is a ghost. */
-  met(guest: Guest, node: NodeId): void {
-    this.#strangers.delete(guest);
-    this.#guests.get(node)?.close();
-    this.#guests.set(node, guest);
-    // It is alive, so there is no reason to wait before it is dialled again.
-    for (const link of this.#links.values()) if (link.leadsTo(node)) link.hurry();
+  /** Replaces any older connection from the same node, which must be stale. */
+  met(inbound: Guest, node: NodeId): void {
+    this.#unauthenticated.delete(inbound);
+    this.#inbound.get(node)?.close();
+    this.#inbound.set(node, inbound);
+    // The node is alive, so skip the reconnect backoff.
+    for (const outbound of this.#outbound.values()) if (outbound.leadsTo(node)) outbound.hurry();
   }
 
-  left(guest: Guest): void {
-    this.#strangers.delete(guest);
-    const node = guest.peer?.node;
-    if (node === undefined || this.#guests.get(node) !== guest) return;
-    this.#guests.delete(node);
+  left(inbound: Guest): void {
+    this.#unauthenticated.delete(inbound);
+    const node = inbound.peer?.node;
+    if (node === undefined || this.#inbound.get(node) !== inbound) return;
+    this.#inbound.delete(node);
     this.sink.inboundClosed?.(node);
   }
 }

@@ -56,8 +56,14 @@ afterEach(() => {
 });
 
 function produce(records: Uint8Array = Uint8Array.of(1, 2, 3)): ApiRequest<"Produce"> {
-  const topics = [{ name: "", topicId: noTopicId, partitions: [{ index: partitionIndex(0), records }] }];
-  return { api: "Produce", caller, body: { transactionalId: null, acks: -1, timeoutMs: 1, topics } };
+  const topics = [
+    { name: "", topicId: noTopicId, partitions: [{ index: partitionIndex(0), records }] },
+  ];
+  return {
+    api: "Produce",
+    caller,
+    body: { transactionalId: null, acks: -1, timeoutMs: 1, topics },
+  };
 }
 
 function response(throttleTimeMs: number): RequestResult<"Produce"> {
@@ -66,7 +72,8 @@ function response(throttleTimeMs: number): RequestResult<"Produce"> {
 
 const send = (request = produce()) => client.requests.send(target, request);
 const arrived = (count: number) => until("requests arrive", () => server.received.length === count);
-const canceled = () => until("canceled", () => server.received[0]?.request.signal?.aborted === true);
+const canceled = () =>
+  until("canceled", () => server.received[0]?.request.signal?.aborted === true);
 
 test("server: a forwarded request keeps its caller and conditions, and completes out of order", async () => {
   const request = { ...produce(), expectedEnd: offset(Number.MAX_SAFE_INTEGER), atMostOnce: true };

@@ -1,4 +1,4 @@
-// A problem, as every door of the node tells it, in the words of gRPC.
+// Converts a Problem to a gRPC status and details.
 
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
@@ -28,7 +28,7 @@ export function messageOf(problem: Problem): ProblemMessage {
   });
 }
 
-/** What is no problem is a bug, and is told as one by whoever runs the call. */
+/** Any other error is returned unchanged, and Connect reports it as internal. */
 export function errorOf(error: unknown): unknown {
   if (!(error instanceof Problem)) return error;
   const code = codeByStatus.get(error.status) ?? Code.InvalidArgument;

@@ -1,5 +1,5 @@
-// gRPC itself, on a port of its own: its answers end with trailers, which Bun's server cannot send and
-// node:http2 can. Loaded only where the configuration names the port.
+// The gRPC listener. gRPC needs HTTP/2 trailers, which Bun's server cannot send, so it uses
+// node:http2 on a separate port. Loaded only if server.grpc_addr is set.
 
 import {
   createSecureServer,
@@ -19,15 +19,16 @@ import { formatAddress } from "../../base/address.ts";
 import { frameMsMax, grpcCallsMax, grpcConnectionsMax } from "../../base/limits.ts";
 import type { ServerTls } from "../config/certificates.ts";
 import type { Gateway } from "../gateway/gateway.ts";
+import { Session } from "../gateway/session.ts";
 import { Rpc } from "./rpc.ts";
 
 export interface GrpcListenerOptions {
   readonly hostname: string;
   readonly port: number;
   readonly gateway: Gateway;
-  /** A connection on which nothing moves is closed after so long. */
+  /** Idle connections are closed after this many ms. */
   readonly idleMsMax: number;
-  /** Null: in the clear. */
+  /** Null for plaintext. */
   readonly tls: ServerTls | null;
 }
 
@@ -37,7 +38,7 @@ export class GrpcListener {
   readonly #gateway: Gateway;
   readonly #rpc: Rpc;
   readonly #sessions = new Set<ServerHttp2Session>();
-  /** Calls without the end of their answer. */
+  /** Calls whose response has not ended. */
   #active = 0;
 
   private constructor({ hostname, gateway, idleMsMax, tls }: GrpcListenerOptions) {
@@ -45,12 +46,12 @@ export class GrpcListener {
     this.#gateway = gateway;
     this.#rpc = new Rpc(gateway, true);
     const settings = { maxConcurrentStreams: grpcCallsMax };
-    const answer = (request: Http2ServerRequest, response: Http2ServerResponse): void =>
-      void this.#answer(request, response);
+    const handler = (request: Http2ServerRequest, response: Http2ServerResponse): void =>
+      void this.#handle(request, response);
     this.#server =
       tls === null
-        ? createServer({ settings }, answer)
-        : createSecureServer({ settings, handshakeTimeout: frameMsMax, ...tls }, answer);
+        ? createServer({ settings }, handler)
+        : createSecureServer({ settings, handshakeTimeout: frameMsMax, ...tls }, handler);
     this.#server.on("session", (session: ServerHttp2Session) => {
       if (this.#sessions.size >= grpcConnectionsMax) {
         gateway.countRejection("too many gRPC connections", session.socket.remoteAddress ?? "");
@@ -66,7 +67,7 @@ export class GrpcListener {
     );
   }
 
-  /** Resolves when it listens; the error of a port that is taken has its code. */
+  /** Resolves once listening. Rejects with the system's error, such as EADDRINUSE. */
   static listen(options: GrpcListenerOptions): Promise<GrpcListener> {
     const listener = new GrpcListener(options);
     const { promise, resolve, reject } = Promise.withResolvers<GrpcListener>();
@@ -82,19 +83,19 @@ export class GrpcListener {
     return formatAddress({ host: this.#hostname, port });
   }
 
-  /** Newcomers are shown these certificates. */
+  /** Uses these certificates for new connections. */
   renew(tls: ServerTls): void {
     if ("setSecureContext" in this.#server) this.#server.setSecureContext(tls);
   }
 
-  /** No new connections and no new calls; streams end. */
+  /** Rejects new connections and calls, and ends streams. */
   stopAccepting(): void {
     this.#server.close();
     for (const session of this.#sessions) session.close();
     this.#gateway.endStreams();
   }
 
-  /** True once every call that was taken is answered. */
+  /** Returns true once all accepted calls have completed. */
   finish(): boolean {
     return this.#active === 0 && this.#gateway.isIdle;
   }
@@ -104,28 +105,31 @@ export class GrpcListener {
     for (const session of this.#sessions) session.destroy();
   }
 
-  async #answer(request: Http2ServerRequest, response: Http2ServerResponse): Promise<void> {
+  async #handle(request: Http2ServerRequest, response: Http2ServerResponse): Promise<void> {
     this.#active += 1;
-    // Bun does not emit the event on which the library's promise of a written answer waits.
+    // Bun does not emit the event that Connect's write promise waits for.
     response.once("close", () => {
       this.#active -= 1;
     });
     try {
-      const answer = this.#rpc.call(
+      const result = this.#rpc.call(
         universalRequestFromNodeRequest(request, response, undefined, undefined),
-        { session: this.#gateway.session(request.socket.remoteAddress ?? ""), disableTimeout() {} },
+        {
+          session: new Session(this.#gateway, request.socket.remoteAddress ?? ""),
+          disableTimeout() {},
+        },
       );
-      if (answer === null) {
+      if (result === null) {
         response.writeHead(404);
         response.end();
         return;
       }
-      await universalResponseToNodeResponse(await answer, response);
+      await universalResponseToNodeResponse(await result, response);
     } catch (error) {
-      // Aborted: the client is gone.
+      // The client disconnected.
       if (ConnectError.from(error).code === Code.Aborted) return;
-      const words = error instanceof Error ? (error.stack ?? error.message) : String(error);
-      this.#gateway.log.error("grpc-bug", { path: request.url, words });
+      const stack = error instanceof Error ? (error.stack ?? error.message) : String(error);
+      this.#gateway.log.error("grpc-bug", { path: request.url, stack });
     }
   }
 }

@@ -1,5 +1,5 @@
-// RPC: the service of proto/pyralog/v1/pyralog.proto over Connect, gRPC-Web and gRPC. Connect's own
-// library speaks the protocols; here a message is bounded before it becomes objects.
+// Serves proto/pyralog/v1/pyralog.proto over Connect, gRPC-Web and gRPC. The Connect library
+// implements the protocols; this file limits a message before it is decoded.
 
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
 import { Code, ConnectError, createConnectRouter, createContextValues } from "@connectrpc/connect";
@@ -23,21 +23,21 @@ export class Rpc {
   readonly #bodies: Bodies;
   readonly #handlers: ReadonlyMap<string, UniversalHandler>;
 
-  /** `grpc`: only where the server can send trailers. */
+  /** Enable `grpc` only on a server that can send trailers. */
   constructor(gateway: Gateway, grpc: boolean) {
     const router = createConnectRouter({
       grpc,
       readMaxBytes: rpcBytesMax,
-      // Unknown fields would be kept, an object for each.
+      // Retaining unknown fields would allocate an object for each.
       binaryOptions: { readUnknownFields: false },
-      // As everywhere over HTTP: a misspelt member is told, not passed over.
+      // As in the HTTP API, a misspelled field is an error.
       jsonOptions: { ignoreUnknownFields: false },
     }).service(PyralogService, service);
     this.#handlers = new Map(router.handlers.map((handler) => [handler.requestPath, handler]));
     this.#bodies = gateway.bodies;
   }
 
-  /** Null: there is no such method. */
+  /** Returns null for an unknown method. */
   call(
     request: UniversalServerRequest,
     client: RpcClient,
@@ -45,41 +45,44 @@ export class Rpc {
     const handler = this.#handlers.get(new URL(request.url).pathname);
     if (handler === undefined) return null;
     const { body } = request;
-    if (!isStream(body)) throw new Error("a body of RPC is bytes");
+    if (!isStream(body)) throw new Error("an RPC body must be a byte stream");
     const contextValues = createContextValues().set(clientKey, client);
-    return handler({ ...request, contextValues, body: this.#bounded(body, request.header) });
+    return handler({ ...request, contextValues, body: this.#readBounded(body, request.header) });
   }
 
-  /** A request of `fetch` and its answer. `patient`: its client may be silent from now on. */
+  /** Like `call`, for the Fetch API. */
   async fetch(
     request: Request,
     session: Session,
     disableTimeout: () => void,
   ): Promise<Response | null> {
-    const answer = this.call(universalServerRequestFromFetch(request, {}), {
+    const response = this.call(universalServerRequestFromFetch(request, {}), {
       session,
       disableTimeout,
     });
-    return answer === null ? null : universalServerResponseToFetch(await answer);
+    return response === null ? null : universalServerResponseToFetch(await response);
   }
 
-  /** The body in one piece, once it is whole and known to become few enough objects. */
-  async *#bounded(body: AsyncIterable<Uint8Array>, header: Headers): AsyncGenerator<Uint8Array> {
+  /** Yields the complete body after checking its size, nesting and element count. */
+  async *#readBounded(
+    body: AsyncIterable<Uint8Array>,
+    header: Headers,
+  ): AsyncGenerator<Uint8Array> {
     const chunks: Uint8Array[] = [];
     const deadline = performance.now() + frameMsMax;
     let length = 0;
     try {
       for await (const chunk of body) {
-        if (length + chunk.byteLength > rpcBytesMax) throw tooMuch(`${rpcBytesMax} bytes`);
+        if (length + chunk.byteLength > rpcBytesMax) throw limitExceeded(`${rpcBytesMax} bytes`);
         if (performance.now() > deadline)
-          throw new ConnectError("the message came too slowly. Send it faster.", Code.Aborted);
+          throw new ConnectError("the request message timed out. Send it faster.", Code.Aborted);
         this.#bodies.reserve(chunk.byteLength);
         length += chunk.byteLength;
         chunks.push(chunk);
       }
-      const whole = Buffer.concat(chunks);
-      judge(whole, header.get("content-type") ?? "");
-      yield whole;
+      const bytes = Buffer.concat(chunks);
+      checkLimits(bytes, header.get("content-type") ?? "");
+      yield bytes;
     } catch (error) {
       throw errorOf(error);
     } finally {
@@ -88,28 +91,29 @@ export class Rpc {
   }
 }
 
-/** An adapter of a framework may have parsed it already; ours have not. */
+/** Some Connect adapters pass a parsed body. The ones used here never do. */
 function isStream(body: UniversalServerRequest["body"]): body is AsyncIterable<Uint8Array> {
   return typeof body === "object" && body !== null && Symbol.asyncIterator in body;
 }
 
-function tooMuch(than: string): ConnectError {
-  const words = `a message has more than ${than}. Send the records in several calls.`;
-  return new ConnectError(words, Code.ResourceExhausted);
+function limitExceeded(limit: string): ConnectError {
+  const message = `a message has more than ${limit}. Send the records in several calls.`;
+  return new ConnectError(message, Code.ResourceExhausted);
 }
 
-/** Length and flags before a message, everywhere but in a unary call of Connect. */
+/** The flags and length that precede a message, except in a unary Connect call. */
 const envelopeBytes = 5;
 
-function judge(body: Uint8Array, media: string): void {
+function checkLimits(body: Uint8Array, media: string): void {
   const isEnveloped = media.startsWith("application/grpc") || media.includes("connect+");
   const message = isEnveloped ? body.subarray(envelopeBytes) : body;
   if (media.includes("json")) {
     if (new JsonScanner().reset(message).measureDepth() > jsonDepthMax)
-      throw new ConnectError("the JSON text is nested too deep. Correct it.", Code.InvalidArgument);
-    if (bracesIn(message) > rpcElementsMax) throw tooMuch(`${rpcElementsMax} records and headers`);
+      throw new ConnectError("the JSON text is nested too deeply.", Code.InvalidArgument);
+    if (bracesIn(message) > rpcElementsMax)
+      throw limitExceeded(`${rpcElementsMax} records and headers`);
   } else if (elementsIn(message, 1) > rpcElementsMax) {
-    throw tooMuch(`${rpcElementsMax} records and headers`);
+    throw limitExceeded(`${rpcElementsMax} records and headers`);
   }
 }
 
@@ -119,10 +123,12 @@ function bracesIn(text: Uint8Array): number {
   return count;
 }
 
-/** Number of the field with the records of a Produce, and with the headers of a record. */
+/** The field number of both ProduceRequest.records and Record.headers. */
 const elementsField = 3;
 
-/** Elements of this level and `levels` below it; the decoder tells what is wrong with broken bytes. */
+/**
+ * Counts elements down to `levels` of nesting. Malformed input is left for the decoder to report.
+ */
 function elementsIn(message: Uint8Array, levels: number): number {
   const reader = new BinaryReader(message);
   let count = 0;

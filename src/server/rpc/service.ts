@@ -1,5 +1,4 @@
-// What the methods of the service do: the same calls to the node as requests over HTTP, by the same
-// session, with the same limits and the same problems.
+// The RPC methods. They use the same Session, limits and problem types as the HTTP API.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
@@ -8,12 +7,12 @@ import { assert } from "../../base/assert.ts";
 import { noTopicId } from "../../base/ids.ts";
 import { eventPingMs, httpRecordsMax, httpStreamsMax } from "../../base/limits.ts";
 import type { NewRecord, StoredRecord } from "../../wire/records.ts";
-import { type Session } from "../gateway/session.ts";
+import type { Session } from "../gateway/session.ts";
 import { conditionsOf } from "../gateway/conditions.ts";
 import { Poll, textOfPositions } from "../gateway/poll.ts";
 import { positionsFrom } from "../gateway/positions.ts";
 import { busy, Problem, problemOf } from "../gateway/problems.ts";
-import { Outcomes, Spread } from "../gateway/record_batcher.ts";
+import { type Outcomes, sendRecords, Spread } from "../gateway/record_batcher.ts";
 import { errorOf, messageOf } from "./errors.ts";
 import {
   Acks,
@@ -33,8 +32,8 @@ import {
   StoredSchema,
 } from "./pyralog.gen.ts";
 
-/** Bytes of stored batches that one answer of a stream may bring. */
-const answerBytesMax = 1024 * 1024;
+/** Maximum bytes of stored batches per streamed response. */
+const responseBytesMax = 1024 * 1024;
 
 export interface RpcClient {
   readonly session: Session;
@@ -74,28 +73,18 @@ async function produce(
 ): Promise<ProduceResponse> {
   const topic = session.topic(request.topic);
   if (request.records.length === 0)
-    throw new Problem("validation", "there are no records. Send at least one.");
-  const isForAll = request.acks === Acks.ALL || request.acks === Acks.UNSPECIFIED;
+    throw new Problem("validation", "the request has no records. Send at least one.");
+  const isAcksAll = request.acks === Acks.ALL || request.acks === Acks.UNSPECIFIED;
   const payload = (): readonly Uint8Array[] => [toBinary(ProduceRequestSchema, request)];
   const conditions = conditionsOf({ headers: context.requestHeader }, payload);
-  const spread = new Spread(session, topic, isForAll ? -1 : 1, conditions);
+  const batcher = new Spread(session, topic, isAcksAll ? -1 : 1, conditions);
   const records = request.records.map((each) => recordOf(each, session.gateway.wallMs()));
-  const places = records.map(({ key }) =>
-    spread.place({ key, partition: request.partition ?? null }),
-  );
-  const outcomes = new Outcomes();
-  const sent: Promise<void>[] = [];
-  for (const [i, record] of records.entries()) {
-    const place = places[i];
-    if (place !== undefined) spread.add(record, place, outcomes, sent);
-  }
-  spread.flush(outcomes, sent);
-  // They lie in batches now; the message outlives the wait for the disk.
+  const results = sendRecords(batcher, records, request.partition ?? null);
+  // The records were copied into batches. Release them while waiting for the acknowledgment.
   request.records.length = 0;
   records.length = 0;
   if (request.acks === Acks.NONE) return create(ProduceResponseSchema);
-  await Promise.all(sent);
-  return storedOf(outcomes, conditions.once !== undefined);
+  return responseOf(await results, conditions.once !== undefined);
 }
 
 function recordOf({ key, value, headers, timestamp }: Record, wall: number): NewRecord {
@@ -110,23 +99,20 @@ function recordOf({ key, value, headers, timestamp }: Record, wall: number): New
 function msOf(timestamp: Timestamp): number {
   const ms = timestampMs(timestamp);
   if (Number.isSafeInteger(ms) && ms >= 0) return ms;
-  throw new Problem(
-    "validation",
-    "a timestamp lies before 1970. Leave it out, or send a later one.",
-  );
+  throw new Problem("validation", "a timestamp is before 1970. Omit it, or send a later one.");
 }
 
-/** `isKeyed`: of a repeat the first time is not known here. */
-function storedOf(outcomes: Outcomes, isKeyed: boolean): ProduceResponse {
-  const { problems } = outcomes;
+/** With an Idempotency-Key, timestamps are omitted: a retry does not know the original ones. */
+function responseOf(results: Outcomes, isKeyed: boolean): ProduceResponse {
+  const { problems } = results;
   const first = problems.values().next().value;
-  if (first !== undefined && problems.size === outcomes.count) throw first;
-  const stored = outcomes.offsets.map((offset, i) => {
-    const partition = outcomes.partitions[i] ?? 0;
+  if (first !== undefined && problems.size === results.count) throw first;
+  const stored = results.offsets.map((offset, i) => {
+    const partition = results.partitions[i] ?? 0;
     const problem = problems.get(i);
     if (problem !== undefined)
       return create(StoredSchema, { partition, offset: -1n, problem: messageOf(problem) });
-    const timestamp = isKeyed ? undefined : timeOf(outcomes.timestamps[i] ?? -1);
+    const timestamp = isKeyed ? undefined : timeOf(results.timestamps[i] ?? -1);
     return create(StoredSchema, { partition, offset: BigInt(offset), timestamp });
   });
   return create(ProduceResponseSchema, { stored });
@@ -143,36 +129,36 @@ async function* consume(
 ): AsyncGenerator<ConsumeResponse> {
   const topic = session.topic(request.topic);
   if (request.limit < 0n)
-    throw new Problem("validation", "limit is below 0. Leave it out for no limit.");
+    throw new Problem("validation", "limit is negative. Omit it for no limit.");
   const { from, partition } = request;
   const positions = await positionsFrom(session, topic, partition, from === "" ? "earliest" : from);
   if (context.signal.aborted) return;
   if (session.gateway.streams.size >= httpStreamsMax) throw busy();
-  const poll = new Poll(session, topic, positions, answerBytesMax, false);
-  // Answers without records find out whether the client is there.
-  const running = { end: () => poll.stop(), lastActive: null, expire: () => poll.stop() };
-  session.gateway.streams.add(running);
-  context.signal.addEventListener("abort", running.end);
+  const poll = new Poll(session, topic, positions, responseBytesMax, false);
+  // Empty responses act as keep-alives and detect a dead client.
+  const stream = { end: () => poll.stop(), lastActive: null, expire: () => poll.stop() };
+  session.gateway.streams.add(stream);
+  context.signal.addEventListener("abort", stream.end);
   clientOf(context).disableTimeout();
   let next = "";
-  let left = request.limit === 0n ? Number.POSITIVE_INFINITY : Number(request.limit);
+  let remaining = request.limit === 0n ? Number.POSITIVE_INFINITY : Number(request.limit);
   try {
-    while (left > 0) {
+    while (remaining > 0) {
       if (partition === undefined) poll.addNewPartitions();
       const response = create(ConsumeResponseSchema);
       const waitMs = request.untilEnd ? 0 : eventPingMs;
-      const count = await poll.next(Math.min(left, httpRecordsMax), waitMs, (at, record) =>
+      const count = await poll.next(Math.min(remaining, httpRecordsMax), waitMs, (at, record) =>
         response.records.push(viewOf(at, record)),
       );
       response.next = textOfPositions(positions);
       if (request.untilEnd && response.next === next) return;
       next = response.next;
-      left -= count;
+      remaining -= count;
       yield response;
     }
   } finally {
-    context.signal.removeEventListener("abort", running.end);
-    session.gateway.streams.delete(running);
+    context.signal.removeEventListener("abort", stream.end);
+    session.gateway.streams.delete(stream);
     poll.stop();
   }
 }
@@ -196,26 +182,26 @@ async function metadata(
   session: Session,
   { topics }: GetMetadataRequest,
 ): Promise<GetMetadataResponse> {
-  const answer = await session.request("Metadata", {
+  const response = await session.request("Metadata", {
     topics: topics.length === 0 ? null : topics.map((name) => ({ topicId: noTopicId, name })),
     allowAutoTopicCreation: false,
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
   });
-  const wrong = answer.topics.find(({ errorCode }) => errorCode !== 0);
-  if (wrong !== undefined)
+  const failed = response.topics.find(({ errorCode }) => errorCode !== 0);
+  if (failed !== undefined)
     throw problemOf(
-      wrong.errorCode,
-      wrong.errorCode === 3 ? `there is no topic "${wrong.name}"` : "",
+      failed.errorCode,
+      failed.errorCode === 3 ? `topic "${failed.name}" does not exist` : "",
     );
   return create(GetMetadataResponseSchema, {
-    clusterId: answer.clusterId ?? "",
-    controller: answer.controllerId,
-    nodes: answer.brokers.map(({ nodeId, host, port, rack }) => ({
+    clusterId: response.clusterId ?? "",
+    controller: response.controllerId,
+    nodes: response.brokers.map(({ nodeId, host, port, rack }) => ({
       ...{ node: nodeId, host, port },
       rack: rack ?? "",
     })),
-    topics: answer.topics.map(({ name, partitions }) => ({
+    topics: response.topics.map(({ name, partitions }) => ({
       name: name ?? "",
       partitions: partitions.map((each) => ({
         partition: each.partitionIndex,

@@ -1,5 +1,5 @@
-// The control Worker: carries the ControlNode on the metadata store. It has a heap, a loop and a
-// store of its own, so that a busy data thread never delays it.
+// The control Worker runs the ControlNode on the metadata store. It has its own heap, event loop
+// and store, so a busy data thread never delays it.
 
 import { assert } from "../../base/assert.ts";
 import { hostname } from "node:os";
@@ -47,21 +47,22 @@ declare const self: Worker;
 
 type Level = "debug" | "info" | "warn" | "error";
 
-/** The journal is a stream of one epoch: terms stand in its records. */
+/** The journal's stream has a single epoch; Raft terms are stored in its records. */
 const epoch = leaderEpoch(1);
-/** Bytes of the log that one read brings at start. */
+/** Bytes per read during replay. */
 const replayBytes = 1024 * 1024;
 const registerRemedy =
-  "start most of the nodes; one that was removed joins again with an empty data directory";
-const controllerRemedy = "start most of the nodes, or mend the network between them and this one";
-/** A stop waits so long for what was proposed: without a majority nobody answers. */
-const answersMsMax = 1000;
-/** A start that waits so long for the other nodes says so. */
-const silentStartMs = 2000;
-/** Requests of our own; no client asks here. */
+  "start a majority of the nodes; a removed node must rejoin with an empty data directory";
+const controllerRemedy =
+  "start a majority of the nodes, or check this node's network connection to them";
+/** How long shutdown waits for pending proposals, which never complete without a quorum. */
+const proposalDrainMsMax = 1000;
+/** A node that is not registered after this long logs a warning. */
+const registrationWarningMs = 2000;
+/** Request ID of the registration. The data thread's IDs start at 1. */
 const registerRequest = 0;
 
-function tell(message: FromControl): void {
+function post(message: FromControl): void {
   self.postMessage(message);
 }
 
@@ -71,27 +72,26 @@ class ControlServer implements ControlEffects, PeerSink {
   readonly #node: ControlNode;
   readonly #peers: Peers | null;
   readonly #pulse: Pulse;
-  readonly #fullCollection = new FullCollection();
+  readonly #periodicGc = new FullCollection();
   #stream = 0;
   #end = 0;
   #next = 0;
-  /** The journal is read again. */
   #replayDone = false;
-  /** Null until the data thread is there. */
-  #own: Registration | null = null;
-  #registration: "none" | "asked" | "done" = "none";
-  /** When a start that still waits for the others says so; infinite: it has, or need not. */
-  #tellWaitAt = Number.POSITIVE_INFINITY;
+  /** Null until the data thread has started. */
+  #registrationFields: Registration | null = null;
+  #registration: "none" | "pending" | "done" = "none";
+  /** When to warn about a slow registration; infinite if no warning is due. */
+  #warnAt = Number.POSITIVE_INFINITY;
   #cluster: string | null = null;
   #hasController = true;
-  /** The metadata cannot be used: no input may follow. */
-  #dead = false;
+  /** The metadata is unusable, so all further inputs are ignored. */
+  #hasFailed = false;
   #stopping = false;
   #stopBy = 0;
   #nextRequest = 1;
-  /** Index of the snapshot under way, by request. */
+  /** Metadata index of each snapshot being written, by request ID. */
   readonly #snapshots = new Map<number, number>();
-  readonly #pace: Pace;
+  readonly #ticker: Pace;
   #dataTicks = -1;
   #dataTickedAt = 0;
   #tail: Ticket = ticket(0);
@@ -102,7 +102,8 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#start = start;
     this.#store = Store.of(start.libraryPath, start.store);
     this.#peers = peers === null ? null : this.#listen(peers);
-    const own = this.#peers === null ? null : new OwnAddress(this.#peers, peers?.host ?? "");
+    const own =
+      this.#peers === null ? null : new AdvertisedPeerAddress(this.#peers, peers?.host ?? "");
     this.#node = new ControlNode(settings, {
       member: memberId(start.diskId),
       hasPeers: (peers?.servers.length ?? 0) > 0,
@@ -114,13 +115,13 @@ class ControlServer implements ControlEffects, PeerSink {
       limits: controlLimits,
     });
     this.#pulse = new Pulse(start.beats);
-    this.#pace = new Pace(
+    this.#ticker = new Pace(
       (now, intervalMs) => this.#tick(now, intervalMs),
       () => this.#node.hasCompany || !this.#node.idle,
     );
   }
 
-  /** By this thread's clock: how long ago the data thread has counted on. */
+  /** Time since the data thread's tick count last changed, by this thread's clock. */
   #dataAgeMs(): number {
     const [ticks = 0] = this.#start.dataTicks;
     const now = performance.now();
@@ -135,11 +136,16 @@ class ControlServer implements ControlEffects, PeerSink {
     const { settings, diskId } = this.#start;
     const levels = { levelKnown: featureLevelMax, levelUsed: 0 };
     const self = { node: settings.nodeId, disk: diskId, cluster: null, secret, ...levels };
-    const say =
+    const logAt =
       (level: Level): Log[Level] =>
       (event, fields) =>
         this.log(level, event, fields);
-    const log = { debug: say("debug"), info: say("info"), warn: say("warn"), error: say("error") };
+    const log = {
+      debug: logAt("debug"),
+      info: logAt("info"),
+      warn: logAt("warn"),
+      error: logAt("error"),
+    };
     return Peers.listen({ self, channel: "control", host, port, sink: this, log });
   }
 
@@ -148,7 +154,7 @@ class ControlServer implements ControlEffects, PeerSink {
     if (snapshot !== null) this.#node.step({ kind: "snapshot-read", bytes: snapshot }, this);
     const entry = this.#store.openStream(noTopicId, partitionIndex(0));
     if (entry === null)
-      return tell({ kind: "failed", message: "the metadata store cannot be opened" });
+      return post({ kind: "failed", message: "the metadata store cannot be opened" });
     this.#stream = entry.stream;
     this.#end = entry.end;
     this.#store.attach(() => this.#poll());
@@ -156,35 +162,35 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#poll();
   }
 
-  /** One input, and what follows from where the node stands then. */
+  /** Processes one input, then registers the node if that has become possible. */
   #step(input: ControlInput): void {
-    if (this.#dead) return;
+    if (this.#hasFailed) return;
     this.#node.step(input, this);
-    if (this.#replayDone) this.#belong();
+    if (this.#replayDone) this.#maybeRegister();
     this.#peers?.flush();
   }
 
   register(registration: Registration): void {
-    this.#own = registration;
-    if (this.#replayDone) this.#belong();
+    this.#registrationFields = registration;
+    if (this.#replayDone) this.#maybeRegister();
     this.#peers?.flush();
   }
 
-  /** Registers this life of the node, as soon as it belongs to a cluster. */
-  #belong(): void {
+  /** Proposes this boot's registration once the cluster ID is known. */
+  #maybeRegister(): void {
     const { clusterId } = this.#node;
-    if (this.#own === null || this.#dead) return;
+    if (this.#registrationFields === null || this.#hasFailed) return;
     if (clusterId === null || clusterId === "" || this.#registration !== "none") return;
-    this.#registration = "asked";
+    this.#registration = "pending";
     if (this.#cluster === null) {
       this.#peers?.join(clusterId, this.#node.image.featureLevel);
-      this.#tellWaitAt = performance.now() + silentStartMs;
+      this.#warnAt = performance.now() + registrationWarningMs;
     }
     this.#cluster = clusterId;
     const { settings } = this.#start;
     const { host: peerHost, port: peerPort } = this.#node.address;
     const own = { life: settings.life, peerHost, peerPort, clusterId };
-    const command = { kind: "register", ...this.#own, ...own } as const;
+    const command = { kind: "register", ...this.#registrationFields, ...own } as const;
     this.#node.step({ kind: "propose", request: registerRequest, command }, this);
   }
 
@@ -193,21 +199,21 @@ class ControlServer implements ControlEffects, PeerSink {
   }
 
   propose(message: Extract<ToControl, { kind: "propose" }>): void {
-    this.#pace.touch();
+    this.#ticker.touch();
     this.#step({ kind: "propose", request: message.request, command: message.command });
   }
 
   stop(): void {
     this.#stopping = true;
-    this.#stopBy = performance.now() + answersMsMax;
+    this.#stopBy = performance.now() + proposalDrainMsMax;
     this.#step({ kind: "leave" });
-    this.#maybeStopped();
+    this.#maybeFinishStop();
   }
 
   #replayFrom(entry: Pick<StreamEntry, "stream" | "end">, from: number): void {
-    if (this.#dead) return;
+    if (this.#hasFailed) return;
     this.#next = from;
-    if (from >= entry.end) return this.#replayed();
+    if (from >= entry.end) return this.#finishReplay();
     const request = this.#newRequest();
     const status = this.#store.readLater(
       request,
@@ -218,60 +224,59 @@ class ControlServer implements ControlEffects, PeerSink {
       true,
     );
     if (status !== Status.ok)
-      tell({ kind: "failed", message: `the metadata log cannot be read at index ${from}` });
+      post({ kind: "failed", message: `the metadata log cannot be read at index ${from}` });
   }
 
-  #replayed(): void {
+  #finishReplay(): void {
     this.#replayDone = true;
     this.#step({ kind: "start" });
     this.know([]);
-    this.#pace.start();
+    this.#ticker.start();
   }
 
-  /** What waits is refused only after a long time, and a person looks at a node that says nothing. */
-  #tellWait(now: number): void {
-    if (now < this.#tellWaitAt) return;
-    this.#tellWaitAt = Number.POSITIVE_INFINITY;
-    if (this.#registration !== "done")
-      this.#notRegistered("no leader of the metadata has answered");
+  /** A proposal takes a long time to expire, so warn the operator earlier. */
+  #warnIfUnregistered(now: number): void {
+    if (now < this.#warnAt) return;
+    this.#warnAt = Number.POSITIVE_INFINITY;
+    if (this.#registration !== "done") this.#logNotRegistered("no response from a controller");
   }
 
-  #notRegistered(because: string): void {
-    this.log("warn", "not-registered", { because, remedy: registerRemedy });
+  #logNotRegistered(reason: string): void {
+    this.log("warn", "not-registered", { reason, remedy: registerRemedy });
   }
 
   #tick(now: number, intervalMs: number): void {
-    if (this.#dead) return;
-    this.#tellWait(now);
+    if (this.#hasFailed) return;
+    this.#warnIfUnregistered(now);
     this.#pulse.beat(now, intervalMs);
-    this.#fullCollection.beat();
+    this.#periodicGc.beat();
     if (this.#cluster === null && this.#peers !== null) {
       const nodes = this.#peers.answering(this.#start.peers?.servers ?? []);
       if (nodes !== null) this.#step({ kind: "listed", nodes });
     }
     this.#step({ kind: "tick", now: Math.floor(now), wall: Date.now() });
-    this.#tellController();
-    this.#maybeStopped();
+    this.#reportControllerState();
+    this.#maybeFinishStop();
   }
 
-  /** A node that has not registered yet serves nobody, and says so by itself. */
-  #tellController(): void {
+  /** Skipped before registration, which has its own warning. */
+  #reportControllerState(): void {
     const { hasController } = this.#node;
     if (hasController === this.#hasController || this.#registration !== "done") return;
     this.#hasController = hasController;
-    tell({ kind: "controller-state", hasController });
-    if (hasController) return this.log("info", "controller-heard", {});
-    const because = "no leader of the metadata is heard";
-    this.log("warn", "no-controller", { because, remedy: controllerRemedy });
+    post({ kind: "controller-state", hasController });
+    if (hasController) return this.log("info", "controller-available", {});
+    const reason = "no active controller";
+    this.log("warn", "no-controller", { reason, remedy: controllerRemedy });
   }
 
   #poll(): void {
-    if (this.#dead) return;
+    if (this.#hasFailed) return;
     for (let more = true; more; ) {
       const progress = this.#store.poll();
       more = progress.more;
       if (progress.failure !== 0) {
-        return tell({
+        return post({
           kind: "failed",
           message: `a write or sync of the metadata log failed (error ${progress.failure})`,
         });
@@ -281,17 +286,17 @@ class ControlServer implements ControlEffects, PeerSink {
       const { written, durable, credit } = progress;
       this.#step({ kind: "appended", written, durable, credit });
     }
-    this.#maybeStopped();
+    this.#maybeFinishStop();
   }
 
   #complete(completion: Completion): void {
     if (completion.kind === CompletionKind.read) {
       const bytes = this.#store.takeSlot(completion.slot, completion.bytes);
-      if (completion.status === Status.damaged) return this.#replayBehind(this.#next);
+      if (completion.status === Status.damaged) return this.#replayAfter(this.#next);
       if (completion.status !== Status.ok || bytes.byteLength === 0) {
-        return tell({
+        return post({
           kind: "failed",
-          message: `the metadata log cannot be read at index ${this.#next}: its bytes are damaged or missing`,
+          message: `the metadata log cannot be read at index ${this.#next}: the data is corrupt or missing`,
         });
       }
       this.#node.step({ kind: "replay", batches: bytes }, this);
@@ -299,7 +304,7 @@ class ControlServer implements ControlEffects, PeerSink {
     }
     if (completion.kind === CompletionKind.damage) {
       const fields = { ...damageFields("meta", completion) };
-      return tell({ kind: "log", level: "error", event: "damaged", fields });
+      return post({ kind: "log", level: "error", event: "corruption", fields });
     }
     if (completion.kind !== CompletionKind.snapshot) return;
     const index = this.#snapshots.get(completion.request);
@@ -309,9 +314,9 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#step({ kind, index });
   }
 
-  /** A record of the journal is damaged: the ones behind it tell what is missing. */
-  #replayBehind(at: number): void {
-    this.log("error", "journal-damaged", { record: at });
+  /** Continues after a corrupt journal record. The later records show what is missing. */
+  #replayAfter(at: number): void {
+    this.log("error", "journal-corrupt", { record: at });
     this.#node.step({ kind: "replay-damaged", offset: at }, this);
     this.#replayFrom({ stream: this.#stream, end: this.#end }, at + 1);
   }
@@ -322,15 +327,15 @@ class ControlServer implements ControlEffects, PeerSink {
     return request;
   }
 
-  /** Everything that was appended is durable, so nothing that was answered can be lost. */
-  #maybeStopped(): void {
+  /** Completes a shutdown once every append is durable. */
+  #maybeFinishStop(): void {
     if (!this.#stopping || this.#durable < this.#tail) return;
     if (!this.#node.idle && performance.now() < this.#stopBy) return;
     this.#stopping = false;
-    this.#pace.stop();
+    this.#ticker.stop();
     this.#store.detach();
     this.#peers?.close();
-    tell({ kind: "stopped" });
+    post({ kind: "stopped" });
   }
 
   append(at: number, batch: Uint8Array): Ticket {
@@ -347,19 +352,19 @@ class ControlServer implements ControlEffects, PeerSink {
   }
 
   outcome(request: number, outcome: Outcome): void {
-    if (request !== registerRequest) return tell({ kind: "outcome", request, outcome });
+    if (request !== registerRequest) return post({ kind: "outcome", request, outcome });
     if (outcome.kind === "register" && outcome.verdict.code === 0) {
       this.#registration = "done";
-      return tell({ kind: "ready" });
+      return post({ kind: "ready" });
     }
-    // Nobody leads the metadata yet, or not any more: it is asked again.
+    // There is no controller at the moment. The next step retries.
     if (outcome.kind === "refused") {
       this.#registration = "none";
-      return this.#notRegistered(outcome.verdict.message ?? "");
+      return this.#logNotRegistered(outcome.verdict.message ?? "");
     }
     const verdict = outcome.kind === "register" ? outcome.verdict.message : null;
     const message = `this node could not be registered: ${verdict ?? outcome.kind}`;
-    tell({ kind: "refused", message });
+    post({ kind: "rejected", message });
   }
 
   snapshot(index: number, bytes: Uint8Array): void {
@@ -385,9 +390,9 @@ class ControlServer implements ControlEffects, PeerSink {
   }
 
   know(nodes: readonly PeerAddress[]): void {
-    const named = this.#start.peers?.servers.map((each) => ({ ...each, node: null })) ?? [];
-    // It may end a connection, which is an input: the step that asks for it has to be over.
-    queueMicrotask(() => this.#peers?.know([...nodes, ...named]));
+    const bootstrap = this.#start.peers?.servers.map((each) => ({ ...each, node: null })) ?? [];
+    // Deferred, because closing a connection is an input and steps must not nest.
+    queueMicrotask(() => this.#peers?.know([...nodes, ...bootstrap]));
   }
 
   frame(from: NodeId, frame: Uint8Array): void {
@@ -399,8 +404,8 @@ class ControlServer implements ControlEffects, PeerSink {
     if (disk !== undefined) this.#step({ kind: "peer-up", node, member: memberId(disk) });
   }
 
-  down(node: NodeId, why: Loss): void {
-    this.#step({ kind: "peer-down", node, isRefused: why === "refused" });
+  down(node: NodeId, reason: Loss): void {
+    this.#step({ kind: "peer-down", node, isRefused: reason === "refused" });
   }
 
   log(
@@ -408,21 +413,21 @@ class ControlServer implements ControlEffects, PeerSink {
     event: string,
     fields: Readonly<Record<string, string | number>>,
   ): void {
-    tell({ kind: "log", level, event, fields });
+    post({ kind: "log", level, event, fields });
   }
 
   fatal(event: string, fields: Readonly<Record<string, string | number>>): void {
-    this.#dead = true;
-    const words = Object.entries(fields).map(([name, value]) => `${name} ${value}`);
-    tell({
+    this.#hasFailed = true;
+    const details = Object.entries(fields).map(([name, value]) => `${name} ${value}`);
+    post({
       kind: "failed",
-      message: `the metadata log cannot be used: ${event} (${words.join(", ")})`,
+      message: `the metadata log cannot be used: ${event} (${details.join(", ")})`,
     });
   }
 }
 
-/** Where this node tells others to find it. */
-class OwnAddress {
+/** The peer address that this node advertises. */
+class AdvertisedPeerAddress {
   readonly #peers: Peers;
   readonly #host: string;
 
@@ -431,7 +436,7 @@ class OwnAddress {
     this.#host = host;
   }
 
-  /** One that listens on all addresses is found by what the configuration calls it, or by its name. */
+  /** A wildcard is replaced by this node's entry in the bootstrap list, or by its host name. */
   now(): { readonly host: string; readonly port: number } {
     const { ownAddress, port } = this.#peers;
     if (!isWildcard(this.#host)) return { host: this.#host, port };
@@ -453,7 +458,7 @@ self.onmessage = (event: MessageEvent<ToControl>) => {
       return server?.register(message.registration);
     case "propose":
       return server?.propose(message);
-    case "cut":
+    case "isolate":
       return server?.cut(message.nodes);
     case "stop":
       return server?.stop();

@@ -14,7 +14,7 @@ import {
 import type { Gateway } from "../../gateway/gateway.ts";
 import { timeOf } from "../../gateway/positions.ts";
 import { Problem } from "../../gateway/problems.ts";
-import { Outcomes, Spread } from "../../gateway/record_batcher.ts";
+import { Outcomes, sendRecords, Spread } from "../../gateway/record_batcher.ts";
 import { partitionOf, type Session } from "../../gateway/session.ts";
 import { withBody } from "../body.ts";
 import { Coalescer } from "../ingest/coalescer.ts";
@@ -255,23 +255,6 @@ async function produceRecords(
       : { problem: problem.body() };
   });
   return offsetsResponse(offsets, firstProblem === undefined ? 200 : 207);
-}
-
-/** Throws synchronously, before anything is sent, if a record names a partition that does not exist. */
-export function sendRecords(
-  batcher: Spread,
-  records: readonly IncomingRecord[],
-  defaultPartition: number | null = null,
-): Promise<Outcomes> {
-  const routed = records.map((record) => ({
-    record,
-    partition: batcher.place({ key: record.key, partition: record.partition ?? defaultPartition }),
-  }));
-  const results = new Outcomes();
-  const appends: Promise<void>[] = [];
-  for (const { record, partition } of routed) batcher.add(record, partition, results, appends);
-  batcher.flush(results, appends);
-  return Promise.all(appends).then(() => results);
 }
 
 function metadataAt({ partitions, offsets, timestamps }: Outcomes, i: number) {

@@ -11,7 +11,7 @@ import type { Gateway } from "../../gateway/gateway.ts";
 import { Poll } from "../../gateway/poll.ts";
 import { endsOf } from "../../gateway/positions.ts";
 import type { Problem } from "../../gateway/problems.ts";
-import { Spread } from "../../gateway/record_batcher.ts";
+import { sendRecords, Spread } from "../../gateway/record_batcher.ts";
 import { partitionOf, type Session } from "../../gateway/session.ts";
 import { withBody } from "../body.ts";
 import { toProblem, validator } from "../errors.ts";
@@ -21,7 +21,6 @@ import { routeGroup } from "../route_group.ts";
 import { nullable, partitionSchema, strictObject } from "../schemas.ts";
 import { describeCluster } from "./cluster.ts";
 import { fetchPage } from "./consume.ts";
-import { sendRecords } from "./produce.ts";
 import { describeConfigs, fetchMetadata } from "./topics.ts";
 
 const v2 = "application/vnd.kafka.v2+json";

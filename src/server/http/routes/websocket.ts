@@ -25,7 +25,7 @@ import type { Gateway, Stream } from "../../gateway/gateway.ts";
 import { Poll, textOfPositions } from "../../gateway/poll.ts";
 import { positionsFrom } from "../../gateway/positions.ts";
 import { busy, Problem, stopped } from "../../gateway/problems.ts";
-import { type Outcomes, Spread } from "../../gateway/record_batcher.ts";
+import { type Outcomes, sendRecords, Spread } from "../../gateway/record_batcher.ts";
 import type { Session } from "../../gateway/session.ts";
 import { toProblem, validator } from "../errors.ts";
 import { parseJson } from "../json.ts";
@@ -40,7 +40,6 @@ import {
   strictObject,
   topicNameSchema,
 } from "../schemas.ts";
-import { sendRecords } from "./produce.ts";
 
 const envelope = {
   op: Type.Union([Type.Literal("produce"), Type.Literal("consume"), Type.Literal("stop")]),

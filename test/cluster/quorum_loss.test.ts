@@ -44,7 +44,7 @@ test("cluster: a node without a quorum is unready, reports why, and recovers wit
 
   for (const lost of others) await cluster.server(lost).kill9();
   await until("it is not ready", async () => (await get("/readyz")).status === 503);
-  expect(await (await get("/readyz")).text()).toContain("start most of the nodes");
+  expect(await (await get("/readyz")).text()).toContain("start a majority of the nodes");
   expect((await get("/healthz")).status).toBe(200);
   expect(await hasController()).toBe(0);
   expect(await partitionStates()).toEqual(["all"]);

@@ -35,7 +35,8 @@ export async function underMinInSync(
         const table = tables.get(topic)?.[partition];
         const width = table?.width ?? replicas.length;
         const inSyncCount = table === undefined ? inSync.length : fewestOf(table, inSync);
-        if (inSyncCount < (isOverride ? required : Math.min(required, width))) found.push({ topic, partition });
+        if (inSyncCount < (isOverride ? required : Math.min(required, width)))
+          found.push({ topic, partition });
       }
     }
   }
@@ -61,7 +62,10 @@ function minInSyncOf(
     return new Map(
       response.results.flatMap(({ errorCode, resourceName, configs: [config] }) => {
         if (errorCode !== ErrorCode.NONE || config === undefined) return [];
-        const minIsr = { required: Number(config.value), isOverride: config.configSource === topicConfigSource };
+        const minIsr = {
+          required: Number(config.value),
+          isOverride: config.configSource === topicConfigSource,
+        };
         return [[resourceName, minIsr]];
       }),
     );

@@ -104,7 +104,17 @@ test("[system] cluster: kcat reads every record once while the leader and the fo
   await client.admin.createTopic({ name: topic, partitions: 1 });
   const leader = await leaderOf(topic);
   const follower = ids.find((id) => id !== leader) ?? 0;
-  const args = ["-C", "-t", topic, "-c", String(count), "-q", "-u", "-X", `client.rack=r${follower}`];
+  const args = [
+    "-C",
+    "-t",
+    topic,
+    "-c",
+    String(count),
+    "-q",
+    "-u",
+    "-X",
+    `client.rack=r${follower}`,
+  ];
   const reader = Bun.spawn(kcatCommand(bootstrap, args), { stdout: "pipe", stderr: "inherit" });
   try {
     const text = new Response(reader.stdout).text();

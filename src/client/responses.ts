@@ -1,7 +1,7 @@
 // Error checks shared by all responses.
 
 import { ErrorCode } from "../base/error_code.ts";
-import { KafkaError } from "./failures.ts";
+import { KafkaError } from "./errors.ts";
 
 export function check(code: number, subject: string, message: string | null = null): void {
   if (code !== ErrorCode.NONE) throw new KafkaError(code, subject, message);
@@ -18,7 +18,11 @@ export function lasting(code: number, subject: string, message: string | null): 
 export function only<T>(entries: readonly T[], subject: string): T {
   const [first] = entries;
   if (first === undefined) {
-    throw new KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, subject, "the response has no entry for it");
+    throw new KafkaError(
+      ErrorCode.UNKNOWN_SERVER_ERROR,
+      subject,
+      "the response has no entry for it",
+    );
   }
   return first;
 }

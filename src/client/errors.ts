@@ -94,7 +94,8 @@ export class KafkaError extends Error {
     message: string | null = null,
     retriable = isRetriable(code),
   ) {
-    const text = message === null || message === "" ? codeName(code) : `${message} (${codeName(code)})`;
+    const text =
+      message === null || message === "" ? codeName(code) : `${message} (${codeName(code)})`;
     super(subject === "" ? text : `${subject}: ${text}`);
     this.code = code;
     this.codeName = codeName(code);
