@@ -88,6 +88,7 @@ export class Partitions {
   readonly #loader: ProducerLoader;
   /** Null until this boot is registered: earlier metadata describes the previous process. */
   #replicator: Replicator | null = null;
+  #reservedSlots = 0;
   #progress = { written: ticket(0), durable: ticket(0) };
   /** Leaders of open partitions. A local partition has none until its first append. */
   readonly #leaders = new Map<Slot, Leader>();
@@ -374,6 +375,8 @@ export class Partitions {
   /** Makes every slot of the image addressable. A snapshot adds slots without reporting a change. */
   reserveSlots(): void {
     const { slotCount } = this.#env.image;
+    if (slotCount === this.#reservedSlots) return;
+    this.#reservedSlots = slotCount;
     this.#offsets.reserve(slotCount);
     this.#streams.reserve(slotCount);
     this.producers.reserve(slotCount);

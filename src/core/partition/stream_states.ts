@@ -64,7 +64,8 @@ export class StreamStates {
   }
 
   openEventually(slot: Slot): void {
-    if (slot < this.#cursor || !this.isLocal(slot)) this.open(slot);
+    const canWait = this.#env.image.nodeCount === 1 || this.isLocal(slot);
+    if (slot < this.#cursor || !canWait) this.open(slot);
   }
 
   tick(): void {
