@@ -1,4 +1,4 @@
-// Type tests: what a table says is what the compiler knows. The runtime half only reads specs.
+// Checks the TypeScript types inferred from message schemas. Most assertions run at compile time.
 
 import { expect, test } from "bun:test";
 import type {
@@ -20,57 +20,57 @@ import { type MessageOf, array, int32, message, string, struct, versionMax } fro
 
 type Equal<A, B> =
   (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
-function holds<T extends true>(): T | undefined {
+function assertType<T extends true>(): T | undefined {
   return undefined;
 }
 
-type Produced = ProduceResponse["topics"][number]["partitions"][number];
-type Fetched = FetchRequest["topics"][number]["partitions"][number];
-type Answered = FetchResponse["responses"][number]["partitions"][number];
+type ProducePartition = ProduceResponse["topics"][number]["partitions"][number];
+type FetchPartition = FetchRequest["topics"][number]["partitions"][number];
+type FetchResult = FetchResponse["responses"][number]["partitions"][number];
 
-test("proto: the types of messages follow from their tables", () => {
-  holds<Equal<Produced["baseOffset"], Offset | None>>();
-  holds<Equal<Produced["index"], PartitionIndex>>();
-  holds<Equal<Produced["currentLeader"]["leaderEpoch"], LeaderEpoch | None>>();
-  holds<Equal<Produced["errorMessage"], string | null>>();
-  holds<Equal<ProduceRequest["topics"][number]["topicId"], TopicId>>();
-  holds<
+test("proto: message types are inferred from their schemas", () => {
+  assertType<Equal<ProducePartition["baseOffset"], Offset | None>>();
+  assertType<Equal<ProducePartition["index"], PartitionIndex>>();
+  assertType<Equal<ProducePartition["currentLeader"]["leaderEpoch"], LeaderEpoch | None>>();
+  assertType<Equal<ProducePartition["errorMessage"], string | null>>();
+  assertType<Equal<ProduceRequest["topics"][number]["topicId"], TopicId>>();
+  assertType<
     Equal<ProduceRequest["topics"][number]["partitions"][number]["records"], Uint8Array | null>
   >();
-  holds<Equal<Fetched["highWatermark"], Offset | None | null>>();
-  holds<Equal<Answered["preferredReadReplica"], NodeId | None>>();
-  holds<Equal<InitProducerIdResponse["producerId"], ProducerId | None>>();
-  holds<
+  assertType<Equal<FetchPartition["highWatermark"], Offset | None | null>>();
+  assertType<Equal<FetchResult["preferredReadReplica"], NodeId | None>>();
+  assertType<Equal<InitProducerIdResponse["producerId"], ProducerId | None>>();
+  assertType<
     Equal<
       MetadataRequest["topics"],
       readonly { readonly topicId: TopicId; readonly name: string | null }[] | null
     >
   >();
-  holds<
+  assertType<
     Equal<
       DescribeTopicPartitionsResponse["nextCursor"],
       { readonly topicName: string; readonly partitionIndex: PartitionIndex } | null
     >
   >();
-  holds<Equal<GroupMetadataValue["members"][number]["assignment"], Uint8Array>>();
+  assertType<Equal<GroupMetadataValue["members"][number]["assignment"], Uint8Array>>();
   // @ts-expect-error a raw number is not an Offset
-  const raw: Produced["baseOffset"] = 5;
+  const raw: ProducePartition["baseOffset"] = 5;
   // @ts-expect-error an epoch is not an offset
-  const swapped = (epoch: LeaderEpoch): Produced["baseOffset"] => epoch;
+  const swapped = (epoch: LeaderEpoch): ProducePartition["baseOffset"] => epoch;
   // @ts-expect-error a message is read-only
-  const written = (response: ProduceResponse): void => void (response.throttleTimeMs = 5);
-  expect<unknown>([raw, typeof swapped, typeof written]).toEqual([5, "function", "function"]);
+  const mutate = (response: ProduceResponse): void => void (response.throttleTimeMs = 5);
+  expect<unknown>([raw, typeof swapped, typeof mutate]).toEqual([5, "function", "function"]);
 });
 
 test("proto: a default has the type of its field", () => {
-  // @ts-expect-error null is no default of a field that is never null
+  // @ts-expect-error a non-nullable field cannot default to null
   expect(string.default(null).spec.default).toBe(null);
-  // @ts-expect-error a string is no default of a number
+  // @ts-expect-error a number cannot default to a string
   expect(int32.default("5").spec.default).toBe("5");
   expect(string.nullable(3).default(null).spec.default).toBe(null);
 });
 
-test("proto: every method returns a new field and leaves the old one as it was", () => {
+test("proto: field modifiers return a new field and leave the original unchanged", () => {
   const before = { ...string.spec };
   const field = string.since(2).until(5).nullable(3).tag(1).ignorable();
   expect(string.spec).toEqual(before);
@@ -84,13 +84,13 @@ test("proto: every method returns a new field and leaves the old one as it was",
   });
 });
 
-test("proto: members keep the order of the table", () => {
+test("proto: fields keep their declaration order", () => {
   const Pair = message("Pair", {
     versions: [0, 0],
     flexible: versionMax,
     fields: { second: int32, first: struct({ b: int32, a: array({ z: string, y: string }) }) },
   });
-  holds<
+  assertType<
     Equal<
       MessageOf<typeof Pair>,
       {

@@ -1,5 +1,5 @@
-// The vocabulary of message tables: a message is data, its TypeScript type is inferred from it, and
-// `wire/` compiles its codec. Nothing here runs on a hot path.
+// The schema language for messages. A message is declared as data, its TypeScript type is inferred
+// from the declaration, and `src/wire` compiles its codec. Nothing here runs on a hot path.
 
 import type {
   LeaderEpoch,
@@ -27,10 +27,10 @@ export type Kind =
   | "struct";
 
 /**
- * What decoding does with an int64 of 2^53 or more (either sign): refuse the message, take the
- * nearest safe integer, or read 2^63-1 as null and refuse the rest.
+ * How the decoder handles an int64 whose magnitude is 2^53 or more: reject the message, clamp to
+ * the nearest safe integer, or read 2^63-1 as null and reject any other such value.
  */
-export type Unsafe = "refuse" | "saturate" | "null-at-max";
+export type Unsafe = "reject" | "saturate" | "null-at-max";
 
 export interface FieldSpec {
   readonly kind: Kind;
@@ -42,9 +42,7 @@ export interface FieldSpec {
   readonly nullableSince: number;
   /** Number of a tagged field (flexible versions only), else null. */
   readonly tag: number | null;
-  /**
-   * Value in versions that lack the field; undefined = null where nullable, else the kind's zero.
-   */
+  /** Value in versions that lack the field. If undefined, it is null or the type's zero value. */
   readonly default: unknown;
   /** A value other than the default may be dropped by a version that lacks the field. */
   readonly ignorable: boolean;
@@ -88,18 +86,19 @@ export class Field<T> {
     return new Field({ ...this.spec, ignorable: true });
   }
 
-  /** A promise about meaning, not a check: whoever uses the value checks its range. */
+  /** Brands the type without a runtime check; code that uses the value must validate its range. */
   as<U extends T>(): Field<U> {
     return new Field(this.spec);
   }
 }
 
 /**
- * "No such version": the `until` of a field that is still there, the `flexible` of old messages.
+ * Above every real version: the `until` of a current field, the `flexible` of a non-flexible
+ * message.
  */
 export const versionMax = 32767;
 
-function leaf<T>(kind: Kind, unsafe: Unsafe = "refuse"): Field<T> {
+function leaf<T>(kind: Kind, unsafe: Unsafe = "reject"): Field<T> {
   return new Field({
     kind,
     since: 0,
@@ -120,7 +119,7 @@ export const int16 = leaf<number>("int16");
 export const uint16 = leaf<number>("uint16");
 export const int32 = leaf<number>("int32");
 export const int64 = leaf<number>("int64");
-/** For values that are only compared, so that a hostile one fails by itself, not its neighbours. */
+/** For values that are only compared, so that an extreme one does not fail the whole request. */
 export const int64Saturated = leaf<number>("int64", "saturate");
 export const float64 = leaf<number>("float64");
 export const string = leaf<string>("string");
@@ -133,7 +132,7 @@ export const records = leaf<Uint8Array>("records");
 
 export const offset = int64.as<Offset | None>();
 export const offsetSaturated = int64Saturated.as<Offset | None>();
-/** 2^63-1 on the wire says "the sender does not support this field": null. */
+/** Decodes 2^63-1, which means that the sender does not support the field, as null. */
 export const offsetOrAbsent = leaf<Offset | None | null>("int64", "null-at-max");
 export const leaderEpoch = int32.as<LeaderEpoch | None>();
 export const nodeId = int32.as<NodeId | None>();
@@ -162,7 +161,7 @@ export interface Message<F extends Fields> {
   readonly versions: readonly [first: number, last: number];
   /** First flexible version: compact lengths, and tagged fields at the end of every struct. */
   readonly flexible: number;
-  /** A later version than the last is read as the last, and the bytes behind it are ignored. */
+  /** Whether a newer version is decoded as the last known one, ignoring trailing bytes. */
   readonly forward: boolean;
   readonly root: Field<Struct<F>>;
 }

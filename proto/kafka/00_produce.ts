@@ -26,9 +26,9 @@ export const Produce = api("Produce", {
   request: {
     /** Null: the producer is not transactional. */
     transactionalId: string.since(3).nullable(3),
-    /** -1 = W durable copies, 1 = the leader alone, 0 = no answer at all. */
+    /** -1 waits for the write quorum, 1 for the leader only, and 0 gets no response. */
     acks: int16,
-    /** How long acks=-1 may wait for its copies. */
+    /** How long acks=-1 may wait for replication. */
     timeoutMs: int32,
     topics: array({
       name: string.until(12).ignorable(),
@@ -47,23 +47,21 @@ export const Produce = api("Produce", {
       partitions: array({
         index: partitionIndex,
         /**
-         * 0, or: 2 CRC or size wrong; 3 / 100 unknown topic or partition / topic id; 6 not the
-         * leader; 7 acks=-1 not reached in time; 10 batch above max.message.bytes; 17 internal
-         * topic; 18 batch above segment.bytes; 19 / 20 fewer than W copies before / after the
-         * append; 21 acks; 29, 53 not authorised; 32 timestamp out of range; 45 sequence gap; 47
-         * stale producer epoch; 48, 120 partition not in the transaction; 49 several producer ids;
-         * 56 storage failed; 76 zstd below v7; 87 no batch, several batches, magic, counts, or a
-         * null key on a compacted topic.
+         * NONE, CORRUPT_MESSAGE, UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID,
+         * NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, MESSAGE_TOO_LARGE, INVALID_TOPIC_EXCEPTION,
+         * RECORD_LIST_TOO_LARGE, NOT_ENOUGH_REPLICAS, NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+         * INVALID_REQUIRED_ACKS, TOPIC_AUTHORIZATION_FAILED, TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+         * INVALID_TIMESTAMP, OUT_OF_ORDER_SEQUENCE_NUMBER, INVALID_PRODUCER_EPOCH,
+         * INVALID_TXN_STATE, TRANSACTION_ABORTABLE, INVALID_PRODUCER_ID_MAPPING,
+         * KAFKA_STORAGE_ERROR, UNSUPPORTED_COMPRESSION_TYPE or INVALID_RECORD.
          */
         errorCode: int16,
-        /**
-         * Offset of the first record; of a duplicate, the one it got the first time; -1 on error.
-         */
+        /** Offset of the first record. A duplicate gets its original offset. -1 on error. */
         baseOffset: offset,
-        /** Broker's append time where the topic uses LogAppendTime, else -1. */
+        /** The broker's append time if the topic uses LogAppendTime, otherwise -1. */
         logAppendTimeMs: int64.since(2).default(-1).ignorable(),
         logStartOffset: offset.since(5).default(-1).ignorable(),
-        /** The records that made the whole batch be refused. */
+        /** The records that caused the batch to be rejected. */
         recordErrors: array({
           /** Index of the record in its batch. */
           batchIndex: int32,
@@ -71,9 +69,9 @@ export const Produce = api("Produce", {
         })
           .since(8)
           .ignorable(),
-        /** What was wrong with the batch, in words. */
+        /** Why the batch was rejected. */
         errorMessage: string.since(8).nullable(8).ignorable(),
-        /** Where to send instead, with error 6. */
+        /** The current leader, with NOT_LEADER_OR_FOLLOWER. */
         currentLeader: struct({
           leaderId: nodeId.default(-1),
           leaderEpoch: leaderEpoch.default(-1),
@@ -83,7 +81,7 @@ export const Produce = api("Produce", {
           .ignorable(),
       }),
     }),
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32.since(1).ignorable(),
     /** Addresses of all leaders named in `currentLeader`. */
     nodeEndpoints: array({ nodeId, host: string, port: int32, rack: string.nullable() })

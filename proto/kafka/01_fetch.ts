@@ -31,26 +31,26 @@ export const Fetch = api("Fetch", {
   request: {
     /** Sent by replicas that join a cluster; consumers leave it out. */
     clusterId: string.since(12).nullable(12).tag(0).ignorable(),
-    /** -1: a consumer. */
+    /** -1 for a consumer. */
     replicaId: nodeId.until(14).default(-1),
     replicaState: struct({
-      /** -1: a consumer. */
+      /** -1 for a consumer. */
       replicaId: nodeId.default(-1),
       replicaEpoch: int64Saturated.default(-1),
     })
       .since(15)
       .tag(1),
-    /** How long to wait until `minBytes` are there. */
+    /** How long to wait for `minBytes` to accumulate. */
     maxWaitMs: int32,
     minBytes: int32,
-    /** Limit of the whole answer; the first batch may exceed it (KIP-74). */
+    /** Size limit of the response; the first batch may exceed it (KIP-74). */
     maxBytes: int32.since(3).default(0x7fffffff).ignorable(),
     /** 0 = read_uncommitted, 1 = read_committed: only below the last stable offset. */
     isolationLevel: int8.since(4).ignorable(),
-    /** 0: no session, or a new one is asked for. */
+    /** 0 for a sessionless fetch or to create a session. */
     sessionId: int32.since(7).ignorable(),
     /**
-     * 0 asks for a new session, -1 closes it or wants none, else the next number of the session.
+     * 0 creates a session, -1 closes it or fetches without one, and any other value continues it.
      */
     sessionEpoch: int32.since(7).default(-1).ignorable(),
     topics: array({
@@ -58,35 +58,38 @@ export const Fetch = api("Fetch", {
       topicId: uuid.since(13).ignorable(),
       partitions: array({
         partition: partitionIndex,
-        /** The leader epoch that the client believes in; -1 = do not check. */
+        /** The leader epoch known to the client, or -1 to skip the check. */
         currentLeaderEpoch: leaderEpoch.since(9).default(-1).ignorable(),
-        /** First offset wanted. Beyond 2^53 it saturates and is out of range like any other. */
+        /** First offset to fetch. A value beyond 2^53 saturates and is simply out of range. */
         fetchOffset: offsetSaturated,
         /** Epoch of the last record that the client has, for truncation; -1 = none. */
         lastFetchedEpoch: leaderEpoch.since(12).default(-1),
-        /** Log start of the replica that asks; -1 from a consumer. */
+        /** The follower's log start offset; -1 from a consumer. */
         logStartOffset: offsetSaturated.since(5).default(-1).ignorable(),
         /** Limit for this partition; the first batch may exceed it (KIP-74). */
         partitionMaxBytes: int32,
-        /** Directory of the replica that asks. */
+        /** The follower's log directory. */
         replicaDirectoryId: uuid.since(17).tag(0).ignorable(),
-        /** What the replica knows; -1 = unknown, null = it does not take part in KIP-1166. */
+        /** The follower's high watermark; -1 if unknown, null if it does not support KIP-1166. */
         highWatermark: offsetOrAbsent.since(18).default(null).tag(1).ignorable(),
       }),
     }),
-    /** Partitions that leave the session. */
+    /** Partitions to remove from the session. */
     forgottenTopicsData: array({
       topic: string.until(12).ignorable(),
       topicId: uuid.since(13).ignorable(),
       partitions: array(partitionIndex),
     }).since(7),
-    /** Rack of the consumer, for reading from a near copy; empty = not said. */
+    /** The consumer's rack, for fetching from a follower (KIP-392); empty if unset. */
     rackId: string.since(11).ignorable(),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32.since(1).ignorable(),
-    /** 0, or: 70 session unknown; 71 session epoch wrong; 106 topic ids differ from the session. */
+    /**
+     * NONE, FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH or
+     * FETCH_SESSION_TOPIC_ID_ERROR.
+     */
     errorCode: int16.since(7).ignorable(),
     /** 0: this fetch belongs to no session. */
     sessionId: int32.since(7),
@@ -96,22 +99,22 @@ export const Fetch = api("Fetch", {
       partitions: array({
         partitionIndex,
         /**
-         * 0, or: 1 offset below log start or above the high watermark; 3 / 100 unknown topic or
-         * partition / topic id; 6 not the leader; 29 not authorised; 56 damaged or failed storage;
-         * 74 / 75 leader epoch older / newer than ours; 76 zstd below v10; 78 leader recovering;
-         * 103 topic id of another topic.
+         * NONE, OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID,
+         * NOT_LEADER_OR_FOLLOWER, TOPIC_AUTHORIZATION_FAILED, KAFKA_STORAGE_ERROR,
+         * FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH, UNSUPPORTED_COMPRESSION_TYPE,
+         * OFFSET_NOT_AVAILABLE or INCONSISTENT_TOPIC_ID.
          */
         errorCode: int16,
         highWatermark: offset,
         /** Limit of read_committed; -1 = unknown. */
         lastStableOffset: offset.since(4).default(-1).ignorable(),
         logStartOffset: offset.since(5).default(-1).ignorable(),
-        /** End of the largest epoch that both sides share: the reader truncates there. */
+        /** End of the largest epoch that both logs share. The fetcher truncates to it. */
         divergingEpoch: struct({ epoch: leaderEpoch.default(-1), endOffset: offset.default(-1) })
           .since(12)
           .tag(0)
           .ignorable(),
-        /** Where to fetch instead, with errors 6 and 74. */
+        /** The current leader, with NOT_LEADER_OR_FOLLOWER and FENCED_LEADER_EPOCH. */
         currentLeader: struct({
           leaderId: nodeId.default(-1),
           leaderEpoch: leaderEpoch.default(-1),
@@ -129,9 +132,9 @@ export const Fetch = api("Fetch", {
           .since(4)
           .nullable(4)
           .ignorable(),
-        /** Node that the consumer should read from next; -1 = stay. */
+        /** The broker that the consumer should fetch from next, or -1 to keep this one. */
         preferredReadReplica: nodeId.since(11).default(-1),
-        /** Whole batches; the first may start below the offset asked for. */
+        /** Whole batches; the first may start below the fetch offset. */
         records: records.nullable(),
       }),
     }),

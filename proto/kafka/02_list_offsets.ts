@@ -1,5 +1,6 @@
-// ListOffsets (2): offsets by time. v2 isolation level; v4 leader epoch; v6 flexible; v7 -3; v8 -4;
-// v9 -5; v10 timeout; v11 -6 (KIP-1023).
+// ListOffsets (2): look up offsets by timestamp. v2 isolation level; v4 leader epoch; v6 flexible;
+// v7 max timestamp; v8 earliest local; v9 latest tiered; v10 timeout; v11 earliest pending upload
+// (KIP-1023).
 
 import {
   type RequestOf,
@@ -23,7 +24,7 @@ export const ListOffsets = api("ListOffsets", {
   versions: [1, 11],
   flexible: 6,
   request: {
-    /** -1: a consumer; -2: a debugging consumer. */
+    /** -1 for a consumer, -2 for a debugging consumer. */
     replicaId: nodeId,
     /** 0 = read_uncommitted, 1 = read_committed: -1 (latest) is then the last stable offset. */
     isolationLevel: int8.since(2),
@@ -31,35 +32,35 @@ export const ListOffsets = api("ListOffsets", {
       name: string,
       partitions: array({
         partitionIndex,
-        /** The leader epoch that the client believes in; -1 = do not check. */
+        /** The leader epoch known to the client, or -1 to skip the check. */
         currentLeaderEpoch: leaderEpoch.since(4).default(-1).ignorable(),
         /**
          * Milliseconds since 1970, or: -1 latest, -2 earliest, -3 record of the largest timestamp
          * (v7), -4 earliest on local disks (v8), -5 latest in tiered storage (v9), -6 earliest not
-         * yet uploaded (v11). Beyond 2^53 it saturates: no record is as late.
+         * yet uploaded (v11). Beyond 2^53 it saturates and matches no record.
          */
         timestamp: int64Saturated,
       }),
     }),
-    /** How long a look-up in tiered storage may take. */
+    /** Timeout of a lookup in tiered storage. */
     timeoutMs: int32.since(10).ignorable(),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32.since(2).ignorable(),
     topics: array({
       name: string,
       partitions: array({
         partitionIndex,
         /**
-         * 0, or: 3 unknown topic or partition; 6 not the leader; 29 not authorised; 35 special time
-         * newer than the version; 56 storage failed; 74 / 75 leader epoch older / newer than ours;
-         * 78 leader recovering.
+         * NONE, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, TOPIC_AUTHORIZATION_FAILED,
+         * UNSUPPORTED_VERSION, KAFKA_STORAGE_ERROR, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH or
+         * OFFSET_NOT_AVAILABLE.
          */
         errorCode: int16,
-        /** Timestamp of the record found; -1 for the special times and where none was found. */
+        /** Timestamp of the matching record; -1 for earliest, latest and no match. */
         timestamp: int64.since(1).default(-1),
-        /** First offset whose timestamp is at or after the one asked for; -1 = none. */
+        /** First offset whose timestamp is at or after the requested one, or -1. */
         offset: offset.since(1).default(-1),
         /** Epoch of the record found; -1 = unknown. */
         leaderEpoch: leaderEpoch.since(4).default(-1).ignorable(),

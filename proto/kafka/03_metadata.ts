@@ -1,6 +1,6 @@
-// Metadata (3): nodes, topics, leaders. v4 auto-creation switch; v5 offline replicas; v7 leader
-// epoch; v8 authorised operations; v9 flexible; v10 topic ids; v12 topics by id; v13 error of the
-// whole answer (KIP-1102).
+// Metadata (3): brokers, topics and leaders. v4 auto-creation flag; v5 offline replicas; v7 leader
+// epoch; v8 authorized operations; v9 flexible; v10 topic ids; v12 topics by id; v13 top-level
+// error code (KIP-1102).
 
 import {
   type RequestOf,
@@ -25,16 +25,16 @@ export const Metadata = api("Metadata", {
     /** Null = all topics (v1+); empty = all topics in v0, none from v1 on. */
     topics: array({
       topicId: uuid.since(10).ignorable(),
-      /** Null: the topic is named by its id (v10+, answered from v12 on). */
+      /** Null if the topic is requested by id (allowed from v10, supported from v12). */
       name: string.nullable(10),
     }).nullable(1),
-    /** May create topics named here, if the cluster does so at all. */
+    /** Create missing topics if auto.create.topics.enable is set. */
     allowAutoTopicCreation: bool.since(4).default(true),
     includeClusterAuthorizedOperations: bool.since(8).until(10),
     includeTopicAuthorizedOperations: bool.since(8),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32.since(3).ignorable(),
     /** Nodes with the address of the listener that the client used. */
     brokers: array({
@@ -48,19 +48,17 @@ export const Metadata = api("Metadata", {
     controllerId: nodeId.since(1).default(-1).ignorable(),
     topics: array({
       /**
-       * 0, or: 3 / 100 unknown topic / topic id; 5 just created, no leader yet; 17 name not
-       * allowed; 29 not authorised.
+       * NONE, UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID, LEADER_NOT_AVAILABLE,
+       * INVALID_TOPIC_EXCEPTION or TOPIC_AUTHORIZATION_FAILED.
        */
       errorCode: int16,
-      /** Null: asked by id and not found. */
+      /** Null if the topic was requested by id and not found. */
       name: string.nullable(12),
-      /** All zero: asked by name and not found. */
+      /** All zero if the topic was requested by name and not found. */
       topicId: uuid.since(10).ignorable(),
       isInternal: bool.since(1).ignorable(),
       partitions: array({
-        /**
-         * 0, or: 5 no leader; 72 the leader lacks the listener that the client used (5 below v6).
-         */
+        /** NONE, LEADER_NOT_AVAILABLE or LISTENER_NOT_FOUND. */
         errorCode: int16,
         partitionIndex,
         /** -1 = none. */
@@ -70,12 +68,12 @@ export const Metadata = api("Metadata", {
         isrNodes: array(nodeId),
         offlineReplicas: array(nodeId).since(5).ignorable(),
       }),
-      /** Bit per AclOperation; -2^31 = not asked for. */
+      /** One bit per AclOperation, or -2^31 if not requested. */
       topicAuthorizedOperations: int32.since(8).default(-2147483648).ignorable(),
     }),
-    /** Bit per AclOperation; -2^31 = not asked for. */
+    /** One bit per AclOperation, or -2^31 if not requested. */
     clusterAuthorizedOperations: int32.since(8).until(10).default(-2147483648).ignorable(),
-    /** 0, or 129: the client should start again from its bootstrap addresses. */
+    /** NONE or REBOOTSTRAP_REQUIRED. */
     errorCode: int16.since(13).ignorable(),
   },
 });

@@ -25,7 +25,7 @@ export const OffsetCommit = api("OffsetCommit", {
     /** Generation of a classic group, member epoch of a KIP-848 group; -1 = not a member. */
     generationIdOrMemberEpoch: int32.since(1).default(-1).ignorable(),
     memberId: string.since(1).ignorable(),
-    /** Null: not a static member. */
+    /** Null for a dynamic member. */
     groupInstanceId: string.since(7).nullable(7),
     /** How long to keep the offsets; -1 = the broker's setting. */
     retentionTimeMs: int64Saturated.since(2).until(4).default(-1).ignorable(),
@@ -38,13 +38,13 @@ export const OffsetCommit = api("OffsetCommit", {
         committedOffset: offsetSaturated,
         /** Epoch of the last record read; -1 = unknown. */
         committedLeaderEpoch: leaderEpoch.since(6).default(-1).ignorable(),
-        /** Free text of the client, at most 4096 bytes. */
+        /** Arbitrary client text, limited by offset.metadata.max.bytes. */
         committedMetadata: string.nullable(),
       }),
     }),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32.since(3).ignorable(),
     topics: array({
       name: string.until(9).ignorable(),
@@ -52,10 +52,11 @@ export const OffsetCommit = api("OffsetCommit", {
       partitions: array({
         partitionIndex,
         /**
-         * 0, or: 3 / 100 unknown topic or partition / topic id; 12 metadata above 4096 bytes; 14,
-         * 15, 16 coordinator loading, absent, elsewhere; 22 wrong generation; 24 group id empty; 25
-         * unknown member; 27 rebalancing; 28 size; 29, 30 not authorised; 82 fenced static member;
-         * 113 stale member epoch.
+         * NONE, UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID, OFFSET_METADATA_TOO_LARGE,
+         * COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR,
+         * ILLEGAL_GENERATION, INVALID_GROUP_ID, UNKNOWN_MEMBER_ID, REBALANCE_IN_PROGRESS,
+         * INVALID_COMMIT_OFFSET_SIZE, TOPIC_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED,
+         * FENCED_INSTANCE_ID or STALE_MEMBER_EPOCH.
          */
         errorCode: int16,
       }),

@@ -21,9 +21,9 @@ export const OffsetFetch = api("OffsetFetch", {
   versions: [1, 10],
   flexible: 6,
   request: {
-    /** The one group of v1-7. */
+    /** v1-7 request a single group. */
     groupId: string.until(7),
-    /** Of that group; null = all topics (v2+). Empty from v8 on: see `groups`. */
+    /** Null requests all topics (v2+). From v8, `groups` replaces this field. */
     topics: array({ name: string, partitionIndexes: array(partitionIndex) })
       .until(7)
       .nullable(2)
@@ -41,11 +41,11 @@ export const OffsetFetch = api("OffsetFetch", {
         partitionIndexes: array(partitionIndex),
       }).nullable(8),
     }).since(8),
-    /** Answer 88 instead of an offset that an open transaction may still change. */
+    /** Return UNSTABLE_OFFSET_COMMIT for an offset that an open transaction may still change. */
     requireStable: bool.since(7),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32.since(3).ignorable(),
     topics: array({
       name: string,
@@ -59,7 +59,10 @@ export const OffsetFetch = api("OffsetFetch", {
         errorCode: int16,
       }),
     }).until(7),
-    /** 0, or: 14, 15, 16 coordinator loading, absent, elsewhere; 24 group id; 30 not authorised. */
+    /**
+     * NONE, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR,
+     * INVALID_GROUP_ID or GROUP_AUTHORIZATION_FAILED.
+     */
     errorCode: int16.since(2).until(7).ignorable(),
     groups: array({
       groupId: string,
@@ -73,14 +76,15 @@ export const OffsetFetch = api("OffsetFetch", {
           committedLeaderEpoch: leaderEpoch.default(-1).ignorable(),
           metadata: string.nullable(),
           /**
-           * 0, or: 3 / 100 unknown topic or partition / topic id; 29 not authorised; 88 unstable.
+           * NONE, UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID, TOPIC_AUTHORIZATION_FAILED or
+           * UNSTABLE_OFFSET_COMMIT.
            */
           errorCode: int16,
         }),
       }),
       /**
-       * 0, or: 14, 15, 16 coordinator loading, absent, elsewhere; 24 group id; 25 unknown member;
-       * 30 not authorised; 113 stale member epoch.
+       * NONE, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR,
+       * INVALID_GROUP_ID, UNKNOWN_MEMBER_ID, GROUP_AUTHORIZATION_FAILED or STALE_MEMBER_EPOCH.
        */
       errorCode: int16,
     }).since(8),

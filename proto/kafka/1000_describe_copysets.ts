@@ -1,11 +1,11 @@
-// DescribeCopysets (1000): where the copies of partitions lie, for clients that read a record from a
-// node that has it. An API of this product alone, far above the keys that Kafka gives out; other
-// clients ignore it in ApiVersions. Flexible from v0.
+// DescribeCopysets (1000): replica placement, so that a client can fetch each record from a node
+// that stores it. This is a Pyralog extension with a key far above Kafka's; other clients ignore it
+// in ApiVersions. Flexible from v0.
 //
-// The nodes of a batch are a row of a table: (floor(offset / 2^shift) + salt) mod number of rows, with the
-// base offset of the batch. test/data/copyset/rows.json has cases for every language. A batch may be
-// fetched from any node of its row, with the leader epoch that is told here; a wrong guess costs the
-// node a question to another one, and no record.
+// A batch is stored on copyset (floor(baseOffset / 2^shift) + salt) mod (number of copysets) of its
+// table. test/data/copyset has test vectors. A client may fetch from any node of the copyset, using
+// the leader epoch in this response. A node that lacks the batch reads it from a peer, so a stale
+// placement only adds latency.
 
 import {
   type RequestOf,
@@ -30,20 +30,20 @@ export const DescribeCopysets = api("DescribeCopysets", {
   },
   response: {
     tables: array({
-      /** Nodes in a row. */
+      /** Nodes per copyset. */
       width: int16,
-      /** Row after row. */
+      /** All copysets, concatenated. */
       members: array(nodeId),
     }),
     topics: array({
       name: string,
-      /** 0, or 3: there is no such topic. */
+      /** NONE or UNKNOWN_TOPIC_OR_PARTITION. */
       errorCode: int16,
-      /** In their order, from 0 on. */
+      /** Ordered by partition index, starting at 0. */
       partitions: array({
-        /** Newest epoch: fetches name it, so that they are refused when another node leads. */
+        /** The current epoch. Fetches include it, so that they are fenced after a leader change. */
         leaderEpoch,
-        /** By rising start; each range ends where the next one starts, the last one is written to. */
+        /** Ordered by start offset. Each range ends where the next starts; the last one is open. */
         ranges: array({
           startOffset: offset,
           /** Index in `tables`. */

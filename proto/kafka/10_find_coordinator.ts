@@ -1,5 +1,5 @@
 // FindCoordinator (10): which node serves a group or a transactional id. v1 key type; v3 flexible;
-// v4 many keys (KIP-699); v5 error 120; v6 share groups.
+// v4 many keys (KIP-699); v5 TRANSACTION_ABORTABLE; v6 share groups.
 
 import {
   type RequestOf,
@@ -18,14 +18,14 @@ export const FindCoordinator = api("FindCoordinator", {
   versions: [0, 6],
   flexible: 3,
   request: {
-    /** The one key of v0-3. */
+    /** v0-3 request a single key. */
     key: string.until(3),
     /** 0 = group, 1 = transactional id, 2 = share partition `group:topicId:partition`. */
     keyType: int8.since(1),
     coordinatorKeys: array(string).since(4),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32.since(1).ignorable(),
     /** As in `coordinators`. */
     errorCode: int16.until(3),
@@ -40,7 +40,8 @@ export const FindCoordinator = api("FindCoordinator", {
       host: string,
       port: int32,
       /**
-       * 0, or: 15 not available yet; 30, 53 not authorised; 35 key type not served; 42 key type.
+       * NONE, COORDINATOR_NOT_AVAILABLE, GROUP_AUTHORIZATION_FAILED,
+       * TRANSACTIONAL_ID_AUTHORIZATION_FAILED, UNSUPPORTED_VERSION or INVALID_REQUEST.
        */
       errorCode: int16,
       errorMessage: string.nullable(),

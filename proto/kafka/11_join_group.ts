@@ -20,37 +20,38 @@ export const JoinGroup = api("JoinGroup", {
   flexible: 6,
   request: {
     groupId: string,
-    /** A member silent for so long is expelled. */
+    /** The coordinator removes a member that sends no heartbeat for this long. */
     sessionTimeoutMs: int32,
-    /** How long a rebalance waits for a member; -1 = as the session timeout (v0). */
+    /** How long a rebalance waits for the member; -1 (v0) uses the session timeout. */
     rebalanceTimeoutMs: int32.since(1).default(-1).ignorable(),
-    /** Empty at the first call. */
+    /** Empty on the first join. */
     memberId: string,
-    /** Null: not a static member. */
+    /** Null for a dynamic member. */
     groupInstanceId: string.since(5).nullable(5),
-    /** "consumer", "connect" and the like: one per group. */
+    /** For example "consumer" or "connect". All members of a group use the same type. */
     protocolType: string,
-    /** Assignors that the member knows, best first, each with its subscription. */
+    /** Supported assignors in order of preference, each with its subscription. */
     protocols: array({ name: string, metadata: bytes }),
     /** Why the member joins, for the log. */
     reason: string.since(8).nullable(8).ignorable(),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32.since(2).ignorable(),
     /**
-     * 0, or: 14, 15, 16 coordinator loading, absent, elsewhere; 23 no common protocol; 24 group id
-     * empty; 25 unknown member; 26 session timeout out of range; 27 rebalancing; 30 not authorised;
-     * 79 join again with the member id given here; 81 group full; 82 fenced static member.
+     * NONE, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR,
+     * INCONSISTENT_GROUP_PROTOCOL, INVALID_GROUP_ID, UNKNOWN_MEMBER_ID, INVALID_SESSION_TIMEOUT,
+     * REBALANCE_IN_PROGRESS, GROUP_AUTHORIZATION_FAILED, MEMBER_ID_REQUIRED, GROUP_MAX_SIZE_REACHED
+     * or FENCED_INSTANCE_ID.
      */
     errorCode: int16,
     generationId: int32.default(-1),
     protocolType: string.since(7).nullable(7).ignorable(),
-    /** The assignor chosen. Null on error (v7+), empty below. */
+    /** The selected assignor. On error it is null from v7 and empty before. */
     protocolName: string.nullable(7),
     /** Member id of the group's leader. */
     leader: string,
-    /** The leader keeps the old assignment (static member that came back, KIP-814). */
+    /** Tells a returning static leader to keep the existing assignment (KIP-814). */
     skipAssignment: bool.since(9),
     memberId: string,
     /** All members with their subscriptions, for the leader only. */

@@ -1,4 +1,4 @@
-// Heartbeat (12): a member of a classic group is alive. v3 static members; v4 flexible.
+// Heartbeat (12): keeps a classic group member's session alive. v3 static members; v4 flexible.
 
 import { type RequestOf, type ResponseOf, api, int16, int32, string } from "../schema.ts";
 
@@ -10,16 +10,16 @@ export const Heartbeat = api("Heartbeat", {
     groupId: string,
     generationId: int32,
     memberId: string,
-    /** Null: not a static member. */
+    /** Null for a dynamic member. */
     groupInstanceId: string.since(3).nullable(3),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32.since(1).ignorable(),
     /**
-     * 0, or: 14, 15, 16 coordinator loading, absent, elsewhere; 22 wrong generation; 24 group id
-     * empty; 25 unknown member; 27 rebalancing: join again; 30 not authorised; 82 fenced static
-     * member.
+     * NONE, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR,
+     * ILLEGAL_GENERATION, INVALID_GROUP_ID, UNKNOWN_MEMBER_ID, REBALANCE_IN_PROGRESS,
+     * GROUP_AUTHORIZATION_FAILED or FENCED_INSTANCE_ID.
      */
     errorCode: int16,
   },

@@ -9,10 +9,10 @@ export const LeaveGroup = api("LeaveGroup", {
   flexible: 4,
   request: {
     groupId: string,
-    /** The one member of v0-2. */
+    /** v0-2 remove a single member. */
     memberId: string.until(2),
     members: array({
-      /** Empty: named by its instance id (the admin's remove). */
+      /** Empty if an administrator removes the member by its instance id. */
       memberId: string,
       groupInstanceId: string.nullable(3),
       /** Why the member leaves, for the log. */
@@ -20,17 +20,17 @@ export const LeaveGroup = api("LeaveGroup", {
     }).since(3),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32.since(1).ignorable(),
     /**
-     * 0, or: 14, 15, 16 coordinator loading, absent, elsewhere; 24 group id empty; 30 not
-     * authorised; below v3 also the member's error.
+     * NONE, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR,
+     * INVALID_GROUP_ID or GROUP_AUTHORIZATION_FAILED. Before v3 it also carries the member's error.
      */
     errorCode: int16,
     members: array({
       memberId: string,
       groupInstanceId: string.nullable(3),
-      /** 0, or: 25 unknown member; 82 fenced static member. */
+      /** NONE, UNKNOWN_MEMBER_ID or FENCED_INSTANCE_ID. */
       errorCode: int16,
     }).since(3),
   },

@@ -1,4 +1,4 @@
-// SyncGroup (14): the leader of a classic group hands in the assignment, each member gets its part.
+// SyncGroup (14): a classic group's leader submits the assignments, and each member gets its own.
 // v3 static members; v4 flexible; v5 protocol type and name (KIP-559).
 
 import {
@@ -20,26 +20,26 @@ export const SyncGroup = api("SyncGroup", {
     groupId: string,
     generationId: int32,
     memberId: string,
-    /** Null: not a static member. */
+    /** Null for a dynamic member. */
     groupInstanceId: string.since(3).nullable(3),
-    /** Must match the group's; null = not said. */
+    /** Must match the group's if present. */
     protocolType: string.since(5).nullable(5).ignorable(),
     protocolName: string.since(5).nullable(5).ignorable(),
-    /** From the leader only; empty from all others. */
+    /** Sent by the group leader; empty from other members. */
     assignments: array({ memberId: string, assignment: bytes }),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32.since(1).ignorable(),
     /**
-     * 0, or: 14, 15, 16 coordinator loading, absent, elsewhere; 22 wrong generation; 23 protocol
-     * differs from the group's; 24 group id empty; 25 unknown member; 27 rebalancing: join again;
-     * 30 not authorised; 82 fenced static member.
+     * NONE, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR,
+     * ILLEGAL_GENERATION, INCONSISTENT_GROUP_PROTOCOL, INVALID_GROUP_ID, UNKNOWN_MEMBER_ID,
+     * REBALANCE_IN_PROGRESS, GROUP_AUTHORIZATION_FAILED or FENCED_INSTANCE_ID.
      */
     errorCode: int16,
     protocolType: string.since(5).nullable(5).ignorable(),
     protocolName: string.since(5).nullable(5).ignorable(),
-    /** The member's part; no bytes at all = nothing assigned. */
+    /** The member's assignment; empty if it has none. */
     assignment: bytes,
   },
 });

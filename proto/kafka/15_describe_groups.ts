@@ -1,5 +1,6 @@
-// DescribeGroups (15): state and members of classic groups. v3 authorised operations; v4 static
-// members; v5 flexible; v6 error 69 for a group that does not exist.
+// DescribeGroups (15): state and members of classic groups. v3 authorized operations; v4 static
+// members; v5 flexible; v6 GROUP_ID_NOT_FOUND for a missing group, which earlier versions report as
+// "Dead" without an error.
 
 import {
   type RequestOf,
@@ -23,12 +24,12 @@ export const DescribeGroups = api("DescribeGroups", {
     includeAuthorizedOperations: bool.since(3),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32.since(1).ignorable(),
     groups: array({
       /**
-       * 0, or: 14, 15, 16 coordinator loading, absent, elsewhere; 24 group id empty; 30 not
-       * authorised; 69 no such group (v6+; below, an empty group of state "Dead" without error).
+       * NONE, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR,
+       * INVALID_GROUP_ID, GROUP_AUTHORIZATION_FAILED or GROUP_ID_NOT_FOUND.
        */
       errorCode: int16,
       errorMessage: string.since(6).nullable(6).ignorable(),
@@ -48,7 +49,7 @@ export const DescribeGroups = api("DescribeGroups", {
         memberMetadata: bytes,
         memberAssignment: bytes,
       }),
-      /** Bit per AclOperation; -2^31 = not asked for. */
+      /** One bit per AclOperation, or -2^31 if not requested. */
       authorizedOperations: int32.since(3).default(-2147483648).ignorable(),
     }),
   },

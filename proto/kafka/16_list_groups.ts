@@ -8,15 +8,15 @@ export const ListGroups = api("ListGroups", {
   versions: [0, 5],
   flexible: 3,
   request: {
-    /** States wanted; empty = all. */
+    /** States to list; empty lists all. */
     statesFilter: array(string).since(4),
-    /** Types wanted ("classic", "consumer", "share"); empty = all. */
+    /** Types to list ("classic", "consumer", "share"); empty lists all. */
     typesFilter: array(string).since(5),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32.since(1).ignorable(),
-    /** 0, or: 14, 15 coordinator loading, absent. */
+    /** NONE, COORDINATOR_LOAD_IN_PROGRESS or COORDINATOR_NOT_AVAILABLE. */
     errorCode: int16,
     groups: array({
       groupId: string,

@@ -1,6 +1,6 @@
-// ApiVersions (18): what this node speaks; comes before everything else. v3 flexible, client name,
-// features; v5 the client says whom it wants to reach (KIP-1242). Its response header is always v0,
-// and an unknown version is answered in v0 form with error 35 and the ranges.
+// ApiVersions (18): the APIs and versions that this broker supports. v3 flexible, client name,
+// features; v5 expected cluster and node id (KIP-1242). The response header is always v0. An
+// unsupported version gets a v0 response with UNSUPPORTED_VERSION and the supported ranges.
 
 import {
   type RequestOf,
@@ -23,32 +23,33 @@ export const ApiVersions = api("ApiVersions", {
     /** Letters, digits, "-" and "."; starts and ends with a letter or digit. */
     clientSoftwareName: string.since(3).ignorable(),
     clientSoftwareVersion: string.since(3).ignorable(),
-    /**
-     * The cluster that the client wants; null = any. Given together with `nodeId` or not at all.
-     */
+    /** The expected cluster, or null for any. Set together with `nodeId` or not at all. */
     clusterId: string.since(5).nullable(5).ignorable(),
-    /** The node that the client wants; -1 = any. */
+    /** The expected node, or -1 for any. */
     nodeId: nodeId.since(5).default(-1).ignorable(),
   },
   response: {
-    /** 0, or: 35 version unknown; 42 bad client name, or half of v5's pair; 129 not us. */
+    /** NONE, UNSUPPORTED_VERSION, INVALID_REQUEST or REBOOTSTRAP_REQUIRED. */
     errorCode: int16,
     apiKeys: array({ apiKey: int16, minVersion: int16, maxVersion: int16 }),
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32.since(1).ignorable(),
-    /** Features that this node can do. Below v4 none of minimum 0: old Java parsers throw. */
+    /**
+     * Before v4, features with minimum version 0 are omitted, because old Java clients throw on
+     * them.
+     */
     supportedFeatures: array({ name: string, minVersion: int16, maxVersion: int16 })
       .since(3)
       .tag(0)
       .ignorable(),
-    /** Grows with every change of the finalized features; -1 = unknown. */
+    /** Increases whenever the finalized features change; -1 if unknown. */
     finalizedFeaturesEpoch: int64.since(3).default(-1).tag(1).ignorable(),
     /** Features that the whole cluster uses. */
     finalizedFeatures: array({ name: string, maxVersionLevel: int16, minVersionLevel: int16 })
       .since(3)
       .tag(2)
       .ignorable(),
-    /** Always false: there is no ZooKeeper to move from. */
+    /** Always false: Pyralog does not use ZooKeeper. */
     zkMigrationReady: bool.since(3).tag(3).ignorable(),
   },
 });

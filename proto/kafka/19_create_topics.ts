@@ -1,5 +1,5 @@
-// CreateTopics (19). v4 broker defaults by -1; v5 flexible, the settings come back; v6 quota error
-// 89; v7 topic ids.
+// CreateTopics (19). v4 -1 selects the broker's default; v5 flexible, configs in the response; v6
+// THROTTLING_QUOTA_EXCEEDED; v7 topic ids.
 
 import {
   type RequestOf,
@@ -27,29 +27,30 @@ export const CreateTopics = api("CreateTopics", {
       numPartitions: int32,
       /** -1 = the broker's default (v4+), or given by `assignments`. */
       replicationFactor: int16,
-      /** Where each partition shall lie; empty = the cluster chooses. */
+      /** Manual replica assignment; empty lets the controller choose. */
       assignments: array({ partitionIndex, brokerIds: array(nodeId) }),
-      /** Settings that differ from the defaults. */
+      /** Topic config overrides. */
       configs: array({ name: string, value: string.nullable() }),
     }),
     timeoutMs: int32,
-    /** Check only, create nothing. */
+    /** Validate the request without applying it. */
     validateOnly: bool.since(1),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32.since(2).ignorable(),
     topics: array({
       name: string,
       topicId: uuid.since(7).ignorable(),
       /**
-       * 0, or: 7 not done in time; 17 name; 29 not authorised; 36 exists; 37 partition count; 38
-       * replication factor; 39 assignment; 40 setting; 41 cannot reach the controller; 42 named
-       * twice, or counts beside an assignment; 44 policy; 89 quota.
+       * NONE, REQUEST_TIMED_OUT, INVALID_TOPIC_EXCEPTION, TOPIC_AUTHORIZATION_FAILED,
+       * TOPIC_ALREADY_EXISTS, INVALID_PARTITIONS, INVALID_REPLICATION_FACTOR,
+       * INVALID_REPLICA_ASSIGNMENT, INVALID_CONFIG, NOT_CONTROLLER, INVALID_REQUEST,
+       * POLICY_VIOLATION or THROTTLING_QUOTA_EXCEEDED.
        */
       errorCode: int16,
       errorMessage: string.since(1).nullable().ignorable(),
-      /** Why `configs` is null: 29 not authorised to see them. */
+      /** Why `configs` is null: TOPIC_AUTHORIZATION_FAILED. */
       topicConfigErrorCode: int16.since(5).tag(0).ignorable(),
       /** -1 on error. */
       numPartitions: int32.since(5).default(-1).ignorable(),

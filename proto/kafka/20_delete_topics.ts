@@ -1,4 +1,4 @@
-// DeleteTopics (20). v4 flexible; v5 messages and quota error 89; v6 by name or id.
+// DeleteTopics (20). v4 flexible; v5 error messages, THROTTLING_QUOTA_EXCEEDED; v6 by name or id.
 
 import {
   type RequestOf,
@@ -17,9 +17,9 @@ export const DeleteTopics = api("DeleteTopics", {
   flexible: 4,
   request: {
     topics: array({
-      /** Null: named by its id. */
+      /** Null if the topic is identified by id. */
       name: string.nullable(6),
-      /** All zero: named by its name. */
+      /** All zero if the topic is identified by name. */
       topicId: uuid,
     }).since(6),
     /** The topics of v1-5. */
@@ -27,16 +27,16 @@ export const DeleteTopics = api("DeleteTopics", {
     timeoutMs: int32,
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32.since(1).ignorable(),
     responses: array({
-      /** Null: asked by id and not found, or not allowed to know. */
+      /** Null if the topic was requested by id and is unknown or not authorized. */
       name: string.nullable(6),
       topicId: uuid.since(6).ignorable(),
       /**
-       * 0, or: 3 / 100 unknown topic / topic id; 7 not done in time; 29 not authorised; 41 cannot
-       * reach the controller; 42 named twice, or by both name and id; 73 deletion switched off; 89
-       * quota.
+       * NONE, UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID, REQUEST_TIMED_OUT,
+       * TOPIC_AUTHORIZATION_FAILED, NOT_CONTROLLER, INVALID_REQUEST, TOPIC_DELETION_DISABLED or
+       * THROTTLING_QUOTA_EXCEEDED.
        */
       errorCode: int16,
       errorMessage: string.since(5).nullable(5).ignorable(),

@@ -29,17 +29,17 @@ export const DeleteRecords = api("DeleteRecords", {
     timeoutMs: int32,
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32,
     topics: array({
       name: string,
       partitions: array({
         partitionIndex,
-        /** The log start now; -1 on error. */
+        /** The new log start offset; -1 on error. */
         lowWatermark: offset,
         /**
-         * 0, or: 1 above the high watermark; 3 unknown topic or partition; 6 not the leader; 7 not
-         * done in time; 29 not authorised; 44 topic is compacted only.
+         * NONE, OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER,
+         * REQUEST_TIMED_OUT, TOPIC_AUTHORIZATION_FAILED or POLICY_VIOLATION.
          */
         errorCode: int16,
       }),

@@ -1,6 +1,6 @@
-// InitProducerId (22): a producer id, fresh or with its epoch bumped (KIP-98, KIP-360). v2
-// flexible; v3 the producer says which id and epoch it has; v4 error 90. v6 (two-phase commit,
-// KIP-939) is unstable in Kafka 4.4 and not spoken.
+// InitProducerId (22): allocates a producer id or bumps its epoch (KIP-98, KIP-360). v2 flexible;
+// v3 the current id and epoch; v4 PRODUCER_FENCED. v6 (two-phase commit, KIP-939) is unstable in
+// Kafka 4.4 and not supported.
 
 import {
   type RequestOf,
@@ -19,21 +19,21 @@ export const InitProducerId = api("InitProducerId", {
   request: {
     /** Null: idempotent only. */
     transactionalId: string.nullable(),
-    /** An idle transaction is aborted after it; means nothing without a transactional id. */
+    /** A transaction is aborted after this long. Ignored without a transactional id. */
     transactionTimeoutMs: int32,
-    /** The id that the producer has; -1 = none. */
+    /** The producer's current id, or -1. */
     producerId: producerId.since(3).default(-1),
-    /** The epoch that the producer has; -1 = none. */
+    /** The producer's current epoch, or -1. */
     producerEpoch: int16.since(3).default(-1),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32,
     /**
-     * 0, or: 14, 15, 16 coordinator loading, absent, elsewhere; 31, 53 not authorised; 35
-     * transactions not served; 42 id without epoch or the reverse; 47, 90 the epoch is stale (90
-     * from v4 on); 49 the id is another's; 50 timeout out of range; 51 an older transaction is
-     * still ending.
+     * NONE, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR,
+     * CLUSTER_AUTHORIZATION_FAILED, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, UNSUPPORTED_VERSION,
+     * INVALID_REQUEST, INVALID_PRODUCER_EPOCH, PRODUCER_FENCED, INVALID_PRODUCER_ID_MAPPING,
+     * INVALID_TRANSACTION_TIMEOUT or CONCURRENT_TRANSACTIONS.
      */
     errorCode: int16,
     /** -1 on error. */

@@ -1,5 +1,5 @@
-// OffsetForLeaderEpoch (23): where a leader epoch ended, so that a reader can tell whether what it
-// has was truncated (KIP-101, KIP-320). v3 replica id; v4 flexible.
+// OffsetForLeaderEpoch (23): the end offset of a leader epoch, with which a consumer detects log
+// truncation (KIP-101, KIP-320). v3 replica id; v4 flexible.
 
 import {
   type RequestOf,
@@ -19,32 +19,32 @@ export const OffsetForLeaderEpoch = api("OffsetForLeaderEpoch", {
   versions: [2, 4],
   flexible: 4,
   request: {
-    /** -1: a consumer; -2: a debugging consumer. */
+    /** -1 for a consumer, -2 for a debugging consumer. */
     replicaId: int32.since(3).default(-2).ignorable(),
     topics: array({
       topic: string,
       partitions: array({
         partition: partitionIndex,
-        /** The leader epoch that the client believes in; -1 = do not check. */
+        /** The leader epoch known to the client, or -1 to skip the check. */
         currentLeaderEpoch: leaderEpoch.since(2).default(-1).ignorable(),
-        /** The epoch whose end is wanted. */
+        /** The epoch to look up. */
         leaderEpoch,
       }),
     }),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32.since(2).ignorable(),
     topics: array({
       topic: string,
       partitions: array({
         /**
-         * 0, or: 3 unknown topic or partition; 6 not the leader; 29 not authorised; 56 storage
-         * failed; 74 / 75 leader epoch older / newer than ours.
+         * NONE, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, TOPIC_AUTHORIZATION_FAILED,
+         * KAFKA_STORAGE_ERROR, FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH.
          */
         errorCode: int16,
         partition: partitionIndex,
-        /** The largest epoch known that is not above the one asked for; -1 = none. */
+        /** The largest known epoch at or below the requested one, or -1. */
         leaderEpoch: leaderEpoch.since(1).default(-1).ignorable(),
         /** Its end, exclusive; -1 = unknown. */
         endOffset: offset.default(-1),

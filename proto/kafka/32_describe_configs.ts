@@ -1,5 +1,5 @@
-// DescribeConfigs (32): settings of topics, nodes and groups with where each came from. v1 source
-// and synonyms (KIP-226); v3 type and documentation; v4 flexible.
+// DescribeConfigs (32): topic, broker and group configs with their sources. v1 source and synonyms
+// (KIP-226); v3 type and documentation; v4 flexible.
 
 import {
   type RequestOf,
@@ -30,11 +30,12 @@ export const DescribeConfigs = api("DescribeConfigs", {
     includeDocumentation: bool.since(3),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32,
     results: array({
       /**
-       * 0, or: 3 unknown topic; 17 topic name; 29, 30, 31 not authorised; 42 resource type or name.
+       * NONE, UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION, TOPIC_AUTHORIZATION_FAILED,
+       * GROUP_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED or INVALID_REQUEST.
        */
       errorCode: int16,
       errorMessage: string.nullable(),
@@ -46,12 +47,12 @@ export const DescribeConfigs = api("DescribeConfigs", {
         value: string.nullable(),
         readOnly: bool,
         /**
-         * 1 topic, 2 one broker, 3 all brokers, 4 the node's file, 5 default, 6 broker logger, 7
-         * client metrics, 8 group; -1 unknown.
+         * 1 topic, 2 dynamic broker, 3 dynamic cluster default, 4 static broker, 5 default, 6
+         * broker logger, 7 client metrics, 8 group; -1 unknown.
          */
         configSource: int8.since(1).default(-1).ignorable(),
         isSensitive: bool,
-        /** The settings that would apply, strongest first. */
+        /** The configs that can supply this value, in order of precedence. */
         synonyms: array({ name: string, value: string.nullable(), source: int8 })
           .since(1)
           .ignorable(),

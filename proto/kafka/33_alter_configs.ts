@@ -1,5 +1,5 @@
-// AlterConfigs (33): replace all settings of a resource; what is not named goes back to its
-// default. Kafka deprecates it in favour of 44, old clients still send it. v2 flexible.
+// AlterConfigs (33): replaces all configs of a resource; omitted ones revert to their defaults.
+// Deprecated in favor of IncrementalAlterConfigs, but old clients still send it. v2 flexible.
 
 import {
   type RequestOf,
@@ -24,16 +24,17 @@ export const AlterConfigs = api("AlterConfigs", {
       resourceName: string,
       configs: array({ name: string, value: string.nullable() }),
     }),
-    /** Check only, change nothing. */
+    /** Validate the request without applying it. */
     validateOnly: bool,
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32,
     responses: array({
       /**
-       * 0, or: 3 unknown topic; 7 not done in time; 17 topic name; 29, 30, 31 not authorised; 40
-       * setting; 41 cannot reach the controller; 42 resource named twice, type or name; 44 policy.
+       * NONE, UNKNOWN_TOPIC_OR_PARTITION, REQUEST_TIMED_OUT, INVALID_TOPIC_EXCEPTION,
+       * TOPIC_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED,
+       * INVALID_CONFIG, NOT_CONTROLLER, INVALID_REQUEST or POLICY_VIOLATION.
        */
       errorCode: int16,
       errorMessage: string.nullable(),

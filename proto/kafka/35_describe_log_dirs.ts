@@ -1,4 +1,4 @@
-// DescribeLogDirs (35): what lies on this node's disks. v2 flexible; v3 error of the whole answer;
+// DescribeLogDirs (35): disk usage on this broker. v2 flexible; v3 top-level error code;
 // v4 size of the volume (KIP-827); v5 cordoned directories (KIP-1066).
 
 import {
@@ -23,12 +23,12 @@ export const DescribeLogDirs = api("DescribeLogDirs", {
     topics: array({ topic: string, partitions: array(partitionIndex) }).nullable(),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32,
-    /** 0, or: 31 not authorised. */
+    /** NONE or CLUSTER_AUTHORIZATION_FAILED. */
     errorCode: int16.since(3).ignorable(),
     results: array({
-      /** 0, or: 56 the directory failed. */
+      /** NONE or KAFKA_STORAGE_ERROR. */
       errorCode: int16,
       /** Absolute path. */
       logDir: string,
@@ -36,11 +36,11 @@ export const DescribeLogDirs = api("DescribeLogDirs", {
         name: string,
         partitions: array({
           partitionIndex,
-          /** Bytes that the partition takes in the log. */
+          /** Size of the partition on disk, in bytes. */
           partitionSize: int64,
-          /** Offsets that this copy is behind. */
+          /** How many offsets this replica lags. */
           offsetLag: int64,
-          /** A copy that will replace another directory's: never here. */
+          /** Always false: replicas do not move between log directories. */
           isFutureKey: bool,
         }),
       }),
@@ -48,7 +48,7 @@ export const DescribeLogDirs = api("DescribeLogDirs", {
       totalBytes: int64.since(4).default(-1).ignorable(),
       /** Bytes free on the volume; -1 = unknown. */
       usableBytes: int64.since(4).default(-1).ignorable(),
-      /** Takes no new partitions. */
+      /** A cordoned directory accepts no new partitions. */
       isCordoned: bool.since(5).ignorable(),
     }),
   },

@@ -1,4 +1,4 @@
-// CreatePartitions (37): give topics more partitions (KIP-195). v2 flexible; v3 quota error 89.
+// CreatePartitions (37): adds partitions (KIP-195). v2 flexible; v3 THROTTLING_QUOTA_EXCEEDED.
 
 import {
   type RequestOf,
@@ -19,24 +19,24 @@ export const CreatePartitions = api("CreatePartitions", {
   request: {
     topics: array({
       name: string,
-      /** The count afterwards, not the increase. */
+      /** The new total partition count. */
       count: int32,
-      /** Where each new partition shall lie; null = the cluster chooses. */
+      /** Replica assignment of the new partitions; null lets the controller choose. */
       assignments: array({ brokerIds: array(nodeId) }).nullable(),
     }),
     timeoutMs: int32,
-    /** Check only, create nothing. */
+    /** Validate the request without applying it. */
     validateOnly: bool,
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32,
     results: array({
       name: string,
       /**
-       * 0, or: 3 unknown topic; 7 not done in time; 17 internal topic or name; 29 not authorised;
-       * 37 count not above the present one; 39 assignment; 41 cannot reach the controller; 42 named
-       * twice; 44 policy; 89 quota.
+       * NONE, UNKNOWN_TOPIC_OR_PARTITION, REQUEST_TIMED_OUT, INVALID_TOPIC_EXCEPTION,
+       * TOPIC_AUTHORIZATION_FAILED, INVALID_PARTITIONS, INVALID_REPLICA_ASSIGNMENT, NOT_CONTROLLER,
+       * INVALID_REQUEST, POLICY_VIOLATION or THROTTLING_QUOTA_EXCEEDED.
        */
       errorCode: int16,
       errorMessage: string.nullable(),

@@ -1,4 +1,4 @@
-// DeleteGroups (42): forget empty groups with their offsets (KIP-229). v2 flexible; v3 messages.
+// DeleteGroups (42): deletes empty groups and their offsets (KIP-229). v2 flexible; v3 messages.
 
 import { type RequestOf, type ResponseOf, api, array, int16, int32, string } from "../schema.ts";
 
@@ -10,13 +10,13 @@ export const DeleteGroups = api("DeleteGroups", {
     groupsNames: array(string),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32,
     results: array({
       groupId: string,
       /**
-       * 0, or: 14, 15, 16 coordinator loading, absent, elsewhere; 24 group id empty; 30 not
-       * authorised; 68 group has members; 69 no such group.
+       * NONE, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR,
+       * INVALID_GROUP_ID, GROUP_AUTHORIZATION_FAILED, NON_EMPTY_GROUP or GROUP_ID_NOT_FOUND.
        */
       errorCode: int16,
       errorMessage: string.since(3).nullable(3).ignorable(),

@@ -1,5 +1,4 @@
-// ElectLeaders (43): partitions go to their preferred leader, or to anybody (KIP-460). Flexible from
-// v2; v1 says which kind of election.
+// ElectLeaders (43): preferred or unclean leader election (KIP-460). v1 election type; v2 flexible.
 
 import {
   type RequestOf,
@@ -18,7 +17,7 @@ export const ElectLeaders = api("ElectLeaders", {
   versions: [0, 2],
   flexible: 2,
   request: {
-    /** 0 = the preferred leader, 1 = any replica where there is no leader. */
+    /** 0 = preferred, 1 = unclean. */
     electionType: int8.since(1),
     /** Null = all partitions. */
     topicPartitions: array({
@@ -29,15 +28,18 @@ export const ElectLeaders = api("ElectLeaders", {
     timeoutMs: int32.default(60_000),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32,
-    /** Of the whole request. */
+    /** Top-level error code. */
     errorCode: int16.since(1),
     replicaElectionResults: array({
       topic: string,
       partitionResult: array({
         partitionId: partitionIndex,
-        /** 0, or: 3 unknown; 80, 83 nobody can lead; 84 the leader is the one that is wanted. */
+        /**
+         * NONE, UNKNOWN_TOPIC_OR_PARTITION, PREFERRED_LEADER_NOT_AVAILABLE,
+         * ELIGIBLE_LEADERS_NOT_AVAILABLE or ELECTION_NOT_NEEDED.
+         */
         errorCode: int16,
         errorMessage: string.nullable(),
       }),

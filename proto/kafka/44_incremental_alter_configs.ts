@@ -1,4 +1,4 @@
-// IncrementalAlterConfigs (44): change single settings, leave the others (KIP-339). v1 flexible.
+// IncrementalAlterConfigs (44): changes individual configs (KIP-339). v1 flexible.
 
 import {
   type RequestOf,
@@ -25,21 +25,21 @@ export const IncrementalAlterConfigs = api("IncrementalAlterConfigs", {
         name: string,
         /** 0 set, 1 delete (back to the default), 2 append to a list, 3 subtract from a list. */
         configOperation: int8,
-        /** Null with 1. */
+        /** Null for a delete. */
         value: string.nullable(),
       }),
     }),
-    /** Check only, change nothing. */
+    /** Validate the request without applying it. */
     validateOnly: bool,
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32,
     responses: array({
       /**
-       * 0, or: 3 unknown topic; 7 not done in time; 17 topic name; 29, 30, 31 not authorised; 40
-       * setting, or 2 / 3 on one that is no list; 41 cannot reach the controller; 42 resource or
-       * setting named twice, type, name or operation; 44 policy.
+       * NONE, UNKNOWN_TOPIC_OR_PARTITION, REQUEST_TIMED_OUT, INVALID_TOPIC_EXCEPTION,
+       * TOPIC_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED,
+       * INVALID_CONFIG, NOT_CONTROLLER, INVALID_REQUEST or POLICY_VIOLATION.
        */
       errorCode: int16,
       errorMessage: string.nullable(),

@@ -1,5 +1,5 @@
-// AlterPartitionReassignments (45): the nodes that keep a partition (KIP-455). Flexible from v0; v1
-// may forbid another number of copies (KIP-860).
+// AlterPartitionReassignments (45): moves a partition's replicas (KIP-455). Flexible from v0; v1
+// can forbid a change of the replication factor (KIP-860).
 
 import {
   type RequestOf,
@@ -18,31 +18,34 @@ export const AlterPartitionReassignments = api("AlterPartitionReassignments", {
   versions: [0, 1],
   flexible: 0,
   request: {
-    /** How long the client waits for the answer. */
+    /** How long the client waits for the response. */
     timeoutMs: int32.default(60_000),
     allowReplicationFactorChange: bool.since(1).default(true),
     topics: array({
       name: string,
       partitions: array({
         partitionIndex,
-        /** The preferred leader first. Null = a reassignment under way is taken back. */
+        /** The preferred leader comes first. Null cancels a reassignment in progress. */
         replicas: array(int32).nullable().default(null),
       }),
     }),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32,
-    /** As the request had it. */
+    /** Echoed from the request. */
     allowReplicationFactorChange: bool.since(1).default(true).ignorable(),
-    /** Of the whole request. */
+    /** Top-level error code. */
     errorCode: int16,
     errorMessage: string.nullable(),
     responses: array({
       name: string,
       partitions: array({
         partitionIndex,
-        /** 0, or: 3 unknown; 38 another number of copies; 39 nodes; 85 nothing to take back. */
+        /**
+         * NONE, UNKNOWN_TOPIC_OR_PARTITION, INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT
+         * or NO_REASSIGNMENT_IN_PROGRESS.
+         */
         errorCode: int16,
         errorMessage: string.nullable(),
       }),

@@ -1,4 +1,4 @@
-// ListPartitionReassignments (46): partitions on their way to other nodes (KIP-455). Flexible from v0.
+// ListPartitionReassignments (46): reassignments in progress (KIP-455). Flexible from v0.
 
 import {
   type RequestOf,
@@ -17,7 +17,7 @@ export const ListPartitionReassignments = api("ListPartitionReassignments", {
   versions: [0, 0],
   flexible: 0,
   request: {
-    /** How long the client waits for the answer. */
+    /** How long the client waits for the response. */
     timeoutMs: int32.default(60_000),
     /** Null = all. */
     topics: array({ name: string, partitionIndexes: array(partitionIndex) })
@@ -25,16 +25,16 @@ export const ListPartitionReassignments = api("ListPartitionReassignments", {
       .default(null),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32,
     errorCode: int16,
     errorMessage: string.nullable(),
-    /** Partitions that do not move are left out. */
+    /** Only partitions that are being reassigned. */
     topics: array({
       name: string,
       partitions: array({
         partitionIndex,
-        /** Nodes of both, those to come first. */
+        /** The target replicas, followed by those being removed. */
         replicas: array(nodeId),
         addingReplicas: array(nodeId),
         removingReplicas: array(nodeId),

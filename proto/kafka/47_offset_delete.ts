@@ -1,4 +1,4 @@
-// OffsetDelete (47): forget committed offsets of a group (KIP-496). Never flexible.
+// OffsetDelete (47): deletes committed offsets of a group (KIP-496). Never flexible.
 
 import {
   type RequestOf,
@@ -22,18 +22,19 @@ export const OffsetDelete = api("OffsetDelete", {
   },
   response: {
     /**
-     * 0, or: 14, 15, 16 coordinator loading, absent, elsewhere; 24 group id empty; 30 not
-     * authorised; 68 group has members of another protocol type; 69 no such group.
+     * NONE, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR,
+     * INVALID_GROUP_ID, GROUP_AUTHORIZATION_FAILED, NON_EMPTY_GROUP or GROUP_ID_NOT_FOUND.
      */
     errorCode: int16,
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32,
     topics: array({
       name: string,
       partitions: array({
         partitionIndex,
         /**
-         * 0, or: 3 unknown topic or partition; 29 not authorised; 86 the group reads this topic.
+         * NONE, UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED or
+         * GROUP_SUBSCRIBED_TO_TOPIC.
          */
         errorCode: int16,
       }),

@@ -1,5 +1,5 @@
-// DescribeQuorum (55): who votes on the metadata and how far each one is (KIP-595, KIP-836). Flexible
-// from v0; v1 times of the followers; v2 directory ids and addresses of the voters (KIP-853).
+// DescribeQuorum (55): the metadata quorum's voters and their progress (KIP-595, KIP-836). Flexible
+// from v0; v1 fetch timestamps; v2 directory ids and voter endpoints (KIP-853).
 
 import {
   type RequestOf,
@@ -18,7 +18,7 @@ import {
 
 const replica = {
   replicaId: nodeId,
-  /** The disk that votes. */
+  /** Identifies the replica's data directory. */
   replicaDirectoryId: uuid.since(2).ignorable(),
   /** -1 = unknown. */
   logEndOffset: int64,
@@ -42,7 +42,7 @@ export const DescribeQuorum = api("DescribeQuorum", {
       topicName: string,
       partitions: array({
         partitionIndex,
-        /** 0, or 3: it has no quorum. */
+        /** NONE or UNKNOWN_TOPIC_OR_PARTITION. */
         errorCode: int16,
         errorMessage: string.since(2).nullable(2).ignorable(),
         leaderId: nodeId,
@@ -50,11 +50,11 @@ export const DescribeQuorum = api("DescribeQuorum", {
         leaderEpoch,
         highWatermark: int64,
         currentVoters: array(replica),
-        /** Those that follow and do not vote. */
+        /** Replicas that do not vote. */
         observers: array(replica),
       }),
     }),
-    /** Where the control threads of the voters are found. */
+    /** The controller endpoints of the voters. */
     nodes: array({
       nodeId,
       listeners: array({ name: string, host: string, port: uint16 }),

@@ -25,9 +25,9 @@ export const DescribeCluster = api("DescribeCluster", {
     includeFencedBrokers: bool.since(2),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32,
-    /** 0, or: 114 this listener is not of that endpoint type; 115 endpoint type unknown. */
+    /** NONE, MISMATCHED_ENDPOINT_TYPE or UNSUPPORTED_ENDPOINT_TYPE. */
     errorCode: int16,
     errorMessage: string.nullable(),
     /** The type that was described. */
@@ -43,7 +43,7 @@ export const DescribeCluster = api("DescribeCluster", {
       rack: string.nullable(),
       isFenced: bool.since(2).ignorable(),
     }),
-    /** Bit per AclOperation; -2^31 = not asked for. */
+    /** One bit per AclOperation, or -2^31 if not requested. */
     clusterAuthorizedOperations: int32.default(-2147483648),
   },
 });

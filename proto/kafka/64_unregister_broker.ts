@@ -1,4 +1,4 @@
-// UnregisterBroker (64): a node that does not come back is forgotten (KIP-631). Flexible from v0.
+// UnregisterBroker (64): permanently removes a broker (KIP-631). Flexible from v0.
 
 import { type RequestOf, type ResponseOf, api, int16, int32, string } from "../schema.ts";
 
@@ -8,9 +8,9 @@ export const UnregisterBroker = api("UnregisterBroker", {
   flexible: 0,
   request: { brokerId: int32 },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32,
-    /** 0, or: 42 it is running; 102 it is not registered. */
+    /** NONE, BROKER_ID_NOT_REGISTERED, or INVALID_REQUEST if the broker is still running. */
     errorCode: int16,
     errorMessage: string.nullable(),
   },

@@ -1,5 +1,5 @@
-// ListConfigResources (74): what has settings (KIP-1142). Flexible from v0; v0 lists client metrics
-// only, v1 any resource type.
+// ListConfigResources (74): the resources that have configs (KIP-1142). Flexible from v0; v0 lists
+// only client metrics, v1 any resource type.
 
 import {
   type RequestOf,
@@ -21,9 +21,9 @@ export const ListConfigResources = api("ListConfigResources", {
     resourceTypes: array(int8).since(1),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32,
-    /** 0, or: 31 not authorised; 35 a resource type that has no list. */
+    /** NONE, CLUSTER_AUTHORIZATION_FAILED or UNSUPPORTED_VERSION. */
     errorCode: int16,
     configResources: array({
       resourceName: string,

@@ -25,21 +25,23 @@ export const DescribeTopicPartitions = api("DescribeTopicPartitions", {
     topics: array({ name: string }),
     /** Partitions per page; the node may lower it. */
     responsePartitionLimit: int32,
-    /** Where the page starts, from the last answer; null = at the first. */
+    /** `nextCursor` of the previous response, or null for the first page. */
     cursor: struct({ topicName: string, partitionIndex }).nullable(),
   },
   response: {
-    /** How long the client is muted for its quota. */
+    /** How long the request was throttled by a quota. */
     throttleTimeMs: int32,
-    /** In the order of their names. */
+    /** Sorted by name. */
     topics: array({
-      /** 0, or: 3 unknown topic; 17 name not allowed; 29 not authorised. */
+      /**
+       * NONE, UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION or TOPIC_AUTHORIZATION_FAILED.
+       */
       errorCode: int16,
       name: string.nullable(),
       topicId: uuid,
       isInternal: bool,
       partitions: array({
-        /** 0, or: 5 no leader. */
+        /** NONE or LEADER_NOT_AVAILABLE. */
         errorCode: int16,
         partitionIndex,
         /** -1 = none. */
@@ -47,7 +49,7 @@ export const DescribeTopicPartitions = api("DescribeTopicPartitions", {
         leaderEpoch,
         replicaNodes: array(nodeId),
         isrNodes: array(nodeId),
-        /** Nodes outside the ISR that could lead without loss; null = not kept. */
+        /** Replicas outside the ISR that could lead without data loss; null if not tracked. */
         eligibleLeaderReplicas: array(nodeId).nullable(),
         lastKnownElr: array(nodeId).nullable(),
         offlineReplicas: array(nodeId),

@@ -1,15 +1,15 @@
-// What one pass over a record batch reports: the contract between the batch check in Zig, its plain
-// twin in `wire/batch.ts`, and everybody who judges a batch. A batch fills `factStride` numbers of a
-// Float64Array, so a request's batches lie one behind the other in one array.
+// The result of one pass over a record batch. The Zig batch check and its TypeScript equivalent in
+// `wire/batch.ts` produce it, and produce validation reads it. A summary is `summaryStride` numbers
+// in a Float64Array, so the summaries of a whole request need no allocation.
 
 /** Numbers per batch. */
 export const factStride = 16;
 
-/** Index of each number. */
+/** Index of each field within a summary. */
 export const Fact = {
-  /** Bits of `Flaw`; 0 = every check holds. With size, magic or crc set the rest may be zero. */
+  /** Bits of `BatchError`, or 0. After a size, magic or CRC error the other fields may be unset. */
   flaws: 0,
-  /** Bytes of the batch with its 12-byte head, as its length field says. */
+  /** Size of the whole batch according to its length field. */
   bytes: 1,
   /** Bits of `Attribute`, as an unsigned number. */
   attributes: 2,
@@ -23,7 +23,7 @@ export const Fact = {
   /** Range of the record timestamps, ignoring -1 (no timestamp). Both are -1 if there is none. */
   lowestTimestamp: 10,
   highestTimestamp: 11,
-  /** Index of the first record without a key; -1 = all have one, or compressed. */
+  /** Index of the first record without a key, or -1. */
   firstWithoutKey: 12,
   partitionLeaderEpoch: 13,
   baseOffset: 14,
@@ -37,14 +37,15 @@ export const Flaw = {
   size: 1,
   magic: 2,
   crc: 4,
-  /** Bytes follow the batch: another one, or rubbish. */
+  /** More bytes follow the batch. */
   severalBatches: 8,
   /**
-   * Uncompressed only: a record is malformed, the records do not fill the batch exactly, their count
-   * is not `recordsCount`, or their offset deltas are not 0, 1, 2, ...
+   * A record is malformed, the records do not fill the batch exactly, their count is not
+   * `recordsCount`, or their offset deltas are not 0, 1, 2 and so on. A compressed batch gets this
+   * bit, and its record fields, only after decompression.
    */
   records: 16,
-  /** A timestamp, the producer id or the base offset is 2^53 or more in either direction. */
+  /** The magnitude of a timestamp, the producer id or the base offset is 2^53 or more. */
   unsafeInt64: 32,
 } as const;
 
@@ -57,7 +58,7 @@ export const Attribute = {
   deleteHorizon: 64,
 } as const;
 
-/** Values under `Attribute.codecMask`; 5 to 7 mean nothing. */
+/** Values of the `Attribute.codecMask` bits. 5 to 7 are unassigned. */
 export const Codec = { none: 0, gzip: 1, snappy: 2, lz4: 3, zstd: 4 } as const;
 
 /** Why a produced batch is rejected, as fields of the Produce response. */

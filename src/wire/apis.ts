@@ -1,5 +1,5 @@
-// All message tables by key: what a request header names. That a table is here does not advertise
-// it; the broker's registry does that.
+// The schemas of all Kafka APIs, by name and by API key. The broker's handler registry, not this
+// list, determines which APIs are advertised.
 
 import type { Api, Fields } from "../../proto/schema.ts";
 import { Produce } from "../../proto/kafka/00_produce.ts";
@@ -82,7 +82,7 @@ export type ApiName = keyof typeof apis;
 const byKey = new Map<number, AnyApi>();
 for (const api of Object.values(apis)) byKey.set(api.key, api);
 
-/** Undefined: no table has this key. */
+/** Returns undefined for an unknown API key. */
 export function apiOf(key: number): AnyApi | undefined {
   return byKey.get(key);
 }

@@ -24,7 +24,7 @@ import { isRefused } from "./refusal.ts";
 const now = 1_700_000_000_000;
 const utf8 = new TextEncoder();
 
-function factsOf(bytes: Uint8Array, start = 0, end = bytes.length): Float64Array {
+function summarize(bytes: Uint8Array, start = 0, end = bytes.length): Float64Array {
   const facts = new Float64Array(factStride);
   checkBatch(bytes, start, end, facts, 0);
   return facts;
@@ -44,8 +44,8 @@ function batchOf(count: number, keyless = -1): Uint8Array {
   return buildBatch(records);
 }
 
-/** A batch around a body that the test wrote by hand. */
-function around(body: readonly number[], count: number, attributes = 0): Uint8Array {
+/** Wraps a hand-written records section in a valid header. */
+function wrapRecords(body: readonly number[], count: number, attributes = 0): Uint8Array {
   const bytes = new Uint8Array(batchHeaderBytes + body.length);
   bytes.set(batchOf(1).subarray(0, batchHeaderBytes));
   bytes.set(body, batchHeaderBytes);
@@ -58,12 +58,12 @@ function around(body: readonly number[], count: number, attributes = 0): Uint8Ar
   return bytes;
 }
 
-function flawsOf(bytes: Uint8Array): number {
-  return factsOf(bytes)[Fact.flaws] ?? -1;
+function errorsOf(bytes: Uint8Array): number {
+  return summarize(bytes)[Fact.flaws] ?? -1;
 }
 
 describe("wire: the batch check", () => {
-  test("wire: a good batch has no flaw and tells its header (3 records, producer, codec bits 0)", () => {
+  test("wire: the summary of a valid batch has no errors and matches its header", () => {
     const records = [5, 9, -3].map((delta, i) => ({
       key: i === 1 ? null : utf8.encode("key"),
       value: null,
@@ -94,34 +94,34 @@ describe("wire: the batch check", () => {
     expected[Fact.partitionLeaderEpoch] = 9;
     expected[Fact.baseOffset] = 77;
     expected[Fact.firstBadRecord] = -1;
-    expect(factsOf(bytes)).toEqual(expected);
+    expect(summarize(bytes)).toEqual(expected);
   });
 
-  test("wire: the check stays within its range and its facts", () => {
+  test("wire: the check reads only its range and writes only its summary", () => {
     const bytes = batchOf(2);
     const framed = new Uint8Array(bytes.length + 20).fill(0xee);
     framed.set(bytes, 10);
     const facts = new Float64Array(factStride * 3).fill(7);
     checkBatch(framed, 10, 10 + bytes.length, facts, factStride);
     expect(facts[factStride]).toBe(0);
-    expect([...facts.subarray(factStride, factStride * 2)]).toEqual([...factsOf(bytes)]);
+    expect([...facts.subarray(factStride, factStride * 2)]).toEqual([...summarize(bytes)]);
     expect([facts[factStride - 1], facts[factStride * 2]]).toEqual([7, 7]);
   });
 
-  test("wire: every cut is a size flaw, every byte behind is a second batch", () => {
+  test("wire: truncation is a size error, and trailing bytes count as a second batch", () => {
     const bytes = batchOf(2);
     for (let end = 0; end < bytes.length; end += 1) {
-      const facts = factsOf(bytes, 0, end);
+      const facts = summarize(bytes, 0, end);
       expect(facts[Fact.flaws]).toBe(Flaw.size);
       expect([facts[Fact.firstWithoutKey], facts[Fact.firstBadRecord]]).toEqual([-1, -1]);
     }
     const longer = new Uint8Array(bytes.length + 1);
     longer.set(bytes);
-    expect(flawsOf(longer)).toBe(Flaw.severalBatches);
-    expect(factsOf(longer)[Fact.bytes]).toBe(bytes.length);
+    expect(errorsOf(longer)).toBe(Flaw.severalBatches);
+    expect(summarize(longer)[Fact.bytes]).toBe(bytes.length);
     for (const length of [-2147483648, -1, 0, 48, 2147483647]) {
       viewOf(bytes).setInt32(8, length);
-      expect(flawsOf(bytes)).toBe(Flaw.size);
+      expect(errorsOf(bytes)).toBe(Flaw.size);
     }
   });
 
@@ -129,26 +129,26 @@ describe("wire: the batch check", () => {
     const bytes = batchOf(2);
     for (let at = 0; at < bytes.length; at += 1) {
       bytes[at] = (bytes[at] ?? 0) ^ 4;
-      const flaws = flawsOf(bytes) & ~Flaw.unsafeInt64;
+      const flaws = errorsOf(bytes) & ~Flaw.unsafeInt64;
       if (at >= 17) expect(flaws).toBe(Flaw.crc);
       else if (at === 16) expect(flaws).toBe(Flaw.magic);
       else expect(flaws & Flaw.crc).toBe(0);
       bytes[at] = (bytes[at] ?? 0) ^ 4;
     }
-    expect(flawsOf(bytes)).toBe(0);
+    expect(errorsOf(bytes)).toBe(0);
   });
 
-  test("wire: the header of a batch with a wrong CRC is still told", () => {
+  test("wire: the header is summarized even if the CRC is wrong", () => {
     const bytes = batchOf(2);
     bytes[bytes.length - 1] = 0x7f;
-    const facts = factsOf(bytes);
+    const facts = summarize(bytes);
     expect(facts[Fact.flaws]).toBe(Flaw.crc);
     expect([facts[Fact.bytes], facts[Fact.recordsCount]]).toEqual([bytes.length, 2]);
   });
 
-  test("wire: an int64 beyond 2^53 is told, the largest safe one passes (each field, each sign)", () => {
+  test("wire: an int64 beyond 2^53 is an error and the largest safe one is not (each field and sign)", () => {
     for (const at of [0, 27, 43]) {
-      for (const [value, flaw] of [
+      for (const [value, error] of [
         [2n ** 53n, Flaw.unsafeInt64],
         [-(2n ** 53n), Flaw.unsafeInt64],
         [2n ** 63n - 1n, Flaw.unsafeInt64],
@@ -158,29 +158,29 @@ describe("wire: the batch check", () => {
         const bytes = batchOf(1);
         viewOf(bytes).setBigInt64(at, value);
         stampCrc(bytes, viewOf(bytes), 0);
-        expect(flawsOf(bytes)).toBe(flaw);
+        expect(errorsOf(bytes)).toBe(error);
       }
     }
   });
 
-  test("wire: of a record's time the sum is judged, not the parts", () => {
-    const far = batchOf(1);
-    const wide = [0x7e, 0, ...zigzag(2n ** 53n - BigInt(now)), 0, 1, 1, 0];
-    wide[0] = (wide.length - 1) * 2;
-    expect(flawsOf(around(wide, 1))).toBe(Flaw.unsafeInt64);
+  test("wire: a record timestamp is range-checked after adding base and delta", () => {
+    const ordinary = batchOf(1);
+    const unsafe = [0x7e, 0, ...zigzag(2n ** 53n - BigInt(now)), 0, 1, 1, 0];
+    unsafe[0] = (unsafe.length - 1) * 2;
+    expect(errorsOf(wrapRecords(unsafe, 1))).toBe(Flaw.unsafeInt64);
     const edge = [0x7e, 0, ...zigzag(2n ** 53n - BigInt(now) - 1n), 0, 1, 1, 0];
     edge[0] = (edge.length - 1) * 2;
-    expect(flawsOf(around(edge, 1))).toBe(0);
-    expect(factsOf(around(edge, 1))[Fact.highestTimestamp]).toBe(Number.MAX_SAFE_INTEGER);
+    expect(errorsOf(wrapRecords(edge, 1))).toBe(0);
+    expect(summarize(wrapRecords(edge, 1))[Fact.highestTimestamp]).toBe(Number.MAX_SAFE_INTEGER);
     // The base is far below zero and the delta beyond 2^53: their sum is fine.
-    const back = [0x7e, 0, ...zigzag(2n ** 53n + 100n), 0, 1, 1, 0];
-    back[0] = (back.length - 1) * 2;
-    const bytes = around(back, 1);
+    const offsetting = [0x7e, 0, ...zigzag(2n ** 53n + 100n), 0, 1, 1, 0];
+    offsetting[0] = (offsetting.length - 1) * 2;
+    const bytes = wrapRecords(offsetting, 1);
     viewOf(bytes).setBigInt64(27, -(2n ** 52n));
     stampCrc(bytes, viewOf(bytes), 0);
-    expect(flawsOf(bytes)).toBe(0);
-    expect(factsOf(bytes)[Fact.highestTimestamp]).toBe(2 ** 52 + 100);
-    expect(flawsOf(far)).toBe(0);
+    expect(errorsOf(bytes)).toBe(0);
+    expect(summarize(bytes)[Fact.highestTimestamp]).toBe(2 ** 52 + 100);
+    expect(errorsOf(ordinary)).toBe(0);
   });
 
   // length, attributes, timestamp delta, offset delta, key length, value length, header count
@@ -211,16 +211,16 @@ describe("wire: the batch check", () => {
     ["attributes, then malformed", [0x0c, 1, 0, 0, 1, 1, 0, 0], 2, Flaw.records, 1],
   ];
   for (const [name, body, count, flaws, bad] of cases) {
-    test(`wire: the walk judges records (${name})`, () => {
-      const facts = factsOf(around(body, count));
+    test(`wire: records are validated (${name})`, () => {
+      const facts = summarize(wrapRecords(body, count));
       expect(facts[Fact.flaws]).toBe(flaws);
       expect(facts[Fact.firstBadRecord]).toBe(bad);
     });
   }
 
-  test("wire: records of a compressed batch are not looked at (codecs 1 to 7)", () => {
+  test("wire: the records of a compressed batch are skipped (codecs 1 to 7)", () => {
     for (let codec = 1; codec <= 7; codec += 1) {
-      const facts = factsOf(around([0xff, 0xff, 0xff], 5, codec));
+      const facts = summarize(wrapRecords([0xff, 0xff, 0xff], 5, codec));
       expect(facts[Fact.flaws]).toBe(0);
       expect(facts[Fact.lowestTimestamp]).toBe(-1);
       expect(facts[Fact.highestTimestamp]).toBe(-1);
@@ -228,20 +228,20 @@ describe("wire: the batch check", () => {
     }
   });
 
-  test("wire: any bytes are judged and none throws (20000 batches, resealed after damage)", () => {
+  test("wire: corrupt batches never throw (20000 batches, with and without a valid CRC)", () => {
     const property = fc.property(
       fc.integer({ min: 1, max: 4 }),
       fc.array(fc.tuple(fc.nat(500), fc.nat(255)), { maxLength: 6 }),
       fc.boolean(),
-      (count, damage, sealed) => {
+      (count, mutations, fixesCrc) => {
         const bytes = batchOf(count, count - 2);
-        for (const [at, byte] of damage) bytes[at % bytes.length] = byte;
+        for (const [at, byte] of mutations) bytes[at % bytes.length] = byte;
         const view = viewOf(bytes);
-        if (sealed && batchBytes(view, 0) <= bytes.length && batchBytes(view, 0) >= 61) {
+        if (fixesCrc && batchBytes(view, 0) <= bytes.length && batchBytes(view, 0) >= 61) {
           stampCrc(bytes, view, 0);
         }
-        const facts = factsOf(bytes);
-        expect(facts.every((fact) => Number.isFinite(fact))).toBe(true);
+        const facts = summarize(bytes);
+        expect(facts.every((field) => Number.isFinite(field))).toBe(true);
         const records = readBatch(bytes);
         if (facts[Fact.flaws] === 0 && Number.isSafeInteger(facts[Fact.maxTimestamp]))
           expect(isRefused(records)).toBe(batchAttributes(view, 0) % 8 > 0);
@@ -273,31 +273,31 @@ const record: fc.Arbitrary<Required<NewRecord>> = fc.record({
   ),
 });
 
-describe("wire: batches of our own", () => {
-  test("wire: what is built passes the check and reads back", () => {
+describe("wire: building batches", () => {
+  test("wire: a built batch is valid and round-trips", () => {
     const records = fc.array(record, { minLength: 1, maxLength: 20 });
-    const property = fc.property(records, fc.nat(2 ** 31), (built, baseOffset) => {
-      const bytes = buildBatch(built, { baseOffset });
-      expect(factsOf(bytes)[Fact.flaws]).toBe(0);
-      const expected: StoredRecord[] = built.map((one, i) => ({ ...one, offset: baseOffset + i }));
+    const property = fc.property(records, fc.nat(2 ** 31), (input, baseOffset) => {
+      const bytes = buildBatch(input, { baseOffset });
+      expect(summarize(bytes)[Fact.flaws]).toBe(0);
+      const expected: StoredRecord[] = input.map((one, i) => ({ ...one, offset: baseOffset + i }));
       expect(readBatch(bytes)).toEqual(expected);
     });
     fc.assert(property, { seed: 6, numRuns: 300 });
   });
 
-  test("wire: stamping offset and epoch leaves the CRC right", () => {
+  test("wire: setting base offset and leader epoch keeps the CRC valid", () => {
     const bytes = batchOf(3);
     const view = viewOf(bytes);
     stampBatch(view, 0, 2 ** 52 + 1, 12);
-    expect(flawsOf(bytes)).toBe(0);
+    expect(errorsOf(bytes)).toBe(0);
     expect([batchBaseOffset(view, 0), batchLeaderEpoch(view, 0)]).toEqual([2 ** 52 + 1, 12]);
   });
 
-  test("wire: an append time replaces the time of every record", () => {
+  test("wire: LogAppendTime overrides the timestamp of every record", () => {
     const bytes = batchOf(2);
     const view = viewOf(bytes);
     stampAppendTime(bytes, view, 0, now + 50_000);
-    expect(flawsOf(bytes)).toBe(0);
+    expect(errorsOf(bytes)).toBe(0);
     expect(batchMaxTimestamp(view, 0)).toBe(now + 50_000);
     const records = readBatch(bytes);
     if (isRefused(records)) throw new Error(records.refusal);
@@ -326,7 +326,7 @@ describe("wire: batches of our own", () => {
     expect(batchProducerId(view, 3)).toBeNaN();
   });
 
-  test("wire: a compressed, cut or old batch does not read", () => {
+  test("wire: readBatch rejects a compressed, truncated or legacy batch", () => {
     const bytes = batchOf(2);
     for (let end = 0; end < bytes.length; end += 1) {
       expect(isRefused(readBatch(bytes, 0, end))).toBe(true);
@@ -339,50 +339,50 @@ describe("wire: batches of our own", () => {
   });
 });
 
-describe("wire: the record of a time in a batch", () => {
+describe("wire: timestamp lookup within a batch", () => {
   const timed = fc.record({
     key: content,
     value: content,
     timestamp: fc.nat(9).map((t) => now + t),
   });
 
-  test("wire: what is found is what a look at every record finds", () => {
+  test("wire: findRecord agrees with a scan of the decoded records", () => {
     const property = fc.property(
       fc.array(timed, { minLength: 1, maxLength: 12 }),
       fc.nat(10),
       fc.nat(14),
       fc.boolean(),
-      (built, time, from, stamped) => {
+      (input, time, from, isAppendTime) => {
         const baseOffset = 2 ** 40;
-        const bytes = buildBatch(built, { baseOffset });
-        if (stamped) stampAppendTime(bytes, viewOf(bytes), 0, now + 5);
+        const bytes = buildBatch(input, { baseOffset });
+        if (isAppendTime) stampAppendTime(bytes, viewOf(bytes), 0, now + 5);
         const records = readBatch(bytes);
         if (isRefused(records)) throw new Error(records.refusal);
-        const there = records.filter((one) => one.offset >= baseOffset + from);
-        const place = (one: StoredRecord | undefined) =>
+        const remaining = records.filter((one) => one.offset >= baseOffset + from);
+        const locate = (one: StoredRecord | undefined) =>
           one === undefined ? null : { offset: one.offset, timestamp: one.timestamp };
         const value = now + time;
         expect(findRecord(bytes, "timestamp", value, baseOffset + from)).toEqual(
-          place(there.find((one) => one.timestamp >= value)),
+          locate(remaining.find((one) => one.timestamp >= value)),
         );
-        const highest = Math.max(...there.map((one) => one.timestamp));
+        const highest = Math.max(...remaining.map((one) => one.timestamp));
         expect(findRecord(bytes, "max-timestamp", -1, baseOffset + from)).toEqual(
-          place(there.find((one) => one.timestamp === highest)),
+          locate(remaining.find((one) => one.timestamp === highest)),
         );
       },
     );
     fc.assert(property, { seed: 8, numRuns: 2000 });
   });
 
-  test("wire: records that lie outside of their batch, or are not there, are refused", () => {
+  test("wire: missing records and out-of-range offset deltas are rejected", () => {
     const body = (delta: number) => [6 * 2, 0, 0, ...zigzag(BigInt(delta)), 1, 1, 0];
     const find = (bytes: Uint8Array) => findRecord(bytes, "max-timestamp", -1, 0);
-    expect(find(around(body(0), 1))).toEqual({ offset: 0, timestamp: now });
-    for (const delta of [-1, -5, 1, 60]) expect(isRefused(find(around(body(delta), 1)))).toBe(true);
-    expect(isRefused(find(around(body(0), 2)))).toBe(true);
-    expect(isRefused(find(around(body(0), 1, 1)))).toBe(true);
-    expect(isRefused(find(around([...body(0), ...body(0)].slice(0, 12), 2)))).toBe(true);
-    expect(isRefused(findRecord(around([...body(0), 9], 1), "timestamp", now + 1, 0))).toBe(true);
+    expect(find(wrapRecords(body(0), 1))).toEqual({ offset: 0, timestamp: now });
+    for (const delta of [-1, -5, 1, 60]) expect(isRefused(find(wrapRecords(body(delta), 1)))).toBe(true);
+    expect(isRefused(find(wrapRecords(body(0), 2)))).toBe(true);
+    expect(isRefused(find(wrapRecords(body(0), 1, 1)))).toBe(true);
+    expect(isRefused(find(wrapRecords([...body(0), ...body(0)].slice(0, 12), 2)))).toBe(true);
+    expect(isRefused(findRecord(wrapRecords([...body(0), 9], 1), "timestamp", now + 1, 0))).toBe(true);
     const bytes = batchOf(3);
     for (let end = 0; end < bytes.length; end += 1)
       expect(isRefused(find(bytes.subarray(0, end)))).toBe(true);

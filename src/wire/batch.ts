@@ -1,5 +1,5 @@
-// Record batch v2 (magic 2, KIP-98): its header in place, and the check that every batch passes
-// once, at the door where it comes in. Big-endian:
+// Record batch v2 (magic 2, KIP-98): header accessors, a record cursor and the batch check. The
+// header is big-endian:
 //
 //    0 baseOffset int64          21 attributes int16         51 producerEpoch int16
 //    8 batchLength int32         23 lastOffsetDelta int32    53 baseSequence int32
@@ -7,12 +7,13 @@
 //   16 magic int8                35 maxTimestamp int64       61 records
 //   17 crc uint32                43 producerId int64
 //
-// batchLength counts from byte 12. The CRC-32C covers bytes 21 to the end, so base offset and leader
-// epoch are stamped without touching it. A record is: length, then attributes int8, timestamp delta,
-// offset delta, key, value, header count, headers; all numbers zig-zag varints, -1 length = null.
+// batchLength counts from byte 12. The CRC-32C covers bytes 21 to the end, so setting the base
+// offset and leader epoch does not affect it. A record consists of length, attributes (int8),
+// timestamp delta, offset delta, key, value, header count and headers. Its numbers are zigzag
+// varints, and a length of -1 means null.
 //
-// The accessors take a position where a whole header lies. An int64 field that is not a safe integer
-// reads as NaN: `checkBatch` has refused such a batch before anybody asks.
+// Accessors require a complete header at `at`. An int64 that is not a safe integer reads as NaN;
+// validation keeps such batches out of the log.
 
 import { assert } from "../base/assert.ts";
 import { Attribute, Fact, Flaw, factStride } from "../base/batch_summary.ts";
@@ -20,7 +21,7 @@ import { crc32c } from "./crc32c.ts";
 import { Varints } from "./varints.ts";
 
 export const batchHeaderBytes = 61;
-/** Bytes that batchLength does not count. */
+/** Base offset and length field, which batchLength does not count (Kafka's LOG_OVERHEAD). */
 export const batchHeadBytes = 12;
 const crcStart = 21;
 export const batchMagic = 2;
@@ -71,20 +72,16 @@ export function batchLastOffsetDelta(view: DataView, at: number): number {
   return view.getInt32(at + 23);
 }
 
-export function batchBaseTimestamp(view: DataView, at: number): number {
-  return int64(view, at + 27);
-}
-
 export function batchMaxTimestamp(view: DataView, at: number): number {
   return int64(view, at + 35);
 }
 
-/** -1 or below: no producer id, and epoch and sequence mean nothing. */
+/** Negative if the producer is not idempotent; epoch and sequence are then unused. */
 export function batchProducerId(view: DataView, at: number): number {
   return int64(view, at + 43);
 }
 
-/** A view costs more than the look. */
+/** Tests the sign byte of the producer id, which avoids allocating a DataView. */
 export function hasProducer(batch: Uint8Array): boolean {
   return (batch[43] ?? 0xff) < 0x80;
 }
@@ -101,13 +98,13 @@ export function batchRecordsCount(view: DataView, at: number): number {
   return view.getInt32(at + 57);
 }
 
-/** What a batch gets when it is appended: outside the CRC, so the rest stays as it came. */
+/** Sets the base offset and leader epoch. The CRC covers neither. */
 export function stampBatch(view: DataView, at: number, offset: number, leaderEpoch: number): void {
   setInt64(view, at, offset);
   view.setInt32(at + 12, leaderEpoch);
 }
 
-/** The broker's time instead of the producer's (LogAppendTime), with the CRC that this changes. */
+/** Marks the batch as LogAppendTime with the given Unix ms, and updates the CRC. */
 export function stampAppendTime(
   bytes: Uint8Array,
   view: DataView,
@@ -139,7 +136,7 @@ export function stampMaxTimestamp(batch: Uint8Array, timestamp: number, checksum
   stampCrc(batch, view, 0, checksum);
 }
 
-/** Who sent the batch, for a producer that learns it after the records, with the CRC it changes. */
+/** Sets the idempotent producer fields of a finished batch and updates the CRC. */
 export function stampProducer(
   bytes: Uint8Array,
   producerId: number,
@@ -175,10 +172,9 @@ export function withSection(
 }
 
 /**
- * Checks the batch in `bytes[start..end)` and fills `factStride` numbers of `facts` from `at` on, as
- * facts.ts lists them. Header fields are filled whenever the size holds, records are walked unless
- * size, magic or CRC are wrong or the batch is compressed. Judges nothing that depends on a topic.
- * The twin in Zig must give the same numbers.
+ * Writes the summary of the batch in `bytes[start..end)` to `summaries`, starting at `at`. Header
+ * fields are filled if the size is valid. Records are checked if magic and CRC are also valid and
+ * the batch is uncompressed. Topic configs are not applied. Must agree with zig/codec/batch.zig.
  */
 export function checkBatch(
   bytes: Uint8Array,
@@ -188,7 +184,7 @@ export function checkBatch(
   at: number,
 ): void {
   assert(start >= 0 && start <= end, "a batch starts before it ends");
-  assert(at + factStride <= facts.length, "the facts have room for a batch");
+  assert(at + factStride <= facts.length, "the summary fits in its array");
   facts.fill(0, at, at + factStride);
   facts[at + Fact.firstWithoutKey] = -1;
   facts[at + Fact.firstBadRecord] = -1;
@@ -213,7 +209,7 @@ export function checkBatch(
   facts[at + Fact.flaws] = flaws;
 }
 
-/** The fields of the header, unsafe ones rounded. True when there is an unsafe one. */
+/** Fills in the header fields. Returns true if an int64 that must be exact had to be rounded. */
 function fillHeader(view: DataView, start: number, facts: Float64Array, at: number): boolean {
   const rounded = (position: number) =>
     view.getInt32(position) * 4294967296 + view.getUint32(position + 4);

@@ -1,4 +1,5 @@
-// The doors of the codec, case by case: what a version lacks, what is refused, what asserts.
+// Edge cases of the message codec: malformed input, fields missing from a version, and encoder
+// assertions.
 
 import { describe, expect, test } from "bun:test";
 import { AssertionError } from "../base/assert.ts";
@@ -27,7 +28,6 @@ import { type DecodeFault, isRefused, refusalOf } from "./refusal.ts";
 import { readString, readUuid, writeUuid } from "./text.ts";
 import { holeBytesMin, Writer } from "./writer.ts";
 
-/** What decoding `bytes` as `Names` is refused for; null = it is not. */
 const Names = message("Names", {
   versions: [0, 2],
   flexible: 1,
@@ -39,12 +39,13 @@ const Small = message("Small", {
   fields: { numbers: array(int8) },
 });
 
+/** Decodes `bytes` as `Names` and returns the rejection reason, or null on success. */
 function refusal(version: number, ...bytes: number[]): DecodeFault | null {
   const decoded = decodeMessage(Names, version, Uint8Array.from(bytes));
   return isRefused(decoded) ? decoded.refusal : null;
 }
 
-describe("wire: what is refused", () => {
+describe("wire: malformed input", () => {
   const cases: readonly (readonly [string, number, readonly number[], DecodeFault | null])[] = [
     ["no bytes", 1, [], "truncated"],
     ["empty array", 1, [1, 0], null],
@@ -73,12 +74,12 @@ describe("wire: what is refused", () => {
     ["known tag below its version", 1, [1, 1, 3, 1, 0], null],
   ];
   for (const [name, version, bytes, expected] of cases) {
-    test(`wire: decoding judges bytes (${name}, v${version})`, () => {
+    test(`wire: decoding validates its input (${name}, v${version})`, () => {
       expect(refusal(version, ...bytes)).toBe(expected);
     });
   }
 
-  test("wire: tagged fields end at their limit", () => {
+  test("wire: the number of tagged fields is limited", () => {
     const tags = (count: number) => Array.from({ length: count }, (_, tag) => [tag + 4, 0]).flat();
     expect(refusal(1, 1, taggedFieldsMax, ...tags(taggedFieldsMax))).toBe(null);
     expect(refusal(1, 1, taggedFieldsMax + 1, ...tags(taggedFieldsMax + 1))).toBe("tags");
@@ -86,7 +87,7 @@ describe("wire: what is refused", () => {
     expect(refusal(2, 1, taggedFieldsMax + 1, ...tags(taggedFieldsMax + 1))).toBe("tags");
   });
 
-  test("wire: a string ends at Kafka's limit", () => {
+  test("wire: strings are limited to Kafka's maximum length", () => {
     const named = (length: number) => {
       const writer = new Writer();
       const at = writer.uvarint(writer.uvarint(0, 2), length + 1);
@@ -95,10 +96,10 @@ describe("wire: what is refused", () => {
       return decodeMessage(Names, 1, writer.written());
     };
     expect(isRefused(named(stringBytesMax))).toBe(false);
-    expect(named(stringBytesMax + 1)).toMatchObject({ refusal: "string" });
+    expect(named(stringBytesMax + 1)).toMatchObject({ reason: "string" });
   });
 
-  test("wire: a request has an end of array elements, a message of ours has none", () => {
+  test("wire: the array element limit applies to requests but not to internal messages", () => {
     const bytes = new Uint8Array(requestElementsMax + 100);
     const view = new DataView(bytes.buffer);
     const numbers = { ...apis.ListConfigResources, request: Small };
@@ -110,16 +111,16 @@ describe("wire: what is refused", () => {
     }
   });
 
-  test("wire: bytes behind a message are not looked at, as in Kafka", () => {
+  test("wire: trailing bytes are ignored, as in Kafka", () => {
     expect(refusal(1, 1, 0, 0xff, 0xff)).toBe(null);
   });
 
-  test("wire: an exception that is no refusal goes on", () => {
+  test("wire: an unexpected exception is rethrown", () => {
     expect(() => refusalOf(new TypeError("a bug"))).toThrow(TypeError);
   });
 });
 
-describe("wire: int64 at the doors", () => {
+describe("wire: int64 values beyond 2^53", () => {
   function fetchFrom(offset: bigint, highWatermark: bigint | null): Uint8Array {
     const writer = new Writer();
     encodeRequest(apis.Fetch, 18, writer, {
@@ -173,7 +174,7 @@ describe("wire: int64 at the doors", () => {
     expect(partitionOf(fetchFrom(2n ** 53n - 1n, null))).toMatchObject({ fetchOffset: max });
   });
 
-  test("wire: 2^63-1 in a replica's high watermark reads as null, its neighbours are refused", () => {
+  test("wire: a replica high watermark of 2^63-1 is null, and other unsafe values are rejected", () => {
     expect(partitionOf(fetchFrom(123n, 2n ** 63n - 1n))).toMatchObject({ highWatermark: null });
     expect(partitionOf(fetchFrom(123n, 2n ** 63n - 2n))).toBe("unsafe-int64");
     expect(partitionOf(fetchFrom(123n, 2n ** 53n))).toBe("unsafe-int64");
@@ -198,7 +199,7 @@ describe("wire: int64 at the doors", () => {
   });
 });
 
-describe("wire: what a version lacks", () => {
+describe("wire: fields missing from a version", () => {
   test("wire: a member that the version lacks has its declared default (Fetch v4)", () => {
     const bytes = Uint8Array.from([0xff, 0xff, 0xff, 0xff, ...new Array<number>(17).fill(0)]);
     expect(decodeRequest(apis.Fetch, 4, bytes, 0, bytes.length)).toEqual({
@@ -236,7 +237,7 @@ describe("wire: what a version lacks", () => {
     expect([...writer.written()]).toEqual([0, 7]);
   });
 
-  test("wire: null where the version has none fails an assertion (JoinGroup protocol below v7)", () => {
+  test("wire: encoding null in a non-nullable version fails an assertion (JoinGroup before v7)", () => {
     const response = {
       throttleTimeMs: 0,
       errorCode: 0,
@@ -265,7 +266,7 @@ describe("wire: what a version lacks", () => {
     expect(() => encodeResponse(apis.Heartbeat, 1, writer, missing)).toThrow(AssertionError);
   });
 
-  test("wire: a default in a tagged field is not written, another is (ApiVersions v3)", () => {
+  test("wire: a tagged field is written only if it differs from its default (ApiVersions v3)", () => {
     const response = {
       errorCode: 0,
       apiKeys: [],
@@ -296,7 +297,7 @@ describe("wire: what a version lacks", () => {
   });
 });
 
-describe("wire: records with a version in front", () => {
+describe("wire: version-prefixed records", () => {
   const value = {
     offset: 5 as never, // proof: a test may name an offset by a plain number
     leaderEpoch: none,
@@ -306,7 +307,7 @@ describe("wire: records with a version in front", () => {
     topicId: noTopicId,
   };
 
-  test("wire: the version is in front and chooses the layout", () => {
+  test("wire: the version prefix selects the layout", () => {
     for (const version of [0, 1, 2, 3, 4]) {
       const bytes = encodeVersioned(OffsetCommitValue, version, value);
       expect(versionOf(bytes)).toBe(version);
@@ -314,14 +315,14 @@ describe("wire: records with a version in front", () => {
     }
   });
 
-  test("wire: a version that the table lacks is refused, no bytes too", () => {
+  test("wire: an unknown or missing version is rejected", () => {
     for (const bytes of [[0, 5], [0xff, 0xff], [0], []]) {
       const decoded = decodeVersioned(OffsetCommitValue, Uint8Array.from(bytes));
-      expect(decoded).toMatchObject({ kind: "refused", refusal: "version" });
+      expect(decoded).toMatchObject({ kind: "rejected", reason: "version" });
     }
   });
 
-  test("wire: a newer subscription is read as the newest known one, its rest ignored", () => {
+  test("wire: a newer consumer protocol version is decoded as the last known one", () => {
     const assigned = {
       assignedPartitions: [{ topic: "t", partitions: [0 as never, 7 as never] }], // proof: plain numbers in a test
       userData: null,
@@ -335,7 +336,7 @@ describe("wire: records with a version in front", () => {
 });
 
 describe("wire: text", () => {
-  test("wire: a string read twice is the same, whatever else shares its place in the cache", () => {
+  test("wire: string cache collisions never return the wrong string", () => {
     const encoder = new TextEncoder();
     for (let round = 0; round < 2; round += 1) {
       for (let i = 0; i < 20_000; i += 1) {
@@ -404,7 +405,7 @@ describe("wire: views and writers", () => {
     expect([...(records ?? [])]).toEqual([1, 2, 3]);
   });
 
-  test("wire: holes leave the room of large records to the caller (flexible and not)", () => {
+  test("wire: large records are left as holes for the caller to fill (flexible and not)", () => {
     const source = new Uint8Array(holeBytesMin).fill(7);
     for (const version of [11, 12]) {
       const copied = new Writer();
@@ -420,7 +421,7 @@ describe("wire: views and writers", () => {
     }
   });
 
-  test("wire: a message may stand anywhere in its bytes", () => {
+  test("wire: a message can start at any position in its buffer", () => {
     const writer = new Writer();
     writer.position = 5;
     encodeResponse(apis.Heartbeat, 4, writer, { throttleTimeMs: 1, errorCode: 2 });
@@ -430,7 +431,7 @@ describe("wire: views and writers", () => {
     expect(decoded).toEqual({ throttleTimeMs: 1, errorCode: 2 });
   });
 
-  test("wire: a codec's text carries the name that a stack trace shows", () => {
+  test("wire: generated codecs are named in stack traces", () => {
     const text = codecText(apis.Produce.request, 9, "encode");
     expect(text).toEndWith("//# sourceURL=ProduceRequest.v9.encode");
   });

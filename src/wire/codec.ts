@@ -1,10 +1,9 @@
-// The codec of all messages: compiles a table's text for one version when that version is first
-// used, and guards the doors. Decoding foreign bytes ends in a value or in a refusal, never in an
-// exception; a value of ours that cannot be encoded is a bug and fails an assertion.
+// Encodes and decodes all messages. The codec for a schema version is compiled on first use.
+// Decoding untrusted bytes returns a value or a rejection and never throws. A value that cannot be
+// encoded is a bug and fails an assertion.
 //
-// A decoded message has all members of its table, in table order, whatever the version; views
-// (`bytes`, `records`) point into the bytes that were decoded. Bytes behind the message are not
-// looked at, as in Kafka.
+// A decoded message has every field of its schema, in schema order, regardless of version. `bytes`
+// and `records` fields are views into the input. Trailing bytes are ignored, as in Kafka.
 
 import { assert, AssertionError } from "../base/assert.ts";
 import { noTopicId } from "../base/ids.ts";
@@ -41,7 +40,7 @@ function codecOf(message: AnyMessage, version: number): Codec {
   return codec;
 }
 
-/** The program text of a codec, named as in a stack trace. */
+/** Returns the generated JavaScript source of a codec, with a sourceURL for stack traces. */
 export function codecText(
   message: AnyMessage,
   version: number,
@@ -78,7 +77,7 @@ function compileEncode(message: AnyMessage, version: number): Encode {
 
 const reader = new Reader();
 
-/** Elements that a trusted side's message may have: as many as its bytes can hold. */
+/** Element limit for messages from trusted sources, which only their size bounds. */
 const unlimited = Number.MAX_SAFE_INTEGER;
 
 function decode<F extends Fields>(
@@ -95,13 +94,13 @@ function decode<F extends Fields>(
   const run = (codec.decode ??= compileDecode(message, version));
   reader.reset(bytes, elementsMax);
   try {
-    return run(reader, start, end) as Struct<F>; // proof: the text is made from this table
+    return run(reader, start, end) as Struct<F>; // proof: generated from this schema
   } catch (error) {
     return refusalOf(error);
   }
 }
 
-/** Appends the message at the writer's position. The version must be one of the table's. */
+/** Appends the message at the writer's position. The schema must have `version`. */
 export function encodeMessage<F extends Fields>(
   message: Message<F>,
   version: number,
@@ -113,7 +112,7 @@ export function encodeMessage<F extends Fields>(
   run(writer, value);
 }
 
-/** A message that this cluster wrote, in a version of its table. */
+/** Decodes an internal message, without the element limit. The schema must have `version`. */
 export function decodeMessage<F extends Fields>(
   message: Message<F>,
   version: number,
@@ -124,7 +123,7 @@ export function decodeMessage<F extends Fields>(
   return decode(message, version, bytes, start, end, unlimited);
 }
 
-/** A client's request, whose version the caller has found to be in the table. */
+/** Decodes a client request. The caller has checked that `version` is supported. */
 export function decodeRequest<Q extends Fields, R extends Fields>(
   api: Api<Q, R>,
   version: number,
@@ -163,7 +162,7 @@ export function encodeResponse<Q extends Fields, R extends Fields>(
   encodeMessage(api.response, version, writer, value);
 }
 
-/** A record of ours: an int16 version, then the message in that version, in bytes of its own. */
+/** Encodes an int16 version followed by the message, into a new buffer. */
 export function encodeVersioned<F extends Fields>(
   message: Message<F>,
   version: number,
@@ -176,14 +175,14 @@ export function encodeVersioned<F extends Fields>(
   return writer.written();
 }
 
-/** The int16 version that starts a record's key or value; -1 when there are no two bytes. */
+/** Returns the int16 version prefix of a record key or value, or -1 if it is too short. */
 export function versionOf(bytes: Uint8Array): number {
   return bytes.length < 2 ? -1 : ((bytes[0] ?? 0) << 8) | (bytes[1] ?? 0);
 }
 
 /**
- * The reverse of `encodeVersioned`. Versions that the table does not have are refused; above its
- * last one they are read as the last where the table says so.
+ * The inverse of `encodeVersioned`. Rejects unknown versions, except that a `forward` schema
+ * decodes a newer version as its last one.
  */
 export function decodeVersioned<F extends Fields>(
   message: Message<F>,

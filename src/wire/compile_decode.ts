@@ -1,8 +1,10 @@
-// Writes the text of a decoder for one message in one version: flat locals, one object literal per
-// struct with all members in table order, and one bounds check per run of fixed-size members.
+// Generates the source of a decoder for one version of a message. The code uses flat locals, one
+// object literal per struct with fields in schema order, and one bounds check per run of fixed-size
+// fields.
 //
-// Names in the text: `bytes`, `view`, `p` (position), `end`, `left` (array elements still allowed),
-// `reader`, and what codec.ts binds: fail, readString, readUuid, noBytes, noTopicId.
+// The generated code can refer to `bytes`, `view`, `p` (position), `end`, `left` (remaining array
+// element budget), `reader`, and the bindings from codec.ts: fail, readString, readUuid, noBytes,
+// noTopicId.
 
 import { taggedFieldsMax } from "../base/limits.ts";
 import type { FieldSpec } from "../../proto/schema.ts";
@@ -22,19 +24,19 @@ import { Source } from "./source.ts";
 const preallocatedMax = 4096;
 
 export function decoderText(root: FieldSpec, version: number, flexible: boolean): string {
-  const writer = new DecoderText(version, flexible);
-  const value = writer.struct(root);
-  writer.source.line(`return ${value};`);
+  const generator = new DecoderGenerator(version, flexible);
+  const value = generator.struct(root);
+  generator.source.line(`return ${value};`);
   return [
     "function decode(reader, start, end) {",
     "  const bytes = reader.bytes, view = reader.view;",
     "  let p = start, left = reader.elementsLeft;",
-    writer.source.text(),
+    generator.source.text(),
     "}",
   ].join("\n");
 }
 
-class DecoderText {
+class DecoderGenerator {
   readonly source = new Source();
   readonly #version: number;
   readonly #flexible: boolean;
@@ -44,14 +46,14 @@ class DecoderText {
     this.#flexible = flexible;
   }
 
-  /** Emits the reading of a struct and returns the text of its object literal. */
+  /** Emits code that reads a struct, and returns its object literal. */
   struct(field: FieldSpec): string {
-    const texts = new Map<string, string>();
+    const expressions = new Map<string, string>();
     const tagged = taggedMembers(field, this.#version);
     for (const { name, field: member } of tagged) {
       const local = this.source.local(name);
       this.source.line(`let ${local} = ${this.#default(member)};`);
-      texts.set(name, local);
+      expressions.set(name, local);
     }
     const run: (readonly [string, FieldSpec])[] = [];
     for (const [name, member] of inlineMembers(field, this.#version)) {
@@ -59,26 +61,28 @@ class DecoderText {
         run.push([name, member]);
         continue;
       }
-      this.#fixedRun(run.splice(0), texts, false);
+      this.#fixedRun(run.splice(0), expressions, false);
       const local = this.source.local(name);
       this.source.line(`let ${local};`);
       this.#read(member, local);
-      texts.set(name, local);
+      expressions.set(name, local);
     }
     const endsInTags = this.#flexible;
-    this.#fixedRun(run, texts, endsInTags);
-    if (endsInTags) this.#tags(tagged, texts);
+    this.#fixedRun(run, expressions, endsInTags);
+    if (endsInTags) this.#tags(tagged, expressions);
     const members = membersOf(field).map(([name, member]) => {
-      const text = texts.get(name);
+      const text = expressions.get(name);
       return `${name}: ${text ?? this.#default(member)}`;
     });
     return `{ ${members.join(", ")} }`;
   }
 
-  /** Reads neighbours of fixed size behind one bounds check, which may include a byte of tags. */
+  /**
+   * Reads adjacent fixed-size fields with one bounds check. `tagByte` also covers the tag count.
+   */
   #fixedRun(
     run: readonly (readonly [string, FieldSpec])[],
-    texts: Map<string, string>,
+    expressions: Map<string, string>,
     tagByte: boolean,
   ): void {
     let size = tagByte ? 1 : 0;
@@ -89,7 +93,7 @@ class DecoderText {
     for (const [name, member] of run) {
       const local = this.source.local(name);
       this.#fixed(member, local, at === 0 ? "p" : `p + ${at}`, at);
-      texts.set(name, local);
+      expressions.set(name, local);
       at += fixedBytes(member);
     }
     if (at > 0) this.source.line(`p += ${at};`);
@@ -133,13 +137,13 @@ class DecoderText {
     this.source.close();
   }
 
-  /** Emits the reading of a live value into a local that exists. */
+  /** Emits code that reads a field into an already declared local. */
   #read(field: FieldSpec, local: string): void {
     const { source } = this;
     if (fixedBytes(field) > 0) {
-      const texts = new Map<string, string>();
-      this.#fixedRun([["fixed", field]], texts, false);
-      source.line(`${local} = ${texts.get("fixed") ?? ""};`);
+      const expressions = new Map<string, string>();
+      this.#fixedRun([["fixed", field]], expressions, false);
+      source.line(`${local} = ${expressions.get("fixed") ?? ""};`);
       return;
     }
     const nullable = isNullable(field, this.#version);
@@ -175,7 +179,9 @@ class DecoderText {
     source.close();
   }
 
-  /** Emits the reading of a length or count, below 0 for null. `width`: its bytes when not compact. */
+  /**
+   * Emits code that reads a length or count (negative for null). `width` is its non-compact size.
+   */
   #length(width: 2 | 4): string {
     const { source } = this;
     const local = source.local("n");
@@ -207,7 +213,7 @@ class DecoderText {
     source.open(`for (let ${index} = 0; ${index} < ${count}; ${index} += 1) {`);
     const width = fixedBytes(element);
     if (width > 0) {
-      // The count was judged by this width, so the bytes are there.
+      // The count check above already covers these bytes.
       const value = source.local("element");
       this.#fixed(element, value, "p", 0);
       source.line(`${local}[${index}] = ${value};`);
@@ -224,12 +230,12 @@ class DecoderText {
   }
 
   /**
-   * The tagged section, whose first byte is known to be there. Unless it is empty, known tags by
-   * switch, the others skipped by length.
+   * Emits code that reads known tagged fields and skips unknown ones. The first byte of the section
+   * has already been bounds-checked.
    */
   #tags(
     tagged: readonly { name: string; field: FieldSpec; tag: number }[],
-    texts: ReadonlyMap<string, string>,
+    expressions: ReadonlyMap<string, string>,
   ): void {
     const { source } = this;
     source.open("if (bytes[p] === 0) {");
@@ -261,7 +267,7 @@ class DecoderText {
     source.open(`switch (${tag}) {`);
     for (const member of tagged) {
       source.open(`case ${member.tag}: {`);
-      this.#read(member.field, texts.get(member.name) ?? "");
+      this.#read(member.field, expressions.get(member.name) ?? "");
       source.line("break;");
       source.close();
     }
@@ -272,13 +278,13 @@ class DecoderText {
     source.close();
   }
 
-  /** A value for a member that this version, or this message, does not carry. */
+  /** The expression for a field that is absent from the input. */
   #default(field: FieldSpec): string {
     return literal(field, defaultOf(field));
   }
 }
 
-/** A default as program text. */
+/** Returns a default value as JavaScript source. */
 export function literal(field: FieldSpec, value: unknown): string {
   if (value === null) return "null";
   switch (field.kind) {

@@ -1,9 +1,9 @@
-// Writes the text of an encoder for one message in one version: one reservation per run of
-// fixed-size members, lengths first, tagged members last. Values that the version cannot carry are
-// bugs of ours and fail an assertion that names the field.
+// Generates the source of an encoder for one version of a message. The code reserves space once per
+// run of fixed-size fields and writes tagged fields last. A value that the version cannot represent
+// is a bug and fails an assertion that names the field.
 //
-// Names in the text: `writer`, `bytes`, `view`, `p` (position), and what codec.ts binds: bug,
-// writeUuid, noTopicId.
+// The generated code can refer to `writer`, `bytes`, `view`, `p` (position), and the bindings from
+// codec.ts: bug, writeUuid, noTopicId.
 
 import type { FieldSpec } from "../../proto/schema.ts";
 import {
@@ -25,7 +25,7 @@ export function encoderText(
   version: number,
   flexible: boolean,
 ): string {
-  const text = new EncoderText(version, flexible);
+  const text = new EncoderGenerator(version, flexible);
   text.struct(root, "value", name);
   text.source.line("writer.position = p;");
   return [
@@ -36,14 +36,14 @@ export function encoderText(
   ].join("\n");
 }
 
-interface Fixed {
+interface FixedField {
   readonly field: FieldSpec;
-  /** Text of the value. */
+  /** The expression that yields the value. */
   readonly value: string;
   readonly path: string;
 }
 
-class EncoderText {
+class EncoderGenerator {
   readonly source = new Source();
   readonly #version: number;
   readonly #flexible: boolean;
@@ -60,7 +60,7 @@ class EncoderText {
       const text = `${path}.${name} is not in this version`;
       source.line(`if (!(${isDefault(member, `${value}.${name}`)})) bug("${text}");`);
     }
-    const run: Fixed[] = [];
+    const run: FixedField[] = [];
     for (const [name, member] of inlineMembers(field, this.#version)) {
       const fixed = { field: member, value: `${value}.${name}`, path: `${path}.${name}` };
       if (fixedBytes(member) > 0) {
@@ -78,8 +78,10 @@ class EncoderText {
     if (tagged.length > 0) this.#tags(tagged, value, path);
   }
 
-  /** Writes neighbours of fixed size behind one reservation; `tagByte` adds an empty tag section. */
-  #fixedRun(run: readonly Fixed[], tagByte: boolean): void {
+  /**
+   * Writes adjacent fixed-size fields with one reservation. `tagByte` adds an empty tag section.
+   */
+  #fixedRun(run: readonly FixedField[], tagByte: boolean): void {
     const { source } = this;
     let size = tagByte ? 1 : 0;
     for (const { field } of run) size += fixedBytes(field);
@@ -94,7 +96,7 @@ class EncoderText {
     source.line(`p += ${size};`);
   }
 
-  #fixed({ field, value, path }: Fixed, at: number): void {
+  #fixed({ field, value, path }: FixedField, at: number): void {
     const { source } = this;
     const local = source.local("x");
     source.line(`const ${local} = ${value};`);
@@ -141,7 +143,7 @@ class EncoderText {
     if (absent) source.close();
   }
 
-  /** Writes a live value held in a local. */
+  /** Emits code that writes the field held in `local`. */
   #write(field: FieldSpec, local: string, path: string): void {
     const { source } = this;
     if (fixedBytes(field) > 0) return this.#fixedRun([{ field, value: local, path }], false);
@@ -228,7 +230,7 @@ class EncoderText {
     source.close();
   }
 
-  /** Makes room for as many bytes as the text `size` says. */
+  /** Emits code that reserves `size` bytes, where `size` is an expression. */
   #reserve(size: string): void {
     this.source.open(`if (p + ${size} > bytes.length) {`);
     this.source.line(`writer.reserve(p, ${size});`);
@@ -268,7 +270,7 @@ class EncoderText {
   }
 }
 
-/** Text of the question whether `value` is the field's default. */
+/** Returns an expression that tests whether `value` equals the field's default. */
 function isDefault(field: FieldSpec, value: string): string {
   const declared = defaultOf(field);
   if (declared === null) return `${value} === null`;

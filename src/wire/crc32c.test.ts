@@ -2,7 +2,7 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { crc32c } from "./crc32c.ts";
 
-/** The definition, a bit at a time. */
+/** Bit-by-bit reference implementation. */
 function bitwise(bytes: Uint8Array): number {
   let crc = 0xffffffff;
   for (const byte of bytes) {

@@ -1,5 +1,5 @@
-// CRC-32C (Castagnoli, RFC 3720 appendix B.4), plain: slicing by 8. The node checks batches in Zig;
-// this one serves the simulator, the client and batches of our own.
+// CRC-32C (Castagnoli, RFC 3720 appendix B.4) using slicing-by-8. The server checks produced
+// batches in Zig; this version is for the simulator, the client and internally built batches.
 
 const polynomial = 0x82f63b78; // reflected
 const slices = 8;

@@ -16,7 +16,7 @@ function headerOf(bytes: readonly number[]): ReturnType<typeof decodeRequestHead
   return decodeRequestHeader(Uint8Array.from(bytes), 0, bytes.length);
 }
 
-test("wire: a frame's length is judged before anything waits for it", () => {
+test("wire: a frame's length is validated before its body arrives", () => {
   const size = (bytes: readonly number[], bytesMax: number) =>
     frameSize(Uint8Array.from(bytes), 0, bytes.length, bytesMax);
   expect(size([], 100)).toBe(0);
@@ -50,7 +50,7 @@ describe("wire: request headers", () => {
     expect(isRefused(headerOf([0, 3, 0, 9, 0, 0, 0, 5, 0, 0, 1, 7, 9, 1]))).toBe(true);
   });
 
-  test("wire: an unknown key or version is told, not refused, so that it can be answered", () => {
+  test("wire: a header with an unknown key or version still decodes, so the broker can respond", () => {
     expect(headerOf([0x7f, 0, 0, 0, 0, 0, 0, 5, 0, 0])).toMatchObject({
       apiKey: 0x7f00,
       api: null,
@@ -69,7 +69,7 @@ describe("wire: request headers", () => {
     expect(headerOf([0, 0, 0xff, 0xff, 0, 0, 0, 5, 0, 0])).toMatchObject({ versionKnown: false });
   });
 
-  test("wire: any bytes are a header or a refusal", () => {
+  test("wire: decoding arbitrary bytes as a header never throws", () => {
     const property = fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
       const header = decodeRequestHeader(bytes, 0, bytes.length);
       if (!isRefused(header)) expect(header.bodyStart).toBeLessThanOrEqual(bytes.length);
@@ -81,7 +81,7 @@ describe("wire: request headers", () => {
 describe("wire: whole frames", () => {
   const writer = new Writer(8);
 
-  test("wire: a request frame reads back (flexible and not, client id and none)", () => {
+  test("wire: a request frame round-trips (flexible or not, with or without a client id)", () => {
     for (const version of [0, 3, 8, 9, 12]) {
       for (const clientId of [null, "", "client-1", "ü".repeat(200)]) {
         writer.reset();
@@ -114,26 +114,26 @@ describe("wire: whole frames", () => {
     expect(isRefused(tags(1, 0xe8, 0x07, 8, 0))).toBe(true);
   });
 
-  test("wire: an answer beyond its limit is not appended, and takes no memory beyond it", () => {
+  test("wire: an oversized response is not appended and allocates no more than its limit", () => {
     const small = new Writer(64);
     small.position = 10;
-    const answer = (topics: number) => ({
+    const response = (topics: number) => ({
       errorCode: 0,
       throttleTimeMs: 0,
       topics: Array.from({ length: topics }, () => ({ name: "a-topic", partitions: [] })),
     });
     const topicBytes = 2 + 7 + 4;
-    const whole = 4 + 4 + 2 + 4 + 4 + 10 * topicBytes;
+    const frameBytes = 4 + 4 + 2 + 4 + 4 + 10 * topicBytes;
     const encode = (topics: number, bytesMax: number) =>
-      encodeResponseFrame(apis.OffsetDelete, 0, 9, small, answer(topics), bytesMax);
+      encodeResponseFrame(apis.OffsetDelete, 0, 9, small, response(topics), bytesMax);
     expect(encode(1_000_000, 1000)).toBe(false);
     expect(small.position).toBe(10);
     expect(small.bytes.length).toBeLessThanOrEqual(10 + 1000);
-    expect(encode(10, whole - 1)).toBe(false);
+    expect(encode(10, frameBytes - 1)).toBe(false);
     expect(small.position).toBe(10);
-    expect(encode(10, whole)).toBe(true);
-    expect(small.position).toBe(10 + whole);
-    // The limit was that of one answer.
+    expect(encode(10, frameBytes)).toBe(true);
+    expect(small.position).toBe(10 + frameBytes);
+    // The limit applied only to that response.
     expect(encode(1000, messageBytesMax)).toBe(true);
     small.reserve(small.position, 1_000_000);
   });

@@ -1,7 +1,7 @@
-// Frames and headers: int32 length, header, body. A flexible version has request header v2 and
-// response header v1 (a tagged section each), any other version request header v1 and response
-// header v0. The answer to ApiVersions always has header v0, since the client cannot know yet which
-// versions it may expect. The client id stays an int16-length string in both request headers.
+// Kafka framing: an int32 length, a header and a body. Flexible versions use request header v2 and
+// response header v1, which have tagged fields; other versions use v1 and v0. An ApiVersions
+// response always uses header v0, because the client does not yet know which versions the broker
+// supports. The client id is a non-compact string in both request headers.
 
 import { assert } from "../base/assert.ts";
 import { messageBytesMax } from "../base/limits.ts";
@@ -14,12 +14,13 @@ import { readString } from "./text.ts";
 import { type Writer, WriterFull } from "./writer.ts";
 
 const apiVersionsKey = 18;
-/** Bytes of the length that starts a frame. */
+/** Size of the length prefix. */
 export const frameHeadBytes = 4;
 
 /**
- * Size of the frame at `start` with its head: 0 while the head itself is not complete, -1 when the
- * length is below 1 or above `bytesMax`, so that the connection is to be closed.
+ * Returns the size of the frame at `start`, including its length prefix. Returns 0 if the prefix is
+ * incomplete, and -1 if the length is below 1 or above `bytesMax`; the caller then closes the
+ * connection.
  */
 export function frameSize(bytes: Uint8Array, start: number, end: number, bytesMax: number): number {
   if (end - start < frameHeadBytes) return 0;
@@ -35,17 +36,17 @@ export interface RequestHeader {
   readonly apiVersion: number;
   readonly correlationId: number;
   readonly clientId: string | null;
-  /** The table, when there is one for the key. */
+  /** Null for an unknown API key. */
   readonly api: AnyApi | null;
-  /** The table has the version: the body may be decoded. */
+  /** Whether the version is supported, so that the body can be decoded. */
   readonly versionKnown: boolean;
-  /** Where the body starts; without meaning unless `versionKnown`. */
+  /** Position of the body. Only valid if `versionKnown`. */
   readonly bodyStart: number;
 }
 
 const reader = new Reader();
 
-/** `start`: behind the frame's head. */
+/** `start` is the position after the length prefix. */
 export function decodeRequestHeader(
   bytes: Uint8Array,
   start: number,
@@ -108,8 +109,8 @@ function hasResponseTags(api: Pick<AnyApi, "key" | "flexible">, version: number)
 }
 
 /**
- * Appends a whole frame: length, response header, body. False: it is longer than `bytesMax`; nothing
- * was appended, and no more memory than that was taken.
+ * Appends a complete response frame. If it would exceed `bytesMax`, returns false without appending
+ * anything or allocating more than that.
  */
 export function encodeResponseFrame<Q extends Fields, R extends Fields>(
   api: Api<Q, R>,
@@ -130,7 +131,7 @@ export function encodeResponseFrame<Q extends Fields, R extends Fields>(
   } finally {
     writer.limit = messageBytesMax;
   }
-  // Room that the writer had from before is no reason to make an exception.
+  // The limit also applies if the writer already had enough capacity.
   if (writer.position - start <= bytesMax) return true;
   writer.position = start;
   return false;

@@ -1,6 +1,5 @@
-// The reference codec: walks a table and the bytes side by side, one field at a time. It shares no
-// code with the compiled codec but the questions of layout.ts, and exists to be compared with it.
-// Decoding throws RangeError for every message that it refuses.
+// A reference codec that interprets a schema field by field. Tests compare the compiled codec with
+// it; the two share only the helpers in layout.ts. Decoding throws RangeError for malformed input.
 
 import { taggedFieldsMax } from "../base/limits.ts";
 import type { FieldSpec } from "../../proto/schema.ts";
@@ -20,21 +19,21 @@ import {
 type Members = Record<string, unknown>;
 const int64Max = 2n ** 63n - 1n;
 
-function no(why: string): never {
-  throw new RangeError(why);
+function reject(reason: string): never {
+  throw new RangeError(reason);
 }
 
 export function interpretDecode(message: AnyMessage, version: number, bytes: Uint8Array): unknown {
-  return new Decoding(bytes, version, isFlexible(message, version)).struct(message.root.spec);
+  return new Decoder(bytes, version, isFlexible(message, version)).struct(message.root.spec);
 }
 
 export function interpretEncode(message: AnyMessage, version: number, root: unknown): Uint8Array {
-  const encoding = new Encoding(version, isFlexible(message, version));
+  const encoding = new Encoder(version, isFlexible(message, version));
   encoding.struct(message.root.spec, root as Members); // proof: the root of a message is a struct
   return Uint8Array.from(encoding.out);
 }
 
-class Decoding {
+class Decoder {
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
   readonly #version: number;
@@ -61,18 +60,18 @@ class Decoding {
   #tags(field: FieldSpec, result: Members): void {
     const tagged = taggedMembers(field, this.#version);
     const count = this.#uvarint();
-    if (count > taggedFieldsMax) no("too many tags");
+    if (count > taggedFieldsMax) reject("too many tags");
     for (let i = 0, previous = -1; i < count; i += 1) {
       const tag = this.#uvarint();
-      if (tag <= previous) no("tags out of order");
+      if (tag <= previous) reject("tags out of order");
       previous = tag;
       const size = this.#uvarint();
       const stop = this.#at + size;
-      if (stop > this.#bytes.length) no("truncated");
+      if (stop > this.#bytes.length) reject("truncated");
       const known = tagged.find((member) => member.tag === tag);
       if (known === undefined) this.#at = stop;
       else result[known.name] = this.#value(known.field);
-      if (this.#at !== stop) no("a tagged field of another size");
+      if (this.#at !== stop) reject("tagged field size mismatch");
     }
   }
 
@@ -107,18 +106,18 @@ class Decoding {
 
   #sized(field: FieldSpec): unknown {
     const count = this.#length(field.kind === "string" ? 2 : 4);
-    if (count < 0) return isNullable(field, this.#version) ? null : no("null");
+    if (count < 0) return isNullable(field, this.#version) ? null : reject("null");
     if (field.kind === "array") {
       const element = elementOf(field);
-      const least = count * minBytes(element, this.#version, this.#flexible);
-      if (least > this.#bytes.length - this.#at) no("count");
+      const bytesMin = count * minBytes(element, this.#version, this.#flexible);
+      if (bytesMin > this.#bytes.length - this.#at) reject("count");
       return Array.from({ length: count }, () => this.#value(element));
     }
     const content = this.#bytes.subarray(this.#take(count), this.#at);
     if (field.kind !== "string") return content;
-    if (count > 32767) no("a string that is too long");
+    if (count > 32767) reject("a string that is too long");
     const text = new TextDecoder("utf-8", { ignoreBOM: true }).decode(content);
-    if (new TextEncoder().encode(text).length > 32767) no("a string that is too long");
+    if (new TextEncoder().encode(text).length > 32767) reject("a string that is too long");
     return text;
   }
 
@@ -128,7 +127,7 @@ class Decoding {
     if (Number.isSafeInteger(value)) return value;
     const nearest = value > 0 ? Number.MAX_SAFE_INTEGER : -Number.MAX_SAFE_INTEGER;
     if (field.unsafe === "saturate") return nearest;
-    return field.unsafe === "null-at-max" && exact === int64Max ? null : no("unsafe int64");
+    return field.unsafe === "null-at-max" && exact === int64Max ? null : reject("unsafe int64");
   }
 
   #length(width: 2 | 4): number {
@@ -143,21 +142,21 @@ class Decoding {
       const byte = this.#view.getUint8(this.#take(1));
       value += (byte & 127) * 2 ** (7 * count);
       if (byte >= 128 && count < 4) continue;
-      if (byte >= 128 || value > 0xffffffff) no("a varint of more than 32 bits");
-      if (byte === 0 && count > 0) no("a varint that is longer than it needs to be");
+      if (byte >= 128 || value > 0xffffffff) reject("a varint of more than 32 bits");
+      if (byte === 0 && count > 0) reject("a varint that is longer than it needs to be");
       return value;
     }
   }
 
   /** Moves over `count` bytes and returns where they start. */
   #take(count: number): number {
-    if (count > this.#bytes.length - this.#at) no("truncated");
+    if (count > this.#bytes.length - this.#at) reject("truncated");
     this.#at += count;
     return this.#at - count;
   }
 }
 
-class Encoding {
+class Encoder {
   out: number[] = [];
   readonly #version: number;
   readonly #flexible: boolean;
@@ -170,7 +169,7 @@ class Encoding {
   struct(field: FieldSpec, members: Members): void {
     for (const [name, member] of membersOf(field)) {
       const dropped = !isLive(member, this.#version) && !member.ignorable;
-      if (dropped && !isSame(members[name], defaultOf(member))) no(`${name} would be lost`);
+      if (dropped && !isSame(members[name], defaultOf(member))) reject(`${name} would be lost`);
     }
     for (const [name, member] of inlineMembers(field, this.#version)) {
       this.#value(member, members[name]);
@@ -217,7 +216,7 @@ class Encoding {
         return this.#append(Uint8Array.fromBase64(String(value), { alphabet: "base64url" }));
       case "struct":
         if (isNullable(field, this.#version)) this.#append([value === null ? 255 : 1]);
-        if (value !== null) this.struct(field, value as Members); // proof: the table says struct
+        if (value !== null) this.struct(field, value as Members); // proof: the schema says struct
         return;
       default:
         return this.#sized(field, value);
@@ -227,7 +226,7 @@ class Encoding {
   #sized(field: FieldSpec, value: unknown): void {
     const width = field.kind === "string" ? 2 : 4;
     if (value === null) {
-      if (!isNullable(field, this.#version)) no("null");
+      if (!isNullable(field, this.#version)) reject("null");
       return this.#length(width, -1);
     }
     if (Array.isArray(value)) {
@@ -236,7 +235,7 @@ class Encoding {
       return;
     }
     const content = typeof value === "string" ? new TextEncoder().encode(value) : value;
-    const bytes = content as Uint8Array; // proof: the table says bytes or records
+    const bytes = content as Uint8Array; // proof: the schema says bytes or records
     this.#length(width, bytes.length);
     this.#append(bytes);
   }
@@ -271,6 +270,6 @@ function isSame(a: unknown, b: unknown): boolean {
   if (typeof a !== "object" || a === null || typeof b !== "object" || b === null) return a === b;
   if (a instanceof Uint8Array) return a.length === 0; // the default is empty too
   if (Array.isArray(a)) return a.length === 0; // the default is empty too
-  const other = b as Members; // proof: two structs of the same table
+  const other = b as Members; // proof: two structs of the same schema
   return Object.entries(a).every(([name, value]) => isSame(value, other[name]));
 }

@@ -1,4 +1,5 @@
-// What a table means in one version: questions that both the compiler and the interpreter ask.
+// The layout of a message schema in a given version, shared by the codec compiler and the reference
+// interpreter.
 
 import { assert } from "../base/assert.ts";
 import { noTopicId } from "../base/ids.ts";
@@ -41,7 +42,7 @@ export function elementOf(field: FieldSpec): FieldSpec {
   return field.of;
 }
 
-/** Live members that are written in place. */
+/** The untagged fields present in this version. */
 export function inlineMembers(
   field: FieldSpec,
   version: number,
@@ -55,7 +56,7 @@ export interface TaggedMember {
   readonly tag: number;
 }
 
-/** Live members of the tagged section, ascending. */
+/** The tagged fields present in this version, ordered by tag. */
 export function taggedMembers(field: FieldSpec, version: number): readonly TaggedMember[] {
   const tagged: TaggedMember[] = [];
   for (const [name, member] of membersOf(field)) {
@@ -66,7 +67,7 @@ export function taggedMembers(field: FieldSpec, version: number): readonly Tagge
   return tagged.sort((a, b) => a.tag - b.tag);
 }
 
-/** Bytes of a kind that always takes the same number of them, else 0. */
+/** Encoded size of a fixed-size field, or 0 for a variable-size one. */
 export function fixedBytes(field: FieldSpec): number {
   switch (field.kind) {
     case "bool":
@@ -87,7 +88,7 @@ export function fixedBytes(field: FieldSpec): number {
   }
 }
 
-/** The fewest bytes that a live value can take: what judges the count of an array. */
+/** Minimum encoded size of a value, used to validate array counts before allocating. */
 export function minBytes(field: FieldSpec, version: number, flexible: boolean): number {
   switch (field.kind) {
     case "string":
@@ -109,7 +110,7 @@ export function minBytes(field: FieldSpec, version: number, flexible: boolean): 
   }
 }
 
-/** The declared default; where none is declared, null if that is ever allowed, else the zero. */
+/** The declared default. Otherwise null if any version allows it, or else the type's zero value. */
 export function defaultOf(field: FieldSpec): unknown {
   if (field.default !== undefined) return field.default;
   if (field.nullableSince < versionMax) return null;
@@ -136,7 +137,7 @@ export function defaultOf(field: FieldSpec): unknown {
   }
 }
 
-/** A table that the codec could not honour is a bug of ours: found when it is first used. */
+/** Asserts that the codec supports this schema. Runs when the schema is first used. */
 export function checkTable(message: AnyMessage): void {
   for (let version = message.versions[0]; version <= message.versions[1]; version += 1) {
     checkStruct(message.root.spec, version, isFlexible(message, version), 1);
@@ -146,7 +147,7 @@ export function checkTable(message: AnyMessage): void {
 function checkStruct(field: FieldSpec, version: number, flexible: boolean, depth: number): void {
   assert(depth <= nestingMax, "a message nests within the limit");
   for (const [name, member] of membersOf(field)) {
-    assert(/^[a-zA-Z][a-zA-Z0-9]*$/.test(name), "a member is named by a plain word");
+    assert(/^[a-zA-Z][a-zA-Z0-9]*$/.test(name), "a field name is alphanumeric");
     if (!isLive(member, version)) continue;
     assert(member.tag === null || flexible, "tagged fields exist in flexible versions only");
     assert(!isNullable(member, version) || fixedBytes(member) === 0, "a number is never null");

@@ -41,7 +41,7 @@ const placing = {
 const home = { leader: nodeId(3), placement: 0 };
 const named = { partition: partitionIndex(1), epoch: leaderEpoch(5) };
 
-/** One of each kind, with every optional part once there and once not. */
+/** One record of each kind, with optional parts both present and absent. */
 const samples: readonly MetadataRecord[] = [
   { kind: "cluster", clusterId: "AAAAAAAAAAAAAAAAAAAAAQ" },
   { kind: "feature-level", level: 1 },
@@ -153,7 +153,7 @@ function read(batches: Uint8Array): {
   return { records, refusal: refusal?.refusal ?? null };
 }
 
-function joined(...batches: Uint8Array[]): Uint8Array {
+function concat(...batches: Uint8Array[]): Uint8Array {
   return new Uint8Array(Buffer.concat(batches));
 }
 
@@ -163,23 +163,23 @@ describe("wire: metadata records", () => {
     expect([...kinds].sort()).toEqual((Object.keys(metadataTables) as MetadataKind[]).sort()); // proof: keys of the table
   });
 
-  test("every kind comes back as it went, at the index of its place", () => {
+  test("every kind round-trips with its log index", () => {
     const first = encodeMetadata(samples.slice(0, 5), 1, 1000);
     const second = encodeMetadata(samples.slice(5), 6, 2000);
-    const { records, refusal } = read(joined(first, second));
+    const { records, refusal } = read(concat(first, second));
     expect(refusal).toBeNull();
     expect(records).toEqual(samples.map((record, i) => [i + 1, record]));
   });
 
-  test("nothing is no record", () => {
+  test("empty input has no records", () => {
     expect(read(new Uint8Array(0))).toEqual({ records: [], refusal: null });
   });
 
-  test("records before the damage are handed out, none behind it", () => {
+  test("reading stops at the first corrupt batch", () => {
     const good = encodeMetadata(samples.slice(0, 2), 1, 0);
     const bad = encodeMetadata(samples.slice(2, 3), 3, 0);
     bad[bad.length - 1] = (bad.at(-1) ?? 0) ^ 1;
-    expect(read(joined(good, bad, good))).toMatchObject({
+    expect(read(concat(good, bad, good))).toMatchObject({
       records: [
         [1, {}],
         [2, {}],
@@ -188,39 +188,39 @@ describe("wire: metadata records", () => {
     });
   });
 
-  test("a batch that is cut anywhere is refused", () => {
+  test("a batch truncated at any point is rejected", () => {
     const batch = encodeMetadata(samples, 1, 0);
     for (let length = 1; length < batch.length; length += 1) {
       expect(read(batch.slice(0, length))).toEqual({ records: [], refusal: "truncated" });
     }
   });
 
-  const foreign: readonly (readonly [string, number[], string])[] = [
+  const unsupported: readonly (readonly [string, number[], string])[] = [
     ["another frame version", [2, 1, 0, 1, 0], "version"],
     ["an unknown type", [1, 99, 0], "version"],
     ["a newer version of a known type", [1, 2, 1, 0, 0, 0], "version"],
     ["no body", [1, 2], "truncated"],
-    ["nothing", [], "version"],
+    ["an empty value", [], "version"],
     ["a long varint", [1, 0x80, 0x80, 0x80, 0x80, 0x80, 1], "varint"],
   ];
-  for (const [what, value, refusal] of foreign) {
-    test(`a value that this reader does not know is refused (${what})`, () => {
+  for (const [what, value, refusal] of unsupported) {
+    test(`an unsupported value is rejected (${what})`, () => {
       const batch = buildBatch([{ key: null, value: new Uint8Array(value), timestamp: 0 }]);
       expect(read(batch)).toEqual({ records: [], refusal });
     });
   }
 
-  test("a record without a value is refused", () => {
+  test("a record without a value is rejected", () => {
     expect(read(buildBatch([{ key: null, value: null, timestamp: 0 }])).refusal).toBe("null");
   });
 
-  test("no bytes make it do anything but read or refuse (any flip, CRC made right)", () => {
-    const whole = encodeMetadata(samples, 1, 0);
+  test("corrupt bytes with a valid CRC never throw", () => {
+    const original = encodeMetadata(samples, 1, 0);
     fc.assert(
       fc.property(
-        fc.array(fc.tuple(fc.nat(whole.length - 1), fc.nat(255)), { minLength: 1, maxLength: 4 }),
+        fc.array(fc.tuple(fc.nat(original.length - 1), fc.nat(255)), { minLength: 1, maxLength: 4 }),
         (flips) => {
-          const batch = new Uint8Array(whole);
+          const batch = new Uint8Array(original);
           for (const [at, value] of flips) if (at >= 21) batch[at] = value;
           stampCrc(batch, new DataView(batch.buffer), 0);
           const { records, refusal } = read(batch);

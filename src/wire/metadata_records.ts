@@ -1,5 +1,5 @@
-// Metadata records in and out of record batches. A record of the log stands at an index: the base
-// offset of its batch plus its place in it. proto/records/metadata.ts has the layout of a value.
+// Stores metadata records in record batches. A record's offset is its index in the metadata log.
+// proto/records/metadata.ts defines the values.
 
 import { type MetadataRecord, metadataTables } from "../../proto/records/metadata.ts";
 import { buildBatch, type NewRecord, readValues } from "./records.ts";
@@ -8,7 +8,7 @@ import { Tagged } from "./tagged.ts";
 
 const values = new Tagged<MetadataRecord>(metadataTables);
 
-/** One batch with its CRC. `base` = index of the first record; 0 in snapshots. */
+/** Encodes one batch. `base` is the log index of the first record, or 0 in a snapshot. */
 export function encodeMetadata(
   records: readonly MetadataRecord[],
   base: number,
@@ -20,17 +20,17 @@ export function encodeMetadata(
 }
 
 /**
- * Hands every record of the batches to `each`, in order. A refusal means that the bytes are damaged
- * or newer than this reader; records before it have been handed out.
+ * Calls `onRecord` for each record in order. Stops with a rejection at the first record that is
+ * corrupt or has an unsupported version.
  */
 export function readMetadata(
   batches: Uint8Array,
-  each: (record: MetadataRecord, index: number) => void,
+  onRecord: (record: MetadataRecord, index: number) => void,
 ): DecodeRefusal | null {
   return readValues(batches, (value, index) => {
     const record = values.decode(value);
     if (isRefused(record)) return record;
-    each(record, index);
+    onRecord(record, index);
     return null;
   });
 }

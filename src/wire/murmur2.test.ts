@@ -21,7 +21,7 @@ for (const [text, hash] of vectors) {
   });
 }
 
-test("wire: murmur2 sees bytes above 127 as unsigned (Bun's own as the oracle)", () => {
+test("wire: murmur2 treats bytes as unsigned (compared with Bun.hash)", () => {
   for (let length = 0; length < 40; length += 1) {
     const key = Uint8Array.from({ length }, (_, i) => (i * 37 + length * 101) & 0xff);
     expect(murmur2(key) >>> 0).toBe(Bun.hash.murmur32v2(key, 0x9747b28c) >>> 0);

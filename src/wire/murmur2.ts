@@ -1,5 +1,5 @@
-// Which partition a key goes to: murmur2 as Kafka's Java client computes it
-// (org.apache.kafka.common.utils.Utils), so that every client of a topic agrees.
+// Key partitioning with murmur2, identical to Kafka's Java client
+// (org.apache.kafka.common.utils.Utils), so that all producers of a topic agree.
 
 const seed = 0x9747b28c;
 const multiplier = 0x5bd1e995;
@@ -27,7 +27,7 @@ export function murmur2(bytes: Uint8Array): number {
   return hash ^ (hash >>> 15);
 }
 
-/** The partition of a key among `count`. */
+/** Maps a key to one of `count` partitions. */
 export function partitionOfKey(key: Uint8Array, count: number): number {
   return (murmur2(key) & 0x7fffffff) % count;
 }

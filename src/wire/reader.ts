@@ -1,5 +1,5 @@
-// The bytes that one decode runs over. Compiled decoders keep the position in a local and call in
-// here for what is rare or long; every method is told where the message ends.
+// The input of a decoder. Compiled decoders keep their position in a local and call these methods
+// only on slow paths, passing the end of the message each time.
 
 import { requestElementsMax, taggedFieldsMax } from "../base/limits.ts";
 import { fail } from "./refusal.ts";
@@ -7,12 +7,12 @@ import { fail } from "./refusal.ts";
 export class Reader {
   bytes: Uint8Array = new Uint8Array(0);
   view: DataView = new DataView(this.bytes.buffer);
-  /** Behind what the last call consumed. */
+  /** Position after the bytes that the last call consumed. */
   position = 0;
-  /** Array elements that the message may still have. */
+  /** Remaining array element budget of the message. */
   elementsLeft = 0;
 
-  /** Readers are kept and reset: a new DataView per message is dearer than a small message. */
+  /** Readers are reused, because allocating a DataView costs more than decoding a small message. */
   reset(bytes: Uint8Array, elementsMax = requestElementsMax): void {
     if (bytes !== this.bytes) {
       this.bytes = bytes;
@@ -40,7 +40,7 @@ export class Reader {
     return fail("truncated");
   }
 
-  /** Skips a section of tagged fields of which none is known. Returns the position behind it. */
+  /** Skips a tagged field section and returns the position after it. */
   skipTags(start: number, end: number): number {
     const count = this.uvarint(start, end);
     if (count > taggedFieldsMax) fail("tags");

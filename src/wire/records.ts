@@ -1,6 +1,5 @@
-// Records in and out of a batch, one object each: for batches of our own (internal topics, the
-// client) and for edges that show records to people. Batches of clients are only walked, without an
-// object per record: they may have millions. The path of produce and fetch never comes here.
+// Converts between record batches and record objects, for internal topics, the client, and the HTTP
+// and RPC APIs. Kafka Produce and Fetch requests never create an object per record.
 
 import { assert } from "../base/assert.ts";
 import { Attribute, Codec, Fact, factStride } from "../base/batch_summary.ts";
@@ -25,29 +24,29 @@ export interface RecordHeader {
   readonly value: Uint8Array | null;
 }
 
-/** A record as it goes into a batch. */
+/** A record to add to a batch. */
 export interface NewRecord {
   readonly key: Uint8Array | null;
-  /** Null: a tombstone where the topic is compacted. */
+  /** Null is a tombstone on a compacted topic. */
   readonly value: Uint8Array | null;
   readonly headers?: readonly RecordHeader[];
   /** Milliseconds since 1970; -1 = none. */
   readonly timestamp: number;
 }
 
-/** A record as it lies in a batch; key, value and header values are views. */
+/** A decoded record. Key, value and header values are views into the batch. */
 export interface StoredRecord extends Required<NewRecord> {
   readonly offset: number;
 }
 
-/** What a batch says beside its records; the defaults are "no producer, no transaction". */
+/** Batch header fields. By default the batch is neither idempotent nor transactional. */
 export interface BatchOptions {
   readonly baseOffset?: number;
   readonly leaderEpoch?: number;
   readonly producerId?: number;
   readonly producerEpoch?: number;
   readonly baseSequence?: number;
-  /** Bits of `Attribute`; never a codec, since records are written as they are. */
+  /** Bits of `Attribute`, without a codec: the builder does not compress. */
   readonly attributes?: number;
 }
 
@@ -55,7 +54,7 @@ const encoder = new TextEncoder();
 const decoder = new TextDecoder();
 const noHeaders: readonly RecordHeader[] = [];
 
-/** A whole batch with its CRC, in bytes of its own. */
+/** Returns a complete uncompressed batch in a new buffer. */
 export function buildBatch(
   records: readonly NewRecord[],
   options: BatchOptions = {},
@@ -65,21 +64,21 @@ export function buildBatch(
   return batch.finish(options);
 }
 
-/** A batch that grows record by record; what is added is copied at once. */
+/** Builds a batch incrementally. `add` copies the record's bytes. */
 export class BatchBuilder {
   bytes = new Uint8Array(256);
   /** Records so far. */
   count = 0;
-  /** Bytes so far, the header of the batch among them. */
+  /** Current size in bytes, including the batch header. */
   position = batchHeaderBytes;
   #baseTimestamp = 0;
   #maxTimestamp = 0;
 
-  /** The batch with its CRC, in bytes of its own; the builder may then be started again. */
+  /** Returns the complete batch in a new buffer. Call `reset` to reuse the builder. */
   finish(options: BatchOptions = {}): Uint8Array<ArrayBuffer> {
     assert(this.count > 0, "a batch has a record");
     const attributes = options.attributes ?? 0;
-    assert((attributes & Attribute.codecMask) === 0, "records of ours are not compressed");
+    assert((attributes & Attribute.codecMask) === 0, "the builder does not compress");
     const bytes = this.bytes.slice(0, this.position);
     const view = new DataView(bytes.buffer);
     stampBatch(view, 0, options.baseOffset ?? 0, options.leaderEpoch ?? -1);
@@ -97,7 +96,7 @@ export class BatchBuilder {
     return bytes;
   }
 
-  /** Forgets its records and keeps its memory. */
+  /** Discards the records but keeps the buffer. */
   reset(): void {
     this.count = 0;
     this.position = batchHeaderBytes;
@@ -106,48 +105,49 @@ export class BatchBuilder {
   add(record: NewRecord): void {
     const { timestamp } = record;
     assert(Number.isSafeInteger(timestamp), "a timestamp is a safe integer");
-    assert(timestamp >= -1, "a timestamp of ours is a time or none");
+    assert(timestamp >= -1, "a timestamp is at least -1");
     if (this.count === 0) this.#baseTimestamp = this.#maxTimestamp = timestamp;
     else if (timestamp > this.#maxTimestamp) this.#maxTimestamp = timestamp;
-    this.#record(record, timestamp - this.#baseTimestamp, this.count);
+    this.#writeRecord(record, timestamp - this.#baseTimestamp, this.count);
     this.count += 1;
   }
 
-  #record(record: NewRecord, timestampDelta: number, offsetDelta: number): void {
+  #writeRecord(record: NewRecord, timestampDelta: number, offsetDelta: number): void {
     const headers = record.headers ?? noHeaders;
     const start = this.position;
-    // The body is written behind room for the longest length, then moved up against the length.
+    // The length is not known yet, so leave space for the longest varint and close the gap
+    // afterward.
     this.position = start + 5;
     this.#reserve(5);
     this.bytes[this.position] = 0;
     this.position += 1;
-    this.#varint(timestampDelta);
-    this.#varint(offsetDelta);
-    this.#sized(record.key);
-    this.#sized(record.value);
-    this.#varint(headers.length);
+    this.#writeVarint(timestampDelta);
+    this.#writeVarint(offsetDelta);
+    this.#writeBytes(record.key);
+    this.#writeBytes(record.value);
+    this.#writeVarint(headers.length);
     for (const header of headers) {
-      this.#sized(encoder.encode(header.key));
-      this.#sized(header.value);
+      this.#writeBytes(encoder.encode(header.key));
+      this.#writeBytes(header.value);
     }
     const bodyStart = start + 5;
     const bodyEnd = this.position;
     this.position = start;
-    this.#varint(bodyEnd - bodyStart);
+    this.#writeVarint(bodyEnd - bodyStart);
     this.bytes.copyWithin(this.position, bodyStart, bodyEnd);
     this.position += bodyEnd - bodyStart;
   }
 
-  #sized(source: Uint8Array | null): void {
-    if (source === null) return this.#varint(-1);
-    this.#varint(source.length);
+  #writeBytes(source: Uint8Array | null): void {
+    if (source === null) return this.#writeVarint(-1);
+    this.#writeVarint(source.length);
     this.#reserve(source.length);
     this.bytes.set(source, this.position);
     this.position += source.length;
   }
 
-  /** Zig-zag of a safe integer: the sign goes to the lowest bit, the rest below it unchanged. */
-  #varint(value: number): void {
+  /** Writes a safe integer as a zigzag varint, without 32-bit operators. */
+  #writeVarint(value: number): void {
     this.#reserve(10);
     const magnitude = value < 0 ? -value - 1 : value;
     let group = (magnitude % 64) * 2 + (value < 0 ? 1 : 0);
@@ -172,9 +172,8 @@ export class BatchBuilder {
 }
 
 /**
- * The records of the uncompressed batch at `start`, whose bytes end at or before `end`. The offsets
- * are those of the batch. Refused: a batch that is compressed, cut short or malformed; the CRC is
- * not looked at.
+ * Decodes the batch at `start`, which must end at or before `end`. Rejects a compressed, truncated
+ * or malformed batch. Does not verify the CRC.
  */
 export function readBatch(
   bytes: Uint8Array,
@@ -228,7 +227,6 @@ export function readRecords(
   return cursor.isMalformed ? refuse("truncated") : decoded;
 }
 
-/** Where a record lies, and its time. */
 export interface RecordPlace {
   readonly offset: number;
   readonly timestamp: number;
@@ -267,12 +265,12 @@ export function findRecord(
 const facts = new Float64Array(factStride);
 
 /**
- * Hands the value of every record to `each`, in order, until it refuses one: for batches of our own,
- * whose records all have one. A refusal means damaged bytes, or what `each` says.
+ * Verifies internal batches and calls `onValue` for each record in order. Stops with a rejection at
+ * a corrupt batch, at a null value, or when `onValue` returns one.
  */
 export function readValues(
   batches: Uint8Array,
-  each: (value: Uint8Array, offset: number) => DecodeRefusal | null,
+  onValue: (value: Uint8Array, offset: number) => DecodeRefusal | null,
 ): DecodeRefusal | null {
   const view = new DataView(batches.buffer, batches.byteOffset, batches.byteLength);
   for (let start = 0; start < batches.length; ) {
@@ -284,7 +282,7 @@ export function readValues(
     const records = readBatch(batches, start, end);
     if (isRefused(records)) return records;
     for (const { offset, value } of records) {
-      const refusal = value === null ? refuse("null") : each(value, offset);
+      const refusal = value === null ? refuse("null") : onValue(value, offset);
       if (refusal !== null) return refusal;
     }
     start = end;

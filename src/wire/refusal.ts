@@ -1,26 +1,26 @@
-// How decoding says no. Inside a decoder one reused error unwinds the stack; the doors turn it into
-// a refusal, and no other exception leaves them, whatever the bytes are.
+// Decode failures. Inside a decoder, a single reused exception unwinds the stack. The codec's entry
+// points convert it to a `DecodeRejection` value, so malformed input never throws.
 
 export type DecodeFault =
-  /** The bytes end before the message does, or a length reaches past them. */
+  /** The input ends before the message does. */
   | "truncated"
-  /** More array elements than the bytes could hold, or than a message may have. */
+  /** An array count exceeds the remaining input or the element limit. */
   | "count"
   /** Null where the version does not allow it. */
   | "null"
-  /** A varint that is longer than its value needs, or too large. */
+  /** A varint is overlong or exceeds 32 bits. */
   | "varint"
   /** A string that is longer than Kafka allows. */
   | "string"
-  /** Tagged fields that are too many, out of order, or of another size than they say. */
+  /** Tagged fields are too many, out of order, or do not match their declared size. */
   | "tags"
-  /** An int64 of 2^53 or more, in either direction. */
+  /** The magnitude of an int64 is 2^53 or more. */
   | "unsafe-int64"
   /** A version that the message does not have. */
   | "version";
 
 export class DecodeRefusal {
-  readonly kind = "refused";
+  readonly kind = "rejected";
   readonly refusal: DecodeFault;
 
   constructor(refusal: DecodeFault) {
@@ -32,7 +32,7 @@ export function isRefused(value: unknown): value is DecodeRefusal {
   return value instanceof DecodeRefusal;
 }
 
-const refusals: Readonly<Record<DecodeFault, DecodeRefusal>> = {
+const rejections: Readonly<Record<DecodeFault, DecodeRefusal>> = {
   truncated: new DecodeRefusal("truncated"),
   count: new DecodeRefusal("count"),
   null: new DecodeRefusal("null"),
@@ -43,25 +43,27 @@ const refusals: Readonly<Record<DecodeFault, DecodeRefusal>> = {
   version: new DecodeRefusal("version"),
 };
 
-export function refuse(fault: DecodeFault): DecodeRefusal {
-  return refusals[fault];
+export function refuse(reason: DecodeFault): DecodeRefusal {
+  return rejections[reason];
 }
 
 class DecodeError extends Error {
   override readonly name = "DecodeError";
-  fault: DecodeFault = "truncated";
+  reason: DecodeFault = "truncated";
 }
 
-/** Made once: a new error with its stack costs more than decoding the message. */
-const decodeError = new DecodeError("caught at the door of the codec");
+/** Reused, because capturing a stack trace costs more than decoding a message. */
+const decodeError = new DecodeError("malformed message");
 
-export function fail(fault: DecodeFault): never {
-  decodeError.fault = fault;
+export function fail(reason: DecodeFault): never {
+  decodeError.reason = reason;
   throw decodeError;
 }
 
-/** The refusal behind an exception; every other exception is a bug of ours and goes on. */
+/**
+ * Converts the exception from `fail` to a rejection. Any other exception is a bug and is rethrown.
+ */
 export function refusalOf(error: unknown): DecodeRefusal {
   if (error !== decodeError) throw error;
-  return refusals[decodeError.fault];
+  return rejections[decodeError.reason];
 }

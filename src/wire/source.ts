@@ -1,4 +1,4 @@
-// Text of a function while the compiler writes it: lines with their indent, and names for locals.
+// Builds the source of a generated function: indented lines and unique local names.
 
 export class Source {
   readonly #lines: string[] = [];
@@ -14,17 +14,17 @@ export class Source {
     this.#depth += 1;
   }
 
-  /** Ends a block and begins its sibling, or ends it for good. */
+  /** Closes a block. Text that ends in "{", such as "} else {", opens the next one. */
   close(text = "}"): void {
     this.#depth -= 1;
     this.line(text);
     if (text.endsWith("{")) this.#depth += 1;
   }
 
-  /** A local's name that no other local of the function has. */
-  local(word: string): string {
+  /** Returns a local name that is unique within the function. */
+  local(prefix: string): string {
     this.#names += 1;
-    return `${word}${this.#names}`;
+    return `${prefix}${this.#names}`;
   }
 
   text(): string {

@@ -1,8 +1,8 @@
-// Values told apart by `kind`, each with a table of its own:
+// Codec for a union discriminated by `kind`, with one schema per variant:
 //
 //   frame version (one byte, 1) | type (unsigned varint) | version (unsigned varint) | body
 //
-// A reader that meets a type or a version that it does not know refuses.
+// Decoding rejects an unknown type or version.
 
 import { assert } from "../base/assert.ts";
 import type { Fields, Message, Struct } from "../../proto/schema.ts";
@@ -30,22 +30,22 @@ export class Tagged<T extends { readonly kind: string }> {
   ) {
     const entries = Object.entries<{ readonly type: number; readonly table: unknown }>(tables);
     for (const [kind, { type, table }] of entries) {
-      const entry = { kind, type, message: table as Message<Fields> }; // proof: a table of some fields
-      assert(!this.#byType.has(type), "a type number names one table");
+      const entry = { kind, type, message: table as Message<Fields> }; // proof: every variant is a message schema
+      assert(!this.#byType.has(type), "type numbers are unique");
       this.#byKind.set(kind, entry);
       this.#byType.set(type, entry);
     }
   }
 
-  /** In bytes of its own. */
+  /** Encodes the variant's latest version into a new buffer. */
   encode(value: T): Uint8Array {
     const table = this.#byKind.get(value.kind);
-    assert(table !== undefined, "every kind has a table");
+    assert(table !== undefined, "every kind has a schema");
     const version = table.message.versions[1];
     const writer = new Writer(128);
     writer.bytes[0] = frameVersion;
     writer.position = writer.uvarint(writer.uvarint(1, table.type), version);
-    const fields = value as unknown as Struct<Fields>; // proof: its kind names the table
+    const fields = value as unknown as Struct<Fields>; // proof: its kind selected the schema
     encodeMessage(table.message, version, writer, fields);
     return writer.written();
   }
@@ -65,6 +65,6 @@ export class Tagged<T extends { readonly kind: string }> {
     if (table === undefined || !hasVersion(table.message, version)) return refuse("version");
     const body = decodeMessage(table.message, version, bytes, reader.position);
     if (isRefused(body)) return body;
-    return { ...body, kind: table.kind } as unknown as T; // proof: its table
+    return { ...body, kind: table.kind } as unknown as T; // proof: decoded with the schema of that kind
   }
 }

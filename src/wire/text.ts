@@ -1,6 +1,6 @@
-// Strings and ids between bytes and JavaScript. The same few topic names, group ids and topic ids
-// arrive again and again: a small cache returns the string made before, which saves making it and
-// lets a Map find it by its remembered hash.
+// Encodes and decodes strings and UUIDs. The same topic names, group ids and topic ids arrive
+// repeatedly, so small caches return the previous string. That saves an allocation and lets a Map
+// reuse the string's hash.
 
 import { assert } from "../base/assert.ts";
 import { fitsInString, stringBytesMax } from "../base/limits.ts";
@@ -15,22 +15,22 @@ const slotBytes = new Uint8Array(slotCount * cachedBytesMax);
 const slotLengths = new Uint8Array(slotCount);
 const slotStrings: string[] = new Array<string>(slotCount).fill("");
 
-/** `length` bytes at `start` as a string; the caller has checked that they are there. */
+/** Decodes `length` bytes at `start` as UTF-8. The caller has checked the bounds. */
 export function readString(bytes: Uint8Array, start: number, length: number): string {
   if (length > cachedBytesMax) return decodeUtf8(bytes, start, length);
   const end = start + length;
-  // The last bytes differ most between names that belong together.
+  // Related names usually differ in their suffix.
   let hash = length;
   for (let i = length > 12 ? end - 12 : start; i < end; i += 1) {
     hash = Math.imul(hash ^ (bytes[i] ?? 0), 0x01000193);
   }
   const slot = (hash ^ (hash >>> 15)) & (slotCount - 1);
-  let kept = slot * cachedBytesMax;
+  let cacheAt = slot * cachedBytesMax;
   if (slotLengths[slot] === length) {
     let i = start;
-    while (i < end && bytes[i] === slotBytes[kept]) {
+    while (i < end && bytes[i] === slotBytes[cacheAt]) {
       i += 1;
-      kept += 1;
+      cacheAt += 1;
     }
     if (i === end) return slotStrings[slot] ?? "";
   }
@@ -68,25 +68,25 @@ export function readUuid(view: DataView, at: number): string {
   const d = view.getInt32(at + 12);
   const hash = a ^ b ^ c ^ d;
   const slot = (hash ^ (hash >>> 10) ^ (hash >>> 20)) & (idSlotCount - 1);
-  const kept = slot * 4;
+  const cacheAt = slot * 4;
   if (
-    idWords[kept] === a &&
-    idWords[kept + 1] === b &&
-    idWords[kept + 2] === c &&
-    idWords[kept + 3] === d
+    idWords[cacheAt] === a &&
+    idWords[cacheAt + 1] === b &&
+    idWords[cacheAt + 2] === c &&
+    idWords[cacheAt + 3] === d
   ) {
     return idStrings[slot] ?? "";
   }
   const text = uuidText(a, b, c, d);
-  idWords[kept] = a;
-  idWords[kept + 1] = b;
-  idWords[kept + 2] = c;
-  idWords[kept + 3] = d;
+  idWords[cacheAt] = a;
+  idWords[cacheAt + 1] = b;
+  idWords[cacheAt + 2] = c;
+  idWords[cacheAt + 3] = d;
   idStrings[slot] = text;
   return text;
 }
 
-/** 128 bits from the top: ten groups of 12, then 8 bits and four zeros. */
+/** Splits the 128 bits into ten groups of 12, then 8 bits padded with four zeros. */
 function uuidText(a: number, b: number, c: number, d: number): string {
   const pair = (bits: number) => pairs[bits & 0xfff] ?? "";
   return (
@@ -110,7 +110,7 @@ function sextet(text: string, index: number): number {
   return value;
 }
 
-/** Writes the 16 bytes of an id that `readUuid` or `noTopicId` gave. */
+/** Writes a base64url id as 16 bytes. */
 export function writeUuid(bytes: Uint8Array, at: number, text: string): void {
   assert(text.length === 22, "an id has 22 characters");
   let from = 0;

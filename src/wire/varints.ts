@@ -1,12 +1,12 @@
-// Zig-zag varints of record batches: 32 bits in at most 5 bytes, 64 bits in at most 10. Failure is
-// a flag, not an exception: a malformed record is an everyday no, and is told by its index.
+// Reads the zigzag varints in records: 32 bits in at most 5 bytes, 64 bits in at most 10. A failure
+// sets a flag instead of throwing, because malformed client input is expected.
 //
-// A form longer than its value needs is taken, as Kafka takes it; bits beyond the width are not.
+// Overlong encodings are accepted, as in Kafka. Bits beyond the integer's width are not.
 
 export class Varints {
   bytes: Uint8Array = new Uint8Array(0);
   position = 0;
-  /** The last read ran out of bytes or out of bits; `position` is then without meaning. */
+  /** The last varint was truncated or overflowed; `position` is then undefined. */
   failed = false;
   /** The two halves of the last int64: `high` signed, `low` unsigned. */
   high = 0;
@@ -38,7 +38,7 @@ export class Varints {
     return 0;
   }
 
-  /** Leaves its value in `high` and `low`. */
+  /** Stores the value in `high` and `low`. */
   int64(end: number): void {
     this.failed = false;
     const { bytes } = this;
@@ -69,9 +69,9 @@ export class Varints {
     this.high = 0;
   }
 
-  /** Moves over `count` bytes; `least` = -1 allows null. False when they are not there. */
-  skip(count: number, end: number, least: -1 | 0): boolean {
-    if (count < least || count > end - this.position) return false;
+  /** Skips `count` bytes, or returns false if they are missing. A `countMin` of -1 allows null. */
+  skip(count: number, end: number, countMin: -1 | 0): boolean {
+    if (count < countMin || count > end - this.position) return false;
     if (count > 0) this.position += count;
     return true;
   }

@@ -1,38 +1,38 @@
-// The bytes that an encode produces. A writer is kept per connection and reused; it grows by
-// reallocation. Compiled encoders keep bytes, view and position in locals: a method that may grow
-// takes the position, returns the next one, and the caller reloads `bytes` and `view`.
+// The growable output buffer of an encoder, reused per connection. Compiled encoders keep `bytes`,
+// `view` and the position in locals. A method that may grow the buffer takes the position and
+// returns the next one, and the caller then reloads `bytes` and `view`.
 
 import { assert } from "../base/assert.ts";
 import { messageBytesMax, stringBytesMax } from "../base/limits.ts";
 
 const encoder = new TextEncoder();
-/** Strings up to this length try the loop for ASCII; its length prefix is then one byte. */
+/** Strings up to this length try the ASCII fast path, where the compact length is one byte. */
 const asciiLengthMax = 64;
 
-/** The message does not end before the writer's limit. What was written of it is worthless. */
+/** The message exceeds the writer's limit. The partial output must be discarded. */
 export class WriterFull extends Error {
   override readonly name = "WriterFull";
 }
 
-/** Room that was left for the bytes of a `records` field. */
+/** Space reserved for a `records` field whose bytes were not copied. */
 export interface Hole {
   readonly position: number;
   readonly source: Uint8Array;
 }
 
-/** Fewer bytes are copied all the same: that costs less than to treat them apart. */
+/** Below this size, copying is cheaper than sending the records separately. */
 export const holeBytesMin = 32 * 1024;
 
 export class Writer {
   bytes: Uint8Array;
   view: DataView;
-  /** Behind the last byte written. */
+  /** Position after the last byte written. */
   position = 0;
-  /** The writer does not grow beyond: it throws `WriterFull`, before it takes memory for more. */
+  /** Maximum size in bytes. Growing beyond it throws `WriterFull` before allocating. */
   limit = messageBytesMax;
   /**
-   * Large `records` fields, when whoever encodes brings their bytes himself: their room is then left
-   * as it is. Null: the bytes are copied.
+   * If not null, large `records` fields are listed here instead of being copied, and the caller
+   * sends them from their source.
    */
   holes: Hole[] | null = null;
 
@@ -46,12 +46,12 @@ export class Writer {
     this.holes = null;
   }
 
-  /** What has been written from `start` on; valid until the next write or reset. */
+  /** A view of the output from `start`, valid until the next write or reset. */
   written(start = 0): Uint8Array {
     return this.bytes.subarray(start, this.position);
   }
 
-  /** Makes room for `count` bytes at `position`. */
+  /** Ensures capacity for `count` bytes at `position`. */
   reserve(position: number, count: number): void {
     const needed = position + count;
     if (needed <= this.bytes.length) return;
@@ -76,7 +76,7 @@ export class Writer {
     return at + 1;
   }
 
-  /** The length of a tagged field, whose one byte at `at` was left free, now that it is written. */
+  /** Fills in a tagged field's size at `at`, moving its value if one byte is not enough. */
   patchSize(at: number, position: number): number {
     const size = position - at - 1;
     if (size < 0x80) {
@@ -129,8 +129,8 @@ export class Writer {
 
   /** `prefix`: 2 = int16 length, 0 = compact length, whose size is known only afterwards. */
   #longString(position: number, text: string, prefix: 0 | 2): number {
-    const room = this.bytes.subarray(position + 5);
-    const { written } = encoder.encodeInto(text, room);
+    const target = this.bytes.subarray(position + 5);
+    const { written } = encoder.encodeInto(text, target);
     assert(written <= stringBytesMax, "a string fits in Kafka's limit");
     let start = position + 2;
     if (prefix === 2) this.view.setInt16(position, written);
