@@ -1,5 +1,5 @@
-// Record batches for fuzzed Produce requests: right ones, ones with a header or a body that lies
-// behind a checksum that holds, and rubbish.
+// Record batches for fuzzed Produce requests: valid ones, ones with a corrupt header or body but a
+// valid CRC, and garbage.
 
 import { gzipSync, zstdCompressSync } from "node:zlib";
 import { batchHeaderBytes, stampCrc } from "../../src/wire/batch.ts";
@@ -23,27 +23,26 @@ function recordsOf(count: number): NewRecord[] {
   return Array.from({ length: count }, (_, i) => record(i));
 }
 
-/** Of 20 equal records, in raw form; magic 6 bytes before "hello" and lengths as their formats say. */
+/** snappy-java's stream header: magic, version and minimum compatible version. */
 const xerialHeader = Uint8Array.from([
   0x82, 0x53, 0x4e, 0x41, 0x50, 0x50, 0x59, 0, 0, 0, 0, 1, 0, 0, 0, 1,
 ]);
 
-/** The batch with its records packed by `codec`. */
-function packed(
+function compressed(
   batch: Uint8Array,
   codec: number,
-  pack: (records: Uint8Array) => Uint8Array,
+  compress: (records: Uint8Array) => Uint8Array,
 ): Uint8Array {
-  const records = pack(batch.subarray(batchHeaderBytes));
+  const records = compress(batch.subarray(batchHeaderBytes));
   const bytes = new Uint8Array(batchHeaderBytes + records.length);
   bytes.set(batch.subarray(0, batchHeaderBytes));
   bytes.set(records, batchHeaderBytes);
   bytes[22] = ((bytes[22] ?? 0) & 0xf8) | codec;
-  return sealed(bytes);
+  return withValidCrc(bytes);
 }
 
-/** Length and checksum as the bytes are; `length` is a lie about them. */
-function sealed(bytes: Uint8Array, length = bytes.byteLength - 12): Uint8Array {
+/** Recomputes the CRC, then sets the length field to `length`, which may be wrong. */
+function withValidCrc(bytes: Uint8Array, length = bytes.byteLength - 12): Uint8Array {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   view.setInt32(8, bytes.byteLength - 12);
   stampCrc(bytes, view, 0);
@@ -51,7 +50,7 @@ function sealed(bytes: Uint8Array, length = bytes.byteLength - 12): Uint8Array {
   return bytes;
 }
 
-/** Snappy of literals only: a size, then pieces of at most 60 bytes. */
+/** Snappy using only literals: the total size, then literals of at most 60 bytes. */
 function snappyLiterals(records: Uint8Array): Uint8Array {
   const out: number[] = [];
   for (let left = records.length; ; left = Math.floor(left / 128)) {
@@ -74,7 +73,7 @@ function xerial(records: Uint8Array): Uint8Array {
   return out;
 }
 
-/** One stored block without block checksums; the header's own checksum byte belongs to these flags. */
+/** An LZ4 frame with one uncompressed block and no block checksums. */
 function lz4Stored(records: Uint8Array): Uint8Array {
   const out = new Uint8Array(7 + 4 + records.length + 4);
   out.set([0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82]);
@@ -88,24 +87,24 @@ const plain = [1, 2, 5, 30].map((count) => buildBatch(recordsOf(count)));
 const keyed = buildBatch([{ key: new Uint8Array(4), value: new Uint8Array(9), timestamp: time }]);
 const many = buildBatch(recordsOf(200));
 
-/** Right batches, codecs included. */
+/** Seed batches in every codec, plus decompression bombs and transactional and control batches. */
 const corpus: readonly Uint8Array[] = [
   ...plain,
   ...[keyed, keyed, many],
   ...[keyed, many].flatMap((batch) => [
-    packed(batch, 1, (records) => gzipSync(records)),
-    packed(batch, 2, snappyLiterals),
-    packed(batch, 2, xerial),
-    packed(batch, 3, lz4Stored),
-    packed(batch, 4, (records) => zstdCompressSync(records)),
+    compressed(batch, 1, (records) => gzipSync(records)),
+    compressed(batch, 2, snappyLiterals),
+    compressed(batch, 2, xerial),
+    compressed(batch, 3, lz4Stored),
+    compressed(batch, 4, (records) => zstdCompressSync(records)),
   ]),
-  packed(keyed, 1, () => gzipSync(bomb)),
-  packed(keyed, 4, () => zstdCompressSync(bomb)),
+  compressed(keyed, 1, () => gzipSync(bomb)),
+  compressed(keyed, 4, () => zstdCompressSync(bomb)),
   buildBatch(recordsOf(2), { attributes: 0x10, producerId: 1, producerEpoch: 0, baseSequence: 0 }),
   buildBatch(recordsOf(1), { attributes: 0x20 }),
 ];
 
-/** Position, size and edges of header fields that are worth a lie. */
+/** Position and size of the header fields to corrupt. */
 const headerFields: readonly (readonly [at: number, size: 2 | 4 | 8])[] = [
   ...([
     [8, 4],
@@ -120,12 +119,12 @@ const headerFields: readonly (readonly [at: number, size: 2 | 4 | 8])[] = [
     [57, 4],
   ] as const),
 ];
-const lies = [0, 1, -1, 2, 0x7fffffff, -0x80000000, 0x7fff, 5];
+const boundaryValues = [0, 1, -1, 2, 0x7fffffff, -0x80000000, 0x7fff, 5];
 
-function lie(bytes: Uint8Array, random: Random): void {
+function corruptHeader(bytes: Uint8Array, random: Random): void {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const [at, size] = pick(headerFields, random);
-  const value = pick(lies, random);
+  const value = pick(boundaryValues, random);
   if (size === 2) view.setInt16(at, value);
   else if (size === 4) view.setInt32(at, value);
   else view.setBigInt64(at, random.chance(50) ? BigInt(value) : BigInt(value) << 32n);
@@ -141,16 +140,16 @@ function idempotent(random: Random, vocabulary: Vocabulary): Uint8Array {
   });
 }
 
-/** What a Produce carries for one partition: a batch, and rarely two or none. */
+/** The records of one partition: usually one batch, occasionally two or a truncated one. */
 export function batches(random: Random, vocabulary: Vocabulary): Uint8Array {
   const batch = random.chance(25) ? idempotent(random, vocabulary) : pick(corpus, random);
   const die = random.below(100);
   if (die < 50) return batch;
   if (die < 55) return new Uint8Array(Buffer.concat([batch, pick(corpus, random)]));
   if (die < 75) {
-    const lying = batch.slice();
-    for (let i = random.below(2); i >= 0; i -= 1) lie(lying, random);
-    return sealed(lying, new DataView(lying.buffer).getInt32(8));
+    const copy = batch.slice();
+    for (let i = random.below(2); i >= 0; i -= 1) corruptHeader(copy, random);
+    return withValidCrc(copy, new DataView(copy.buffer).getInt32(8));
   }
   if (batch.length > 2000) return batch.subarray(0, random.below(batch.length));
   const damaged = mutate(batch, [
@@ -159,5 +158,5 @@ export function batches(random: Random, vocabulary: Vocabulary): Uint8Array {
     random.word() >>> 0,
     random.word() >>> 0,
   ]);
-  return damaged.length > batchHeaderBytes && random.chance(70) ? sealed(damaged) : damaged;
+  return damaged.length > batchHeaderBytes && random.chance(70) ? withValidCrc(damaged) : damaged;
 }

@@ -1,6 +1,6 @@
-// A node behind its real door, without sockets, threads or files: frame cutter, decoder, the batch
-// check in Zig, host, data node and control node are the shipping ones; the disks lie in memory and
-// the socket is an object. Everything happens in the call that causes it, so a run can be repeated.
+// A node without sockets, threads or files. It runs the production frame decoder, codec, batch
+// validation, host, data node and control node over in-memory disks and sockets. Everything runs
+// synchronously, so a run is reproducible.
 
 import type { Command } from "../../src/base/commands.ts";
 import type { LeaderEpoch, PartitionIndex, Slot, TopicId } from "../../src/base/ids.ts";
@@ -30,12 +30,12 @@ function nativeLibrary(): ReturnType<typeof library> {
 
 nativeLibrary();
 
-/** A bug that ends the process of a node. */
+/** A bug that would have crashed the node's process. */
 export class Died extends Error {
   override readonly name = "Died";
 }
 
-/** Counts what frames under assembly reserve; a buffer that is used again costs nothing. */
+/** Counts the bytes allocated for partial frames. Reused buffers are not counted. */
 class CountingPool extends AssemblyPool {
   readonly #known = new WeakSet<Uint8Array>();
   reserved = 0;
@@ -52,9 +52,9 @@ const nothing = new Uint8Array(0);
 
 /** The other end of a connection. */
 export class Peer {
-  /** What the node has written and `taken` has not taken yet. */
+  /** Output of the node that `take` has not returned yet. */
   #written: Uint8Array[] = [];
-  /** Bytes that the socket takes at a time; below infinity the peer reads slowly. */
+  /** Bytes that the socket accepts per write. A finite value simulates a slow reader. */
   window = Number.POSITIVE_INFINITY;
   paused = false;
   closed = false;
@@ -85,7 +85,7 @@ export class Peer {
   }
 }
 
-/** The effects of a disk on a `MemoryDisk`. */
+/** Adapts a `MemoryDisk` to the host's disk interface. */
 class DoorDisk implements HostDisk {
   readonly memory = new MemoryDisk();
   readonly #host: () => Host;
@@ -153,13 +153,13 @@ class DoorDisk implements HostDisk {
     this.memory.trim(slot, at);
   }
   retain(): void {
-    // Retention deletes by the age and size of segments, which memory has none of.
+    // An in-memory disk has no segments to expire.
   }
   remove(slot: Slot): void {
     this.memory.remove(slot);
   }
   sweep(): void {
-    // Nothing is left behind: a disk in memory has always room to forget.
+    // `remove` always succeeds in memory, so there is nothing to sweep.
   }
   bytesOf(slot: Slot): number {
     return this.memory.bytesOf(slot);
@@ -174,9 +174,9 @@ export class DoorNode implements ControlPort {
   readonly #disk: DoorDisk;
   readonly #meta = new MemoryDisk();
   readonly #control: ControlNode;
-  /** What waits for the next turn of a loop. */
+  /** Callbacks for the next event loop turn. */
   #soon: (() => void)[] = [];
-  /** How long each of them had to wait. */
+  /** The delay that each callback requested, in ms. */
   readonly delays: number[] = [];
   #snapshots: Parameters<ControlEffects["snapshot"]>[0][] = [];
   #now = 1000;
@@ -244,7 +244,7 @@ export class DoorNode implements ControlPort {
   }
 
   connect(peer: Peer): KafkaConnection {
-    // proof: a connection calls what Peer has and nothing else of a socket
+    // proof: a connection uses only these members of a socket
     return new KafkaConnection(
       this.#host,
       peer as unknown as KafkaSocket,
@@ -256,7 +256,7 @@ export class DoorNode implements ControlPort {
     );
   }
 
-  /** As the listener does for bytes that arrive: in memory of their own, which is given away. */
+  /** Delivers a copy of `chunk`, because the connection takes ownership of it. */
   receive(connection: KafkaConnection, chunk: Uint8Array): void {
     connection.received(new Uint8Array(chunk));
     this.#host.flush();
@@ -282,7 +282,7 @@ export class DoorNode implements ControlPort {
     this.settle();
   }
 
-  /** Syncs both disks and turns the loop until nothing follows any more. */
+  /** Syncs both disks and runs callbacks until the node is idle. */
   settle(): void {
     do {
       this.#sync();
@@ -343,7 +343,7 @@ export class DoorNode implements ControlPort {
     know: () => {},
     log: () => {},
     fatal: (event) => {
-      throw new Died(`the control node gave up: ${event}`);
+      throw new Died(`fatal error in the control node: ${event}`);
     },
   };
 }

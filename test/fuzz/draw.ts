@@ -1,5 +1,6 @@
-// Draws the steps of a run: a request of any advertised key and version, as it is, or damaged, or
-// with damage around it. Step `index` of `seed` is always drawn alike from what was learned before.
+// Generates fuzz steps: a request of any advertised API and version, either intact or with a
+// mutated body, header or length. A step depends only on the seed, its index and the values learned
+// from earlier responses.
 
 import { type AnyApi, apis } from "../../src/wire/apis.ts";
 import { encodeRequestFrame } from "../../src/wire/frame.ts";
@@ -10,14 +11,14 @@ import { connections, type Step } from "./life.ts";
 import { Plausible } from "./plausible.ts";
 import type { Vocabulary } from "./vocabulary.ts";
 
-/** Every advertised pair. */
+/** Every advertised API and version. */
 export const pairs: readonly (readonly [AnyApi, number])[] = Object.values(apis).flatMap((api) => {
   const [first, last] = api.versions;
   return Array.from({ length: last - first + 1 }, (_, i) => [api, first + i] as const);
 });
 
-/** Larger bodies are damaged in place: cutting and moving them would cost more than the node does. */
-const movedBytesMax = 4096;
+/** Larger bodies are mutated in place, because splicing them would dominate the run time. */
+const splicedBytesMax = 4096;
 const clientIds = [null, "fuzz", "", "client-of-a-longer-name"];
 const noBytes = new Uint8Array(0);
 const writer = new Writer();
@@ -33,7 +34,7 @@ function request(api: AnyApi, version: number, random: Random, vocabulary: Vocab
 function damaged(body: Uint8Array, random: Random): Uint8Array {
   const dice: number[] = [];
   for (let left = 2 + random.below(4) * 2; left > 0; left -= 1) dice.push(random.word() >>> 0);
-  if (body.length <= movedBytesMax) return mutate(body, dice);
+  if (body.length <= splicedBytesMax) return mutate(body, dice);
   const bytes = body.slice();
   for (const die of dice) bytes[die % bytes.length] = die >>> 24;
   return bytes;
@@ -47,30 +48,32 @@ function framed(head: Uint8Array, body: Uint8Array): Uint8Array {
   return frame;
 }
 
-/** Key, version and correlation id stay as they are in most: else hardly a body would be read. */
+/**
+ * Most mutations preserve key, version and correlation id; otherwise few bodies would be decoded.
+ */
 const idBytes = 8;
 
-/** Whole ones make what damaged ones are about: members, sessions, producers, records. */
-const wholePercent = 15;
+/** Intact requests create the state that mutated ones refer to: members, sessions and records. */
+const intactPercent = 15;
 
-function withDamage(frame: Uint8Array, die: number, random: Random): Uint8Array {
-  if (die < wholePercent) return frame;
+function mutateFrame(frame: Uint8Array, die: number, random: Random): Uint8Array {
+  if (die < intactPercent) return frame;
   if (die < 94) {
     return framed(frame.subarray(4, 4 + idBytes), damaged(frame.subarray(4 + idBytes), random));
   }
   if (die < 97) return framed(noBytes, damaged(frame.subarray(4), random));
-  const lying = frame.slice();
-  const view = new DataView(lying.buffer);
+  const copy = frame.slice();
+  const view = new DataView(copy.buffer);
   if (die < 98) view.setInt32(0, random.chance(50) ? random.word() : random.below(300));
   else view.setInt16(6, random.chance(50) ? random.below(40) - 10 : random.word());
-  return lying;
+  return copy;
 }
 
-function cut(bytes: Uint8Array, random: Random): Uint8Array[] {
+function split(bytes: Uint8Array, random: Random): Uint8Array[] {
   const at = random.below(bytes.length);
   const rest = bytes.subarray(at);
-  const then = random.below(rest.length);
-  return [bytes.subarray(0, at), rest.subarray(0, then), rest.subarray(then)].filter(
+  const second = random.below(rest.length);
+  return [bytes.subarray(0, at), rest.subarray(0, second), rest.subarray(second)].filter(
     (chunk) => chunk.length > 0,
   );
 }
@@ -78,20 +81,20 @@ function cut(bytes: Uint8Array, random: Random): Uint8Array[] {
 export function draw(seed: number, index: number, vocabulary: Vocabulary): Step {
   const random = new Random(seed, index);
   const [api, version] = pairs[random.below(pairs.length)] ?? [apis.Metadata, 0];
-  const made = request(api, version, random, vocabulary);
+  const original = request(api, version, random, vocabulary);
   const die = random.below(100);
-  let bytes = withDamage(made, die, random);
+  let bytes = mutateFrame(original, die, random);
   if (random.chance(6)) {
-    const behind = request(apis.ApiVersions, 2, random, vocabulary);
-    bytes = new Uint8Array(Buffer.concat([bytes, behind]));
+    const pipelined = request(apis.ApiVersions, 2, random, vocabulary);
+    bytes = new Uint8Array(Buffer.concat([bytes, pipelined]));
   }
   return {
     connection: random.below(connections),
-    chunks: random.chance(12) ? cut(bytes, random) : [bytes],
+    chunks: random.chance(12) ? split(bytes, random) : [bytes],
     window: random.chance(4) ? 1 + random.below(200) : 0,
     tickMs: random.chance(20) ? random.below(2000) : 0,
     patient: random.chance(1),
     hangUp: random.chance(3),
-    damaged: die >= wholePercent,
+    damaged: die >= intactPercent,
   };
 }

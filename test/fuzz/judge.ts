@@ -1,6 +1,6 @@
-// What a client may expect for its bytes: answers in the order of its frames, each of which decodes
-// in the version that was asked for and holds no error that Kafka does not know, or a closed
-// connection.
+// Checks one connection. Each request must get a response, in order, that decodes in the requested
+// version and has only known error codes. The node may close the connection only after a malformed
+// request or a Produce with acks=0.
 
 import type { FieldSpec } from "../../proto/schema.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
@@ -16,33 +16,33 @@ export class Finding extends Error {
   override readonly name = "Finding";
 }
 
-/** A request that was sent, as far as its answer depends on it. */
-interface Asked {
+/** The parts of a request that determine its response. */
+interface SentRequest {
   readonly api: AnyApi;
   readonly version: number;
   readonly correlationId: number;
-  readonly mute: boolean;
+  readonly isOneWay: boolean;
 }
 
-const known = new Set<number>(Object.values(ErrorCode));
-known.delete(ErrorCode.UNKNOWN_SERVER_ERROR);
+const knownCodes = new Set<number>(Object.values(ErrorCode));
+knownCodes.delete(ErrorCode.UNKNOWN_SERVER_ERROR);
 
 const produceKey = 0;
 const apiVersionsKey = 18;
 
-/** What one decoded request holds: array elements, and bytes of text. */
+/** Counts the array elements and string bytes of a decoded request. */
 function sizesOf(field: FieldSpec, version: number, value: unknown): number {
   if (value === null || fixedBytes(field) > 0) return 0;
   if (typeof value === "string") return value.length;
   if (field.kind === "array") {
-    const elements = value as readonly unknown[]; // proof: decoded by this table
+    const elements = value as readonly unknown[]; // proof: decoded with this schema
     const element = elementOf(field);
     let sum = elements.length;
     for (const one of elements) sum += sizesOf(element, version, one);
     return sum;
   }
   if (field.kind !== "struct") return 0;
-  const struct = value as Readonly<Record<string, unknown>>; // proof: decoded by this table
+  const struct = value as Readonly<Record<string, unknown>>; // proof: decoded with this schema
   let sum = 0;
   for (const [name, member] of membersOf(field)) {
     if (isLive(member, version)) sum += sizesOf(member, version, struct[name]);
@@ -52,12 +52,12 @@ function sizesOf(field: FieldSpec, version: number, value: unknown): number {
 
 export class Judge {
   readonly #vocabulary: Vocabulary;
-  /** Bytes that are not a whole frame yet, on either side. */
+  /** The incomplete frame in each direction. */
   #sent = new Uint8Array(0);
-  #got = new Uint8Array(0);
-  readonly #asked: Asked[] = [];
-  /** The node has to close: a length out of bounds, an unknown key, bytes that do not decode. */
-  #doomed = false;
+  #received = new Uint8Array(0);
+  readonly #inFlight: SentRequest[] = [];
+  /** Set after an invalid length, an unknown API key or an undecodable request. */
+  #mustClose = false;
   answers = 0;
   errors = 0;
 
@@ -65,132 +65,132 @@ export class Judge {
     this.#vocabulary = vocabulary;
   }
 
-  /** Nothing is owed: every frame has its answer. */
+  /** True if no response or disconnect is outstanding. */
   get quiet(): boolean {
-    return !this.#doomed && this.#asked.every((asked) => asked.mute);
+    return !this.#mustClose && this.#inFlight.every((pendingRequest) => pendingRequest.isOneWay);
   }
-  /** Bytes of a frame that is not whole. */
+  /** Bytes sent of an incomplete frame. */
   get pending(): number {
     return this.#sent.length;
   }
-  /** The first request without an answer. */
+  /** The API of the oldest request without a response. */
   get owed(): string {
-    return this.#asked.find((asked) => !asked.mute)?.api.name ?? "nothing";
+    return this.#inFlight.find((pendingRequest) => !pendingRequest.isOneWay)?.api.name ?? "nothing";
   }
 
   sent(chunk: Uint8Array): void {
     const bytes = this.#sent.length === 0 ? chunk : Buffer.concat([this.#sent, chunk]);
     let at = 0;
-    while (!this.#doomed && bytes.length - at >= 4) {
+    while (!this.#mustClose && bytes.length - at >= 4) {
       const length = new DataView(bytes.buffer, bytes.byteOffset + at, 4).getInt32(0);
       if (length <= 0 || length > requestBytesMax) {
-        this.#doomed = true;
+        this.#mustClose = true;
       } else {
         if (bytes.length - at < 4 + length) break;
-        this.#frame(bytes.subarray(at + 4, at + 4 + length));
+        this.#trackRequest(bytes.subarray(at + 4, at + 4 + length));
         at += 4 + length;
       }
     }
     this.#sent = bytes.slice(at);
   }
 
-  #frame(frame: Uint8Array): void {
+  #trackRequest(frame: Uint8Array): void {
     const header = decodeRequestHeader(frame, 0, frame.length);
     if (isRefused(header) || header.api === null) {
-      this.#doomed = true;
+      this.#mustClose = true;
       return;
     }
     const { api, apiVersion, correlationId, versionKnown, bodyStart } = header;
     const future = api.key === apiVersionsKey && apiVersion > api.versions[1];
     if (!versionKnown && !future) {
-      this.#doomed = true;
+      this.#mustClose = true;
       return;
     }
     if (!versionKnown) {
-      this.#asked.push({ api, version: 0, correlationId, mute: false });
+      this.#inFlight.push({ api, version: 0, correlationId, isOneWay: false });
       return;
     }
     const request = decodeRequest(api, apiVersion, frame, bodyStart, frame.length);
     if (isRefused(request)) {
-      this.#doomed = true;
+      this.#mustClose = true;
       return;
     }
     if (sizesOf(api.request.root.spec, apiVersion, request) > frame.length) {
       throw new Finding(`${api.name} v${apiVersion}: more elements and text than bytes`);
     }
-    // proof: decoded by the table of Produce where the key says so
-    const mute = api.key === produceKey && (request as { readonly acks?: unknown }).acks === 0;
-    this.#asked.push({ api, version: apiVersion, correlationId, mute });
+    // proof: the API key is Produce
+    const isOneWay = api.key === produceKey && (request as { readonly acks?: unknown }).acks === 0;
+    this.#inFlight.push({ api, version: apiVersion, correlationId, isOneWay });
   }
 
   got(chunk: Uint8Array): void {
     if (chunk.length === 0) return;
-    const bytes = this.#got.length === 0 ? chunk : Buffer.concat([this.#got, chunk]);
+    const bytes = this.#received.length === 0 ? chunk : Buffer.concat([this.#received, chunk]);
     let at = 0;
     while (bytes.length - at >= 4) {
       const length = new DataView(bytes.buffer, bytes.byteOffset + at, 4).getInt32(0);
-      if (length < 4) throw new Finding(`an answer of ${length} bytes`);
+      if (length < 4) throw new Finding(`a response of ${length} bytes`);
       if (bytes.length - at < 4 + length) break;
-      this.#answer(bytes.subarray(at + 4, at + 4 + length));
+      this.#checkResponse(bytes.subarray(at + 4, at + 4 + length));
       at += 4 + length;
     }
-    this.#got = bytes.slice(at);
+    this.#received = bytes.slice(at);
   }
 
-  /** A node that is done with a Produce of acks=0 says nothing; or it closes. */
-  #skipMute(): void {
-    while (this.#asked[0]?.mute === true) this.#asked.shift();
+  /** A Produce with acks=0 has no response. */
+  #skipOneWay(): void {
+    while (this.#inFlight[0]?.isOneWay === true) this.#inFlight.shift();
   }
 
-  #answer(frame: Uint8Array): void {
-    this.#skipMute();
-    const asked = this.#asked.shift();
-    if (asked === undefined) throw new Finding("an answer that nobody asked for");
-    const { api, version } = asked;
+  #checkResponse(frame: Uint8Array): void {
+    this.#skipOneWay();
+    const pendingRequest = this.#inFlight.shift();
+    if (pendingRequest === undefined) throw new Finding("unsolicited response");
+    const { api, version } = pendingRequest;
     const name = `${api.name} v${version}`;
     const header = decodeResponseHeader(api, version, frame, 0, frame.length);
-    if (isRefused(header)) throw new Finding(`${name}: the answer's header does not decode`);
-    if (header.correlationId !== asked.correlationId) {
-      throw new Finding(`${name}: the answer to another request`);
+    if (isRefused(header)) throw new Finding(`${name}: the response header does not decode`);
+    if (header.correlationId !== pendingRequest.correlationId) {
+      throw new Finding(`${name}: wrong correlation id`);
     }
     const response = decodeResponse(api, version, frame, header.bodyStart, frame.length);
-    if (isRefused(response)) throw new Finding(`${name}: the answer does not decode`);
+    if (isRefused(response)) throw new Finding(`${name}: the response does not decode`);
     this.answers += 1;
-    if (this.#judge(api.response.root.spec, version, response, name)) this.errors += 1;
+    if (this.#checkErrorCodes(api.response.root.spec, version, response, name)) this.errors += 1;
     this.#vocabulary.learn(api.response.root.spec, version, response, "");
   }
 
-  /** True when an error code is among the values. */
-  #judge(field: FieldSpec, version: number, value: unknown, name: string): boolean {
+  /** Throws on an unknown error code. Returns true if any code is not NONE. */
+  #checkErrorCodes(field: FieldSpec, version: number, value: unknown, name: string): boolean {
     let found = false;
     if (value === null) return false;
     if (field.kind === "array") {
       const element = elementOf(field);
       if (element.kind !== "struct") return false;
-      const elements = value as readonly unknown[]; // proof: decoded by this table
-      for (const each of elements) found = this.#judge(element, version, each, name) || found;
+      const elements = value as readonly unknown[]; // proof: decoded with this schema
+      for (const each of elements) found = this.#checkErrorCodes(element, version, each, name) || found;
       return found;
     }
     if (field.kind !== "struct") return false;
-    const struct = value as Readonly<Record<string, unknown>>; // proof: decoded by this table
+    const struct = value as Readonly<Record<string, unknown>>; // proof: decoded with this schema
     for (const [member, spec] of membersOf(field)) {
       if (!isLive(spec, version)) continue;
       if (member === "errorCode") {
         const code = Number(struct[member]);
-        if (!known.has(code)) throw new Finding(`${name}: error code ${code}`);
+        if (!knownCodes.has(code)) throw new Finding(`${name}: error code ${code}`);
         found ||= code !== ErrorCode.NONE;
       } else if (spec.kind === "struct" || spec.kind === "array") {
-        found = this.#judge(spec, version, struct[member], name) || found;
+        found = this.#checkErrorCodes(spec, version, struct[member], name) || found;
       }
     }
     return found;
   }
 
-  /** The node has closed, for a reason that is right only where something was wrong. */
+  /** Checks that the node had a reason to close the connection. */
   closed(slow: boolean): void {
-    // What a slow peer has not taken when its connection is closed is gone.
-    if (this.#got.length > 0 && !slow) throw new Finding("closed in the middle of an answer");
-    const muted = this.#asked.some((asked) => asked.mute);
-    if (!this.#doomed && !muted) throw new Finding("closed after requests that were all in order");
+    // A slow reader loses its unread output when the connection closes.
+    if (this.#received.length > 0 && !slow) throw new Finding("closed in the middle of a response");
+    const hasOneWay = this.#inFlight.some((pendingRequest) => pendingRequest.isOneWay);
+    if (!this.#mustClose && !hasOneWay) throw new Finding("closed although every request was valid");
   }
 }

@@ -1,4 +1,4 @@
-// One life of a node under fuzz: steps of bytes on a few connections, each judged when it is over.
+// Applies fuzz steps to one fresh in-process node over a few connections, and checks each step.
 
 import type { KafkaConnection } from "../../src/server/kafka/connection.ts";
 import { apis } from "../../src/wire/apis.ts";
@@ -10,14 +10,16 @@ import { topics } from "./plausible.ts";
 import { Vocabulary } from "./vocabulary.ts";
 
 export const connections = 4;
-/** A frame that is not whole is not fed any longer than this. */
+/** The client disconnects once an incomplete frame exceeds this size. */
 const partialBytesMax = 8 * 1024;
-/** Longer than any wait that a request may ask for. */
-const patienceMs = 0x7fffffff;
-/** What a connection may reserve for a frame of few bytes. */
+/** At least as long as any timeout that a request can specify. */
+const longestTimeoutMs = 0x7fffffff;
+/** Allocation allowed even for a tiny frame. */
 const reservedFloor = 256;
 
-/** Of this thread alone: other threads compile and collect garbage. */
+/**
+ * CPU time of this thread only, which excludes JIT compilation and concurrent garbage collection.
+ */
 function cpuMs(): number {
   const { user, system } = process.threadCpuUsage();
   return (user + system) / 1000;
@@ -26,17 +28,17 @@ function cpuMs(): number {
 export interface Step {
   readonly connection: number;
   readonly chunks: readonly Uint8Array[];
-  /** Bytes that the peer takes at a time; 0 = all. */
+  /** Bytes that the client reads at a time, or 0 for no limit. */
   readonly window: number;
   readonly tickMs: number;
-  /** Afterwards time passes until nobody may be left waiting. */
+  /** After the step, advance time until every request must have completed. */
   readonly patient: boolean;
   readonly hangUp: boolean;
-  /** The request is not as an encoder made it. */
+  /** The request was changed after encoding. */
   readonly damaged: boolean;
 }
 
-interface Line {
+interface Client {
   readonly peer: Peer;
   readonly judge: Judge;
   readonly connection: KafkaConnection;
@@ -46,11 +48,11 @@ interface Line {
 export class Life {
   readonly vocabulary = new Vocabulary();
   readonly node: DoorNode;
-  readonly #lines: (Line | null)[] = Array.from({ length: connections }, () => null);
+  readonly #clients: (Client | null)[] = Array.from({ length: connections }, () => null);
   answers = 0;
   errors = 0;
   closed = 0;
-  /** Processor time that the node has spent on bytes that came. */
+  /** CPU time that the node has spent on requests. */
   spentMs = 0;
 
   constructor() {
@@ -58,11 +60,11 @@ export class Life {
       "offsets.topic.num.partitions": "2",
       "group.initial.rebalance.delay.ms": "0",
     });
-    this.#prepare();
+    this.#createTopics();
   }
 
-  /** The topics that requests are drawn for, with records in one of them. */
-  #prepare(): void {
+  /** Creates the topics that generated requests refer to. */
+  #createTopics(): void {
     const writer = new Writer();
     const value = {
       topics: topics.map(([name, numPartitions, configs]) => ({
@@ -85,53 +87,53 @@ export class Life {
       hangUp: true,
       damaged: false,
     });
-    if (this.answers !== 1 || this.errors > 0) throw new Error("the topics could not be made");
+    if (this.answers !== 1 || this.errors > 0) throw new Error("cannot create the topics");
   }
 
   apply(step: Step): void {
-    const line = this.#lines[step.connection] ?? this.#connect(step.connection);
-    const { peer, judge, connection } = line;
-    line.slow = step.window > 0;
-    peer.window = line.slow ? step.window : Number.POSITIVE_INFINITY;
+    const client = this.#clients[step.connection] ?? this.#connect(step.connection);
+    const { peer, judge, connection } = client;
+    client.slow = step.window > 0;
+    peer.window = client.slow ? step.window : Number.POSITIVE_INFINITY;
     let bytes = judge.pending;
     for (const chunk of step.chunks) {
       bytes += chunk.length;
       const before = this.node.pool.reserved;
       judge.sent(chunk);
-      this.#timed(() => this.node.receive(connection, chunk));
-      this.#reserved(this.node.pool.reserved - before, bytes);
+      this.#measure(() => this.node.receive(connection, chunk));
+      this.#checkAllocation(this.node.pool.reserved - before, bytes);
     }
-    this.#timed(() => this.node.settle());
-    this.#drain(line);
+    this.#measure(() => this.node.settle());
+    this.#drain(client);
     if (step.tickMs > 0) this.node.tick(step.tickMs);
-    if (step.patient) this.#wait();
+    if (step.patient) this.#expireTimeouts();
     this.#collect();
-    if (this.#lines[step.connection] !== line) return;
-    if (step.hangUp || judge.pending > partialBytesMax) this.#hangUp(step.connection, line);
+    if (this.#clients[step.connection] !== client) return;
+    if (step.hangUp || judge.pending > partialBytesMax) this.#hangUp(step.connection, client);
   }
 
-  #timed(run: () => void): void {
+  #measure(run: () => void): void {
     const started = cpuMs();
     run();
     this.spentMs += cpuMs() - started;
   }
 
-  #reserved(reserved: number, bytes: number): void {
+  #checkAllocation(reserved: number, bytes: number): void {
     if (reserved > 4 * bytes + reservedFloor) {
-      throw new Finding(`${reserved} bytes reserved for a frame of which ${bytes} came`);
+      throw new Finding(`${reserved} bytes allocated after receiving ${bytes}`);
     }
   }
 
-  #connect(at: number): Line {
+  #connect(at: number): Client {
     const peer = new Peer();
     const connection = this.node.connect(peer);
-    const line = { peer, judge: new Judge(this.vocabulary), connection, slow: false };
-    this.#lines[at] = line;
-    return line;
+    const client = { peer, judge: new Judge(this.vocabulary), connection, slow: false };
+    this.#clients[at] = client;
+    return client;
   }
 
-  #hangUp(at: number, { connection, judge }: Line): void {
-    this.#lines[at] = null;
+  #hangUp(at: number, { connection, judge }: Client): void {
+    this.#clients[at] = null;
     this.node.hangUp(connection);
     this.#count(judge);
   }
@@ -143,13 +145,13 @@ export class Life {
     judge.errors = 0;
   }
 
-  /** The peer takes what a slow window left. */
-  #drain({ peer, judge, connection }: Line): void {
+  /** Reads the output that the client's small window held back. */
+  #drain({ peer, judge, connection }: Client): void {
     while (!peer.closed) {
       const bytes = peer.take();
       judge.got(bytes);
       if (bytes.length === 0 || peer.window === Number.POSITIVE_INFINITY) break;
-      // Ever more, so that a long answer does not take ever so many rounds.
+      // Grow the window, so that a large response takes few rounds.
       peer.window *= 2;
       this.node.drain(connection);
     }
@@ -158,26 +160,26 @@ export class Life {
 
   #collect(): void {
     for (let at = 0; at < connections; at += 1) {
-      const line = this.#lines[at];
-      if (line === null || line === undefined) continue;
-      line.judge.got(line.peer.take());
-      this.#count(line.judge);
-      if (!line.peer.closed) continue;
-      line.judge.closed(line.slow);
-      this.#lines[at] = null;
+      const client = this.#clients[at];
+      if (client === null || client === undefined) continue;
+      client.judge.got(client.peer.take());
+      this.#count(client.judge);
+      if (!client.peer.closed) continue;
+      client.judge.closed(client.slow);
+      this.#clients[at] = null;
       this.closed += 1;
     }
   }
 
-  /** Nobody is left waiting once every deadline has passed. */
-  #wait(): void {
-    // A rebalance may follow another: members that were late come in with the next.
-    for (let i = 0; i < 4; i += 1) this.node.tick(patienceMs);
+  /** Checks that no request is outstanding once every timeout has expired. */
+  #expireTimeouts(): void {
+    // Members that join late trigger another rebalance.
+    for (let i = 0; i < 4; i += 1) this.node.tick(longestTimeoutMs);
     this.#collect();
-    for (const [at, line] of this.#lines.entries()) {
-      if (line === null) continue;
-      if (!line.judge.quiet) throw new Finding(`${line.judge.owed}: no answer and not closed`);
-      if (line.judge.pending > 0) this.#hangUp(at, line);
+    for (const [at, client] of this.#clients.entries()) {
+      if (client === null) continue;
+      if (!client.judge.quiet) throw new Finding(`${client.judge.owed}: no response or disconnect`);
+      if (client.judge.pending > 0) this.#hangUp(at, client);
     }
   }
 }

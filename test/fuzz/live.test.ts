@@ -1,9 +1,9 @@
-// A short run of the requests that reach a real node over real sockets.
+// A short run of the request fuzzer against a real node.
 
 import { expect, test } from "bun:test";
 import { fuzzLive } from "./live.ts";
 
-test("fuzz: a node lives through harmed requests and serves a good client afterwards", async () => {
+test("fuzz: a node survives mutated requests and still serves a valid client", async () => {
   const report = await fuzzLive(5, 4000);
   expect(report.answers).toBeGreaterThan(1000);
   expect(report.errors).toBeGreaterThan(500);

@@ -1,11 +1,11 @@
-// The same requests over real sockets to a real node: its own process, its own disk.
+// Sends fuzzed requests over real sockets to a node in its own process.
 //
 //   bun test/fuzz/live.ts [--count 50000] [--seed N]
 //
-// Several connections at a time, so a seed repeats what is drawn and not the order in which it
-// arrives. What must hold is what `judge.ts` says; that the process lives; and that a good client is
-// served afterwards. A node is given up for a fresh one after `lifeSteps` requests. Prints one line
-// of JSON; a finding ends with code 1 and the step in which it showed.
+// Connections run concurrently, so a seed does not reproduce the arrival order. Responses must pass
+// `ResponseChecker`, the process must stay up, and a valid client must be served afterward. The
+// node is replaced every `stepsPerRun` requests. Prints one line of JSON, or exits with 1 and the
+// approximate step of the failure.
 
 import type { Socket } from "bun";
 import { createTopic, fetchPartition, produce } from "../harness/kafka/apis.ts";
@@ -18,10 +18,10 @@ import type { Step } from "./life.ts";
 import { topics } from "./plausible.ts";
 import { Vocabulary } from "./vocabulary.ts";
 
-const lines = 8;
+const clientCount = 8;
 const lifeSteps = 20_000;
-/** A request that may wait (a long poll, a rebalance) is left alone after so long. */
-const patienceMs = 20;
+/** How long to wait before abandoning a request such as a long poll or a rebalance. */
+const responseTimeoutMs = 20;
 
 export interface LiveReport {
   readonly seed: number;
@@ -31,14 +31,14 @@ export interface LiveReport {
   readonly closed: number;
 }
 
-/** One connection that is opened again when it was closed. */
-class Line {
+/** A connection that reconnects after it is closed. */
+class Client {
   readonly #port: number;
   readonly #vocabulary: Vocabulary;
   #socket: Socket<undefined> | null = null;
   #judge: Judge;
   #wake: () => void = () => {};
-  #harm: Error | null = null;
+  #failure: Error | null = null;
   answers = 0;
   errors = 0;
   closed = 0;
@@ -55,19 +55,19 @@ class Line {
       this.#judge.sent(chunk);
       socket.write(chunk);
     }
-    const deadline = performance.now() + patienceMs;
+    const deadline = performance.now() + responseTimeoutMs;
     while (this.#socket !== null && !this.#judge.quiet && performance.now() < deadline) {
       await new Promise<void>((resolve) => {
-        const timer = setTimeout(resolve, patienceMs);
+        const timer = setTimeout(resolve, responseTimeoutMs);
         this.#wake = () => {
           clearTimeout(timer);
           resolve();
         };
       });
     }
-    if (this.#harm !== null) throw this.#harm;
-    const owes = !this.#judge.quiet || this.#judge.pending > 0;
-    if (this.#socket !== null && (owes || step.hangUp)) this.hangUp();
+    if (this.#failure !== null) throw this.#failure;
+    const isWaiting = !this.#judge.quiet || this.#judge.pending > 0;
+    if (this.#socket !== null && (isWaiting || step.hangUp)) this.hangUp();
   }
 
   async #open(): Promise<Socket<undefined>> {
@@ -77,27 +77,27 @@ class Line {
       hostname: "127.0.0.1",
       port: this.#port,
       socket: {
-        data: (_, chunk) => this.#hear(judge, () => judge.got(new Uint8Array(chunk))),
-        close: () => this.#over(judge),
-        error: () => this.#over(judge),
+        data: (_, chunk) => this.#runCheck(judge, () => judge.got(new Uint8Array(chunk))),
+        close: () => this.#onClose(judge),
+        error: () => this.#onClose(judge),
       },
     });
     return this.#socket;
   }
 
-  #hear(judge: Judge, run: () => void): void {
+  #runCheck(judge: Judge, run: () => void): void {
     try {
       if (judge === this.#judge && this.#socket !== null) run();
     } catch (error) {
-      this.#harm ??= error instanceof Error ? error : new Error(String(error));
+      this.#failure ??= error instanceof Error ? error : new Error(String(error));
     }
     this.#wake();
   }
 
-  #over(judge: Judge): void {
+  #onClose(judge: Judge): void {
     if (judge !== this.#judge || this.#socket === null) return;
-    // What was answered just before may be lost with a connection that is reset.
-    this.#hear(judge, () => judge.closed(true));
+    // A connection reset can discard the last responses.
+    this.#runCheck(judge, () => judge.closed(true));
     this.#socket = null;
     this.closed += 1;
     this.#count();
@@ -117,34 +117,34 @@ class Line {
   }
 }
 
-async function serves(server: Server, name: string): Promise<void> {
+async function expectServing(server: Server, name: string): Promise<void> {
   const client = await Connection.open(server.address);
   const { error } = await createTopic(client, name);
   const batch = encodeBatch([{ key: null, value: Buffer.from("good"), timestamp: Date.now() }]);
-  const made = await produce(client, name, 0, batch);
+  const produceResult = await produce(client, name, 0, batch);
   const read = await fetchPartition(client, name, 0, 0);
   client.close();
-  if (error !== 0 || made.error !== 0 || !read.bytes.includes("good"))
-    throw new Finding(`a good client is not served: errors ${error}, ${made.error}, ${read.error}`);
+  if (error !== 0 || produceResult.error !== 0 || !read.bytes.includes("good"))
+    throw new Finding(`a valid client failed with errors ${error}, ${produceResult.error}, ${read.error}`);
 }
 
 export class LiveFinding extends Error {
   override readonly name = "LiveFinding";
 }
 
-async function live(seed: number, first: number, end: number): Promise<readonly Line[]> {
+async function runOnNode(seed: number, first: number, end: number): Promise<readonly Client[]> {
   const server = await Server.start({ kafka: { "offsets.topic.num.partitions": 2 } });
   const vocabulary = new Vocabulary();
-  const all = Array.from({ length: lines }, () => new Line(server.port, vocabulary));
+  const all = Array.from({ length: clientCount }, () => new Client(server.port, vocabulary));
   let next = first;
   let last = first;
-  const run = async (line: Line): Promise<void> => {
+  const run = async (fuzzClient: Client): Promise<void> => {
     while (next < end) {
       last = next;
       next += 1;
-      await line.apply(draw(seed, last, vocabulary));
+      await fuzzClient.apply(draw(seed, last, vocabulary));
     }
-    line.hangUp();
+    fuzzClient.hangUp();
   };
   try {
     const client = await Connection.open(server.address);
@@ -152,11 +152,11 @@ async function live(seed: number, first: number, end: number): Promise<readonly 
       await createTopic(client, name, { partitions, configs });
     client.close();
     await Promise.all(all.map(run));
-    await serves(server, "good-afterwards");
+    await expectServing(server, "good-afterwards");
     await server.stop();
   } catch (error) {
     const words = error instanceof Error ? (error.stack ?? error.message) : String(error);
-    const node = server.running ? "" : `\nthe node has ended:\n${server.logTail()}`;
+    const node = server.running ? "" : `\nthe node exited:\n${server.logTail()}`;
     throw new LiveFinding(`seed ${seed}, about step ${last}: ${words}${node}`);
   } finally {
     await server.dispose();
@@ -167,10 +167,10 @@ async function live(seed: number, first: number, end: number): Promise<readonly 
 export async function fuzzLive(seed: number, count: number): Promise<LiveReport> {
   const sum = { answers: 0, errors: 0, closed: 0 };
   for (let first = 0; first < count; first += lifeSteps) {
-    for (const line of await live(seed, first, Math.min(count, first + lifeSteps))) {
-      sum.answers += line.answers;
-      sum.errors += line.errors;
-      sum.closed += line.closed;
+    for (const fuzzClient of await runOnNode(seed, first, Math.min(count, first + lifeSteps))) {
+      sum.answers += fuzzClient.answers;
+      sum.errors += fuzzClient.errors;
+      sum.closed += fuzzClient.closed;
     }
   }
   return { seed, requests: count, ...sum };

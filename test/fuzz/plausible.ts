@@ -1,7 +1,6 @@
-// Requests that a client might send: values of any request table in any version, whose names, ids
-// and numbers mostly mean something to the node under test. A broker refuses random words at the
-// first check; these get past it. What answers bring (member ids, epochs, sessions, topic ids) is
-// learned and sent back.
+// Generates plausible requests for any API and version. A broker rejects random values at its first
+// check, so most names, ids and numbers here are meaningful to the node under test. Values from
+// responses (member ids, epochs, sessions, topic ids) are reused in later requests.
 
 import type { FieldSpec } from "../../proto/schema.ts";
 import { defaultOf, elementOf, isLive, isNullable, membersOf } from "../../src/wire/layout.ts";
@@ -9,7 +8,7 @@ import type { Random } from "../chaos/payload.ts";
 import { batches } from "./batches.ts";
 import { pick, type Vocabulary } from "./vocabulary.ts";
 
-/** Topics that every node under test has, and how they are made. */
+/** The topics of every node under test. */
 export const topics: readonly (readonly [
   name: string,
   partitions: number,
@@ -45,8 +44,8 @@ const settingValues = [
   ...["os", "LogAppendTime", "CreateTime", "x".repeat(11_000), "0:1,1:1"],
 ];
 
-/** By `parent.field`, else by `field`. A repeated word is drawn more often. */
-const words: Readonly<Record<string, readonly unknown[]>> = {
+/** Values by `parent.field`, or else by `field`. A repeated value is chosen more often. */
+const candidates: Readonly<Record<string, readonly unknown[]>> = {
   name: topicNames,
   topic: topicNames,
   topicName: topicNames,
@@ -126,7 +125,7 @@ const edges: Readonly<Partial<Record<FieldSpec["kind"], readonly number[]>>> = {
   int64: [Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER, 0, -1, 1, 2 ** 32, 2 ** 31],
 };
 
-/** The name under which an answer brings what a request asks for under another. */
+/** Maps a request field to the response field that supplies its values. */
 const learnedAs: Readonly<Record<string, string>> = {
   generationIdOrMemberEpoch: "generationId",
   index: "partitionIndex",
@@ -134,32 +133,32 @@ const learnedAs: Readonly<Record<string, string>> = {
   currentLeaderEpoch: "leaderEpoch",
 };
 
-/** Draws the request of one table and version. */
+/** Generates one request for a schema version. */
 export class Plausible {
   readonly #random: Random;
   readonly #version: number;
   readonly #vocabulary: Vocabulary;
-  /** Chance in percent that a scalar is an edge of its kind. */
-  readonly #wild: number;
+  /** Probability, in percent, that a scalar is a boundary value of its type. */
+  readonly #edgePercent: number;
 
   constructor(random: Random, version: number, vocabulary: Vocabulary) {
     this.#random = random;
     this.#version = version;
     this.#vocabulary = vocabulary;
-    this.#wild = random.chance(40) ? 0 : random.below(12);
+    this.#edgePercent = random.chance(40) ? 0 : random.below(12);
   }
 
   struct(field: FieldSpec, parent: string): Record<string, unknown> {
     const value: Record<string, unknown> = {};
     for (const [name, member] of membersOf(field)) {
       value[name] = isLive(member, this.#version)
-        ? this.#live(member, name, parent)
+        ? this.#field(member, name, parent)
         : defaultOf(member);
     }
     return value;
   }
 
-  #live(field: FieldSpec, name: string, parent: string): unknown {
+  #field(field: FieldSpec, name: string, parent: string): unknown {
     const random = this.#random;
     if (isNullable(field, this.#version) && random.chance(field.kind === "records" ? 3 : 12)) {
       return null;
@@ -201,7 +200,7 @@ export class Plausible {
       case "string":
         return this.#string(name, parent);
       case "float64":
-        return random.word();
+        return random.candidate();
       default:
         return this.#number(field, name);
     }
@@ -210,26 +209,26 @@ export class Plausible {
   #number(field: FieldSpec, name: string): number {
     const random = this.#random;
     const edge = edges[field.kind];
-    if (edge !== undefined && random.chance(this.#wild)) return pick(edge, random);
+    if (edge !== undefined && random.chance(this.#edgePercent)) return pick(edge, random);
     if (random.chance(40)) {
       const learned = this.#vocabulary.draw(learnedAs[name] ?? name, "number", random);
       if (typeof learned === "number" && fits(learned, edge)) return learned;
     }
-    const word = pick(words[name] ?? edge ?? [0], random);
-    return typeof word === "number" ? word : 0;
+    const candidate = pick(candidates[name] ?? edge ?? [0], random);
+    return typeof candidate === "number" ? candidate : 0;
   }
 
   #string(name: string, parent: string): string {
     const random = this.#random;
-    if (random.chance(this.#wild)) {
-      return random.chance(50) ? "y".repeat(random.below(400)) : `${random.word()}`;
+    if (random.chance(this.#edgePercent)) {
+      return random.chance(50) ? "y".repeat(random.below(400)) : `${random.candidate()}`;
     }
     if (name === "memberId" && random.chance(70)) {
       const learned = this.#vocabulary.draw(name, "string", random);
       if (typeof learned === "string") return learned;
     }
-    const word = pick(words[`${parent}.${name}`] ?? words[name] ?? [""], random);
-    return typeof word === "string" ? word : "";
+    const candidate = pick(candidates[`${parent}.${name}`] ?? candidates[name] ?? [""], random);
+    return typeof candidate === "string" ? candidate : "";
   }
 }
 

@@ -1,18 +1,17 @@
-// Fuzzes a whole node by the requests of clients: plausible ones of every advertised key and version,
-// damaged in many ways, through the shipping path from frame cutter to broker.
+// Fuzzes a whole node with plausible and mutated requests of every advertised API and version,
+// through the production path from the frame decoder to the broker.
 //
 //   bun test/fuzz/requests.ts [--count 100000] [--seed N] [--only INDEX]
 //
-// What must hold for any bytes (see life.ts and judge.ts):
-//   the node lives, and answers in order with what decodes and no unknown error, or closes;
-//   it closes only where bytes do not decode or a Produce of acks=0 fails;
-//   it reserves at most four times the bytes that came, and makes no more elements than bytes;
-//   no step takes over 100 ms of CPU, judged again alone before it counts.
+// Invariants for any input:
+// - The node stays up, and either responds in order with valid responses or disconnects.
+// - It disconnects only after undecodable bytes or a failed Produce with acks=0.
+// - It allocates at most four times the bytes received, and decodes no more elements than bytes.
+// - No step takes over 100 ms of CPU; a slow step is repeated before it counts.
 //
-// Prints one line of JSON. A finding ends with code 1, prints what reproduces it and the least steps
-// that still do; `--only` with its seed and index runs it again. A node lives for `lifeSteps` steps,
-// so that what requests make does not grow without end, and a finding depends on no step before its
-// life.
+// Prints one line of JSON. On a failure it exits with 1 and prints the minimal steps and the
+// command that reproduces them. The node is replaced every `stepsPerRun` steps, which bounds its
+// state and the length of a reproduction.
 
 import { Died } from "./door.ts";
 import { draw, pairs } from "./draw.ts";
@@ -21,42 +20,42 @@ import { Life, type Step } from "./life.ts";
 import { shrink } from "./shrink.ts";
 
 export const lifeSteps = 2000;
-/** Long runs say how far they are. */
+/** Steps between progress messages. */
 const progressSteps = 1_000_000;
 const hangMs = 100;
-const hangWords = `a step takes over ${hangMs} ms`;
-/** How often a slow step is run again; each must be slow. */
+const hangMessage = `a step takes over ${hangMs} ms`;
+/** A step counts as a hang only if it is slow in this many repeats. */
 const hangTries = 3;
 
 export interface RequestsReport {
   readonly seed: number;
   readonly requests: number;
-  /** Requests whose bytes are not as an encoder made them. */
+  /** Requests that were changed after encoding. */
   readonly damaged: number;
   readonly pairs: number;
   readonly answers: number;
   readonly errors: number;
   readonly closed: number;
-  /** Steps over the limit that were not when they ran again: a collection of garbage fell in them. */
+  /** Steps that exceeded the limit only once, typically because of garbage collection. */
   readonly slow: number;
 }
 
-export interface Found {
+export interface Failure {
   readonly seed: number;
   readonly index: number;
   readonly words: string;
   readonly steps: readonly Step[];
 }
 
-/** First line of what went wrong; null = nothing did. Anything but a finding is a bug as well. */
-export function wordsOf(error: unknown): string {
+/** Any exception is a failure, not just a `Finding`. */
+export function describeError(error: unknown): string {
   if (error instanceof Finding) return error.message;
-  if (error instanceof Died) return `the node died: ${error.message}`;
+  if (error instanceof Died) return `the node crashed: ${error.message}`;
   return error instanceof Error ? `thrown: ${error.stack ?? error.message}` : String(error);
 }
 
-/** Whether the last of the steps is slow in every one of a few lives. */
-function hangs(steps: readonly Step[]): boolean {
+/** Whether the last step is slow in every repeat on a fresh node. */
+function isSlow(steps: readonly Step[]): boolean {
   for (let tries = 0; tries < hangTries; tries += 1) {
     const life = new Life();
     for (const step of steps.slice(0, -1)) life.apply(step);
@@ -67,8 +66,8 @@ function hangs(steps: readonly Step[]): boolean {
   return true;
 }
 
-/** Steps `first` to `end` of a seed, in one life. */
-function live(seed: number, first: number, end: number, sum: Sum): Found | null {
+/** Runs steps [first, end) of a seed on one fresh node. */
+function runSteps(seed: number, first: number, end: number, totals: Totals): Failure | null {
   const life = new Life();
   const steps: Step[] = [];
   let index = first;
@@ -78,21 +77,21 @@ function live(seed: number, first: number, end: number, sum: Sum): Found | null 
       steps.push(step);
       const before = life.spentMs;
       life.apply(step);
-      if (step.damaged) sum.damaged += 1;
+      if (step.damaged) totals.damaged += 1;
       if (life.spentMs - before <= hangMs) continue;
-      if (hangs(steps)) throw new Finding(hangWords);
-      sum.slow += 1;
+      if (isSlow(steps)) throw new Finding(hangMessage);
+      totals.slow += 1;
     }
   } catch (error) {
-    return { seed, index, words: wordsOf(error), steps };
+    return { seed, index, words: describeError(error), steps };
   }
-  sum.answers += life.answers;
-  sum.errors += life.errors;
-  sum.closed += life.closed;
+  totals.answers += life.answers;
+  totals.errors += life.errors;
+  totals.closed += life.closed;
   return null;
 }
 
-interface Sum {
+interface Totals {
   damaged: number;
   answers: number;
   errors: number;
@@ -101,46 +100,46 @@ interface Sum {
 }
 
 /** Runs `count` steps or until the first finding. */
-export function fuzzRequests(seed: number, count: number): RequestsReport | Found {
-  const sum: Sum = { damaged: 0, answers: 0, errors: 0, closed: 0, slow: 0 };
+export function fuzzRequests(seed: number, count: number): RequestsReport | Failure {
+  const totals: Totals = { damaged: 0, answers: 0, errors: 0, closed: 0, slow: 0 };
   for (let first = 0; first < count; first += lifeSteps) {
     if (first > 0 && first % progressSteps === 0) console.error(`${first} of ${count} requests`);
-    const found = live(seed, first, Math.min(count, first + lifeSteps), sum);
+    const found = runSteps(seed, first, Math.min(count, first + lifeSteps), totals);
     if (found !== null) return found;
   }
-  return { seed, requests: count, pairs: pairs.length, ...sum };
+  return { seed, requests: count, pairs: pairs.length, ...totals };
 }
 
-/** Runs the life of one step up to and with it. */
-export function fuzzOnly(seed: number, index: number): Found | null {
+/** Replays the run that contains step `index`, up to and including that step. */
+export function fuzzOnly(seed: number, index: number): Failure | null {
   const first = index - (index % lifeSteps);
-  return live(seed, first, index + 1, { damaged: 0, answers: 0, errors: 0, closed: 0, slow: 0 });
+  return runSteps(seed, first, index + 1, { damaged: 0, answers: 0, errors: 0, closed: 0, slow: 0 });
 }
 
-/** What steps do to a node of their own; null = no harm. */
-function harmOf(steps: readonly Step[]): string | null {
+/** Runs the steps on a fresh node. Returns the failure message, or null. */
+function failureOf(steps: readonly Step[]): string | null {
   try {
     const life = new Life();
     for (const step of steps) life.apply(step);
   } catch (error) {
-    return wordsOf(error);
+    return describeError(error);
   }
   return null;
 }
 
-function slowness(steps: readonly Step[]): string | null {
-  return hangs(steps) ? hangWords : null;
+function hangOf(steps: readonly Step[]): string | null {
+  return isSlow(steps) ? hangMessage : null;
 }
 
-function show(found: Found): void {
+function show(found: Failure): void {
   console.log(JSON.stringify({ fuzz: "requests", seed: found.seed, found: found.index }));
   console.log(
-    `${found.words}\n\nagain: bun test/fuzz/requests.ts --seed ${found.seed} --only ${found.index}`,
+    `${found.words}\n\nreproduce: bun test/fuzz/requests.ts --seed ${found.seed} --only ${found.index}`,
   );
-  const harm = found.words === hangWords ? slowness : harmOf;
-  const least = shrink(found.steps, found.words, harm);
-  console.log(`${least.length} of ${found.steps.length} steps are enough:`);
-  for (const { connection, chunks, ...rest } of least) {
+  const reproduce = found.words === hangMessage ? hangOf : failureOf;
+  const minimal = shrink(found.steps, found.words, reproduce);
+  console.log(`${minimal.length} of ${found.steps.length} steps are enough:`);
+  for (const { connection, chunks, ...rest } of minimal) {
     const hex = chunks.map((chunk) => Buffer.from(chunk).toString("hex")).join(" | ");
     console.log(`  connection ${connection} ${JSON.stringify(rest)}\n    ${hex}`);
   }

@@ -1,16 +1,16 @@
-// The least steps that do the same harm: fewer steps first, then fewer bytes in them.
+// Minimizes a failing sequence: first removes steps, then removes bytes within them.
 
 import type { Step } from "./life.ts";
 
-/** Lives spent on it. */
+/** Maximum number of replays. */
 const triesMax = 1500;
 
-/** What two runs of one bug have in common: no positions, numbers or paths. */
+/** Masks numbers, so that two messages about the same bug compare equal. */
 function signature(words: string): string {
   return words.slice(0, 300).replace(/\d+/g, "#");
 }
 
-/** A chunk with its length prefix made right, when it is one whole frame. */
+/** Corrects the length prefix of a single frame, in place. */
 function reframed(bytes: Uint8Array): Uint8Array {
   if (bytes.length >= 4) new DataView(bytes.buffer).setInt32(0, bytes.length - 4);
   return bytes;
@@ -31,57 +31,57 @@ function isFrame(bytes: Uint8Array): boolean {
 export function shrink(
   steps: readonly Step[],
   words: string,
-  harmOf: (steps: readonly Step[]) => string | null,
+  failureOf: (steps: readonly Step[]) => string | null,
 ): readonly Step[] {
-  const wanted = signature(words);
+  const expected = signature(words);
   let tries = 0;
-  const same = (candidate: readonly Step[]): boolean => {
+  const failsAlike = (candidate: readonly Step[]): boolean => {
     tries += 1;
-    const harm = harmOf(candidate);
-    return harm !== null && signature(harm) === wanted;
+    const failure = failureOf(candidate);
+    return failure !== null && signature(failure) === expected;
   };
-  let least = steps;
+  let minimal = steps;
   const last = steps.slice(-1);
-  if (same(last)) least = last;
+  if (failsAlike(last)) minimal = last;
   for (
-    let size = Math.ceil(least.length / 2);
+    let size = Math.ceil(minimal.length / 2);
     size >= 1 && tries < triesMax;
     size = Math.floor(size / 2)
   ) {
-    for (let at = 0; at < least.length && least.length > 1 && tries < triesMax; ) {
-      const fewer = [...least.slice(0, at), ...least.slice(at + size)];
-      if (fewer.length > 0 && same(fewer)) least = fewer;
+    for (let at = 0; at < minimal.length && minimal.length > 1 && tries < triesMax; ) {
+      const fewer = [...minimal.slice(0, at), ...minimal.slice(at + size)];
+      if (fewer.length > 0 && failsAlike(fewer)) minimal = fewer;
       else at += size;
     }
   }
-  for (let i = least.length - 1; i >= 0; i -= 1) {
-    least = shrinkBytes(least, i, (candidate) => tries < triesMax && same(candidate));
+  for (let i = minimal.length - 1; i >= 0; i -= 1) {
+    minimal = shrinkBytes(minimal, i, (candidate) => tries < triesMax && failsAlike(candidate));
   }
-  return least;
+  return minimal;
 }
 
-/** Cuts pieces out of step `i` where it is one whole frame. */
+/** Removes byte ranges from step `i`, if it is exactly one frame. */
 function shrinkBytes(
   steps: readonly Step[],
   i: number,
-  same: (steps: readonly Step[]) => boolean,
+  failsAlike: (steps: readonly Step[]) => boolean,
 ): readonly Step[] {
-  let least = steps;
+  let minimal = steps;
   const step = steps[i];
-  if (step === undefined) return least;
+  if (step === undefined) return minimal;
   let bytes = new Uint8Array(Buffer.concat([...step.chunks]));
   const put = (chunk: Uint8Array): readonly Step[] =>
-    least.map((each, at) => (at === i ? { ...each, chunks: [chunk] } : each));
-  if (!isFrame(bytes) || !same(put(bytes))) return least;
-  least = put(bytes);
+    minimal.map((each, at) => (at === i ? { ...each, chunks: [chunk] } : each));
+  if (!isFrame(bytes) || !failsAlike(put(bytes))) return minimal;
+  minimal = put(bytes);
   for (let size = bytes.length >> 1; size >= 1; size >>= 1) {
     for (let at = 4; at + size <= bytes.length; ) {
       const fewer = new Uint8Array(reframed(without(bytes, at, size)));
-      if (fewer.length > 4 && same(put(fewer))) {
+      if (fewer.length > 4 && failsAlike(put(fewer))) {
         bytes = fewer;
-        least = put(bytes);
+        minimal = put(bytes);
       } else at += size;
     }
   }
-  return least;
+  return minimal;
 }

@@ -1,4 +1,4 @@
-// What a fuzzer has learned from answers, field by field, and how it chooses among values.
+// Values that the fuzzer has seen in responses, by field name, for reuse in requests.
 
 import type { FieldSpec } from "../../proto/schema.ts";
 import { elementOf, isLive, membersOf } from "../../src/wire/layout.ts";
@@ -12,17 +12,17 @@ export class Vocabulary {
   readonly #learned = new Map<string, unknown[]>();
   #next = 0;
 
-  /** Takes over the scalars of an answer. */
+  /** Records the scalar values of a response. */
   learn(field: FieldSpec, version: number, value: unknown, name: string): void {
     if (value === null || value === undefined) return;
     if (field.kind === "struct") {
-      const struct = value as Readonly<Record<string, unknown>>; // proof: decoded by this table
+      const struct = value as Readonly<Record<string, unknown>>; // proof: decoded with this schema
       for (const [member, spec] of membersOf(field)) {
         if (isLive(spec, version)) this.learn(spec, version, struct[member], member);
       }
     } else if (field.kind === "array") {
-      const elements = value as readonly unknown[]; // proof: decoded by this table
-      // The first and the last stand for the rest: a long answer must not cost its length.
+      const elements = value as readonly unknown[]; // proof: decoded with this schema
+      // Sample only the first and last element, to keep large responses cheap.
       for (const element of [elements[0], elements.at(-1)]) {
         this.learn(elementOf(field), version, element, name);
       }
@@ -45,6 +45,6 @@ export class Vocabulary {
 
 export function pick<T>(values: readonly T[], random: Random): T {
   const value = values[random.below(values.length)];
-  if (value === undefined) throw new Error("a choice among nothing");
+  if (value === undefined) throw new Error("cannot pick from an empty list");
   return value;
 }

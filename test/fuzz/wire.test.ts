@@ -3,12 +3,12 @@
 import { expect, test } from "bun:test";
 import { fuzzWire } from "./wire.ts";
 
-test("fuzz: damaged messages, headers and batches end in values or refusals (20000 rounds)", () => {
+test("fuzz: decoding mutated messages, headers and batches never throws (20000 rounds)", () => {
   const report = fuzzWire(0x77697265, 20_000);
   expect(report.accepted).toBeGreaterThan(2000);
   expect(report.refused).toBeGreaterThan(2000);
 }, 120_000);
 
-test("fuzz: a seed repeats a run", () => {
+test("fuzz: a wire run is reproducible from its seed", () => {
   expect(fuzzWire(5, 500)).toEqual(fuzzWire(5, 500));
 });

@@ -1,12 +1,12 @@
-// Fuzzes the doors of `src/wire`: every message in every version, request headers, record batches.
+// Fuzzes the decoders in `src/wire`: every message version, request headers and record batches.
 //
 //   bun test/fuzz/wire.ts [seed] [seconds]
 //
-// A seed and a count of rounds repeat a run exactly. What must hold for any bytes:
-//   a value or a refusal, never another exception;
-//   a value has no more array elements than bytes, and survives being encoded and decoded again;
-//   the reference interpreter gives the same judgement and the same value;
-//   no input takes longer than 100 ms, judged again alone before it counts.
+// A seed and a round count reproduce a run exactly. Invariants for any input:
+// - Decoding returns a value or a rejection and never throws.
+// - A value has no more array elements than input bytes, and it round-trips.
+// - The reference interpreter gives the same result.
+// - No input takes longer than 100 ms; a slow input is repeated before it counts.
 
 import { isDeepStrictEqual } from "node:util";
 import fc from "fast-check";
@@ -38,8 +38,8 @@ export interface FuzzReport {
   readonly refused: number;
 }
 
-/** Mulberry32: 32 bits of state, good enough to choose damage. */
-function dice(seed: number): () => number {
+/** A small seeded generator, sufficient for choosing mutations. */
+function mulberry32(seed: number): () => number {
   let state = seed | 0;
   return () => {
     state = (state + 0x6d2b79f5) | 0;
@@ -65,7 +65,7 @@ function targets(seed: number): readonly Target[] {
   });
 }
 
-/** A finding: the words, and the bytes that show it. */
+/** A violated invariant, with the input that triggers it. */
 class Finding extends Error {
   constructor(what: string, bytes: Uint8Array) {
     super(`${what}: ${Buffer.from(bytes).toString("hex")}`);
@@ -82,8 +82,8 @@ function countElements(value: unknown): number {
 
 const writer = new Writer();
 
-/** One input of one message. Returns whether it was accepted. */
-function judge({ message, version }: Target, bytes: Uint8Array): boolean {
+/** Checks one input against both codecs. Returns whether it was accepted. */
+function checkMessage({ message, version }: Target, bytes: Uint8Array): boolean {
   const name = `${message.name} v${version}`;
   const decoded = decodeMessage(message, version, bytes);
   let reference: unknown;
@@ -106,10 +106,10 @@ function judge({ message, version }: Target, bytes: Uint8Array): boolean {
 
 const facts = new Float64Array(factStride);
 
-/** Any bytes as a batch, and again with a CRC that holds, so that the records are walked. */
-function judgeBatch(bytes: Uint8Array): void {
+/** Checks the bytes as a batch, then again with a valid CRC so that the records are parsed. */
+function checkBatchBytes(bytes: Uint8Array): void {
   checkBatch(bytes, 0, bytes.length, facts, 0);
-  if (!facts.every((fact) => Number.isFinite(fact))) throw new Finding("facts not finite", bytes);
+  if (!facts.every((field) => Number.isFinite(field))) throw new Finding("summary is not finite", bytes);
   const records = readBatch(bytes);
   if (isRefused(records) || bytes.length < batchHeaderBytes) return;
   stampCrc(bytes, new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength), 0);
@@ -117,11 +117,11 @@ function judgeBatch(bytes: Uint8Array): void {
 }
 
 /**
- * Runs `rounds` rounds, or until `until` says stop; only then is time judged, since a busy machine
- * must not decide a test. Throws the first finding.
+ * Runs `rounds` rounds, or until `until` returns true. Timing is checked only if `until` is given,
+ * so that a busy machine cannot fail a test. Throws the first finding.
  */
 export function fuzzWire(seed: number, rounds: number, until?: () => boolean): FuzzReport {
-  const next = dice(seed);
+  const next = mulberry32(seed);
   const all = targets(seed);
   const records = Array.from({ length: 3 }, (_, i) => ({
     key: i === 1 ? null : new Uint8Array(i * 40),
@@ -139,19 +139,21 @@ export function fuzzWire(seed: number, rounds: number, until?: () => boolean): F
     const damage = Array.from({ length: 2 + (next() % 4) * 2 }, next);
     const bytes = mutate(source, damage);
     const started = performance.now();
-    if (judge(target, bytes)) accepted += 1;
+    if (checkMessage(target, bytes)) accepted += 1;
     const slow = performance.now() - started > hangMs;
-    if (slow && until !== undefined) judgeAgain(target, bytes);
-    if (round % 4 === 0) judgeBatch(mutate(batch, damage));
+    if (slow && until !== undefined) confirmSlow(target, bytes);
+    if (round % 4 === 0) checkBatchBytes(mutate(batch, damage));
     if (round % 4 === 1) decodeRequestHeader(bytes, 0, bytes.length);
   }
   return { seed, rounds: round, accepted, refused: round - accepted };
 }
 
-/** The machine may have been busy: only an input that is slow three times over counts. */
-function judgeAgain(target: Target, bytes: Uint8Array): void {
+/**
+ * The machine may have been busy, so the input counts only if a repeat takes three times the limit.
+ */
+function confirmSlow(target: Target, bytes: Uint8Array): void {
   const started = performance.now();
-  judge(target, bytes);
+  checkMessage(target, bytes);
   if (performance.now() - started > hangMs * 3) throw new Finding("slow", bytes);
 }
 

@@ -1,10 +1,10 @@
-// Searches the Zig parsers for bugs, with a bound, and fails when it finds one: `zig build --fuzz`
-// itself ends with code 0 then, and says "1/1 tests passed".
+// Fuzzes the Zig parsers for a bounded number of runs. This wrapper is needed because `zig build
+// --fuzz` exits with 0 and prints "1/1 tests passed" even after it finds a bug.
 //
 //   bun test/fuzz/zig.ts [--count 1M]
 //
-// Three witnesses must all be clean: the exit code, the words of the run, and the folder in which the
-// fuzzer leaves the input that ended it. Prints one line of JSON; code 1 = something was found.
+// It checks the exit code, the output and the fuzzer's crash file. Prints one line of JSON and
+// exits with 1 on a failure.
 
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
@@ -19,13 +19,13 @@ export interface ZigRun {
   readonly crashed: boolean;
 }
 
-/** What speaks against a run; empty = nothing was found, and something was looked at. */
+/** Returns the signs that a run failed. Empty means that the fuzzer ran and found nothing. */
 export function complaints({ exitCode, said, crashed }: ZigRun): readonly string[] {
   const found: string[] = [];
   if (exitCode !== 0) found.push(`exit code ${exitCode}`);
   if (crashed) found.push(`an input in ${crashPath}`);
-  if (!said.includes("FUZZING REPORT")) found.push("no report: nothing was searched");
-  if (/\b(panic|error:|failed|crashed)\b/.test(said)) found.push("words of a failure");
+  if (!said.includes("FUZZING REPORT")) found.push("no report: the fuzzer did not run");
+  if (/\b(panic|error:|failed|crashed)\b/.test(said)) found.push("the output reports a failure");
   return found;
 }
 

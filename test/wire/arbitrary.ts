@@ -1,5 +1,5 @@
-// Values of any message in any version, drawn from its table: what the property tests, the
-// differential tests and the fuzz loop are fed with.
+// fast-check generators for any message version, derived from its schema. Used by the property
+// tests, the differential tests and the fuzzer.
 
 import fc from "fast-check";
 import { apis } from "../../src/wire/apis.ts";
@@ -25,7 +25,7 @@ import {
 } from "../../proto/records/consumer_protocol.ts";
 import { Everything, EverythingOld } from "./everything.ts";
 
-/** Every message that has a table, and two that hold what no real one has. */
+/** All Kafka message schemas, plus two synthetic ones that cover the remaining schema features. */
 export const allMessages: readonly AnyMessage[] = [
   ...Object.values(apis).flatMap((api) => [api.request, api.response]),
   OffsetCommitKey,
@@ -83,12 +83,12 @@ function scalar(field: FieldSpec): fc.Arbitrary<unknown> {
   }
 }
 
-/** A live value; a good part of them defaults, so that tagged members come and go. */
-function live(field: FieldSpec, version: number): fc.Arbitrary<unknown> {
+/** Often yields the default, so that tagged fields are both present and absent. */
+function fieldValues(field: FieldSpec, version: number): fc.Arbitrary<unknown> {
   let value: fc.Arbitrary<unknown>;
   if (field.kind === "struct") value = valuesOf(field, version);
   else if (field.kind === "array") {
-    value = fc.array(live(elementOf(field), version), { maxLength: 4 });
+    value = fc.array(fieldValues(elementOf(field), version), { maxLength: 4 });
   } else value = scalar(field);
   if (isNullable(field, version)) value = fc.option(value, { nil: null, freq: 4 });
   if (field.tag !== null || field.default !== undefined) {
@@ -99,12 +99,14 @@ function live(field: FieldSpec, version: number): fc.Arbitrary<unknown> {
   return value;
 }
 
-/** Structs of the table as decoding would give them: members that the version lacks are default. */
+/**
+ * Generates structs as the decoder returns them: fields that the version lacks have their default.
+ */
 export function valuesOf(field: FieldSpec, version: number): fc.Arbitrary<Record<string, unknown>> {
   const members: Record<string, fc.Arbitrary<unknown>> = {};
   for (const [name, member] of membersOf(field)) {
     members[name] = isLive(member, version)
-      ? live(member, version)
+      ? fieldValues(member, version)
       : fc.constant(null).map(() => defaultOf(member));
   }
   return fc.record(members, { noNullPrototype: true });

@@ -1,5 +1,5 @@
-// The batch check exists twice: in Zig for the node, in TypeScript for everything that runs without
-// the library. Both must give the same sixteen numbers for any bytes.
+// The server checks batches in Zig; code without the native library does so in TypeScript. Both
+// must produce the same summary for any input.
 
 import { expect, test } from "bun:test";
 import fc from "fast-check";
@@ -19,7 +19,7 @@ function native(bytes: Uint8Array, start: number, end: number): Float64Array {
   return facts;
 }
 
-function plain(bytes: Uint8Array, start: number, end: number): Float64Array {
+function portable(bytes: Uint8Array, start: number, end: number): Float64Array {
   const facts = new Float64Array(factStride);
   checkBatch(bytes, start, end, facts, 0);
   return facts;
@@ -50,21 +50,21 @@ const options = fc.record({
   attributes: fc.nat(0x1ff).map((bits) => bits << 3),
 });
 
-test("wire: both batch checks give the same facts (good batches)", () => {
-  const property = fc.property(records, options, (built, of) => {
-    const bytes = buildBatch(built, of);
-    const facts = plain(bytes, 0, bytes.length);
+test("wire: the Zig and TypeScript batch checks agree on valid batches", () => {
+  const property = fc.property(records, options, (input, of) => {
+    const bytes = buildBatch(input, of);
+    const facts = portable(bytes, 0, bytes.length);
     expect(facts).toEqual(native(bytes, 0, bytes.length));
     expect((facts[Fact.flaws] ?? -1) & ~Flaw.unsafeInt64).toBe(0);
   });
   fc.assert(property, { seed: 61, numRuns: 500 });
 });
 
-test("wire: both batch checks give the same facts (damaged batches, resealed or not)", () => {
+test("wire: the Zig and TypeScript batch checks agree on corrupt batches", () => {
   const seen = new Set<number>();
   const damage = fc.array(fc.nat(0xffffff), { maxLength: 8 });
-  const property = fc.property(records, damage, fc.nat(3), (built, dice, reseal) => {
-    const damaged = mutate(buildBatch(built), dice);
+  const property = fc.property(records, damage, fc.nat(3), (input, dice, reseal) => {
+    const damaged = mutate(buildBatch(input), dice);
     const bytes = new Uint8Array(damaged.length + 5);
     bytes.set(damaged, 3);
     const end = 3 + damaged.length;
@@ -76,19 +76,19 @@ test("wire: both batch checks give the same facts (damaged batches, resealed or 
       const size = batchBytes(view, 3);
       if (size >= batchHeaderBytes && size <= damaged.length) stampCrc(bytes, view, 3);
     }
-    const facts = plain(bytes, 3, end);
+    const facts = portable(bytes, 3, end);
     expect(facts).toEqual(native(bytes, 3, end));
     seen.add(facts[Fact.flaws] ?? -1);
   });
   fc.assert(property, { seed: 62, numRuns: 8000 });
-  for (const flaw of Object.values(Flaw)) {
-    expect([flaw, [...seen].some((flaws) => (flaws & flaw) !== 0)]).toEqual([flaw, true]);
+  for (const error of Object.values(Flaw)) {
+    expect([error, [...seen].some((flaws) => (flaws & error) !== 0)]).toEqual([error, true]);
   }
 }, 60_000);
 
 test("wire: both checksums are the same (any bytes, in one piece or two)", () => {
-  const property = fc.property(fc.uint8Array({ maxLength: 3000 }), fc.nat(3000), (bytes, cut) => {
-    const at = Math.min(cut, bytes.length);
+  const property = fc.property(fc.uint8Array({ maxLength: 3000 }), fc.nat(3000), (bytes, splitAt) => {
+    const at = Math.min(splitAt, bytes.length);
     const head = bytes.slice(0, at);
     const tail = bytes.slice(at);
     const seed = lib.pyralog_crc32c(0, head, head);

@@ -1,5 +1,5 @@
-// The compiled codec against the reference interpreter, over every message and every version: same
-// bytes, same values, same judgement of bytes that no encoder made.
+// Compares the compiled codec with the reference interpreter for every message version, on both
+// valid and malformed input.
 
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
@@ -39,10 +39,10 @@ describe("wire: every message in every version", () => {
   }
 });
 
-describe("wire: bytes that no encoder made", () => {
+describe("wire: malformed messages", () => {
   const writer = new Writer();
   for (const [message, version] of allVersions) {
-    test(`wire: both codecs refuse or accept alike (${message.name} v${version})`, () => {
+    test(`wire: both codecs accept and reject the same input (${message.name} v${version})`, () => {
       const values = valuesOf(message.root.spec, version);
       const damage = fc.array(fc.nat(0xffffff), { minLength: 2, maxLength: 8 });
       const property = fc.property(values, damage, (value, dice) => {
@@ -60,7 +60,7 @@ describe("wire: bytes that no encoder made", () => {
       fc.assert(property, { seed, numRuns: runs * 2 });
     });
 
-    test(`wire: every truncation is refused (${message.name} v${version})`, () => {
+    test(`wire: every truncation is rejected (${message.name} v${version})`, () => {
       const [value] = fc.sample(valuesOf(message.root.spec, version), { seed, numRuns: 1 });
       if (value === undefined) throw new Error("fast-check gives a sample");
       const bytes = encoded(message, version, writer, value);

@@ -1,5 +1,5 @@
-// Two messages that use every word of the vocabulary, for what Kafka's own tables lack: uint16 and
-// float64, tagged fields of every kind, nullable structs, deep nesting.
+// Two synthetic messages that use every schema feature, including those that are rare in Kafka's
+// APIs: uint16, float64, tagged fields of every type, nullable structs and deep nesting.
 
 import {
   array,

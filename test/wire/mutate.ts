@@ -1,6 +1,6 @@
-// Damage to the bytes of a message, chosen by numbers, so that a run can be repeated.
+// Deterministic byte mutations, selected by a list of random numbers.
 
-/** What a length or count is blown up to: values around every edge of the formats. */
+/** Boundary encodings of lengths, counts, varints, strings and tags. */
 const edges: readonly (readonly number[])[] = [
   [0xff, 0xff, 0xff, 0xff],
   [0x7f, 0xff, 0xff, 0xff],
@@ -20,27 +20,29 @@ const edges: readonly (readonly number[])[] = [
   [0x02, 0x63, 0x01, 0x00, 0x64, 0x00],
 ];
 
-/** `bytes` with `count` of them from `at` on replaced. */
+/** Returns a copy with `count` bytes at `at` replaced. */
 function spliced(bytes: Uint8Array, at: number, count: number, by: ArrayLike<number>): Uint8Array {
   const rest = bytes.subarray(at + count);
-  const made = new Uint8Array(at + by.length + rest.length);
-  made.set(bytes.subarray(0, at));
-  made.set(by, at);
-  made.set(rest, at + by.length);
-  return made;
+  const result = new Uint8Array(at + by.length + rest.length);
+  result.set(bytes.subarray(0, at));
+  result.set(by, at);
+  result.set(rest, at + by.length);
+  return result;
 }
 
-/** Applies one change per pair of numbers: flip, overwrite by an edge, cut, insert, delete, repeat. */
+/**
+ * Applies one mutation per pair of numbers: flip, overwrite, truncate, insert, delete or repeat.
+ */
 export function mutate(source: Uint8Array, dice: readonly number[]): Uint8Array {
   let bytes: Uint8Array = source.slice();
   for (let i = 0; i + 1 < dice.length; i += 2) {
-    const where = dice[i] ?? 0;
-    const what = dice[i + 1] ?? 0;
-    const at = bytes.length === 0 ? 0 : where % bytes.length;
-    const edge = edges[(what >>> 3) % edges.length] ?? [];
-    switch (what % 7) {
+    const position = dice[i] ?? 0;
+    const operation = dice[i + 1] ?? 0;
+    const at = bytes.length === 0 ? 0 : position % bytes.length;
+    const edge = edges[(operation >>> 3) % edges.length] ?? [];
+    switch (operation % 7) {
       case 0:
-        bytes[at] = (bytes[at] ?? 0) ^ (1 << ((what >>> 3) % 8));
+        bytes[at] = (bytes[at] ?? 0) ^ (1 << ((operation >>> 3) % 8));
         break;
       case 1:
         bytes = spliced(bytes, at, edge.length, edge);
@@ -52,10 +54,10 @@ export function mutate(source: Uint8Array, dice: readonly number[]): Uint8Array 
         bytes = spliced(bytes, at, 0, edge);
         break;
       case 4:
-        bytes = spliced(bytes, at, 1 + ((what >>> 3) % 4), []);
+        bytes = spliced(bytes, at, 1 + ((operation >>> 3) % 4), []);
         break;
       case 5:
-        bytes[at] = (what >>> 3) & 0xff;
+        bytes[at] = (operation >>> 3) & 0xff;
         break;
       default:
         bytes = spliced(bytes, at, bytes.length, bytes.subarray(at >> 1));

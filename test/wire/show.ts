@@ -1,4 +1,4 @@
-// Prints the program text that the codec compiler makes for one API in one version.
+// Prints the generated codec source for one version of an API.
 //
 //   bun run wire:show Produce 9 [request|response] [decode|encode]
 

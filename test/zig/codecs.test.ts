@@ -1,5 +1,5 @@
-// Our LZ4 and Snappy against implementations of other people, those that @platformatic/kafka carries
-// (Rust's lz4_flex and snap as WebAssembly): each side reads what the other wrote.
+// Tests our LZ4 and Snappy against the Rust crates lz4_flex and snap, which @platformatic/kafka
+// includes as WebAssembly. Each implementation must read the other's output.
 
 import { expect, test } from "bun:test";
 import { compressionsAlgorithms } from "@platformatic/kafka";
@@ -10,7 +10,7 @@ import { library, nativeCompress, nativeDecompress } from "../../src/storage/sto
 
 library(embedded);
 
-/** Pieces that repeat earlier bytes, at any distance, between pieces that do not. */
+/** Random bytes followed by a back-reference of any distance and length. */
 const piece = fc.record({
   fresh: fc.uint8Array({ maxLength: 40 }),
   distance: fc.integer({ min: 1, max: 100_000 }),

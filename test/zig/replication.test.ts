@@ -1,5 +1,5 @@
-// Replication over the storage engine: the simulator's nodes keep their copies in real segments, which
-// crashes and power cuts leave as a disk would.
+// Runs the replication simulator on the real storage engine, so that simulated crashes and power
+// losses affect real segments.
 
 import { expect, test } from "bun:test";
 import { buildEngine } from "../sim/component/replication/engine.ts";
@@ -10,7 +10,7 @@ const newSeeds = 10;
 const testMsMax = 600_000;
 
 test(
-  `replication: the engine keeps what was promised (seeds 1 to ${knownSeeds}, and ${newSeeds} new ones)`,
+  `replication: the engine loses no acknowledged record (seeds 1 to ${knownSeeds}, and ${newSeeds} new ones)`,
   async () => {
     const engine = await buildEngine();
     const [first = 0] = crypto.getRandomValues(new Uint32Array(1));

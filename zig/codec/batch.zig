@@ -1,18 +1,17 @@
-//! The check of one record batch (Kafka's RecordBatch v2): header, CRC-32C and, where the records
-//! are not compressed, a walk over all of them. It reports facts and judges nothing; which of them
-//! refuse a batch is decided in TypeScript, which reads them as 16 numbers.
+//! Checks one record batch (Kafka's RecordBatch v2): the header, the CRC-32C and every record. It
+//! only reports a summary; the broker decides which findings reject a batch.
 
 const std = @import("std");
 const assert = std.debug.assert;
 const crc32c = @import("crc32c.zig").crc32c;
 
-/// Numbers instead of integers: TypeScript reads them as a Float64Array, where a 64-bit integer
-/// would cost an object. src/wire/batch.ts is the plain twin: same bytes, same numbers. With `size`
-/// set only the flaws are filled; with `magic` or `crc` set no record is looked at.
+/// All fields are f64, because TypeScript reads them as a Float64Array and a 64-bit integer would
+/// need a BigInt. Must agree with `checkBatch` in src/wire/batch.ts. After a `size` error only
+/// `errors` is set; after a `magic` or `crc` error the records are not parsed.
 pub const Facts = extern struct {
-    /// Bits of `Flaws`; 0 = every check holds.
+    /// Bits of `Errors`, or 0.
     flaws: f64,
-    /// Bytes of the batch with its 12-byte head, as its length field says.
+    /// Size of the whole batch according to its length field.
     bytes: f64,
     attributes: f64,
     last_offset_delta: f64,
@@ -25,7 +24,7 @@ pub const Facts = extern struct {
     /// Range of the record timestamps, ignoring -1 (no timestamp). Both are -1 if there is none.
     lowest_timestamp: f64,
     highest_timestamp: f64,
-    /// Index of the first record without a key; -1 = all have one, or compressed.
+    /// Index of the first record without a key, or -1.
     first_without_key: f64,
     partition_leader_epoch: f64,
     base_offset: f64,
@@ -52,17 +51,17 @@ pub const Flaws = packed struct(u32) {
     size: bool = false,
     magic: bool = false,
     crc: bool = false,
-    /// Bytes follow the batch: another one, or rubbish.
+    /// More bytes follow the batch.
     several_batches: bool = false,
     /// A record is malformed, the records do not fill the batch exactly, their count is not the
     /// header's, or their offset deltas are not 0, 1, 2, ...
     records: bool = false,
-    /// A timestamp, the producer id or the base offset is 2^53 or more in either direction.
+    /// The magnitude of a timestamp, the producer id or the base offset is 2^53 or more.
     unsafe_int64: bool = false,
     pad: u26 = 0,
 };
 
-/// The head, which the length field does not count: base offset and the length itself.
+/// Base offset and length field, which the length does not count (Kafka's LOG_OVERHEAD).
 pub const head_size = 12;
 pub const header_size = 61;
 /// The checksum covers everything from the attributes on.
@@ -72,6 +71,7 @@ const magic = 2;
 const codec_mask = 7;
 const safe_max = (1 << 53) - 1;
 
+/// Summarizes arbitrary bytes. The records of a compressed batch are left to `check_records`.
 pub fn check(bytes: []const u8, facts: *Facts) void {
     facts.* = .none;
     const flaws = check_batch(bytes, facts);
@@ -97,7 +97,7 @@ fn check_batch(bytes: []const u8, facts: *Facts) Flaws {
 
     const compressed = int(u16, header, 21) & codec_mask != 0;
     if (!compressed and !flaws.magic and !flaws.crc) {
-        walk_records(header, batch[header_size..], facts, &flaws);
+        scan_records(header, batch[header_size..], facts, &flaws);
     }
     return flaws;
 }
@@ -105,20 +105,20 @@ fn check_batch(bytes: []const u8, facts: *Facts) Flaws {
 /// Completes the summary of a compressed batch that passed `check`, from its decompressed records.
 pub fn check_records(header: *const [header_size]u8, records: []const u8, facts: *Facts) void {
     var flaws: Flaws = .{};
-    walk_records(header, records, facts, &flaws);
+    scan_records(header, records, facts, &flaws);
     facts.flaws = @floatFromInt(@as(u32, @bitCast(flaws)));
 }
 
-fn walk_records(
+fn scan_records(
     header: *const [header_size]u8,
     records: []const u8,
     facts: *Facts,
     flaws: *Flaws,
 ) void {
     const base = int(i64, header, 27);
-    var walk: Walk = .{ .records_count = int(i32, header, 57), .no_timestamp_delta = -1 - base };
-    walk.run(records, flaws);
-    walk.report(base, facts, flaws);
+    var scan: RecordScan = .{ .records_count = int(i32, header, 57), .no_timestamp_delta = -1 - base };
+    scan.run(records, flaws);
+    scan.report(base, facts, flaws);
 }
 
 fn read_header(header: *const [header_size]u8, facts: *Facts, flaws: *Flaws) void {
@@ -137,7 +137,7 @@ fn read_header(header: *const [header_size]u8, facts: *Facts, flaws: *Flaws) voi
     facts.records_count = @floatFromInt(int(i32, header, 57));
     // The max timestamp may be anything, because the broker overwrites it.
     for ([_]i64{ int(i64, header, 0), base_timestamp, producer_id }) |value| {
-        if (!safe(value)) flaws.unsafe_int64 = true;
+        if (!is_safe(value)) flaws.unsafe_int64 = true;
     }
 }
 
@@ -145,38 +145,38 @@ inline fn int(comptime T: type, header: *const [header_size]u8, comptime at: usi
     return std.mem.readInt(T, header[at..][0..@sizeOf(T)], .big);
 }
 
-inline fn safe(value: i128) bool {
+inline fn is_safe(value: i128) bool {
     return value >= -safe_max and value <= safe_max;
 }
 
 /// One pass over the records of an uncompressed batch.
-const Walk = struct {
+const RecordScan = struct {
     records_count: i32,
     /// The delta that gives a record the timestamp -1.
     no_timestamp_delta: i64 = -1,
-    /// Of the records seen; the lowest is above the highest before the first.
+    /// Range of the deltas so far. It is empty (lowest above highest) before the first timestamp.
     timestamp_delta_lowest: i64 = std.math.maxInt(i64),
     timestamp_delta_highest: i64 = std.math.minInt(i64),
     without_key: i32 = -1,
     bad: i32 = -1,
 
-    noinline fn run(walk: *Walk, records: []const u8, flaws: *Flaws) void {
+    noinline fn run(scan: *RecordScan, records: []const u8, flaws: *Flaws) void {
         var at: usize = 0;
         var index: i32 = 0;
-        // Ends with the bytes at the latest: a record takes at least one.
-        while (index < walk.records_count) : (index += 1) {
+        // Bounded by the input size, because each record consumes at least one byte.
+        while (index < scan.records_count) : (index += 1) {
             const rest = records[at..];
-            at += walk.usual(rest, index) orelse walk.any(rest, index) catch {
-                walk.bad = index;
+            at += scan.parse_fast(rest, index) orelse scan.parse_general(rest, index) catch {
+                scan.bad = index;
                 flaws.records = true;
                 break;
             };
         } else if (at != records.len) flaws.records = true;
     }
 
-    /// The record at the start of `rest` when it is as nearly all are: no attributes, no headers, all
-    /// numbers short. Returns its size; null for any other, which may be malformed.
-    inline fn usual(walk: *Walk, rest: []const u8, index: i32) ?usize {
+    /// Fast path for a typical record: no attributes, no headers and short varints. Returns its
+    /// size, or null if the general parser is needed.
+    inline fn parse_fast(scan: *RecordScan, rest: []const u8, index: i32) ?usize {
         if (rest.len < 16) return null;
         var head: Word = .{ .bytes = load(u64, rest[0..8]) };
         const length = head.size() orelse return null;
@@ -187,7 +187,7 @@ const Walk = struct {
         const offset_delta = word.number() orelse return null;
         if (offset_delta != index << 1) return null;
         const key = word.number() orelse return null;
-        // Three numbers may end behind the word: then the last of them is none.
+        // If the three varints extend past the word, the last one was read incompletely.
         if (word.used > 8) return null;
         const value_at = head.used + word.used + (size_of(key) orelse return null);
         if (end > rest.len or value_at + 2 > end) return null;
@@ -196,11 +196,11 @@ const Walk = struct {
         if (tail.used > 2) return null;
         const headers_at = value_at + tail.used + (size_of(value) orelse return null);
         if (headers_at + 1 != end or rest[headers_at] != 0) return null;
-        walk.see(index, zigzag(i64, timestamp_delta), key != null_size);
+        scan.observe(index, zigzag(i64, timestamp_delta), key != null_size);
         return end;
     }
 
-    noinline fn any(walk: *Walk, rest: []const u8, index: i32) Malformed!usize {
+    noinline fn parse_general(scan: *RecordScan, rest: []const u8, index: i32) Malformed!usize {
         var cursor: Cursor = .{ .bytes = rest };
         var record: Cursor = .{ .bytes = try cursor.slice(try cursor.varint(i32)) };
         _ = try record.byte(); // Record attributes, which Kafka ignores.
@@ -210,50 +210,50 @@ const Walk = struct {
         if (key_size != -1) _ = try record.slice(key_size);
         const value_size = try record.varint(i32);
         if (value_size != -1) _ = try record.slice(value_size);
-        try walk_headers(&record);
+        try skip_headers(&record);
         if (record.at != record.bytes.len) return error.Malformed;
 
-        walk.see(index, timestamp_delta, key_size != -1);
+        scan.observe(index, timestamp_delta, key_size != -1);
         return cursor.at;
     }
 
-    inline fn see(walk: *Walk, index: i32, timestamp_delta: i64, has_key: bool) void {
-        if (!has_key and walk.without_key == -1) walk.without_key = index;
-        if (timestamp_delta == walk.no_timestamp_delta) return;
-        walk.timestamp_delta_lowest = @min(walk.timestamp_delta_lowest, timestamp_delta);
-        walk.timestamp_delta_highest = @max(walk.timestamp_delta_highest, timestamp_delta);
+    inline fn observe(scan: *RecordScan, index: i32, timestamp_delta: i64, has_key: bool) void {
+        if (!has_key and scan.without_key == -1) scan.without_key = index;
+        if (timestamp_delta == scan.no_timestamp_delta) return;
+        scan.timestamp_delta_lowest = @min(scan.timestamp_delta_lowest, timestamp_delta);
+        scan.timestamp_delta_highest = @max(scan.timestamp_delta_highest, timestamp_delta);
     }
 
-    fn report(walk: *const Walk, timestamp_base: i64, facts: *Facts, flaws: *Flaws) void {
-        facts.first_without_key = @floatFromInt(walk.without_key);
-        facts.first_bad_record = @floatFromInt(walk.bad);
-        if (walk.timestamp_delta_lowest > walk.timestamp_delta_highest) return;
-        // The sums are judged and not their parts: the base may be far off and a sum right.
-        const lowest = @as(i128, timestamp_base) + walk.timestamp_delta_lowest;
-        const highest = @as(i128, timestamp_base) + walk.timestamp_delta_highest;
+    fn report(scan: *const RecordScan, timestamp_base: i64, facts: *Facts, flaws: *Flaws) void {
+        facts.first_without_key = @floatFromInt(scan.without_key);
+        facts.first_bad_record = @floatFromInt(scan.bad);
+        if (scan.timestamp_delta_lowest > scan.timestamp_delta_highest) return;
+        // Only the sums must be in range; a delta on its own may be larger.
+        const lowest = @as(i128, timestamp_base) + scan.timestamp_delta_lowest;
+        const highest = @as(i128, timestamp_base) + scan.timestamp_delta_highest;
         facts.lowest_timestamp = @floatFromInt(lowest);
         facts.highest_timestamp = @floatFromInt(highest);
-        if (!safe(lowest) or !safe(highest)) flaws.unsafe_int64 = true;
+        if (!is_safe(lowest) or !is_safe(highest)) flaws.unsafe_int64 = true;
     }
 };
 
-/// One load, where `std.mem.readInt` puts the bytes together one by one.
+/// A single unaligned load; `std.mem.readInt` assembles the value byte by byte here.
 inline fn load(comptime T: type, bytes: *const [@sizeOf(T)]u8) T {
     const word: *align(1) const T = @ptrCast(bytes);
     return std.mem.littleToNative(T, word.*);
 }
 
-/// The zig-zag form of -1, which stands for null where a size is expected.
+/// The zigzag encoding of -1, the length of a null key or value.
 const null_size = 1;
 
-/// The bytes of a key or value, 0 for null; null when the size is negative.
+/// Decodes a key or value length: 0 for -1, and null for any other negative length.
 inline fn size_of(number: u32) ?usize {
     if (number == null_size) return 0;
     return if (number & 1 == 0) number >> 1 else null;
 }
 
-/// Up to eight bytes in a register, taken from the front. What lies behind them reads as zeros, so
-/// `used` is to be looked at before the last number is believed.
+/// Reads up to eight bytes from a register. Bytes past the end read as zero, so callers must check
+/// `used` before trusting the last value.
 const Word = struct {
     bytes: u64,
     used: usize = 0,
@@ -269,7 +269,7 @@ const Word = struct {
         return if (value & 1 == 0) value >> 1 else null;
     }
 
-    /// A varint of at most three bytes, still in its zig-zag form.
+    /// Reads a varint of at most three bytes without zigzag decoding it.
     inline fn number(word: *Word) ?u32 {
         const bytes: u32 = @truncate(word.bytes);
         if (bytes & 0x80 == 0) {
@@ -292,10 +292,10 @@ const Word = struct {
     }
 };
 
-inline fn walk_headers(record: *Cursor) Malformed!void {
+inline fn skip_headers(record: *Cursor) Malformed!void {
     var headers_left = try record.varint(i32);
     if (headers_left < 0) return error.Malformed;
-    // Ends with the record at the latest: a header takes at least two bytes.
+    // Bounded by the record size, because each header consumes at least two bytes.
     while (headers_left > 0) : (headers_left -= 1) {
         // The key is never null, the value may be.
         _ = try record.slice(try record.varint(i32));
@@ -326,8 +326,8 @@ const Cursor = struct {
         return cursor.bytes[cursor.at..][0..count];
     }
 
-    /// Zig-zag, at most 5 bytes for 32 bits and 10 for 64. A form longer than its value needs is
-    /// taken, as Kafka takes it; bits beyond the width are not.
+    /// Reads a zigzag varint of at most 5 bytes (32 bits) or 10 bytes (64 bits). Accepts overlong
+    /// encodings, as Kafka does, but not overflow.
     fn varint(cursor: *Cursor, comptime T: type) Malformed!T {
         const bits = @bitSizeOf(T);
         const U = @Int(.unsigned, bits);
@@ -445,21 +445,21 @@ const Builder = struct {
     }
 };
 
-fn facts_of(bytes: []const u8) Facts {
+fn summary_of(bytes: []const u8) Facts {
     var facts: Facts = undefined;
     check(bytes, &facts);
     return facts;
 }
 
-fn flaws_of(bytes: []const u8) Flaws {
-    return @bitCast(@as(u32, @intFromFloat(facts_of(bytes).flaws)));
+fn errors_of(bytes: []const u8) Flaws {
+    return @bitCast(@as(u32, @intFromFloat(summary_of(bytes).flaws)));
 }
 
-fn expect_flaws(expected: Flaws, bytes: []const u8) !void {
-    try testing.expectEqual(expected, flaws_of(bytes));
+fn expect_errors(expected: Flaws, bytes: []const u8) !void {
+    try testing.expectEqual(expected, errors_of(bytes));
 }
 
-test "batch: the facts of a good batch" {
+test "batch: summary of a valid batch" {
     var builder: Builder = .{};
     builder.add(.{ .timestamp_delta = 5 });
     builder.add(.{ .timestamp_delta = -3, .offset_delta = 1, .headers = &.{.{ "h", null }} });
@@ -492,28 +492,28 @@ test "batch: the facts of a good batch" {
         .partition_leader_epoch = 9,
         .base_offset = 77,
         .first_bad_record = -1,
-    }, facts_of(batch));
+    }, summary_of(batch));
 }
 
 test "batch: size, magic, checksum and a second batch" {
     var builder: Builder = .{};
     builder.add(.{});
     const batch = builder.finish(.{});
-    try expect_flaws(.{}, batch);
-    for (0..batch.len) |len| try expect_flaws(.{ .size = true }, batch[0..len]);
-    try expect_flaws(.{ .several_batches = true }, builder.buffer[0 .. batch.len + 1]);
+    try expect_errors(.{}, batch);
+    for (0..batch.len) |len| try expect_errors(.{ .size = true }, batch[0..len]);
+    try expect_errors(.{ .several_batches = true }, builder.buffer[0 .. batch.len + 1]);
     for ([_]i32{ -1, 0, 48, std.math.maxInt(i32), std.math.minInt(i32) }) |length| {
         Builder.put(i32, batch, 8, length);
-        try expect_flaws(.{ .size = true }, batch);
+        try expect_errors(.{ .size = true }, batch);
     }
     Builder.put(i32, batch, 8, @intCast(batch.len - head_size));
     for (crc_start..batch.len) |at| {
         batch[at] ^= 0x10;
-        try testing.expect(flaws_of(batch).crc);
+        try testing.expect(errors_of(batch).crc);
         batch[at] ^= 0x10;
     }
     batch[16] = 1;
-    try expect_flaws(.{ .magic = true }, batch);
+    try expect_errors(.{ .magic = true }, batch);
 }
 
 test "batch: a malformed record is found, with its index" {
@@ -545,8 +545,8 @@ test "batch: a malformed record is found, with its index" {
         builder.add(.{});
         builder.add(case[0]);
         const batch = builder.finish(.{ .last_offset_delta = 1, .records_count = 2 });
-        try expect_flaws(case[1], batch);
-        try testing.expectEqual(case[2], facts_of(batch).first_bad_record);
+        try expect_errors(case[1], batch);
+        try testing.expectEqual(case[2], summary_of(batch).first_bad_record);
     }
 }
 
@@ -558,31 +558,31 @@ test "batch: the records fill the batch exactly (counts -1 to 3, two records)" {
     for ([_]i32{ -1, 0, 1, 2, 3 }) |count| {
         Builder.put(i32, batch, 57, count);
         Builder.seal(batch);
-        try expect_flaws(.{ .records = count != 2 }, batch);
+        try expect_errors(.{ .records = count != 2 }, batch);
     }
-    // Compressed records are opaque.
+    // `check` skips compressed records.
     Builder.put(u16, batch, 21, 3);
     Builder.seal(batch);
-    try expect_flaws(.{}, batch);
+    try expect_errors(.{}, batch);
 }
 
-test "batch: header fields beyond 2^53 are told" {
+test "batch: header fields beyond 2^53 are reported" {
     for (0..6) |case| {
         var builder: Builder = .{};
         builder.add(.{});
         const batch = builder.finish(.{});
         const at = ([_]usize{ 0, 27, 43 })[case / 2];
         Builder.put(i64, batch, at, if (case % 2 == 0) 1 << 53 else -(1 << 53));
-        // The base timestamp drags its record along; that is one flaw.
+        // An unsafe base timestamp also makes the record's timestamp unsafe.
         Builder.seal(batch);
-        try expect_flaws(.{ .unsafe_int64 = true }, batch);
+        try expect_errors(.{ .unsafe_int64 = true }, batch);
         Builder.put(i64, batch, at, safe_max);
         Builder.seal(batch);
-        try expect_flaws(.{}, batch);
+        try expect_errors(.{}, batch);
     }
 }
 
-test "batch: varints end with their width" {
+test "batch: varints that overflow their type are rejected" {
     const maximum = std.math.maxInt(i32);
     const cases = [_]struct { []const u8, ?i32 }{
         .{ &.{0x00}, 0 },
@@ -610,7 +610,7 @@ test "batch: varints end with their width" {
     try testing.expectError(error.Malformed, over.varint(i64));
 }
 
-test "batch: any bytes behind a right checksum are judged, never trusted (20000 mutations)" {
+test "batch: corrupt bytes with a valid checksum are handled safely (20000 mutations)" {
     var random: std.Random.DefaultPrng = .init(0x6261_7463);
     const prng = random.random();
     for (0..20_000) |_| {
@@ -627,30 +627,30 @@ test "batch: any bytes behind a right checksum are judged, never trusted (20000 
             batch[prng.intRangeLessThan(usize, 17, batch.len)] = prng.int(u8);
         }
         Builder.seal(batch);
-        const facts = facts_of(batch);
+        const facts = summary_of(batch);
         try testing.expect(facts.lowest_timestamp <= facts.highest_timestamp or
             facts.records_count <= 0 or facts.flaws != 0 or facts.attributes != 0);
         try testing.expect(facts.first_bad_record < 6 and facts.first_without_key < 6);
     }
 }
 
-/// What `Walk.run` has to find, by the slower of its two ways alone.
-fn walk_by_any(records: []const u8, records_count: i32, flaws: *Flaws) Walk {
-    var walk: Walk = .{ .records_count = records_count };
+/// The expected result of `RecordScan.run`, computed without the fast path.
+fn scan_general(records: []const u8, records_count: i32, flaws: *Flaws) RecordScan {
+    var scan: RecordScan = .{ .records_count = records_count };
     var at: usize = 0;
     var index: i32 = 0;
     while (index < records_count) : (index += 1) {
-        at += walk.any(records[at..], index) catch {
-            walk.bad = index;
+        at += scan.parse_general(records[at..], index) catch {
+            scan.bad = index;
             flaws.records = true;
-            return walk;
+            return scan;
         };
     }
     if (at != records.len) flaws.records = true;
-    return walk;
+    return scan;
 }
 
-test "batch: the quick way over a record finds what the other finds (20000 batches, harmed or not)" {
+test "batch: the fast path agrees with the general parser (20000 valid and corrupt batches)" {
     var random: std.Random.DefaultPrng = .init(0x7175_6963);
     const prng = random.random();
     const filler: [300]u8 = @splat('v');
@@ -675,15 +675,15 @@ test "batch: the quick way over a record finds what the other finds (20000 batch
         if (records.len > 0) {
             for (0..prng.uintLessThan(u8, 3)) |_| {
                 const at = prng.uintLessThan(usize, records.len);
-                const harm = [_]u8{ 0, 1, 0x80, 0x81, 0xff, prng.int(u8) };
-                records[at] = harm[prng.uintLessThan(usize, harm.len)];
+                const mutations = [_]u8{ 0, 1, 0x80, 0x81, 0xff, prng.int(u8) };
+                records[at] = mutations[prng.uintLessThan(usize, mutations.len)];
             }
         }
-        var walk: Walk = .{ .records_count = count };
+        var scan: RecordScan = .{ .records_count = count };
         var flaws: Flaws = .{};
-        walk.run(records, &flaws);
-        var flaws_expected: Flaws = .{};
-        try testing.expectEqual(walk_by_any(records, count, &flaws_expected), walk);
-        try testing.expectEqual(flaws_expected, flaws);
+        scan.run(records, &flaws);
+        var errors_expected: Flaws = .{};
+        try testing.expectEqual(scan_general(records, count, &errors_expected), scan);
+        try testing.expectEqual(errors_expected, flaws);
     }
 }

@@ -1,4 +1,4 @@
-//! Fuzz of the batch check: any bytes as records behind a right header and checksum.
+//! Fuzzes the batch check with arbitrary records under a valid length, magic and checksum.
 
 const std = @import("std");
 const batch = @import("batch.zig");
@@ -32,14 +32,14 @@ fn check(_: void, smith: *testing.Smith) anyerror!void {
         try testing.expect(facts.lowest_timestamp <= facts.highest_timestamp);
     }
 
-    // Any bytes at all.
+    // Also check a truncated batch.
     batch.check(bytes[0..@min(bytes.len, smith.value(u16))], &facts);
 }
 
-/// In the form that Smith reads: the header, the records behind their size, two numbers.
+/// A corpus entry in Smith's format: the header, the length-prefixed records and two integers.
 const one_record = @as([60]u8, @splat(0)) ++ "\x01" ++ "\x08\x00\x00\x00" ++
     "\x0e\x00\x00\x00\x01\x02v\x00" ++ @as([16]u8, @splat(0));
 
-test "batch: fuzz of the check" {
+test "batch: fuzz the check" {
     try testing.fuzz({}, check, .{ .corpus = &.{ "", one_record } });
 }

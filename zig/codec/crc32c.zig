@@ -1,17 +1,17 @@
 //! CRC-32C (Castagnoli, RFC 3720 appendix B.4: reflected, initial and final value all ones), the
 //! checksum of Kafka's record batches and of everything that the engine writes.
 //!
-//! The module is compiled for a baseline CPU; what this one can do is asked once at run time.
-//! Hardware computes three independent streams at once, because the instruction takes a new word
-//! each cycle but answers only after three, and joins them by carry-less multiplication
-//! (V. Gopal et al., Fast CRC Computation for iSCSI Polynomial Using CRC32 Instruction, Intel
-//! 2011). Without such instructions: slicing-by-8 (M. Kounavis and F. Berry, 2005).
+//! The library targets a baseline CPU and detects features once at run time. The hardware path
+//! computes three independent streams, because the CRC instruction has a latency of three cycles
+//! and a throughput of one per cycle. It combines them with carry-less multiplication (V. Gopal et
+//! al., Fast CRC Computation for iSCSI Polynomial Using CRC32 Instruction, Intel 2011). The
+//! fallback is slicing-by-8 (M. Kounavis and F. Berry, 2005).
 
 const std = @import("std");
 const builtin = @import("builtin");
 const assert = std.debug.assert;
 
-/// The checksum of what gave `seed` followed by `bytes`; `seed` is 0 at the start.
+/// Extends the checksum `seed` with `bytes`. Pass 0 to start a new checksum.
 pub fn crc32c(seed: u32, bytes: []const u8) u32 {
     return ~switch (path()) {
         .table => update_table(~seed, bytes),
@@ -23,15 +23,15 @@ pub fn crc32c(seed: u32, bytes: []const u8) u32 {
 
 const Path = enum(u8) {
     table,
-    /// The checksum instruction without the multiplication that joins streams.
+    /// The CRC instruction is available, but carry-less multiplication is not.
     one_stream,
     three_streams,
-    /// Beside the streams, carry-less multiplication of 256-bit vectors (x86-64).
+    /// Three streams plus carry-less multiplication of 256-bit vectors (x86-64).
     vectors,
 };
 
-/// What this CPU can do, plus one; 0 before anybody asked. Unordered: every thread that finds 0
-/// computes the same answer.
+/// The detected `Path` plus one, or 0 before detection. Unordered access is safe, because every
+/// thread computes the same value.
 var path_cache: std.atomic.Value(u8) = .init(0);
 
 inline fn path() Path {
@@ -63,7 +63,7 @@ fn detect() Path {
                 if (capabilities & (1 << 7) == 0) return .table;
                 return if (capabilities & (1 << 4) == 0) .one_stream else .three_streams;
             },
-            // Every Apple CPU of this kind has both.
+            // All Apple silicon has both.
             else => return if (builtin.os.tag.isDarwin()) .three_streams else .table,
         },
         else => return .table,
@@ -87,7 +87,7 @@ fn cpuid(leaf: u32) Leaf {
 }
 
 fn has_vectors(basic: Leaf) bool {
-    // OSXSAVE and AVX, and the operating system keeps the 256-bit registers (XCR0 bits 1 and 2).
+    // OSXSAVE and AVX, and the OS saves the 256-bit registers (XCR0 bits 1 and 2).
     if (basic.ecx & (1 << 27) == 0 or basic.ecx & (1 << 28) == 0) return false;
     var xcr0: u32 = 0;
     asm volatile ("xgetbv"
@@ -101,7 +101,7 @@ fn has_vectors(basic: Leaf) bool {
     return extended.ebx & (1 << 5) != 0 and extended.ecx & (1 << 10) != 0;
 }
 
-// Below, `state` is the inverted checksum, the register of the division.
+// Below, `state` is the CRC register, which is the bitwise inverse of the checksum.
 
 /// The polynomial, bit-reflected: bit i is the coefficient of x^(31 - i).
 const polynomial: u32 = 0x82f63b78;
@@ -138,8 +138,8 @@ fn update_table(state_before: u32, bytes: []const u8) u32 {
     return state;
 }
 
-/// Bytes per stream of one round, largest first. A round joins three streams, which costs about as
-/// much as 60 bytes; three sizes keep what is left for the single stream below 96 bytes.
+/// Bytes per stream in one round, largest first. Combining the streams costs about as much as 60
+/// bytes. With three sizes, fewer than 96 bytes remain for the single-stream loop.
 const stream_sizes = [_]usize{ 4096, 256, 32 };
 
 inline fn update_hardware(comptime streams: bool, state_before: u32, bytes: []const u8) u32 {
@@ -196,7 +196,7 @@ inline fn round(
     return step8(0, multiply(a, shift_a) ^ multiply(b, shift_b)) ^ c;
 }
 
-/// Turns of the loop below in one round, largest first.
+/// Loop iterations per vector round, largest first.
 const vector_turns = [_]usize{ 128, 32, 16 };
 
 inline fn update_vectors(state_before: u32, bytes: []const u8) u32 {
@@ -218,10 +218,10 @@ fn vector_round_size(comptime turns: usize) usize {
     return 3 * stream_step * turns + vector_step * (turns + 1);
 }
 
-/// Three streams and, behind them, four 256-bit vectors, which are busy in other parts of the CPU:
-/// each turn takes 120 and 128 bytes. A vector is two remainders of 128 bits; one step multiplies
-/// them by x^1024, their distance to the bytes that they meet next (V. Gopal et al., Fast CRC
-/// Computation for Generic Polynomials Using PCLMULQDQ Instruction, Intel 2009).
+/// Runs three CRC streams and four 256-bit vectors in parallel, since they use different execution
+/// units. Each iteration consumes 120 and 128 bytes respectively. A vector holds two 128-bit
+/// remainders, and each step folds them forward by multiplying with x^1024 (V. Gopal et al., Fast
+/// CRC Computation for Generic Polynomials Using PCLMULQDQ Instruction, Intel 2009).
 fn vector_round(
     comptime turns: usize,
     state: u32,
@@ -229,7 +229,7 @@ fn vector_round(
 ) u32 {
     const size_stream = stream_step * turns;
     const size_vectors = comptime vector_step * (turns + 1);
-    // By 1024 bits, then to join the vectors by 256.
+    // Fold by 1024 bits in the loop, then by 256 bits to combine the vectors.
     const factors: [4]u64 align(16) = comptime .{
         fold_factor(1024 + 64), fold_factor(1024),
         fold_factor(256 + 64),  fold_factor(256),
@@ -330,14 +330,14 @@ fn vector_round(
     return step8(0, joined) ^ vector_state;
 }
 
-/// What to multiply a 64-bit part of a remainder with to move it by `distance` bits: x^(distance -
-/// 33) modulo the polynomial; its place in the low half of a 64-bit value adds x^32, the product of
-/// reflected values one more x.
+/// The constant that folds a 64-bit part of a remainder by `distance` bits: x^(distance - 33)
+/// modulo the polynomial. Its position in the low half of a 64-bit value contributes x^32, and
+/// multiplying reflected values contributes one more x.
 fn fold_factor(comptime distance: usize) u64 {
     return power_of_x(distance - 33);
 }
 
-/// What to multiply a state with so that `step8(0, product)` is the state after `count` zero
+/// The factor for a state such that `step8(0, product)` is the state after `count` zero
 /// bytes: x^(8 count - 33) modulo the polynomial. The instruction itself contributes x^32, and the
 /// product of two reflected 32-bit values, read as a reflected 64-bit value, one more x.
 fn shift_factor(comptime count: usize) u32 {
@@ -437,7 +437,7 @@ inline fn multiply(a: u32, b: u32) u64 {
 
 const testing = std.testing;
 
-/// Bit by bit from the definition: the oracle.
+/// Bit-by-bit reference implementation.
 fn update_bits(state_before: u32, bytes: []const u8) u32 {
     var state = state_before;
     for (bytes) |byte| {
@@ -508,7 +508,7 @@ test "crc32c: every path agrees with the definition (2400 lengths and offsets)" 
     }
 }
 
-test "crc32c: a checksum goes on where the last one ended" {
+test "crc32c: a checksum can be computed incrementally" {
     var bytes: [20_000]u8 = undefined;
     var random: std.Random.DefaultPrng = .init(7);
     random.fill(&bytes);

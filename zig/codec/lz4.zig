@@ -1,8 +1,8 @@
-//! LZ4, in the frame format that Kafka's codec 3 means (LZ4 Frame Format Description 1.6.x and
-//! Block Format Description, Y. Collet). One frame, which ends where the input ends: no dictionary,
-//! no skippable frame, no legacy frame.
+//! The LZ4 frame format, Kafka's codec 3 (LZ4 Frame Format Description 1.6.x and Block Format
+//! Description, Y. Collet). The input must be exactly one frame of independent blocks.
+//! Dictionaries, skippable frames and legacy frames are rejected.
 //!
-//! Nothing is allocated. `target` may hold anything behind the bytes that were returned.
+//! Never allocates. Bytes of `target` after the returned length may be overwritten.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -18,11 +18,11 @@ pub const Error = error{
 const magic: u32 = 0x184d2204;
 const frame_header_size_min = 7;
 const block_header_size = 4;
-/// High bit of a block's size: the block is stored as it is.
+/// The high bit of a block's size marks an uncompressed block.
 const stored_bit: u32 = 1 << 31;
 
-/// Every block that is longer ends with at least 5 literals, and its last match starts at least 12
-/// bytes before its end.
+/// The format requires a block to end with at least 5 literals, and its last match to start at
+/// least 12 bytes before the end.
 const literals_last = 5;
 const match_start_margin = 12;
 const match_size_min = 4;
@@ -41,42 +41,42 @@ const Frame = struct {
     flags: Flags,
     block_size_max: usize,
     content_size: ?u64,
-    /// Of the header, from the magic number to its checksum.
+    /// Size of the frame header, from the magic number through its checksum.
     size: usize,
 };
 
-/// Returns how many bytes the content has, all of them in `target`.
+/// Decompresses into `target` and returns the decompressed size.
 pub fn decompress(source: []const u8, target: []u8) Error!usize {
     const frame = try read_header(source);
     if (frame.content_size) |size| {
-        // The limit comes first: it is what a caller can act on.
+        // Fail early, so that the caller can retry with a larger target.
         if (size > target.len) return error.TooSmall;
     }
-    var walk: Walk = .{ .source = source, .at = frame.size, .frame = frame };
+    var iterator: BlockIterator = .{ .source = source, .at = frame.size, .frame = frame };
     var count: usize = 0;
-    while (try walk.next()) |block| {
+    while (try iterator.next()) |block| {
         count = if (block.stored)
             try copy_stored(block.bytes, target, count)
         else
-            try unpack(block.bytes, target, count, frame);
+            try decode_block(block.bytes, target, count, frame);
     }
     if (frame.content_size) |size| {
         if (size != count) return error.Malformed;
     }
     if (frame.flags.content_checksum) {
-        if (XxHash32.hash(0, target[0..count]) != walk.content_checksum) return error.Malformed;
+        if (XxHash32.hash(0, target[0..count]) != iterator.content_checksum) return error.Malformed;
     }
     return count;
 }
 
-/// What `compress` may write at most.
+/// Worst-case output size of `compress`.
 pub fn compressed_size_max(size: usize) usize {
     const blocks = std.math.divCeil(usize, size, matches.block_size_max) catch unreachable;
     return frame_header_size_min + blocks * block_header_size + size + block_header_size;
 }
 
-/// A frame of independent blocks of 64 KiB, the kind that Kafka's own Java clients write and all
-/// read. No content checksum: the batch around it has one.
+/// Writes independent 64 KiB blocks, as Kafka's Java client does. The frame has no content
+/// checksum, because the batch has a CRC.
 pub fn compress(source: []const u8, target: []u8) error{TooSmall}!usize {
     return compress_level(source, target, level_fast);
 }
@@ -99,14 +99,14 @@ pub fn compress_level(source: []const u8, target: []u8, level: u32) error{TooSma
         const block = rest[0..@min(rest.len, matches.block_size_max)];
         rest = rest[block.len..];
         const body = target[count + block_header_size ..];
-        // A block that would not shrink is stored.
-        const packed_size = if (level == level_fast)
-            pack(block, body[0 .. block.len - 1], &table)
+        // Store a block uncompressed if it would not shrink.
+        const encoded_size = if (level == level_fast)
+            encode_block(block, body[0 .. block.len - 1], &table)
         else
             encode_chained(block, body[0 .. block.len - 1], &table, level *| level +| 1);
-        if (packed_size == null) @memcpy(body[0..block.len], block);
-        const size: u32 = @intCast(packed_size orelse block.len);
-        const header = size | if (packed_size == null) stored_bit else 0;
+        if (encoded_size == null) @memcpy(body[0..block.len], block);
+        const size: u32 = @intCast(encoded_size orelse block.len);
+        const header = size | if (encoded_size == null) stored_bit else 0;
         std.mem.writeInt(u32, target[count..][0..block_header_size], header, .little);
         count += block_header_size + size;
     }
@@ -146,36 +146,36 @@ fn read_header(source: []const u8) Error!Frame {
 const Block = struct { bytes: []const u8, stored: bool };
 
 /// The blocks of a frame, in order.
-const Walk = struct {
+const BlockIterator = struct {
     source: []const u8,
     at: usize,
     frame: Frame,
     content_checksum: u32 = 0,
 
-    /// Null behind the last block; then the end was where it has to be.
-    fn next(walk: *Walk) error{Malformed}!?Block {
-        const header = try walk.word();
+    /// Returns null at the end mark, which must also be the end of the input.
+    fn next(iterator: *BlockIterator) error{Malformed}!?Block {
+        const header = try iterator.word();
         const size = header & ~stored_bit;
         if (header == 0) {
-            if (walk.frame.flags.content_checksum) walk.content_checksum = try walk.word();
-            if (walk.at != walk.source.len) return error.Malformed;
+            if (iterator.frame.flags.content_checksum) iterator.content_checksum = try iterator.word();
+            if (iterator.at != iterator.source.len) return error.Malformed;
             return null;
         }
-        if (size == 0 or size > walk.frame.block_size_max) return error.Malformed;
-        if (size > walk.source.len - walk.at) return error.Malformed;
-        const bytes = walk.source[walk.at..][0..size];
-        walk.at += size;
-        if (walk.frame.flags.block_checksum) {
-            if (XxHash32.hash(0, bytes) != try walk.word()) return error.Malformed;
+        if (size == 0 or size > iterator.frame.block_size_max) return error.Malformed;
+        if (size > iterator.source.len - iterator.at) return error.Malformed;
+        const bytes = iterator.source[iterator.at..][0..size];
+        iterator.at += size;
+        if (iterator.frame.flags.block_checksum) {
+            if (XxHash32.hash(0, bytes) != try iterator.word()) return error.Malformed;
         }
         return .{ .bytes = bytes, .stored = header & stored_bit != 0 };
     }
 
-    fn word(walk: *Walk) error{Malformed}!u32 {
-        if (walk.source.len - walk.at < 4) return error.Malformed;
-        defer walk.at += 4;
+    fn word(iterator: *BlockIterator) error{Malformed}!u32 {
+        if (iterator.source.len - iterator.at < 4) return error.Malformed;
+        defer iterator.at += 4;
 
-        return matches.load4(walk.source, walk.at);
+        return matches.load4(iterator.source, iterator.at);
     }
 };
 
@@ -185,10 +185,11 @@ fn copy_stored(bytes: []const u8, target: []u8, start: usize) Error!usize {
     return start + bytes.len;
 }
 
-/// A block is sequences of: token (sizes of literals and match, 4 bits each, 15 = more bytes
-/// follow), literals, distance of the match u16. The last one has only literals.
-fn unpack(block: []const u8, target: []u8, start: usize, frame: Frame) Error!usize {
-    // Up to here a block may reach; and so far back.
+/// A block is a series of sequences: a token (literal and match length, 4 bits each, where 15 means
+/// that more length bytes follow), the literals, and a u16 match distance. The last sequence has
+/// only literals.
+fn decode_block(block: []const u8, target: []u8, start: usize, frame: Frame) Error!usize {
+    // The output of one block may not extend past this.
     const end = @min(target.len, start +| frame.block_size_max);
     const overrun: Error = if (end == target.len) error.TooSmall else error.Malformed;
     var from: usize = 0;
@@ -233,7 +234,7 @@ fn unpack(block: []const u8, target: []u8, start: usize, frame: Frame) Error!usi
         matches.copy_match(target, at, distance, size);
         at += size;
     }
-    return error.Malformed; // ends behind a match
+    return error.Malformed; // A block must end with literals.
 }
 
 inline fn run_size(block: []const u8, from: *usize, nibble: u8) error{Malformed}!usize {
@@ -249,7 +250,7 @@ inline fn run_size(block: []const u8, from: *usize, nibble: u8) error{Malformed}
 }
 
 /// Greedy: takes the first match it finds. Null if the result does not fit in `target`.
-fn pack(block: []const u8, target: []u8, table: *matches.Table) ?usize {
+fn encode_block(block: []const u8, target: []u8, table: *matches.Table) ?usize {
     assert(block.len > 0 and block.len <= matches.block_size_max);
     var out: Sequences = .{ .target = target };
     var anchor: usize = 0;
@@ -298,8 +299,8 @@ fn encode_chained(block: []const u8, target: []u8, table: *matches.Table, depth:
     return out.finish(block[anchor..]);
 }
 
-/// Moves `at` to the next position that has a match and returns the match. The longer none comes,
-/// the larger the steps: bytes that do not compress are passed quickly.
+/// Advances `at` to the next position that has a match and returns the match's position. The step
+/// grows with each miss, which skips incompressible data quickly.
 inline fn find(
     block: []const u8,
     at: *usize,
@@ -322,11 +323,11 @@ const Sequences = struct {
     target: []u8,
     count: usize = 0,
 
-    /// False if there is no room.
+    /// Returns false if the target is full.
     inline fn put(out: *Sequences, literals: []const u8, distance: usize, size: usize) bool {
         const more = size - match_size_min;
-        const room = out.target.len - out.count;
-        if (room < 3 + literals.len + literals.len / 255 + 1 + more / 255 + 1) return false;
+        const capacity = out.target.len - out.count;
+        if (capacity < 3 + literals.len + literals.len / 255 + 1 + more / 255 + 1) return false;
         const token = out.count;
         out.count += 1;
         const high = out.put_run(literals.len);
@@ -338,8 +339,8 @@ const Sequences = struct {
     }
 
     fn finish(out: *Sequences, literals: []const u8) ?usize {
-        const room = out.target.len - out.count;
-        if (room < 1 + literals.len + literals.len / 255 + 1) return null;
+        const capacity = out.target.len - out.count;
+        if (capacity < 1 + literals.len + literals.len / 255 + 1) return null;
         const token = out.count;
         out.count += 1;
         out.target[token] = out.put_run(literals.len) << 4;
@@ -369,8 +370,8 @@ const Sequences = struct {
 const testing = std.testing;
 const content = @import("../testing/content.zig");
 
-/// Made by the reference implementation (1.9.4): five times one sentence, without anything
-/// optional, and with linked blocks, content size and both kinds of checksum.
+/// This sentence repeated five times, compressed by liblz4 1.9.4: once without optional fields, and
+/// once with content size, block checksums and content checksum.
 const sentence = "the quick brown fox jumps over the lazy dog; ";
 const reference_plain = "04224d1860408239000000f01074686520717569636b2062726f776e20666f78206a7" ++
     "56d7073206f766572201f00916c617a7920646f673b0e000f2d009850646f673b2000000000";
@@ -395,7 +396,7 @@ test "lz4: frames of the reference implementation" {
     try testing.expectEqual(0, try decompress(empty, &.{}));
 }
 
-test "lz4: every changed or missing byte of a frame with checksums is noticed" {
+test "lz4: checksums detect every flipped bit and truncation" {
     var buffer: [256]u8 = undefined;
     var target: [1024]u8 = undefined;
     const frame = bytes_of(reference_full, &buffer);
@@ -410,7 +411,7 @@ test "lz4: every changed or missing byte of a frame with checksums is noticed" {
     }
 }
 
-test "lz4: a block cannot reach in front of itself or the frame" {
+test "lz4: a match cannot refer to data before its block" {
     // One literal, then a match of 4 at distance 2.
     const frame = "\x04\x22\x4d\x18\x60\x40\x82\x0a\x00\x00\x00" ++
         "\x10a\x02\x00\x50bcdef\x00\x00\x00\x00";
@@ -422,7 +423,7 @@ test "lz4: a block cannot reach in front of itself or the frame" {
     try testing.expectEqualStrings("aaaaabcdef", target[0..10]);
 }
 
-test "lz4: what is compressed comes back (5 kinds, sizes 0 to 300000)" {
+test "lz4: round trip (5 kinds of content, sizes 0 to 300000)" {
     var prng: std.Random.DefaultPrng = .init(0x6c7a34);
     const random = prng.random();
     const allocator = testing.allocator;
@@ -439,14 +440,14 @@ test "lz4: what is compressed comes back (5 kinds, sizes 0 to 300000)" {
     for (std.enums.values(content.Kind)) |kind| {
         for (0..60) |round| {
             const size = if (round < 30) round else random.uintAtMost(usize, size_max);
-            const room = compressed_size_max(size);
+            const capacity = compressed_size_max(size);
             content.fill(random, kind, source[0..size]);
-            const packed_size = try compress(source[0..size], frame[0..room]);
-            const short = frame[0 .. room - 1];
+            const encoded_size = try compress(source[0..size], frame[0..capacity]);
+            const short = frame[0 .. capacity - 1];
             try testing.expectError(error.TooSmall, compress(source[0..size], short));
-            try testing.expectEqual(size, try decompress(frame[0..packed_size], target[0..size]));
+            try testing.expectEqual(size, try decompress(frame[0..encoded_size], target[0..size]));
             try testing.expectEqualSlices(u8, source[0..size], target[0..size]);
-            if (kind == .words and size > 1000) try testing.expect(packed_size < size / 2);
+            if (kind == .words and size > 1000) try testing.expect(encoded_size < size / 2);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Fuzz of LZ4: any blocks behind a right header, and what we wrote ourselves.
+//! Fuzzes LZ4: decompression of arbitrary blocks after a valid header, and round trips.
 
 const std = @import("std");
 const lz4 = @import("lz4.zig");
@@ -6,14 +6,14 @@ const testing = std.testing;
 
 const size_max = 1024;
 
-fn unpack(_: void, smith: *testing.Smith) anyerror!void {
+fn decompress(_: void, smith: *testing.Smith) anyerror!void {
     const headers = [_]*const [7]u8{
         "\x04\x22\x4d\x18\x60\x40\x82", // independent blocks
         "\x04\x22\x4d\x18\x40\x40\xc0", // linked blocks
     };
     var frame: [size_max]u8 = undefined;
     frame[0..7].* = headers[@intFromBool(smith.value(bool))].*;
-    // One block of any bytes, whose size is right, then whatever comes.
+    // One block of arbitrary bytes with a correct size, followed by arbitrary bytes.
     const block_size = smith.slice(frame[11 .. size_max / 2]);
     std.mem.writeInt(u32, frame[7..11], block_size, .little);
     const rest_size = smith.slice(frame[11 + block_size ..]);
@@ -33,23 +33,23 @@ fn round_trip(_: void, smith: *testing.Smith) anyerror!void {
     const size = smith.slice(&source);
     var frame: [lz4.compressed_size_max(size_max)]u8 = undefined;
     const level = smith.valueRangeAtMost(u8, 8, 9);
-    const packed_size = try lz4.compress_level(source[0..size], &frame, level);
+    const compressed_size = try lz4.compress_level(source[0..size], &frame, level);
     var target: [size_max]u8 = undefined;
-    try testing.expectEqual(size, try lz4.decompress(frame[0..packed_size], target[0..size]));
+    try testing.expectEqual(size, try lz4.decompress(frame[0..compressed_size], target[0..size]));
     try testing.expectEqualSlices(u8, source[0..size], target[0..size]);
 }
 
-/// In the form that Smith reads: numbers in 8 bytes, pieces behind their size in 4.
+/// Corpus entries in Smith's format: 8-byte integers, and slices with a 4-byte length prefix.
 const independent = @as([8]u8, @splat(0));
 const block = "\x0a\x00\x00\x00\x10a\x01\x00\x50bcdef";
 const end = "\x04\x00\x00\x00\x00\x00\x00\x00";
-const room = "\x00\x04\x00\x00\x00\x00\x00\x00";
+const capacity = "\x00\x04\x00\x00\x00\x00\x00\x00";
 const repeated = "\x18\x00\x00\x00abcabcabcabcabcabcabcabc";
 
-test "lz4: fuzz of the reader" {
-    try testing.fuzz({}, unpack, .{ .corpus = &.{ "", independent ++ block ++ end ++ room } });
+test "lz4: fuzz decompression" {
+    try testing.fuzz({}, decompress, .{ .corpus = &.{ "", independent ++ block ++ end ++ capacity } });
 }
 
-test "lz4: fuzz of the round trip" {
+test "lz4: fuzz the round trip" {
     try testing.fuzz({}, round_trip, .{ .corpus = &.{ "", repeated } });
 }

@@ -1,20 +1,19 @@
-//! What LZ4 and Snappy share: both replace bytes by a reference to equal bytes before them.
+//! LZ77 match finding and copying, shared by LZ4 and Snappy.
 
 const std = @import("std");
 const assert = std.debug.assert;
 
-/// Both formats refer back at most this far in the blocks that we write, so a position in a block
-/// fits in 16 bits.
+/// Both compressors work on blocks of this size, so a position within a block fits in 16 bits.
 pub const block_size_max = 64 * 1024;
 
-/// Where in the block four bytes with some hash were seen last; 0 also stands for "never", which
-/// costs one comparison.
+/// Maps the hash of four bytes to their most recent position in the block. An empty entry reads as
+/// position 0, which only costs a failed comparison.
 pub const Table = struct {
     positions: [1 << bits]u16,
 
     const bits = 13;
 
-    /// For inputs below 2 KiB most of a full table would be cleared for nothing.
+    /// Returns the hash shift. Inputs below 2 KiB use a smaller table, which is cheaper to clear.
     pub fn clear(table: *Table, block_size: usize) u5 {
         assert(block_size <= block_size_max);
         const shift: u5 = if (block_size < 2048) 32 - 10 else 32 - bits;
@@ -22,7 +21,7 @@ pub const Table = struct {
         return shift;
     }
 
-    /// The position seen last for the four bytes at `at`; `at` takes its place.
+    /// Stores `at` for the four bytes there and returns the previous position.
     pub inline fn exchange(table: *Table, block: []const u8, at: usize, shift: u5) usize {
         // Knuth's multiplicative hash: 2^32 divided by the golden ratio.
         const slot = (load4(block, at) *% 2654435761) >> shift;
@@ -36,7 +35,7 @@ pub inline fn load4(bytes: []const u8, at: usize) u32 {
     return std.mem.readInt(u32, bytes[at..][0..4], .little);
 }
 
-/// How many bytes at `a` and `b` are equal, looking at `b` only up to `end`.
+/// Length of the common prefix of `bytes[a..]` and `bytes[b..end]`.
 pub inline fn common_size(bytes: []const u8, a: usize, b: usize, end: usize) usize {
     assert(a < b and end <= bytes.len);
     var count: usize = 0;
@@ -49,8 +48,8 @@ pub inline fn common_size(bytes: []const u8, a: usize, b: usize, end: usize) usi
     return count;
 }
 
-/// Copies `size` bytes that both sides have. Short copies, nearly all of them, move 16 bytes and
-/// may so write behind the end, within `target`.
+/// Copies `size` bytes; the caller has checked both bounds. A short copy moves 16 bytes at once, so
+/// it may overwrite bytes of `target` after the copied range.
 pub inline fn copy_literals(
     target: []u8,
     at: usize,
@@ -65,8 +64,8 @@ pub inline fn copy_literals(
     }
 }
 
-/// Repeats what lies `distance` bytes before `at`, `size` bytes long; the two may overlap, then the
-/// bytes between them repeat. May write up to 15 bytes behind the end, within `bytes`.
+/// Copies `size` bytes from `distance` bytes before `at`. If the ranges overlap, the pattern
+/// repeats. May overwrite up to 15 more bytes within `bytes`.
 pub inline fn copy_match(bytes: []u8, at: usize, distance: usize, size: usize) void {
     assert(distance > 0 and distance <= at);
     if (distance >= 16 and bytes.len - at >= size + 15) {
@@ -84,7 +83,7 @@ fn copy_overlapping(bytes: []u8, at: usize, distance: usize, size: usize) void {
     const from = at - distance;
     var done: usize = 0;
     while (done < size) {
-        // What was copied is part of the pattern, so each step may take twice as much.
+        // The bytes just copied extend the pattern, so each step can copy twice as many.
         const count = @min(distance + done, size - done);
         @memcpy(bytes[at + done ..][0..count], bytes[from..][0..count]);
         done += count;

@@ -1,8 +1,8 @@
-//! Snappy, Kafka's codec 2 (format_description.txt of google/snappy). It comes raw, as librdkafka
-//! writes it, or in the chunks of snappy-java's xerial stream, as Java clients write it; both are
-//! read, raw is written.
+//! Snappy, Kafka's codec 2 (format_description.txt in google/snappy). Reads both the raw format
+//! that librdkafka writes and the chunked snappy-java (xerial) format that Java clients write.
+//! Writes the raw format.
 //!
-//! Nothing is allocated. `target` may hold anything behind the bytes that were returned.
+//! Never allocates. Bytes of `target` after the returned length may be overwritten.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -17,27 +17,27 @@ pub const Error = error{
 /// Followed by two int32: the version of the writer and the oldest one that can read it.
 const xerial_magic = "\x82SNAPPY\x00";
 const xerial_header_size = 16;
-/// The first half of the magic, where a chunk's size would stand: streams may be joined.
-const xerial_joint: u32 = 0x82534e41;
+/// Appears in place of a chunk size where two streams are concatenated.
+const xerial_magic_prefix: u32 = 0x82534e41;
 
-/// No element makes more out of a byte than a copy of 64 bytes in 3.
+/// The highest possible ratio: a 3-byte element that copies 64 bytes.
 const expansion_max = 22;
 
-/// Returns how many bytes the content has, all of them in `target`.
+/// Decompresses into `target` and returns the decompressed size.
 pub fn decompress(source: []const u8, target: []u8) Error!usize {
     var chunks = try Chunks.init(source);
     var count: usize = 0;
-    while (try chunks.next()) |chunk| count += try unpack(chunk, target[count..]);
+    while (try chunks.next()) |chunk| count += try decode_chunk(chunk, target[count..]);
     return count;
 }
 
-/// What `compress` may write at most: worst is a copy of 4 bytes in 3 behind every literal that
-/// needs 3 bytes of header.
+/// Worst-case output size of `compress`: literals with 3-byte headers alternating with 3-byte
+/// copies of 4 bytes.
 pub fn compressed_size_max(size: usize) usize {
     return 32 + size + size / 6;
 }
 
-/// Raw. `source` is below 4 GiB.
+/// Writes the raw format. `source` must be smaller than 4 GiB.
 pub fn compress(source: []const u8, target: []u8) error{TooSmall}!usize {
     if (target.len < compressed_size_max(source.len)) return error.TooSmall;
     var out: Elements = .{ .target = target };
@@ -50,12 +50,12 @@ pub fn compress(source: []const u8, target: []u8) error{TooSmall}!usize {
     while (rest.len > 0) {
         const block = rest[0..@min(rest.len, matches.block_size_max)];
         rest = rest[block.len..];
-        pack(block, &out, &table);
+        encode_block(block, &out, &table);
     }
     return out.count;
 }
 
-/// The raw pieces of an input: the whole of it, or the chunks of a xerial stream.
+/// Iterates over raw Snappy blocks: the whole input, or each chunk of a xerial stream.
 const Chunks = struct {
     rest: []const u8,
     xerial: bool,
@@ -78,7 +78,7 @@ const Chunks = struct {
         while (chunks.rest.len > 0) {
             if (chunks.rest.len < 4) return error.Malformed;
             const size = std.mem.readInt(u32, chunks.rest[0..4], .big);
-            if (size == xerial_joint) {
+            if (size == xerial_magic_prefix) {
                 if (chunks.rest.len < xerial_header_size) return error.Malformed;
                 if (!std.mem.startsWith(u8, chunks.rest, xerial_magic)) return error.Malformed;
                 chunks.rest = chunks.rest[xerial_header_size..];
@@ -102,19 +102,19 @@ fn preamble(chunk: []const u8) error{Malformed}!Preamble {
         size |= @as(u64, byte & 0x7f) << @intCast(7 * i);
         if (byte >= 0x80) continue;
         const elements = chunk[i + 1 ..];
-        // Refused before anybody makes room for a claim.
+        // Reject an impossible size here, so that the caller does not allocate for it.
         if (size > std.math.maxInt(u32) or size > elements.len * expansion_max) break;
         return .{ .size = @intCast(size), .elements = elements };
     }
     return error.Malformed;
 }
 
-/// An element starts with a tag byte: bits 0 to 1 say literal or copy with 1, 2 or 4 bytes of
-/// distance.
-fn unpack(chunk: []const u8, target_whole: []u8) Error!usize {
+/// Each element starts with a tag byte, whose low two bits select a literal or a copy with a 1-, 2-
+/// or 4-byte distance.
+fn decode_chunk(chunk: []const u8, output: []u8) Error!usize {
     const head = try preamble(chunk);
-    if (head.size > target_whole.len) return error.TooSmall;
-    const target = target_whole[0..head.size];
+    if (head.size > output.len) return error.TooSmall;
+    const target = output[0..head.size];
     const source = head.elements;
     var from: usize = 0;
     var at: usize = 0;
@@ -168,15 +168,14 @@ const match_margin = 8;
 const match_size_min = 4;
 
 /// Greedy: takes the first match it finds.
-fn pack(block: []const u8, out: *Elements, table: *matches.Table) void {
+fn encode_block(block: []const u8, out: *Elements, table: *matches.Table) void {
     assert(block.len > 0 and block.len <= matches.block_size_max);
     var anchor: usize = 0;
     if (block.len > match_margin) {
         const shift = table.clear(block.len);
         const end = block.len - match_margin;
         var at: usize = 0;
-        // The longer no match comes, the larger the steps: bytes that do not compress are passed
-        // quickly.
+        // The step grows with each miss, which skips incompressible data quickly.
         var attempts: usize = 32;
         while (at <= end) {
             const match = table.exchange(block, at, shift);
@@ -227,9 +226,9 @@ const Elements = struct {
         out.count += bytes.len;
     }
 
-    inline fn copy(out: *Elements, distance: usize, size_whole: usize) void {
-        var size = size_whole;
-        // Pieces of 64, but never a rest below 4: the short form cannot say it.
+    inline fn copy(out: *Elements, distance: usize, total_size: usize) void {
+        var size = total_size;
+        // Split into copies of 64 bytes, leaving at least the 4 that the short form requires.
         while (size >= 68) : (size -= 64) out.copy_long(distance, 64);
         if (size > 64) {
             out.copy_long(distance, 60);
@@ -253,11 +252,11 @@ const testing = std.testing;
 const content = @import("../testing/content.zig");
 
 const sentence = "the quick brown fox jumps over the lazy dog; ";
-/// Five times the sentence, by an independent implementation (Rust's snap).
+/// The sentence repeated five times, compressed by the Rust crate snap.
 const reference = "e1017874686520717569636b2062726f776e20666f78206a756d7073206f76657220011f206c" ++
     "617a7920646f673b050efe2d00fe2d00be2d00";
 
-test "snappy: a raw input of another implementation" {
+test "snappy: reads raw output of another implementation" {
     var buffer: [128]u8 = undefined;
     var target: [sentence.len * 5]u8 = undefined;
     const raw = std.fmt.hexToBytes(&buffer, reference) catch unreachable;
@@ -269,7 +268,7 @@ test "snappy: a raw input of another implementation" {
     }
 }
 
-test "snappy: a xerial stream is read chunk by chunk, joined streams too" {
+test "snappy: reads single and concatenated xerial streams" {
     const header = xerial_magic ++ "\x00\x00\x00\x01\x00\x00\x00\x01";
     const hello = "\x00\x00\x00\x07\x05\x10hello";
     const world = "\x00\x00\x00\x08\x06\x14 world";
@@ -285,15 +284,15 @@ test "snappy: a xerial stream is read chunk by chunk, joined streams too" {
     }
 }
 
-test "snappy: elements that lie are refused" {
+test "snappy: malformed elements are rejected" {
     var target: [256]u8 = undefined;
     for ([_][]const u8{
-        "", // not even a size
+        "", // no size
         "\x80\x80\x80\x80\x80\x00", // a size of more than 32 bits
-        "\xff\xff\xff\xff\x0f\x00a", // a size that no two bytes can unpack to
+        "\xff\xff\xff\xff\x0f\x00a", // a size that two bytes cannot produce
         "\x02\x00a", // less than the size
         "\x01\x04ab", // more than the size
-        "\x05\x00a\x01\x02", // distance 2 where one byte is
+        "\x05\x00a\x01\x02", // distance 2 after one byte of output
         "\x05\x00a\x01\x00", // distance 0
         "\x04\xf0", // a literal without its size
         "\x05\x0e\x01", // a copy without its distance
@@ -303,7 +302,7 @@ test "snappy: elements that lie are refused" {
     try testing.expectEqualStrings("aaaaa", target[0..5]);
 }
 
-test "snappy: what is compressed comes back (5 kinds, sizes 0 to 300000)" {
+test "snappy: round trip (5 kinds of content, sizes 0 to 300000)" {
     var prng: std.Random.DefaultPrng = .init(0x736e61);
     const random = prng.random();
     const allocator = testing.allocator;
@@ -320,13 +319,13 @@ test "snappy: what is compressed comes back (5 kinds, sizes 0 to 300000)" {
     for (std.enums.values(content.Kind)) |kind| {
         for (0..60) |round| {
             const size = if (round < 30) round else random.uintAtMost(usize, size_max);
-            const room = compressed_size_max(size);
+            const capacity = compressed_size_max(size);
             content.fill(random, kind, source[0..size]);
-            const packed_size = try compress(source[0..size], raw[0..room]);
-            try testing.expectError(error.TooSmall, compress(source[0..size], raw[0 .. room - 1]));
-            try testing.expectEqual(size, try decompress(raw[0..packed_size], target[0..size]));
+            const compressed_size = try compress(source[0..size], raw[0..capacity]);
+            try testing.expectError(error.TooSmall, compress(source[0..size], raw[0 .. capacity - 1]));
+            try testing.expectEqual(size, try decompress(raw[0..compressed_size], target[0..size]));
             try testing.expectEqualSlices(u8, source[0..size], target[0..size]);
-            if (kind == .words and size > 1000) try testing.expect(packed_size < size / 2);
+            if (kind == .words and size > 1000) try testing.expect(compressed_size < size / 2);
         }
     }
 }

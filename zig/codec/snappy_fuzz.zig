@@ -1,4 +1,4 @@
-//! Fuzz of Snappy: any bytes, raw and in chunks, and what we wrote ourselves.
+//! Fuzzes Snappy: decompression of arbitrary raw and xerial input, and round trips.
 
 const std = @import("std");
 const snappy = @import("snappy.zig");
@@ -7,7 +7,7 @@ const testing = std.testing;
 const size_max = 1024;
 const xerial_header = "\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01";
 
-fn unpack(_: void, smith: *testing.Smith) anyerror!void {
+fn decompress(_: void, smith: *testing.Smith) anyerror!void {
     var buffer: [size_max]u8 = undefined;
     var start: usize = 0;
     if (smith.value(bool)) {
@@ -28,23 +28,23 @@ fn round_trip(_: void, smith: *testing.Smith) anyerror!void {
     var source: [size_max]u8 = undefined;
     const size = smith.slice(&source);
     var raw: [snappy.compressed_size_max(size_max)]u8 = undefined;
-    const packed_size = try snappy.compress(source[0..size], &raw);
+    const compressed_size = try snappy.compress(source[0..size], &raw);
     var target: [size_max]u8 = undefined;
-    try testing.expectEqual(size, try snappy.decompress(raw[0..packed_size], target[0..size]));
+    try testing.expectEqual(size, try snappy.decompress(raw[0..compressed_size], target[0..size]));
     try testing.expectEqualSlices(u8, source[0..size], target[0..size]);
 }
 
-/// In the form that Smith reads: numbers in 8 bytes, pieces behind their size in 4.
+/// Corpus entries in Smith's format: 8-byte integers, and slices with a 4-byte length prefix.
 const raw_input = @as([8]u8, @splat(0)) ++ "\x07\x00\x00\x00\x05\x10hello";
 const xerial_input = "\x01" ++ @as([7]u8, @splat(0)) ++
     "\x0b\x00\x00\x00\x00\x00\x00\x07\x05\x10hello";
-const room = "\x00\x04\x00\x00\x00\x00\x00\x00";
+const capacity = "\x00\x04\x00\x00\x00\x00\x00\x00";
 const repeated = "\x18\x00\x00\x00abcabcabcabcabcabcabcabc";
 
-test "snappy: fuzz of the reader" {
-    try testing.fuzz({}, unpack, .{ .corpus = &.{ "", raw_input ++ room, xerial_input ++ room } });
+test "snappy: fuzz decompression" {
+    try testing.fuzz({}, decompress, .{ .corpus = &.{ "", raw_input ++ capacity, xerial_input ++ capacity } });
 }
 
-test "snappy: fuzz of the round trip" {
+test "snappy: fuzz the round trip" {
     try testing.fuzz({}, round_trip, .{ .corpus = &.{ "", repeated } });
 }

@@ -1,4 +1,4 @@
-// What the log says of damage.
+// The fields of the corruption log event.
 
 import { expect, test } from "bun:test";
 import {
@@ -9,7 +9,7 @@ import {
 } from "../../storage/storage.ts";
 import { damageFields } from "./corruption.ts";
 
-const met: Completion = {
+const completion: Completion = {
   kind: CompletionKind.damage,
   status: Status.damaged,
   request: 0,
@@ -24,8 +24,8 @@ const met: Completion = {
   fileOffset: 4096,
 };
 
-test("server: damage is told with its file and the place in it", () => {
-  expect(damageFields("log", met)).toEqual({
+test("server: corruption is logged with its file and position", () => {
+  expect(damageFields("log", completion)).toEqual({
     cause: "checksum",
     file: "log/0000000012.seg",
     fileOffset: 4096,
@@ -35,8 +35,8 @@ test("server: damage is told with its file and the place in it", () => {
   });
 });
 
-test("server: a directory that the disk refuses to read is no damage of bytes", () => {
-  const refused = { ...met, status: Status.io, file: damagedDirectory };
-  const { cause, file } = damageFields("meta", refused);
+test("server: an unreadable segment index is logged as an I/O error, not a checksum mismatch", () => {
+  const unreadable = { ...completion, status: Status.io, file: damagedDirectory };
+  const { cause, file } = damageFields("meta", unreadable);
   expect({ cause, file }).toEqual({ cause: "io-error", file: "meta/0000000012.dir" });
 });

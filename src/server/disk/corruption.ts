@@ -1,22 +1,22 @@
-// How damage is told in the log of the node: what is wrong, in which file and where.
+// Log fields for corruption that the storage engine detected: cause, file and position.
 
 import { type Completion, damagedDirectory, Status } from "../../storage/storage.ts";
 
-/** Digits in the name of a segment's file, which is its slot. */
+/** A segment file is named by its zero-padded number. */
 const slotDigits = 10;
 
 interface DamageFields {
   readonly cause: "checksum" | "io-error";
   readonly file: string;
   readonly fileOffset: number;
-  /** Of the log of all partitions. */
+  /** Byte position in the log that all partitions share. */
   readonly position: number;
-  /** Offsets that are lost; -1: nobody knows. */
+  /** The affected offset range, or -1 if it is unknown. */
   readonly firstOffset: number;
   readonly nextOffset: number;
 }
 
-/** `store` is the directory of the log below the data directory. */
+/** `store` is the store's folder within the data directory. */
 export function damageFields(store: "log" | "meta", at: Completion): DamageFields {
   const suffix = at.file === damagedDirectory ? "dir" : "seg";
   return {

@@ -1,4 +1,4 @@
-// The data thread's disk on a real store: what it does with more than it can take.
+// Reads and lookups on a real store, including overload and concurrent deletion.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -52,7 +52,7 @@ beforeAll(() => {
       throw new Error(`the disk failed: ${number}`);
     },
     damaged: () => {
-      throw new Error("nothing is damaged");
+      throw new Error("unexpected corruption");
     },
   });
 });
@@ -63,34 +63,34 @@ afterAll(() => {
 });
 
 function openPartition(slot: number): Slot {
-  const opened = slot as Slot; // proof: the test hands out the slots
+  const opened = slot as Slot; // proof: the test assigns the slots
   // proof: 22 characters of base64url; the first partition
   disk.open(opened, "AAAAAAAAAAAAAAAAAAAABQ" as TopicId, slot as PartitionIndex);
   expect(inputs.some((input) => input.kind === "opened" && input.partition !== null)).toBe(true);
   return opened;
 }
 
-function outcomes(status: string): number {
+function countOutcomes(status: string): number {
   return inputs.filter((input) => input.kind === "looked-up" && input.outcome.status === status)
     .length;
 }
 
-test("server: look-ups beyond what may wait for the disk fail at once, all others are answered", async () => {
+test("server: lookups beyond the queue limit fail immediately, and the rest complete", async () => {
   const slot = openPartition(0);
   inputs = [];
-  const asked = diskRequestsQueuedMax + 1000;
-  for (let request = 1; request <= asked; request += 1)
+  const lookupCount = diskRequestsQueuedMax + 1000;
+  for (let request = 1; request <= lookupCount; request += 1)
     disk.lookup(request, slot, "timestamp", 5, offset(0), offset(0));
-  const refused = outcomes("failed");
-  expect(refused).toBeGreaterThan(0);
-  expect(refused).toBeLessThan(1000);
+  const failedCount = countOutcomes("failed");
+  expect(failedCount).toBeGreaterThan(0);
+  expect(failedCount).toBeLessThan(1000);
   await new Promise<void>((resolve) => {
     progressed = () => {
-      if (outcomes("ok") + refused === asked) resolve();
+      if (countOutcomes("ok") + failedCount === lookupCount) resolve();
     };
     progressed();
   });
-  expect(outcomes("failed")).toBe(refused);
+  expect(countOutcomes("failed")).toBe(failedCount);
 }, 60_000);
 
 test("server: a lookup returns only the matching record of a compressed batch", async () => {
@@ -100,39 +100,38 @@ test("server: a lookup returns only the matching record of a compressed batch", 
     value: null,
     timestamp: at,
   }));
-  const packed = gzipBatch(buildBatch(records));
-  disk.copies.append(slot, leaderEpoch(0), offset(0), 100, offset(0), false, packed);
+  const compressed = gzipBatch(buildBatch(records));
+  disk.copies.append(slot, leaderEpoch(0), offset(0), 100, offset(0), false, compressed);
   inputs = [];
-  const asked = 40;
-  for (let request = 1; request <= asked; request += 1)
+  const lookupCount = 40;
+  for (let request = 1; request <= lookupCount; request += 1)
     disk.lookup(request, slot, "timestamp", 5, offset(0), offset(100));
-  while (outcomes("ok") < asked) await new Promise((resolve) => setImmediate(resolve));
+  while (countOutcomes("ok") < lookupCount) await new Promise((resolve) => setImmediate(resolve));
   const found = inputs.flatMap((input) => (input.kind === "looked-up" ? [input] : []));
-  expect(new Set(found.map((input) => input.request)).size).toBe(asked);
+  expect(new Set(found.map((input) => input.request)).size).toBe(lookupCount);
   for (const { outcome } of found)
     expect(readBatch(outcome.records)).toMatchObject([{ offset: 5, timestamp: 5 }]);
 });
 
-/** The batch with its records packed. */
 function gzipBatch(batch: Uint8Array): Uint8Array {
   return withSection(batch, gzipSync(batch.subarray(batchHeaderBytes)), Codec.gzip);
 }
 
-test("server: a read of a partition that is deleted meanwhile fails, the others are served", () => {
-  const gone = openPartition(1);
-  const kept = openPartition(2);
-  disk.remove(gone);
+test("server: a read fails for a just-deleted partition and succeeds for the others", () => {
+  const deleted = openPartition(1);
+  const remaining = openPartition(2);
+  disk.remove(deleted);
   inputs = [];
   const part = { offset: offset(0), limit: offset(0), bytesMax: 100 };
   disk.read(
     9,
     [
-      { ...part, slot: gone },
-      { ...part, slot: kept },
+      { ...part, slot: deleted },
+      { ...part, slot: remaining },
     ],
     100,
   );
   const [done] = inputs;
-  if (done?.kind !== "read-done") throw new Error("the read is answered");
+  if (done?.kind !== "read-done") throw new Error("the read did not complete");
   expect(done.parts.map((each) => each.status)).toEqual(["failed", "ok"]);
 });

@@ -1,7 +1,6 @@
-// The data thread's disk: performs the storage effects on the Zig store and turns what its threads
-// report into inputs. Bytes in the staging ring are read at once; everything else goes to the reader
-// threads and comes back through a poll. A batch that was looked up may be small and open to many
-// megabytes: one is answered per turn of the event loop, so that everybody else has turns between.
+// Performs the data thread's storage effects on the Zig store, and turns the store's completions
+// into inputs. Data that is still in the staging ring is read synchronously. All other reads go to
+// the reader threads and complete in a later `poll`.
 
 import { assert } from "../../base/assert.ts";
 import {
@@ -27,10 +26,10 @@ import { Streams } from "./streams.ts";
 
 const noBytes = new Uint8Array(0);
 const firstStream = 1;
-/** First size of the buffer that reads from the ring are copied into. */
+/** Initial size of the buffer that ring reads are copied into. */
 const readBufferBytes = 2 * 1024 * 1024;
 
-/** One `read` effect until all of its parts are there. */
+/** Collects the parts of one `read` effect. */
 class ReadJob {
   readonly request: number;
   readonly outcomes: (ReadOutcome | null)[];
@@ -41,56 +40,54 @@ class ReadJob {
   }
 }
 
-type Pending =
+type PendingRequest =
   | { readonly kind: "read"; readonly job: ReadJob; readonly at: number; readonly offset: Offset }
   | PendingLookup
   | { readonly kind: "sidecar" | "headers"; readonly slot: Slot };
 
-/** A request that found all reader slots taken, or all places of look-ups; tried again. */
-interface Queued {
-  readonly pending: Pending;
+/** A request waiting for a free reader slot or for the lookup limit. */
+interface QueuedRequest {
+  readonly pending: PendingRequest;
   readonly submit: (request: number) => number;
 }
 
 type PendingLookup = Omit<LookupTask, "batch"> & { readonly request: number };
 
 export interface DiskSink {
-  /** What the input brings is done with when the call returns, unless a step is running. */
+  /** Unless a step is running, the input is fully processed before this returns. */
   input(input: Input): void;
   stepping(): boolean;
-  /** The disk is full, or takes writes again. */
+  /** The disk became full, or writable again. */
   space(takesWrites: boolean): void;
-  /** The disk has made progress and everything was fed in. */
+  /** Called after a round of completions has been delivered. */
   progressed(): void;
-  /** A sync or write failed: nothing more may be acknowledged by this process. */
-  failed(number: number): void;
-  /** Once for each place. Null: nobody has opened the partition. */
+  /** A write or sync failed with this errno. The process must not acknowledge anything more. */
+  failed(errno: number): void;
+  /** Called once per corrupt location. `slot` is null if the partition is not open. */
   damaged(completion: Completion, slot: Slot | null): void;
 }
 
-/** Places of damage that are remembered as told. */
-const placesToldMax = 4096;
+/** Corrupt locations that are reported, and remembered so that each is reported once. */
+const reportedLocationsMax = 4096;
 
 export class Disk {
   readonly #store: Store;
   #sink: DiskSink | null = null;
   readonly #streams = new Streams();
-  /** The same store, as replication works with it. */
+  /** The replication interface to the same store. */
   readonly copies: Copies;
-  readonly #pending = new Map<number, Pending>();
-  #queued: Queued[] = [];
-  /** Places of damage that the sink knows of. */
-  readonly #told = new Set<string>();
-  /** Look-ups that wait for one of their places, apart: nothing else waits behind them. */
-  #queuedLookups: Queued[] = [];
-  /** Look-ups that are submitted and not answered. */
-  #lookups = 0;
-  /** Trims that found no room. Nobody says them again, and they are what frees a disk. */
-  readonly #trims = new Map<Slot, Offset>();
-  /** Where the sweep stands; 0: none is under way. */
+  readonly #pending = new Map<number, PendingRequest>();
+  #queued: QueuedRequest[] = [];
+  readonly #reportedLocations = new Set<string>();
+  /** Lookups have their own queue, so that they cannot delay reads. */
+  #queuedLookups: QueuedRequest[] = [];
+  #lookupsInFlight = 0;
+  /** Trims that the store had no space to log. They are retried here, because they free space. */
+  readonly #pendingTrims = new Map<Slot, Offset>();
+  /** The next stream to sweep, or 0 if no sweep is running. */
   #sweepFrom = 0;
-  /** There may be streams that nobody owns: always after a start. */
-  #unswept = true;
+  /** The store may contain streams of deleted partitions. Always true at startup. */
+  #needsSweep = true;
   #nextRequest = 1;
   #buffer = new Uint8Array(readBufferBytes);
   #takesWrites = true;
@@ -100,14 +97,14 @@ export class Disk {
     this.copies = new Copies(store, this.#streams, (input) => this.#input(input));
   }
 
-  /** From now on progress is reported. */
+  /** Starts delivering completions to `sink`. */
   attach(sink: DiskSink): void {
     this.#sink = sink;
     this.#store.attach(() => this.poll());
     this.poll();
   }
 
-  /** Takes over what the Zig threads have done since the last call. */
+  /** Delivers everything that the storage threads have completed since the last call. */
   poll(): void {
     const sink = this.#sink;
     if (sink === null) return;
@@ -181,7 +178,7 @@ export class Disk {
     job.open = 1;
     for (const [at, part] of parts.entries()) {
       if (this.#streams.find(part.slot) === null || this.copies.isHeld(part.slot)) {
-        // Deleted by the step that asked for the read, or not to be shown yet.
+        // The partition was just deleted, or has a truncation pending.
         job.outcomes[at] = { status: "failed", records: noBytes, nextOffset: part.offset };
         continue;
       }
@@ -191,18 +188,18 @@ export class Disk {
         job.outcomes[at] = { status: "ok", records: noBytes, nextOffset: part.offset };
         continue;
       }
-      const answer = this.#readRing(part, Math.max(limit, 0), first, filled);
-      if (answer.status === Status.cold) {
-        this.#readLater(job, at, part, Math.max(limit, 1), first);
+      const result = this.#readRing(part, Math.max(limit, 0), first, filled);
+      if (result.status === Status.cold) {
+        this.#submitRead(job, at, part, Math.max(limit, 1), first);
         left -= limit;
         continue;
       }
-      job.outcomes[at] = this.#outcome(part, answer, filled);
-      filled += answer.bytes;
-      left -= answer.bytes;
+      job.outcomes[at] = this.#outcome(part, result, filled);
+      filled += result.bytes;
+      left -= result.bytes;
     }
-    if (job.open > 1) this.#keepOwn(job);
-    this.#partDone(job);
+    if (job.open > 1) this.#copyRingParts(job);
+    this.#completePart(job);
   }
 
   lookup(
@@ -220,14 +217,14 @@ export class Disk {
   }
 
   trim(slot: Slot, at: Offset): void {
-    if (!this.#store.trim(this.#streams.of(slot), at)) this.#trims.set(slot, at);
+    if (!this.#store.trim(this.#streams.of(slot), at)) this.#pendingTrims.set(slot, at);
   }
 
   #retryTrims(): void {
-    for (const [slot, at] of this.#trims) {
+    for (const [slot, at] of this.#pendingTrims) {
       const stream = this.#streams.find(slot);
       if (stream !== null && !this.#store.trim(stream, at)) return;
-      this.#trims.delete(slot);
+      this.#pendingTrims.delete(slot);
     }
   }
 
@@ -241,19 +238,19 @@ export class Disk {
       this.#streams.unbind(slot);
       if (this.#store.deleteStream(stream)) return;
     }
-    this.#unswept = true;
+    this.#needsSweep = true;
   }
 
-  sweep(owns: (topic: TopicId, partition: PartitionIndex) => boolean): void {
+  sweep(isOwned: (topic: TopicId, partition: PartitionIndex) => boolean): void {
     if (this.#sweepFrom === 0) {
-      if (!this.#unswept) return;
-      this.#unswept = false;
+      if (!this.#needsSweep) return;
+      this.#needsSweep = false;
       this.#sweepFrom = firstStream;
     }
     const page = this.#store.listStreams(this.#sweepFrom);
     for (const { stream, topic, partition } of page.streams) {
-      // A full disk has no room for it now: the same page again.
-      if (!owns(topic, partition) && !this.#store.deleteStream(stream)) return;
+      // The disk is too full to log the deletion, so retry this page later.
+      if (!isOwned(topic, partition) && !this.#store.deleteStream(stream)) return;
     }
     this.#sweepFrom = page.next;
   }
@@ -264,7 +261,7 @@ export class Disk {
 
   #readRing(part: ReadPart, bytesMax: number, first: boolean, filled: number): ReadAnswer {
     const stream = this.#streams.of(part.slot);
-    let answer = this.#store.read(
+    let result = this.#store.read(
       stream,
       part.offset,
       part.limit,
@@ -274,11 +271,11 @@ export class Disk {
       filled,
     );
     if (
-      answer.status === Status.too_small ||
-      (answer.status === Status.ok && answer.bytes > this.#buffer.byteLength - filled)
+      result.status === Status.too_small ||
+      (result.status === Status.ok && result.bytes > this.#buffer.byteLength - filled)
     ) {
-      this.#growBuffer(filled, answer.bytes);
-      answer = this.#store.read(
+      this.#growBuffer(filled, result.bytes);
+      result = this.#store.read(
         stream,
         part.offset,
         part.limit,
@@ -288,7 +285,7 @@ export class Disk {
         filled,
       );
     }
-    return answer;
+    return result;
   }
 
   #growBuffer(filled: number, more: number): void {
@@ -299,17 +296,17 @@ export class Disk {
     this.#buffer = larger;
   }
 
-  #outcome(part: ReadPart, answer: ReadAnswer, filled: number): ReadOutcome {
-    const status = readStatus(answer.status);
+  #outcome(part: ReadPart, result: ReadAnswer, filled: number): ReadOutcome {
+    const status = readStatus(result.status);
     if (status !== "ok") return { status, records: noBytes, nextOffset: part.offset };
     return {
       status,
-      records: answer.bytes === 0 ? noBytes : this.#buffer.subarray(filled, filled + answer.bytes),
-      nextOffset: answer.bytes === 0 ? part.offset : offset(answer.nextOffset),
+      records: result.bytes === 0 ? noBytes : this.#buffer.subarray(filled, filled + result.bytes),
+      nextOffset: result.bytes === 0 ? part.offset : offset(result.nextOffset),
     };
   }
 
-  #readLater(job: ReadJob, at: number, part: ReadPart, bytesMax: number, first: boolean): void {
+  #submitRead(job: ReadJob, at: number, part: ReadPart, bytesMax: number, first: boolean): void {
     job.open += 1;
     const stream = this.#streams.of(part.slot);
     this.#submit({ kind: "read", job, at, offset: part.offset }, (id) =>
@@ -317,15 +314,15 @@ export class Disk {
     );
   }
 
-  /** Parts that were read from the ring outlive the shared buffer when others are still to come. */
-  #keepOwn(job: ReadJob): void {
+  /** The next read reuses the buffer, so a job that waits for reader threads needs its own copy. */
+  #copyRingParts(job: ReadJob): void {
     for (const [at, outcome] of job.outcomes.entries()) {
       if (outcome === null || outcome.records.byteLength === 0) continue;
       job.outcomes[at] = { ...outcome, records: outcome.records.slice() };
     }
   }
 
-  #partDone(job: ReadJob): void {
+  #completePart(job: ReadJob): void {
     job.open -= 1;
     if (job.open > 0) return;
     const parts = job.outcomes.map((outcome) => {
@@ -335,20 +332,20 @@ export class Disk {
     this.#input({ kind: "read-done", request: job.request, parts });
   }
 
-  #submit(pending: Pending, submit: (request: number) => number): void {
+  #submit(pending: PendingRequest, submit: (request: number) => number): void {
     const queued = pending.kind === "lookup" ? this.#queuedLookups : this.#queued;
     if (queued.length === 0 && this.#trySubmit(pending, submit)) return;
-    // Producers are loaded for few partitions at a time: they wait in any case.
-    const ofClient = pending.kind === "read" || pending.kind === "lookup";
-    if (ofClient && queued.length >= diskRequestsQueuedMax)
+    // Producer state loads are already limited in number, so they are always queued.
+    const isClientRequest = pending.kind === "read" || pending.kind === "lookup";
+    if (isClientRequest && queued.length >= diskRequestsQueuedMax)
       return this.#finish(pending, "failed", noBytes, null);
     queued.push({ pending, submit });
   }
 
-  /** False when all reader slots are taken, or all places of look-ups. */
-  #trySubmit(pending: Pending, submit: (request: number) => number): boolean {
-    const ofLookup = pending.kind === "lookup";
-    if (ofLookup && this.#lookups >= lookupsAtOnceMax) return false;
+  /** Returns false if all reader slots are busy or the lookup limit is reached. */
+  #trySubmit(pending: PendingRequest, submit: (request: number) => number): boolean {
+    const isLookup = pending.kind === "lookup";
+    if (isLookup && this.#lookupsInFlight >= lookupsAtOnceMax) return false;
     const id = this.#nextRequest;
     const status = submit(id);
     if (status === Status.busy) return false;
@@ -356,18 +353,18 @@ export class Disk {
     if (status !== Status.ok) this.#finish(pending, readStatus(status), noBytes, null);
     else {
       this.#pending.set(id, pending);
-      if (ofLookup) this.#lookups += 1;
+      if (isLookup) this.#lookupsInFlight += 1;
     }
     return true;
   }
 
   #retryQueued(): void {
-    this.#queued = this.#retried(this.#queued);
-    this.#queuedLookups = this.#retried(this.#queuedLookups);
+    this.#queued = this.#resubmit(this.#queued);
+    this.#queuedLookups = this.#resubmit(this.#queuedLookups);
   }
 
-  /** What is left of the queue. */
-  #retried(queued: Queued[]): Queued[] {
+  /** Submits as many requests as possible, in order, and returns the rest. */
+  #resubmit(queued: QueuedRequest[]): QueuedRequest[] {
     let done = 0;
     for (const next of queued) {
       if (!this.#trySubmit(next.pending, next.submit)) break;
@@ -385,7 +382,7 @@ export class Disk {
         return;
       }
       case CompletionKind.damage:
-        return this.#tellDamage(completion, sink);
+        return this.#reportCorruption(completion, sink);
       case CompletionKind.read:
       case CompletionKind.lookup:
       case CompletionKind.headers:
@@ -399,31 +396,31 @@ export class Disk {
     }
   }
 
-  #tellDamage(completion: Completion, sink: DiskSink): void {
+  #reportCorruption(completion: Completion, sink: DiskSink): void {
     const { stream, segment, file, fileOffset } = completion;
-    const place = `${stream} ${segment} ${file} ${fileOffset}`;
-    if (this.#told.has(place) || this.#told.size >= placesToldMax) return;
-    this.#told.add(place);
+    const location = `${stream} ${segment} ${file} ${fileOffset}`;
+    if (this.#reportedLocations.has(location) || this.#reportedLocations.size >= reportedLocationsMax) return;
+    this.#reportedLocations.add(location);
     sink.damaged(completion, this.#streams.slotOf(completion.stream));
   }
 
   #completeRequest(completion: Completion): void {
     const pending = this.#pending.get(completion.request);
-    assert(pending !== undefined, "a completion answers one request");
+    assert(pending !== undefined, "every completion has a pending request");
     this.#pending.delete(completion.request);
     const status = readStatus(completion.status);
-    // The last part of a read is answered from before this returns; others wait for it.
+    // The last part of a read is consumed before this returns, so it needs no copy.
     const isLast = pending.kind === "read" && pending.job.open === 1;
-    if (isLast && status === "ok" && !this.#stepping) {
+    if (isLast && status === "ok" && !this.#isStepping) {
       this.#finish(pending, status, this.#store.slotBytes(completion), completion);
       this.#store.takeSlot(completion.slot, 0);
       return;
     }
-    const taken = this.#store.takeSlot(completion.slot, completion.bytes);
-    const bytes = status === "ok" ? taken : noBytes;
+    const data = this.#store.takeSlot(completion.slot, completion.bytes);
+    const bytes = status === "ok" ? data : noBytes;
     if (pending.kind === "lookup") {
       if (bytes.byteLength > 0) return void this.#searchBatch(pending, bytes);
-      this.#lookups -= 1;
+      this.#lookupsInFlight -= 1;
     }
     this.#finish(pending, status, bytes, completion);
   }
@@ -432,7 +429,7 @@ export class Disk {
   async #searchBatch(lookup: PendingLookup, batch: Uint8Array): Promise<void> {
     const task = { ...lookup, batch };
     const result = await (tryInline(task) ?? runOnWorker(task));
-    this.#lookups -= 1;
+    this.#lookupsInFlight -= 1;
     if (typeof result === "string") this.#finish(lookup, "damaged", noBytes, null);
     else this.#finish(lookup, "ok", result.batch, null);
     this.#retryQueued();
@@ -440,7 +437,7 @@ export class Disk {
   }
 
   #finish(
-    pending: Pending,
+    pending: PendingRequest,
     status: ReadStatus,
     bytes: Uint8Array,
     completion: Completion | null,
@@ -452,7 +449,7 @@ export class Disk {
             ? offset(completion.nextOffset)
             : pending.offset;
         pending.job.outcomes[pending.at] = { status, records: bytes, nextOffset: next };
-        return this.#partDone(pending.job);
+        return this.#completePart(pending.job);
       }
       case "lookup": {
         const outcome: ReadOutcome = { status, records: bytes, nextOffset: offset(0) };
@@ -472,7 +469,7 @@ export class Disk {
     }
   }
 
-  get #stepping(): boolean {
+  get #isStepping(): boolean {
     return this.#sink?.stepping() ?? true;
   }
 

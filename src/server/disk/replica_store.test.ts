@@ -1,5 +1,4 @@
-// Copies on a real store: what a member of a partition keeps, finds, lists and forgets, also over a
-// start.
+// Appends, reads, digests and truncation of replica batches on a real store, including restarts.
 
 import { afterAll, afterEach, beforeEach, expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -21,14 +20,14 @@ import type { CopyOutcome } from "../../base/replica_batch.ts";
 import type { Copies } from "./replica_store.ts";
 import { Disk } from "./disk.ts";
 
-const folder = mkdtempSync(join(tmpdir(), "pyralog-copies-"));
-const slot = 0 as Slot; // proof: the test hands out the slots
+const folder = mkdtempSync(join(tmpdir(), "pyralog-replicas-"));
+const slot = 0 as Slot; // proof: the test assigns the slots
 const topic = "AAAAAAAAAAAAAAAAAAAABQ" as TopicId; // proof: 22 characters of base64url
 const e1 = leaderEpoch(1);
 const e2 = leaderEpoch(2);
 const e3 = leaderEpoch(3);
 
-interface Surveyed {
+interface Digest {
   readonly digest: readonly number[];
   readonly isCertain: boolean;
 }
@@ -38,16 +37,16 @@ let disk: Disk;
 let copies: Copies;
 let durable = 0;
 let stored: unknown;
-let lives = 0;
-const surveys = new Map<number, Surveyed>();
-const answers = new Map<number, CopyOutcome>();
+let testCount = 0;
+const digests = new Map<number, Digest>();
+const outcomes = new Map<number, CopyOutcome>();
 let progressed: () => void = () => {};
 let request = 0;
 
 function start(): void {
   const library = resolveLibrary(folder);
   if (library.kind !== "found") throw new Error(library.tried.join("\n"));
-  const opened = Directory.open(library.path, join(folder, `${lives}`), {
+  const opened = Directory.open(library.path, join(folder, `${testCount}`), {
     segmentBytes: 1024 * 1024,
     ringBytes: 1024 * 1024,
     indexInterval: 4096,
@@ -66,9 +65,9 @@ function start(): void {
     input: (input) => {
       if (input.kind === "appended") ({ durable } = input);
       if (input.kind === "opened") stored = input.partition;
-      if (input.kind === "copy-read") answers.set(input.request, input.outcome);
+      if (input.kind === "copy-read") outcomes.set(input.request, input.outcome);
       if (input.kind === "surveyed")
-        surveys.set(input.request, { ...input.outcome, digest: [...input.outcome.digest] });
+        digests.set(input.request, { ...input.outcome, digest: [...input.outcome.digest] });
     },
     space: () => {},
     stepping: () => true,
@@ -77,7 +76,7 @@ function start(): void {
       throw new Error(`the disk failed: ${number}`);
     },
     damaged: () => {
-      throw new Error("nothing is damaged");
+      throw new Error("unexpected corruption");
     },
   });
   disk.open(slot, topic, partitionIndex(0));
@@ -89,17 +88,17 @@ function restart(): void {
 }
 
 beforeEach(() => {
-  lives += 1;
+  testCount += 1;
   start();
 });
 
 afterEach(() => directory.close(true));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-async function until(isTrue: () => boolean): Promise<void> {
+async function until(condition: () => boolean): Promise<void> {
   await new Promise<void>((resolve) => {
     progressed = () => {
-      if (isTrue()) resolve();
+      if (condition()) resolve();
     };
     progressed();
   });
@@ -121,40 +120,40 @@ function store(
   batch = batchOf(`${base}`, count),
 ): Ticket {
   const at = offset(base);
-  const ticket = copies.append(slot, epoch, at, count, offset(0), true, batch);
-  if (ticket === null) throw new Error("there is room");
-  return ticket;
+  const position = copies.append(slot, epoch, at, count, offset(0), true, batch);
+  if (position === null) throw new Error("the store is full");
+  return position;
 }
 
-async function survey(epoch: LeaderEpoch, from = 0, to = 1000): Promise<Surveyed> {
+async function digestOf(epoch: LeaderEpoch, from = 0, to = 1000): Promise<Digest> {
   request += 1;
   const id = request;
   copies.survey(id, slot, epoch, offset(from), offset(to), "fsync");
-  await until(() => surveys.has(id));
-  return surveys.get(id) ?? { digest: [], isCertain: false };
+  await until(() => digests.has(id));
+  return digests.get(id) ?? { digest: [], isCertain: false };
 }
 
 async function basesOf(epoch: LeaderEpoch): Promise<readonly number[]> {
-  const { digest, isCertain } = await survey(epoch);
+  const { digest, isCertain } = await digestOf(epoch);
   expect(isCertain).toBe(true);
   return digest.filter((_, at) => at % 3 === 0);
 }
 
-async function answer(ask: (id: number) => void): Promise<CopyOutcome | undefined> {
+async function awaitRead(submit: (id: number) => void): Promise<CopyOutcome | undefined> {
   request += 1;
   const id = request;
-  ask(id);
-  expect(answers.has(id)).toBe(false); // never within the call
-  await until(() => answers.has(id));
-  return answers.get(id);
+  submit(id);
+  expect(outcomes.has(id)).toBe(false); // Results are never delivered synchronously.
+  await until(() => outcomes.has(id));
+  return outcomes.get(id);
 }
 
 async function read(epoch: LeaderEpoch, at: number): Promise<string> {
-  const found = await answer((id) => copies.readCopy(id, slot, epoch, offset(at)));
+  const found = await awaitRead((id) => copies.readCopy(id, slot, epoch, offset(at)));
   return found?.kind === "ok" ? `${found.copy.base}+${found.copy.count}` : `${found?.kind}`;
 }
 
-test("copies: one that comes again is answered with the ticket of the first", () => {
+test("replica store: a duplicate append returns the original's log position", () => {
   const first = store(e1, 0);
   const second = store(e1, 1);
   expect(second).toBeGreaterThan(first);
@@ -163,14 +162,14 @@ test("copies: one that comes again is answered with the ticket of the first", ()
   expect(store(e1, 2)).toBeGreaterThan(second);
 });
 
-test("copies: late ones are found by epoch and offset, and a digest lists them in order", async () => {
+test("replica store: out-of-order batches are readable, and a digest lists them in order", async () => {
   store(e1, 0, 2);
   store(e1, 6, 3);
   const batch = batchOf("late", 2);
-  const ticket = store(e1, 2, 2, batch);
-  await until(() => durable >= ticket);
+  const position = store(e1, 2, 2, batch);
+  await until(() => durable >= position);
   expect(await basesOf(e1)).toEqual([0, 2, 6]);
-  const { digest } = await survey(e1, 2, 6);
+  const { digest } = await digestOf(e1, 2, 6);
   expect(digest).toEqual([2, 2, checksumOf(batch)]);
   expect(await read(e1, 2)).toBe("2+2");
   expect(await read(e1, 7)).toBe("6+3");
@@ -179,50 +178,50 @@ test("copies: late ones are found by epoch and offset, and a digest lists them i
   expect(await read(e2, 2)).toBe("absent");
 });
 
-test("copies: a run ends before a gap, and a read of the gap is absent", async () => {
+test("replica store: a range read stops at a gap, and a read of the gap is absent", async () => {
   for (const base of [0, 1, 2, 5, 6]) store(e1, base);
   const run = (from: number) => (id: number) =>
     copies.readRun(id, slot, offset(from), offset(100), 10_000);
-  const first = await answer(run(1));
+  const first = await awaitRead(run(1));
   expect(first).toMatchObject({ kind: "ok", copy: { base: 1, count: 2 } });
-  expect(await answer(run(3))).toEqual({ kind: "absent" });
-  expect(await answer(run(5))).toMatchObject({ kind: "ok", copy: { base: 5, count: 2 } });
+  expect(await awaitRead(run(3))).toEqual({ kind: "absent" });
+  expect(await awaitRead(run(5))).toMatchObject({ kind: "ok", copy: { base: 5, count: 2 } });
 });
 
-test("copies: what is dropped is gone, also after a start, and a later epoch takes its place", async () => {
+test("replica store: truncation survives a restart, and a later epoch reuses the offsets", async () => {
   for (const base of [0, 1, 2, 3]) store(e1, base);
-  // Nothing was stored of the second epoch.
+  // The store has no batch of epoch 2.
   copies.drop(slot, e2, offset(2));
-  const ticket = store(e3, 2);
-  await until(() => durable >= ticket);
-  for (const life of [1, 2]) {
+  const position = store(e3, 2);
+  await until(() => durable >= position);
+  for (const boot of [1, 2]) {
     expect(await basesOf(e1)).toEqual([0, 1]);
     expect(await basesOf(e3)).toEqual([2]);
     expect(await read(e1, 2)).toBe("absent");
     expect(await read(e3, 2)).toBe("2+1");
-    if (life === 1) restart();
-    // Whoever starts says again what is dropped.
+    if (boot === 1) restart();
+    // Replication repeats the truncation after a restart.
     copies.drop(slot, e2, offset(2));
   }
-  const run = await answer((id) => copies.readRun(id, slot, offset(0), offset(100), 10_000));
+  const run = await awaitRead((id) => copies.readRun(id, slot, offset(0), offset(100), 10_000));
   expect(run).toMatchObject({ kind: "ok", copy: { base: 0, count: 3 } });
 });
 
-test("copies: a long batch that nobody kept is not shown behind the start of what took its place", async () => {
+test("replica store: an orphaned batch that spans the truncation offset stays hidden", async () => {
   store(e1, 0, 10);
   copies.drop(slot, e2, offset(5));
   disk.trim(slot, offset(5));
-  const ticket = store(e3, 5, 2);
-  await until(() => durable >= ticket);
+  const position = store(e3, 5, 2);
+  await until(() => durable >= position);
   const run = (id: number): void => copies.readRun(id, slot, offset(5), offset(100), 1000);
-  for (const life of [1, 2]) {
-    expect(await answer(run)).toMatchObject({ kind: "ok", copy: { base: 5, count: 2 } });
-    if (life === 1) restart();
+  for (const boot of [1, 2]) {
+    expect(await awaitRead(run)).toMatchObject({ kind: "ok", copy: { base: 5, count: 2 } });
+    if (boot === 1) restart();
     copies.drop(slot, e2, offset(5));
   }
 });
 
-test("copies: while a drop finds no room its partition takes and shows nothing", async () => {
+test("replica store: appends and reads fail while a truncation waits for disk space", async () => {
   for (const base of [0, 1, 2]) store(e1, base);
   const { log } = directory;
   const drop = log.drop.bind(log);
@@ -232,37 +231,37 @@ test("copies: while a drop finds no room its partition takes and shows nothing",
   const append = (): Ticket | null => copies.append(slot, e2, offset(1), 1, offset(0), true, batch);
   const run = (id: number): void => copies.readRun(id, slot, offset(1), offset(9), 1000);
   expect(append()).toBeNull();
-  expect(await answer(run)).toEqual({ kind: "failed" });
+  expect(await awaitRead(run)).toEqual({ kind: "failed" });
   log.drop = drop;
   disk.poll();
   expect(append()).not.toBeNull();
-  expect(await answer(run)).toMatchObject({ kind: "ok", copy: { base: 1, count: 1 } });
+  expect(await awaitRead(run)).toMatchObject({ kind: "ok", copy: { base: 1, count: 1 } });
   expect(await read(e1, 1)).toBe("absent");
 });
 
-test("copies: a start knows the highest fence, epoch and high watermark", async () => {
+test("replica store: the highest fence, epoch and high watermark survive a restart", async () => {
   const batch = batchOf("known", 1);
   copies.append(slot, e2, offset(7), 1, offset(5) as Offset, true, batch);
-  const ticket = copies.fence(slot, leaderEpoch(4));
-  expect(ticket).not.toBeNull();
-  await until(() => durable >= (ticket ?? 0));
+  const position = copies.fence(slot, leaderEpoch(4));
+  expect(position).not.toBeNull();
+  await until(() => durable >= (position ?? 0));
   restart();
-  const known = { fence: 4, epoch: 2, highWatermark: 5, isDamaged: false };
-  expect(stored).toMatchObject(known);
+  const expected = { fence: 4, epoch: 2, highWatermark: 5, isDamaged: false };
+  expect(stored).toMatchObject(expected);
 });
 
-test("copies: a digest of more than one page is whole", async () => {
+test("replica store: a digest that spans several pages is complete", async () => {
   const count = 50_000;
   const batch = batchOf("x", 1);
   for (let base = 0; base < count; ) {
     const at = offset(base);
-    const ticket = copies.append(slot, e1, at, 1, at, true, batch);
-    if (ticket !== null) base += 1;
+    const position = copies.append(slot, e1, at, 1, at, true, batch);
+    if (position !== null) base += 1;
     else await new Promise((resolve) => setImmediate(resolve));
   }
   const last = store(e1, count);
   await until(() => durable >= last);
-  const { digest, isCertain } = await survey(e1, 0, count + 1);
+  const { digest, isCertain } = await digestOf(e1, 0, count + 1);
   expect(isCertain).toBe(true);
   expect(digest.length).toBe((count + 1) * 3);
   for (let at = 0; at <= count; at += 1) if (digest[at * 3] !== at) throw new Error(`${at}`);

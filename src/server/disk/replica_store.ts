@@ -1,9 +1,9 @@
-// The store as replication sees it: copies of batches by partition, epoch and base offset, fences, and
-// what a partition holds of an epoch. A partition may have gaps and copies that came late; orphans are
-// dropped before anything of a later epoch is stored.
+// The storage operations of replication: append and read replica batches by partition, epoch and
+// base offset, write fences, and compute digests. A replica may have gaps and out-of-order batches.
+// Orphaned batches are truncated before any batch of a later epoch is stored.
 //
-// Answers come through the sink and never within the call that asks. What may be there is never called
-// absent. A call that finds no room says so: who sent the copy or the question sends it again.
+// Results arrive as inputs, never during the call that requested them. A batch that might exist is
+// never reported as absent. If the store is full, the call fails and the sender retries.
 
 import type { BatchCopy, CopyOutcome } from "../../base/replica_batch.ts";
 import { type LeaderEpoch, offset, type Offset, type Slot, type Ticket } from "../../base/ids.ts";
@@ -13,14 +13,14 @@ import { batchBaseOffset, batchCrc, batchHeaderBytes } from "../../wire/batch.ts
 import type { Input } from "../../base/node_contract.ts";
 import type { Streams } from "./streams.ts";
 
-/** When a copy counts as stored: synced, or in the hands of the operating system. */
+/** When a batch counts as stored: once synced, or once in the page cache. */
 export type Level = "fsync" | "os";
 
 const noLimit = offset(Number.MAX_SAFE_INTEGER);
 const noDigest = new Float64Array(0);
 
-interface Survey {
-  readonly kind: "survey";
+interface DigestQuery {
+  readonly kind: "digest";
   readonly request: number;
   readonly stream: number;
   readonly epoch: LeaderEpoch;
@@ -31,20 +31,20 @@ interface Survey {
   readonly pages: Float64Array[];
 }
 
-interface Reading {
+interface ReadQuery {
   readonly kind: "read";
   readonly request: number;
   readonly stream: number;
-  /** 0: of whatever epoch. */
+  /** 0 matches any epoch. */
   readonly epoch: number;
   readonly at: Offset;
   readonly limit: Offset;
   readonly bytesMax: number;
 }
 
-type Question = Survey | Reading;
+type Query = DigestQuery | ReadQuery;
 
-interface Drop {
+interface Truncation {
   readonly slot: Slot;
   readonly epoch: LeaderEpoch;
   readonly from: Offset;
@@ -54,11 +54,11 @@ export class Copies {
   readonly #store: Store;
   readonly #streams: Streams;
   readonly #input: (input: Input) => void;
-  readonly #asked = new Map<number, Question>();
-  /** Questions that found all reader slots taken. */
-  readonly #queued: Question[] = [];
-  /** Drops that found no room, in their order. Their partitions take and show nothing meanwhile. */
-  #drops: Drop[] = [];
+  readonly #inFlight = new Map<number, Query>();
+  /** Queries waiting for a free reader slot. */
+  readonly #queued: Query[] = [];
+  /** Truncations waiting for disk space, in order. Their partitions reject appends and reads. */
+  #truncations: Truncation[] = [];
   #nextId = 1;
 
   constructor(store: Store, streams: Streams, input: (input: Input) => void) {
@@ -68,8 +68,8 @@ export class Copies {
   }
 
   /**
-   * Stages one copy and returns the ticket behind it, or that of the first when it is there already.
-   * Null: there is no room now.
+   * Stages a batch and returns the log position after it. A duplicate returns the position of the
+   * original. Returns null if the store cannot take it now.
    */
   append(
     slot: Slot,
@@ -85,26 +85,26 @@ export class Copies {
     return this.#store.append(stream, epoch, base, count, highWatermark, sync, batch);
   }
 
-  /** Behind everything that is staged. Null: there is no room now. */
+  /** Stages a fence after all staged batches. Returns null if the store cannot take it now. */
   fence(slot: Slot, epoch: LeaderEpoch): Ticket | null {
     return this.#store.fence(this.#streams.of(slot), epoch);
   }
 
   /**
-   * Copies of the epoch and of older ones from `from` on are not seen again, also after a start. It is
-   * said before anything of a later epoch is stored, and may be said again.
+   * Durably removes the batches at or above `from` in `epoch` and earlier epochs. Must precede any
+   * append of a later epoch. Idempotent.
    */
   drop(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
     if (!this.isHeld(slot) && this.#store.drop(this.#streams.of(slot), epoch, from)) return;
-    this.#drops.push({ slot, epoch, from });
+    this.#truncations.push({ slot, epoch, from });
   }
 
-  /** True: a drop waits for room, and until then reads would show orphans. */
+  /** While a truncation waits for disk space, reads would return orphaned batches. */
   isHeld(slot: Slot): boolean {
-    return this.#drops.length > 0 && this.#drops.some((drop) => drop.slot === slot);
+    return this.#truncations.length > 0 && this.#truncations.some((drop) => drop.slot === slot);
   }
 
-  /** Copies of the epoch whose offsets lie from `from` on and below `to`, as far as they are stored. */
+  /** Lists the stored batches of `epoch` with base offsets in [from, to). */
   survey(
     request: number,
     slot: Slot,
@@ -114,116 +114,122 @@ export class Copies {
     level: Level,
   ): void {
     const stream = this.#streams.of(slot);
-    const known = { isCertain: true, pages: [] };
-    this.#ask({ kind: "survey", request, stream, epoch, from, to, level, ...known });
+    const initial = { isCertain: true, pages: [] };
+    this.#enqueue({ kind: "digest", request, stream, epoch, from, to, level, ...initial });
   }
 
-  /** The copy of the epoch that holds the offset. */
+  /** Reads the batch of `epoch` that contains the offset. */
   readCopy(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void {
     const stream = this.#streams.of(slot);
-    this.#ask({ kind: "read", request, stream, epoch, at: base, limit: noLimit, bytesMax: 0 });
+    this.#enqueue({ kind: "read", request, stream, epoch, at: base, limit: noLimit, bytesMax: 0 });
   }
 
-  /** The copies that follow each other from the one that holds `at` on: at least one, if it is there. */
+  /**
+   * Reads consecutive batches, starting with the one that contains `at`, which may exceed
+   * `bytesMax`.
+   */
   readRun(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void {
     const stream = this.#streams.of(slot);
-    const question = { kind: "read", request, stream, epoch: 0, at, limit, bytesMax } as const;
-    if (this.isHeld(slot)) this.#refuse(question);
-    else this.#ask(question);
+    const query = { kind: "read", request, stream, epoch: 0, at, limit, bytesMax } as const;
+    if (this.isHeld(slot)) this.#fail(query);
+    else this.#enqueue(query);
   }
 
-  /** What found no room is tried again. */
+  /** Retries queued truncations and queries. */
   retry(): void {
-    while (this.#drops.length > 0) {
-      const [drop] = this.#drops;
+    while (this.#truncations.length > 0) {
+      const [drop] = this.#truncations;
       const stream = drop === undefined ? null : this.#streams.find(drop.slot);
       if (drop !== undefined && stream !== null)
         if (!this.#store.drop(stream, drop.epoch, drop.from)) break;
-      this.#drops.shift();
+      this.#truncations.shift();
     }
-    let taken = 0;
-    for (const question of this.#queued) {
-      if (!this.#begins(question)) break;
-      taken += 1;
+    let count = 0;
+    for (const query of this.#queued) {
+      if (!this.#trySubmit(query)) break;
+      count += 1;
     }
-    if (taken > 0) this.#queued.splice(0, taken);
+    if (count > 0) this.#queued.splice(0, count);
   }
 
   complete(completion: Completion): void {
-    const question = this.#asked.get(completion.request);
-    if (question === undefined) return;
-    this.#asked.delete(completion.request);
+    const query = this.#inFlight.get(completion.request);
+    if (query === undefined) return;
+    this.#inFlight.delete(completion.request);
     const isOk = completion.status === Status.ok;
-    const taken = this.#store.takeSlot(completion.slot, isOk ? completion.bytes : 0);
-    if (question.kind === "survey") this.#page(question, isOk ? taken : null, completion);
+    const data = this.#store.takeSlot(completion.slot, isOk ? completion.bytes : 0);
+    if (query.kind === "digest") this.#addDigestPage(query, isOk ? data : null, completion);
     else
       this.#input({
         kind: "copy-read",
-        request: question.request,
-        outcome: answerOf(completion, taken),
+        request: query.request,
+        outcome: outcomeOf(completion, data),
       });
   }
 
-  #page(survey: Survey, page: Uint8Array | null, completion: Completion): void {
-    if (page === null) survey.isCertain = false;
+  #addDigestPage(query: DigestQuery, page: Uint8Array | null, completion: Completion): void {
+    if (page === null) query.isCertain = false;
     else {
       const numbers = new Float64Array(page.buffer, page.byteOffset, page.byteLength / 8);
-      if (numbers[0] !== 1) survey.isCertain = false;
-      if (numbers.length > 1) survey.pages.push(numbers.subarray(1));
-      survey.from = offset(completion.nextOffset);
-      if (survey.from < survey.to) return this.#ask(survey);
+      if (numbers[0] !== 1) query.isCertain = false;
+      if (numbers.length > 1) query.pages.push(numbers.subarray(1));
+      query.from = offset(completion.nextOffset);
+      if (query.from < query.to) return this.#enqueue(query);
     }
     this.#input({
       kind: "surveyed",
-      request: survey.request,
-      outcome: { digest: joined(survey.pages), isCertain: survey.isCertain },
+      request: query.request,
+      outcome: { digest: concatenate(query.pages), isCertain: query.isCertain },
     });
   }
 
-  #ask(question: Question): void {
-    if (this.#queued.length === 0 && this.#begins(question)) return;
-    if (this.#queued.length < diskRequestsQueuedMax) this.#queued.push(question);
-    else this.#refuse(question);
+  #enqueue(query: Query): void {
+    if (this.#queued.length === 0 && this.#trySubmit(query)) return;
+    if (this.#queued.length < diskRequestsQueuedMax) this.#queued.push(query);
+    else this.#fail(query);
   }
 
-  /** False: all slots are taken. */
-  #begins(question: Question): boolean {
+  /** Returns false if all reader slots are busy. */
+  #trySubmit(query: Query): boolean {
     const id = this.#nextId;
-    const status = this.#submit(question, id);
+    const status = this.#submit(query, id);
     if (status === Status.busy) return false;
     if (status === Status.ok) {
       this.#nextId = id === 0xffffffff ? 1 : id + 1;
-      this.#asked.set(id, question);
-    } else this.#refuse(question);
+      this.#inFlight.set(id, query);
+    } else this.#fail(query);
     return true;
   }
 
-  #submit(question: Question, id: number): number {
-    const { stream } = question;
-    if (question.kind === "survey") {
-      const { epoch, from, to, level } = question;
+  #submit(query: Query, id: number): number {
+    const { stream } = query;
+    if (query.kind === "digest") {
+      const { epoch, from, to, level } = query;
       return this.#store.digestLater(id, stream, epoch, from, to, level === "os");
     }
-    const { epoch, at, limit, bytesMax } = question;
+    const { epoch, at, limit, bytesMax } = query;
     return this.#store.copyLater(id, stream, epoch, at, limit, bytesMax);
   }
 
-  /** The partition is deleted, the store closes, or too many wait. Told when the caller is done. */
-  #refuse(question: Question): void {
+  /**
+   * Fails the query asynchronously: the partition is gone, the store is closing or the queue is
+   * full.
+   */
+  #fail(query: Query): void {
     setImmediate(() => {
-      if (question.kind === "survey")
+      if (query.kind === "digest")
         this.#input({
           kind: "surveyed",
-          request: question.request,
+          request: query.request,
           outcome: { digest: noDigest, isCertain: false },
         });
       else
-        this.#input({ kind: "copy-read", request: question.request, outcome: { kind: "failed" } });
+        this.#input({ kind: "copy-read", request: query.request, outcome: { kind: "failed" } });
     });
   }
 }
 
-function joined(pages: readonly Float64Array[]): Float64Array {
+function concatenate(pages: readonly Float64Array[]): Float64Array {
   const [first = noDigest] = pages;
   if (pages.length < 2) return first;
   const digest = new Float64Array(pages.reduce((length, page) => length + page.length, 0));
@@ -235,13 +241,13 @@ function joined(pages: readonly Float64Array[]): Float64Array {
   return digest;
 }
 
-/** Status of a read that brought no batch: an error of the medium is never "absent". */
-function answerOf({ status, nextOffset }: Completion, batch: Uint8Array): CopyOutcome {
+/** An I/O error is never reported as "absent". */
+function outcomeOf({ status, nextOffset }: Completion, batch: Uint8Array): CopyOutcome {
   switch (status) {
     case Status.ok:
-      // One is there that reaches beyond the limit.
+      // The batch exists but extends beyond the limit.
       if (batch.byteLength === 0) return { kind: "failed" };
-      return { kind: "ok", copy: copyOf(batch, nextOffset) };
+      return { kind: "ok", copy: replicaBatchOf(batch, nextOffset) };
     case Status.absent:
     case Status.out_of_range:
       return { kind: "absent" };
@@ -252,7 +258,7 @@ function answerOf({ status, nextOffset }: Completion, batch: Uint8Array): CopyOu
   }
 }
 
-function copyOf(batch: Uint8Array, end: number): BatchCopy {
+function replicaBatchOf(batch: Uint8Array, end: number): BatchCopy {
   const view = new DataView(batch.buffer, batch.byteOffset, batchHeaderBytes);
   const base = batchBaseOffset(view, 0);
   return { base: offset(base), count: end - base, checksum: batchCrc(view, 0), batch };

@@ -1,24 +1,23 @@
-// Which stream of the store a partition is, by its slot, and back. Everything that works on the data
-// thread's store shares one of these.
+// Maps partition slots to the store's stream ids and back. All users of a store share one instance.
 
 import { assert } from "../../base/assert.ts";
 import type { Slot } from "../../base/ids.ts";
 
 const none = 0xffffffff;
-const slotsAtStart = 64;
+const initialCapacity = 64;
 
 export class Streams {
-  #streams = new Uint32Array(slotsAtStart).fill(none);
-  /** For what the store reports on its own. */
+  #streams = new Uint32Array(initialCapacity).fill(none);
+  /** The reverse mapping, for retention and corruption events. */
   readonly #slots = new Map<number, Slot>();
 
   bind(slot: Slot, stream: number): void {
     if (slot >= this.#streams.length) {
       let capacity = this.#streams.length;
       while (capacity <= slot) capacity *= 2;
-      const wider = new Uint32Array(capacity).fill(none);
-      wider.set(this.#streams);
-      this.#streams = wider;
+      const grown = new Uint32Array(capacity).fill(none);
+      grown.set(this.#streams);
+      this.#streams = grown;
     }
     this.#streams[slot] = stream;
     this.#slots.set(stream, slot);
@@ -31,7 +30,7 @@ export class Streams {
     this.#streams[slot] = none;
   }
 
-  /** Null: the partition is not open in the store, or is deleted. */
+  /** Returns null if the partition is not open or was deleted. */
   find(slot: Slot): number | null {
     const stream = this.#streams[slot] ?? none;
     return stream === none ? null : stream;

@@ -1,4 +1,4 @@
-// Partitions that nobody owns, and the bytes of those that somebody does, on a real store.
+// Removal of orphaned partitions and per-partition size accounting, on a real store.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -19,8 +19,8 @@ import { buildBatch } from "../../wire/records.ts";
 import { Disk } from "./disk.ts";
 
 const topics = [1, 2].map((n) => topicId(Buffer.alloc(16, n).toString("base64url")));
-const [kept, gone] = topics as [TopicId, TopicId]; // proof: two lines above
-/** More than a few steps of the sweep. */
+const [liveTopic, deletedTopic] = topics as [TopicId, TopicId]; // proof: two ids were just created
+/** Enough that a sweep takes several steps. */
 const partitionsPerTopic = 700;
 const batch = new Uint8Array(
   buildBatch([{ timestamp: 1, key: null, value: new Uint8Array(500), headers: [] }]),
@@ -38,13 +38,13 @@ beforeAll(() => {
 
 afterAll(() => rmSync(path, { recursive: true }));
 
-interface Opened {
+interface TestNode {
   readonly directory: Directory;
   readonly disk: Disk;
   readonly inputs: Input[];
 }
 
-function open(name: string): Opened {
+function open(name: string): TestNode {
   const directory = Directory.open(library, join(path, name), {
     segmentBytes: 1024 * 1024,
     ringBytes: 1024 * 1024,
@@ -68,38 +68,38 @@ function open(name: string): Opened {
       throw new Error(`the disk failed: ${number}`);
     },
     damaged: () => {
-      throw new Error("the disk is damaged");
+      throw new Error("unexpected corruption");
     },
   });
   return { directory, disk, inputs };
 }
 
-async function until(holds: () => boolean): Promise<void> {
-  while (!holds()) await new Promise((resolve) => setImmediate(resolve));
+async function until(condition: () => boolean): Promise<void> {
+  while (!condition()) await new Promise((resolve) => setImmediate(resolve));
 }
 
-function append({ disk }: Opened, at: number, base: number): void {
+function append({ disk }: TestNode, at: number, base: number): void {
   disk.copies.append(slot(at), leaderEpoch(1), offset(base), 1, offset(base), true, batch);
 }
 
-const ownsKept = (topic: TopicId, partition: PartitionIndex): boolean =>
-  topic === kept && partition < partitionsPerTopic;
+const isOwned = (topic: TopicId, partition: PartitionIndex): boolean =>
+  topic === liveTopic && partition < partitionsPerTopic;
 
-function sweepAll({ disk, directory }: Opened, streams: number): void {
+function sweepAll({ disk, directory }: TestNode, streams: number): void {
   const steps = Math.ceil((2 * partitionsPerTopic) / 256);
-  for (let step = 0; step < steps; step += 1) disk.sweep(ownsKept);
+  for (let step = 0; step < steps; step += 1) disk.sweep(isOwned);
   expect(directory.log.stats()["streams"]).toBe(streams);
 }
 
-test("disk: a sweep deletes what nobody owns, over all steps, and nothing else", async () => {
+test("disk: a multi-step sweep deletes exactly the orphaned partitions", async () => {
   let node = open("sweep");
   for (let index = 0; index < partitionsPerTopic; index += 1) {
-    node.disk.open(slot(2 * index), kept, partitionIndex(index));
-    node.disk.open(slot(2 * index + 1), gone, partitionIndex(index));
+    node.disk.open(slot(2 * index), liveTopic, partitionIndex(index));
+    node.disk.open(slot(2 * index + 1), deletedTopic, partitionIndex(index));
   }
   append(node, 0, 0);
   append(node, 1, 0);
-  // Nothing of it is told to this life: as if the process had ended before.
+  // Simulates a crash between the topic's deletion and the removal of its data.
   node.directory.close(true);
   node = open("sweep");
   expect(node.directory.log.stats()["streams"]).toBe(2 * partitionsPerTopic);
@@ -107,20 +107,20 @@ test("disk: a sweep deletes what nobody owns, over all steps, and nothing else",
   node.directory.close(true);
   node = open("sweep");
   sweepAll(node, partitionsPerTopic);
-  node.disk.open(slot(0), kept, partitionIndex(0));
+  node.disk.open(slot(0), liveTopic, partitionIndex(0));
   await until(() => node.inputs.some((input) => input.kind === "opened"));
   const opened = node.inputs.find((input) => input.kind === "opened");
   expect(opened?.kind === "opened" && opened.partition?.end).toBe(offset(1));
-  // A partition that goes without having been opened in this life.
+  // Removing a partition that was not opened since the restart triggers a sweep.
   node.disk.remove(slot(5));
   for (let step = 0; step < 10; step += 1) node.disk.sweep(() => false);
   expect(node.directory.log.stats()["streams"]).toBe(0);
   node.directory.close(true);
 });
 
-test("disk: the bytes of a partition fall after a trim", async () => {
+test("disk: a partition's size shrinks after a trim", async () => {
   const node = open("bytes");
-  node.disk.open(slot(3), kept, partitionIndex(0));
+  node.disk.open(slot(3), liveTopic, partitionIndex(0));
   for (let base = 0; base < 10; base += 1) append(node, 3, base);
   const bytes = node.disk.bytesOf(slot(3));
   expect(bytes).toBeGreaterThanOrEqual(10 * batch.byteLength);
@@ -132,15 +132,15 @@ test("disk: the bytes of a partition fall after a trim", async () => {
   node.directory.close(true);
 });
 
-test("disk: a trim that finds no room is made when there is some", async () => {
+test("disk: a trim that fails for lack of space is retried", async () => {
   const node = open("trims");
   const { log } = node.directory;
-  node.disk.open(slot(3), kept, partitionIndex(0));
+  node.disk.open(slot(3), liveTopic, partitionIndex(0));
   append(node, 3, 0);
   log.trim = () => false;
   node.disk.trim(slot(3), offset(1));
   Reflect.deleteProperty(log, "trim");
   append(node, 3, 1);
-  await until(() => log.openStream(kept, partitionIndex(0))?.logStart === 1);
+  await until(() => log.openStream(liveTopic, partitionIndex(0))?.logStart === 1);
   node.directory.close(true);
 });
