@@ -3,12 +3,12 @@
 // in a Float64Array, so the summaries of a whole request need no allocation.
 
 /** Numbers per batch. */
-export const factStride = 16;
+export const summaryStride = 16;
 
 /** Index of each field within a summary. */
-export const Fact = {
+export const BatchSummary = {
   /** Bits of `BatchError`, or 0. After a size, magic or CRC error the other fields may be unset. */
-  flaws: 0,
+  errors: 0,
   /** Size of the whole batch according to its length field. */
   bytes: 1,
   /** Bits of `Attribute`, as an unsigned number. */
@@ -31,8 +31,8 @@ export const Fact = {
   firstBadRecord: 15,
 } as const;
 
-/** Bits of `Fact.flaws`. */
-export const Flaw = {
+/** Bits of `BatchSummary.errors`. */
+export const BatchError = {
   /** Fewer than 61 bytes, or a length field that is below 49 or reaches past the end. */
   size: 1,
   magic: 2,

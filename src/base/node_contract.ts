@@ -48,7 +48,7 @@ export interface Call<Q = unknown, R = unknown> extends Caller {
    * Summaries of a Produce request's batches, in wire order (see batch_summary.ts); empty for other
    * APIs. Valid only during the step.
    */
-  readonly facts: Float64Array;
+  readonly summaries: Float64Array;
   /**
    * Results for the batches whose records the host validated, keyed by the start of their summary;
    * null means valid. The core cannot decompress, so it rejects a compressed batch without one.

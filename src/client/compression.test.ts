@@ -12,9 +12,9 @@ describe("client: compression", () => {
     test(`client: a compressed batch is sound and opens to the same records (${codec})`, () => {
       const packed = compressBatch(batch, codec);
       expect(packed.length).toBeLessThan(batch.length / 2);
-      const facts = new Float64Array(16);
-      checkBatch(packed, 0, packed.length, facts, 0);
-      expect(facts[0]).toBe(0);
+      const summary = new Float64Array(16);
+      checkBatch(packed, 0, packed.length, summary, 0);
+      expect(summary[0]).toBe(0);
       const view = new DataView(packed.buffer);
       expect(batchAttributes(view, 0)).toBe(Codec[codec]);
       const opened = decompressSection(packed.subarray(batchHeaderBytes), Codec[codec]);

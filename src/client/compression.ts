@@ -5,7 +5,7 @@ import { gunzipSync, gzipSync, zstdCompressSync, zstdDecompressSync } from "node
 import type * as WasmCodecs from "@platformatic/wasm-utils/bundled";
 import { Codec } from "../base/batch_summary.ts";
 import { decompressedBatchBytesMax } from "../base/limits.ts";
-import { batchHeaderBytes, withSection } from "../wire/batch.ts";
+import { batchHeaderBytes, replaceRecords } from "../wire/batch.ts";
 
 export type Compression = "none" | "gzip" | "zstd";
 export const compressions: readonly Compression[] = ["none", "gzip", "zstd"];
@@ -15,7 +15,9 @@ export function compressBatch(batch: Uint8Array, compression: Compression): Uint
   if (compression === "none") return batch;
   const records = batch.subarray(batchHeaderBytes);
   const section = compression === "gzip" ? gzipSync(records) : zstdCompressSync(records);
-  return section.length < records.length ? withSection(batch, section, Codec[compression]) : batch;
+  return section.length < records.length
+    ? replaceRecords(batch, section, Codec[compression])
+    : batch;
 }
 
 /** A fetched batch is malformed, or decompresses to more than 128 MiB. */

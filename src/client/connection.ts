@@ -10,10 +10,10 @@ import { decodeResponse } from "../wire/codec.ts";
 import {
   decodeResponseHeader,
   encodeRequestFrame,
-  frameHeadBytes,
+  framePrefixBytes,
   frameSize,
 } from "../wire/frame.ts";
-import { DecodeRefusal } from "../wire/refusal.ts";
+import { DecodeRejection } from "../wire/rejection.ts";
 import { Writer } from "../wire/writer.ts";
 import { KafkaError, TlsMismatch, Unreachable } from "./errors.ts";
 
@@ -163,7 +163,7 @@ export class Connection {
       deadline: performance.now() + this.#options.requestTimeoutMs + waitMs,
       complete: (bytes, supported, bodyStart) => {
         const response = decodeResponse(api, supported, bytes, bodyStart, bytes.length);
-        if (response instanceof DecodeRefusal) {
+        if (response instanceof DecodeRejection) {
           const error = new Unreachable(this.address, `sent a malformed ${api.name} response`);
           reject(error);
           this.#fail(error);
@@ -307,7 +307,7 @@ export class Connection {
     // Only this response can have a different version than its request; see #negotiate.
     if (pending.api === apis.ApiVersions && frame[5] === ErrorCode.UNSUPPORTED_VERSION) version = 0;
     const header = decodeResponseHeader(pending.api, version, frame, 0, frame.length);
-    if (header instanceof DecodeRefusal || header.correlationId !== pending.correlationId) {
+    if (header instanceof DecodeRejection || header.correlationId !== pending.correlationId) {
       const error = new Unreachable(this.address, "sent a response out of order");
       pending.fail(error);
       this.#fail(error);
@@ -344,7 +344,7 @@ const tlsMajor = 3;
  * Splits incoming bytes into frames. Each frame has its own buffer, so views into it stay valid.
  */
 class FrameDecoder {
-  readonly #head = new Uint8Array(frameHeadBytes);
+  readonly #head = new Uint8Array(framePrefixBytes);
   #headFilled = 0;
   #body: Uint8Array | null = null;
   #bodyFilled = 0;
@@ -362,13 +362,13 @@ class FrameDecoder {
     while (this.#chunk.length > 0) {
       if (this.#body === null) {
         this.#headFilled += this.#fill(this.#head, this.#headFilled);
-        if (this.#headFilled < frameHeadBytes) return null;
-        const size = frameSize(this.#head, 0, frameHeadBytes, responseBytesMax);
-        if (size < frameHeadBytes + 4) {
+        if (this.#headFilled < framePrefixBytes) return null;
+        const size = frameSize(this.#head, 0, framePrefixBytes, responseBytesMax);
+        if (size < framePrefixBytes + 4) {
           this.#chunk = this.#chunk.subarray(this.#chunk.length);
           return this.#head[0] === tlsAlert && this.#head[1] === tlsMajor ? "tls" : "invalid";
         }
-        this.#body = new Uint8Array(size - frameHeadBytes);
+        this.#body = new Uint8Array(size - framePrefixBytes);
         this.#bodyFilled = 0;
         this.#headFilled = 0;
       }

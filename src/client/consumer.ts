@@ -24,7 +24,7 @@ import {
 } from "../wire/batch.ts";
 import { crc32c } from "../wire/crc32c.ts";
 import { readRecords } from "../wire/records.ts";
-import { DecodeRefusal } from "../wire/refusal.ts";
+import { DecodeRejection } from "../wire/rejection.ts";
 import { CorruptBatchError, decompressSection } from "./compression.ts";
 import { isRetriable, isStale, KafkaError, Unreachable, WrongUse } from "./errors.ts";
 import { Copysets, type Source } from "./copysets.ts";
@@ -469,7 +469,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     const section = bytes.subarray(at + batchHeaderBytes, at + size);
     const decompressed = decompressAt(location, section, attributes & Attribute.codecMask);
     const all = readRecords(bytes.subarray(at), decompressed);
-    if (all instanceof DecodeRefusal)
+    if (all instanceof DecodeRejection)
       throw new CorruptBatchError(`${location}: a record is malformed`);
     const { position, end } = state;
     const outside = (offset: number): boolean =>

@@ -25,7 +25,7 @@ const flushing = `
   };
   const connection = host.addConnection(client);
   host.request({ connection, order: 0, apiKey: 18, version: 3, correlationId: 0, clientId: "t", host: "", port: 0,
-    clientAddress: "t", request: { clientSoftwareName: "t", clientSoftwareVersion: "1" }, facts: new Float64Array(0), receivedMs: 0 });
+    clientAddress: "t", request: { clientSoftwareName: "t", clientSoftwareVersion: "1" }, summaries: new Float64Array(0), receivedMs: 0 });
   console.log("step over");
   host.flush();
 `;

@@ -25,7 +25,7 @@ import {
 import type { Call, Effects, Input, ReadPart } from "../base/node_contract.ts";
 import { DataNode } from "../core/node/node.ts";
 import type { Settings } from "../base/settings.ts";
-import type { Copies } from "./disk/replica_store.ts";
+import type { ReplicaStore } from "./disk/replica_store.ts";
 import { ResponseErrors } from "./observability/response_errors.ts";
 import type { Disk } from "./disk/disk.ts";
 import { ExitCode } from "./lifecycle/exit.ts";
@@ -36,7 +36,7 @@ import type { ProduceRequest } from "../../proto/kafka/00_produce.ts";
 import { ProduceValidator } from "./validation/produce_validator.ts";
 
 const produceKey = 0;
-const noFacts = new Float64Array(0);
+const noSummaries = new Float64Array(0);
 
 /** A Call with its arrival time. */
 export interface ReceivedCall extends Call {
@@ -86,7 +86,10 @@ export type HostDisk = Pick<
   | "sweep"
   | "trim"
 > & {
-  readonly copies: Pick<Copies, "append" | "drop" | "fence" | "readCopy" | "readRun" | "survey">;
+  readonly replicas: Pick<
+    ReplicaStore,
+    "append" | "drop" | "fence" | "readCopy" | "readRun" | "survey"
+  >;
 };
 
 interface QueuedRead {
@@ -207,10 +210,10 @@ export class Host implements Effects {
   }
 
   /** The entry point for all listeners. A Produce request may reach the broker in a later turn. */
-  request(call: Omit<ReceivedCall, "facts">): void {
+  request(call: Omit<ReceivedCall, "summaries">): void {
     if (call.apiKey !== produceKey)
-      return this.input({ kind: "request", call: { ...call, facts: noFacts } });
-    this.validator.validate(call as Omit<Call<ProduceRequest>, "facts">); // proof: the API key
+      return this.input({ kind: "request", call: { ...call, summaries: noSummaries } });
+    this.validator.validate(call as Omit<Call<ProduceRequest>, "summaries">); // proof: the API key
   }
 
   #whenWritable(bytes: number, submit: () => void): void {
@@ -291,11 +294,11 @@ export class Host implements Effects {
     sync: boolean,
     batch: Uint8Array,
   ): Ticket | null {
-    return this.#disk.copies.append(slot, epoch, base, count, highWatermark, sync, batch);
+    return this.#disk.replicas.append(slot, epoch, base, count, highWatermark, sync, batch);
   }
 
   fence(slot: Slot, epoch: LeaderEpoch): Ticket | null {
-    return this.#disk.copies.fence(slot, epoch);
+    return this.#disk.replicas.fence(slot, epoch);
   }
 
   survey(
@@ -306,19 +309,19 @@ export class Host implements Effects {
     to: Offset,
     level: "os" | "fsync",
   ): void {
-    this.#disk.copies.survey(request, slot, epoch, from, to, level);
+    this.#disk.replicas.survey(request, slot, epoch, from, to, level);
   }
 
   readCopy(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void {
-    this.#disk.copies.readCopy(request, slot, epoch, base);
+    this.#disk.replicas.readCopy(request, slot, epoch, base);
   }
 
   readRun(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void {
-    this.#disk.copies.readRun(request, slot, at, limit, bytesMax);
+    this.#disk.replicas.readRun(request, slot, at, limit, bytesMax);
   }
 
   drop(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
-    this.#disk.copies.drop(slot, epoch, from);
+    this.#disk.replicas.drop(slot, epoch, from);
   }
 
   transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void {

@@ -17,7 +17,7 @@ import {
 import { advertisedAddress, type Config, replicationAddress, watchHost } from "./config/config.ts";
 import type { ControlThread } from "./control/control_thread.ts";
 import { DataPeers } from "./data_peers.ts";
-import { damageFields } from "./disk/corruption.ts";
+import { corruptionFields } from "./disk/corruption.ts";
 import { connectionsWithin } from "./lifecycle/fd_limit.ts";
 import { Disk } from "./disk/disk.ts";
 import { ExitCode, FatalError } from "./lifecycle/exit.ts";
@@ -264,12 +264,12 @@ class Node {
     });
     disk.attach({
       input: (input) => host.input(input),
-      stepping: () => host.stepping,
-      space: (isWritable) => this.#logDiskState(isWritable),
-      progressed: () => host.progressed(),
-      failed: (number) =>
+      isStepping: () => host.stepping,
+      onWritableChange: (isWritable) => this.#logDiskState(isWritable),
+      onProgress: () => host.progressed(),
+      onFailure: (number) =>
         this.#fatal(new FatalError(ExitCode.diskFailed, diskFailure(config, number))),
-      damaged: (completion, slot) => this.#reportCorruption(completion, slot),
+      onCorruption: (completion, slot) => this.#reportCorruption(completion, slot),
     });
     this.#ticker = new Pace(
       (now, intervalMs) => this.#tick(now, intervalMs),
@@ -408,7 +408,7 @@ class Node {
     this.#log.error("corruption", {
       topic: (slot === null ? undefined : image.slotTopic(slot)?.name) ?? "",
       partition: slot === null ? -1 : image.slotPartition(slot),
-      ...damageFields("log", at),
+      ...corruptionFields("log", at),
     });
   }
 

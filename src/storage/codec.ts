@@ -2,7 +2,7 @@
 // may call them once it has loaded the library.
 
 import { assert } from "../base/assert.ts";
-import { factStride } from "../base/batch_summary.ts";
+import { summaryStride } from "../base/batch_summary.ts";
 import { layouts, Status } from "./abi.gen.ts";
 import { library } from "./library.ts";
 
@@ -10,7 +10,13 @@ const byteCount = new Uint32Array(new ArrayBuffer(layouts.ByteCount.size));
 
 /** Writes the summary of `batch`, which may be any bytes, to `summaries` starting at `at`. */
 export function summarizeBatch(batch: Uint8Array, summaries: Float64Array, at: number): void {
-  const status = library().pyralog_batch_check(batch, batch, summaries, summaries, at / factStride);
+  const status = library().pyralog_batch_check(
+    batch,
+    batch,
+    summaries,
+    summaries,
+    at / summaryStride,
+  );
   assert(status === Status.ok, "the summary fits in its array");
 }
 

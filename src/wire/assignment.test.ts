@@ -17,6 +17,9 @@ test("wire: a malformed assignment decodes as empty (truncated, huge count, nega
     expect(assignmentOf(bytes.subarray(0, end))).toEqual([]);
   expect(assignmentOf(Uint8Array.of(0, 0, 0x7f, 255, 255, 255, 0, 0, 0, 0))).toEqual([]);
   // A topic length of -10 would otherwise read the same partitions 2^31 times.
-  const looping = Buffer.from("0000 7fffffff 0000 00000001 00000001 fff6".replaceAll(" ", ""), "hex");
+  const looping = Buffer.from(
+    "0000 7fffffff 0000 00000001 00000001 fff6".replaceAll(" ", ""),
+    "hex",
+  );
   expect(assignmentOf(looping)).toEqual([]);
 });

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { Attribute, Fact, factStride, Flaw } from "../base/batch_summary.ts";
+import { Attribute, BatchSummary, summaryStride, BatchError } from "../base/batch_summary.ts";
 import {
   batchAttributes,
   batchBaseOffset,
@@ -19,15 +19,15 @@ import {
   stampCrc,
 } from "./batch.ts";
 import { buildBatch, findRecord, type NewRecord, readBatch, type StoredRecord } from "./records.ts";
-import { isRefused } from "./refusal.ts";
+import { isRejected } from "./rejection.ts";
 
 const now = 1_700_000_000_000;
 const utf8 = new TextEncoder();
 
 function summarize(bytes: Uint8Array, start = 0, end = bytes.length): Float64Array {
-  const facts = new Float64Array(factStride);
-  checkBatch(bytes, start, end, facts, 0);
-  return facts;
+  const summary = new Float64Array(summaryStride);
+  checkBatch(bytes, start, end, summary, 0);
+  return summary;
 }
 
 function viewOf(bytes: Uint8Array): DataView {
@@ -59,7 +59,7 @@ function wrapRecords(body: readonly number[], count: number, attributes = 0): Ui
 }
 
 function errorsOf(bytes: Uint8Array): number {
-  return summarize(bytes)[Fact.flaws] ?? -1;
+  return summarize(bytes)[BatchSummary.errors] ?? -1;
 }
 
 describe("wire: the batch check", () => {
@@ -78,22 +78,22 @@ describe("wire: the batch check", () => {
       baseSequence: 1000,
       attributes: Attribute.transactional,
     });
-    const expected = new Float64Array(factStride);
-    expected[Fact.bytes] = bytes.length;
-    expected[Fact.attributes] = Attribute.transactional;
-    expected[Fact.lastOffsetDelta] = 2;
-    expected[Fact.baseTimestamp] = now + 5;
-    expected[Fact.maxTimestamp] = now + 9;
-    expected[Fact.producerId] = 2 ** 40;
-    expected[Fact.producerEpoch] = 4;
-    expected[Fact.baseSequence] = 1000;
-    expected[Fact.recordsCount] = 3;
-    expected[Fact.lowestTimestamp] = now - 3;
-    expected[Fact.highestTimestamp] = now + 9;
-    expected[Fact.firstWithoutKey] = 1;
-    expected[Fact.partitionLeaderEpoch] = 9;
-    expected[Fact.baseOffset] = 77;
-    expected[Fact.firstBadRecord] = -1;
+    const expected = new Float64Array(summaryStride);
+    expected[BatchSummary.bytes] = bytes.length;
+    expected[BatchSummary.attributes] = Attribute.transactional;
+    expected[BatchSummary.lastOffsetDelta] = 2;
+    expected[BatchSummary.baseTimestamp] = now + 5;
+    expected[BatchSummary.maxTimestamp] = now + 9;
+    expected[BatchSummary.producerId] = 2 ** 40;
+    expected[BatchSummary.producerEpoch] = 4;
+    expected[BatchSummary.baseSequence] = 1000;
+    expected[BatchSummary.recordsCount] = 3;
+    expected[BatchSummary.lowestTimestamp] = now - 3;
+    expected[BatchSummary.highestTimestamp] = now + 9;
+    expected[BatchSummary.firstWithoutKey] = 1;
+    expected[BatchSummary.partitionLeaderEpoch] = 9;
+    expected[BatchSummary.baseOffset] = 77;
+    expected[BatchSummary.firstBadRecord] = -1;
     expect(summarize(bytes)).toEqual(expected);
   });
 
@@ -101,27 +101,29 @@ describe("wire: the batch check", () => {
     const bytes = batchOf(2);
     const framed = new Uint8Array(bytes.length + 20).fill(0xee);
     framed.set(bytes, 10);
-    const facts = new Float64Array(factStride * 3).fill(7);
-    checkBatch(framed, 10, 10 + bytes.length, facts, factStride);
-    expect(facts[factStride]).toBe(0);
-    expect([...facts.subarray(factStride, factStride * 2)]).toEqual([...summarize(bytes)]);
-    expect([facts[factStride - 1], facts[factStride * 2]]).toEqual([7, 7]);
+    const summary = new Float64Array(summaryStride * 3).fill(7);
+    checkBatch(framed, 10, 10 + bytes.length, summary, summaryStride);
+    expect(summary[summaryStride]).toBe(0);
+    expect([...summary.subarray(summaryStride, summaryStride * 2)]).toEqual([...summarize(bytes)]);
+    expect([summary[summaryStride - 1], summary[summaryStride * 2]]).toEqual([7, 7]);
   });
 
   test("wire: truncation is a size error, and trailing bytes count as a second batch", () => {
     const bytes = batchOf(2);
     for (let end = 0; end < bytes.length; end += 1) {
-      const facts = summarize(bytes, 0, end);
-      expect(facts[Fact.flaws]).toBe(Flaw.size);
-      expect([facts[Fact.firstWithoutKey], facts[Fact.firstBadRecord]]).toEqual([-1, -1]);
+      const summary = summarize(bytes, 0, end);
+      expect(summary[BatchSummary.errors]).toBe(BatchError.size);
+      expect([summary[BatchSummary.firstWithoutKey], summary[BatchSummary.firstBadRecord]]).toEqual(
+        [-1, -1],
+      );
     }
     const longer = new Uint8Array(bytes.length + 1);
     longer.set(bytes);
-    expect(errorsOf(longer)).toBe(Flaw.severalBatches);
-    expect(summarize(longer)[Fact.bytes]).toBe(bytes.length);
+    expect(errorsOf(longer)).toBe(BatchError.severalBatches);
+    expect(summarize(longer)[BatchSummary.bytes]).toBe(bytes.length);
     for (const length of [-2147483648, -1, 0, 48, 2147483647]) {
       viewOf(bytes).setInt32(8, length);
-      expect(errorsOf(bytes)).toBe(Flaw.size);
+      expect(errorsOf(bytes)).toBe(BatchError.size);
     }
   });
 
@@ -129,10 +131,10 @@ describe("wire: the batch check", () => {
     const bytes = batchOf(2);
     for (let at = 0; at < bytes.length; at += 1) {
       bytes[at] = (bytes[at] ?? 0) ^ 4;
-      const flaws = errorsOf(bytes) & ~Flaw.unsafeInt64;
-      if (at >= 17) expect(flaws).toBe(Flaw.crc);
-      else if (at === 16) expect(flaws).toBe(Flaw.magic);
-      else expect(flaws & Flaw.crc).toBe(0);
+      const errors = errorsOf(bytes) & ~BatchError.unsafeInt64;
+      if (at >= 17) expect(errors).toBe(BatchError.crc);
+      else if (at === 16) expect(errors).toBe(BatchError.magic);
+      else expect(errors & BatchError.crc).toBe(0);
       bytes[at] = (bytes[at] ?? 0) ^ 4;
     }
     expect(errorsOf(bytes)).toBe(0);
@@ -141,17 +143,20 @@ describe("wire: the batch check", () => {
   test("wire: the header is summarized even if the CRC is wrong", () => {
     const bytes = batchOf(2);
     bytes[bytes.length - 1] = 0x7f;
-    const facts = summarize(bytes);
-    expect(facts[Fact.flaws]).toBe(Flaw.crc);
-    expect([facts[Fact.bytes], facts[Fact.recordsCount]]).toEqual([bytes.length, 2]);
+    const summary = summarize(bytes);
+    expect(summary[BatchSummary.errors]).toBe(BatchError.crc);
+    expect([summary[BatchSummary.bytes], summary[BatchSummary.recordsCount]]).toEqual([
+      bytes.length,
+      2,
+    ]);
   });
 
   test("wire: an int64 beyond 2^53 is an error and the largest safe one is not (each field and sign)", () => {
     for (const at of [0, 27, 43]) {
       for (const [value, error] of [
-        [2n ** 53n, Flaw.unsafeInt64],
-        [-(2n ** 53n), Flaw.unsafeInt64],
-        [2n ** 63n - 1n, Flaw.unsafeInt64],
+        [2n ** 53n, BatchError.unsafeInt64],
+        [-(2n ** 53n), BatchError.unsafeInt64],
+        [2n ** 63n - 1n, BatchError.unsafeInt64],
         [2n ** 53n - 1n, 0],
         [1n - 2n ** 53n, 0],
       ] as const) {
@@ -167,11 +172,13 @@ describe("wire: the batch check", () => {
     const ordinary = batchOf(1);
     const unsafe = [0x7e, 0, ...zigzag(2n ** 53n - BigInt(now)), 0, 1, 1, 0];
     unsafe[0] = (unsafe.length - 1) * 2;
-    expect(errorsOf(wrapRecords(unsafe, 1))).toBe(Flaw.unsafeInt64);
+    expect(errorsOf(wrapRecords(unsafe, 1))).toBe(BatchError.unsafeInt64);
     const edge = [0x7e, 0, ...zigzag(2n ** 53n - BigInt(now) - 1n), 0, 1, 1, 0];
     edge[0] = (edge.length - 1) * 2;
     expect(errorsOf(wrapRecords(edge, 1))).toBe(0);
-    expect(summarize(wrapRecords(edge, 1))[Fact.highestTimestamp]).toBe(Number.MAX_SAFE_INTEGER);
+    expect(summarize(wrapRecords(edge, 1))[BatchSummary.highestTimestamp]).toBe(
+      Number.MAX_SAFE_INTEGER,
+    );
     // The base is far below zero and the delta beyond 2^53: their sum is fine.
     const offsetting = [0x7e, 0, ...zigzag(2n ** 53n + 100n), 0, 1, 1, 0];
     offsetting[0] = (offsetting.length - 1) * 2;
@@ -179,7 +186,7 @@ describe("wire: the batch check", () => {
     viewOf(bytes).setBigInt64(27, -(2n ** 52n));
     stampCrc(bytes, viewOf(bytes), 0);
     expect(errorsOf(bytes)).toBe(0);
-    expect(summarize(bytes)[Fact.highestTimestamp]).toBe(2 ** 52 + 100);
+    expect(summarize(bytes)[BatchSummary.highestTimestamp]).toBe(2 ** 52 + 100);
     expect(errorsOf(ordinary)).toBe(0);
   });
 
@@ -187,44 +194,44 @@ describe("wire: the batch check", () => {
   const good = [0x0c, 0, 0, 0, 1, 1, 0];
   const cases: readonly (readonly [string, readonly number[], number, number, number])[] = [
     ["one good record", good, 1, 0, -1],
-    ["fewer records than counted", good, 2, Flaw.records, 1],
-    ["more records than counted", [...good, ...good], 1, Flaw.records, -1],
+    ["fewer records than counted", good, 2, BatchError.records, 1],
+    ["more records than counted", [...good, ...good], 1, BatchError.records, -1],
     ["no records, none counted", [], 0, 0, -1],
-    ["no records, one counted", [], 1, Flaw.records, 0],
-    ["a negative count", good, -1, Flaw.records, -1],
-    ["offset delta 1 first", [0x0c, 0, 0, 2, 1, 1, 0], 1, Flaw.records, 0],
-    ["the same delta twice", [...good, ...good], 2, Flaw.records, 1],
+    ["no records, one counted", [], 1, BatchError.records, 0],
+    ["a negative count", good, -1, BatchError.records, -1],
+    ["offset delta 1 first", [0x0c, 0, 0, 2, 1, 1, 0], 1, BatchError.records, 0],
+    ["the same delta twice", [...good, ...good], 2, BatchError.records, 1],
     ["consecutive deltas", [...good, 0x0c, 0, 0, 2, 1, 1, 0], 2, 0, -1],
-    ["length 0", [0x00], 1, Flaw.records, 0],
-    ["length -1", [0x01], 1, Flaw.records, 0],
-    ["length past the batch", [0x0e, 0, 0, 0, 1, 1, 0], 1, Flaw.records, 0],
-    ["length short of the record", [0x0a, 0, 0, 0, 1, 1, 0], 1, Flaw.records, 0],
-    ["bytes left in the record", [0x0e, 0, 0, 0, 1, 1, 0, 0], 1, Flaw.records, 0],
-    ["key length -2", [0x0c, 0, 0, 0, 3, 1, 0], 1, Flaw.records, 0],
-    ["key past the record", [0x0c, 0, 0, 0, 8, 1, 0], 1, Flaw.records, 0],
-    ["value length -2", [0x0c, 0, 0, 0, 1, 3, 0], 1, Flaw.records, 0],
-    ["header count -1", [0x0c, 0, 0, 0, 1, 1, 1], 1, Flaw.records, 0],
-    ["header count past the record", [0x0c, 0, 0, 0, 1, 1, 2], 1, Flaw.records, 0],
-    ["header without key", [0x10, 0, 0, 0, 1, 1, 2, 1, 1], 1, Flaw.records, 0],
+    ["length 0", [0x00], 1, BatchError.records, 0],
+    ["length -1", [0x01], 1, BatchError.records, 0],
+    ["length past the batch", [0x0e, 0, 0, 0, 1, 1, 0], 1, BatchError.records, 0],
+    ["length short of the record", [0x0a, 0, 0, 0, 1, 1, 0], 1, BatchError.records, 0],
+    ["bytes left in the record", [0x0e, 0, 0, 0, 1, 1, 0, 0], 1, BatchError.records, 0],
+    ["key length -2", [0x0c, 0, 0, 0, 3, 1, 0], 1, BatchError.records, 0],
+    ["key past the record", [0x0c, 0, 0, 0, 8, 1, 0], 1, BatchError.records, 0],
+    ["value length -2", [0x0c, 0, 0, 0, 1, 3, 0], 1, BatchError.records, 0],
+    ["header count -1", [0x0c, 0, 0, 0, 1, 1, 1], 1, BatchError.records, 0],
+    ["header count past the record", [0x0c, 0, 0, 0, 1, 1, 2], 1, BatchError.records, 0],
+    ["header without key", [0x10, 0, 0, 0, 1, 1, 2, 1, 1], 1, BatchError.records, 0],
     ["header with empty key", [0x10, 0, 0, 0, 1, 1, 2, 0, 1], 1, 0, -1],
     ["record attributes", [0x0c, 1, 0, 0, 1, 1, 0], 1, 0, -1],
-    ["attributes, then malformed", [0x0c, 1, 0, 0, 1, 1, 0, 0], 2, Flaw.records, 1],
+    ["attributes, then malformed", [0x0c, 1, 0, 0, 1, 1, 0, 0], 2, BatchError.records, 1],
   ];
-  for (const [name, body, count, flaws, bad] of cases) {
+  for (const [name, body, count, errors, bad] of cases) {
     test(`wire: records are validated (${name})`, () => {
-      const facts = summarize(wrapRecords(body, count));
-      expect(facts[Fact.flaws]).toBe(flaws);
-      expect(facts[Fact.firstBadRecord]).toBe(bad);
+      const summary = summarize(wrapRecords(body, count));
+      expect(summary[BatchSummary.errors]).toBe(errors);
+      expect(summary[BatchSummary.firstBadRecord]).toBe(bad);
     });
   }
 
   test("wire: the records of a compressed batch are skipped (codecs 1 to 7)", () => {
     for (let codec = 1; codec <= 7; codec += 1) {
-      const facts = summarize(wrapRecords([0xff, 0xff, 0xff], 5, codec));
-      expect(facts[Fact.flaws]).toBe(0);
-      expect(facts[Fact.lowestTimestamp]).toBe(-1);
-      expect(facts[Fact.highestTimestamp]).toBe(-1);
-      expect(facts[Fact.firstWithoutKey]).toBe(-1);
+      const summary = summarize(wrapRecords([0xff, 0xff, 0xff], 5, codec));
+      expect(summary[BatchSummary.errors]).toBe(0);
+      expect(summary[BatchSummary.lowestTimestamp]).toBe(-1);
+      expect(summary[BatchSummary.highestTimestamp]).toBe(-1);
+      expect(summary[BatchSummary.firstWithoutKey]).toBe(-1);
     }
   });
 
@@ -240,11 +247,14 @@ describe("wire: the batch check", () => {
         if (fixesCrc && batchBytes(view, 0) <= bytes.length && batchBytes(view, 0) >= 61) {
           stampCrc(bytes, view, 0);
         }
-        const facts = summarize(bytes);
-        expect(facts.every((field) => Number.isFinite(field))).toBe(true);
+        const summary = summarize(bytes);
+        expect(summary.every((field) => Number.isFinite(field))).toBe(true);
         const records = readBatch(bytes);
-        if (facts[Fact.flaws] === 0 && Number.isSafeInteger(facts[Fact.maxTimestamp]))
-          expect(isRefused(records)).toBe(batchAttributes(view, 0) % 8 > 0);
+        if (
+          summary[BatchSummary.errors] === 0 &&
+          Number.isSafeInteger(summary[BatchSummary.maxTimestamp])
+        )
+          expect(isRejected(records)).toBe(batchAttributes(view, 0) % 8 > 0);
       },
     );
     fc.assert(property, { seed: 5, numRuns: 20_000 });
@@ -278,7 +288,7 @@ describe("wire: building batches", () => {
     const records = fc.array(record, { minLength: 1, maxLength: 20 });
     const property = fc.property(records, fc.nat(2 ** 31), (input, baseOffset) => {
       const bytes = buildBatch(input, { baseOffset });
-      expect(summarize(bytes)[Fact.flaws]).toBe(0);
+      expect(summarize(bytes)[BatchSummary.errors]).toBe(0);
       const expected: StoredRecord[] = input.map((one, i) => ({ ...one, offset: baseOffset + i }));
       expect(readBatch(bytes)).toEqual(expected);
     });
@@ -300,7 +310,7 @@ describe("wire: building batches", () => {
     expect(errorsOf(bytes)).toBe(0);
     expect(batchMaxTimestamp(view, 0)).toBe(now + 50_000);
     const records = readBatch(bytes);
-    if (isRefused(records)) throw new Error(records.refusal);
+    if (isRejected(records)) throw new Error(records.reason);
     expect(records.map((one) => one.timestamp)).toEqual([now + 50_000, now + 50_000]);
   });
 
@@ -329,13 +339,13 @@ describe("wire: building batches", () => {
   test("wire: readBatch rejects a compressed, truncated or legacy batch", () => {
     const bytes = batchOf(2);
     for (let end = 0; end < bytes.length; end += 1) {
-      expect(isRefused(readBatch(bytes, 0, end))).toBe(true);
+      expect(isRejected(readBatch(bytes, 0, end))).toBe(true);
     }
     bytes[22] = 4;
-    expect(isRefused(readBatch(bytes))).toBe(true);
+    expect(isRejected(readBatch(bytes))).toBe(true);
     bytes[22] = 0;
     bytes[16] = 1;
-    expect(isRefused(readBatch(bytes))).toBe(true);
+    expect(isRejected(readBatch(bytes))).toBe(true);
   });
 });
 
@@ -357,7 +367,7 @@ describe("wire: timestamp lookup within a batch", () => {
         const bytes = buildBatch(input, { baseOffset });
         if (isAppendTime) stampAppendTime(bytes, viewOf(bytes), 0, now + 5);
         const records = readBatch(bytes);
-        if (isRefused(records)) throw new Error(records.refusal);
+        if (isRejected(records)) throw new Error(records.reason);
         const remaining = records.filter((one) => one.offset >= baseOffset + from);
         const locate = (one: StoredRecord | undefined) =>
           one === undefined ? null : { offset: one.offset, timestamp: one.timestamp };
@@ -378,13 +388,16 @@ describe("wire: timestamp lookup within a batch", () => {
     const body = (delta: number) => [6 * 2, 0, 0, ...zigzag(BigInt(delta)), 1, 1, 0];
     const find = (bytes: Uint8Array) => findRecord(bytes, "max-timestamp", -1, 0);
     expect(find(wrapRecords(body(0), 1))).toEqual({ offset: 0, timestamp: now });
-    for (const delta of [-1, -5, 1, 60]) expect(isRefused(find(wrapRecords(body(delta), 1)))).toBe(true);
-    expect(isRefused(find(wrapRecords(body(0), 2)))).toBe(true);
-    expect(isRefused(find(wrapRecords(body(0), 1, 1)))).toBe(true);
-    expect(isRefused(find(wrapRecords([...body(0), ...body(0)].slice(0, 12), 2)))).toBe(true);
-    expect(isRefused(findRecord(wrapRecords([...body(0), 9], 1), "timestamp", now + 1, 0))).toBe(true);
+    for (const delta of [-1, -5, 1, 60])
+      expect(isRejected(find(wrapRecords(body(delta), 1)))).toBe(true);
+    expect(isRejected(find(wrapRecords(body(0), 2)))).toBe(true);
+    expect(isRejected(find(wrapRecords(body(0), 1, 1)))).toBe(true);
+    expect(isRejected(find(wrapRecords([...body(0), ...body(0)].slice(0, 12), 2)))).toBe(true);
+    expect(isRejected(findRecord(wrapRecords([...body(0), 9], 1), "timestamp", now + 1, 0))).toBe(
+      true,
+    );
     const bytes = batchOf(3);
     for (let end = 0; end < bytes.length; end += 1)
-      expect(isRefused(find(bytes.subarray(0, end)))).toBe(true);
+      expect(isRejected(find(bytes.subarray(0, end)))).toBe(true);
   });
 });

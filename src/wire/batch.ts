@@ -16,13 +16,13 @@
 // validation keeps such batches out of the log.
 
 import { assert } from "../base/assert.ts";
-import { Attribute, Fact, Flaw, factStride } from "../base/batch_summary.ts";
+import { Attribute, BatchSummary, BatchError, summaryStride } from "../base/batch_summary.ts";
 import { crc32c } from "./crc32c.ts";
 import { Varints } from "./varints.ts";
 
 export const batchHeaderBytes = 61;
 /** Base offset and length field, which batchLength does not count (Kafka's LOG_OVERHEAD). */
-export const batchHeadBytes = 12;
+export const batchPrefixBytes = 12;
 const crcStart = 21;
 export const batchMagic = 2;
 
@@ -43,7 +43,7 @@ export function batchBaseOffset(view: DataView, at: number): number {
 
 /** Bytes of the whole batch. */
 export function batchBytes(view: DataView, at: number): number {
-  return view.getInt32(at + 8) + batchHeadBytes;
+  return view.getInt32(at + 8) + batchPrefixBytes;
 }
 
 export function batchLeaderEpoch(view: DataView, at: number): number {
@@ -154,7 +154,7 @@ export function stampProducer(
  * Returns a new batch with the header of `batch` and the records in `section`, which is compressed
  * with `codec`. Pass `count` if records were removed; the offset range stays, as after compaction.
  */
-export function withSection(
+export function replaceRecords(
   batch: Uint8Array,
   section: Uint8Array,
   codec: number,
@@ -164,7 +164,7 @@ export function withSection(
   bytes.set(batch.subarray(0, batchHeaderBytes));
   bytes.set(section, batchHeaderBytes);
   const view = new DataView(bytes.buffer);
-  view.setInt32(8, bytes.length - batchHeadBytes);
+  view.setInt32(8, bytes.length - batchPrefixBytes);
   view.setUint16(21, (batchAttributes(view, 0) & ~Attribute.codecMask) | codec);
   if (options.count !== undefined) view.setInt32(57, options.count);
   stampCrc(bytes, view, 0, options.checksum);
@@ -180,53 +180,54 @@ export function checkBatch(
   bytes: Uint8Array,
   start: number,
   end: number,
-  facts: Float64Array,
+  summaries: Float64Array,
   at: number,
 ): void {
   assert(start >= 0 && start <= end, "a batch starts before it ends");
-  assert(at + factStride <= facts.length, "the summary fits in its array");
-  facts.fill(0, at, at + factStride);
-  facts[at + Fact.firstWithoutKey] = -1;
-  facts[at + Fact.firstBadRecord] = -1;
-  facts[at + Fact.lowestTimestamp] = -1;
-  facts[at + Fact.highestTimestamp] = -1;
+  assert(at + summaryStride <= summaries.length, "the summary fits in its array");
+  summaries.fill(0, at, at + summaryStride);
+  summaries[at + BatchSummary.firstWithoutKey] = -1;
+  summaries[at + BatchSummary.firstBadRecord] = -1;
+  summaries[at + BatchSummary.lowestTimestamp] = -1;
+  summaries[at + BatchSummary.highestTimestamp] = -1;
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-  let flaws = 0;
-  if (end - start > 16 && batchMagicOf(view, start) !== batchMagic) flaws |= Flaw.magic;
+  let errors = 0;
+  if (end - start > 16 && batchMagicOf(view, start) !== batchMagic) errors |= BatchError.magic;
   const size = end - start < batchHeaderBytes ? 0 : batchBytes(view, start);
   if (size < batchHeaderBytes || size > end - start) {
-    facts[at + Fact.flaws] = flaws | Flaw.size;
+    summaries[at + BatchSummary.errors] = errors | BatchError.size;
     return;
   }
-  if (size < end - start) flaws |= Flaw.severalBatches;
-  if (batchCrc(view, start) !== crc32c(bytes, start + crcStart, start + size)) flaws |= Flaw.crc;
-  if (fillHeader(view, start, facts, at)) flaws |= Flaw.unsafeInt64;
-  facts[at + Fact.bytes] = size;
+  if (size < end - start) errors |= BatchError.severalBatches;
+  if (batchCrc(view, start) !== crc32c(bytes, start + crcStart, start + size))
+    errors |= BatchError.crc;
+  if (fillHeader(view, start, summaries, at)) errors |= BatchError.unsafeInt64;
+  summaries[at + BatchSummary.bytes] = size;
   const compressed = (batchAttributes(view, start) & Attribute.codecMask) !== 0;
-  if (!compressed && (flaws & (Flaw.magic | Flaw.crc)) === 0) {
-    flaws |= checkRecords(new RecordCursor(bytes.subarray(start, start + size)), facts, at);
+  if (!compressed && (errors & (BatchError.magic | BatchError.crc)) === 0) {
+    errors |= checkRecords(new RecordCursor(bytes.subarray(start, start + size)), summaries, at);
   }
-  facts[at + Fact.flaws] = flaws;
+  summaries[at + BatchSummary.errors] = errors;
 }
 
 /** Fills in the header fields. Returns true if an int64 that must be exact had to be rounded. */
-function fillHeader(view: DataView, start: number, facts: Float64Array, at: number): boolean {
+function fillHeader(view: DataView, start: number, summaries: Float64Array, at: number): boolean {
   const rounded = (position: number) =>
     view.getInt32(position) * 4294967296 + view.getUint32(position + 4);
   const baseOffset = rounded(start);
   const baseTimestamp = rounded(start + 27);
   const maxTimestamp = rounded(start + 35);
   const producerId = rounded(start + 43);
-  facts[at + Fact.attributes] = batchAttributes(view, start);
-  facts[at + Fact.lastOffsetDelta] = batchLastOffsetDelta(view, start);
-  facts[at + Fact.baseTimestamp] = baseTimestamp;
-  facts[at + Fact.maxTimestamp] = maxTimestamp;
-  facts[at + Fact.producerId] = producerId;
-  facts[at + Fact.producerEpoch] = batchProducerEpoch(view, start);
-  facts[at + Fact.baseSequence] = batchBaseSequence(view, start);
-  facts[at + Fact.recordsCount] = batchRecordsCount(view, start);
-  facts[at + Fact.partitionLeaderEpoch] = batchLeaderEpoch(view, start);
-  facts[at + Fact.baseOffset] = baseOffset;
+  summaries[at + BatchSummary.attributes] = batchAttributes(view, start);
+  summaries[at + BatchSummary.lastOffsetDelta] = batchLastOffsetDelta(view, start);
+  summaries[at + BatchSummary.baseTimestamp] = baseTimestamp;
+  summaries[at + BatchSummary.maxTimestamp] = maxTimestamp;
+  summaries[at + BatchSummary.producerId] = producerId;
+  summaries[at + BatchSummary.producerEpoch] = batchProducerEpoch(view, start);
+  summaries[at + BatchSummary.baseSequence] = batchBaseSequence(view, start);
+  summaries[at + BatchSummary.recordsCount] = batchRecordsCount(view, start);
+  summaries[at + BatchSummary.partitionLeaderEpoch] = batchLeaderEpoch(view, start);
+  summaries[at + BatchSummary.baseOffset] = baseOffset;
   return !(
     Number.isSafeInteger(baseOffset) &&
     Number.isSafeInteger(baseTimestamp) &&
@@ -235,26 +236,26 @@ function fillHeader(view: DataView, start: number, facts: Float64Array, at: numb
 }
 
 /** Fills in the record fields of the summary and returns the error bits. */
-function checkRecords(cursor: RecordCursor, facts: Float64Array, at: number): number {
+function checkRecords(cursor: RecordCursor, summaries: Float64Array, at: number): number {
   let lowest = Number.POSITIVE_INFINITY;
   let highest = Number.NEGATIVE_INFINITY;
-  let flaws = 0;
+  let errors = 0;
   while (cursor.next() && cursor.offsetDelta === cursor.index) {
-    if (!cursor.hasKey && facts[at + Fact.firstWithoutKey] === -1) {
-      facts[at + Fact.firstWithoutKey] = cursor.index;
+    if (!cursor.hasKey && summaries[at + BatchSummary.firstWithoutKey] === -1) {
+      summaries[at + BatchSummary.firstWithoutKey] = cursor.index;
     }
     if (cursor.createTime === -1) continue;
-    if (!Number.isSafeInteger(cursor.createTime)) flaws |= Flaw.unsafeInt64;
+    if (!Number.isSafeInteger(cursor.createTime)) errors |= BatchError.unsafeInt64;
     lowest = Math.min(lowest, cursor.createTime);
     highest = Math.max(highest, cursor.createTime);
   }
   if (lowest <= highest) {
-    facts[at + Fact.lowestTimestamp] = lowest;
-    facts[at + Fact.highestTimestamp] = highest;
+    summaries[at + BatchSummary.lowestTimestamp] = lowest;
+    summaries[at + BatchSummary.highestTimestamp] = highest;
   }
   const hasBadRecord = cursor.index < cursor.count;
-  if (hasBadRecord) facts[at + Fact.firstBadRecord] = cursor.index;
-  return hasBadRecord || cursor.isMalformed ? flaws | Flaw.records : flaws;
+  if (hasBadRecord) summaries[at + BatchSummary.firstBadRecord] = cursor.index;
+  return hasBadRecord || cursor.isMalformed ? errors | BatchError.records : errors;
 }
 
 /** Iterates over the records of a batch without allocating per record. Accepts untrusted bytes. */

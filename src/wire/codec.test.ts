@@ -13,7 +13,7 @@ import {
 } from "../../proto/records/consumer_protocol.ts";
 import { apis } from "./apis.ts";
 import {
-  codecText,
+  codecSource,
   decodeMessage,
   decodeRequest,
   decodeResponse,
@@ -24,7 +24,7 @@ import {
   encodeVersioned,
   versionOf,
 } from "./codec.ts";
-import { type DecodeFault, isRefused, refusalOf } from "./refusal.ts";
+import { type RejectionReason, isRejected, rejectionFromError } from "./rejection.ts";
 import { readString, readUuid, writeUuid } from "./text.ts";
 import { holeBytesMin, Writer } from "./writer.ts";
 
@@ -40,13 +40,13 @@ const Small = message("Small", {
 });
 
 /** Decodes `bytes` as `Names` and returns the rejection reason, or null on success. */
-function refusal(version: number, ...bytes: number[]): DecodeFault | null {
+function reasonOf(version: number, ...bytes: number[]): RejectionReason | null {
   const decoded = decodeMessage(Names, version, Uint8Array.from(bytes));
-  return isRefused(decoded) ? decoded.refusal : null;
+  return isRejected(decoded) ? decoded.reason : null;
 }
 
 describe("wire: malformed input", () => {
-  const cases: readonly (readonly [string, number, readonly number[], DecodeFault | null])[] = [
+  const cases: readonly (readonly [string, number, readonly number[], RejectionReason | null])[] = [
     ["no bytes", 1, [], "truncated"],
     ["empty array", 1, [1, 0], null],
     ["null array", 1, [0, 0], "null"],
@@ -75,16 +75,16 @@ describe("wire: malformed input", () => {
   ];
   for (const [name, version, bytes, expected] of cases) {
     test(`wire: decoding validates its input (${name}, v${version})`, () => {
-      expect(refusal(version, ...bytes)).toBe(expected);
+      expect(reasonOf(version, ...bytes)).toBe(expected);
     });
   }
 
   test("wire: the number of tagged fields is limited", () => {
     const tags = (count: number) => Array.from({ length: count }, (_, tag) => [tag + 4, 0]).flat();
-    expect(refusal(1, 1, taggedFieldsMax, ...tags(taggedFieldsMax))).toBe(null);
-    expect(refusal(1, 1, taggedFieldsMax + 1, ...tags(taggedFieldsMax + 1))).toBe("tags");
-    expect(refusal(2, 1, taggedFieldsMax, ...tags(taggedFieldsMax))).toBe(null);
-    expect(refusal(2, 1, taggedFieldsMax + 1, ...tags(taggedFieldsMax + 1))).toBe("tags");
+    expect(reasonOf(1, 1, taggedFieldsMax, ...tags(taggedFieldsMax))).toBe(null);
+    expect(reasonOf(1, 1, taggedFieldsMax + 1, ...tags(taggedFieldsMax + 1))).toBe("tags");
+    expect(reasonOf(2, 1, taggedFieldsMax, ...tags(taggedFieldsMax))).toBe(null);
+    expect(reasonOf(2, 1, taggedFieldsMax + 1, ...tags(taggedFieldsMax + 1))).toBe("tags");
   });
 
   test("wire: strings are limited to Kafka's maximum length", () => {
@@ -95,7 +95,7 @@ describe("wire: malformed input", () => {
       writer.position = at + length + 1;
       return decodeMessage(Names, 1, writer.written());
     };
-    expect(isRefused(named(stringBytesMax))).toBe(false);
+    expect(isRejected(named(stringBytesMax))).toBe(false);
     expect(named(stringBytesMax + 1)).toMatchObject({ reason: "string" });
   });
 
@@ -106,17 +106,17 @@ describe("wire: malformed input", () => {
     for (const count of [requestElementsMax, requestElementsMax + 1]) {
       view.setInt32(0, count);
       const decoded = decodeRequest(numbers, 0, bytes, 0, count + 4);
-      expect(isRefused(decoded)).toBe(count > requestElementsMax);
-      expect(isRefused(decodeMessage(Small, 0, bytes, 0, count + 4))).toBe(false);
+      expect(isRejected(decoded)).toBe(count > requestElementsMax);
+      expect(isRejected(decodeMessage(Small, 0, bytes, 0, count + 4))).toBe(false);
     }
   });
 
   test("wire: trailing bytes are ignored, as in Kafka", () => {
-    expect(refusal(1, 1, 0, 0xff, 0xff)).toBe(null);
+    expect(reasonOf(1, 1, 0, 0xff, 0xff)).toBe(null);
   });
 
   test("wire: an unexpected exception is rethrown", () => {
-    expect(() => refusalOf(new TypeError("a bug"))).toThrow(TypeError);
+    expect(() => rejectionFromError(new TypeError("a bug"))).toThrow(TypeError);
   });
 });
 
@@ -163,7 +163,7 @@ describe("wire: int64 values beyond 2^53", () => {
   };
   function partitionOf(bytes: Uint8Array): unknown {
     const decoded = decodeRequest(apis.Fetch, 18, bytes, 0, bytes.length);
-    return isRefused(decoded) ? decoded.refusal : decoded.topics[0]?.partitions[0];
+    return isRejected(decoded) ? decoded.reason : decoded.topics[0]?.partitions[0];
   }
 
   test("wire: an offset that is only compared saturates (2^53, 2^63-1, -2^63)", () => {
@@ -192,7 +192,7 @@ describe("wire: int64 values beyond 2^53", () => {
       topics: [],
     });
     const bytes = writer.written();
-    expect(isRefused(decodeRequest(apis.OffsetCommit, 2, bytes, 0, bytes.length))).toBe(false);
+    expect(isRejected(decodeRequest(apis.OffsetCommit, 2, bytes, 0, bytes.length))).toBe(false);
     new DataView(bytes.buffer).setBigInt64(bytes.length - 12, 2n ** 53n);
     const decoded = decodeRequest(apis.OffsetCommit, 2, bytes, 0, bytes.length);
     expect(decoded).toMatchObject({ retentionTimeMs: Number.MAX_SAFE_INTEGER });
@@ -331,7 +331,7 @@ describe("wire: version-prefixed records", () => {
     bytes[1] = 9;
     expect(decodeVersioned(ConsumerProtocolAssignment, Uint8Array.from(bytes))).toEqual(assigned);
     const negative = Uint8Array.from([0xff, 0xff, ...bytes.slice(2)]);
-    expect(isRefused(decodeVersioned(ConsumerProtocolSubscription, negative))).toBe(true);
+    expect(isRejected(decodeVersioned(ConsumerProtocolSubscription, negative))).toBe(true);
   });
 });
 
@@ -399,7 +399,7 @@ describe("wire: views and writers", () => {
     encodeResponse(apis.Fetch, 11, writer, response(Uint8Array.from([1, 2, 3])));
     const bytes = writer.written();
     const decoded = decodeResponse(apis.Fetch, 11, bytes, 0, bytes.length);
-    if (isRefused(decoded)) throw new Error(decoded.refusal);
+    if (isRejected(decoded)) throw new Error(decoded.reason);
     const records = decoded.responses[0]?.partitions[1]?.records;
     expect(records?.buffer).toBe(bytes.buffer as ArrayBuffer); // proof: the writer makes no shared buffer
     expect([...(records ?? [])]).toEqual([1, 2, 3]);
@@ -432,7 +432,7 @@ describe("wire: views and writers", () => {
   });
 
   test("wire: generated codecs are named in stack traces", () => {
-    const text = codecText(apis.Produce.request, 9, "encode");
+    const text = codecSource(apis.Produce.request, 9, "encode");
     expect(text).toEndWith("//# sourceURL=ProduceRequest.v9.encode");
   });
 });

@@ -8,11 +8,11 @@
 import { assert, AssertionError } from "../base/assert.ts";
 import { noTopicId } from "../base/ids.ts";
 import type { Api, Fields, Message, Struct } from "../../proto/schema.ts";
-import { decoderText } from "./compile_decode.ts";
-import { encoderText } from "./compile_encode.ts";
-import { type AnyMessage, checkTable, hasVersion, isFlexible } from "./layout.ts";
+import { decoderSource } from "./compile_decode.ts";
+import { encoderSource } from "./compile_encode.ts";
+import { type AnyMessage, checkSchema, hasVersion, isFlexible } from "./layout.ts";
 import { Reader } from "./reader.ts";
-import { type DecodeRefusal, fail, refusalOf, refuse } from "./refusal.ts";
+import { type DecodeRejection, fail, rejectionFromError, rejection } from "./rejection.ts";
 import { readString, readUuid, writeUuid } from "./text.ts";
 import { Writer } from "./writer.ts";
 
@@ -30,7 +30,7 @@ const codecs = new Map<AnyMessage, readonly Codec[]>();
 function codecOf(message: AnyMessage, version: number): Codec {
   let versions = codecs.get(message);
   if (versions === undefined) {
-    checkTable(message);
+    checkSchema(message);
     const count = message.versions[1] - message.versions[0] + 1;
     versions = Array.from({ length: count }, () => ({ decode: null, encode: null }));
     codecs.set(message, versions);
@@ -41,7 +41,7 @@ function codecOf(message: AnyMessage, version: number): Codec {
 }
 
 /** Returns the generated JavaScript source of a codec, with a sourceURL for stack traces. */
-export function codecText(
+export function codecSource(
   message: AnyMessage,
   version: number,
   direction: "decode" | "encode",
@@ -52,8 +52,8 @@ export function codecText(
   const root = message.root.spec;
   const text =
     direction === "decode"
-      ? decoderText(root, version, flexible)
-      : encoderText(name, root, version, flexible);
+      ? decoderSource(root, version, flexible)
+      : encoderSource(name, root, version, flexible);
   return `"use strict";\nreturn ${text}\n//# sourceURL=${name}.${direction}`;
 }
 
@@ -64,15 +64,15 @@ function bug(message: string): never {
 const noBytes = new Uint8Array(0);
 
 function compileDecode(message: AnyMessage, version: number): Decode {
-  const text = codecText(message, version, "decode");
+  const text = codecSource(message, version, "decode");
   const make = new Function("fail", "readString", "readUuid", "noBytes", "noTopicId", text);
-  return make(fail, readString, readUuid, noBytes, noTopicId) as Decode; // proof: decoderText
+  return make(fail, readString, readUuid, noBytes, noTopicId) as Decode; // proof: decoderSource
 }
 
 function compileEncode(message: AnyMessage, version: number): Encode {
-  const text = codecText(message, version, "encode");
+  const text = codecSource(message, version, "encode");
   const make = new Function("bug", "writeUuid", "noTopicId", text);
-  return make(bug, writeUuid, noTopicId) as Encode; // proof: encoderText
+  return make(bug, writeUuid, noTopicId) as Encode; // proof: encoderSource
 }
 
 const reader = new Reader();
@@ -87,7 +87,7 @@ function decode<F extends Fields>(
   start: number,
   end: number,
   elementsMax?: number,
-): Struct<F> | DecodeRefusal {
+): Struct<F> | DecodeRejection {
   assert(start >= 0 && start <= end, "a message starts before it ends");
   assert(end <= bytes.length, "a message ends within its bytes");
   const codec = codecOf(message, version);
@@ -96,7 +96,7 @@ function decode<F extends Fields>(
   try {
     return run(reader, start, end) as Struct<F>; // proof: generated from this schema
   } catch (error) {
-    return refusalOf(error);
+    return rejectionFromError(error);
   }
 }
 
@@ -119,7 +119,7 @@ export function decodeMessage<F extends Fields>(
   bytes: Uint8Array,
   start = 0,
   end = bytes.length,
-): Struct<F> | DecodeRefusal {
+): Struct<F> | DecodeRejection {
   return decode(message, version, bytes, start, end, unlimited);
 }
 
@@ -130,7 +130,7 @@ export function decodeRequest<Q extends Fields, R extends Fields>(
   bytes: Uint8Array,
   start: number,
   end: number,
-): Struct<Q> | DecodeRefusal {
+): Struct<Q> | DecodeRejection {
   return decode(api.request, version, bytes, start, end);
 }
 
@@ -149,7 +149,7 @@ export function decodeResponse<Q extends Fields, R extends Fields>(
   bytes: Uint8Array,
   start: number,
   end: number,
-): Struct<R> | DecodeRefusal {
+): Struct<R> | DecodeRejection {
   return decode(api.response, version, bytes, start, end, unlimited);
 }
 
@@ -187,11 +187,11 @@ export function versionOf(bytes: Uint8Array): number {
 export function decodeVersioned<F extends Fields>(
   message: Message<F>,
   bytes: Uint8Array,
-): Struct<F> | DecodeRefusal {
+): Struct<F> | DecodeRejection {
   let version = versionOf(bytes);
   if (version > message.versions[1] && version < 0x8000 && message.forward) {
     version = message.versions[1];
   }
-  if (!hasVersion(message, version)) return refuse("version");
+  if (!hasVersion(message, version)) return rejection("version");
   return decode(message, version, bytes, 2, bytes.length);
 }

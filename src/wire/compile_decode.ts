@@ -23,7 +23,7 @@ import { Source } from "./source.ts";
 /** Longest array that is allocated at its full length at once; longer ones grow. */
 const preallocatedMax = 4096;
 
-export function decoderText(root: FieldSpec, version: number, flexible: boolean): string {
+export function decoderSource(root: FieldSpec, version: number, flexible: boolean): string {
   const generator = new DecoderGenerator(version, flexible);
   const value = generator.struct(root);
   generator.source.line(`return ${value};`);

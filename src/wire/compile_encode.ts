@@ -11,7 +11,7 @@ import {
   elementOf,
   fixedBytes,
   inlineMembers,
-  isLive,
+  isPresent,
   isNullable,
   membersOf,
   taggedMembers,
@@ -19,7 +19,7 @@ import {
 } from "./layout.ts";
 import { Source } from "./source.ts";
 
-export function encoderText(
+export function encoderSource(
   name: string,
   root: FieldSpec,
   version: number,
@@ -56,7 +56,7 @@ class EncoderGenerator {
   struct(field: FieldSpec, value: string, path: string): void {
     const { source } = this;
     for (const [name, member] of membersOf(field)) {
-      if (isLive(member, this.#version) || member.ignorable) continue;
+      if (isPresent(member, this.#version) || member.ignorable) continue;
       const text = `${path}.${name} is not in this version`;
       source.line(`if (!(${isDefault(member, `${value}.${name}`)})) bug("${text}");`);
     }

@@ -9,7 +9,7 @@ import {
   encodeResponseFrame,
   frameSize,
 } from "./frame.ts";
-import { isRefused } from "./refusal.ts";
+import { isRejected } from "./rejection.ts";
 import { Writer } from "./writer.ts";
 
 function headerOf(bytes: readonly number[]): ReturnType<typeof decodeRequestHeader> {
@@ -46,8 +46,8 @@ describe("wire: request headers", () => {
     expect(headerOf([0, 3, 0, 9, 0, 0, 0, 5, 0, 0, 1, 7, 2, 1, 1])).toMatchObject({
       bodyStart: 15,
     });
-    expect(isRefused(headerOf([0, 3, 0, 9, 0, 0, 0, 5, 0, 0]))).toBe(true);
-    expect(isRefused(headerOf([0, 3, 0, 9, 0, 0, 0, 5, 0, 0, 1, 7, 9, 1]))).toBe(true);
+    expect(isRejected(headerOf([0, 3, 0, 9, 0, 0, 0, 5, 0, 0]))).toBe(true);
+    expect(isRejected(headerOf([0, 3, 0, 9, 0, 0, 0, 5, 0, 0, 1, 7, 9, 1]))).toBe(true);
   });
 
   test("wire: a header with an unknown key or version still decodes, so the broker can respond", () => {
@@ -72,7 +72,7 @@ describe("wire: request headers", () => {
   test("wire: decoding arbitrary bytes as a header never throws", () => {
     const property = fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
       const header = decodeRequestHeader(bytes, 0, bytes.length);
-      if (!isRefused(header)) expect(header.bodyStart).toBeLessThanOrEqual(bytes.length);
+      if (!isRejected(header)) expect(header.bodyStart).toBeLessThanOrEqual(bytes.length);
     });
     fc.assert(property, { seed: 8, numRuns: 5000 });
   });
@@ -111,7 +111,7 @@ describe("wire: whole frames", () => {
     const head = [0, 0, 0, 9, 0, 0, 0, 1, 0xff, 0xff];
     const tags = (count: number, ...rest: readonly number[]) => headerOf([...head, count, ...rest]);
     expect(tags(2, 1, 1, 99, 0xe8, 0x07, 1, 7)).toMatchObject({ bodyStart: 18 });
-    expect(isRefused(tags(1, 0xe8, 0x07, 8, 0))).toBe(true);
+    expect(isRejected(tags(1, 0xe8, 0x07, 8, 0))).toBe(true);
   });
 
   test("wire: an oversized response is not appended and allocates no more than its limit", () => {
@@ -167,7 +167,7 @@ describe("wire: whole frames", () => {
     const bytes = writer.written();
     const header = decodeResponseHeader(apis.ApiVersions, 3, bytes, 4, bytes.length);
     expect(header).toEqual({ correlationId: 9, bodyStart: 8 });
-    expect(isRefused(decodeResponseHeader(apis.Heartbeat, 4, bytes, 4, 7))).toBe(true);
-    expect(isRefused(decodeResponseHeader(apis.Heartbeat, 4, bytes, 4, 8))).toBe(true);
+    expect(isRejected(decodeResponseHeader(apis.Heartbeat, 4, bytes, 4, 7))).toBe(true);
+    expect(isRejected(decodeResponseHeader(apis.Heartbeat, 4, bytes, 4, 8))).toBe(true);
   });
 });

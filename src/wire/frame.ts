@@ -9,13 +9,13 @@ import type { Api, Fields, Struct } from "../../proto/schema.ts";
 import { type AnyApi, apiOf } from "./apis.ts";
 import { encodeMessage } from "./codec.ts";
 import { Reader } from "./reader.ts";
-import { type DecodeRefusal, fail, refusalOf } from "./refusal.ts";
+import { type DecodeRejection, fail, rejectionFromError } from "./rejection.ts";
 import { readString } from "./text.ts";
 import { type Writer, WriterFull } from "./writer.ts";
 
 const apiVersionsKey = 18;
 /** Size of the length prefix. */
-export const frameHeadBytes = 4;
+export const framePrefixBytes = 4;
 
 /**
  * Returns the size of the frame at `start`, including its length prefix. Returns 0 if the prefix is
@@ -23,12 +23,12 @@ export const frameHeadBytes = 4;
  * connection.
  */
 export function frameSize(bytes: Uint8Array, start: number, end: number, bytesMax: number): number {
-  if (end - start < frameHeadBytes) return 0;
+  if (end - start < framePrefixBytes) return 0;
   const high = ((bytes[start] ?? 0) << 8) | (bytes[start + 1] ?? 0);
   const low = ((bytes[start + 2] ?? 0) << 8) | (bytes[start + 3] ?? 0);
   const length = (high << 16) | low | 0;
   if (length < 1 || length > bytesMax) return -1;
-  return frameHeadBytes + length;
+  return framePrefixBytes + length;
 }
 
 export interface RequestHeader {
@@ -51,12 +51,12 @@ export function decodeRequestHeader(
   bytes: Uint8Array,
   start: number,
   end: number,
-): RequestHeader | DecodeRefusal {
+): RequestHeader | DecodeRejection {
   reader.reset(bytes);
   try {
     return requestHeader(bytes, start, end);
   } catch (error) {
-    return refusalOf(error);
+    return rejectionFromError(error);
   }
 }
 
@@ -92,7 +92,7 @@ export function decodeResponseHeader(
   bytes: Uint8Array,
   start: number,
   end: number,
-): ResponseHeader | DecodeRefusal {
+): ResponseHeader | DecodeRejection {
   reader.reset(bytes);
   try {
     if (end - start < 4) fail("truncated");
@@ -100,7 +100,7 @@ export function decodeResponseHeader(
     const tagged = hasResponseTags(api, version);
     return { correlationId, bodyStart: tagged ? reader.skipTags(start + 4, end) : start + 4 };
   } catch (error) {
-    return refusalOf(error);
+    return rejectionFromError(error);
   }
 }
 
@@ -184,7 +184,7 @@ export function encodeRequestFrame<Q extends Fields, R extends Fields>(
 }
 
 function endFrame(writer: Writer, start: number): void {
-  const length = writer.position - start - frameHeadBytes;
+  const length = writer.position - start - framePrefixBytes;
   assert(length > 0, "a frame holds at least its header");
   writer.view.setInt32(start, length);
 }

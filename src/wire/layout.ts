@@ -16,7 +16,7 @@ export function hasVersion(message: AnyMessage, version: number): boolean {
   return version >= message.versions[0] && version <= message.versions[1];
 }
 
-export function isLive(field: FieldSpec, version: number): boolean {
+export function isPresent(field: FieldSpec, version: number): boolean {
   return field.since <= version && version <= field.until;
 }
 
@@ -47,7 +47,7 @@ export function inlineMembers(
   field: FieldSpec,
   version: number,
 ): readonly (readonly [string, FieldSpec])[] {
-  return membersOf(field).filter(([, f]) => isLive(f, version) && f.tag === null);
+  return membersOf(field).filter(([, f]) => isPresent(f, version) && f.tag === null);
 }
 
 export interface TaggedMember {
@@ -60,7 +60,7 @@ export interface TaggedMember {
 export function taggedMembers(field: FieldSpec, version: number): readonly TaggedMember[] {
   const tagged: TaggedMember[] = [];
   for (const [name, member] of membersOf(field)) {
-    if (member.tag !== null && isLive(member, version)) {
+    if (member.tag !== null && isPresent(member, version)) {
       tagged.push({ name, field: member, tag: member.tag });
     }
   }
@@ -138,7 +138,7 @@ export function defaultOf(field: FieldSpec): unknown {
 }
 
 /** Asserts that the codec supports this schema. Runs when the schema is first used. */
-export function checkTable(message: AnyMessage): void {
+export function checkSchema(message: AnyMessage): void {
   for (let version = message.versions[0]; version <= message.versions[1]; version += 1) {
     checkStruct(message.root.spec, version, isFlexible(message, version), 1);
   }
@@ -148,7 +148,7 @@ function checkStruct(field: FieldSpec, version: number, flexible: boolean, depth
   assert(depth <= nestingMax, "a message nests within the limit");
   for (const [name, member] of membersOf(field)) {
     assert(/^[a-zA-Z][a-zA-Z0-9]*$/.test(name), "a field name is alphanumeric");
-    if (!isLive(member, version)) continue;
+    if (!isPresent(member, version)) continue;
     assert(member.tag === null || flexible, "tagged fields exist in flexible versions only");
     assert(!isNullable(member, version) || fixedBytes(member) === 0, "a number is never null");
     checkField(member, version, flexible, depth + 1);

@@ -146,11 +146,11 @@ const samples: readonly MetadataRecord[] = [
 
 function read(batches: Uint8Array): {
   records: [number, MetadataRecord][];
-  refusal: string | null;
+  reason: string | null;
 } {
   const records: [number, MetadataRecord][] = [];
-  const refusal = readMetadata(batches, (record, index) => records.push([index, record]));
-  return { records, refusal: refusal?.refusal ?? null };
+  const rejection = readMetadata(batches, (record, index) => records.push([index, record]));
+  return { records, reason: rejection?.reason ?? null };
 }
 
 function concat(...batches: Uint8Array[]): Uint8Array {
@@ -166,13 +166,13 @@ describe("wire: metadata records", () => {
   test("every kind round-trips with its log index", () => {
     const first = encodeMetadata(samples.slice(0, 5), 1, 1000);
     const second = encodeMetadata(samples.slice(5), 6, 2000);
-    const { records, refusal } = read(concat(first, second));
-    expect(refusal).toBeNull();
+    const { records, reason } = read(concat(first, second));
+    expect(reason).toBeNull();
     expect(records).toEqual(samples.map((record, i) => [i + 1, record]));
   });
 
   test("empty input has no records", () => {
-    expect(read(new Uint8Array(0))).toEqual({ records: [], refusal: null });
+    expect(read(new Uint8Array(0))).toEqual({ records: [], reason: null });
   });
 
   test("reading stops at the first corrupt batch", () => {
@@ -184,14 +184,14 @@ describe("wire: metadata records", () => {
         [1, {}],
         [2, {}],
       ],
-      refusal: "truncated",
+      reason: "truncated",
     });
   });
 
   test("a batch truncated at any point is rejected", () => {
     const batch = encodeMetadata(samples, 1, 0);
     for (let length = 1; length < batch.length; length += 1) {
-      expect(read(batch.slice(0, length))).toEqual({ records: [], refusal: "truncated" });
+      expect(read(batch.slice(0, length))).toEqual({ records: [], reason: "truncated" });
     }
   });
 
@@ -203,28 +203,31 @@ describe("wire: metadata records", () => {
     ["an empty value", [], "version"],
     ["a long varint", [1, 0x80, 0x80, 0x80, 0x80, 0x80, 1], "varint"],
   ];
-  for (const [what, value, refusal] of unsupported) {
+  for (const [what, value, reason] of unsupported) {
     test(`an unsupported value is rejected (${what})`, () => {
       const batch = buildBatch([{ key: null, value: new Uint8Array(value), timestamp: 0 }]);
-      expect(read(batch)).toEqual({ records: [], refusal });
+      expect(read(batch)).toEqual({ records: [], reason });
     });
   }
 
   test("a record without a value is rejected", () => {
-    expect(read(buildBatch([{ key: null, value: null, timestamp: 0 }])).refusal).toBe("null");
+    expect(read(buildBatch([{ key: null, value: null, timestamp: 0 }])).reason).toBe("null");
   });
 
   test("corrupt bytes with a valid CRC never throw", () => {
     const original = encodeMetadata(samples, 1, 0);
     fc.assert(
       fc.property(
-        fc.array(fc.tuple(fc.nat(original.length - 1), fc.nat(255)), { minLength: 1, maxLength: 4 }),
+        fc.array(fc.tuple(fc.nat(original.length - 1), fc.nat(255)), {
+          minLength: 1,
+          maxLength: 4,
+        }),
         (flips) => {
           const batch = new Uint8Array(original);
           for (const [at, value] of flips) if (at >= 21) batch[at] = value;
           stampCrc(batch, new DataView(batch.buffer), 0);
-          const { records, refusal } = read(batch);
-          expect(refusal === null ? records.length : -1).toBeLessThanOrEqual(samples.length);
+          const { records, reason } = read(batch);
+          expect(reason === null ? records.length : -1).toBeLessThanOrEqual(samples.length);
         },
       ),
       { numRuns: 2000 },

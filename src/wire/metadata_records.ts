@@ -3,10 +3,10 @@
 
 import { type MetadataRecord, metadataTables } from "../../proto/records/metadata.ts";
 import { buildBatch, type NewRecord, readValues } from "./records.ts";
-import { type DecodeRefusal, isRefused } from "./refusal.ts";
-import { Tagged } from "./tagged.ts";
+import { type DecodeRejection, isRejected } from "./rejection.ts";
+import { UnionCodec } from "./union_codec.ts";
 
-const values = new Tagged<MetadataRecord>(metadataTables);
+const values = new UnionCodec<MetadataRecord>(metadataTables);
 
 /** Encodes one batch. `base` is the log index of the first record, or 0 in a snapshot. */
 export function encodeMetadata(
@@ -26,10 +26,10 @@ export function encodeMetadata(
 export function readMetadata(
   batches: Uint8Array,
   onRecord: (record: MetadataRecord, index: number) => void,
-): DecodeRefusal | null {
+): DecodeRejection | null {
   return readValues(batches, (value, index) => {
     const record = values.decode(value);
-    if (isRefused(record)) return record;
+    if (isRejected(record)) return record;
     onRecord(record, index);
     return null;
   });

@@ -2,7 +2,7 @@
 // only on slow paths, passing the end of the message each time.
 
 import { requestElementsMax, taggedFieldsMax } from "../base/limits.ts";
-import { fail } from "./refusal.ts";
+import { fail } from "./rejection.ts";
 
 export class Reader {
   bytes: Uint8Array = new Uint8Array(0);

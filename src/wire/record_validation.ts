@@ -1,7 +1,13 @@
 // The per-record rules of a topic. The broker applies them to an uncompressed batch; for a compressed
 // one, the thread that decompressed it does. Error codes and precedence follow Kafka's LogValidator.
 
-import { Attribute, type BatchRejection, Codec, Fact, Flaw } from "../base/batch_summary.ts";
+import {
+  Attribute,
+  type BatchRejection,
+  Codec,
+  BatchSummary,
+  BatchError,
+} from "../base/batch_summary.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { recordErrorsMax } from "../base/limits.ts";
 import { batchCodec, RecordCursor } from "./batch.ts";
@@ -22,24 +28,24 @@ export interface RecordRules {
  */
 export function validateRecords(
   batch: Uint8Array,
-  facts: Float64Array,
+  summaries: Float64Array,
   at: number,
   rules: RecordRules,
   now: number,
   records?: Uint8Array,
 ): BatchRejection | null {
-  const flaws = facts[at + Fact.flaws] ?? 0;
-  if ((flaws & Flaw.records) !== 0) {
-    const batchIndex = Math.max(0, facts[at + Fact.firstBadRecord] ?? 0);
+  const errors = summaries[at + BatchSummary.errors] ?? 0;
+  if ((errors & BatchError.records) !== 0) {
+    const batchIndex = Math.max(0, summaries[at + BatchSummary.firstBadRecord] ?? 0);
     const message =
       "a record is malformed, or the record count or offset deltas do not match the batch header";
     return { code: ErrorCode.INVALID_RECORD, message, recordErrors: [{ batchIndex, message }] };
   }
-  if (((facts[at + Fact.attributes] ?? 0) & Attribute.logAppendTime) !== 0) {
+  if (((summaries[at + BatchSummary.attributes] ?? 0) & Attribute.logAppendTime) !== 0) {
     const message = "a producer must not set the timestamp type to LogAppendTime";
     return { code: ErrorCode.INVALID_TIMESTAMP, message };
   }
-  if ((flaws & Flaw.unsafeInt64) !== 0) {
+  if ((errors & BatchError.unsafeInt64) !== 0) {
     const message = "timestamps and producer ids must be between -2^53 and 2^53";
     return { code: ErrorCode.INVALID_TIMESTAMP, message };
   }
@@ -49,9 +55,9 @@ export function validateRecords(
   }
   const recordBytesMax = isCompressed ? rules.maxDecompressedBytes : Number.POSITIVE_INFINITY;
   const isValid =
-    (!rules.compacts || facts[at + Fact.firstWithoutKey] === -1) &&
-    isTimestampAllowed(facts[at + Fact.lowestTimestamp] ?? -1, rules, now) &&
-    isTimestampAllowed(facts[at + Fact.highestTimestamp] ?? -1, rules, now) &&
+    (!rules.compacts || summaries[at + BatchSummary.firstWithoutKey] === -1) &&
+    isTimestampAllowed(summaries[at + BatchSummary.lowestTimestamp] ?? -1, rules, now) &&
+    isTimestampAllowed(summaries[at + BatchSummary.highestTimestamp] ?? -1, rules, now) &&
     (records === undefined || records.length <= recordBytesMax);
   if (isValid) return null;
   // A small request must not cause a large response, however well its records compress.

@@ -2,10 +2,10 @@
 // and RPC APIs. Kafka Produce and Fetch requests never create an object per record.
 
 import { assert } from "../base/assert.ts";
-import { Attribute, Codec, Fact, factStride } from "../base/batch_summary.ts";
+import { Attribute, Codec, BatchSummary, summaryStride } from "../base/batch_summary.ts";
 import {
   batchBytes,
-  batchHeadBytes,
+  batchPrefixBytes,
   batchHeaderBytes,
   batchLastOffsetDelta,
   batchMagic,
@@ -16,7 +16,7 @@ import {
   stampBatch,
   stampCrc,
 } from "./batch.ts";
-import { type DecodeRefusal, isRefused, refuse } from "./refusal.ts";
+import { type DecodeRejection, isRejected, rejection } from "./rejection.ts";
 import { Varints } from "./varints.ts";
 
 export interface RecordHeader {
@@ -82,7 +82,7 @@ export class BatchBuilder {
     const bytes = this.bytes.slice(0, this.position);
     const view = new DataView(bytes.buffer);
     stampBatch(view, 0, options.baseOffset ?? 0, options.leaderEpoch ?? -1);
-    view.setInt32(8, bytes.length - batchHeadBytes);
+    view.setInt32(8, bytes.length - batchPrefixBytes);
     view.setInt8(16, batchMagic);
     view.setUint16(21, attributes);
     view.setInt32(23, this.count - 1);
@@ -179,19 +179,19 @@ export function readBatch(
   bytes: Uint8Array,
   start = 0,
   end = bytes.length,
-): readonly StoredRecord[] | DecodeRefusal {
+): readonly StoredRecord[] | DecodeRejection {
   const records = recordsOf(bytes.subarray(start, end));
-  return isRefused(records) ? records : readRecords(bytes.subarray(start), records);
+  return isRejected(records) ? records : readRecords(bytes.subarray(start), records);
 }
 
 /** The records section of the uncompressed batch at the start of `bytes`. */
-function recordsOf(bytes: Uint8Array): Uint8Array | DecodeRefusal {
-  if (bytes.length < batchHeaderBytes) return refuse("truncated");
+function recordsOf(bytes: Uint8Array): Uint8Array | DecodeRejection {
+  if (bytes.length < batchHeaderBytes) return rejection("truncated");
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const size = batchBytes(view, 0);
-  if (size < batchHeaderBytes || size > bytes.length) return refuse("truncated");
-  if (batchMagicOf(view, 0) !== batchMagic) return refuse("version");
-  if (batchCodec(bytes) !== Codec.none) return refuse("version");
+  if (size < batchHeaderBytes || size > bytes.length) return rejection("truncated");
+  if (batchMagicOf(view, 0) !== batchMagic) return rejection("version");
+  if (batchCodec(bytes) !== Codec.none) return rejection("version");
   return bytes.subarray(batchHeaderBytes, size);
 }
 
@@ -199,7 +199,7 @@ function recordsOf(bytes: Uint8Array): Uint8Array | DecodeRefusal {
 export function readRecords(
   header: Uint8Array,
   records: Uint8Array,
-): readonly StoredRecord[] | DecodeRefusal {
+): readonly StoredRecord[] | DecodeRejection {
   const cursor = new RecordCursor(header, records);
   const fields = new Varints();
   fields.reset(records);
@@ -214,7 +214,7 @@ export function readRecords(
   while (cursor.next()) {
     const { offset, timestamp } = cursor;
     if (!Number.isSafeInteger(timestamp) || !Number.isSafeInteger(offset))
-      return refuse("unsafe-int64");
+      return rejection("unsafe-int64");
     fields.position = cursor.payloadStart;
     const key = readField();
     const value = readField();
@@ -224,10 +224,10 @@ export function readRecords(
     }
     decoded.push({ offset, timestamp, key, value, headers });
   }
-  return cursor.isMalformed ? refuse("truncated") : decoded;
+  return cursor.isMalformed ? rejection("truncated") : decoded;
 }
 
-export interface RecordPlace {
+export interface OffsetAndTimestamp {
   readonly offset: number;
   readonly timestamp: number;
 }
@@ -243,26 +243,26 @@ export function findRecord(
   value: number,
   from: number,
   records = recordsOf(batch),
-): RecordPlace | null | DecodeRefusal {
-  if (isRefused(records)) return records;
+): OffsetAndTimestamp | null | DecodeRejection {
+  if (isRejected(records)) return records;
   const lastDelta = batchLastOffsetDelta(new DataView(batch.buffer, batch.byteOffset), 0);
   const cursor = new RecordCursor(batch, records);
-  let best: RecordPlace | null = null;
+  let best: OffsetAndTimestamp | null = null;
   // A negative timestamp is never the maximum: Kafka treats it as unset.
   let minimum = by === "timestamp" ? value : 0;
   while (cursor.next()) {
     const { offset, offsetDelta, timestamp } = cursor;
-    if (offsetDelta < 0 || offsetDelta > lastDelta) return refuse("count");
-    if (!Number.isSafeInteger(timestamp)) return refuse("unsafe-int64");
+    if (offsetDelta < 0 || offsetDelta > lastDelta) return rejection("count");
+    if (!Number.isSafeInteger(timestamp)) return rejection("unsafe-int64");
     if (offset < from || timestamp < minimum) continue;
     best = { offset, timestamp };
     if (by === "timestamp") break;
     minimum = timestamp + 1;
   }
-  return cursor.isMalformed ? refuse("truncated") : best;
+  return cursor.isMalformed ? rejection("truncated") : best;
 }
 
-const facts = new Float64Array(factStride);
+const summary = new Float64Array(summaryStride);
 
 /**
  * Verifies internal batches and calls `onValue` for each record in order. Stops with a rejection at
@@ -270,20 +270,20 @@ const facts = new Float64Array(factStride);
  */
 export function readValues(
   batches: Uint8Array,
-  onValue: (value: Uint8Array, offset: number) => DecodeRefusal | null,
-): DecodeRefusal | null {
+  onValue: (value: Uint8Array, offset: number) => DecodeRejection | null,
+): DecodeRejection | null {
   const view = new DataView(batches.buffer, batches.byteOffset, batches.byteLength);
   for (let start = 0; start < batches.length; ) {
-    if (batches.length - start < batchHeaderBytes) return refuse("truncated");
+    if (batches.length - start < batchHeaderBytes) return rejection("truncated");
     const end = start + batchBytes(view, start);
-    if (end > batches.length || end - start < batchHeaderBytes) return refuse("truncated");
-    checkBatch(batches, start, end, facts, 0);
-    if (facts[Fact.flaws] !== 0) return refuse("truncated");
+    if (end > batches.length || end - start < batchHeaderBytes) return rejection("truncated");
+    checkBatch(batches, start, end, summary, 0);
+    if (summary[BatchSummary.errors] !== 0) return rejection("truncated");
     const records = readBatch(batches, start, end);
-    if (isRefused(records)) return records;
+    if (isRejected(records)) return records;
     for (const { offset, value } of records) {
-      const refusal = value === null ? refuse("null") : onValue(value, offset);
-      if (refusal !== null) return refusal;
+      const failure = value === null ? rejection("null") : onValue(value, offset);
+      if (failure !== null) return failure;
     }
     start = end;
   }

@@ -4,7 +4,7 @@
 
 import { assert } from "../base/assert.ts";
 import { fitsInString, stringBytesMax } from "../base/limits.ts";
-import { fail } from "./refusal.ts";
+import { fail } from "./rejection.ts";
 
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 

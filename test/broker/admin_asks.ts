@@ -11,7 +11,7 @@ import {
   encodeResponse,
 } from "../../src/wire/codec.ts";
 import { buildBatch } from "../../src/wire/records.ts";
-import { isRefused } from "../../src/wire/refusal.ts";
+import { isRejected } from "../../src/wire/rejection.ts";
 import { Writer } from "../../src/wire/writer.ts";
 import { OneNode } from "../sim/one_node.ts";
 
@@ -21,8 +21,8 @@ export function ask<R>(node: OneNode, name: ApiName, version: number, request: o
   const writer = new Writer();
   encodeRequest(api, version, writer, request as never); // proof: the compiler of the codec checks the fields
   const decoded = decodeRequest(api, version, writer.bytes, 0, writer.position);
-  if (isRefused(decoded))
-    throw new Error(`${name} v${version}: request refused: ${decoded.refusal}`);
+  if (isRejected(decoded))
+    throw new Error(`${name} v${version}: request refused: ${decoded.reason}`);
   const answer = node.ask(name, version, decoded);
   if (answer === undefined) throw new Error(`${name} v${version}: no answer`);
   writer.reset();
@@ -34,8 +34,8 @@ export function ask<R>(node: OneNode, name: ApiName, version: number, request: o
     0,
     writer.position,
   );
-  if (isRefused(response))
-    throw new Error(`${name} v${version}: response refused: ${response.refusal}`);
+  if (isRejected(response))
+    throw new Error(`${name} v${version}: response refused: ${response.reason}`);
   return response as R; // proof: the table of that name
 }
 

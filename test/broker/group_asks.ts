@@ -16,7 +16,7 @@ import {
   encodeRequest,
   encodeResponse,
 } from "../../src/wire/codec.ts";
-import { isRefused } from "../../src/wire/refusal.ts";
+import { isRejected } from "../../src/wire/rejection.ts";
 import { Writer } from "../../src/wire/writer.ts";
 import { MemoryDisk } from "../sim/memory_disk.ts";
 import { OneNode } from "../sim/one_node.ts";
@@ -33,7 +33,7 @@ export function overTheWire(name: ApiName, version: number, request: unknown): u
   encodeRequest(api, version, writer, request as never); // proof: the test writes the request of this API
   const bytes = writer.written();
   const decoded = decodeRequest(api, version, bytes, 0, bytes.length);
-  expect(isRefused(decoded)).toBe(false);
+  expect(isRejected(decoded)).toBe(false);
   return decoded;
 }
 

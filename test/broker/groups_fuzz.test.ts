@@ -8,7 +8,7 @@ import type { FieldSpec } from "../../proto/schema.ts";
 import { noTopicId } from "../../src/base/ids.ts";
 import { type AnyApi, type ApiName, apis } from "../../src/wire/apis.ts";
 import { decodeRequest, encodeRequest, encodeResponse } from "../../src/wire/codec.ts";
-import { isRefused } from "../../src/wire/refusal.ts";
+import { isRejected } from "../../src/wire/rejection.ts";
 import { Writer } from "../../src/wire/writer.ts";
 import { OneNode } from "../sim/one_node.ts";
 
@@ -260,8 +260,8 @@ class World {
     encodeRequest(api, version, writer, value as never); // proof: drawn from this table
     const bytes = writer.written().slice();
     const request = decodeRequest(api, version, bytes, 0, bytes.length);
-    if (isRefused(request))
-      throw new Error(`${name} v${version} was drawn badly: ${request.refusal}`);
+    if (isRejected(request))
+      throw new Error(`${name} v${version} was drawn badly: ${request.reason}`);
     this.node.send(name, version, request, 1);
     this.node.settle();
   }

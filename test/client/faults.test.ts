@@ -6,8 +6,8 @@ import { describe, expect, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
 import { Codec } from "../../src/base/batch_summary.ts";
 import { Random } from "../../src/base/random.ts";
-import { withSection } from "../../src/wire/batch.ts";
-import { DecodeRefusal } from "../../src/wire/refusal.ts";
+import { replaceRecords } from "../../src/wire/batch.ts";
+import { DecodeRejection } from "../../src/wire/rejection.ts";
 import { readBatch } from "../../src/wire/records.ts";
 import { FakeCluster } from "../harness/servers/fake_cluster.ts";
 
@@ -49,7 +49,7 @@ async function runProducer(seed: number, faults: FakeCluster["faults"]): Promise
   const stored = cluster.partitions.map(({ batches }) =>
     batches.flatMap((batch) => {
       const found = readBatch(batch);
-      if (found instanceof DecodeRefusal) throw new Error("a batch that cannot be read");
+      if (found instanceof DecodeRejection) throw new Error("a batch that cannot be read");
       return found.map(({ value }) => new TextDecoder().decode(value ?? new Uint8Array(0)));
     }),
   );
@@ -193,7 +193,7 @@ test("client: a decompression error names the partition and offset", async () =>
     for (const value of ["one", "two"]) await producer.send({ topic: "t", value });
     const { batches = [] } = cluster.partitions[0] ?? {};
     const truncatedGzip = Buffer.from([0x1f, 0x8b, 8, 0xff, 0xff]);
-    batches[1] = withSection(batches[1] ?? truncatedGzip, truncatedGzip, Codec.gzip);
+    batches[1] = replaceRecords(batches[1] ?? truncatedGzip, truncatedGzip, Codec.gzip);
     const read = async (): Promise<void> => {
       for await (const _batch of client.consumer([{ topic: "t" }], { maxWaitMs: 10 }));
     };

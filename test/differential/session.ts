@@ -5,8 +5,8 @@ import { BodyWriter, Connection, ConnectionLost } from "../harness/kafka/connect
 import type { FieldSpec, RequestOf, ResponseOf } from "../../proto/schema.ts";
 import { type AnyApi, type ApiName, apis } from "../../src/wire/apis.ts";
 import { decodeResponse, encodeRequest } from "../../src/wire/codec.ts";
-import { defaultOf, elementOf, isLive, isNullable, membersOf } from "../../src/wire/layout.ts";
-import { DecodeRefusal } from "../../src/wire/refusal.ts";
+import { defaultOf, elementOf, isPresent, isNullable, membersOf } from "../../src/wire/layout.ts";
+import { DecodeRejection } from "../../src/wire/rejection.ts";
 import { Writer } from "../../src/wire/writer.ts";
 
 /** A message without brands in which every field is optional. */
@@ -40,7 +40,7 @@ const responseTimeoutMs = 20_000;
 
 /** Fills in defaults and drops the fields that `version` lacks. */
 function complete(field: FieldSpec, version: number, value: unknown): unknown {
-  if (value === undefined || !isLive(field, version)) return defaultOf(field);
+  if (value === undefined || !isPresent(field, version)) return defaultOf(field);
   if (value === null) return isNullable(field, version) ? null : defaultOf(field);
   if (Array.isArray(value)) return value.map((each) => complete(elementOf(field), version, each));
   if (field.kind !== "struct") return value;
@@ -134,7 +134,7 @@ export class Session {
       this.#idle.push(connection);
       const bytes = reader.take(reader.remaining);
       const response = decodeResponse(api, version, bytes, 0, bytes.length);
-      if (response instanceof DecodeRefusal) return `malformed: ${JSON.stringify(response)}`;
+      if (response instanceof DecodeRejection) return `malformed: ${JSON.stringify(response)}`;
       return response as Response<A>; // proof: decoded with the table of this API
     } catch (error) {
       if (error instanceof ConnectionLost) return failure;

@@ -14,7 +14,7 @@ import { Codec } from "../../src/base/batch_summary.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { decodedHeadersMax, decompressedBatchBytesMax } from "../../src/base/limits.ts";
 import { PyralogService } from "../../src/server/rpc/pyralog.gen.ts";
-import { batchHeaderBytes, withSection } from "../../src/wire/batch.ts";
+import { batchHeaderBytes, replaceRecords } from "../../src/wire/batch.ts";
 import {
   createTopic,
   deleteRecords,
@@ -92,7 +92,7 @@ async function storedAt(topic: string, offset: number) {
 describe.each([...codecs])("batch validation (%s)", (codec) => {
   const [compress, decompress] = implementations[codec];
   const encode = (batch: Buffer, section = sectionOf(batch)) =>
-    withSection(batch, compress(section), Codec[codec]);
+    replaceRecords(batch, compress(section), Codec[codec]);
 
   test.each([10, large])("malformed records get no offsets (%d-byte values)", async (bytes) => {
     const topic = await newTopic();
@@ -104,9 +104,9 @@ describe.each([...codecs])("batch validation (%s)", (codec) => {
       encode(good, sectionOf(plainBatch([now, now, now, now], bytes))),
       encode(good, Buffer.concat([first, first, first])),
       encode(good, gzipSync(sectionOf(good))),
-      withSection(good, compressed.subarray(0, -1), Codec[codec]),
-      withSection(good, Buffer.concat([compressed, Buffer.from("garbage!!")]), Codec[codec]),
-      withSection(good, new Uint8Array(0), Codec[codec]),
+      replaceRecords(good, compressed.subarray(0, -1), Codec[codec]),
+      replaceRecords(good, Buffer.concat([compressed, Buffer.from("garbage!!")]), Codec[codec]),
+      replaceRecords(good, new Uint8Array(0), Codec[codec]),
     ]) {
       expect(await errorOf(topic, batch)).toBe(ErrorCode.INVALID_RECORD);
       expect((await post(topic, batch)).status).toBe(422);
@@ -161,7 +161,11 @@ describe.each([...codecs])("batch validation (%s)", (codec) => {
     for (const [sequence, source] of codecs.entries()) {
       const records = [{ key: null, value: Buffer.alloc(100_000, source), timestamp: now }];
       const plain = encodeBatch(records, { producer: { id: 7, epoch: 0, sequence } });
-      const batch = withSection(plain, implementations[source][0](sectionOf(plain)), Codec[source]);
+      const batch = replaceRecords(
+        plain,
+        implementations[source][0](sectionOf(plain)),
+        Codec[source],
+      );
       for (let attempt = 0; attempt < 2; attempt += 1) {
         expect(await produce(connection, topic, 0, batch)).toEqual({
           error: 0,
@@ -185,7 +189,8 @@ describe.each([...codecs])("batch validation (%s)", (codec) => {
   });
 });
 
-const zstd = (batch: Buffer) => withSection(batch, zstdCompressSync(sectionOf(batch)), Codec.zstd);
+const zstd = (batch: Buffer) =>
+  replaceRecords(batch, zstdCompressSync(sectionOf(batch)), Codec.zstd);
 
 function rpc() {
   return createClient(
@@ -216,10 +221,10 @@ test("batch validation: a zstd frame must be complete even if all its records ar
   const plain = plainBatch([now]);
   const params = { [constants.ZSTD_c_checksumFlag]: 1, [constants.ZSTD_c_contentSizeFlag]: 0 };
   const frame = zstdCompressSync(sectionOf(plain), { params });
-  expect(await errorOf(topic, withSection(plain, frame.subarray(0, -4), Codec.zstd))).toBe(
+  expect(await errorOf(topic, replaceRecords(plain, frame.subarray(0, -4), Codec.zstd))).toBe(
     ErrorCode.INVALID_RECORD,
   );
-  expect(await errorOf(topic, withSection(plain, frame, Codec.zstd))).toBe(0);
+  expect(await errorOf(topic, replaceRecords(plain, frame, Codec.zstd))).toBe(0);
 });
 
 test("batch validation: a batch that is too large once decompressed is MESSAGE_TOO_LARGE", async () => {
@@ -228,7 +233,7 @@ test("batch validation: a batch that is too large once decompressed is MESSAGE_T
   const frames = new Array(129).fill(
     zstdCompressSync(Buffer.alloc(decompressedBatchBytesMax / 128)),
   );
-  const bomb = withSection(plainBatch([now]), Buffer.concat(frames), Codec.zstd);
+  const bomb = replaceRecords(plainBatch([now]), Buffer.concat(frames), Codec.zstd);
   expect(await errorOf(await newTopic(), bomb)).toBe(ErrorCode.MESSAGE_TOO_LARGE);
 });
 

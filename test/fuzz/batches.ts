@@ -143,20 +143,20 @@ function idempotent(random: Random, vocabulary: Vocabulary): Uint8Array {
 /** The records of one partition: usually one batch, occasionally two or a truncated one. */
 export function batches(random: Random, vocabulary: Vocabulary): Uint8Array {
   const batch = random.chance(25) ? idempotent(random, vocabulary) : pick(corpus, random);
-  const die = random.below(100);
-  if (die < 50) return batch;
-  if (die < 55) return new Uint8Array(Buffer.concat([batch, pick(corpus, random)]));
-  if (die < 75) {
+  const roll = random.below(100);
+  if (roll < 50) return batch;
+  if (roll < 55) return new Uint8Array(Buffer.concat([batch, pick(corpus, random)]));
+  if (roll < 75) {
     const copy = batch.slice();
     for (let i = random.below(2); i >= 0; i -= 1) corruptHeader(copy, random);
     return withValidCrc(copy, new DataView(copy.buffer).getInt32(8));
   }
   if (batch.length > 2000) return batch.subarray(0, random.below(batch.length));
-  const damaged = mutate(batch, [
+  const mutated = mutate(batch, [
     random.word() >>> 0,
     random.word() >>> 0,
     random.word() >>> 0,
     random.word() >>> 0,
   ]);
-  return damaged.length > batchHeaderBytes && random.chance(70) ? withValidCrc(damaged) : damaged;
+  return mutated.length > batchHeaderBytes && random.chance(70) ? withValidCrc(mutated) : mutated;
 }

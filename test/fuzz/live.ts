@@ -12,21 +12,21 @@ import { createTopic, fetchPartition, produce } from "../harness/kafka/apis.ts";
 import { encodeBatch } from "../harness/kafka/batch.ts";
 import { Connection } from "../harness/kafka/connection.ts";
 import { Server } from "../harness/servers/server.ts";
-import { draw } from "./draw.ts";
-import { Finding, Judge } from "./judge.ts";
-import type { Step } from "./life.ts";
-import { topics } from "./plausible.ts";
+import { generateStep } from "./step_generator.ts";
+import { Finding, ResponseChecker } from "./response_checker.ts";
+import type { Step } from "./run.ts";
+import { topics } from "./request_generator.ts";
 import { Vocabulary } from "./vocabulary.ts";
 
 const clientCount = 8;
-const lifeSteps = 20_000;
+const stepsPerRun = 20_000;
 /** How long to wait before abandoning a request such as a long poll or a rebalance. */
 const responseTimeoutMs = 20;
 
 export interface LiveReport {
   readonly seed: number;
   readonly requests: number;
-  readonly answers: number;
+  readonly responses: number;
   readonly errors: number;
   readonly closed: number;
 }
@@ -36,27 +36,27 @@ class Client {
   readonly #port: number;
   readonly #vocabulary: Vocabulary;
   #socket: Socket<undefined> | null = null;
-  #judge: Judge;
+  #checker: ResponseChecker;
   #wake: () => void = () => {};
   #failure: Error | null = null;
-  answers = 0;
+  responses = 0;
   errors = 0;
   closed = 0;
 
   constructor(port: number, vocabulary: Vocabulary) {
     this.#port = port;
     this.#vocabulary = vocabulary;
-    this.#judge = new Judge(vocabulary);
+    this.#checker = new ResponseChecker(vocabulary);
   }
 
   async apply(step: Step): Promise<void> {
     const socket = this.#socket ?? (await this.#open());
     for (const chunk of step.chunks) {
-      this.#judge.sent(chunk);
+      this.#checker.onSend(chunk);
       socket.write(chunk);
     }
     const deadline = performance.now() + responseTimeoutMs;
-    while (this.#socket !== null && !this.#judge.quiet && performance.now() < deadline) {
+    while (this.#socket !== null && !this.#checker.isIdle && performance.now() < deadline) {
       await new Promise<void>((resolve) => {
         const timer = setTimeout(resolve, responseTimeoutMs);
         this.#wake = () => {
@@ -66,45 +66,45 @@ class Client {
       });
     }
     if (this.#failure !== null) throw this.#failure;
-    const isWaiting = !this.#judge.quiet || this.#judge.pending > 0;
-    if (this.#socket !== null && (isWaiting || step.hangUp)) this.hangUp();
+    const isWaiting = !this.#checker.isIdle || this.#checker.partialBytes > 0;
+    if (this.#socket !== null && (isWaiting || step.disconnect)) this.disconnect();
   }
 
   async #open(): Promise<Socket<undefined>> {
-    const judge = new Judge(this.#vocabulary);
-    this.#judge = judge;
+    const checker = new ResponseChecker(this.#vocabulary);
+    this.#checker = checker;
     this.#socket = await Bun.connect<undefined>({
       hostname: "127.0.0.1",
       port: this.#port,
       socket: {
-        data: (_, chunk) => this.#runCheck(judge, () => judge.got(new Uint8Array(chunk))),
-        close: () => this.#onClose(judge),
-        error: () => this.#onClose(judge),
+        data: (_, chunk) => this.#runCheck(checker, () => checker.onReceive(new Uint8Array(chunk))),
+        close: () => this.#onClose(checker),
+        error: () => this.#onClose(checker),
       },
     });
     return this.#socket;
   }
 
-  #runCheck(judge: Judge, run: () => void): void {
+  #runCheck(checker: ResponseChecker, run: () => void): void {
     try {
-      if (judge === this.#judge && this.#socket !== null) run();
+      if (checker === this.#checker && this.#socket !== null) run();
     } catch (error) {
       this.#failure ??= error instanceof Error ? error : new Error(String(error));
     }
     this.#wake();
   }
 
-  #onClose(judge: Judge): void {
-    if (judge !== this.#judge || this.#socket === null) return;
+  #onClose(checker: ResponseChecker): void {
+    if (checker !== this.#checker || this.#socket === null) return;
     // A connection reset can discard the last responses.
-    this.#runCheck(judge, () => judge.closed(true));
+    this.#runCheck(checker, () => checker.onClose(true));
     this.#socket = null;
     this.closed += 1;
     this.#count();
     this.#wake();
   }
 
-  hangUp(): void {
+  disconnect(): void {
     const socket = this.#socket;
     this.#socket = null;
     this.#count();
@@ -112,8 +112,8 @@ class Client {
   }
 
   #count(): void {
-    this.answers += this.#judge.answers;
-    this.errors += this.#judge.errors;
+    this.responses += this.#checker.responses;
+    this.errors += this.#checker.errors;
   }
 }
 
@@ -125,7 +125,9 @@ async function expectServing(server: Server, name: string): Promise<void> {
   const read = await fetchPartition(client, name, 0, 0);
   client.close();
   if (error !== 0 || produceResult.error !== 0 || !read.bytes.includes("good"))
-    throw new Finding(`a valid client failed with errors ${error}, ${produceResult.error}, ${read.error}`);
+    throw new Finding(
+      `a valid client failed with errors ${error}, ${produceResult.error}, ${read.error}`,
+    );
 }
 
 export class LiveFinding extends Error {
@@ -142,9 +144,9 @@ async function runOnNode(seed: number, first: number, end: number): Promise<read
     while (next < end) {
       last = next;
       next += 1;
-      await fuzzClient.apply(draw(seed, last, vocabulary));
+      await fuzzClient.apply(generateStep(seed, last, vocabulary));
     }
-    fuzzClient.hangUp();
+    fuzzClient.disconnect();
   };
   try {
     const client = await Connection.open(server.address);
@@ -155,9 +157,9 @@ async function runOnNode(seed: number, first: number, end: number): Promise<read
     await expectServing(server, "good-afterwards");
     await server.stop();
   } catch (error) {
-    const words = error instanceof Error ? (error.stack ?? error.message) : String(error);
+    const message = error instanceof Error ? (error.stack ?? error.message) : String(error);
     const node = server.running ? "" : `\nthe node exited:\n${server.logTail()}`;
-    throw new LiveFinding(`seed ${seed}, about step ${last}: ${words}${node}`);
+    throw new LiveFinding(`seed ${seed}, about step ${last}: ${message}${node}`);
   } finally {
     await server.dispose();
   }
@@ -165,10 +167,10 @@ async function runOnNode(seed: number, first: number, end: number): Promise<read
 }
 
 export async function fuzzLive(seed: number, count: number): Promise<LiveReport> {
-  const sum = { answers: 0, errors: 0, closed: 0 };
-  for (let first = 0; first < count; first += lifeSteps) {
-    for (const fuzzClient of await runOnNode(seed, first, Math.min(count, first + lifeSteps))) {
-      sum.answers += fuzzClient.answers;
+  const sum = { responses: 0, errors: 0, closed: 0 };
+  for (let first = 0; first < count; first += stepsPerRun) {
+    for (const fuzzClient of await runOnNode(seed, first, Math.min(count, first + stepsPerRun))) {
+      sum.responses += fuzzClient.responses;
       sum.errors += fuzzClient.errors;
       sum.closed += fuzzClient.closed;
     }

@@ -1,24 +1,31 @@
 // A short, repeatable run of the request fuzzer; `bun test/fuzz/requests.ts` runs it for longer.
 
 import { expect, test } from "bun:test";
-import { Finding, Judge } from "./judge.ts";
-import { Life, type Step } from "./life.ts";
+import { Finding, ResponseChecker } from "./response_checker.ts";
+import { FuzzRun, type Step } from "./run.ts";
 import { Vocabulary } from "./vocabulary.ts";
 import { fuzzOnly, fuzzRequests } from "./requests.ts";
 import { shrink } from "./shrink.ts";
 
 const seed = 0x72657173;
 const emptyStep = {
-  ...{ connection: 0, window: 0, tickMs: 0, patient: false, hangUp: false, damaged: true },
+  ...{
+    connection: 0,
+    window: 0,
+    tickMs: 0,
+    expiresTimeouts: false,
+    disconnect: false,
+    mutated: true,
+  },
   chunks: [],
 } satisfies Step;
 
 test("fuzz: mutated requests of every API and version get a response or a disconnect (20000 steps)", () => {
   const report = fuzzRequests(seed, 20_000);
   expect(report).toMatchObject({ requests: 20_000 });
-  if ("words" in report) throw new Error(report.words);
-  expect(report.answers).toBeGreaterThan(4500);
-  expect(report.answers - report.errors).toBeGreaterThan(2000);
+  if ("message" in report) throw new Error(report.message);
+  expect(report.responses).toBeGreaterThan(4500);
+  expect(report.responses - report.errors).toBeGreaterThan(2000);
   expect(report.closed).toBeGreaterThan(4000);
 }, 240_000);
 
@@ -35,10 +42,10 @@ const regressions: Readonly<Record<string, string>> = {
 
 for (const [name, hex] of Object.entries(regressions)) {
   test(`fuzz: a node survives a known crashing input (${name})`, () => {
-    const life = new Life();
+    const fuzzRun = new FuzzRun();
     const chunk = new Uint8Array(Buffer.from(hex, "hex"));
-    life.apply({ ...emptyStep, chunks: [chunk], patient: true });
-    expect(life.answers + life.closed).toBeGreaterThan(1);
+    fuzzRun.apply({ ...emptyStep, chunks: [chunk], expiresTimeouts: true });
+    expect(fuzzRun.responses + fuzzRun.closed).toBeGreaterThan(1);
   });
 }
 
@@ -48,22 +55,27 @@ const response = (id: number, code: number): Uint8Array =>
   Uint8Array.from([0, 0, 0, 10, 0, 0, 0, id, code >> 8, code & 0xff, 0, 0, 0, 0]);
 
 test("fuzz: the checker detects invalid responses and disconnects", () => {
-  const judge = (): Judge => new Judge(new Vocabulary());
-  const valid = judge();
-  valid.sent(request);
-  expect(valid.quiet).toBe(false);
-  valid.got(response(7, 35));
-  expect(valid.quiet).toBe(true);
-  expect(() => judge().got(response(7, 0))).toThrow("unsolicited");
-  for (const wrong of [response(8, 0), response(7, -1), response(7, 5000), response(7, 0).slice(0, 12)]) {
-    const found = judge();
-    found.sent(request);
+  const checker = (): ResponseChecker => new ResponseChecker(new Vocabulary());
+  const valid = checker();
+  valid.onSend(request);
+  expect(valid.isIdle).toBe(false);
+  valid.onReceive(response(7, 35));
+  expect(valid.isIdle).toBe(true);
+  expect(() => checker().onReceive(response(7, 0))).toThrow("unsolicited");
+  for (const wrong of [
+    response(8, 0),
+    response(7, -1),
+    response(7, 5000),
+    response(7, 0).slice(0, 12),
+  ]) {
+    const found = checker();
+    found.onSend(request);
     new DataView(wrong.buffer).setInt32(0, wrong.length - 4);
-    expect(() => found.got(wrong)).toThrow(Finding);
+    expect(() => found.onReceive(wrong)).toThrow(Finding);
   }
-  const disconnected = judge();
-  disconnected.sent(request);
-  expect(() => disconnected.closed(false)).toThrow("every request was valid");
+  const disconnected = checker();
+  disconnected.onSend(request);
+  expect(() => disconnected.onClose(false)).toThrow("every request was valid");
 });
 
 test("fuzz: shrinking finds the minimal failing steps", () => {

@@ -13,13 +13,13 @@
 // command that reproduces them. The node is replaced every `stepsPerRun` steps, which bounds its
 // state and the length of a reproduction.
 
-import { Died } from "./door.ts";
-import { draw, pairs } from "./draw.ts";
-import { Finding } from "./judge.ts";
-import { Life, type Step } from "./life.ts";
+import { NodeCrash } from "./in_process_node.ts";
+import { generateStep, pairs } from "./step_generator.ts";
+import { Finding } from "./response_checker.ts";
+import { FuzzRun, type Step } from "./run.ts";
 import { shrink } from "./shrink.ts";
 
-export const lifeSteps = 2000;
+export const stepsPerRun = 2000;
 /** Steps between progress messages. */
 const progressSteps = 1_000_000;
 const hangMs = 100;
@@ -31,9 +31,9 @@ export interface RequestsReport {
   readonly seed: number;
   readonly requests: number;
   /** Requests that were changed after encoding. */
-  readonly damaged: number;
+  readonly mutated: number;
   readonly pairs: number;
-  readonly answers: number;
+  readonly responses: number;
   readonly errors: number;
   readonly closed: number;
   /** Steps that exceeded the limit only once, typically because of garbage collection. */
@@ -43,57 +43,57 @@ export interface RequestsReport {
 export interface Failure {
   readonly seed: number;
   readonly index: number;
-  readonly words: string;
+  readonly message: string;
   readonly steps: readonly Step[];
 }
 
 /** Any exception is a failure, not just a `Finding`. */
 export function describeError(error: unknown): string {
   if (error instanceof Finding) return error.message;
-  if (error instanceof Died) return `the node crashed: ${error.message}`;
+  if (error instanceof NodeCrash) return `the node crashed: ${error.message}`;
   return error instanceof Error ? `thrown: ${error.stack ?? error.message}` : String(error);
 }
 
 /** Whether the last step is slow in every repeat on a fresh node. */
 function isSlow(steps: readonly Step[]): boolean {
   for (let tries = 0; tries < hangTries; tries += 1) {
-    const life = new Life();
-    for (const step of steps.slice(0, -1)) life.apply(step);
-    const before = life.spentMs;
-    for (const step of steps.slice(-1)) life.apply(step);
-    if (life.spentMs - before <= hangMs) return false;
+    const fuzzRun = new FuzzRun();
+    for (const step of steps.slice(0, -1)) fuzzRun.apply(step);
+    const before = fuzzRun.spentMs;
+    for (const step of steps.slice(-1)) fuzzRun.apply(step);
+    if (fuzzRun.spentMs - before <= hangMs) return false;
   }
   return true;
 }
 
 /** Runs steps [first, end) of a seed on one fresh node. */
 function runSteps(seed: number, first: number, end: number, totals: Totals): Failure | null {
-  const life = new Life();
+  const fuzzRun = new FuzzRun();
   const steps: Step[] = [];
   let index = first;
   try {
     for (; index < end; index += 1) {
-      const step = draw(seed, index, life.vocabulary);
+      const step = generateStep(seed, index, fuzzRun.vocabulary);
       steps.push(step);
-      const before = life.spentMs;
-      life.apply(step);
-      if (step.damaged) totals.damaged += 1;
-      if (life.spentMs - before <= hangMs) continue;
+      const before = fuzzRun.spentMs;
+      fuzzRun.apply(step);
+      if (step.mutated) totals.mutated += 1;
+      if (fuzzRun.spentMs - before <= hangMs) continue;
       if (isSlow(steps)) throw new Finding(hangMessage);
       totals.slow += 1;
     }
   } catch (error) {
-    return { seed, index, words: describeError(error), steps };
+    return { seed, index, message: describeError(error), steps };
   }
-  totals.answers += life.answers;
-  totals.errors += life.errors;
-  totals.closed += life.closed;
+  totals.responses += fuzzRun.responses;
+  totals.errors += fuzzRun.errors;
+  totals.closed += fuzzRun.closed;
   return null;
 }
 
 interface Totals {
-  damaged: number;
-  answers: number;
+  mutated: number;
+  responses: number;
   errors: number;
   closed: number;
   slow: number;
@@ -101,10 +101,10 @@ interface Totals {
 
 /** Runs `count` steps or until the first finding. */
 export function fuzzRequests(seed: number, count: number): RequestsReport | Failure {
-  const totals: Totals = { damaged: 0, answers: 0, errors: 0, closed: 0, slow: 0 };
-  for (let first = 0; first < count; first += lifeSteps) {
+  const totals: Totals = { mutated: 0, responses: 0, errors: 0, closed: 0, slow: 0 };
+  for (let first = 0; first < count; first += stepsPerRun) {
     if (first > 0 && first % progressSteps === 0) console.error(`${first} of ${count} requests`);
-    const found = runSteps(seed, first, Math.min(count, first + lifeSteps), totals);
+    const found = runSteps(seed, first, Math.min(count, first + stepsPerRun), totals);
     if (found !== null) return found;
   }
   return { seed, requests: count, pairs: pairs.length, ...totals };
@@ -112,15 +112,21 @@ export function fuzzRequests(seed: number, count: number): RequestsReport | Fail
 
 /** Replays the run that contains step `index`, up to and including that step. */
 export function fuzzOnly(seed: number, index: number): Failure | null {
-  const first = index - (index % lifeSteps);
-  return runSteps(seed, first, index + 1, { damaged: 0, answers: 0, errors: 0, closed: 0, slow: 0 });
+  const first = index - (index % stepsPerRun);
+  return runSteps(seed, first, index + 1, {
+    mutated: 0,
+    responses: 0,
+    errors: 0,
+    closed: 0,
+    slow: 0,
+  });
 }
 
 /** Runs the steps on a fresh node. Returns the failure message, or null. */
 function failureOf(steps: readonly Step[]): string | null {
   try {
-    const life = new Life();
-    for (const step of steps) life.apply(step);
+    const fuzzRun = new FuzzRun();
+    for (const step of steps) fuzzRun.apply(step);
   } catch (error) {
     return describeError(error);
   }
@@ -134,10 +140,10 @@ function hangOf(steps: readonly Step[]): string | null {
 function show(found: Failure): void {
   console.log(JSON.stringify({ fuzz: "requests", seed: found.seed, found: found.index }));
   console.log(
-    `${found.words}\n\nreproduce: bun test/fuzz/requests.ts --seed ${found.seed} --only ${found.index}`,
+    `${found.message}\n\nreproduce: bun test/fuzz/requests.ts --seed ${found.seed} --only ${found.index}`,
   );
-  const reproduce = found.words === hangMessage ? hangOf : failureOf;
-  const minimal = shrink(found.steps, found.words, reproduce);
+  const reproduce = found.message === hangMessage ? hangOf : failureOf;
+  const minimal = shrink(found.steps, found.message, reproduce);
   console.log(`${minimal.length} of ${found.steps.length} steps are enough:`);
   for (const { connection, chunks, ...rest } of minimal) {
     const hex = chunks.map((chunk) => Buffer.from(chunk).toString("hex")).join(" | ");
@@ -159,7 +165,7 @@ function main(args: readonly string[]): number {
     console.log(JSON.stringify({ fuzz: "requests", seed, only, found: null }));
     return 0;
   }
-  if ("words" in report) {
+  if ("message" in report) {
     show(report);
     return 1;
   }

@@ -1,13 +1,13 @@
 // Minimizes a failing sequence: first removes steps, then removes bytes within them.
 
-import type { Step } from "./life.ts";
+import type { Step } from "./run.ts";
 
 /** Maximum number of replays. */
 const triesMax = 1500;
 
 /** Masks numbers, so that two messages about the same bug compare equal. */
-function signature(words: string): string {
-  return words.slice(0, 300).replace(/\d+/g, "#");
+function signature(message: string): string {
+  return message.slice(0, 300).replace(/\d+/g, "#");
 }
 
 /** Corrects the length prefix of a single frame, in place. */
@@ -30,10 +30,10 @@ function isFrame(bytes: Uint8Array): boolean {
 
 export function shrink(
   steps: readonly Step[],
-  words: string,
+  message: string,
   failureOf: (steps: readonly Step[]) => string | null,
 ): readonly Step[] {
-  const expected = signature(words);
+  const expected = signature(message);
   let tries = 0;
   const failsAlike = (candidate: readonly Step[]): boolean => {
     tries += 1;

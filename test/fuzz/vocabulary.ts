@@ -1,7 +1,7 @@
 // Values that the fuzzer has seen in responses, by field name, for reuse in requests.
 
 import type { FieldSpec } from "../../proto/schema.ts";
-import { elementOf, isLive, membersOf } from "../../src/wire/layout.ts";
+import { elementOf, isPresent, membersOf } from "../../src/wire/layout.ts";
 import type { Random } from "../chaos/payload.ts";
 
 /** Values remembered per field. */
@@ -18,7 +18,7 @@ export class Vocabulary {
     if (field.kind === "struct") {
       const struct = value as Readonly<Record<string, unknown>>; // proof: decoded with this schema
       for (const [member, spec] of membersOf(field)) {
-        if (isLive(spec, version)) this.learn(spec, version, struct[member], member);
+        if (isPresent(spec, version)) this.learn(spec, version, struct[member], member);
       }
     } else if (field.kind === "array") {
       const elements = value as readonly unknown[]; // proof: decoded with this schema

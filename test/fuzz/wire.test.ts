@@ -6,7 +6,7 @@ import { fuzzWire } from "./wire.ts";
 test("fuzz: decoding mutated messages, headers and batches never throws (20000 rounds)", () => {
   const report = fuzzWire(0x77697265, 20_000);
   expect(report.accepted).toBeGreaterThan(2000);
-  expect(report.refused).toBeGreaterThan(2000);
+  expect(report.rejected).toBeGreaterThan(2000);
 }, 120_000);
 
 test("fuzz: a wire run is reproducible from its seed", () => {

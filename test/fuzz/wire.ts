@@ -10,14 +10,14 @@
 
 import { isDeepStrictEqual } from "node:util";
 import fc from "fast-check";
-import { factStride } from "../../src/base/batch_summary.ts";
+import { summaryStride } from "../../src/base/batch_summary.ts";
 import { batchHeaderBytes, checkBatch, stampCrc } from "../../src/wire/batch.ts";
 import { decodeMessage, encodeMessage } from "../../src/wire/codec.ts";
 import { decodeRequestHeader } from "../../src/wire/frame.ts";
-import { interpretDecode } from "../../src/wire/interpreter.ts";
+import { interpretDecode } from "../wire/interpreter.ts";
 import type { AnyMessage } from "../../src/wire/layout.ts";
 import { buildBatch, readBatch } from "../../src/wire/records.ts";
-import { isRefused } from "../../src/wire/refusal.ts";
+import { isRejected } from "../../src/wire/rejection.ts";
 import { Writer } from "../../src/wire/writer.ts";
 import { allVersions, valuesOf } from "../wire/arbitrary.ts";
 import { mutate } from "../wire/mutate.ts";
@@ -35,7 +35,7 @@ export interface FuzzReport {
   readonly seed: number;
   readonly rounds: number;
   readonly accepted: number;
-  readonly refused: number;
+  readonly rejected: number;
 }
 
 /** A small seeded generator, sufficient for choosing mutations. */
@@ -87,14 +87,14 @@ function checkMessage({ message, version }: Target, bytes: Uint8Array): boolean 
   const name = `${message.name} v${version}`;
   const decoded = decodeMessage(message, version, bytes);
   let reference: unknown;
-  let refused = false;
+  let rejected = false;
   try {
     reference = interpretDecode(message, version, bytes);
   } catch {
-    refused = true;
+    rejected = true;
   }
-  if (refused !== isRefused(decoded)) throw new Finding(`${name}: the codecs disagree`, bytes);
-  if (isRefused(decoded)) return false;
+  if (rejected !== isRejected(decoded)) throw new Finding(`${name}: the codecs disagree`, bytes);
+  if (isRejected(decoded)) return false;
   if (!isDeepStrictEqual(decoded, reference)) throw new Finding(`${name}: values differ`, bytes);
   if (countElements(decoded) > bytes.length) throw new Finding(`${name}: too many elements`, bytes);
   writer.reset();
@@ -104,16 +104,17 @@ function checkMessage({ message, version }: Target, bytes: Uint8Array): boolean 
   return true;
 }
 
-const facts = new Float64Array(factStride);
+const summary = new Float64Array(summaryStride);
 
 /** Checks the bytes as a batch, then again with a valid CRC so that the records are parsed. */
 function checkBatchBytes(bytes: Uint8Array): void {
-  checkBatch(bytes, 0, bytes.length, facts, 0);
-  if (!facts.every((field) => Number.isFinite(field))) throw new Finding("summary is not finite", bytes);
+  checkBatch(bytes, 0, bytes.length, summary, 0);
+  if (!summary.every((field) => Number.isFinite(field)))
+    throw new Finding("summary is not finite", bytes);
   const records = readBatch(bytes);
-  if (isRefused(records) || bytes.length < batchHeaderBytes) return;
+  if (isRejected(records) || bytes.length < batchHeaderBytes) return;
   stampCrc(bytes, new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength), 0);
-  checkBatch(bytes, 0, bytes.length, facts, 0);
+  checkBatch(bytes, 0, bytes.length, summary, 0);
 }
 
 /**
@@ -136,16 +137,16 @@ export function fuzzWire(seed: number, rounds: number, until?: () => boolean): F
     const target = all[next() % all.length];
     const source = target?.corpus[next() % samplesPerPair];
     if (target === undefined || source === undefined) throw new Error("every pair has its corpus");
-    const damage = Array.from({ length: 2 + (next() % 4) * 2 }, next);
-    const bytes = mutate(source, damage);
+    const mutations = Array.from({ length: 2 + (next() % 4) * 2 }, next);
+    const bytes = mutate(source, mutations);
     const started = performance.now();
     if (checkMessage(target, bytes)) accepted += 1;
     const slow = performance.now() - started > hangMs;
     if (slow && until !== undefined) confirmSlow(target, bytes);
-    if (round % 4 === 0) checkBatchBytes(mutate(batch, damage));
+    if (round % 4 === 0) checkBatchBytes(mutate(batch, mutations));
     if (round % 4 === 1) decodeRequestHeader(bytes, 0, bytes.length);
   }
-  return { seed, rounds: round, accepted, refused: round - accepted };
+  return { seed, rounds: round, accepted, rejected: round - accepted };
 }
 
 /**

@@ -15,17 +15,17 @@ const crashPath = join(root, ".zig-cache", "f", "crash");
 
 export interface ZigRun {
   readonly exitCode: number;
-  readonly said: string;
+  readonly output: string;
   readonly crashed: boolean;
 }
 
 /** Returns the signs that a run failed. Empty means that the fuzzer ran and found nothing. */
-export function complaints({ exitCode, said, crashed }: ZigRun): readonly string[] {
+export function failuresOf({ exitCode, output, crashed }: ZigRun): readonly string[] {
   const found: string[] = [];
   if (exitCode !== 0) found.push(`exit code ${exitCode}`);
   if (crashed) found.push(`an input in ${crashPath}`);
-  if (!said.includes("FUZZING REPORT")) found.push("no report: the fuzzer did not run");
-  if (/\b(panic|error:|failed|crashed)\b/.test(said)) found.push("the output reports a failure");
+  if (!output.includes("FUZZING REPORT")) found.push("no report: the fuzzer did not run");
+  if (/\b(panic|error:|failed|crashed)\b/.test(output)) found.push("the output reports a failure");
   return found;
 }
 
@@ -39,8 +39,8 @@ async function search(count: string): Promise<ZigRun> {
     stderr: "pipe",
   });
   const texts = [new Response(child.stdout).text(), new Response(child.stderr).text()];
-  const said = (await Promise.all(texts)).join("\n");
-  return { exitCode: await child.exited, said, crashed: existsSync(crashPath) };
+  const output = (await Promise.all(texts)).join("\n");
+  return { exitCode: await child.exited, output, crashed: existsSync(crashPath) };
 }
 
 if (import.meta.main) {
@@ -48,8 +48,8 @@ if (import.meta.main) {
   const count = at < 0 ? "1M" : (process.argv[at + 1] ?? "1M");
   const started = performance.now();
   const run = await search(count);
-  const found = complaints(run);
-  if (found.length > 0) console.log(run.said.slice(-8000));
+  const found = failuresOf(run);
+  if (found.length > 0) console.log(run.output.slice(-8000));
   const seconds = Math.round((performance.now() - started) / 1000);
   console.log(JSON.stringify({ fuzz: "zig", count, found, seconds }));
   process.exit(found.length === 0 ? 0 : 1);

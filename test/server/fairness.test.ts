@@ -6,7 +6,7 @@ import { connectionTurnsMax } from "../../src/base/limits.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { encodeRequestFrame } from "../../src/wire/frame.ts";
 import { Writer } from "../../src/wire/writer.ts";
-import { DoorNode, Peer } from "../fuzz/door.ts";
+import { InProcessNode, MemorySocket } from "../fuzz/in_process_node.ts";
 
 const requestCount = connectionTurnsMax + 40;
 
@@ -24,7 +24,7 @@ function metadataRequests(count: number): Uint8Array {
 }
 
 /** Returns the correlation IDs of the responses received so far. */
-function responseIds(peer: Peer): number[] {
+function responseIds(peer: MemorySocket): number[] {
   const bytes = peer.take();
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const ids: number[] = [];
@@ -33,8 +33,8 @@ function responseIds(peer: Peer): number[] {
 }
 
 test("server: a flood of requests is served in order without starving other connections", () => {
-  const node = new DoorNode({});
-  const [flooding, other] = [new Peer(), new Peer()];
+  const node = new InProcessNode({});
+  const [flooding, other] = [new MemorySocket(), new MemorySocket()];
   const flood = node.connect(flooding);
   const otherConnection = node.connect(other);
   node.receive(flood, metadataRequests(requestCount));
@@ -43,7 +43,7 @@ test("server: a flood of requests is served in order without starving other conn
   node.receive(otherConnection, metadataRequests(1));
   expect(responseIds(other)).toEqual([0]);
   expect(responseIds(flooding)).toEqual([]);
-  node.settle();
+  node.runUntilIdle();
   expect(responseIds(flooding)).toEqual(Array.from({ length: requestCount - 1 }, (_, i) => i + 1));
   expect(flooding.paused).toBe(false);
   expect(node.delays).toEqual([

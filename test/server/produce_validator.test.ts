@@ -10,7 +10,7 @@ import { deferredProduceBytesMax, inlineBatchBytesMax } from "../../src/base/lim
 import type { Call } from "../../src/base/node_contract.ts";
 import { Trial } from "../../src/core/metadata/fixture.ts";
 import { library } from "../../src/storage/storage.ts";
-import { batchHeaderBytes, withSection } from "../../src/wire/batch.ts";
+import { batchHeaderBytes, replaceRecords } from "../../src/wire/batch.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { ProduceValidator } from "../../src/server/validation/produce_validator.ts";
 
@@ -21,7 +21,7 @@ metadata.create("compacted", 1, { "cleanup.policy": "compact" });
 
 const nextTurn = () => new Promise((resolve) => setTimeout(resolve, 1));
 const zstd = (batch: Uint8Array) =>
-  withSection(batch, zstdCompressSync(batch.subarray(batchHeaderBytes)), Codec.zstd);
+  replaceRecords(batch, zstdCompressSync(batch.subarray(batchHeaderBytes)), Codec.zstd);
 const batchOf = (bytes: number) =>
   buildBatch([{ key: null, value: new Uint8Array(bytes), timestamp: 1 }]);
 const small = zstd(batchOf(10));

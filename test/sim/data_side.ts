@@ -3,7 +3,7 @@
 
 import { crc32c } from "../../src/wire/crc32c.ts";
 import type { Command } from "../../src/base/commands.ts";
-import { factStride } from "../../src/base/batch_summary.ts";
+import { summaryStride } from "../../src/base/batch_summary.ts";
 import {
   type LeaderEpoch,
   type NodeId,
@@ -24,7 +24,7 @@ import type { Fingerprint } from "./fingerprint.ts";
 import type { MemoryDisk } from "./memory_disk.ts";
 import type { Schedule } from "./schedule.ts";
 
-const noFacts = new Float64Array(0);
+const noSummaries = new Float64Array(0);
 
 export interface Answer {
   readonly call: Call;
@@ -107,7 +107,7 @@ export abstract class DataSide implements Effects {
       principal: "User:ANONYMOUS",
       clientAddress: "127.0.0.1",
       request,
-      facts: api.key === 0 ? factsOf(request as ProduceLike) : noFacts, // proof: a Produce by its key
+      summaries: api.key === 0 ? summariesOf(request as ProduceLike) : noSummaries, // proof: a Produce by its key
     };
     this.schedule.push("client", () => ({ kind: "request", call }));
     return call;
@@ -246,12 +246,12 @@ interface ProduceLike {
   }[];
 }
 
-function factsOf(request: ProduceLike): Float64Array {
+function summariesOf(request: ProduceLike): Float64Array {
   const batches = request.topics
     .flatMap((topic) => topic.partitions.map((partition) => partition.records))
     .filter((records) => records !== null);
-  const facts = new Float64Array(Math.max(1, batches.length) * factStride);
+  const summaries = new Float64Array(Math.max(1, batches.length) * summaryStride);
   for (const [i, batch] of batches.entries())
-    checkBatch(batch, 0, batch.byteLength, facts, i * factStride);
-  return facts;
+    checkBatch(batch, 0, batch.byteLength, summaries, i * summaryStride);
+  return summaries;
 }

@@ -8,7 +8,7 @@ import {
   type AnyMessage,
   defaultOf,
   elementOf,
-  isLive,
+  isPresent,
   isNullable,
   membersOf,
 } from "../../src/wire/layout.ts";
@@ -105,7 +105,7 @@ function fieldValues(field: FieldSpec, version: number): fc.Arbitrary<unknown> {
 export function valuesOf(field: FieldSpec, version: number): fc.Arbitrary<Record<string, unknown>> {
   const members: Record<string, fc.Arbitrary<unknown>> = {};
   for (const [name, member] of membersOf(field)) {
-    members[name] = isLive(member, version)
+    members[name] = isPresent(member, version)
       ? fieldValues(member, version)
       : fc.constant(null).map(() => defaultOf(member));
   }

@@ -5,8 +5,8 @@ import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { Reader } from "../../src/wire/reader.ts";
 import { decodeMessage, encodeMessage } from "../../src/wire/codec.ts";
-import { interpretDecode, interpretEncode } from "../../src/wire/interpreter.ts";
-import { isRefused } from "../../src/wire/refusal.ts";
+import { interpretDecode, interpretEncode } from "./interpreter.ts";
+import { isRejected } from "../../src/wire/rejection.ts";
 import { Writer } from "../../src/wire/writer.ts";
 import { allVersions, valuesOf } from "./arbitrary.ts";
 import { mutate } from "./mutate.ts";
@@ -44,15 +44,15 @@ describe("wire: malformed messages", () => {
   for (const [message, version] of allVersions) {
     test(`wire: both codecs accept and reject the same input (${message.name} v${version})`, () => {
       const values = valuesOf(message.root.spec, version);
-      const damage = fc.array(fc.nat(0xffffff), { minLength: 2, maxLength: 8 });
-      const property = fc.property(values, damage, (value, dice) => {
-        const bytes = mutate(encoded(message, version, writer, value), dice);
+      const mutations = fc.array(fc.nat(0xffffff), { minLength: 2, maxLength: 8 });
+      const property = fc.property(values, mutations, (value, choices) => {
+        const bytes = mutate(encoded(message, version, writer, value), choices);
         const decoded = decodeMessage(message, version, bytes);
         let reference: unknown = null;
         try {
           reference = interpretDecode(message, version, bytes);
         } catch {
-          expect(isRefused(decoded)).toBe(true);
+          expect(isRejected(decoded)).toBe(true);
           return;
         }
         expect(decoded).toEqual(reference as typeof decoded); // proof: compared, not used
@@ -65,7 +65,7 @@ describe("wire: malformed messages", () => {
       if (value === undefined) throw new Error("fast-check gives a sample");
       const bytes = encoded(message, version, writer, value);
       for (let end = 0; end < bytes.length; end += 1) {
-        expect(isRefused(decodeMessage(message, version, bytes, 0, end))).toBe(true);
+        expect(isRejected(decodeMessage(message, version, bytes, 0, end))).toBe(true);
       }
     });
   }

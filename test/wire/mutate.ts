@@ -33,11 +33,11 @@ function spliced(bytes: Uint8Array, at: number, count: number, by: ArrayLike<num
 /**
  * Applies one mutation per pair of numbers: flip, overwrite, truncate, insert, delete or repeat.
  */
-export function mutate(source: Uint8Array, dice: readonly number[]): Uint8Array {
+export function mutate(source: Uint8Array, choices: readonly number[]): Uint8Array {
   let bytes: Uint8Array = source.slice();
-  for (let i = 0; i + 1 < dice.length; i += 2) {
-    const position = dice[i] ?? 0;
-    const operation = dice[i + 1] ?? 0;
+  for (let i = 0; i + 1 < choices.length; i += 2) {
+    const position = choices[i] ?? 0;
+    const operation = choices[i + 1] ?? 0;
     const at = bytes.length === 0 ? 0 : position % bytes.length;
     const edge = edges[(operation >>> 3) % edges.length] ?? [];
     switch (operation % 7) {

@@ -3,7 +3,7 @@
 //   bun run wire:show Produce 9 [request|response] [decode|encode]
 
 import { type AnyApi, apis } from "../../src/wire/apis.ts";
-import { codecText } from "../../src/wire/codec.ts";
+import { codecSource } from "../../src/wire/codec.ts";
 import { hasVersion } from "../../src/wire/layout.ts";
 
 function fail(message: string): never {
@@ -24,6 +24,6 @@ for (const message of [api.request, api.response]) {
   if (side !== undefined && !message.name.toLowerCase().endsWith(side.toLowerCase())) continue;
   for (const way of ["decode", "encode"] as const) {
     if (direction !== undefined && direction !== way) continue;
-    console.log(`${codecText(message, chosen, way)}\n`);
+    console.log(`${codecSource(message, chosen, way)}\n`);
   }
 }

@@ -526,8 +526,8 @@ fn records_check(
     return .ok;
 }
 
-fn summary_at(bytes: []u8, index: usize) ?*batch_zig.Facts {
-    const size = @sizeOf(batch_zig.Facts);
+fn summary_at(bytes: []u8, index: usize) ?*batch_zig.Summary {
+    const size = @sizeOf(batch_zig.Summary);
     if (index >= bytes.len / size or @intFromPtr(bytes.ptr) % @alignOf(f64) != 0) return null;
     return @ptrCast(@alignCast(bytes[index * size ..].ptr));
 }

@@ -30,14 +30,14 @@ pub fn run(_: *Io, allocator: std.mem.Allocator, out: *std.Io.Writer) !void {
 }
 
 fn rate(bytes: []const u8, count: u32) !f64 {
-    var facts: batch.Facts = undefined;
+    var summary: batch.Summary = undefined;
     const rounds = @max(1, (4 << 20) / bytes.len);
     var total: u64 = 0;
     const start = cpu_ns();
     while (true) {
         for (0..rounds) |_| {
-            batch.check(bytes, &facts);
-            if (facts.flaws != 0) return error.BenchBatchRefused;
+            batch.check(bytes, &summary);
+            if (summary.errors != 0) return error.BenchBatchRefused;
         }
         total += rounds * count;
         const elapsed = cpu_ns() - start;

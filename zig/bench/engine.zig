@@ -71,9 +71,9 @@ fn append_rate(io: *Io, bytes: []const u8, count: u32, rounds: u64) !Rate {
     const id = try bed.stream(0);
     const watch: Watch = .start(io);
     for (0..rounds) |round| {
-        var facts: batch.Facts = undefined;
-        batch.check(bytes, &facts);
-        if (facts.flaws != 0) return error.BenchBatchRefused;
+        var summary: batch.Summary = undefined;
+        batch.check(bytes, &summary);
+        if (summary.errors != 0) return error.BenchBatchRefused;
         while (!try bed.append(id, @intCast(round * count), count, bytes)) try std.Thread.yield();
     }
     return watch.rate(io, rounds * count);

@@ -60,9 +60,9 @@ export fn measured_loop() callconv(.c) void {
 /// The whole check at the door: header, checksum, and every record.
 export fn measured_check() callconv(.c) void {
     for (0..appends) |_| {
-        var facts: batch.Facts = undefined;
-        batch.check(bytes, &facts);
-        if (facts.flaws != 0) @panic("the batch is refused");
+        var summary: batch.Summary = undefined;
+        batch.check(bytes, &summary);
+        if (summary.errors != 0) @panic("the batch is refused");
     }
 }
 

@@ -8,9 +8,9 @@ const crc32c = @import("crc32c.zig").crc32c;
 /// All fields are f64, because TypeScript reads them as a Float64Array and a 64-bit integer would
 /// need a BigInt. Must agree with `checkBatch` in src/wire/batch.ts. After a `size` error only
 /// `errors` is set; after a `magic` or `crc` error the records are not parsed.
-pub const Facts = extern struct {
+pub const Summary = extern struct {
     /// Bits of `Errors`, or 0.
-    flaws: f64,
+    errors: f64,
     /// Size of the whole batch according to its length field.
     bytes: f64,
     attributes: f64,
@@ -32,21 +32,21 @@ pub const Facts = extern struct {
     first_bad_record: f64,
 
     comptime {
-        assert(@sizeOf(Facts) == 16 * 8);
+        assert(@sizeOf(Summary) == 16 * 8);
     }
 
-    const none: Facts = blk: {
-        var facts: Facts = undefined;
-        for (@typeInfo(Facts).@"struct".field_names) |name| @field(facts, name) = 0;
-        facts.lowest_timestamp = -1;
-        facts.highest_timestamp = -1;
-        facts.first_without_key = -1;
-        facts.first_bad_record = -1;
-        break :blk facts;
+    const none: Summary = blk: {
+        var summary: Summary = undefined;
+        for (@typeInfo(Summary).@"struct".field_names) |name| @field(summary, name) = 0;
+        summary.lowest_timestamp = -1;
+        summary.highest_timestamp = -1;
+        summary.first_without_key = -1;
+        summary.first_bad_record = -1;
+        break :blk summary;
     };
 };
 
-pub const Flaws = packed struct(u32) {
+pub const Errors = packed struct(u32) {
     /// Fewer than 61 bytes, or a length field that is below 49 or reaches past the end.
     size: bool = false,
     magic: bool = false,
@@ -72,72 +72,72 @@ const codec_mask = 7;
 const safe_max = (1 << 53) - 1;
 
 /// Summarizes arbitrary bytes. The records of a compressed batch are left to `check_records`.
-pub fn check(bytes: []const u8, facts: *Facts) void {
-    facts.* = .none;
-    const flaws = check_batch(bytes, facts);
-    facts.flaws = @floatFromInt(@as(u32, @bitCast(flaws)));
+pub fn check(bytes: []const u8, summary: *Summary) void {
+    summary.* = .none;
+    const errors = check_batch(bytes, summary);
+    summary.errors = @floatFromInt(@as(u32, @bitCast(errors)));
 }
 
-fn check_batch(bytes: []const u8, facts: *Facts) Flaws {
-    var flaws: Flaws = .{ .magic = bytes.len > magic_at and bytes[magic_at] != magic };
+fn check_batch(bytes: []const u8, summary: *Summary) Errors {
+    var errors: Errors = .{ .magic = bytes.len > magic_at and bytes[magic_at] != magic };
     const size: i64 = if (bytes.len < header_size)
         0
     else
         @as(i64, int(i32, bytes[0..header_size], 8)) + head_size;
     if (size < header_size or size > bytes.len) {
-        flaws.size = true;
-        return flaws;
+        errors.size = true;
+        return errors;
     }
     const batch = bytes[0..@intCast(size)];
     const header = batch[0..header_size];
-    flaws.several_batches = bytes.len > batch.len;
-    flaws.crc = crc32c(0, batch[crc_start..]) != int(u32, header, 17);
-    facts.bytes = @floatFromInt(size);
-    read_header(header, facts, &flaws);
+    errors.several_batches = bytes.len > batch.len;
+    errors.crc = crc32c(0, batch[crc_start..]) != int(u32, header, 17);
+    summary.bytes = @floatFromInt(size);
+    read_header(header, summary, &errors);
 
     const compressed = int(u16, header, 21) & codec_mask != 0;
-    if (!compressed and !flaws.magic and !flaws.crc) {
-        scan_records(header, batch[header_size..], facts, &flaws);
+    if (!compressed and !errors.magic and !errors.crc) {
+        scan_records(header, batch[header_size..], summary, &errors);
     }
-    return flaws;
+    return errors;
 }
 
 /// Completes the summary of a compressed batch that passed `check`, from its decompressed records.
-pub fn check_records(header: *const [header_size]u8, records: []const u8, facts: *Facts) void {
-    var flaws: Flaws = .{};
-    scan_records(header, records, facts, &flaws);
-    facts.flaws = @floatFromInt(@as(u32, @bitCast(flaws)));
+pub fn check_records(header: *const [header_size]u8, records: []const u8, summary: *Summary) void {
+    var errors: Errors = .{};
+    scan_records(header, records, summary, &errors);
+    summary.errors = @floatFromInt(@as(u32, @bitCast(errors)));
 }
 
 fn scan_records(
     header: *const [header_size]u8,
     records: []const u8,
-    facts: *Facts,
-    flaws: *Flaws,
+    summary: *Summary,
+    errors: *Errors,
 ) void {
     const base = int(i64, header, 27);
     var scan: RecordScan = .{ .records_count = int(i32, header, 57), .no_timestamp_delta = -1 - base };
-    scan.run(records, flaws);
-    scan.report(base, facts, flaws);
+    scan.run(records, errors);
+    scan.report(base, summary, errors);
 }
 
-fn read_header(header: *const [header_size]u8, facts: *Facts, flaws: *Flaws) void {
+fn read_header(header: *const [header_size]u8, summary: *Summary, errors: *Errors) void {
     const base_timestamp = int(i64, header, 27);
     const max_timestamp = int(i64, header, 35);
     const producer_id = int(i64, header, 43);
-    facts.base_offset = @floatFromInt(int(i64, header, 0));
-    facts.partition_leader_epoch = @floatFromInt(int(i32, header, 12));
-    facts.attributes = @floatFromInt(int(u16, header, 21));
-    facts.last_offset_delta = @floatFromInt(int(i32, header, 23));
-    facts.base_timestamp = @floatFromInt(base_timestamp);
-    facts.max_timestamp = @floatFromInt(max_timestamp);
-    facts.producer_id = @floatFromInt(producer_id);
-    facts.producer_epoch = @floatFromInt(int(i16, header, 51));
-    facts.base_sequence = @floatFromInt(int(i32, header, 53));
-    facts.records_count = @floatFromInt(int(i32, header, 57));
+    summary.base_offset = @floatFromInt(int(i64, header, 0));
+    summary.partition_leader_epoch = @floatFromInt(int(i32, header, 12));
+    summary.attributes = @floatFromInt(int(u16, header, 21));
+    summary.last_offset_delta = @floatFromInt(int(i32, header, 23));
+    summary.base_timestamp = @floatFromInt(base_timestamp);
+    summary.max_timestamp = @floatFromInt(max_timestamp);
+    summary.producer_id = @floatFromInt(producer_id);
+    summary.producer_epoch = @floatFromInt(int(i16, header, 51));
+    summary.base_sequence = @floatFromInt(int(i32, header, 53));
+    summary.records_count = @floatFromInt(int(i32, header, 57));
     // The max timestamp may be anything, because the broker overwrites it.
     for ([_]i64{ int(i64, header, 0), base_timestamp, producer_id }) |value| {
-        if (!is_safe(value)) flaws.unsafe_int64 = true;
+        if (!is_safe(value)) errors.unsafe_int64 = true;
     }
 }
 
@@ -160,7 +160,7 @@ const RecordScan = struct {
     without_key: i32 = -1,
     bad: i32 = -1,
 
-    noinline fn run(scan: *RecordScan, records: []const u8, flaws: *Flaws) void {
+    noinline fn run(scan: *RecordScan, records: []const u8, errors: *Errors) void {
         var at: usize = 0;
         var index: i32 = 0;
         // Bounded by the input size, because each record consumes at least one byte.
@@ -168,10 +168,10 @@ const RecordScan = struct {
             const rest = records[at..];
             at += scan.parse_fast(rest, index) orelse scan.parse_general(rest, index) catch {
                 scan.bad = index;
-                flaws.records = true;
+                errors.records = true;
                 break;
             };
-        } else if (at != records.len) flaws.records = true;
+        } else if (at != records.len) errors.records = true;
     }
 
     /// Fast path for a typical record: no attributes, no headers and short varints. Returns its
@@ -224,16 +224,16 @@ const RecordScan = struct {
         scan.timestamp_delta_highest = @max(scan.timestamp_delta_highest, timestamp_delta);
     }
 
-    fn report(scan: *const RecordScan, timestamp_base: i64, facts: *Facts, flaws: *Flaws) void {
-        facts.first_without_key = @floatFromInt(scan.without_key);
-        facts.first_bad_record = @floatFromInt(scan.bad);
+    fn report(scan: *const RecordScan, timestamp_base: i64, summary: *Summary, errors: *Errors) void {
+        summary.first_without_key = @floatFromInt(scan.without_key);
+        summary.first_bad_record = @floatFromInt(scan.bad);
         if (scan.timestamp_delta_lowest > scan.timestamp_delta_highest) return;
         // Only the sums must be in range; a delta on its own may be larger.
         const lowest = @as(i128, timestamp_base) + scan.timestamp_delta_lowest;
         const highest = @as(i128, timestamp_base) + scan.timestamp_delta_highest;
-        facts.lowest_timestamp = @floatFromInt(lowest);
-        facts.highest_timestamp = @floatFromInt(highest);
-        if (!is_safe(lowest) or !is_safe(highest)) flaws.unsafe_int64 = true;
+        summary.lowest_timestamp = @floatFromInt(lowest);
+        summary.highest_timestamp = @floatFromInt(highest);
+        if (!is_safe(lowest) or !is_safe(highest)) errors.unsafe_int64 = true;
     }
 };
 
@@ -445,17 +445,17 @@ const Builder = struct {
     }
 };
 
-fn summary_of(bytes: []const u8) Facts {
-    var facts: Facts = undefined;
-    check(bytes, &facts);
-    return facts;
+fn summary_of(bytes: []const u8) Summary {
+    var summary: Summary = undefined;
+    check(bytes, &summary);
+    return summary;
 }
 
-fn errors_of(bytes: []const u8) Flaws {
-    return @bitCast(@as(u32, @intFromFloat(summary_of(bytes).flaws)));
+fn errors_of(bytes: []const u8) Errors {
+    return @bitCast(@as(u32, @intFromFloat(summary_of(bytes).errors)));
 }
 
-fn expect_errors(expected: Flaws, bytes: []const u8) !void {
+fn expect_errors(expected: Errors, bytes: []const u8) !void {
     try testing.expectEqual(expected, errors_of(bytes));
 }
 
@@ -475,8 +475,8 @@ test "batch: summary of a valid batch" {
         .base_sequence = 1000,
         .records_count = 4,
     });
-    try testing.expectEqual(Facts{
-        .flaws = 0,
+    try testing.expectEqual(Summary{
+        .errors = 0,
         .bytes = @floatFromInt(batch.len),
         .attributes = 0x18,
         .last_offset_delta = 3,
@@ -517,7 +517,7 @@ test "batch: size, magic, checksum and a second batch" {
 }
 
 test "batch: a malformed record is found, with its index" {
-    const cases = [_]struct { Builder.Record, Flaws, f64 }{
+    const cases = [_]struct { Builder.Record, Errors, f64 }{
         .{ .{ .offset_delta = 1 }, .{}, -1 },
         .{ .{ .offset_delta = 2 }, .{ .records = true }, 1 },
         .{ .{ .offset_delta = 0 }, .{ .records = true }, 1 },
@@ -627,26 +627,26 @@ test "batch: corrupt bytes with a valid checksum are handled safely (20000 mutat
             batch[prng.intRangeLessThan(usize, 17, batch.len)] = prng.int(u8);
         }
         Builder.seal(batch);
-        const facts = summary_of(batch);
-        try testing.expect(facts.lowest_timestamp <= facts.highest_timestamp or
-            facts.records_count <= 0 or facts.flaws != 0 or facts.attributes != 0);
-        try testing.expect(facts.first_bad_record < 6 and facts.first_without_key < 6);
+        const summary = summary_of(batch);
+        try testing.expect(summary.lowest_timestamp <= summary.highest_timestamp or
+            summary.records_count <= 0 or summary.errors != 0 or summary.attributes != 0);
+        try testing.expect(summary.first_bad_record < 6 and summary.first_without_key < 6);
     }
 }
 
 /// The expected result of `RecordScan.run`, computed without the fast path.
-fn scan_general(records: []const u8, records_count: i32, flaws: *Flaws) RecordScan {
+fn scan_general(records: []const u8, records_count: i32, errors: *Errors) RecordScan {
     var scan: RecordScan = .{ .records_count = records_count };
     var at: usize = 0;
     var index: i32 = 0;
     while (index < records_count) : (index += 1) {
         at += scan.parse_general(records[at..], index) catch {
             scan.bad = index;
-            flaws.records = true;
+            errors.records = true;
             return scan;
         };
     }
-    if (at != records.len) flaws.records = true;
+    if (at != records.len) errors.records = true;
     return scan;
 }
 
@@ -680,10 +680,10 @@ test "batch: the fast path agrees with the general parser (20000 valid and corru
             }
         }
         var scan: RecordScan = .{ .records_count = count };
-        var flaws: Flaws = .{};
-        scan.run(records, &flaws);
-        var errors_expected: Flaws = .{};
+        var errors: Errors = .{};
+        scan.run(records, &errors);
+        var errors_expected: Errors = .{};
         try testing.expectEqual(scan_general(records, count, &errors_expected), scan);
-        try testing.expectEqual(errors_expected, flaws);
+        try testing.expectEqual(errors_expected, errors);
     }
 }

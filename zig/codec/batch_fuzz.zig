@@ -16,24 +16,24 @@ fn check(_: void, smith: *testing.Smith) anyerror!void {
     if (!compressed) bytes[22] &= 0xf8;
     std.mem.writeInt(u32, bytes[17..21], crc32c(0, bytes[batch.crc_start..]), .big);
 
-    var facts: batch.Facts = undefined;
-    batch.check(bytes, &facts);
-    const flaws: batch.Flaws = @bitCast(@as(u32, @trunc(facts.flaws)));
-    try testing.expect(!flaws.size and !flaws.magic and !flaws.crc and !flaws.several_batches);
-    try testing.expectEqual(@as(f64, @floatFromInt(bytes.len)), facts.bytes);
+    var summary: batch.Summary = undefined;
+    batch.check(bytes, &summary);
+    const errors: batch.Errors = @bitCast(@as(u32, @trunc(summary.errors)));
+    try testing.expect(!errors.size and !errors.magic and !errors.crc and !errors.several_batches);
+    try testing.expectEqual(@as(f64, @floatFromInt(bytes.len)), summary.bytes);
     const records: f64 = @floatFromInt(records_size);
-    try testing.expect(facts.first_bad_record <= records);
-    try testing.expect(facts.first_without_key <= records);
+    try testing.expect(summary.first_bad_record <= records);
+    try testing.expect(summary.first_without_key <= records);
     if (bytes[22] & 7 != 0) {
-        try testing.expect(!flaws.records);
-    } else if (!flaws.records and facts.records_count > 0) {
+        try testing.expect(!errors.records);
+    } else if (!errors.records and summary.records_count > 0) {
         // A record takes at least 7 bytes with its length.
-        try testing.expect(facts.records_count * 7 <= records);
-        try testing.expect(facts.lowest_timestamp <= facts.highest_timestamp);
+        try testing.expect(summary.records_count * 7 <= records);
+        try testing.expect(summary.lowest_timestamp <= summary.highest_timestamp);
     }
 
     // Also check a truncated batch.
-    batch.check(bytes[0..@min(bytes.len, smith.value(u16))], &facts);
+    batch.check(bytes[0..@min(bytes.len, smith.value(u16))], &summary);
 }
 
 /// A corpus entry in Smith's format: the header, the length-prefixed records and two integers.

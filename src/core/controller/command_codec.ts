@@ -9,11 +9,11 @@ import {
   type OutcomeFields,
   outcomeTables,
 } from "../../../proto/records/commands.ts";
-import { type DecodeRefusal, isRefused } from "../../wire/refusal.ts";
-import { Tagged } from "../../wire/tagged.ts";
+import { type DecodeRejection, isRejected } from "../../wire/rejection.ts";
+import { UnionCodec } from "../../wire/union_codec.ts";
 
-const commands = new Tagged<CommandFields>(commandTables);
-const outcomes = new Tagged<OutcomeFields>(outcomeTables);
+const commands = new UnionCodec<CommandFields>(commandTables);
+const outcomes = new UnionCodec<OutcomeFields>(outcomeTables);
 
 export function encodeCommand(command: Command): Uint8Array {
   if (command.kind !== "transfer") return commands.encode(command);
@@ -21,9 +21,9 @@ export function encodeCommand(command: Command): Uint8Array {
   return commands.encode({ ...command, partitions });
 }
 
-export function decodeCommand(bytes: Uint8Array): Command | DecodeRefusal {
+export function decodeCommand(bytes: Uint8Array): Command | DecodeRejection {
   const fields = commands.decode(bytes);
-  if (isRefused(fields) || fields.kind !== "transfer") return fields;
+  if (isRejected(fields) || fields.kind !== "transfer") return fields;
   const partitions = fields.partitions.map((each) => ({
     ...each,
     leader: each.leader === none ? null : each.leader,
@@ -51,9 +51,9 @@ function truncate<T extends Verdict>(verdict: T): T {
   return { ...verdict, message: clipped(verdict.message) };
 }
 
-export function decodeOutcome(bytes: Uint8Array): Outcome | DecodeRefusal {
+export function decodeOutcome(bytes: Uint8Array): Outcome | DecodeRejection {
   const fields = outcomes.decode(bytes);
-  if (isRefused(fields) || fields.kind !== "create-topics") return fields;
+  if (isRejected(fields) || fields.kind !== "create-topics") return fields;
   const topics = fields.topics.map((each) => ({
     ...each,
     id: each.id === noTopicId ? null : each.id,

@@ -2,7 +2,7 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { memberId } from "../../base/ids.ts";
 import type { Entry, Message } from "../raft/raft.ts";
-import { isRefused } from "../../wire/refusal.ts";
+import { isRejected } from "../../wire/rejection.ts";
 import { type ControlMessage, decodeControl, encodeControl } from "./control_codec.ts";
 
 const member = fc.constantFrom("one", "two", "three").map(memberId);
@@ -116,7 +116,7 @@ test("node: no bytes make a control message do anything but read or refuse", () 
       const whole = new Uint8Array(encodeControl(sent));
       for (const [at, byte] of changes) whole[at % whole.byteLength] = byte;
       const read = decodeControl(whole.subarray(0, 1 + (cut % whole.byteLength)));
-      if (isRefused(read) || read.kind !== "append") return;
+      if (isRejected(read) || read.kind !== "append") return;
       for (const [i, entry] of read.entries.entries())
         expect(entry.index).toBe(read.prevIndex + 1 + i);
     }),

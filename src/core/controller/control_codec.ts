@@ -3,8 +3,8 @@
 
 import { type Message, unknownTerm } from "../raft/raft.ts";
 import { type ControlFields, controlTables } from "../../../proto/records/control.ts";
-import { type DecodeRefusal, isRefused, refuse } from "../../wire/refusal.ts";
-import { Tagged } from "../../wire/tagged.ts";
+import { type DecodeRejection, isRejected, rejection } from "../../wire/rejection.ts";
+import { UnionCodec } from "../../wire/union_codec.ts";
 import { entriesOf, entryOf, fieldsOf } from "./raft_values.ts";
 
 type Other = Exclude<ControlFields, { kind: Message["kind"] }>;
@@ -15,7 +15,7 @@ export type Answer = Extract<Other, { kind: "answer" }>;
 export type Beat = Extract<Other, { kind: "beat" }>;
 export type ControlMessage = Message | Other;
 
-const tagged = new Tagged<ControlFields>(controlTables);
+const tagged = new UnionCodec<ControlFields>(controlTables);
 
 export function encodeControl(message: ControlMessage): Uint8Array {
   switch (message.kind) {
@@ -31,25 +31,25 @@ export function encodeControl(message: ControlMessage): Uint8Array {
 }
 
 /** The message keeps views of the bytes. */
-export function decodeControl(bytes: Uint8Array): ControlMessage | DecodeRefusal {
+export function decodeControl(bytes: Uint8Array): ControlMessage | DecodeRejection {
   const fields = tagged.decode(bytes);
-  if (isRefused(fields)) return fields;
+  if (isRejected(fields)) return fields;
   // The term of a damaged entry may be unknown.
   for (const [name, value] of Object.entries(fields))
     if (typeof value === "number" && value < (name === "entryTerm" ? unknownTerm : 0))
-      return refuse("unsafe-int64");
+      return rejection("unsafe-int64");
   switch (fields.kind) {
     case "append": {
       const entries = entriesOf(fields.entries);
-      if (isRefused(entries)) return entries;
+      if (isRejected(entries)) return entries;
       const first = entries[0];
-      if (first !== undefined && first.index !== fields.prevIndex + 1) return refuse("count");
+      if (first !== undefined && first.index !== fields.prevIndex + 1) return rejection("count");
       return { ...fields, entries };
     }
     case "repair-reply": {
       const { entry } = fields;
       if (entry !== null && (entry.index !== fields.index || entry.term < 0))
-        return refuse("unsafe-int64");
+        return rejection("unsafe-int64");
       return { ...fields, entry: entry === null ? null : entryOf(entry) };
     }
     default:

@@ -61,7 +61,7 @@ export type ControlInput =
   | { readonly kind: "listed"; readonly nodes: readonly NodeId[] }
   | { readonly kind: "peer-up"; readonly node: NodeId; readonly member: MemberId }
   /** The connection to it is gone; refused: connection refused any more, its process has ended. */
-  | { readonly kind: "peer-down"; readonly node: NodeId; readonly isRefused: boolean }
+  | { readonly kind: "peer-down"; readonly node: NodeId; readonly isRejected: boolean }
   /** The bytes are the node's own from now on. */
   | { readonly kind: "frame"; readonly from: NodeId; readonly bytes: Uint8Array };
 

@@ -22,7 +22,7 @@ import {
 import type { Settings } from "../../base/settings.ts";
 import { ClusterImage } from "../metadata/metadata.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
-import { isRefused } from "../../wire/refusal.ts";
+import { isRejected } from "../../wire/rejection.ts";
 import {
   type ControlEffects,
   type ControlInput,
@@ -283,7 +283,7 @@ describe("node: control", () => {
     };
     const state = (): string | undefined => bench.node.image.nodeOf(nodeId(2))?.state;
     bench.tick(proposeAgainMs);
-    bench.step({ kind: "peer-down", node: nodeId(2), isRefused: true });
+    bench.step({ kind: "peer-down", node: nodeId(2), isRejected: true });
     bench.progress();
     expect(state()).toBe("fenced");
     hearFor(3 * rejoinHoldMs, second.life + 1);
@@ -387,7 +387,7 @@ describe("node: control", () => {
     expect(bench.node.image.topicByName("late")).toBeDefined();
     bench.snapshotDone();
     const snapshot = readSnapshot(bench.snapshot ?? new Uint8Array(0));
-    const image = isRefused(snapshot) ? null : imageOf([snapshot.state]);
+    const image = isRejected(snapshot) ? null : imageOf([snapshot.state]);
     expect(image?.topicByName("t")).toBeDefined();
     expect(image?.topicByName("late")).toBeUndefined();
     const [kept = 0] = bench.trims;

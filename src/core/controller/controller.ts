@@ -36,7 +36,7 @@ import {
   type Term,
 } from "../raft/raft.ts";
 import { encodeMetadata } from "../../wire/metadata_records.ts";
-import { type DecodeRefusal, isRefused } from "../../wire/refusal.ts";
+import { type DecodeRejection, isRejected } from "../../wire/rejection.ts";
 import {
   type Ask,
   type ControlMessage,
@@ -180,7 +180,7 @@ export class ControlNode {
         return;
       case "replay": {
         const refusal = this.#journal.replay(input.batches);
-        return refusal === null ? undefined : this.#fatal("journal-unreadable", refusal.refusal);
+        return refusal === null ? undefined : this.#fatal("journal-unreadable", refusal.reason);
       }
       case "replay-damaged":
         return this.#journal.lost(input.offset);
@@ -212,7 +212,7 @@ export class ControlNode {
         this.#greetAt = 0;
         return;
       case "peer-down":
-        return this.#peerDown(input.node, input.isRefused);
+        return this.#peerDown(input.node, input.isRejected);
       case "frame":
         return this.#frame(input.from, input.bytes);
     }
@@ -520,11 +520,11 @@ export class ControlNode {
     if (origin !== null) this.#join(origin);
   }
 
-  #peerDown(node: NodeId, isRefused: boolean): void {
+  #peerDown(node: NodeId, isRejected: boolean): void {
     const member = this.#members.get(node);
     this.#members.delete(node);
     if (member !== undefined) this.#nodes.delete(member);
-    const dead = this.#keeper.peerDown(node, member, isRefused);
+    const dead = this.#keeper.peerDown(node, member, isRejected);
     if (dead !== null) {
       this.#step({ kind: "member-exited", member: dead });
       this.#keep();
@@ -535,7 +535,7 @@ export class ControlNode {
 
   #frame(from: NodeId, bytes: Uint8Array): void {
     const message = decodeControl(bytes);
-    if (isRefused(message)) return this.#unreadable(from, message);
+    if (isRejected(message)) return this.#unreadable(from, message);
     switch (message.kind) {
       case "greeting":
         return this.#greeted(from, message);
@@ -554,7 +554,7 @@ export class ControlNode {
         if (message.life !== this.#settings.life) return;
         const { request, index } = message;
         const outcome = message.outcome === null ? null : decodeOutcome(message.outcome);
-        if (isRefused(outcome)) return this.#unreadable(from, outcome);
+        if (isRejected(outcome)) return this.#unreadable(from, outcome);
         return this.#proposals.answered(request, outcome, index, this.#raft?.applied ?? 0);
       }
       default:
@@ -566,13 +566,13 @@ export class ControlNode {
     const asker = { node: from, life, request };
     const read = decodeCommand(command);
     // A node that begins has had no time for signs of life, and must not be fenced for that.
-    if (!isRefused(read) && read.kind === "register") this.#keeper.begins(from);
-    if (!isRefused(read)) return this.#proposals.add(asker, read, this.#now);
+    if (!isRejected(read) && read.kind === "register") this.#keeper.begins(from);
+    if (!isRejected(read)) return this.#proposals.add(asker, read, this.#now);
     this.#unreadable(from, read);
     this.#tell(asker, notUnderstood, 0);
   }
 
-  #unreadable(from: NodeId, { refusal: because }: DecodeRefusal): void {
+  #unreadable(from: NodeId, { reason: because }: DecodeRejection): void {
     this.#out.log("error", "peer-message-unreadable", { from, because });
   }
 

@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import { memberId, ticket, type Ticket } from "../../base/ids.ts";
 import type { Entry, Stored } from "../raft/raft.ts";
-import { isRefused } from "../../wire/refusal.ts";
+import { isRejected } from "../../wire/rejection.ts";
 import { Journal } from "./journal.ts";
 
 const [me, other] = [memberId("me"), memberId("other")];
@@ -32,7 +32,7 @@ function found(records: readonly Uint8Array[], ...damaged: number[]): Stored | n
   const journal = new Journal(1000);
   for (const [i, batch] of records.entries()) {
     if (damaged.includes(i + 1)) journal.lost(i + 1);
-    else if (isRefused(journal.replay(batch))) throw new Error("the journal can be read");
+    else if (isRejected(journal.replay(batch))) throw new Error("the journal can be read");
   }
   return journal.isTorn ? null : journal.stored(mark);
 }

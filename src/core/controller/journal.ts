@@ -27,7 +27,7 @@ import {
 import { JournalRecord } from "../../../proto/records/raft.ts";
 import { decodeVersioned, encodeVersioned } from "../../wire/codec.ts";
 import { buildBatch, readValues } from "../../wire/records.ts";
-import { type DecodeRefusal, isRefused, refuse } from "../../wire/refusal.ts";
+import { type DecodeRejection, isRejected, rejection } from "../../wire/rejection.ts";
 import { entriesOf, entryOf, fieldsOf } from "./raft_values.ts";
 
 /** How a disk came to its cluster: as one of its founders, or later. */
@@ -95,7 +95,7 @@ export class Journal {
   }
 
   /** At start: batches of the journal, in order. */
-  replay(batches: Uint8Array): DecodeRefusal | null {
+  replay(batches: Uint8Array): DecodeRejection | null {
     return readValues(batches, (value, offset) => this.#take(new Uint8Array(value), offset));
   }
 
@@ -127,15 +127,15 @@ export class Journal {
     }
   }
 
-  #take(value: Uint8Array, offset: number): DecodeRefusal | null {
+  #take(value: Uint8Array, offset: number): DecodeRejection | null {
     const record = decodeVersioned(JournalRecord, value);
-    if (isRefused(record)) return record;
+    if (isRejected(record)) return record;
     const entries = entriesOf(record.entries);
-    if (isRefused(entries)) return entries;
-    if (this.#offset > 0 && offset !== this.#offset + 1) return refuse("count");
+    if (isRejected(entries)) return entries;
+    if (this.#offset > 0 && offset !== this.#offset + 1) return rejection("count");
     const { after, reset } = record;
     const continues = after.index === this.#last.index && after.term === this.#last.term;
-    if (!this.empty && !continues && !this.#isTorn) return refuse("count");
+    if (!this.empty && !continues && !this.#isTorn) return rejection("count");
     if (this.#isTorn && !continues) this.#doubt(after);
     this.#isTorn = false;
     this.#last = after;
@@ -157,7 +157,7 @@ export class Journal {
     if (head !== undefined) {
       if (head.index < this.#first) this.#entries = [];
       if (this.#entries.length === 0) this.#first = head.index;
-      if (head.index > this.#last.index + 1) return refuse("count");
+      if (head.index > this.#last.index + 1) return rejection("count");
       this.#entries.length = Math.max(0, head.index - this.#first);
       this.#entries.push(...entries);
     }

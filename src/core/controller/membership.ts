@@ -60,9 +60,9 @@ export class Keeper {
   }
 
   /** The disk of a node whose process has ended; null: it may still live. */
-  peerDown(node: NodeId, member: MemberId | undefined, isRefused: boolean): MemberId | null {
+  peerDown(node: NodeId, member: MemberId | undefined, isRejected: boolean): MemberId | null {
     if (member !== undefined) this.#disks.set(node, member);
-    if (!isRefused) return null;
+    if (!isRejected) return null;
     this.#watch.refused(node, this.#now);
     return this.#disks.get(node) ?? null;
   }

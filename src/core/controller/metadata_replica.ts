@@ -16,7 +16,7 @@ import {
 import type { Entry, Index, Raft, Term } from "../raft/raft.ts";
 import type { MetadataRecord } from "../../../proto/records/metadata.ts";
 import { encodeMetadata, readMetadata } from "../../wire/metadata_records.ts";
-import { isRefused } from "../../wire/refusal.ts";
+import { isRejected } from "../../wire/rejection.ts";
 import { readSnapshot, type Snapshot } from "./raft_values.ts";
 
 /** Records go into a batch of a snapshot until it holds so many. */
@@ -91,13 +91,13 @@ export class MetadataCopy {
     const image = new ClusterImage(this.#settings);
     this.image = image;
     this.#early = [];
-    const refusal = isRefused(snapshot)
+    const refusal = isRejected(snapshot)
       ? snapshot
       : readMetadata(snapshot.state, (record, at) => void image.apply(record, at, this.#changed));
-    if (refusal !== null) this.#fatal("snapshot-unreadable", refusal.refusal);
+    if (refusal !== null) this.#fatal("snapshot-unreadable", refusal.reason);
     else if (image.readsSnapshot) this.#fatal("snapshot-cut", `index ${image.index}`);
     else this.#checkLevel();
-    return this.#isDead || isRefused(snapshot) ? null : snapshot;
+    return this.#isDead || isRejected(snapshot) ? null : snapshot;
   }
 
   readonly #changed = (change: MetadataChange): void => this.#owner.changed(change);
@@ -164,7 +164,7 @@ export class MetadataCopy {
       if (applied === "gap" && missing < 0) missing = at;
     });
     this.bytes += payload.byteLength;
-    if (refusal !== null) return this.#fatal("metadata-unreadable", refusal.refusal);
+    if (refusal !== null) return this.#fatal("metadata-unreadable", refusal.reason);
     if (missing >= 0) return this.#fatal("metadata-gap", `next is ${missing}`);
     this.#checkLevel();
   }

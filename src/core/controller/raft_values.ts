@@ -10,7 +10,7 @@ import {
 } from "../raft/raft.ts";
 import { type EntryFields, SnapshotHead } from "../../../proto/records/raft.ts";
 import { decodeMessage, encodeMessage } from "../../wire/codec.ts";
-import { type DecodeRefusal, isRefused, refuse } from "../../wire/refusal.ts";
+import { type DecodeRejection, isRejected, rejection } from "../../wire/rejection.ts";
 import { Writer } from "../../wire/writer.ts";
 
 export function fieldsOf(entry: Entry): EntryFields {
@@ -30,12 +30,12 @@ export function entryOf({ index, term, payload, configuration }: EntryFields): E
 }
 
 /** Entries as a leader can have appended them: contiguous, with terms that do not fall. */
-export function entriesOf(fields: readonly EntryFields[]): readonly Entry[] | DecodeRefusal {
+export function entriesOf(fields: readonly EntryFields[]): readonly Entry[] | DecodeRejection {
   let before: EntryFields | null = null;
   for (const each of fields) {
-    if (each.index < 1 || each.term <= unknownTerm) return refuse("unsafe-int64");
+    if (each.index < 1 || each.term <= unknownTerm) return rejection("unsafe-int64");
     if (before !== null && (each.index !== before.index + 1 || each.term < before.term))
-      return refuse("count");
+      return rejection("count");
     before = each;
   }
   return fields.map(entryOf);
@@ -67,13 +67,13 @@ export interface Snapshot {
   readonly state: Uint8Array;
 }
 
-export function readSnapshot(bytes: Uint8Array): Snapshot | DecodeRefusal {
-  if (bytes.byteLength < headBytesAt) return refuse("truncated");
+export function readSnapshot(bytes: Uint8Array): Snapshot | DecodeRejection {
+  if (bytes.byteLength < headBytesAt) return rejection("truncated");
   const end = new DataView(bytes.buffer, bytes.byteOffset).getUint32(0);
-  if (end < headBytesAt || end > bytes.byteLength) return refuse("truncated");
+  if (end < headBytesAt || end > bytes.byteLength) return rejection("truncated");
   const head = decodeMessage(SnapshotHead, 0, bytes, headBytesAt, end);
-  if (isRefused(head)) return head;
-  if (head.index < 1 || head.term < 0) return refuse("unsafe-int64");
+  if (isRejected(head)) return head;
+  if (head.index < 1 || head.term < 0) return rejection("unsafe-int64");
   return { mark: { ...head, bytes: bytes.byteLength }, state: bytes.subarray(end) };
 }
 

@@ -4,7 +4,7 @@
 import { assert } from "../../base/assert.ts";
 import { incomingSnapshotMs, metadataSnapshotBytesMax } from "../../base/limits.ts";
 import type { Index, Raft, RaftInput, SnapshotMetadata } from "../raft/raft.ts";
-import { isRefused } from "../../wire/refusal.ts";
+import { isRejected } from "../../wire/rejection.ts";
 import { type MetadataCopy, snapshotBatches } from "./metadata_replica.ts";
 import { readSnapshot, snapshotBytes } from "./raft_values.ts";
 
@@ -71,7 +71,7 @@ export class Snapshots {
     if (this.#outgoing?.index !== index) {
       const bytes = store.readSnapshot();
       const snapshot = bytes === null ? null : readSnapshot(bytes);
-      if (bytes === null || snapshot === null || isRefused(snapshot)) return null;
+      if (bytes === null || snapshot === null || isRejected(snapshot)) return null;
       this.#outgoing = { index: snapshot.mark.index, bytes };
     }
     const { index: here, bytes } = this.#outgoing;

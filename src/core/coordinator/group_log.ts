@@ -8,7 +8,7 @@
 
 import { buildBatch, type NewRecord, readBatch } from "../../wire/records.ts";
 import { batchBytes } from "../../wire/batch.ts";
-import { isRefused } from "../../wire/refusal.ts";
+import { isRejected } from "../../wire/rejection.ts";
 import { assert } from "../../base/assert.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type Offset, offset, type PartitionIndex, type Slot } from "../../base/ids.ts";
@@ -376,10 +376,10 @@ export class GroupLog {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     for (let at = 0; at < bytes.byteLength; ) {
       const records = readBatch(bytes, at);
-      if (isRefused(records)) return false;
+      if (isRejected(records)) return false;
       for (const stored of records) {
         const record = decodeGroupRecord(stored);
-        if (isRefused(record)) return false;
+        if (isRejected(record)) return false;
         if (record !== null) shard.apply(record);
       }
       const size = batchBytes(view, at);

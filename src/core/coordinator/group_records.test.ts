@@ -12,7 +12,7 @@ import {
 } from "../../base/ids.ts";
 import type { GroupRecord } from "./coordinator.ts";
 import type { StoredRecord } from "../../wire/records.ts";
-import { isRefused } from "../../wire/refusal.ts";
+import { isRejected } from "../../wire/rejection.ts";
 import { decodeGroupRecord, encodeGroupRecord, subscribedTopics } from "./group_records.ts";
 
 function hex(bytes: Uint8Array | null): string | null {
@@ -219,7 +219,7 @@ test("coordinator: malformed records and future versions are rejected", () => {
     ["future group version", groupKey, `0005${vectors.group.slice(4)}`],
   ];
   for (const [name, key, value] of table)
-    expect([name, isRefused(decodeGroupRecord(stored(key, value)))]).toEqual([name, true]);
+    expect([name, isRejected(decodeGroupRecord(stored(key, value)))]).toEqual([name, true]);
 });
 
 test("coordinator: subscribed topics are decoded from any version, and garbage yields null", () => {

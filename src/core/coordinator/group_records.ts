@@ -10,7 +10,7 @@ import {
 import { ConsumerProtocolSubscription } from "../../../proto/records/consumer_protocol.ts";
 import { decodeMessage, decodeVersioned, encodeVersioned, versionOf } from "../../wire/codec.ts";
 import type { NewRecord, StoredRecord } from "../../wire/records.ts";
-import { type DecodeRefusal, isRefused, refuse } from "../../wire/refusal.ts";
+import { type DecodeRejection, isRejected, rejection } from "../../wire/rejection.ts";
 import { assertNever } from "../../base/assert.ts";
 import type { CommittedOffset, GroupMetadata, GroupRecord } from "./coordinator.ts";
 
@@ -84,29 +84,29 @@ function groupValue(value: GroupMetadata): Uint8Array {
 export function decodeGroupRecord({
   key,
   value,
-}: StoredRecord): GroupRecord | null | DecodeRefusal {
+}: StoredRecord): GroupRecord | null | DecodeRejection {
   if (key === null) return null;
   const version = versionOf(key);
-  if (version === -1) return refuse("truncated");
+  if (version === -1) return rejection("truncated");
   if (version === 0 || version === offsetKeyVersion) return decodeOffset(key, value);
   if (version === groupKeyVersion) return decodeGroup(key, value);
   return null;
 }
 
-function decodeOffset(key: Uint8Array, bytes: Uint8Array | null): GroupRecord | DecodeRefusal {
+function decodeOffset(key: Uint8Array, bytes: Uint8Array | null): GroupRecord | DecodeRejection {
   const at = decodeVersioned(OffsetCommitKey, key);
-  if (isRefused(at)) return at;
+  if (isRejected(at)) return at;
   if (bytes === null) return { kind: "offset-tombstone", ...at };
   const value = decodeVersioned(OffsetCommitValue, bytes);
-  return isRefused(value) ? value : { kind: "offset-commit", ...at, value };
+  return isRejected(value) ? value : { kind: "offset-commit", ...at, value };
 }
 
-function decodeGroup(key: Uint8Array, bytes: Uint8Array | null): GroupRecord | DecodeRefusal {
+function decodeGroup(key: Uint8Array, bytes: Uint8Array | null): GroupRecord | DecodeRejection {
   const at = decodeVersioned(GroupMetadataKey, key);
-  if (isRefused(at)) return at;
+  if (isRejected(at)) return at;
   if (bytes === null) return { kind: "group-tombstone", group: at.group };
   const value = decodeVersioned(GroupMetadataValue, bytes);
-  if (isRefused(value)) return value;
+  if (isRejected(value)) return value;
   const metadata: GroupMetadata = {
     protocolType: value.protocolType === "" ? null : value.protocolType,
     generation: value.generation,
@@ -136,5 +136,5 @@ export function subscribedTopics(subscription: Uint8Array): readonly string[] | 
   const version = versionOf(subscription);
   if (version < 0 || version > 0x7fff) return null;
   const decoded = decodeMessage(ConsumerProtocolSubscription, 0, subscription, 2);
-  return isRefused(decoded) ? null : decoded.topics;
+  return isRejected(decoded) ? null : decoded.topics;
 }

@@ -7,7 +7,7 @@ import {
   damagedDirectory,
   Status,
 } from "../../storage/storage.ts";
-import { damageFields } from "./corruption.ts";
+import { corruptionFields } from "./corruption.ts";
 
 const completion: Completion = {
   kind: CompletionKind.damage,
@@ -25,7 +25,7 @@ const completion: Completion = {
 };
 
 test("server: corruption is logged with its file and position", () => {
-  expect(damageFields("log", completion)).toEqual({
+  expect(corruptionFields("log", completion)).toEqual({
     cause: "checksum",
     file: "log/0000000012.seg",
     fileOffset: 4096,
@@ -37,6 +37,6 @@ test("server: corruption is logged with its file and position", () => {
 
 test("server: an unreadable segment index is logged as an I/O error, not a checksum mismatch", () => {
   const unreadable = { ...completion, status: Status.io, file: damagedDirectory };
-  const { cause, file } = damageFields("meta", unreadable);
+  const { cause, file } = corruptionFields("meta", unreadable);
   expect({ cause, file }).toEqual({ cause: "io-error", file: "meta/0000000012.dir" });
 });

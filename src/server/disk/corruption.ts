@@ -5,7 +5,7 @@ import { type Completion, damagedDirectory, Status } from "../../storage/storage
 /** A segment file is named by its zero-padded number. */
 const slotDigits = 10;
 
-interface DamageFields {
+interface CorruptionFields {
   readonly cause: "checksum" | "io-error";
   readonly file: string;
   readonly fileOffset: number;
@@ -17,7 +17,7 @@ interface DamageFields {
 }
 
 /** `store` is the store's folder within the data directory. */
-export function damageFields(store: "log" | "meta", at: Completion): DamageFields {
+export function corruptionFields(store: "log" | "meta", at: Completion): CorruptionFields {
   const suffix = at.file === damagedDirectory ? "dir" : "seg";
   return {
     cause: at.status === Status.io ? "io-error" : "checksum",

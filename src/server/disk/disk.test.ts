@@ -16,7 +16,7 @@ import {
 import { diskRequestsQueuedMax } from "../../base/limits.ts";
 import type { Input } from "../../base/node_contract.ts";
 import { Directory, resolveLibrary } from "../../storage/storage.ts";
-import { batchHeaderBytes, withSection } from "../../wire/batch.ts";
+import { batchHeaderBytes, replaceRecords } from "../../wire/batch.ts";
 import { buildBatch, readBatch } from "../../wire/records.ts";
 import { Disk } from "./disk.ts";
 
@@ -24,7 +24,7 @@ const folder = mkdtempSync(join(tmpdir(), "pyralog-disk-"));
 let directory: Directory;
 let disk: Disk;
 let inputs: Input[] = [];
-let progressed: () => void = () => {};
+let onProgress: () => void = () => {};
 
 beforeAll(() => {
   const library = resolveLibrary(folder);
@@ -45,13 +45,13 @@ beforeAll(() => {
   disk = new Disk(directory.log);
   disk.attach({
     input: (input) => inputs.push(input),
-    space: () => {},
-    stepping: () => true,
-    progressed: () => progressed(),
-    failed: (number) => {
+    onWritableChange: () => {},
+    isStepping: () => true,
+    onProgress: () => onProgress(),
+    onFailure: (number) => {
       throw new Error(`the disk failed: ${number}`);
     },
-    damaged: () => {
+    onCorruption: () => {
       throw new Error("unexpected corruption");
     },
   });
@@ -85,10 +85,10 @@ test("server: lookups beyond the queue limit fail immediately, and the rest comp
   expect(failedCount).toBeGreaterThan(0);
   expect(failedCount).toBeLessThan(1000);
   await new Promise<void>((resolve) => {
-    progressed = () => {
+    onProgress = () => {
       if (countOutcomes("ok") + failedCount === lookupCount) resolve();
     };
-    progressed();
+    onProgress();
   });
   expect(countOutcomes("failed")).toBe(failedCount);
 }, 60_000);
@@ -101,7 +101,7 @@ test("server: a lookup returns only the matching record of a compressed batch", 
     timestamp: at,
   }));
   const compressed = gzipBatch(buildBatch(records));
-  disk.copies.append(slot, leaderEpoch(0), offset(0), 100, offset(0), false, compressed);
+  disk.replicas.append(slot, leaderEpoch(0), offset(0), 100, offset(0), false, compressed);
   inputs = [];
   const lookupCount = 40;
   for (let request = 1; request <= lookupCount; request += 1)
@@ -114,7 +114,7 @@ test("server: a lookup returns only the matching record of a compressed batch", 
 });
 
 function gzipBatch(batch: Uint8Array): Uint8Array {
-  return withSection(batch, gzipSync(batch.subarray(batchHeaderBytes)), Codec.gzip);
+  return replaceRecords(batch, gzipSync(batch.subarray(batchHeaderBytes)), Codec.gzip);
 }
 
 test("server: a read fails for a just-deleted partition and succeeds for the others", () => {

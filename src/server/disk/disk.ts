@@ -19,7 +19,7 @@ import {
   Status,
   type Store,
 } from "../../storage/storage.ts";
-import { Copies } from "./replica_store.ts";
+import { ReplicaStore } from "./replica_store.ts";
 import type { LookupTask } from "../validation/batch_tasks.ts";
 import { runOnWorker, tryInline } from "../validation/task_scheduler.ts";
 import { Streams } from "./streams.ts";
@@ -33,7 +33,7 @@ const readBufferBytes = 2 * 1024 * 1024;
 class ReadJob {
   readonly request: number;
   readonly outcomes: (ReadOutcome | null)[];
-  open = 0;
+  pendingParts = 0;
   constructor(request: number, count: number) {
     this.request = request;
     this.outcomes = new Array<ReadOutcome | null>(count).fill(null);
@@ -56,15 +56,15 @@ type PendingLookup = Omit<LookupTask, "batch"> & { readonly request: number };
 export interface DiskSink {
   /** Unless a step is running, the input is fully processed before this returns. */
   input(input: Input): void;
-  stepping(): boolean;
+  isStepping(): boolean;
   /** The disk became full, or writable again. */
-  space(takesWrites: boolean): void;
+  onWritableChange(takesWrites: boolean): void;
   /** Called after a round of completions has been delivered. */
-  progressed(): void;
+  onProgress(): void;
   /** A write or sync failed with this errno. The process must not acknowledge anything more. */
-  failed(errno: number): void;
+  onFailure(errno: number): void;
   /** Called once per corrupt location. `slot` is null if the partition is not open. */
-  damaged(completion: Completion, slot: Slot | null): void;
+  onCorruption(completion: Completion, slot: Slot | null): void;
 }
 
 /** Corrupt locations that are reported, and remembered so that each is reported once. */
@@ -75,7 +75,7 @@ export class Disk {
   #sink: DiskSink | null = null;
   readonly #streams = new Streams();
   /** The replication interface to the same store. */
-  readonly copies: Copies;
+  readonly replicas: ReplicaStore;
   readonly #pending = new Map<number, PendingRequest>();
   #queued: QueuedRequest[] = [];
   readonly #reportedLocations = new Set<string>();
@@ -94,7 +94,7 @@ export class Disk {
 
   constructor(store: Store) {
     this.#store = store;
-    this.copies = new Copies(store, this.#streams, (input) => this.#input(input));
+    this.replicas = new ReplicaStore(store, this.#streams, (input) => this.#input(input));
   }
 
   /** Starts delivering completions to `sink`. */
@@ -111,12 +111,12 @@ export class Disk {
     for (let more = true; more; ) {
       const progress = this.#store.poll();
       more = progress.more;
-      if (progress.failure !== 0) return sink.failed(progress.failure);
+      if (progress.failure !== 0) return sink.onFailure(progress.failure);
       const takesWrites = progress.diskState === 0;
       if (takesWrites !== this.#takesWrites) {
         this.#takesWrites = takesWrites;
         sink.input({ kind: "disk-state", takesWrites });
-        sink.space(takesWrites);
+        sink.onWritableChange(takesWrites);
       }
       sink.input({
         kind: "appended",
@@ -127,9 +127,9 @@ export class Disk {
       for (const completion of progress.completions) this.#complete(completion, sink);
     }
     this.#retryQueued();
-    this.copies.retry();
+    this.replicas.retry();
     this.#retryTrims();
-    sink.progressed();
+    sink.onProgress();
   }
 
   open(slot: Slot, topic: TopicId, partition: PartitionIndex): void {
@@ -175,9 +175,9 @@ export class Disk {
     const job = new ReadJob(request, parts.length);
     let left = bytesMax;
     let filled = 0;
-    job.open = 1;
+    job.pendingParts = 1;
     for (const [at, part] of parts.entries()) {
-      if (this.#streams.find(part.slot) === null || this.copies.isHeld(part.slot)) {
+      if (this.#streams.find(part.slot) === null || this.replicas.hasPendingTruncation(part.slot)) {
         // The partition was just deleted, or has a truncation pending.
         job.outcomes[at] = { status: "failed", records: noBytes, nextOffset: part.offset };
         continue;
@@ -198,7 +198,7 @@ export class Disk {
       filled += result.bytes;
       left -= result.bytes;
     }
-    if (job.open > 1) this.#copyRingParts(job);
+    if (job.pendingParts > 1) this.#copyRingParts(job);
     this.#completePart(job);
   }
 
@@ -307,7 +307,7 @@ export class Disk {
   }
 
   #submitRead(job: ReadJob, at: number, part: ReadPart, bytesMax: number, first: boolean): void {
-    job.open += 1;
+    job.pendingParts += 1;
     const stream = this.#streams.of(part.slot);
     this.#submit({ kind: "read", job, at, offset: part.offset }, (id) =>
       this.#store.readLater(id, stream, part.offset, part.limit, bytesMax, first),
@@ -323,8 +323,8 @@ export class Disk {
   }
 
   #completePart(job: ReadJob): void {
-    job.open -= 1;
-    if (job.open > 0) return;
+    job.pendingParts -= 1;
+    if (job.pendingParts > 0) return;
     const parts = job.outcomes.map((outcome) => {
       assert(outcome !== null, "every part of a read has an outcome");
       return outcome;
@@ -390,7 +390,7 @@ export class Disk {
         return this.#completeRequest(completion);
       case CompletionKind.copy:
       case CompletionKind.digest:
-        return this.copies.complete(completion);
+        return this.replicas.complete(completion);
       default:
         return;
     }
@@ -399,9 +399,13 @@ export class Disk {
   #reportCorruption(completion: Completion, sink: DiskSink): void {
     const { stream, segment, file, fileOffset } = completion;
     const location = `${stream} ${segment} ${file} ${fileOffset}`;
-    if (this.#reportedLocations.has(location) || this.#reportedLocations.size >= reportedLocationsMax) return;
+    if (
+      this.#reportedLocations.has(location) ||
+      this.#reportedLocations.size >= reportedLocationsMax
+    )
+      return;
     this.#reportedLocations.add(location);
-    sink.damaged(completion, this.#streams.slotOf(completion.stream));
+    sink.onCorruption(completion, this.#streams.slotOf(completion.stream));
   }
 
   #completeRequest(completion: Completion): void {
@@ -410,7 +414,7 @@ export class Disk {
     this.#pending.delete(completion.request);
     const status = readStatus(completion.status);
     // The last part of a read is consumed before this returns, so it needs no copy.
-    const isLast = pending.kind === "read" && pending.job.open === 1;
+    const isLast = pending.kind === "read" && pending.job.pendingParts === 1;
     if (isLast && status === "ok" && !this.#isStepping) {
       this.#finish(pending, status, this.#store.slotBytes(completion), completion);
       this.#store.takeSlot(completion.slot, 0);
@@ -433,7 +437,7 @@ export class Disk {
     if (typeof result === "string") this.#finish(lookup, "damaged", noBytes, null);
     else this.#finish(lookup, "ok", result.batch, null);
     this.#retryQueued();
-    this.#sink?.progressed();
+    this.#sink?.onProgress();
   }
 
   #finish(
@@ -470,7 +474,7 @@ export class Disk {
   }
 
   get #isStepping(): boolean {
-    return this.#sink?.stepping() ?? true;
+    return this.#sink?.isStepping() ?? true;
   }
 
   #input(input: Input): void {

@@ -17,7 +17,7 @@ import {
 import { Directory, resolveLibrary } from "../../storage/storage.ts";
 import { buildBatch } from "../../wire/records.ts";
 import type { CopyOutcome } from "../../base/replica_batch.ts";
-import type { Copies } from "./replica_store.ts";
+import type { ReplicaStore } from "./replica_store.ts";
 import { Disk } from "./disk.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "pyralog-replicas-"));
@@ -34,13 +34,13 @@ interface Digest {
 
 let directory: Directory;
 let disk: Disk;
-let copies: Copies;
+let replicas: ReplicaStore;
 let durable = 0;
 let stored: unknown;
 let testCount = 0;
 const digests = new Map<number, Digest>();
 const outcomes = new Map<number, CopyOutcome>();
-let progressed: () => void = () => {};
+let onProgress: () => void = () => {};
 let request = 0;
 
 function start(): void {
@@ -60,7 +60,7 @@ function start(): void {
   if (!(opened instanceof Directory)) throw new Error(opened.words);
   directory = opened;
   disk = new Disk(directory.log);
-  ({ copies } = disk);
+  ({ replicas } = disk);
   disk.attach({
     input: (input) => {
       if (input.kind === "appended") ({ durable } = input);
@@ -69,13 +69,13 @@ function start(): void {
       if (input.kind === "surveyed")
         digests.set(input.request, { ...input.outcome, digest: [...input.outcome.digest] });
     },
-    space: () => {},
-    stepping: () => true,
-    progressed: () => progressed(),
-    failed: (number) => {
+    onWritableChange: () => {},
+    isStepping: () => true,
+    onProgress: () => onProgress(),
+    onFailure: (number) => {
       throw new Error(`the disk failed: ${number}`);
     },
-    damaged: () => {
+    onCorruption: () => {
       throw new Error("unexpected corruption");
     },
   });
@@ -97,10 +97,10 @@ afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
 async function until(condition: () => boolean): Promise<void> {
   await new Promise<void>((resolve) => {
-    progressed = () => {
+    onProgress = () => {
       if (condition()) resolve();
     };
-    progressed();
+    onProgress();
   });
 }
 
@@ -120,7 +120,7 @@ function store(
   batch = batchOf(`${base}`, count),
 ): Ticket {
   const at = offset(base);
-  const position = copies.append(slot, epoch, at, count, offset(0), true, batch);
+  const position = replicas.append(slot, epoch, at, count, offset(0), true, batch);
   if (position === null) throw new Error("the store is full");
   return position;
 }
@@ -128,7 +128,7 @@ function store(
 async function digestOf(epoch: LeaderEpoch, from = 0, to = 1000): Promise<Digest> {
   request += 1;
   const id = request;
-  copies.survey(id, slot, epoch, offset(from), offset(to), "fsync");
+  replicas.survey(id, slot, epoch, offset(from), offset(to), "fsync");
   await until(() => digests.has(id));
   return digests.get(id) ?? { digest: [], isCertain: false };
 }
@@ -149,7 +149,7 @@ async function awaitRead(submit: (id: number) => void): Promise<CopyOutcome | un
 }
 
 async function read(epoch: LeaderEpoch, at: number): Promise<string> {
-  const found = await awaitRead((id) => copies.readCopy(id, slot, epoch, offset(at)));
+  const found = await awaitRead((id) => replicas.readCopy(id, slot, epoch, offset(at)));
   return found?.kind === "ok" ? `${found.copy.base}+${found.copy.count}` : `${found?.kind}`;
 }
 
@@ -181,7 +181,7 @@ test("replica store: out-of-order batches are readable, and a digest lists them 
 test("replica store: a range read stops at a gap, and a read of the gap is absent", async () => {
   for (const base of [0, 1, 2, 5, 6]) store(e1, base);
   const run = (from: number) => (id: number) =>
-    copies.readRun(id, slot, offset(from), offset(100), 10_000);
+    replicas.readRun(id, slot, offset(from), offset(100), 10_000);
   const first = await awaitRead(run(1));
   expect(first).toMatchObject({ kind: "ok", copy: { base: 1, count: 2 } });
   expect(await awaitRead(run(3))).toEqual({ kind: "absent" });
@@ -191,7 +191,7 @@ test("replica store: a range read stops at a gap, and a read of the gap is absen
 test("replica store: truncation survives a restart, and a later epoch reuses the offsets", async () => {
   for (const base of [0, 1, 2, 3]) store(e1, base);
   // The store has no batch of epoch 2.
-  copies.drop(slot, e2, offset(2));
+  replicas.drop(slot, e2, offset(2));
   const position = store(e3, 2);
   await until(() => durable >= position);
   for (const boot of [1, 2]) {
@@ -201,23 +201,23 @@ test("replica store: truncation survives a restart, and a later epoch reuses the
     expect(await read(e3, 2)).toBe("2+1");
     if (boot === 1) restart();
     // Replication repeats the truncation after a restart.
-    copies.drop(slot, e2, offset(2));
+    replicas.drop(slot, e2, offset(2));
   }
-  const run = await awaitRead((id) => copies.readRun(id, slot, offset(0), offset(100), 10_000));
+  const run = await awaitRead((id) => replicas.readRun(id, slot, offset(0), offset(100), 10_000));
   expect(run).toMatchObject({ kind: "ok", copy: { base: 0, count: 3 } });
 });
 
 test("replica store: an orphaned batch that spans the truncation offset stays hidden", async () => {
   store(e1, 0, 10);
-  copies.drop(slot, e2, offset(5));
+  replicas.drop(slot, e2, offset(5));
   disk.trim(slot, offset(5));
   const position = store(e3, 5, 2);
   await until(() => durable >= position);
-  const run = (id: number): void => copies.readRun(id, slot, offset(5), offset(100), 1000);
+  const run = (id: number): void => replicas.readRun(id, slot, offset(5), offset(100), 1000);
   for (const boot of [1, 2]) {
     expect(await awaitRead(run)).toMatchObject({ kind: "ok", copy: { base: 5, count: 2 } });
     if (boot === 1) restart();
-    copies.drop(slot, e2, offset(5));
+    replicas.drop(slot, e2, offset(5));
   }
 });
 
@@ -226,10 +226,11 @@ test("replica store: appends and reads fail while a truncation waits for disk sp
   const { log } = directory;
   const drop = log.drop.bind(log);
   log.drop = () => false;
-  copies.drop(slot, e1, offset(1));
+  replicas.drop(slot, e1, offset(1));
   const batch = batchOf("next", 1);
-  const append = (): Ticket | null => copies.append(slot, e2, offset(1), 1, offset(0), true, batch);
-  const run = (id: number): void => copies.readRun(id, slot, offset(1), offset(9), 1000);
+  const append = (): Ticket | null =>
+    replicas.append(slot, e2, offset(1), 1, offset(0), true, batch);
+  const run = (id: number): void => replicas.readRun(id, slot, offset(1), offset(9), 1000);
   expect(append()).toBeNull();
   expect(await awaitRead(run)).toEqual({ kind: "failed" });
   log.drop = drop;
@@ -241,8 +242,8 @@ test("replica store: appends and reads fail while a truncation waits for disk sp
 
 test("replica store: the highest fence, epoch and high watermark survive a restart", async () => {
   const batch = batchOf("known", 1);
-  copies.append(slot, e2, offset(7), 1, offset(5) as Offset, true, batch);
-  const position = copies.fence(slot, leaderEpoch(4));
+  replicas.append(slot, e2, offset(7), 1, offset(5) as Offset, true, batch);
+  const position = replicas.fence(slot, leaderEpoch(4));
   expect(position).not.toBeNull();
   await until(() => durable >= (position ?? 0));
   restart();
@@ -255,7 +256,7 @@ test("replica store: a digest that spans several pages is complete", async () =>
   const batch = batchOf("x", 1);
   for (let base = 0; base < count; ) {
     const at = offset(base);
-    const position = copies.append(slot, e1, at, 1, at, true, batch);
+    const position = replicas.append(slot, e1, at, 1, at, true, batch);
     if (position !== null) base += 1;
     else await new Promise((resolve) => setImmediate(resolve));
   }

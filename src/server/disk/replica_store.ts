@@ -14,7 +14,7 @@ import type { Input } from "../../base/node_contract.ts";
 import type { Streams } from "./streams.ts";
 
 /** When a batch counts as stored: once synced, or once in the page cache. */
-export type Level = "fsync" | "os";
+export type Durability = "fsync" | "os";
 
 const noLimit = offset(Number.MAX_SAFE_INTEGER);
 const noDigest = new Float64Array(0);
@@ -25,7 +25,7 @@ interface DigestQuery {
   readonly stream: number;
   readonly epoch: LeaderEpoch;
   readonly to: Offset;
-  readonly level: Level;
+  readonly level: Durability;
   from: Offset;
   isCertain: boolean;
   readonly pages: Float64Array[];
@@ -50,7 +50,7 @@ interface Truncation {
   readonly from: Offset;
 }
 
-export class Copies {
+export class ReplicaStore {
   readonly #store: Store;
   readonly #streams: Streams;
   readonly #input: (input: Input) => void;
@@ -80,7 +80,7 @@ export class Copies {
     sync: boolean,
     batch: Uint8Array,
   ): Ticket | null {
-    if (this.isHeld(slot)) return null;
+    if (this.hasPendingTruncation(slot)) return null;
     const stream = this.#streams.of(slot);
     return this.#store.append(stream, epoch, base, count, highWatermark, sync, batch);
   }
@@ -95,12 +95,13 @@ export class Copies {
    * append of a later epoch. Idempotent.
    */
   drop(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
-    if (!this.isHeld(slot) && this.#store.drop(this.#streams.of(slot), epoch, from)) return;
+    if (!this.hasPendingTruncation(slot) && this.#store.drop(this.#streams.of(slot), epoch, from))
+      return;
     this.#truncations.push({ slot, epoch, from });
   }
 
   /** While a truncation waits for disk space, reads would return orphaned batches. */
-  isHeld(slot: Slot): boolean {
+  hasPendingTruncation(slot: Slot): boolean {
     return this.#truncations.length > 0 && this.#truncations.some((drop) => drop.slot === slot);
   }
 
@@ -111,7 +112,7 @@ export class Copies {
     epoch: LeaderEpoch,
     from: Offset,
     to: Offset,
-    level: Level,
+    level: Durability,
   ): void {
     const stream = this.#streams.of(slot);
     const initial = { isCertain: true, pages: [] };
@@ -131,7 +132,7 @@ export class Copies {
   readRun(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void {
     const stream = this.#streams.of(slot);
     const query = { kind: "read", request, stream, epoch: 0, at, limit, bytesMax } as const;
-    if (this.isHeld(slot)) this.#fail(query);
+    if (this.hasPendingTruncation(slot)) this.#fail(query);
     else this.#enqueue(query);
   }
 
@@ -223,8 +224,7 @@ export class Copies {
           request: query.request,
           outcome: { digest: noDigest, isCertain: false },
         });
-      else
-        this.#input({ kind: "copy-read", request: query.request, outcome: { kind: "failed" } });
+      else this.#input({ kind: "copy-read", request: query.request, outcome: { kind: "failed" } });
     });
   }
 }

@@ -61,13 +61,13 @@ function open(name: string): TestNode {
   const inputs: Input[] = [];
   disk.attach({
     input: (input) => inputs.push(input),
-    space: () => {},
-    stepping: () => true,
-    progressed: () => {},
-    failed: (number) => {
+    onWritableChange: () => {},
+    isStepping: () => true,
+    onProgress: () => {},
+    onFailure: (number) => {
       throw new Error(`the disk failed: ${number}`);
     },
-    damaged: () => {
+    onCorruption: () => {
       throw new Error("unexpected corruption");
     },
   });
@@ -79,7 +79,7 @@ async function until(condition: () => boolean): Promise<void> {
 }
 
 function append({ disk }: TestNode, at: number, base: number): void {
-  disk.copies.append(slot(at), leaderEpoch(1), offset(base), 1, offset(base), true, batch);
+  disk.replicas.append(slot(at), leaderEpoch(1), offset(base), 1, offset(base), true, batch);
 }
 
 const isOwned = (topic: TopicId, partition: PartitionIndex): boolean =>

@@ -15,7 +15,7 @@ import {
   batchLastOffsetDelta,
 } from "../../wire/batch.ts";
 import { readBatch, type StoredRecord } from "../../wire/records.ts";
-import { isRefused } from "../../wire/refusal.ts";
+import { isRejected } from "../../wire/rejection.ts";
 import { runOnWorker, tryInline } from "../validation/task_scheduler.ts";
 import type { Session } from "./session.ts";
 import { Problem, problemOf } from "./problems.ts";
@@ -200,7 +200,7 @@ export class Poll {
         const page = tryInline(task) ?? (await runOnWorker(task));
         if (typeof page === "string") throw undecodable(page, partition, from, next);
         const records = readBatch(page.batch);
-        if (isRefused(records)) throw undecodable("malformed", partition, from, next);
+        if (isRejected(records)) throw undecodable("malformed", partition, from, next);
         budget.records -= records.length;
         budget.bytes -= page.decompressedBytes;
         for (const record of records) {

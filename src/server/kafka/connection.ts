@@ -25,7 +25,7 @@ import { anonymous, type Call } from "../../base/node_contract.ts";
 import { type AnyApi, apiOf } from "../../wire/apis.ts";
 import { decodeRequest } from "../../wire/codec.ts";
 import { decodeRequestHeader, encodeResponseFrame } from "../../wire/frame.ts";
-import { isRefused } from "../../wire/refusal.ts";
+import { isRejected } from "../../wire/rejection.ts";
 import { Writer } from "../../wire/writer.ts";
 import type { Host } from "../host.ts";
 import { receiveFrom } from "../../storage/storage.ts";
@@ -237,7 +237,7 @@ export class KafkaConnection implements FrameSink {
     const receivedMs = this.#heldMs === 0 ? performance.now() : this.#heldMs;
     this.#heldMs = 0;
     const header = decodeRequestHeader(bytes, start, end);
-    if (isRefused(header)) return this.close("malformed request header");
+    if (isRejected(header)) return this.close("malformed request header");
     const { api } = header;
     if (api === null) return this.close("unknown API key");
     const future = api.key === apiVersionsKey && header.apiVersion > api.versions[1];
@@ -254,7 +254,7 @@ export class KafkaConnection implements FrameSink {
     // ApiVersions in an unknown version gets a response without its body being decoded.
     const version = header.versionKnown ? header.apiVersion : 0;
     const request = decodeRequest(api, version, body, from, header.versionKnown ? to : from);
-    if (isRefused(request)) return this.close(`malformed ${api.name} request: ${request.refusal}`);
+    if (isRejected(request)) return this.close(`malformed ${api.name} request: ${request.reason}`);
     const order = this.#asked;
     this.#asked += 1;
     this.#alone = api.key !== produceKey;

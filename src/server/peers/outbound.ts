@@ -50,7 +50,7 @@ export class Link implements FrameSink {
   lastNode: NodeId | null = null;
   #upSince = 0;
   /** The last attempt failed with ECONNREFUSED. */
-  isRefused = false;
+  isRejected = false;
   /** Errors already logged since the connection was last up. */
   readonly #loggedErrors = new Set<string>();
   outbox = new Outbox();
@@ -169,7 +169,7 @@ export class Link implements FrameSink {
     this.#state = "up";
     this.lastNode = peer.node;
     this.#upSince = performance.now();
-    this.isRefused = false;
+    this.isRejected = false;
     this.#setTimer(0, null);
     this.#backoffMs = peerRedialMsMin;
     if (this.#socket !== null) keepAlive(this.#socket);
@@ -195,8 +195,8 @@ export class Link implements FrameSink {
     const code = error instanceof Error && "code" in error ? String(error.code) : String(error);
     this.#logOnce("peer-unreachable", code);
     const node = this.#node;
-    if (code === "ECONNREFUSED" && node !== null && !this.isRefused) {
-      this.isRefused = true;
+    if (code === "ECONNREFUSED" && node !== null && !this.isRejected) {
+      this.isRejected = true;
       this.#transport.refused(node);
     }
     if (this.#state === "connecting") this.#fail("refused");

@@ -218,7 +218,7 @@ export class Peers implements LinkOwner, GuestOwner {
    */
   refused(node: NodeId): void {
     for (const outbound of this.#outbound.values())
-      if (outbound.leadsTo(node) && !outbound.isRefused) return;
+      if (outbound.leadsTo(node) && !outbound.isRejected) return;
     this.sink.down?.(node, "refused");
   }
 

@@ -13,7 +13,7 @@ import { peerFrameBytesMax, peerPingsMissedMax, peerRequestsMax } from "../../ba
 import { type AnyApi, apiOf, apis } from "../../wire/apis.ts";
 import { decodeMessage, encodeMessage } from "../../wire/codec.ts";
 import { type AnyMessage, hasVersion } from "../../wire/layout.ts";
-import { isRefused } from "../../wire/refusal.ts";
+import { isRejected } from "../../wire/rejection.ts";
 import { Writer } from "../../wire/writer.ts";
 import type { Peers, PeerSink } from "../peers/peers.ts";
 import {
@@ -115,7 +115,7 @@ export class PeerRequests implements PeerSink {
   frame(from: NodeId, frame: Uint8Array): void {
     // Decoded messages hold views into the frame and outlive this call.
     const envelope = decodeMessage(PeerRequest, 0, new Uint8Array(frame));
-    if (isRefused(envelope)) return this.#transport.reconnect(from);
+    if (isRejected(envelope)) return this.#transport.reconnect(from);
     const state = this.#stateOf(from);
     switch (envelope.kind) {
       case Kind.request:
@@ -138,7 +138,7 @@ export class PeerRequests implements PeerSink {
     if (api === undefined || !isKafkaApi(api.name) || !hasVersion(api.request, version))
       return this.#fail(from, id, "unreachable");
     const body = decodeMessage(api.request, version, envelope.body);
-    if (isRefused(body) || this.handler === null) return this.#fail(from, id, "unreachable");
+    if (isRejected(body) || this.handler === null) return this.#fail(from, id, "unreachable");
     const { serving } = this.#stateOf(from);
     const controller = new AbortController();
     serving.set(id, controller);
@@ -203,6 +203,6 @@ function encode(message: AnyMessage, version: number, value: unknown): Uint8Arra
 function resultOf({ api, version }: PendingRequest, { kind, body }: Envelope): RequestResult {
   if (kind !== Kind.response) return { kind: failureReasons[body[0] ?? -1] ?? "lost" };
   const response = decodeMessage(api.response, version, body);
-  if (isRefused(response)) return { kind: "lost" };
+  if (isRejected(response)) return { kind: "lost" };
   return { kind: "response", body: response as ResponseBody<RequestName> }; // proof: decoded with that table
 }

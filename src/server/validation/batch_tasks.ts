@@ -1,15 +1,15 @@
 // The operations that need the decompressed records of a batch. Tasks and results are plain data, so
 // the same code runs on the data thread and on a worker, and each returns only what its caller needs.
 
-import { type BatchRejection, Codec, Fact } from "../../base/batch_summary.ts";
+import { type BatchRejection, Codec, BatchSummary } from "../../base/batch_summary.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { decodedHeadersMax } from "../../base/limits.ts";
 import type { LookupBy } from "../../base/node_contract.ts";
 import { nativeCrc32c, summarizeRecords } from "../../storage/storage.ts";
-import { batchCodec, batchHeaderBytes, RecordCursor, withSection } from "../../wire/batch.ts";
+import { batchCodec, batchHeaderBytes, RecordCursor, replaceRecords } from "../../wire/batch.ts";
 import { type RecordRules, validateRecords } from "../../wire/record_validation.ts";
 import { findRecord } from "../../wire/records.ts";
-import { isRefused } from "../../wire/refusal.ts";
+import { isRejected } from "../../wire/rejection.ts";
 import { compressRecords, type DecompressError, decompressRecords } from "./compression.ts";
 
 /** Validates a produced batch and converts it to `codec`. */
@@ -89,8 +89,11 @@ function validate(task: ValidateTask, records: Uint8Array): TaskResult<ValidateT
     const message = `the batch is ${bytes} bytes in the topic's compression.type, which exceeds the limit of ${bytesMax}; send smaller batches or raise max.message.bytes`;
     return { ...result, rejection: { code: ErrorCode.MESSAGE_TOO_LARGE, message } };
   }
-  summary[Fact.bytes] = bytes;
-  return { ...result, converted: withSection(batch, section, codec, { checksum: nativeCrc32c }) };
+  summary[BatchSummary.bytes] = bytes;
+  return {
+    ...result,
+    converted: replaceRecords(batch, section, codec, { checksum: nativeCrc32c }),
+  };
 }
 
 /** A null key, a null value and no headers, as varints. */
@@ -101,7 +104,7 @@ function lookUp(
   records: Uint8Array,
 ): TaskResult<LookupTask> {
   const found = findRecord(batch, by, value, from, records);
-  if (isRefused(found)) return "malformed";
+  if (isRejected(found)) return "malformed";
   const decompressedBytes = records.length;
   const cursor = new RecordCursor(batch, records);
   while (found !== null && cursor.next()) {
@@ -133,5 +136,5 @@ function readPage(task: PageTask, records: Uint8Array): TaskResult<PageTask> {
 }
 
 function uncompressedBatch(header: Uint8Array, records: Uint8Array, count: number): Uint8Array {
-  return withSection(header, records, Codec.none, { count, checksum: nativeCrc32c });
+  return replaceRecords(header, records, Codec.none, { count, checksum: nativeCrc32c });
 }

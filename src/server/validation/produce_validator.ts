@@ -7,7 +7,12 @@
 // partitions. Batches therefore reach a partition in arrival order, and other partitions do not wait.
 
 import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
-import { type BatchRejection, Codec, Fact, factStride } from "../../base/batch_summary.ts";
+import {
+  type BatchRejection,
+  Codec,
+  BatchSummary,
+  summaryStride,
+} from "../../base/batch_summary.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { noTopicId } from "../../base/ids.ts";
 import {
@@ -72,7 +77,7 @@ export class ProduceValidator {
   tryInline: (task: ValidateTask) => TaskResult<ValidateTask> | null = tryInline;
   readonly #host: ValidatorHost;
   /** Reused by every request that is not deferred. */
-  #summaries = new Float64Array(32 * factStride);
+  #summaries = new Float64Array(32 * summaryStride);
   /** Per slot: resolves when its newest deferred request has been submitted. */
   readonly #tails = new Map<number, Promise<void>>();
   #allSubmitted = Promise.resolve();
@@ -88,7 +93,7 @@ export class ProduceValidator {
   }
 
   /** Takes over `call.request`. Its batches only need to stay valid until this returns. */
-  validate(call: Omit<Call<ProduceRequest>, "facts">): void {
+  validate(call: Omit<Call<ProduceRequest>, "summaries">): void {
     const verdicts: Verdicts = new Map();
     const entries = this.#summarize(call.request, verdicts);
     let isDeferred = false;
@@ -97,23 +102,24 @@ export class ProduceValidator {
       if (result !== null) applyResult(entry, result, this.#summaries, verdicts);
       isDeferred ||= entry.task !== null || this.#tails.has(entry.slot);
     }
-    if (!isDeferred) return this.#submit({ ...call, facts: this.#summaries, verdicts }, entries);
-    const facts = this.#summaries.slice(0, batchCount(call.request) * factStride);
-    void this.#defer({ ...call, facts, verdicts }, entries, verdicts);
+    if (!isDeferred)
+      return this.#submit({ ...call, summaries: this.#summaries, verdicts }, entries);
+    const summaries = this.#summaries.slice(0, batchCount(call.request) * summaryStride);
+    void this.#defer({ ...call, summaries, verdicts }, entries, verdicts);
   }
 
   #summarize(request: ProduceRequest, verdicts: Verdicts): Entry[] {
     const { image, wall: now } = this.#host.broker;
-    const length = batchCount(request) * factStride;
+    const length = batchCount(request) * summaryStride;
     if (length > this.#summaries.length) this.#summaries = new Float64Array(length);
     const entries: Entry[] = [];
-    let at = -factStride;
+    let at = -summaryStride;
     for (const { name, topicId, partitions } of request.topics) {
       const topic = topicId === noTopicId ? image.topicByName(name) : image.topicById(topicId);
       for (const partition of partitions) {
         const batch = partition.records;
         if (batch === null) continue;
-        at += factStride;
+        at += summaryStride;
         summarizeBatch(batch, this.#summaries, at);
         const slot = topic?.slots[partition.index];
         if (topic === undefined || slot === undefined) {
@@ -124,10 +130,10 @@ export class ProduceValidator {
         entries.push(entry);
         const { configs: rules, maxMessageBytes: bytesMax } = topic;
         // The broker rejects these by their summary alone.
-        if (this.#summaries[at + Fact.flaws] !== 0 || batch.length > bytesMax) continue;
+        if (this.#summaries[at + BatchSummary.errors] !== 0 || batch.length > bytesMax) continue;
         const codec = rules.compressionCodec ?? batchCodec(batch);
         if (codec === Codec.none && batchCodec(batch) === Codec.none) continue;
-        const summary = this.#summaries.slice(at, at + factStride);
+        const summary = this.#summaries.slice(at, at + summaryStride);
         const level = topic.compressionLevel(codec);
         entry.task = { kind: "validate", batch, summary, rules, now, codec, level, bytesMax };
       }
@@ -164,7 +170,7 @@ export class ProduceValidator {
       const result = this.tryInline(task) ?? (await runOnWorker(task));
       const worstCase = Math.min(decompressedBatchBytesMax, batch.length * compressionRatioMax);
       budget -= typeof result === "string" ? worstCase : result.decompressedBytes;
-      applyResult(entry, result, call.facts, verdicts);
+      applyResult(entry, result, call.summaries, verdicts);
       bytes += entry.batch.length - batch.length;
       this.#deferredBytes += entry.batch.length - batch.length;
     }
@@ -180,13 +186,17 @@ export class ProduceValidator {
   }
 
   #submit(call: Call, entries: readonly Entry[]): void {
-    const { facts, verdicts } = call;
+    const { summaries, verdicts } = call;
     for (const { partition, batch, at } of entries) {
       partition.records = batch;
-      const maxTimestamp = Math.max(-1, facts[at + Fact.highestTimestamp] ?? -1);
-      if (facts[at + Fact.maxTimestamp] === maxTimestamp || facts[at + Fact.flaws] !== 0) continue;
+      const maxTimestamp = Math.max(-1, summaries[at + BatchSummary.highestTimestamp] ?? -1);
+      if (
+        summaries[at + BatchSummary.maxTimestamp] === maxTimestamp ||
+        summaries[at + BatchSummary.errors] !== 0
+      )
+        continue;
       if (batchCodec(batch) !== Codec.none && verdicts?.get(at) !== null) continue;
-      facts[at + Fact.maxTimestamp] = maxTimestamp;
+      summaries[at + BatchSummary.maxTimestamp] = maxTimestamp;
       stampMaxTimestamp(batch, maxTimestamp, nativeCrc32c);
     }
     this.#host.submit(call);

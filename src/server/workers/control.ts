@@ -36,7 +36,7 @@ import type {
   Registration,
   ToControl,
 } from "../control/control_messages.ts";
-import { damageFields } from "../disk/corruption.ts";
+import { corruptionFields } from "../disk/corruption.ts";
 import { FullCollection } from "../lifecycle/periodic_gc.ts";
 import type { Log } from "../observability/log.ts";
 import { Pace } from "../lifecycle/ticker.ts";
@@ -303,7 +303,7 @@ class ControlServer implements ControlEffects, PeerSink {
       return this.#replayFrom({ stream: this.#stream, end: this.#end }, completion.nextOffset);
     }
     if (completion.kind === CompletionKind.damage) {
-      const fields = { ...damageFields("meta", completion) };
+      const fields = { ...corruptionFields("meta", completion) };
       return post({ kind: "log", level: "error", event: "corruption", fields });
     }
     if (completion.kind !== CompletionKind.snapshot) return;
@@ -405,7 +405,7 @@ class ControlServer implements ControlEffects, PeerSink {
   }
 
   down(node: NodeId, reason: Loss): void {
-    this.#step({ kind: "peer-down", node, isRefused: reason === "refused" });
+    this.#step({ kind: "peer-down", node, isRejected: reason === "refused" });
   }
 
   log(

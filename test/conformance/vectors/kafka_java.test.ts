@@ -14,7 +14,7 @@ import {
   defaultOf,
   elementOf,
   isFlexible,
-  isLive,
+  isPresent,
   isNullable,
   membersOf,
 } from "../../../src/wire/layout.ts";
@@ -99,7 +99,7 @@ function asJson(field: FieldSpec, value: unknown, version: number, path: string)
     case "struct": {
       const members: Record<string, unknown> = {};
       for (const [name, member] of membersOf(field)) {
-        if (!isLive(member, version)) continue;
+        if (!isPresent(member, version)) continue;
         const inner = (value as Readonly<Record<string, unknown>>)[name];
         const text = asJson(member, inner, version, `${path}.${name}`);
         members[kafkaName(`${path}.${name}`)] = text;
@@ -124,7 +124,7 @@ function withDefaults(field: FieldSpec, json: unknown, version: number, path: st
   if (field.kind !== "struct") return json;
   const members = { ...(json as Record<string, unknown>) };
   for (const [name, member] of membersOf(field)) {
-    if (!isLive(member, version)) continue;
+    if (!isPresent(member, version)) continue;
     const inner = `${path}.${name}`;
     const key = kafkaName(inner);
     members[key] =
@@ -210,7 +210,7 @@ function compareFields(
 ): void {
   const { definition, version, theirVersion } = of;
   const live = theirs.filter((field) => isIn(range(field.versions), theirVersion));
-  const mine = membersOf(ours).filter(([, member]) => isLive(member, version));
+  const mine = membersOf(ours).filter(([, member]) => isPresent(member, version));
   expect([path, ...mine.map(([name]) => kafkaName(`${path}.${name}`))]).toEqual([
     path,
     ...live.map((field) => small(field.name)),

@@ -10,7 +10,7 @@ import {
   type AnyMessage,
   defaultOf,
   elementOf,
-  isLive,
+  isPresent,
   membersOf,
 } from "../../../src/wire/layout.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
@@ -74,7 +74,7 @@ function limited(
   const members: Record<string, unknown> = {};
   for (const [name, member] of membersOf(field)) {
     const inner = (value as Members)[name]; // proof: the table
-    members[name] = isLive(member, version)
+    members[name] = isPresent(member, version)
       ? limited(member, inner, version, `${path}.${name}`, limits)
       : inner;
   }
@@ -125,7 +125,7 @@ export function toTheirs(
     case "struct": {
       const members: Record<string, unknown> = {};
       for (const [name, member] of membersOf(field)) {
-        if (!isLive(member, version)) continue;
+        if (!isPresent(member, version)) continue;
         const inner = `${path}.${name}`;
         const form = toTheirs(member, (value as Members)[name], version, inner, forms);
         members[theirName(inner, forms)] = form;
@@ -175,7 +175,7 @@ export function expectSame(
     }
     case "struct":
       for (const [name, member] of membersOf(field)) {
-        if (!isLive(member, version)) continue;
+        if (!isPresent(member, version)) continue;
         const inner = `${path}.${name}`;
         const read = (theirs as Members)[theirName(inner, forms)];
         expectSame(member, read, (ours as Members)[name], version, inner, forms, unread);

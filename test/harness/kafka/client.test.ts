@@ -1,6 +1,6 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { Fact, factStride } from "../../../src/base/batch_summary.ts";
+import { BatchSummary, summaryStride } from "../../../src/base/batch_summary.ts";
 import { checkBatch } from "../../../src/wire/batch.ts";
 import { crc32c as productCrc32c } from "../../../src/wire/crc32c.ts";
 import { readBatch, type StoredRecord } from "../../../src/wire/records.ts";
@@ -35,9 +35,9 @@ describe("kafka client", () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 9000 }), (value) => {
         const batch = singleRecordBatch(value, 1_700_000_000_000);
-        const facts = new Float64Array(factStride);
-        checkBatch(batch, 0, batch.length, facts, 0);
-        expect(facts[Fact.flaws]).toBe(0);
+        const summaries = new Float64Array(summaryStride);
+        checkBatch(batch, 0, batch.length, summaries, 0);
+        expect(summaries[BatchSummary.errors]).toBe(0);
         expect(readBatch(batch)).toEqual([
           {
             offset: 0,

@@ -28,7 +28,7 @@ import {
 } from "../../../src/wire/batch.ts";
 import { decodeRequest } from "../../../src/wire/codec.ts";
 import { decodeRequestHeader, encodeResponseFrame, frameSize } from "../../../src/wire/frame.ts";
-import { DecodeRefusal } from "../../../src/wire/refusal.ts";
+import { DecodeRejection } from "../../../src/wire/rejection.ts";
 import { Writer } from "../../../src/wire/writer.ts";
 
 const topic = "t";
@@ -149,7 +149,7 @@ export class FakeCluster {
 
   #handle(node: number, frame: Uint8Array): Uint8Array | "disconnect" {
     const header = decodeRequestHeader(frame, 0, frame.length);
-    if (header instanceof DecodeRefusal) throw new Error("malformed request header");
+    if (header instanceof DecodeRejection) throw new Error("malformed request header");
     const { apiKey, apiVersion, correlationId, bodyStart } = header;
     const reply = <Q extends Fields, R extends Fields>(
       api: Api<Q, R>,
@@ -171,7 +171,7 @@ export class FakeCluster {
       }
       case apis.Produce.key: {
         const request = decodeRequest(apis.Produce, apiVersion, frame, bodyStart, frame.length);
-        if (request instanceof DecodeRefusal) throw new Error("malformed Produce request");
+        if (request instanceof DecodeRejection) throw new Error("malformed Produce request");
         const [topicData] = request.topics;
         const parts = [];
         for (const { index, records } of topicData?.partitions ?? []) {
@@ -192,7 +192,7 @@ export class FakeCluster {
       }
       case apis.ListOffsets.key: {
         const request = decodeRequest(apis.ListOffsets, apiVersion, frame, bodyStart, frame.length);
-        if (request instanceof DecodeRefusal) throw new Error("malformed ListOffsets request");
+        if (request instanceof DecodeRejection) throw new Error("malformed ListOffsets request");
         const partitions = (request.topics[0]?.partitions ?? []).map((each) => {
           const end = this.partitions[each.partitionIndex]?.end ?? 0;
           const found = { offset: offset(each.timestamp === -1 ? end : 0), timestamp: -1 };
@@ -206,7 +206,7 @@ export class FakeCluster {
       }
       case apis.Fetch.key: {
         const request = decodeRequest(apis.Fetch, apiVersion, frame, bodyStart, frame.length);
-        if (request instanceof DecodeRefusal) throw new Error("malformed Fetch request");
+        if (request instanceof DecodeRejection) throw new Error("malformed Fetch request");
         const partitions = (request.topics[0]?.partitions ?? []).map((each) =>
           this.#fetch(each.partition, each.fetchOffset),
         );

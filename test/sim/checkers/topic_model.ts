@@ -3,7 +3,7 @@
 
 import { batchBytes } from "../../../src/wire/batch.ts";
 import { readBatch } from "../../../src/wire/records.ts";
-import { isRefused } from "../../../src/wire/refusal.ts";
+import { isRejected } from "../../../src/wire/rejection.ts";
 import type { Scenario } from "../scenario.ts";
 import { fail } from "../violation.ts";
 
@@ -96,7 +96,7 @@ export class PartitionModel {
     let next = fetchOffset;
     for (let position = 0; position < bytes.byteLength; position += batchBytes(view, position)) {
       const records = readBatch(bytes, position);
-      if (isRefused(records)) fail(`${this.name}: fetched a malformed batch`);
+      if (isRejected(records)) fail(`${this.name}: fetched a malformed batch`);
       this.#scenario.count("recordsFetched", records.length);
       for (const { offset, value } of records) {
         if (offset >= highWatermark)

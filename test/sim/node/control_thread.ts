@@ -127,8 +127,8 @@ export class ControlThread implements ControlEffects {
     this.#step({ kind: "peer-up", node: peer.id, member: memberId(peer.drive.id) });
   }
 
-  onDisconnect(node: NodeId, isRefused: boolean): void {
-    this.#step({ kind: "peer-down", node, isRefused });
+  onDisconnect(node: NodeId, isRejected: boolean): void {
+    this.#step({ kind: "peer-down", node, isRejected });
   }
 
   onMessage(from: NodeId, bytes: Uint8Array): void {

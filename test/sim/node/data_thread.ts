@@ -1,7 +1,7 @@
 // Runs the production DataNode (broker, replication and coordinators) on the simulated network and
 // disk. It performs the effects that src/server/host.ts performs in production.
 
-import { factStride } from "../../../src/base/batch_summary.ts";
+import { summaryStride } from "../../../src/base/batch_summary.ts";
 import type { Command } from "../../../src/base/commands.ts";
 import {
   type NodeId,
@@ -127,7 +127,7 @@ export class DataThread implements Effects {
       clientAddress: "127.0.0.1",
       principal: anonymous,
       request,
-      facts: summarize(name === "Produce" ? (request as ProduceRequest).topics : []),
+      summaries: summarize(name === "Produce" ? (request as ProduceRequest).topics : []),
     };
   }
 
@@ -266,8 +266,8 @@ function summarize(topics: ProduceRequest["topics"]): Float64Array {
   const batches = topics.flatMap(({ partitions }) =>
     partitions.flatMap(({ records }) => records ?? []),
   );
-  const summaries = new Float64Array(batches.length * factStride);
+  const summaries = new Float64Array(batches.length * summaryStride);
   for (const [index, batch] of batches.entries())
-    checkBatch(batch, 0, batch.byteLength, summaries, index * factStride);
+    checkBatch(batch, 0, batch.byteLength, summaries, index * summaryStride);
   return summaries;
 }

@@ -17,8 +17,8 @@ interface PeerHandler {
   readonly loop: EventLoop;
   onMessage(from: NodeId, bytes: Uint8Array): void;
   onConnect?(peer: SimNode): void;
-  /** `isRefused`: the machine is reachable, but no process is listening. */
-  onDisconnect?(peer: NodeId, isRefused: boolean): void;
+  /** `isRejected`: the machine is reachable, but no process is listening. */
+  onDisconnect?(peer: NodeId, isRejected: boolean): void;
 }
 
 export class Transport {

@@ -5,7 +5,13 @@
 // ProducerAppendInfo). A batch is never opened here: what a check needs is in the facts.
 
 import type { ProduceRequest, ProduceResponse } from "../../../../proto/kafka/00_produce.ts";
-import { Attribute, Codec, Fact, factStride, Flaw } from "../../../base/batch_summary.ts";
+import {
+  Attribute,
+  Codec,
+  BatchSummary,
+  summaryStride,
+  BatchError,
+} from "../../../base/batch_summary.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import {
   type None,
@@ -144,15 +150,15 @@ class PendingBatch implements CommitWaiter {
     broker: Broker,
     pending: PendingProduce,
     result: PartitionResult,
-    facts: Float64Array,
+    summaries: Float64Array,
     at: number,
   ) {
     this.#broker = broker;
     this.#pending = pending;
     this.#result = result;
-    this.#producerId = facts[at + Fact.producerId] ?? -1;
-    this.#producerEpoch = facts[at + Fact.producerEpoch] ?? 0;
-    this.#baseSequence = facts[at + Fact.baseSequence] ?? 0;
+    this.#producerId = summaries[at + BatchSummary.producerId] ?? -1;
+    this.#producerEpoch = summaries[at + BatchSummary.producerEpoch] ?? 0;
+    this.#baseSequence = summaries[at + BatchSummary.baseSequence] ?? 0;
   }
 
   waits(): void {
@@ -208,13 +214,13 @@ function plan(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): void
     for (const { index, records } of named.partitions) {
       const result = newResult(index);
       partitions.push(result);
-      const factsAt = at;
-      if (records !== null) at += factStride;
+      const summaryAt = at;
+      if (records !== null) at += summaryStride;
       if (topic === undefined) {
         result.errorCode = byId ? ErrorCode.UNKNOWN_TOPIC_ID : ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
         continue;
       }
-      planPartition(broker, pending, topic, result, records, call.facts, factsAt);
+      planPartition(broker, pending, topic, result, records, call.summaries, summaryAt);
     }
     pending.topics.push({
       name: named.name,
@@ -246,29 +252,29 @@ function planPartition(
   topic: Topic,
   result: PartitionResult,
   records: Uint8Array | null,
-  facts: Float64Array,
+  summaries: Float64Array,
   at: number,
 ): void {
   const slot = topic.slots[result.index];
   if (slot === undefined) return refuse(result, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, null);
   const known = slot as Slot; // proof: slots of the image
   const copies = broker.image.placementOf(known).table.width;
-  if (!judgeRequest(pending, topic, copies, result, records, facts, at)) return;
+  if (!judgeRequest(pending, topic, copies, result, records, summaries, at)) return;
   if (records === null) return;
-  if (!judgeBatch(broker, pending, topic, result, records, facts, at)) return;
+  if (!judgeBatch(broker, pending, topic, result, records, summaries, at)) return;
   if (!broker.partitions.isLeader(known)) {
     refuseLeader(broker, pending, known, result);
-    return keepPlaceOf(broker, known, facts, at);
+    return keepPlaceOf(broker, known, summaries, at);
   }
   pending.isReplicated ||= !broker.partitions.isLocal(known);
-  const idempotent = (facts[at + Fact.producerId] ?? -1) >= 0;
+  const idempotent = (summaries[at + BatchSummary.producerId] ?? -1) >= 0;
   if (broker.partitions.isOpen(known) && broker.partitions.producers.isReady(known, idempotent)) {
-    return appendBatch(broker, pending, topic, known, result, records, facts, at);
+    return appendBatch(broker, pending, topic, known, result, records, summaries, at);
   }
   // First touch: the batch outlives the step, so it and its facts are copied. Later requests for
   // the partition queue behind it and keep their order.
   const batch = new Uint8Array(records); // a copy; `slice` of a Buffer would not be one
-  const kept = facts.slice(at, at + factStride);
+  const kept = summaries.slice(at, at + summaryStride);
   pending.waits();
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
   broker.partitions.producers.whenReady(known, idempotent, (code) => {
@@ -305,7 +311,7 @@ function judgeRequest(
   copies: number,
   result: PartitionResult,
   records: Uint8Array | null,
-  facts: Float64Array,
+  summaries: Float64Array,
   at: number,
 ): boolean {
   const { request, version } = pending;
@@ -316,12 +322,12 @@ function judgeRequest(
       "a produce request needs exactly one record batch per partition",
     );
   }
-  const flaws = facts[at + Fact.flaws] ?? 0;
-  const attributes = facts[at + Fact.attributes] ?? 0;
-  if ((flaws & Flaw.magic) !== 0) {
+  const errors = summaries[at + BatchSummary.errors] ?? 0;
+  const attributes = summaries[at + BatchSummary.attributes] ?? 0;
+  if ((errors & BatchError.magic) !== 0) {
     return refused(result, ErrorCode.INVALID_RECORD, "only record batches of magic 2 are accepted");
   }
-  if ((flaws & Flaw.severalBatches) !== 0) {
+  if ((errors & BatchError.severalBatches) !== 0) {
     return refused(
       result,
       ErrorCode.INVALID_RECORD,
@@ -369,18 +375,18 @@ function judgeBatch(
   topic: Topic,
   result: PartitionResult,
   batch: Uint8Array,
-  facts: Float64Array,
+  summaries: Float64Array,
   at: number,
 ): boolean {
-  const flaws = facts[at + Fact.flaws] ?? 0;
-  const bytes = facts[at + Fact.bytes] ?? 0;
-  const attributes = facts[at + Fact.attributes] ?? 0;
-  const count = facts[at + Fact.recordsCount] ?? 0;
+  const errors = summaries[at + BatchSummary.errors] ?? 0;
+  const bytes = summaries[at + BatchSummary.bytes] ?? 0;
+  const attributes = summaries[at + BatchSummary.attributes] ?? 0;
+  const count = summaries[at + BatchSummary.recordsCount] ?? 0;
   const invalid = ErrorCode.INVALID_RECORD;
-  if ((flaws & Flaw.size) !== 0) {
+  if ((errors & BatchError.size) !== 0) {
     return refused(result, ErrorCode.CORRUPT_MESSAGE, "the length of the record batch is wrong");
   }
-  if ((facts[at + Fact.baseOffset] ?? 0) !== 0 && (flaws & Flaw.crc) === 0) {
+  if ((summaries[at + BatchSummary.baseOffset] ?? 0) !== 0 && (errors & BatchError.crc) === 0) {
     return refused(result, invalid, "the base offset of a produced batch is 0");
   }
   if (bytes > topic.maxMessageBytes) {
@@ -390,24 +396,29 @@ function judgeBatch(
       `the record batch is larger than max.message.bytes (${topic.maxMessageBytes})`,
     );
   }
-  if ((flaws & Flaw.crc) !== 0) {
+  if ((errors & BatchError.crc) !== 0) {
     return refused(result, ErrorCode.CORRUPT_MESSAGE, "the CRC-32C of the record batch is wrong");
   }
   if ((attributes & Attribute.codecMask) > Codec.zstd) {
     return refused(result, invalid, "unknown compression codec");
   }
-  if (count <= 0 || (facts[at + Fact.lastOffsetDelta] ?? 0) !== count - 1) {
+  if (count <= 0 || (summaries[at + BatchSummary.lastOffsetDelta] ?? 0) !== count - 1) {
     return refused(result, invalid, "record count and last offset delta disagree");
   }
   if ((attributes & Attribute.control) !== 0) {
     return refused(result, invalid, "clients may not write control batches");
   }
-  if ((facts[at + Fact.producerId] ?? -1) >= 0 && (facts[at + Fact.baseSequence] ?? -1) < 0) {
+  if (
+    (summaries[at + BatchSummary.producerId] ?? -1) >= 0 &&
+    (summaries[at + BatchSummary.baseSequence] ?? -1) < 0
+  ) {
     return refused(result, invalid, "a batch with a producer id needs a base sequence");
   }
   const verdict = pending.verdicts?.get(at);
   const rejection =
-    verdict === undefined ? validateRecords(batch, facts, at, topic.configs, broker.wall) : verdict;
+    verdict === undefined
+      ? validateRecords(batch, summaries, at, topic.configs, broker.wall)
+      : verdict;
   if (rejection !== null) {
     result.recordErrors = rejection.recordErrors ?? noRecordErrors;
     return refused(result, rejection.code, rejection.message);
@@ -430,19 +441,19 @@ function appendBatch(
   slot: Slot,
   result: PartitionResult,
   batch: Uint8Array,
-  facts: Float64Array,
+  summaries: Float64Array,
   at: number,
 ): void {
-  const count = facts[at + Fact.recordsCount] ?? 0;
-  const producerId = facts[at + Fact.producerId] ?? -1;
-  const waiting = new PendingBatch(broker, pending, result, facts, at);
+  const count = summaries[at + BatchSummary.recordsCount] ?? 0;
+  const producerId = summaries[at + BatchSummary.producerId] ?? -1;
+  const waiting = new PendingBatch(broker, pending, result, summaries, at);
   if (producerId >= 0) {
     const verdict = broker.partitions.producers
       .tableOf(slot)
       .judge(
         producerId,
-        facts[at + Fact.producerEpoch] ?? 0,
-        facts[at + Fact.baseSequence] ?? 0,
+        summaries[at + BatchSummary.producerEpoch] ?? 0,
+        summaries[at + BatchSummary.baseSequence] ?? 0,
         count,
       );
     switch (verdict.kind) {
@@ -483,9 +494,11 @@ function appendBatch(
     const words = `the partition ends at ${broker.partitions.endOf(slot)}, not at ${expectedEnd}`;
     return refuseAsLeader(broker, pending, slot, result, ErrorCode.OFFSET_OUT_OF_RANGE, words);
   }
-  if (!hasRoom(broker, slot, result, batch, count)) return keepPlaceOf(broker, slot, facts, at);
+  if (!hasRoom(broker, slot, result, batch, count)) return keepPlaceOf(broker, slot, summaries, at);
   const logAppendTime = topic.logAppendTime ? broker.wall : -1;
-  const timestamp = topic.logAppendTime ? broker.wall : (facts[at + Fact.highestTimestamp] ?? -1);
+  const timestamp = topic.logAppendTime
+    ? broker.wall
+    : (summaries[at + BatchSummary.highestTimestamp] ?? -1);
   waiting.waits();
   const base = broker.partitions.append(slot, batch, count, logAppendTime, waiting);
   if (producerId >= 0) {
@@ -493,8 +506,8 @@ function appendBatch(
       .tableOf(slot)
       .remember(
         producerId,
-        facts[at + Fact.producerEpoch] ?? 0,
-        facts[at + Fact.baseSequence] ?? 0,
+        summaries[at + BatchSummary.producerEpoch] ?? 0,
+        summaries[at + BatchSummary.baseSequence] ?? 0,
         count,
         base,
         timestamp,
@@ -547,10 +560,10 @@ function keepPlace(
   broker.partitions.producers.onRejected(slot, producerId, epoch, sequence);
 }
 
-function keepPlaceOf(broker: Broker, slot: Slot, facts: Float64Array, at: number): void {
-  const producerId = facts[at + Fact.producerId] ?? -1;
-  const epoch = facts[at + Fact.producerEpoch] ?? 0;
-  keepPlace(broker, slot, producerId, epoch, facts[at + Fact.baseSequence] ?? 0);
+function keepPlaceOf(broker: Broker, slot: Slot, summaries: Float64Array, at: number): void {
+  const producerId = summaries[at + BatchSummary.producerId] ?? -1;
+  const epoch = summaries[at + BatchSummary.producerEpoch] ?? 0;
+  keepPlace(broker, slot, producerId, epoch, summaries[at + BatchSummary.baseSequence] ?? 0);
 }
 
 /** Offsets and bytes for one more batch; the "no" is in the result. */

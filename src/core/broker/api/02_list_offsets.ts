@@ -29,8 +29,8 @@ import {
   batchLeaderEpoch,
   batchMaxTimestamp,
 } from "../../../wire/batch.ts";
-import { isRefused } from "../../../wire/refusal.ts";
-import { findRecord, type RecordPlace } from "../../../wire/records.ts";
+import { isRejected } from "../../../wire/rejection.ts";
+import { findRecord, type OffsetAndTimestamp } from "../../../wire/records.ts";
 import { type Broker, entry } from "../broker.ts";
 import { PartitionSet } from "./partition_set.ts";
 
@@ -195,7 +195,7 @@ function byMaxTimestamp(
 /** The result of a lookup. */
 interface FoundBatch {
   /** The matching record, ignoring those below the log start offset. */
-  readonly record: RecordPlace | null;
+  readonly record: OffsetAndTimestamp | null;
   /** None of its records is deleted. */
   readonly isComplete: boolean;
   readonly maxTimestamp: number;
@@ -235,7 +235,7 @@ function foundBatch(
   const bytes = outcome.records;
   if (bytes.byteLength === 0) return null;
   const record = findRecord(bytes, by, value, logStart);
-  if (isRefused(record)) return ErrorCode.CORRUPT_MESSAGE;
+  if (isRejected(record)) return ErrorCode.CORRUPT_MESSAGE;
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const base = batchBaseOffset(view, 0);
   return {
@@ -250,7 +250,7 @@ function foundBatch(
 function recordResponse(
   query: RequestPartition,
   epoch: number,
-  record: RecordPlace | null,
+  record: OffsetAndTimestamp | null,
 ): PartitionResponse {
   if (record === null) return noOffset(query, ErrorCode.NONE);
   return partitionResponse(

@@ -4,9 +4,9 @@ import type { KafkaConnection } from "../../src/server/kafka/connection.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { encodeRequestFrame } from "../../src/wire/frame.ts";
 import { Writer } from "../../src/wire/writer.ts";
-import { DoorNode, Peer } from "./door.ts";
-import { Finding, Judge } from "./judge.ts";
-import { topics } from "./plausible.ts";
+import { InProcessNode, MemorySocket } from "./in_process_node.ts";
+import { Finding, ResponseChecker } from "./response_checker.ts";
+import { topics } from "./request_generator.ts";
 import { Vocabulary } from "./vocabulary.ts";
 
 export const connections = 4;
@@ -32,31 +32,31 @@ export interface Step {
   readonly window: number;
   readonly tickMs: number;
   /** After the step, advance time until every request must have completed. */
-  readonly patient: boolean;
-  readonly hangUp: boolean;
+  readonly expiresTimeouts: boolean;
+  readonly disconnect: boolean;
   /** The request was changed after encoding. */
-  readonly damaged: boolean;
+  readonly mutated: boolean;
 }
 
 interface Client {
-  readonly peer: Peer;
-  readonly judge: Judge;
+  readonly peer: MemorySocket;
+  readonly checker: ResponseChecker;
   readonly connection: KafkaConnection;
   slow: boolean;
 }
 
-export class Life {
+export class FuzzRun {
   readonly vocabulary = new Vocabulary();
-  readonly node: DoorNode;
+  readonly node: InProcessNode;
   readonly #clients: (Client | null)[] = Array.from({ length: connections }, () => null);
-  answers = 0;
+  responses = 0;
   errors = 0;
   closed = 0;
   /** CPU time that the node has spent on requests. */
   spentMs = 0;
 
   constructor() {
-    this.node = new DoorNode({
+    this.node = new InProcessNode({
       "offsets.topic.num.partitions": "2",
       "group.initial.rebalance.delay.ms": "0",
     });
@@ -83,33 +83,34 @@ export class Life {
       chunks: [writer.written()],
       window: 0,
       tickMs: 100,
-      patient: false,
-      hangUp: true,
-      damaged: false,
+      expiresTimeouts: false,
+      disconnect: true,
+      mutated: false,
     });
-    if (this.answers !== 1 || this.errors > 0) throw new Error("cannot create the topics");
+    if (this.responses !== 1 || this.errors > 0) throw new Error("cannot create the topics");
   }
 
   apply(step: Step): void {
     const client = this.#clients[step.connection] ?? this.#connect(step.connection);
-    const { peer, judge, connection } = client;
+    const { peer, checker, connection } = client;
     client.slow = step.window > 0;
     peer.window = client.slow ? step.window : Number.POSITIVE_INFINITY;
-    let bytes = judge.pending;
+    let bytes = checker.partialBytes;
     for (const chunk of step.chunks) {
       bytes += chunk.length;
       const before = this.node.pool.reserved;
-      judge.sent(chunk);
+      checker.onSend(chunk);
       this.#measure(() => this.node.receive(connection, chunk));
       this.#checkAllocation(this.node.pool.reserved - before, bytes);
     }
-    this.#measure(() => this.node.settle());
+    this.#measure(() => this.node.runUntilIdle());
     this.#drain(client);
     if (step.tickMs > 0) this.node.tick(step.tickMs);
-    if (step.patient) this.#expireTimeouts();
+    if (step.expiresTimeouts) this.#expireTimeouts();
     this.#collect();
     if (this.#clients[step.connection] !== client) return;
-    if (step.hangUp || judge.pending > partialBytesMax) this.#hangUp(step.connection, client);
+    if (step.disconnect || checker.partialBytes > partialBytesMax)
+      this.#disconnect(step.connection, client);
   }
 
   #measure(run: () => void): void {
@@ -125,31 +126,31 @@ export class Life {
   }
 
   #connect(at: number): Client {
-    const peer = new Peer();
+    const peer = new MemorySocket();
     const connection = this.node.connect(peer);
-    const client = { peer, judge: new Judge(this.vocabulary), connection, slow: false };
+    const client = { peer, checker: new ResponseChecker(this.vocabulary), connection, slow: false };
     this.#clients[at] = client;
     return client;
   }
 
-  #hangUp(at: number, { connection, judge }: Client): void {
+  #disconnect(at: number, { connection, checker }: Client): void {
     this.#clients[at] = null;
-    this.node.hangUp(connection);
-    this.#count(judge);
+    this.node.disconnect(connection);
+    this.#count(checker);
   }
 
-  #count(judge: Judge): void {
-    this.answers += judge.answers;
-    this.errors += judge.errors;
-    judge.answers = 0;
-    judge.errors = 0;
+  #count(checker: ResponseChecker): void {
+    this.responses += checker.responses;
+    this.errors += checker.errors;
+    checker.responses = 0;
+    checker.errors = 0;
   }
 
   /** Reads the output that the client's small window held back. */
-  #drain({ peer, judge, connection }: Client): void {
+  #drain({ peer, checker, connection }: Client): void {
     while (!peer.closed) {
       const bytes = peer.take();
-      judge.got(bytes);
+      checker.onReceive(bytes);
       if (bytes.length === 0 || peer.window === Number.POSITIVE_INFINITY) break;
       // Grow the window, so that a large response takes few rounds.
       peer.window *= 2;
@@ -162,10 +163,10 @@ export class Life {
     for (let at = 0; at < connections; at += 1) {
       const client = this.#clients[at];
       if (client === null || client === undefined) continue;
-      client.judge.got(client.peer.take());
-      this.#count(client.judge);
+      client.checker.onReceive(client.peer.take());
+      this.#count(client.checker);
       if (!client.peer.closed) continue;
-      client.judge.closed(client.slow);
+      client.checker.onClose(client.slow);
       this.#clients[at] = null;
       this.closed += 1;
     }
@@ -178,8 +179,9 @@ export class Life {
     this.#collect();
     for (const [at, client] of this.#clients.entries()) {
       if (client === null) continue;
-      if (!client.judge.quiet) throw new Finding(`${client.judge.owed}: no response or disconnect`);
-      if (client.judge.pending > 0) this.#hangUp(at, client);
+      if (!client.checker.isIdle)
+        throw new Finding(`${client.checker.oldestInFlight}: no response or disconnect`);
+      if (client.checker.partialBytes > 0) this.#disconnect(at, client);
     }
   }
 }

@@ -1,7 +1,7 @@
 // A reference codec that interprets a schema field by field. Tests compare the compiled codec with
 // it; the two share only the helpers in layout.ts. Decoding throws RangeError for malformed input.
 
-import { taggedFieldsMax } from "../base/limits.ts";
+import { taggedFieldsMax } from "../../src/base/limits.ts";
 import type { FieldSpec } from "../../proto/schema.ts";
 import {
   type AnyMessage,
@@ -9,12 +9,12 @@ import {
   elementOf,
   inlineMembers,
   isFlexible,
-  isLive,
+  isPresent,
   isNullable,
   membersOf,
   minBytes,
   taggedMembers,
-} from "./layout.ts";
+} from "../../src/wire/layout.ts";
 
 type Members = Record<string, unknown>;
 const int64Max = 2n ** 63n - 1n;
@@ -168,7 +168,7 @@ class Encoder {
 
   struct(field: FieldSpec, members: Members): void {
     for (const [name, member] of membersOf(field)) {
-      const dropped = !isLive(member, this.#version) && !member.ignorable;
+      const dropped = !isPresent(member, this.#version) && !member.ignorable;
       if (dropped && !isSame(members[name], defaultOf(member))) reject(`${name} would be lost`);
     }
     for (const [name, member] of inlineMembers(field, this.#version)) {

@@ -1,7 +1,7 @@
 // Decode failures. Inside a decoder, a single reused exception unwinds the stack. The codec's entry
 // points convert it to a `DecodeRejection` value, so malformed input never throws.
 
-export type DecodeFault =
+export type RejectionReason =
   /** The input ends before the message does. */
   | "truncated"
   /** An array count exceeds the remaining input or the element limit. */
@@ -19,43 +19,43 @@ export type DecodeFault =
   /** A version that the message does not have. */
   | "version";
 
-export class DecodeRefusal {
+export class DecodeRejection {
   readonly kind = "rejected";
-  readonly refusal: DecodeFault;
+  readonly reason: RejectionReason;
 
-  constructor(refusal: DecodeFault) {
-    this.refusal = refusal;
+  constructor(reason: RejectionReason) {
+    this.reason = reason;
   }
 }
 
-export function isRefused(value: unknown): value is DecodeRefusal {
-  return value instanceof DecodeRefusal;
+export function isRejected(value: unknown): value is DecodeRejection {
+  return value instanceof DecodeRejection;
 }
 
-const rejections: Readonly<Record<DecodeFault, DecodeRefusal>> = {
-  truncated: new DecodeRefusal("truncated"),
-  count: new DecodeRefusal("count"),
-  null: new DecodeRefusal("null"),
-  varint: new DecodeRefusal("varint"),
-  string: new DecodeRefusal("string"),
-  tags: new DecodeRefusal("tags"),
-  "unsafe-int64": new DecodeRefusal("unsafe-int64"),
-  version: new DecodeRefusal("version"),
+const rejections: Readonly<Record<RejectionReason, DecodeRejection>> = {
+  truncated: new DecodeRejection("truncated"),
+  count: new DecodeRejection("count"),
+  null: new DecodeRejection("null"),
+  varint: new DecodeRejection("varint"),
+  string: new DecodeRejection("string"),
+  tags: new DecodeRejection("tags"),
+  "unsafe-int64": new DecodeRejection("unsafe-int64"),
+  version: new DecodeRejection("version"),
 };
 
-export function refuse(reason: DecodeFault): DecodeRefusal {
+export function rejection(reason: RejectionReason): DecodeRejection {
   return rejections[reason];
 }
 
 class DecodeError extends Error {
   override readonly name = "DecodeError";
-  reason: DecodeFault = "truncated";
+  reason: RejectionReason = "truncated";
 }
 
 /** Reused, because capturing a stack trace costs more than decoding a message. */
 const decodeError = new DecodeError("malformed message");
 
-export function fail(reason: DecodeFault): never {
+export function fail(reason: RejectionReason): never {
   decodeError.reason = reason;
   throw decodeError;
 }
@@ -63,7 +63,7 @@ export function fail(reason: DecodeFault): never {
 /**
  * Converts the exception from `fail` to a rejection. Any other exception is a bug and is rethrown.
  */
-export function refusalOf(error: unknown): DecodeRefusal {
+export function rejectionFromError(error: unknown): DecodeRejection {
   if (error !== decodeError) throw error;
   return rejections[decodeError.reason];
 }

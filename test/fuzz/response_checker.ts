@@ -8,8 +8,8 @@ import { requestBytesMax } from "../../src/base/limits.ts";
 import type { AnyApi } from "../../src/wire/apis.ts";
 import { decodeRequest, decodeResponse } from "../../src/wire/codec.ts";
 import { decodeRequestHeader, decodeResponseHeader } from "../../src/wire/frame.ts";
-import { elementOf, fixedBytes, isLive, membersOf } from "../../src/wire/layout.ts";
-import { isRefused } from "../../src/wire/refusal.ts";
+import { elementOf, fixedBytes, isPresent, membersOf } from "../../src/wire/layout.ts";
+import { isRejected } from "../../src/wire/rejection.ts";
 import type { Vocabulary } from "./vocabulary.ts";
 
 export class Finding extends Error {
@@ -45,12 +45,12 @@ function sizesOf(field: FieldSpec, version: number, value: unknown): number {
   const struct = value as Readonly<Record<string, unknown>>; // proof: decoded with this schema
   let sum = 0;
   for (const [name, member] of membersOf(field)) {
-    if (isLive(member, version)) sum += sizesOf(member, version, struct[name]);
+    if (isPresent(member, version)) sum += sizesOf(member, version, struct[name]);
   }
   return sum;
 }
 
-export class Judge {
+export class ResponseChecker {
   readonly #vocabulary: Vocabulary;
   /** The incomplete frame in each direction. */
   #sent = new Uint8Array(0);
@@ -58,7 +58,7 @@ export class Judge {
   readonly #inFlight: SentRequest[] = [];
   /** Set after an invalid length, an unknown API key or an undecodable request. */
   #mustClose = false;
-  answers = 0;
+  responses = 0;
   errors = 0;
 
   constructor(vocabulary: Vocabulary) {
@@ -66,19 +66,19 @@ export class Judge {
   }
 
   /** True if no response or disconnect is outstanding. */
-  get quiet(): boolean {
+  get isIdle(): boolean {
     return !this.#mustClose && this.#inFlight.every((pendingRequest) => pendingRequest.isOneWay);
   }
   /** Bytes sent of an incomplete frame. */
-  get pending(): number {
+  get partialBytes(): number {
     return this.#sent.length;
   }
   /** The API of the oldest request without a response. */
-  get owed(): string {
+  get oldestInFlight(): string {
     return this.#inFlight.find((pendingRequest) => !pendingRequest.isOneWay)?.api.name ?? "nothing";
   }
 
-  sent(chunk: Uint8Array): void {
+  onSend(chunk: Uint8Array): void {
     const bytes = this.#sent.length === 0 ? chunk : Buffer.concat([this.#sent, chunk]);
     let at = 0;
     while (!this.#mustClose && bytes.length - at >= 4) {
@@ -96,7 +96,7 @@ export class Judge {
 
   #trackRequest(frame: Uint8Array): void {
     const header = decodeRequestHeader(frame, 0, frame.length);
-    if (isRefused(header) || header.api === null) {
+    if (isRejected(header) || header.api === null) {
       this.#mustClose = true;
       return;
     }
@@ -111,7 +111,7 @@ export class Judge {
       return;
     }
     const request = decodeRequest(api, apiVersion, frame, bodyStart, frame.length);
-    if (isRefused(request)) {
+    if (isRejected(request)) {
       this.#mustClose = true;
       return;
     }
@@ -123,7 +123,7 @@ export class Judge {
     this.#inFlight.push({ api, version: apiVersion, correlationId, isOneWay });
   }
 
-  got(chunk: Uint8Array): void {
+  onReceive(chunk: Uint8Array): void {
     if (chunk.length === 0) return;
     const bytes = this.#received.length === 0 ? chunk : Buffer.concat([this.#received, chunk]);
     let at = 0;
@@ -149,13 +149,13 @@ export class Judge {
     const { api, version } = pendingRequest;
     const name = `${api.name} v${version}`;
     const header = decodeResponseHeader(api, version, frame, 0, frame.length);
-    if (isRefused(header)) throw new Finding(`${name}: the response header does not decode`);
+    if (isRejected(header)) throw new Finding(`${name}: the response header does not decode`);
     if (header.correlationId !== pendingRequest.correlationId) {
       throw new Finding(`${name}: wrong correlation id`);
     }
     const response = decodeResponse(api, version, frame, header.bodyStart, frame.length);
-    if (isRefused(response)) throw new Finding(`${name}: the response does not decode`);
-    this.answers += 1;
+    if (isRejected(response)) throw new Finding(`${name}: the response does not decode`);
+    this.responses += 1;
     if (this.#checkErrorCodes(api.response.root.spec, version, response, name)) this.errors += 1;
     this.#vocabulary.learn(api.response.root.spec, version, response, "");
   }
@@ -168,13 +168,14 @@ export class Judge {
       const element = elementOf(field);
       if (element.kind !== "struct") return false;
       const elements = value as readonly unknown[]; // proof: decoded with this schema
-      for (const each of elements) found = this.#checkErrorCodes(element, version, each, name) || found;
+      for (const each of elements)
+        found = this.#checkErrorCodes(element, version, each, name) || found;
       return found;
     }
     if (field.kind !== "struct") return false;
     const struct = value as Readonly<Record<string, unknown>>; // proof: decoded with this schema
     for (const [member, spec] of membersOf(field)) {
-      if (!isLive(spec, version)) continue;
+      if (!isPresent(spec, version)) continue;
       if (member === "errorCode") {
         const code = Number(struct[member]);
         if (!knownCodes.has(code)) throw new Finding(`${name}: error code ${code}`);
@@ -187,10 +188,11 @@ export class Judge {
   }
 
   /** Checks that the node had a reason to close the connection. */
-  closed(slow: boolean): void {
+  onClose(slow: boolean): void {
     // A slow reader loses its unread output when the connection closes.
     if (this.#received.length > 0 && !slow) throw new Finding("closed in the middle of a response");
     const hasOneWay = this.#inFlight.some((pendingRequest) => pendingRequest.isOneWay);
-    if (!this.#mustClose && !hasOneWay) throw new Finding("closed although every request was valid");
+    if (!this.#mustClose && !hasOneWay)
+      throw new Finding("closed although every request was valid");
   }
 }

@@ -9,21 +9,21 @@ import type { Fields, Message, Struct } from "../../proto/schema.ts";
 import { decodeMessage, encodeMessage } from "./codec.ts";
 import { hasVersion } from "./layout.ts";
 import { Reader } from "./reader.ts";
-import { type DecodeRefusal, isRefused, refusalOf, refuse } from "./refusal.ts";
+import { type DecodeRejection, isRejected, rejectionFromError, rejection } from "./rejection.ts";
 import { Writer } from "./writer.ts";
 
 const frameVersion = 1;
 const reader = new Reader();
 
-interface Table {
+interface Variant {
   readonly kind: string;
   readonly type: number;
   readonly message: Message<Fields>;
 }
 
-export class Tagged<T extends { readonly kind: string }> {
-  readonly #byKind = new Map<string, Table>();
-  readonly #byType = new Map<number, Table>();
+export class UnionCodec<T extends { readonly kind: string }> {
+  readonly #byKind = new Map<string, Variant>();
+  readonly #byType = new Map<number, Variant>();
 
   constructor(
     tables: Readonly<Record<T["kind"], { readonly type: number; readonly table: unknown }>>,
@@ -50,8 +50,8 @@ export class Tagged<T extends { readonly kind: string }> {
     return writer.written();
   }
 
-  decode(bytes: Uint8Array): T | DecodeRefusal {
-    if (bytes[0] !== frameVersion) return refuse("version");
+  decode(bytes: Uint8Array): T | DecodeRejection {
+    if (bytes[0] !== frameVersion) return rejection("version");
     reader.reset(bytes);
     let type = 0;
     let version = 0;
@@ -59,12 +59,12 @@ export class Tagged<T extends { readonly kind: string }> {
       type = reader.uvarint(1, bytes.length);
       version = reader.uvarint(reader.position, bytes.length);
     } catch (error) {
-      return refusalOf(error);
+      return rejectionFromError(error);
     }
     const table = this.#byType.get(type);
-    if (table === undefined || !hasVersion(table.message, version)) return refuse("version");
+    if (table === undefined || !hasVersion(table.message, version)) return rejection("version");
     const body = decodeMessage(table.message, version, bytes, reader.position);
-    if (isRefused(body)) return body;
+    if (isRejected(body)) return body;
     return { ...body, kind: table.kind } as unknown as T; // proof: decoded with the schema of that kind
   }
 }

@@ -3,7 +3,7 @@
 // responses (member ids, epochs, sessions, topic ids) are reused in later requests.
 
 import type { FieldSpec } from "../../proto/schema.ts";
-import { defaultOf, elementOf, isLive, isNullable, membersOf } from "../../src/wire/layout.ts";
+import { defaultOf, elementOf, isPresent, isNullable, membersOf } from "../../src/wire/layout.ts";
 import type { Random } from "../chaos/payload.ts";
 import { batches } from "./batches.ts";
 import { pick, type Vocabulary } from "./vocabulary.ts";
@@ -134,7 +134,7 @@ const learnedAs: Readonly<Record<string, string>> = {
 };
 
 /** Generates one request for a schema version. */
-export class Plausible {
+export class RequestGenerator {
   readonly #random: Random;
   readonly #version: number;
   readonly #vocabulary: Vocabulary;
@@ -151,7 +151,7 @@ export class Plausible {
   struct(field: FieldSpec, parent: string): Record<string, unknown> {
     const value: Record<string, unknown> = {};
     for (const [name, member] of membersOf(field)) {
-      value[name] = isLive(member, this.#version)
+      value[name] = isPresent(member, this.#version)
         ? this.#field(member, name, parent)
         : defaultOf(member);
     }
@@ -180,10 +180,10 @@ export class Plausible {
   }
 
   #length(): number {
-    const die = this.#random.below(100);
-    if (die < 70) return 1;
-    if (die < 92) return 2 + (die & 1);
-    return die < 99 ? 0 : this.#random.below(40);
+    const roll = this.#random.below(100);
+    if (roll < 70) return 1;
+    if (roll < 92) return 2 + (roll & 1);
+    return roll < 99 ? 0 : this.#random.below(40);
   }
 
   #scalar(field: FieldSpec, name: string, parent: string): unknown {
@@ -200,7 +200,7 @@ export class Plausible {
       case "string":
         return this.#string(name, parent);
       case "float64":
-        return random.candidate();
+        return random.word();
       default:
         return this.#number(field, name);
     }
@@ -221,7 +221,7 @@ export class Plausible {
   #string(name: string, parent: string): string {
     const random = this.#random;
     if (random.chance(this.#edgePercent)) {
-      return random.chance(50) ? "y".repeat(random.below(400)) : `${random.candidate()}`;
+      return random.chance(50) ? "y".repeat(random.below(400)) : `${random.word()}`;
     }
     if (name === "memberId" && random.chance(70)) {
       const learned = this.#vocabulary.draw(name, "string", random);

@@ -31,7 +31,7 @@ function nativeLibrary(): ReturnType<typeof library> {
 nativeLibrary();
 
 /** A bug that would have crashed the node's process. */
-export class Died extends Error {
+export class NodeCrash extends Error {
   override readonly name = "Died";
 }
 
@@ -51,7 +51,7 @@ class CountingPool extends AssemblyPool {
 const nothing = new Uint8Array(0);
 
 /** The other end of a connection. */
-export class Peer {
+export class MemorySocket {
   /** Output of the node that `take` has not returned yet. */
   #written: Uint8Array[] = [];
   /** Bytes that the socket accepts per write. A finite value simulates a slow reader. */
@@ -86,7 +86,7 @@ export class Peer {
 }
 
 /** Adapts a `MemoryDisk` to the host's disk interface. */
-class DoorDisk implements HostDisk {
+class InMemoryHostDisk implements HostDisk {
   readonly memory = new MemoryDisk();
   readonly #host: () => Host;
 
@@ -94,7 +94,7 @@ class DoorDisk implements HostDisk {
     this.#host = host;
   }
 
-  readonly copies: HostDisk["copies"] = {
+  readonly replicas: HostDisk["replicas"] = {
     append: (slot, epoch, base, count, highWatermark, _sync, batch) =>
       this.memory.appendCopy(slot, epoch, base, count, highWatermark, batch),
     drop: (...args) => this.memory.drop(...args),
@@ -168,10 +168,10 @@ class DoorDisk implements HostDisk {
 
 const silent = { debug() {}, info() {}, warn() {}, error() {} };
 
-export class DoorNode implements ControlPort {
+export class InProcessNode implements ControlPort {
   readonly pool = new CountingPool();
   readonly #host: Host;
-  readonly #disk: DoorDisk;
+  readonly #disk: InMemoryHostDisk;
   readonly #meta = new MemoryDisk();
   readonly #control: ControlNode;
   /** Callbacks for the next event loop turn. */
@@ -196,7 +196,7 @@ export class DoorNode implements ControlPort {
       kafka: new Map(Object.entries(kafka)),
       seed: [1, 2, 3, 4],
     };
-    this.#disk = new DoorDisk(() => this.#host);
+    this.#disk = new InMemoryHostDisk(() => this.#host);
     this.#control = new ControlNode(settings, {
       member: memberId(noTopicId),
       hasPeers: false,
@@ -207,8 +207,8 @@ export class DoorNode implements ControlPort {
       rebuildDelayMs: 600_000,
       limits: controlLimits,
     });
-    this.#host = new Host(settings, this.#disk, this, silent, (words) => {
-      throw new Died(words);
+    this.#host = new Host(settings, this.#disk, this, silent, (message) => {
+      throw new NodeCrash(message);
     });
     this.#host.validator.tryInline = (task) => executeTask(task, decompressedBatchBytesMax);
     this.#host.soon = (run, delayMs) => {
@@ -235,7 +235,7 @@ export class DoorNode implements ControlPort {
       ticket: 0,
       clusterId: settings.clusterId,
     });
-    this.settle();
+    this.runUntilIdle();
   }
 
   /** Why connections were closed, and how often. */
@@ -243,7 +243,7 @@ export class DoorNode implements ControlPort {
     return this.#host.counters.refusals;
   }
 
-  connect(peer: Peer): KafkaConnection {
+  connect(peer: MemorySocket): KafkaConnection {
     // proof: a connection uses only these members of a socket
     return new KafkaConnection(
       this.#host,
@@ -267,7 +267,7 @@ export class DoorNode implements ControlPort {
     this.#host.flush();
   }
 
-  hangUp(connection: KafkaConnection): void {
+  disconnect(connection: KafkaConnection): void {
     connection.ended();
     this.#host.flush();
   }
@@ -279,11 +279,11 @@ export class DoorNode implements ControlPort {
     this.#control.step(tick, this.#effects);
     this.#progress();
     this.#host.input(tick);
-    this.settle();
+    this.runUntilIdle();
   }
 
   /** Syncs both disks and runs callbacks until the node is idle. */
-  settle(): void {
+  runUntilIdle(): void {
     do {
       this.#sync();
       for (const run of this.#soon.splice(0)) run();
@@ -343,7 +343,7 @@ export class DoorNode implements ControlPort {
     know: () => {},
     log: () => {},
     fatal: (event) => {
-      throw new Died(`fatal error in the control node: ${event}`);
+      throw new NodeCrash(`fatal error in the control node: ${event}`);
     },
   };
 }

@@ -7,8 +7,8 @@ import { encodeRequestFrame } from "../../src/wire/frame.ts";
 import { Writer } from "../../src/wire/writer.ts";
 import { Random } from "../chaos/payload.ts";
 import { mutate } from "../wire/mutate.ts";
-import { connections, type Step } from "./life.ts";
-import { Plausible } from "./plausible.ts";
+import { connections, type Step } from "./run.ts";
+import { RequestGenerator } from "./request_generator.ts";
 import type { Vocabulary } from "./vocabulary.ts";
 
 /** Every advertised API and version. */
@@ -24,19 +24,19 @@ const noBytes = new Uint8Array(0);
 const writer = new Writer();
 
 function request(api: AnyApi, version: number, random: Random, vocabulary: Vocabulary): Uint8Array {
-  const value = new Plausible(random, version, vocabulary).struct(api.request.root.spec, "");
+  const value = new RequestGenerator(random, version, vocabulary).struct(api.request.root.spec, "");
   writer.reset();
   const clientId = clientIds[random.below(clientIds.length)] ?? null;
   encodeRequestFrame(api, version, random.word(), clientId, writer, value);
   return writer.written().slice();
 }
 
-function damaged(body: Uint8Array, random: Random): Uint8Array {
-  const dice: number[] = [];
-  for (let left = 2 + random.below(4) * 2; left > 0; left -= 1) dice.push(random.word() >>> 0);
-  if (body.length <= splicedBytesMax) return mutate(body, dice);
+function mutateBody(body: Uint8Array, random: Random): Uint8Array {
+  const choices: number[] = [];
+  for (let left = 2 + random.below(4) * 2; left > 0; left -= 1) choices.push(random.word() >>> 0);
+  if (body.length <= splicedBytesMax) return mutate(body, choices);
   const bytes = body.slice();
-  for (const die of dice) bytes[die % bytes.length] = die >>> 24;
+  for (const roll of choices) bytes[roll % bytes.length] = roll >>> 24;
   return bytes;
 }
 
@@ -56,15 +56,15 @@ const idBytes = 8;
 /** Intact requests create the state that mutated ones refer to: members, sessions and records. */
 const intactPercent = 15;
 
-function mutateFrame(frame: Uint8Array, die: number, random: Random): Uint8Array {
-  if (die < intactPercent) return frame;
-  if (die < 94) {
-    return framed(frame.subarray(4, 4 + idBytes), damaged(frame.subarray(4 + idBytes), random));
+function mutateFrame(frame: Uint8Array, roll: number, random: Random): Uint8Array {
+  if (roll < intactPercent) return frame;
+  if (roll < 94) {
+    return framed(frame.subarray(4, 4 + idBytes), mutateBody(frame.subarray(4 + idBytes), random));
   }
-  if (die < 97) return framed(noBytes, damaged(frame.subarray(4), random));
+  if (roll < 97) return framed(noBytes, mutateBody(frame.subarray(4), random));
   const copy = frame.slice();
   const view = new DataView(copy.buffer);
-  if (die < 98) view.setInt32(0, random.chance(50) ? random.word() : random.below(300));
+  if (roll < 98) view.setInt32(0, random.chance(50) ? random.word() : random.below(300));
   else view.setInt16(6, random.chance(50) ? random.below(40) - 10 : random.word());
   return copy;
 }
@@ -78,12 +78,12 @@ function split(bytes: Uint8Array, random: Random): Uint8Array[] {
   );
 }
 
-export function draw(seed: number, index: number, vocabulary: Vocabulary): Step {
+export function generateStep(seed: number, index: number, vocabulary: Vocabulary): Step {
   const random = new Random(seed, index);
   const [api, version] = pairs[random.below(pairs.length)] ?? [apis.Metadata, 0];
   const original = request(api, version, random, vocabulary);
-  const die = random.below(100);
-  let bytes = mutateFrame(original, die, random);
+  const roll = random.below(100);
+  let bytes = mutateFrame(original, roll, random);
   if (random.chance(6)) {
     const pipelined = request(apis.ApiVersions, 2, random, vocabulary);
     bytes = new Uint8Array(Buffer.concat([bytes, pipelined]));
@@ -93,8 +93,8 @@ export function draw(seed: number, index: number, vocabulary: Vocabulary): Step 
     chunks: random.chance(12) ? split(bytes, random) : [bytes],
     window: random.chance(4) ? 1 + random.below(200) : 0,
     tickMs: random.chance(20) ? random.below(2000) : 0,
-    patient: random.chance(1),
-    hangUp: random.chance(3),
-    damaged: die >= intactPercent,
+    expiresTimeouts: random.chance(1),
+    disconnect: random.chance(3),
+    mutated: roll >= intactPercent,
   };
 }

@@ -4,7 +4,12 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import embedded from "#native" with { type: "file" };
-import { Attribute, Fact, Flaw, factStride } from "../../src/base/batch_summary.ts";
+import {
+  Attribute,
+  BatchSummary,
+  BatchError,
+  summaryStride,
+} from "../../src/base/batch_summary.ts";
 import { library, summarizeBatch } from "../../src/storage/storage.ts";
 import { batchBytes, batchHeaderBytes, checkBatch, stampCrc } from "../../src/wire/batch.ts";
 import { crc32c } from "../../src/wire/crc32c.ts";
@@ -14,15 +19,15 @@ import { mutate } from "./mutate.ts";
 const lib = library(embedded);
 
 function native(bytes: Uint8Array, start: number, end: number): Float64Array {
-  const facts = new Float64Array(factStride);
-  summarizeBatch(bytes.subarray(start, end), facts, 0);
-  return facts;
+  const summary = new Float64Array(summaryStride);
+  summarizeBatch(bytes.subarray(start, end), summary, 0);
+  return summary;
 }
 
 function portable(bytes: Uint8Array, start: number, end: number): Float64Array {
-  const facts = new Float64Array(factStride);
-  checkBatch(bytes, start, end, facts, 0);
-  return facts;
+  const summary = new Float64Array(summaryStride);
+  checkBatch(bytes, start, end, summary, 0);
+  return summary;
 }
 
 const content = fc.option(fc.uint8Array({ maxLength: 70 }), { nil: null });
@@ -53,47 +58,51 @@ const options = fc.record({
 test("wire: the Zig and TypeScript batch checks agree on valid batches", () => {
   const property = fc.property(records, options, (input, of) => {
     const bytes = buildBatch(input, of);
-    const facts = portable(bytes, 0, bytes.length);
-    expect(facts).toEqual(native(bytes, 0, bytes.length));
-    expect((facts[Fact.flaws] ?? -1) & ~Flaw.unsafeInt64).toBe(0);
+    const summary = portable(bytes, 0, bytes.length);
+    expect(summary).toEqual(native(bytes, 0, bytes.length));
+    expect((summary[BatchSummary.errors] ?? -1) & ~BatchError.unsafeInt64).toBe(0);
   });
   fc.assert(property, { seed: 61, numRuns: 500 });
 });
 
 test("wire: the Zig and TypeScript batch checks agree on corrupt batches", () => {
   const seen = new Set<number>();
-  const damage = fc.array(fc.nat(0xffffff), { maxLength: 8 });
-  const property = fc.property(records, damage, fc.nat(3), (input, dice, reseal) => {
-    const damaged = mutate(buildBatch(input), dice);
-    const bytes = new Uint8Array(damaged.length + 5);
-    bytes.set(damaged, 3);
-    const end = 3 + damaged.length;
+  const mutations = fc.array(fc.nat(0xffffff), { maxLength: 8 });
+  const property = fc.property(records, mutations, fc.nat(3), (input, choices, reseal) => {
+    const mutated = mutate(buildBatch(input), choices);
+    const bytes = new Uint8Array(mutated.length + 5);
+    bytes.set(mutated, 3);
+    const end = 3 + mutated.length;
     const view = new DataView(bytes.buffer);
-    if (reseal > 0 && damaged.length >= batchHeaderBytes) {
+    if (reseal > 0 && mutated.length >= batchHeaderBytes) {
       bytes[3 + 16] = 2;
-      if (reseal > 1) view.setInt32(3 + 8, damaged.length - 12);
+      if (reseal > 1) view.setInt32(3 + 8, mutated.length - 12);
       if (reseal > 2) view.setUint16(3 + 21, view.getUint16(3 + 21) & ~Attribute.codecMask);
       const size = batchBytes(view, 3);
-      if (size >= batchHeaderBytes && size <= damaged.length) stampCrc(bytes, view, 3);
+      if (size >= batchHeaderBytes && size <= mutated.length) stampCrc(bytes, view, 3);
     }
-    const facts = portable(bytes, 3, end);
-    expect(facts).toEqual(native(bytes, 3, end));
-    seen.add(facts[Fact.flaws] ?? -1);
+    const summary = portable(bytes, 3, end);
+    expect(summary).toEqual(native(bytes, 3, end));
+    seen.add(summary[BatchSummary.errors] ?? -1);
   });
   fc.assert(property, { seed: 62, numRuns: 8000 });
-  for (const error of Object.values(Flaw)) {
-    expect([error, [...seen].some((flaws) => (flaws & error) !== 0)]).toEqual([error, true]);
+  for (const error of Object.values(BatchError)) {
+    expect([error, [...seen].some((errors) => (errors & error) !== 0)]).toEqual([error, true]);
   }
 }, 60_000);
 
 test("wire: both checksums are the same (any bytes, in one piece or two)", () => {
-  const property = fc.property(fc.uint8Array({ maxLength: 3000 }), fc.nat(3000), (bytes, splitAt) => {
-    const at = Math.min(splitAt, bytes.length);
-    const head = bytes.slice(0, at);
-    const tail = bytes.slice(at);
-    const seed = lib.pyralog_crc32c(0, head, head);
-    expect(crc32c(bytes, 0, at)).toBe(seed >>> 0);
-    expect(crc32c(bytes)).toBe(lib.pyralog_crc32c(seed, tail, tail) >>> 0);
-  });
+  const property = fc.property(
+    fc.uint8Array({ maxLength: 3000 }),
+    fc.nat(3000),
+    (bytes, splitAt) => {
+      const at = Math.min(splitAt, bytes.length);
+      const head = bytes.slice(0, at);
+      const tail = bytes.slice(at);
+      const seed = lib.pyralog_crc32c(0, head, head);
+      expect(crc32c(bytes, 0, at)).toBe(seed >>> 0);
+      expect(crc32c(bytes)).toBe(lib.pyralog_crc32c(seed, tail, tail) >>> 0);
+    },
+  );
   fc.assert(property, { seed: 63, numRuns: 300 });
 });
