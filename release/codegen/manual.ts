@@ -3,7 +3,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Command } from "commander";
-import { programOf } from "../../src/cli/program.ts";
+import { createProgram } from "../../src/cli/program.ts";
 import { root } from "../build/progress.ts";
 
 /** Escapes text for roff. */
@@ -68,7 +68,7 @@ function exitCodes(): string {
 
 export function manual(version: string, date: Date): string {
   const unused = () => Promise.reject(new Error("generating the man page must not run a command"));
-  const program = programOf({ version, serve: unused, configuration: unused, command: [] });
+  const program = createProgram({ version, serve: unused, configuration: unused, command: [] });
   const day = date.toISOString().slice(0, 10);
   return (
     `.TH PYRALOG 1 "${day}" "pyralog ${version}" "User Commands"\n` +

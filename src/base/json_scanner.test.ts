@@ -31,7 +31,7 @@ test("json scanner: finds the same fields as JSON.parse (any spacing, escaped an
         const fields = entries.map(([key, value]) =>
           ["", key, ":", JSON.stringify(value, null, space), ""].join(space),
         );
-        const text = `{${fields.join(",")}}`;
+        const text = "{" + fields.join(",") + "}";
         const found = scan(text).readFields();
         expect(found).not.toBeNull();
         for (const [i, key] of names.entries())
@@ -60,8 +60,8 @@ test("json scanner: terminates without throwing on malformed input", () => {
     fc.property(
       fc.string({ unit: fc.constantFrom(...'{}[]",:\\ uk1é'.split("")), maxLength: 60 }),
       (text) => {
-        scan(`{${text}`).readFields();
-        scan(`[${text}`).readElements();
+        scan("{" + text).readFields();
+        scan("[" + text).readElements();
         scan(text).measureDepth();
       },
     ),

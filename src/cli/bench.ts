@@ -1,14 +1,13 @@
-// `pyralog bench`: produces records of one size for a while and says how many a second were
-// acknowledged, and how long each waited for it.
+// `pyralog bench`: produces fixed-size records for a set time, and reports throughput and latency.
 
 import { type Client, KafkaError } from "../client/client.ts";
 import { deliveryMs, type Target, withClient } from "./connect.ts";
-import { CommandError, CommandExit, usageError } from "./failure.ts";
+import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes, count, milliseconds, parseCount, parseDuration, parseSize } from "./format.ts";
 import { Latencies } from "./histogram.ts";
-import { acksOf, compressionOf } from "./produce.ts";
+import { parseAcks, parseCompression } from "./produce.ts";
 import { progress } from "./progress.ts";
-import { type Format, put, showOne, talk } from "./terminal.ts";
+import { type Format, writeOutput, showOne, printMessage } from "./terminal.ts";
 
 export interface BenchOptions {
   readonly size: string;
@@ -23,7 +22,7 @@ export interface BenchOptions {
 
 const redrawMs = 200;
 
-interface Outcome {
+interface BenchResult {
   readonly records: number;
   readonly failed: number;
   readonly seconds: number;
@@ -34,34 +33,34 @@ interface Outcome {
 export async function bench(
   target: Target,
   format: Format,
-  named: string | undefined,
+  topicName: string | undefined,
   options: BenchOptions,
 ): Promise<void> {
-  // Of this run alone: what a killed one left has other partitions, and records.
-  const topic = named ?? `pyralog-bench-${crypto.randomUUID().slice(0, 8)}`;
+  // A unique name, because a killed run may have left a topic with a different partition count.
+  const topic = topicName ?? `pyralog-bench-${crypto.randomUUID().slice(0, 8)}`;
   const size = parseSize(options.size);
   if (size < 1) throw usageError("--size must be at least 1 byte");
   const durationMs = parseDuration(options.duration);
   const partitions = parseCount(options.partitions, "-p", 1);
   const inFlight = parseCount(options.inFlight, "--in-flight", 1);
   const rate = options.rate === undefined ? null : parseCount(options.rate, "--rate", 1);
-  acksOf(options.acks);
-  compressionOf(options.compression);
-  await withClient(target, async (client, patience) => {
-    const made = await ensureTopic(client, topic, partitions);
-    patience.pause();
+  parseAcks(options.acks);
+  parseCompression(options.compression);
+  await withClient(target, async (client, notice) => {
+    const isCreated = await ensureTopic(client, topic, partitions);
+    notice.pause();
     try {
       const load = { topic, size, durationMs, inFlight, rate };
-      const outcome = await run(client, load, options);
-      await report(format, topic, size, outcome);
-      if (outcome.failure !== null) throw outcome.failure;
+      const result = await run(client, load, options);
+      await report(format, topic, size, result);
+      if (result.failure !== null) throw result.failure;
     } finally {
-      if (made && options.keep !== true) await client.admin.deleteTopic(topic);
+      if (isCreated && options.keep !== true) await client.admin.deleteTopic(topic);
     }
   });
 }
 
-/** True: it was not there. */
+/** Returns true if the topic had to be created. */
 async function ensureTopic(client: Client, topic: string, partitions: number): Promise<boolean> {
   try {
     await client.admin.createTopic({ name: topic, partitions });
@@ -76,20 +75,20 @@ interface Load {
   readonly topic: string;
   readonly size: number;
   readonly durationMs: number;
-  /** Records that are not acknowledged, at most. */
+  /** Maximum unacknowledged records. */
   readonly inFlight: number;
-  /** Records a second; null = as many as go. */
+  /** Records per second, or null for no limit. */
   readonly rate: number | null;
 }
 
-async function run(client: Client, load: Load, options: BenchOptions): Promise<Outcome> {
+async function run(client: Client, load: Load, options: BenchOptions): Promise<BenchResult> {
   const producer = client.producer({
-    acks: acksOf(options.acks),
-    compression: compressionOf(options.compression),
+    acks: parseAcks(options.acks),
+    compression: parseCompression(options.compression),
     lingerMs: 1,
     deliveryMs,
   });
-  const value = filler(load.size);
+  const value = createPayload(load.size);
   const latencies = new Latencies();
   const bar = progress(load.durationMs);
   const startMs = performance.now();
@@ -101,13 +100,13 @@ async function run(client: Client, load: Load, options: BenchOptions): Promise<O
   let drawnMs = startMs;
   let wake: (() => void) | null = null;
   const stop = (): void => {
-    failure ??= new CommandError(CommandExit.failed, "stopped by hand");
+    failure ??= new CommandError(CommandExit.failed, "interrupted");
     wake?.();
   };
   process.once("SIGINT", stop);
   process.once("SIGTERM", stop);
   while (performance.now() < endMs && failure === null) {
-    const allowed = Math.min(1000, load.inFlight - (sent - done), due(load, startMs, sent));
+    const allowed = Math.min(1000, load.inFlight - (sent - done), recordsDue(load, startMs, sent));
     const before = sent;
     while (sent - before < allowed && producer.hasRoom) {
       const sentMs = performance.now();
@@ -124,7 +123,10 @@ async function run(client: Client, load: Load, options: BenchOptions): Promise<O
     }
     if (performance.now() - drawnMs > redrawMs) {
       drawnMs = performance.now();
-      bar.update(drawnMs - startMs, words(load.size, done - failed, drawnMs - startMs, latencies));
+      bar.update(
+        drawnMs - startMs,
+        progressText(load.size, done - failed, drawnMs - startMs, latencies),
+      );
     }
     if (sent > before || load.rate !== null) await Bun.sleep(sent > before ? 0 : 1);
     else {
@@ -142,14 +144,14 @@ async function run(client: Client, load: Load, options: BenchOptions): Promise<O
   return { records: done - failed, failed, seconds, latencies, failure };
 }
 
-/** Records that may be sent by now. */
-function due({ rate }: Load, startMs: number, sent: number): number {
+/** How many records the rate limit allows right now. */
+function recordsDue({ rate }: Load, startMs: number, sent: number): number {
   if (rate === null) return Number.POSITIVE_INFINITY;
   return Math.floor(((performance.now() - startMs) / 1000) * rate) - sent;
 }
 
-/** Bytes that do not compress to nothing, the same every time. */
-function filler(size: number): Uint8Array {
+/** Deterministic pseudorandom text that does not compress well. */
+function createPayload(size: number): Uint8Array {
   const value = new Uint8Array(size);
   let state = 0x2545f491;
   for (let i = 0; i < size; i += 1) {
@@ -159,7 +161,7 @@ function filler(size: number): Uint8Array {
   return value;
 }
 
-function words(size: number, records: number, ms: number, latencies: Latencies): string {
+function progressText(size: number, records: number, ms: number, latencies: Latencies): string {
   const perSecond = (records / Math.max(1, ms)) * 1000;
   const [p50, p99, p999] = [50, 99, 99.9].map((each) => milliseconds(latencies.percentile(each)));
   return (
@@ -172,7 +174,7 @@ async function report(
   format: Format,
   topic: string,
   size: number,
-  { records, failed, seconds, latencies }: Outcome,
+  { records, failed, seconds, latencies }: BenchResult,
 ): Promise<void> {
   const perSecond = records / seconds;
   const data = {
@@ -205,6 +207,6 @@ async function report(
     ],
   ]);
   if (format !== "table" && format !== "wide") return;
-  if (latencies.count > 0) await put(`\n${latencies.picture().join("\n")}\n`);
-  if (failed > 0) talk(`${count(failed)} records were not acknowledged`);
+  if (latencies.count > 0) await writeOutput(`\n${latencies.chart().join("\n")}\n`);
+  if (failed > 0) printMessage(`${count(failed)} records were not acknowledged`);
 }

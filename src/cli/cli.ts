@@ -1,20 +1,19 @@
-// The command line of the executable: from arguments to an exit code. The version needs nothing else
-// of this room, so that it is printed at once.
+// Entry point of the CLI. `version` is handled here so that it does not load the argument parser.
 
-import type { Ports } from "./program.ts";
+import type { CliDependencies } from "./program.ts";
 
-export type { ConfigurationDoor, Origin } from "./config.ts";
-export type { Ports } from "./program.ts";
+export type { ConfigService, Origin } from "./config.ts";
+export type { CliDependencies } from "./program.ts";
 
 const versionWords = new Set(["version", "--version", "-v"]);
 
-/** Runs a command to its end; returns the exit code. */
-export async function run(argv: readonly string[], ports: Ports): Promise<number> {
+/** Runs a command and returns its exit code. */
+export async function run(argv: readonly string[], dependencies: CliDependencies): Promise<number> {
   if (versionWords.has(argv[0] ?? "")) {
-    // Not process.stdout, whose first use takes longer than all the rest.
-    console.log(`pyralog ${ports.version}`);
+    // console.log, because initializing process.stdout would take longer than the whole command.
+    console.log(`pyralog ${dependencies.version}`);
     return 0;
   }
   const { parse } = await import("./parse.ts");
-  return parse(argv, ports);
+  return parse(argv, dependencies);
 }

@@ -1,12 +1,12 @@
-// `pyralog cluster`: the nodes and what they have; `drain`, `undrain` and `remove` one. `pyralog explain`:
-// which nodes hold a record, and why. No Kafka API says these, so they are asked over HTTP.
+// `pyralog cluster` lists, drains and removes nodes, and `pyralog explain` shows where a record is
+// stored. No Kafka API covers these, so they use the HTTP API.
 
 import { formatAddress } from "../base/address.ts";
 import type { NodeDescription, RecordPlacement } from "../server/http/api.ts";
-import { type Target, tlsOf, type Way, wayOf, withClient } from "./connect.ts";
-import { CommandError, CommandExit, usageError } from "./failure.ts";
+import { type Target, tlsOf, type Endpoints, resolveEndpoints, withClient } from "./connect.ts";
+import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes } from "./format.ts";
-import { confirm, type Format, paint, show, showOne, talk } from "./terminal.ts";
+import { confirm, type Format, colorize, show, showOne, printMessage } from "./terminal.ts";
 
 export interface ClusterTarget extends Target {
   /** HTTP address of any node. */
@@ -14,155 +14,165 @@ export interface ClusterTarget extends Target {
 }
 
 const httpPort = 8080;
-const answerMsMax = 20_000;
-/** The next node is asked when one stands still. */
-const findMsMax = 2_000;
+const requestTimeoutMs = 20_000;
+/** Timeout per node while looking for a reachable one. */
+const probeTimeoutMs = 2_000;
 const notFound = 404;
 const noContent = 204;
 
 interface ClusterView {
   readonly clusterId: string;
-  /** Null: the node hears no leader of the metadata, and knows what was. */
+  /** Null if the node cannot reach the controller, so its metadata may be stale. */
   readonly controller: number | null;
 }
 
 /**
- * What --http names, or the first node that answers of those that PYRALOG_HTTP names or that the client
- * knows, at the usual port; one that was left behind only when no other answers. Where -b or --profile
- * says which cluster is meant, and where nothing says an address, a node has to prove that it is of this
- * one: another may listen there.
+ * Returns the --http address, or the first reachable one from PYRALOG_HTTP and the bootstrap hosts
+ * at the default port. A node without a controller is the last resort. Unless PYRALOG_HTTP alone
+ * selects the cluster, the node's cluster id must match, because another cluster may be using that
+ * port.
  */
-async function addressOf(target: ClusterTarget): Promise<string> {
-  const { http, bootstrap: named, profile } = target;
+async function findHttpAddress(target: ClusterTarget): Promise<string> {
+  const { http, bootstrap: bootstrapFlag, profile } = target;
   if (http !== undefined) return urlOf(http);
-  const said = (process.env["PYRALOG_HTTP"] ?? "").split(",").filter((each) => each !== "");
-  const isSaid = said.length > 0 && named === undefined && profile === undefined;
-  const way = isSaid ? null : await wayOf(target);
-  const wanted =
-    way === null
+  const configured = (process.env["PYRALOG_HTTP"] ?? "").split(",").filter((each) => each !== "");
+  const isFromEnvironment =
+    configured.length > 0 && bootstrapFlag === undefined && profile === undefined;
+  const endpoints = isFromEnvironment ? null : await resolveEndpoints(target);
+  const clusterId =
+    endpoints === null
       ? null
       : await withClient(target, async (client) => (await client.admin.cluster()).clusterId);
   let failure: Error | null = null;
-  let leftBehind: string | null = null;
-  for (const address of [...said.map(urlOf), ...(way === null ? [] : usualOf(way))]) {
+  let staleAddress: string | null = null;
+  for (const address of [
+    ...configured.map(urlOf),
+    ...(endpoints === null ? [] : defaultHttpAddresses(endpoints)),
+  ]) {
     try {
-      const msMax = findMsMax;
-      const view = await ask<ClusterView>(target, address, "/v1/cluster", { msMax });
-      if (wanted === null || view.clusterId === wanted) {
+      const timeoutMs = probeTimeoutMs;
+      const view = await callApi<ClusterView>(target, address, "/v1/cluster", { timeoutMs });
+      if (clusterId === null || view.clusterId === clusterId) {
         if (view.controller !== null) return address;
-        leftBehind ??= address;
+        staleAddress ??= address;
         continue;
       }
-      const words = `${address} is of another cluster than ${way?.bootstrap.join()}`;
-      failure ??= new CommandError(CommandExit.unreachable, words, "say --http http://HOST:PORT");
+      const message = `${address} belongs to a different cluster than ${endpoints?.bootstrap.join()}`;
+      failure ??= new CommandError(CommandExit.unreachable, message, "use --http http://HOST:PORT");
     } catch (error) {
       failure ??= error instanceof Error ? error : new Error(String(error));
     }
   }
-  if (leftBehind !== null) return leftBehind;
-  throw failure ?? usageError("no address of a node is said", "say --http http://HOST:PORT");
+  if (staleAddress !== null) return staleAddress;
+  throw failure ?? usageError("no node address given", "use --http http://HOST:PORT");
 }
 
-function usualOf({ bootstrap, tls, http }: Way): readonly string[] {
+function defaultHttpAddresses({ bootstrap, tls, http }: Endpoints): readonly string[] {
   if (http !== null) return http;
   const scheme = tls === false ? "http" : "https";
   const hosts = new Set(bootstrap.map((address) => address.replace(/:\d+$/, "")));
   return [...hosts].map((host) => `${scheme}://${host}:${httpPort}`);
 }
 
-function urlOf(said: string): string {
-  return (said.includes("://") ? said : `http://${said}`).replace(/\/+$/, "");
+function urlOf(configured: string): string {
+  return (configured.includes("://") ? configured : `http://${configured}`).replace(/\/+$/, "");
 }
 
-interface Asking {
+interface CallOptions {
   readonly method?: string;
-  /** What to do when it is refused, in the words of the command line. */
+  /** Replaces the API's suggested next step with one for the CLI. */
   readonly next?: string | null;
-  readonly msMax?: number;
+  readonly timeoutMs?: number;
 }
 
-async function ask<T>(
+async function callApi<T>(
   target: ClusterTarget,
   address: string,
   path: string,
-  { method = "GET", next = null, msMax = answerMsMax }: Asking = {},
+  { method = "GET", next = null, timeoutMs = requestTimeoutMs }: CallOptions = {},
 ): Promise<T> {
   const tls = tlsOf(target);
   let response: Response;
   let body: unknown;
   try {
-    const signal = AbortSignal.timeout(msMax);
-    const trust = typeof tls === "object" ? { tls } : {};
-    response = await fetch(`${address}${path}`, { method, signal, ...trust });
+    const signal = AbortSignal.timeout(timeoutMs);
+    const tlsOptions = typeof tls === "object" ? { tls } : {};
+    response = await fetch(`${address}${path}`, { method, signal, ...tlsOptions });
     body = response.status === noContent ? null : await response.json();
   } catch (error) {
-    const because = error instanceof Error ? error.message : String(error);
-    const words = `no node answers over HTTP at ${address}: ${because}`;
-    const next = "say --http http://HOST:PORT: the server.http_addr of a node that runs";
-    throw new CommandError(CommandExit.unreachable, words, next);
+    const reason = error instanceof Error ? error.message : String(error);
+    const message = `cannot reach the HTTP API at ${address}: ${reason}`;
+    const next = "use --http http://HOST:PORT with the server.http_addr of a running node";
+    throw new CommandError(CommandExit.unreachable, message, next);
   }
-  if (response.ok) return body as T; // proof: the answer of that route
-  const { detail = response.statusText } = body as { readonly detail?: string }; // proof: a problem
-  const code = response.status === notFound ? CommandExit.notFound : CommandExit.refused;
-  // Behind its first sentence it says what to do next, over HTTP.
+  if (response.ok) return body as T; // proof: the caller names the route's response type
+  const { detail = response.statusText } = body as { readonly detail?: string }; // proof: errors are RFC 9457 documents
+  const code = response.status === notFound ? CommandExit.notFound : CommandExit.rejected;
+  // The first sentence is the cause; the rest is advice for HTTP clients.
   const [what] = next === null ? [detail] : detail.split(". ", 1);
   throw new CommandError(code, what ?? detail, next);
 }
 
-/** A node that leaves and has nothing left may be stopped and removed. */
-function stateOf({ state, recovering, replicaCount }: NodeDescription): string {
-  if (recovering) return paint("yellow", `${state}, rebuilding`);
-  if (state === "active") return paint("green", state);
+/** An "empty" node is safe to stop and remove. */
+function formatState({ state, recovering, replicaCount }: NodeDescription): string {
+  if (recovering) return colorize("yellow", `${state}, rebuilding`);
+  if (state === "active") return colorize("green", state);
   const isEmpty = replicaCount === 0 && state !== "fenced";
-  return isEmpty ? paint("green", `${state}, empty`) : paint("yellow", state);
+  return isEmpty ? colorize("green", `${state}, empty`) : colorize("yellow", state);
 }
 
 export async function nodes(target: ClusterTarget, format: Format): Promise<void> {
-  const address = await addressOf(target);
+  const address = await findHttpAddress(target);
   await showNodes(target, address, format);
-  const { controller } = await ask<ClusterView>(target, address, "/v1/cluster");
+  const { controller } = await callApi<ClusterView>(target, address, "/v1/cluster");
   if (controller !== null) return;
-  const words = `this is what ${address} knew last: it hears no leader of the metadata`;
-  throw new CommandError(CommandExit.failed, words, "see which nodes answer: pyralog doctor");
+  const message = `${address} cannot reach the controller, so this list may be stale`;
+  throw new CommandError(
+    CommandExit.failed,
+    message,
+    "check which nodes are reachable: pyralog doctor",
+  );
 }
 
 async function showNodes(target: ClusterTarget, address: string, format: Format): Promise<void> {
-  const { items } = await ask<{ readonly items: readonly NodeDescription[] }>(
+  const { items } = await callApi<{ readonly items: readonly NodeDescription[] }>(
     target,
     address,
     "/v1/nodes",
   );
   await show(format, items, items, [
-    { head: "NODE", value: ({ node }) => node },
-    { head: "ADDRESS", value: ({ host, port }) => formatAddress({ host, port }) },
-    { head: "RACK", value: ({ rack }) => rack ?? "", wide: true },
-    { head: "STATE", value: stateOf },
-    { head: "LEADS", value: ({ leaderCount }) => leaderCount },
-    { head: "HOLDS", value: ({ assignedCount }) => assignedCount },
-    { head: "COPIES", value: ({ replicaCount }) => replicaCount },
+    { header: "NODE", value: ({ node }) => node },
+    { header: "ADDRESS", value: ({ host, port }) => formatAddress({ host, port }) },
+    { header: "RACK", value: ({ rack }) => rack ?? "", wide: true },
+    { header: "STATE", value: formatState },
+    { header: "LEADERS", value: ({ leaderCount }) => leaderCount },
+    { header: "ASSIGNED", value: ({ assignedCount }) => assignedCount },
+    { header: "REPLICAS", value: ({ replicaCount }) => replicaCount },
     {
-      head: "TO MOVE",
+      header: "TO MOVE",
       value: ({ replicaBytes }) => (replicaBytes === null ? "" : bytes(replicaBytes)),
       wide: true,
     },
   ]);
   for (const row of items) {
-    const words = stuck(row, items);
-    if (words !== null) talk(words);
+    const message = describeBlockedDrain(row, items);
+    if (message !== null) printMessage(message);
   }
 }
 
-/** Of a node that is to give away what it has, while too few others are there to take it; else null. */
-function stuck(row: NodeDescription, all: readonly NodeDescription[]): string | null {
+/** Explains why a drain cannot finish because too few nodes are active, or returns null. */
+function describeBlockedDrain(
+  row: NodeDescription,
+  all: readonly NodeDescription[],
+): string | null {
   const { node, state, replicationFactorMax: replicas } = row;
-  const others = all.filter((other) => other.node !== node && other.state === "active").length;
+  const activePeers = all.filter((other) => other.node !== node && other.state === "active").length;
   const isLeaving = state === "draining" || state === "retired";
-  if (!isLeaving || replicas <= others) return null;
-  const copies = replicas === 1 ? "1 copy" : `${replicas} copies`;
-  const left = others === 1 ? "1 other node is" : `${others} other nodes are`;
+  if (!isLeaving || replicas <= activePeers) return null;
+  const left = activePeers === 1 ? "1 other node is" : `${activePeers} other nodes are`;
   return (
-    `node ${node} cannot be emptied until another joins: partitions have ${copies}, and ${left} active\n` +
-    `  next: start another node, or take it back: pyralog cluster undrain ${node}`
+    `node ${node} cannot finish draining: the replication factor is ${replicas}, but only ${left} active\n` +
+    `  next: add a node, or cancel the drain: pyralog cluster undrain ${node}`
   );
 }
 
@@ -172,7 +182,7 @@ export async function drain(
   kind: "drain" | "undrain",
   node: string,
 ): Promise<void> {
-  await change(target, format, "POST", `${numberOf(node)}/${kind}`);
+  await alterNode(target, format, "POST", `${checkNodeId(node)}/${kind}`);
 }
 
 export async function remove(
@@ -181,47 +191,58 @@ export async function remove(
   node: string,
   { force = false, yes = false }: { readonly force?: boolean; readonly yes?: boolean },
 ): Promise<void> {
-  if (force) await confirm(`Forget node ${numberOf(node)}, and all records that only it has?`, yes);
-  await change(target, format, "DELETE", `${numberOf(node)}${force ? "?force=true" : ""}`);
+  if (force)
+    await confirm(`Remove node ${checkNodeId(node)} and lose all records stored only on it?`, yes);
+  await alterNode(target, format, "DELETE", `${checkNodeId(node)}${force ? "?force=true" : ""}`);
 }
 
-function numberOf(node: string): string {
+function checkNodeId(node: string): string {
   if (/^\d+$/.test(node)) return node;
-  throw usageError(`"${node}" is no node`, "pyralog cluster");
+  throw usageError(`invalid node id "${node}"`, "pyralog cluster");
 }
 
-async function change(
+async function alterNode(
   target: ClusterTarget,
   format: Format,
   method: string,
   what: string,
 ): Promise<void> {
-  const address = await addressOf(target);
-  await ask(target, address, `/v1/nodes/${what}`, { method, next: "see them: pyralog cluster" });
+  const address = await findHttpAddress(target);
+  await callApi(target, address, `/v1/nodes/${what}`, {
+    method,
+    next: "list the nodes: pyralog cluster",
+  });
   await showNodes(target, address, format);
 }
 
-export async function explain(target: ClusterTarget, format: Format, place: string): Promise<void> {
-  const [, topic = "", partition = "", offset = ""] = /^(.+)\/(\d+)@(\d+)$/.exec(place) ?? [];
+export async function explain(
+  target: ClusterTarget,
+  format: Format,
+  location: string,
+): Promise<void> {
+  const [, topic = "", partition = "", offset = ""] = /^(.+)\/(\d+)@(\d+)$/.exec(location) ?? [];
   if (topic === "")
-    throw usageError(`"${place}" is no place of a record`, "pyralog explain orders/0@42");
+    throw usageError(
+      `expected TOPIC/PARTITION@OFFSET, got "${location}"`,
+      "pyralog explain orders/0@42",
+    );
   const records = `/v1/topics/${encodeURIComponent(topic)}/partitions/${partition}/records`;
-  const copies = await ask<RecordPlacement>(
+  const placement = await callApi<RecordPlacement>(
     target,
-    await addressOf(target),
+    await findHttpAddress(target),
     `${records}/${offset}/copies`,
     {
-      next: `see what there is: pyralog topic list · pyralog topic describe ${topic}`,
+      next: `list topics and offsets: pyralog topic list · pyralog topic describe ${topic}`,
     },
   );
-  const { firstOffset, lastOffset, copyset, copysetCount } = copies;
-  const durable = `committed with ${copies.writeQuorum} of ${copies.nodes.length} copies durable`;
-  await showOne(format, copies, [
-    ["copies on nodes", copies.nodes.join(", ")],
-    ["strategy", copies.strategy],
+  const { firstOffset, lastOffset, copyset, copysetCount } = placement;
+  const durable = `committed with ${placement.writeQuorum} of ${placement.nodes.length} replicas durable`;
+  await showOne(format, placement, [
+    ["replicas", placement.nodes.join(", ")],
+    ["strategy", placement.strategy],
     ["write quorum", durable],
-    ["epoch", `${copies.epoch}, led by node ${copies.epochLeader}`],
+    ["epoch", `${placement.epoch}, led by node ${placement.epochLeader}`],
     ["batch", `offsets ${firstOffset} to ${lastOffset}`],
-    ["row", `${copyset + 1} of ${copysetCount}, chosen by offset ${firstOffset}`],
+    ["copyset", `${copyset + 1} of ${copysetCount}, chosen by offset ${firstOffset}`],
   ]);
 }

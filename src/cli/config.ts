@@ -1,11 +1,11 @@
-// `pyralog config ...`: a commented file to begin with, a check of one, and what a node would use and
-// where each value comes from. The server reads configurations; it comes in as `ConfigurationDoor`.
+// `pyralog config`: writes, validates and shows a node's configuration. The server's parser is
+// passed in as `ConfigService`.
 
 import { existsSync, writeFileSync } from "node:fs";
-import { CommandError, CommandExit } from "./failure.ts";
-import { type Format, put, show, talk } from "./terminal.ts";
+import { CommandError, CommandExit } from "./command_error.ts";
+import { type Format, writeOutput, show, printMessage } from "./terminal.ts";
 
-/** A value as a node would use it. */
+/** An effective configuration value and its source. */
 export interface Origin {
   /** "storage.cache.max_size" */
   readonly path: string;
@@ -14,13 +14,13 @@ export interface Origin {
   readonly origin: string;
 }
 
-/** What the server knows of configurations. A wrong one is an error of the name ConfigError. */
-export interface ConfigurationDoor {
-  /** A file with every key, each explained, the defaults commented out. */
+/** The server's configuration parser. Invalid input throws an error named ConfigError. */
+export interface ConfigService {
+  /** A documented file with every key, with defaults commented out. */
   template(): string;
   /** JSON schema of the file, for editors. */
   schema(): object;
-  /** Every key with its value; `warn` is told what changes nothing. */
+  /** Every key with its effective value. Calls `warn` for settings that have no effect. */
   origins(
     file: string | null,
     set: readonly string[],
@@ -29,38 +29,38 @@ export interface ConfigurationDoor {
 }
 
 function warn(line: string): void {
-  talk(`pyralog: warning: ${line}`);
+  printMessage(`pyralog: warning: ${line}`);
 }
 
 export async function init(
-  door: ConfigurationDoor,
+  service: ConfigService,
   file: string,
   { force }: { readonly force?: boolean },
 ): Promise<void> {
-  if (file === "-") return put(door.template());
+  if (file === "-") return writeOutput(service.template());
   if (existsSync(file) && force !== true) {
-    const next = "say another name, or --force to write over it";
-    throw new CommandError(CommandExit.failed, `${file} is there already`, next);
+    const next = "choose another name, or use --force to overwrite it";
+    throw new CommandError(CommandExit.failed, `${file} already exists`, next);
   }
-  writeFileSync(file, door.template());
-  talk(`${file} is written; start with it: pyralog --config ${file}`);
+  writeFileSync(file, service.template());
+  printMessage(`wrote ${file}; start a node with: pyralog --config ${file}`);
 }
 
-export function showSchema(door: ConfigurationDoor): Promise<void> {
-  return put(`${JSON.stringify(door.schema(), null, 2)}\n`);
+export function showSchema(service: ConfigService): Promise<void> {
+  return writeOutput(`${JSON.stringify(service.schema(), null, 2)}\n`);
 }
 
 export function check(
-  door: ConfigurationDoor,
+  service: ConfigService,
   file: string | null,
   { set }: { readonly set: readonly string[] },
 ): void {
-  door.origins(file, set, warn);
-  talk(`${file ?? "the configuration"} is good`);
+  service.origins(file, set, warn);
+  printMessage(`${file ?? "the configuration"} is valid`);
 }
 
 export async function showConfig(
-  door: ConfigurationDoor,
+  service: ConfigService,
   format: Format,
   file: string | null,
   options: {
@@ -69,7 +69,7 @@ export async function showConfig(
     readonly changed?: boolean;
   },
 ): Promise<void> {
-  const all = door
+  const all = service
     .origins(file, options.set, warn)
     .filter(({ origin }) => options.changed !== true || origin !== "default");
   const data = Object.fromEntries(
@@ -79,8 +79,10 @@ export async function showConfig(
     ]),
   );
   await show(format, data, all, [
-    { head: "KEY", value: ({ path }) => path },
-    { head: "VALUE", value: ({ value }) => (value === null ? "" : JSON.stringify(value)) },
-    ...(options.origin === true ? [{ head: "ORIGIN", value: ({ origin }: Origin) => origin }] : []),
+    { header: "KEY", value: ({ path }) => path },
+    { header: "VALUE", value: ({ value }) => (value === null ? "" : JSON.stringify(value)) },
+    ...(options.origin === true
+      ? [{ header: "ORIGIN", value: ({ origin }: Origin) => origin }]
+      : []),
   ]);
 }

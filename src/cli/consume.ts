@@ -1,5 +1,5 @@
-// `pyralog consume` reads a topic to its end, `pyralog tail` shows its last records and follows it,
-// with a status line under them on a terminal.
+// `pyralog consume` reads a topic to its end. `pyralog tail` prints the latest records and follows
+// the topic, with a status line on a terminal.
 
 import {
   type Client,
@@ -8,13 +8,20 @@ import {
   type Consumer,
   Time,
 } from "../client/client.ts";
-import { assignmentsOf, beginningOf } from "./beginning.ts";
+import { assignmentsOf, parseStartPosition } from "./start_position.ts";
 import { type Target, withClient } from "./connect.ts";
-import { usageError } from "./failure.ts";
+import { usageError } from "./command_error.ts";
 import { bytes, count, parseCount, timeOfDay } from "./format.ts";
-import { lineOf, shown as textOf } from "./lines.ts";
-import { needPartition, placeOf } from "./topic.ts";
-import { type Format, harmless, paint, StatusLine, talk, yaml } from "./terminal.ts";
+import { formatLine, toDisplayText } from "./lines.ts";
+import { requirePartition, parseTopicPartition } from "./topic.ts";
+import {
+  type Format,
+  escapeControls,
+  colorize,
+  StatusLine,
+  printMessage,
+  yaml,
+} from "./terminal.ts";
 
 export interface ConsumeOptions {
   readonly from?: string;
@@ -25,11 +32,11 @@ export interface ConsumeOptions {
   readonly raw?: boolean;
 }
 
-function shown(bytes: Uint8Array | null): string {
-  return harmless(textOf(bytes));
+function displayText(bytes: Uint8Array | null): string {
+  return escapeControls(toDisplayText(bytes));
 }
 
-/** Records of one partition, ready to be written. */
+/** Formats records of one partition for output. */
 type Print = (
   topic: string,
   partition: number,
@@ -37,20 +44,20 @@ type Print = (
 ) => string | Uint8Array;
 type PrintOne = (topic: string, partition: number, record: ConsumedRecord) => string;
 
-/** Escapes of `--format`, as kcat has them. */
-const escapes: ReadonlyMap<string, PrintOne> = new Map<string, PrintOne>([
+/** The `--format` placeholders, which match kcat's. */
+const placeholders: ReadonlyMap<string, PrintOne> = new Map<string, PrintOne>([
   ["%t", (topic) => topic],
   ["%p", (_topic, partition) => String(partition)],
   ["%o", (_topic, _partition, { offset }) => String(offset)],
-  ["%k", (_topic, _partition, { key }) => shown(key)],
-  ["%s", (_topic, _partition, { value }) => shown(value)],
+  ["%k", (_topic, _partition, { key }) => displayText(key)],
+  ["%s", (_topic, _partition, { value }) => displayText(value)],
   ["%T", (_topic, _partition, { timestamp }) => String(timestamp)],
-  ["%h", (_topic, _partition, { headers }) => shownHeaders(headers)],
+  ["%h", (_topic, _partition, { headers }) => formatHeaders(headers)],
   ["%%", () => "%"],
 ]);
 
-function shownHeaders(headers: ConsumedRecord["headers"]): string {
-  return headers.map(({ key, value }) => `${harmless(key)}=${shown(value)}`).join(",");
+function formatHeaders(headers: ConsumedRecord["headers"]): string {
+  return headers.map(({ key, value }) => `${escapeControls(key)}=${displayText(value)}`).join(",");
 }
 
 function template(text: string): PrintOne {
@@ -59,69 +66,69 @@ function template(text: string): PrintOne {
     .replaceAll("\\t", "\t")
     .split(/(%[a-zA-Z%])/)
     .map((part, index): PrintOne => {
-      // Every other part is one that the expression has found.
-      const isEscape = index % 2 === 1;
-      const print = isEscape ? escapes.get(part) : () => part;
+      // `split` puts the captured placeholders at odd indexes.
+      const isPlaceholder = index % 2 === 1;
+      const print = isPlaceholder ? placeholders.get(part) : () => part;
       if (print !== undefined) return print;
-      const known = [...escapes.keys()].join(", ");
-      throw usageError(`--format does not know "${part}"`, `say one of ${known}`);
+      const known = [...placeholders.keys()].join(", ");
+      throw usageError(`unknown --format placeholder "${part}"`, `use one of ${known}`);
     });
   return (...of) => parts.map((print) => print(...of)).join("");
 }
 
 function printer(format: Format, options: ConsumeOptions): Print {
   if (options.raw === true) return (_topic, _partition, records) => rawLines(records);
-  const one = printerOfOne(format, options);
+  const one = recordPrinter(format, options);
   return (topic, partition, records) =>
     records.map((record) => one(topic, partition, record)).join("");
 }
 
 const newline = Buffer.from("\n");
 
-/** The very bytes of the values: what `pyralog produce` would read as the same records. */
+/** The exact value bytes, one per line, as `pyralog produce` reads them. */
 function rawLines(records: readonly ConsumedRecord[]): Uint8Array {
   return Buffer.concat(
     records.flatMap(({ value }) => (value === null ? [newline] : [value, newline])),
   );
 }
 
-function printerOfOne(format: Format, options: ConsumeOptions): PrintOne {
+function recordPrinter(format: Format, options: ConsumeOptions): PrintOne {
   if (options.format !== undefined) return template(options.format);
-  if (format === "json") return (...of) => `${lineOf(...of)}\n`;
+  if (format === "json") return (...of) => `${formatLine(...of)}\n`;
   if (format === "yaml") {
-    return (...of) => `---\n${yaml(JSON.parse(lineOf(...of)))}\n`;
+    return (...of) => `---\n${yaml(JSON.parse(formatLine(...of)))}\n`;
   }
   return (topic, partition, record) => {
-    const place = `${format === "wide" ? `${topic}/` : ""}${partition}@${record.offset}`;
+    const selection = `${format === "wide" ? `${topic}/` : ""}${partition}@${record.offset}`;
     const headers =
-      format === "wide" && record.headers.length > 0 ? `  ${shownHeaders(record.headers)}` : "";
-    const value = record.value === null ? paint("red", "(null)") : shown(record.value);
-    const key = paint("cyan", shown(record.key));
-    return `${paint("dim", `${timeOfDay(record.timestamp)}  ${place}`)}  ${key}  ${value}${headers}\n`;
+      format === "wide" && record.headers.length > 0 ? `  ${formatHeaders(record.headers)}` : "";
+    const value = record.value === null ? colorize("red", "(null)") : displayText(record.value);
+    const key = colorize("cyan", displayText(record.key));
+    return `${colorize("dim", `${timeOfDay(record.timestamp)}  ${selection}`)}  ${key}  ${value}${headers}\n`;
   };
 }
 
 export async function consume(
   target: Target,
   format: Format,
-  named: readonly string[],
+  names: readonly string[],
   options: ConsumeOptions,
 ): Promise<void> {
-  const from = beginningOf(options.from ?? "earliest");
+  const from = parseStartPosition(options.from ?? "earliest");
   const max = options.number === undefined ? null : parseCount(options.number, "-n", 1);
   const partition = options.partition === undefined ? null : parseCount(options.partition, "-p");
   const print = printer(format, options);
-  const places = named.map((each) => placeOf(each, partition));
-  const topics = [...new Set(places.map(({ topic }) => topic))];
-  await withClient(target, async (client, patience) => {
+  const selections = names.map((each) => parseTopicPartition(each, partition));
+  const topics = [...new Set(selections.map(({ topic }) => topic))];
+  await withClient(target, async (client, notice) => {
     let partitions = 0;
-    for (const { topic: name, partition: one } of places) {
+    for (const { topic: name, partition: one } of selections) {
       const topic = await client.admin.topic(name);
-      if (one !== undefined) needPartition(name, topic.partitions.length, one);
+      if (one !== undefined) requirePartition(name, topic.partitions.length, one);
       partitions += one === undefined ? topic.partitions.length : 1;
     }
-    patience.pause();
-    const assignments = places.flatMap((place) => assignmentsOf(place, from));
+    notice.pause();
+    const assignments = selections.flatMap((selection) => assignmentsOf(selection, from));
     const consumer = client.consumer(assignments, {
       untilEnd: options.follow !== true,
       onOutOfRange: "earliest",
@@ -130,41 +137,41 @@ export async function consume(
     const stop = (): void => consumer.close();
     process.once("SIGINT", stop);
     process.once("SIGTERM", stop);
-    const view = new View(topics, partitions, consumer, options.follow === true);
+    const output = new LiveOutput(topics, partitions, consumer, options.follow === true);
     try {
       await consumer.start();
-      tellBeyond(consumer);
+      warnIfBeyondEnd(consumer);
       if (typeof from === "object" && ("offset" in from || "positions" in from))
-        await tellDeleted(client, consumer);
-      await read(consumer, view, print, max);
+        await warnIfDeleted(client, consumer);
+      await read(consumer, output, print, max);
     } finally {
-      view.close();
+      output.close();
       process.off("SIGINT", stop);
       process.off("SIGTERM", stop);
     }
   });
 }
 
-function tellBeyond(consumer: Consumer): void {
+function warnIfBeyondEnd(consumer: Consumer): void {
   for (const { topic, partition, offset, end } of consumer.positions)
     if (offset > end)
-      talk(`${topic}/${partition} has no offset ${offset} yet: the next record gets ${end}`);
+      printMessage(`${topic}/${partition}: offset ${offset} is beyond the end offset ${end}`);
 }
 
-/** What was asked for is gone: reading begins where the records do. */
-async function tellDeleted(client: Client, { positions }: Consumer): Promise<void> {
+/** Warns if a requested offset is below the log start offset, where reading begins instead. */
+async function warnIfDeleted(client: Client, { positions }: Consumer): Promise<void> {
   const timestamp = Time.earliest;
   const starts = await client.admin.offsets(positions.map((each) => ({ ...each, timestamp })));
   for (const [i, { topic, partition, offset }] of positions.entries()) {
     const start = starts[i]?.offset ?? 0;
     if (offset < start)
-      talk(`${topic}/${partition} begins at ${start}: what was before is deleted`);
+      printMessage(`${topic}/${partition} starts at offset ${start}; earlier records were deleted`);
   }
 }
 
 async function read(
   consumer: Consumer,
-  view: View,
+  output: LiveOutput,
   print: Print,
   max: number | null,
 ): Promise<void> {
@@ -172,19 +179,19 @@ async function read(
   for await (const batch of consumer) {
     const records = batch.records.slice(0, Math.min(left, batch.records.length));
     left -= records.length;
-    await view.print(print(batch.topic, batch.partition, records), batch, records.length);
+    await output.print(print(batch.topic, batch.partition, records), batch, records.length);
     if (left <= 0) return;
   }
 }
 
-/** Whoever follows wants to see what comes after a restart of the node. */
+/** Long enough for `--follow` to outlast a node restart. */
 const followRetryMs = 3_600_000;
 const redrawMs = 250;
 
-/** The records, and under them what has been read so far. */
-class View {
+/** Prints records above a status line with running totals. */
+class LiveOutput {
   readonly #line = new StatusLine();
-  readonly #what: string;
+  readonly #label: string;
   readonly #consumer: Consumer;
   readonly #timer: Timer | null;
   #records = 0;
@@ -194,7 +201,7 @@ class View {
   #rate = 0;
 
   constructor(topics: readonly string[], partitions: number, consumer: Consumer, live: boolean) {
-    this.#what = `${topics.join(",")} ${partitions} partition${partitions === 1 ? "" : "s"}`;
+    this.#label = `${topics.join(",")} ${partitions} partition${partitions === 1 ? "" : "s"}`;
     this.#consumer = consumer;
     this.#timer = live ? setInterval(() => this.#draw(), redrawMs) : null;
   }
@@ -203,7 +210,7 @@ class View {
     this.#records += records;
     this.#recent += records;
     this.#bytes += batch.bytes;
-    await this.#line.above(text);
+    await this.#line.printAbove(text);
     if (this.#timer !== null) this.#draw();
   }
 
@@ -213,16 +220,16 @@ class View {
   }
 
   #draw(): void {
-    const passedMs = performance.now() - this.#recentSince;
-    if (passedMs >= 1000) {
-      this.#rate = (this.#recent / passedMs) * 1000;
+    const elapsedMs = performance.now() - this.#recentSince;
+    if (elapsedMs >= 1000) {
+      this.#rate = (this.#recent / elapsedMs) * 1000;
       this.#recent = 0;
       this.#recentSince = performance.now();
     }
     const lag = this.#consumer.positions.reduce((sum, each) => sum + Math.max(0, each.lag), 0);
     this.#line.draw(
       `▏ ${count(this.#records)} records · ${bytes(this.#bytes)} · ${count(this.#rate)}/s · ` +
-        `lag ${count(lag)} · ${this.#what}`,
+        `lag ${count(lag)} · ${this.#label}`,
     );
   }
 }

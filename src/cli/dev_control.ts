@@ -1,117 +1,119 @@
-// Between `pyralog dev`, which holds the nodes, and `pyralog dev kill 2` and its like in another
-// terminal: requests over a socket in the folder of the cluster.
+// Both ends of subcommands such as `pyralog dev kill 2`, which send requests to the running
+// `pyralog dev` over a Unix socket in the cluster's directory.
 
 import { type Client, KafkaError, Unreachable } from "../client/client.ts";
 import { withClient } from "./connect.ts";
 import type { DevNodes, NodeView } from "./dev_nodes.ts";
-import { ask, socketOf, type Told } from "./dev_socket.ts";
-import { CommandError, CommandExit, usageError } from "./failure.ts";
+import { sendControl, socketPath, type ControlResponse } from "./dev_socket.ts";
+import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { milliseconds } from "./format.ts";
-import { type Format, paint, show, talk } from "./terminal.ts";
+import { type Format, colorize, show, printMessage } from "./terminal.ts";
 
 const failoverMsMax = 15_000;
-const lookMs = 20;
+const pollIntervalMs = 20;
 
-export const deeds = ["kill", "start", "pause", "resume", "stop"] as const;
-export type Deed = (typeof deeds)[number];
+export const actions = ["kill", "start", "pause", "resume", "stop"] as const;
+export type Action = (typeof actions)[number];
 
-/** Answers the commands; `stop` ends everything. */
+/** Serves the subcommands. `stop` shuts down the whole cluster. */
 export function serveControl(
-  folder: string,
+  directory: string,
   nodes: DevNodes,
   stop: () => void,
 ): { stop(): Promise<void> } {
   return Bun.serve({
-    unix: socketOf(folder),
+    unix: socketPath(directory),
     fetch: async (request) => {
       const [, name, node, others] = new URL(request.url).pathname.split("/");
       if (name === "heal") nodes.heal();
       if (name === "partition")
         nodes.partition(Number(node), (others ?? "").split(",").map(Number));
-      const deed = deeds.find((each) => each === name);
-      const problem = deed && node ? await act(nodes, deed, Number(node)) : null;
-      if (deed === "stop" && !node) stop();
+      const action = actions.find((each) => each === name);
+      const problem = action && node ? await act(nodes, action, Number(node)) : null;
+      if (action === "stop" && !node) stop();
       return Response.json({ nodes: nodes.view(), problem });
     },
   });
 }
 
-/** What keeps it from being done. */
-async function act(nodes: DevNodes, deed: Deed, node: number): Promise<string | null> {
+/** Returns an error message, or null on success. */
+async function act(nodes: DevNodes, action: Action, node: number): Promise<string | null> {
   const found = nodes.view().find((each) => each.node === node);
-  if (found === undefined) return `there is no node ${node}`;
+  if (found === undefined) return `node ${node} does not exist`;
   const { state } = found;
   const isAlive = state === "running" || state === "paused";
-  if (deed === "start" ? isAlive : !isAlive) return `node ${node} is ${state}`;
-  await nodes[deed](node);
+  if (action === "start" ? isAlive : !isAlive) return `node ${node} is ${state}`;
+  await nodes[action](node);
   return null;
 }
 
-async function need(folder: string, path: string): Promise<Told> {
-  const told = await ask(folder, path);
-  if (told === null) {
-    const words = `no cluster of "pyralog dev" runs in ${folder}`;
-    throw new CommandError(CommandExit.notFound, words, "start one: pyralog dev");
+async function requireControl(directory: string, path: string): Promise<ControlResponse> {
+  const reply = await sendControl(directory, path);
+  if (reply === null) {
+    const message = `no dev cluster is running in ${directory}`;
+    throw new CommandError(CommandExit.notFound, message, "start one: pyralog dev");
   }
-  if (told.problem !== null)
-    throw new CommandError(CommandExit.failed, told.problem, "pyralog dev status");
-  return told;
+  if (reply.problem !== null)
+    throw new CommandError(CommandExit.failed, reply.problem, "pyralog dev status");
+  return reply;
 }
 
-export async function status(folder: string, format: Format): Promise<void> {
-  const { nodes } = await need(folder, "status");
+export async function status(directory: string, format: Format): Promise<void> {
+  const { nodes } = await requireControl(directory, "status");
   await show(format, nodes, nodes, [
-    { head: "NODE", value: ({ node }) => node },
+    { header: "NODE", value: ({ node }) => node },
     {
-      head: "STATE",
-      value: ({ state, cutFrom }) =>
-        cutFrom.length > 0 && state === "running"
-          ? paint("yellow", `cut off from ${cutFrom.join(", ")}`)
-          : paint(state === "running" ? "green" : "yellow", state),
+      header: "STATE",
+      value: ({ state, isolatedFrom }) =>
+        isolatedFrom.length > 0 && state === "running"
+          ? colorize("yellow", `isolated from ${isolatedFrom.join(", ")}`)
+          : colorize(state === "running" ? "green" : "yellow", state),
     },
-    { head: "KAFKA", value: ({ kafka }) => kafka },
-    { head: "HTTP", value: ({ http }) => http },
-    { head: "PID", value: ({ pid }) => pid ?? "" },
-    { head: "LOG", value: ({ log }) => log, wide: true },
+    { header: "KAFKA", value: ({ kafka }) => kafka },
+    { header: "HTTP", value: ({ http }) => http },
+    { header: "PID", value: ({ pid }) => pid ?? "" },
+    { header: "LOG", value: ({ log }) => log, wide: true },
   ]);
 }
 
-function nodeOf(text: string): number {
+function parseNodeId(text: string): number {
   if (/^[1-9]$/.test(text)) return Number(text);
-  throw usageError(`"${text}" is no node; they are 1, 2 and so on`);
+  throw usageError(`invalid node id "${text}"; ids start at 1`);
 }
 
-export async function partition(folder: string, text: string, from?: string): Promise<void> {
-  const node = nodeOf(text);
-  const { nodes } = await need(folder, "status");
-  const there = nodes.map((each) => each.node);
-  const others = from?.split(",").map(nodeOf) ?? there.filter((each) => each !== node);
-  const unknown = [node, ...others].find((each) => !there.includes(each));
+export async function partition(directory: string, text: string, from?: string): Promise<void> {
+  const node = parseNodeId(text);
+  const { nodes } = await requireControl(directory, "status");
+  const ids = nodes.map((each) => each.node);
+  const others = from?.split(",").map(parseNodeId) ?? ids.filter((each) => each !== node);
+  const unknown = [node, ...others].find((each) => !ids.includes(each));
   if (unknown !== undefined)
     throw new CommandError(
       CommandExit.notFound,
-      `there is no node ${unknown}`,
+      `node ${unknown} does not exist`,
       "pyralog dev status",
     );
   if (others.includes(node))
-    throw usageError(`node ${node} cannot be cut off from itself`, "name others: --from 1,2");
+    throw usageError(`node ${node} cannot be isolated from itself`, "list other nodes: --from 1,2");
   if (others.length === 0)
-    throw usageError("a node is cut off from others, and there are none", "pyralog dev --nodes 3");
-  const done = `cut off from ${others.join(" and ")}`;
+    throw usageError("a network partition needs at least two nodes", "pyralog dev --nodes 3");
+  const done = `isolated from ${others.join(" and ")}`;
   const undo = "pyralog dev heal";
-  const act = (): Promise<Told> => need(folder, `partition/${node}/${others.join(",")}`);
-  if (others.length === there.length - 1) return watching(nodes, node, done, undo, act);
-  // Whoever is heard by one that others hear goes on leading.
+  const act = (): Promise<ControlResponse> =>
+    requireControl(directory, `partition/${node}/${others.join(",")}`);
+  if (others.length === ids.length - 1) return runAndAwaitFailover(nodes, node, done, undo, act);
+  // After a partial partition the node may keep its leaderships, so there is no failover to wait
+  // for.
   await act();
-  talk(`node ${node} is ${done}\n  undo it: ${undo}`);
+  printMessage(`node ${node} is ${done}\n  undo it: ${undo}`);
 }
 
-export async function heal(folder: string): Promise<void> {
-  await need(folder, "heal");
-  talk("all nodes hear each other");
+export async function heal(directory: string): Promise<void> {
+  await requireControl(directory, "heal");
+  printMessage("network restored between all nodes");
 }
 
-const past: Readonly<Record<Deed, string>> = {
+const pastTense: Readonly<Record<Action, string>> = {
   kill: "killed",
   start: "started",
   pause: "paused",
@@ -119,63 +121,67 @@ const past: Readonly<Record<Deed, string>> = {
   stop: "stopped",
 };
 
-export async function deed(folder: string, what: Deed, text: string | undefined): Promise<void> {
+export async function runAction(
+  directory: string,
+  verb: Action,
+  text: string | undefined,
+): Promise<void> {
   if (text === undefined) {
-    if (what !== "stop") throw usageError(`which node? pyralog dev ${what} 1`);
-    await need(folder, "stop");
-    return talk("all nodes stop");
+    if (verb !== "stop") throw usageError(`missing node id, for example: pyralog dev ${verb} 1`);
+    await requireControl(directory, "stop");
+    return printMessage("stopping all nodes");
   }
-  const node = nodeOf(text);
-  const act = (): Promise<Told> => need(folder, `${what}/${node}`);
-  if (what === "start" || what === "resume") {
+  const node = parseNodeId(text);
+  const act = (): Promise<ControlResponse> => requireControl(directory, `${verb}/${node}`);
+  if (verb === "start" || verb === "resume") {
     await act();
-    return talk(`node ${node} is ${past[what]}`);
+    return printMessage(`node ${node} is ${pastTense[verb]}`);
   }
-  const { nodes } = await need(folder, "status");
-  const undo = `pyralog dev ${what === "pause" ? "resume" : "start"} ${node}`;
-  await watching(nodes, node, past[what], undo, act);
+  const { nodes } = await requireControl(directory, "status");
+  const undo = `pyralog dev ${verb === "pause" ? "resume" : "start"} ${node}`;
+  await runAndAwaitFailover(nodes, node, pastTense[verb], undo, act);
 }
 
-/** Does it to the node, and waits until others lead what it has led. */
-async function watching(
+/** Runs the action, then waits until the node's partitions have new leaders. */
+async function runAndAwaitFailover(
   nodes: readonly NodeView[],
   node: number,
   done: string,
   undo: string,
-  act: () => Promise<Told>,
+  act: () => Promise<ControlResponse>,
 ): Promise<void> {
   const others = nodes.filter((each) => each.node !== node && each.state === "running");
   const next = `\n  undo it: ${undo}`;
   if (others.length === 0) {
     await act();
-    return talk(`node ${node} is ${done}${next}`);
+    return printMessage(`node ${node} is ${done}${next}`);
   }
   await withClient({ bootstrap: others.map(({ kafka }) => kafka).join(",") }, async (client) => {
-    const led = await ledBy(client, node).catch(noneIfSilent);
+    const led = await countLedPartitions(client, node).catch(nullIfUnreachable);
     await act();
     if (led === null)
-      return talk(`node ${node} is ${done}. The others do not say what it led${next}`);
+      return printMessage(`node ${node} is ${done}. The other nodes are not responding${next}`);
     const startMs = performance.now();
     let left = led;
     while (left > 0 && performance.now() - startMs < failoverMsMax) {
-      await Bun.sleep(lookMs);
-      left = await ledBy(client, node);
+      await Bun.sleep(pollIntervalMs);
+      left = await countLedPartitions(client, node);
     }
     const ms = milliseconds(performance.now() - startMs);
-    const moved = `${led - left} partitions have new leaders`;
-    const words = left > 0 ? `${moved}, ${left} do not` : `${moved} after ${ms} ms`;
-    talk(`node ${node} is ${done}. ${led > 0 ? words : "It led no partition"}${next}`);
+    const progress = `${led - left} partitions have new leaders`;
+    const message = left > 0 ? `${progress}, ${left} do not` : `${progress} after ${ms} ms`;
+    printMessage(`node ${node} is ${done}. ${led > 0 ? message : "It led no partition"}${next}`);
   });
 }
 
-/** Whoever is to be killed is killed, also where nobody can be asked before. */
-function noneIfSilent(error: unknown): null {
+/** The action goes ahead even if the cluster cannot be queried first. */
+function nullIfUnreachable(error: unknown): null {
   if (error instanceof Unreachable || error instanceof KafkaError) return null;
   throw error;
 }
 
-/** Partitions that the node leads, and those that nobody does. */
-async function ledBy(client: Client, node: number): Promise<number> {
+/** Counts the partitions that the node leads, plus leaderless ones. */
+async function countLedPartitions(client: Client, node: number): Promise<number> {
   const { topics } = await client.admin.cluster();
   return topics
     .flatMap(({ partitions }) => partitions)

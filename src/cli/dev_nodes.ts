@@ -1,6 +1,5 @@
-// The processes of `pyralog dev`: which ports they get, how they are started and stopped, and what
-// became of them. What a cluster was made with stays in a file beside its data: nodes know each other
-// by their ports.
+// Manages the node processes of `pyralog dev`. Their ports are saved in dev.json, because nodes
+// must find their peers at the same ports after a restart.
 
 import {
   closeSync,
@@ -13,22 +12,22 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
-import { CommandError, CommandExit } from "./failure.ts";
+import { CommandError, CommandExit } from "./command_error.ts";
 
 const host = "127.0.0.1";
-/** Ports that are tried one behind the other. */
+/** Consecutive ports to try. */
 const portTries = 100;
 export const nodesMax = 5;
-const copiesMax = 3;
+const replicationFactorMax = 3;
 const segmentBytes = 64 * 1024 * 1024;
 const stopMsMax = 15_000;
 
-/** What the file keeps. */
-export interface Made {
+/** An entry of dev.json. */
+export interface NodePorts {
   readonly node: number;
   readonly kafka: number;
   readonly http: number;
-  /** 0: there are no others. */
+  /** 0 in a single-node cluster. */
   readonly peer: number;
 }
 
@@ -41,8 +40,8 @@ export interface NodeView {
   readonly kafka: string;
   readonly http: string;
   readonly log: string;
-  /** Nodes that hear nothing of it, nor it of them. */
-  readonly cutFrom: readonly number[];
+  /** Nodes separated from this one by a simulated network partition. */
+  readonly isolatedFrom: readonly number[];
 }
 
 function isFree(port: number): boolean {
@@ -55,184 +54,197 @@ function isFree(port: number): boolean {
   }
 }
 
-/** The first free port from `wanted` on, and none that was given away already. */
-function portFrom(wanted: number, taken: Set<number>): number {
-  for (let port = wanted; port < wanted + portTries; port += 1) {
+/** Returns the first port at or above `preferred` that is free and not yet assigned. */
+function findFreePort(preferred: number, taken: Set<number>): number {
+  for (let port = preferred; port < preferred + portTries; port += 1) {
     if (taken.has(port) || !isFree(port)) continue;
     taken.add(port);
     return port;
   }
-  const words = `ports ${wanted} to ${wanted + portTries - 1} are all in use`;
-  throw new CommandError(CommandExit.failed, words, "stop what uses them");
+  const message = `ports ${preferred} to ${preferred + portTries - 1} are all in use`;
+  throw new CommandError(CommandExit.failed, message, "stop the processes that use them");
 }
 
-/** The usual ports for one node; for several each has its number before them. */
-function wantedPorts(node: number, count: number): Made {
+/**
+ * A single node uses the standard ports. In a larger cluster they are prefixed with the node id.
+ */
+function defaultPorts(node: number, count: number): NodePorts {
   const first = count === 1 ? 0 : node * 10_000;
   return { node, kafka: first + 9092, http: first + 8080, peer: count === 1 ? 0 : first + 7070 };
 }
 
 export class DevNodes {
-  readonly folder: string;
-  readonly made: readonly Made[];
-  /** Ports that were not free, and what was taken instead, in words. */
-  readonly moved: string[] = [];
+  readonly directory: string;
+  readonly ports: readonly NodePorts[];
+  /** A message for each preferred port that was in use. */
+  readonly notices: string[] = [];
   readonly #command: readonly string[];
   readonly #children = new Map<number, Bun.Subprocess>();
   readonly #states = new Map<number, State>();
-  /** Each cut is kept at one of its two sides. */
-  readonly #cuts = new Map<number, ReadonlySet<number>>();
-  /** A node ended that nobody has stopped. */
-  ended: (node: number, words: string) => void = () => {};
+  /** Blocked links, each recorded at only one of its two nodes. */
+  readonly #blockedPeers = new Map<number, ReadonlySet<number>>();
+  /** Called when a node exits unexpectedly. */
+  onUnexpectedExit: (node: number, message: string) => void = () => {};
 
-  /** `count`: null takes what is there, or one; more than there are join those. */
-  constructor(folder: string, command: readonly string[], count: number | null) {
-    this.folder = folder;
+  /** A null `count` keeps the existing size, or 1 for a new cluster. A larger one adds nodes. */
+  constructor(directory: string, command: readonly string[], count: number | null) {
+    this.directory = directory;
     this.#command = command;
-    mkdirSync(folder, { recursive: true });
-    const kept = this.#kept();
-    if (count !== null && count < kept.length) {
+    mkdirSync(directory, { recursive: true });
+    const saved = this.#loadPorts();
+    if (count !== null && count < saved.length) {
       throw new CommandError(
         CommandExit.usage,
-        `${folder} holds a cluster of ${kept.length} nodes, and ${count} would lack what the others have`,
-        "leave --nodes out, say another --dir, or delete what is there: --fresh",
+        `${directory} holds a cluster of ${saved.length} nodes, which cannot shrink to ${count}`,
+        "omit --nodes, use another --dir, or delete the data with --fresh",
       );
     }
-    this.made = this.#ports(kept, count ?? Math.max(kept.length, 1));
-    writeFileSync(this.#file, `${JSON.stringify(this.made, null, 2)}\n`);
+    this.ports = this.#assignPorts(saved, count ?? Math.max(saved.length, 1));
+    writeFileSync(this.#file, `${JSON.stringify(this.ports, null, 2)}\n`);
   }
 
   get #file(): string {
-    return join(this.folder, "dev.json");
+    return join(this.directory, "dev.json");
   }
 
-  #kept(): readonly Made[] {
+  #loadPorts(): readonly NodePorts[] {
     if (!existsSync(this.#file)) return [];
     try {
-      return JSON.parse(readFileSync(this.#file, "utf8")) as readonly Made[]; // proof: written below
+      return JSON.parse(readFileSync(this.#file, "utf8")) as readonly NodePorts[]; // proof: the constructor writes this file
     } catch (error) {
       if (!(error instanceof SyntaxError)) throw error;
-      const next = "begin anew: pyralog dev --fresh";
-      throw new CommandError(CommandExit.failed, `${this.#file} is broken`, next);
+      const next = "start over: pyralog dev --fresh";
+      throw new CommandError(CommandExit.failed, `${this.#file} is corrupt`, next);
     }
   }
 
-  /** Clients find another port by themselves, nodes do not. */
-  #ports(kept: readonly Made[], count: number): readonly Made[] {
+  /** Client ports may change between runs. Peer ports may not. */
+  #assignPorts(saved: readonly NodePorts[], count: number): readonly NodePorts[] {
     const taken = new Set<number>();
     return Array.from({ length: count }, (_, i) => {
-      const usual = wantedPorts(i + 1, count);
-      const { node, kafka, http } = kept[i] ?? usual;
-      const known = kept[i]?.peer ?? 0;
+      const defaults = defaultPorts(i + 1, count);
+      const { node, kafka, http } = saved[i] ?? defaults;
+      const known = saved[i]?.peer ?? 0;
       if (known !== 0 && !isFree(known)) {
-        const words = `port ${known} is in use, by which the others know node ${node}`;
-        throw new CommandError(CommandExit.failed, words, "stop what uses it, or say --fresh");
+        const message = `peer port ${known} of node ${node} is in use`;
+        throw new CommandError(
+          CommandExit.failed,
+          message,
+          "stop the process that uses it, or use --fresh",
+        );
       }
       return {
         node,
-        kafka: this.#port(kafka, taken),
-        http: this.#port(http, taken),
-        peer: known !== 0 || usual.peer === 0 ? known : this.#port(usual.peer, taken),
+        kafka: this.#assignPort(kafka, taken),
+        http: this.#assignPort(http, taken),
+        peer: known !== 0 || defaults.peer === 0 ? known : this.#assignPort(defaults.peer, taken),
       };
     });
   }
 
-  #port(wanted: number, taken: Set<number>): number {
-    const found = portFrom(wanted, taken);
-    if (found !== wanted) this.moved.push(`port ${wanted} is in use; this takes ${found}`);
+  #assignPort(preferred: number, taken: Set<number>): number {
+    const found = findFreePort(preferred, taken);
+    if (found !== preferred) this.notices.push(`port ${preferred} is in use; using ${found}`);
     return found;
   }
 
   view(): readonly NodeView[] {
-    return this.made.map(({ node, kafka, http }) => ({
+    return this.ports.map(({ node, kafka, http }) => ({
       node,
       state: this.#states.get(node) ?? "stopped",
       pid: this.#children.get(node)?.pid ?? null,
       kafka: `${host}:${kafka}`,
       http: `http://${host}:${http}`,
       log: this.#logOf(node),
-      cutFrom: this.made
+      isolatedFrom: this.ports
         .map((each) => each.node)
-        .filter((other) => this.#cuts.get(node)?.has(other) || this.#cuts.get(other)?.has(node)),
+        .filter(
+          (other) =>
+            this.#blockedPeers.get(node)?.has(other) || this.#blockedPeers.get(other)?.has(node),
+        ),
     }));
   }
 
   get bootstrap(): string {
-    return this.made.map(({ kafka }) => `${host}:${kafka}`).join(",");
+    return this.ports.map(({ kafka }) => `${host}:${kafka}`).join(",");
   }
 
   get http(): string {
-    return this.made.map(({ http }) => `http://${host}:${http}`).join(",");
+    return this.ports.map(({ http }) => `http://${host}:${http}`).join(",");
   }
 
   #logOf(node: number): string {
-    return join(this.folder, `node-${node}.log`);
+    return join(this.directory, `node-${node}.log`);
   }
 
   start(node: number): void {
-    const made = this.made.find((each) => each.node === node);
-    if (made === undefined || this.#children.has(node)) return;
+    const ports = this.ports.find((each) => each.node === node);
+    if (ports === undefined || this.#children.has(node)) return;
     const log = openSync(this.#logOf(node), "a");
-    const child = Bun.spawn([...this.#command, "serve", ...this.#settings(made)], {
+    const child = Bun.spawn([...this.#command, "serve", ...this.#settings(ports)], {
       stdin: "ignore",
       stdout: log,
       stderr: log,
-      // Keys at the terminal are for whoever watches the nodes.
+      // Ctrl-C must reach only this process, which then stops the nodes.
       detached: true,
-      // The node hears of its end, and by which nodes it is not to be heard.
+      // The channel carries simulated partitions, and lets the node notice when this process exits.
       ipc: () => {},
-      onExit: (_, code) => this.#left(node, code),
+      onExit: (_, code) => this.#onExit(node, code),
     });
     closeSync(log);
     this.#children.set(node, child);
     this.#states.set(node, "running");
-    child.send({ cut: [...(this.#cuts.get(node) ?? [])] });
+    child.send({ cut: [...(this.#blockedPeers.get(node) ?? [])] });
   }
 
-  /** Silence between the node and the others, until `heal`. */
+  /** Drops all traffic between the node and `others` until `heal`. */
   partition(node: number, others: readonly number[]): void {
-    const cut = new Set([...(this.#cuts.get(node) ?? []), ...others]);
-    this.#cuts.set(node, cut);
+    const cut = new Set([...(this.#blockedPeers.get(node) ?? []), ...others]);
+    this.#blockedPeers.set(node, cut);
     this.#children.get(node)?.send({ cut: [...cut] });
   }
 
-  /** All nodes hear each other again. */
+  /** Removes all simulated partitions. */
   heal(): void {
-    this.#cuts.clear();
+    this.#blockedPeers.clear();
     for (const child of this.#children.values()) child.send({ cut: [] });
   }
 
-  #settings({ node, kafka, http, peer }: Made): readonly string[] {
-    const count = this.made.length;
+  #settings({ node, kafka, http, peer }: NodePorts): readonly string[] {
+    const count = this.ports.length;
     const settings: Record<string, string | number> = {
       "server.node_id": node,
       "server.bind_addr": `${host}:${kafka}`,
       "server.http_addr": `${host}:${http}`,
-      "server.data_dir": join(this.folder, `node-${node}`),
+      "server.data_dir": join(this.directory, `node-${node}`),
       "storage.segment_max_size": segmentBytes,
     };
     if (count > 1) {
-      const peers = this.made.map((each) => `${host}:${each.peer}`);
+      const peers = this.ports.map((each) => `${host}:${each.peer}`);
       settings["server.peer_addr"] = `${host}:${peer}`;
       settings["cluster.bootstrap_servers"] = peers.join(",");
-      const copies = Math.min(count, copiesMax);
-      settings["replication.replication_factor"] = copies;
-      settings["replication.write_quorum"] = Math.floor(copies / 2) + 1;
+      const replicationFactor = Math.min(count, replicationFactorMax);
+      settings["replication.replication_factor"] = replicationFactor;
+      settings["replication.write_quorum"] = Math.floor(replicationFactor / 2) + 1;
     }
     return Object.entries(settings).flatMap(([name, value]) => ["--set", `${name}=${value}`]);
   }
 
-  #left(node: number, code: number | null): void {
+  #onExit(node: number, code: number | null): void {
     this.#children.delete(node);
     const state = this.#states.get(node);
     if (state !== "running" && state !== "paused") return;
     this.#states.set(node, "failed");
-    const said = readFileSync(this.#logOf(node), "utf8").trimEnd().split("\n");
-    const why = said.findLast((line) => line.startsWith("pyralog: ")) ?? `see ${this.#logOf(node)}`;
-    this.ended(node, `ended with ${code ?? "a signal"}: ${why.replace("pyralog: ", "")}`);
+    const lines = readFileSync(this.#logOf(node), "utf8").trimEnd().split("\n");
+    const reason =
+      lines.findLast((line) => line.startsWith("pyralog: ")) ?? `see ${this.#logOf(node)}`;
+    this.onUnexpectedExit(
+      node,
+      `exited with ${code ?? "a signal"}: ${reason.replace("pyralog: ", "")}`,
+    );
   }
 
-  /** Like a power cut for the process: nothing is flushed. */
+  /** Simulates a crash with SIGKILL. */
   async kill(node: number): Promise<void> {
     this.#states.set(node, "killed");
     const child = this.#children.get(node);
@@ -244,7 +256,7 @@ export class DevNodes {
     const child = this.#children.get(node);
     if (child === undefined) return;
     this.#states.set(node, "stopped");
-    // One that is paused hears nothing.
+    // A paused process cannot handle SIGTERM.
     child.kill("SIGCONT");
     child.kill("SIGTERM");
     const late = setTimeout(() => child.kill("SIGKILL"), stopMsMax);
@@ -263,15 +275,15 @@ export class DevNodes {
   }
 
   async stopAll(): Promise<void> {
-    await Promise.all(this.made.map(({ node }) => this.stop(node)));
+    await Promise.all(this.ports.map(({ node }) => this.stop(node)));
   }
 }
 
-/** Takes away what `dev` has made in the folder, and nothing else. */
-export function clean(folder: string): void {
-  if (!existsSync(folder)) return;
-  for (const name of readdirSync(folder)) {
+/** Deletes only the files that `pyralog dev` created in the directory. */
+export function clean(directory: string): void {
+  if (!existsSync(directory)) return;
+  for (const name of readdirSync(directory)) {
     if (/^(dev\.json|dev\.sock|node-\d+(\.log)?)$/.test(name))
-      rmSync(join(folder, name), { recursive: true, force: true });
+      rmSync(join(directory, name), { recursive: true, force: true });
   }
 }

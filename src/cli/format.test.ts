@@ -1,9 +1,9 @@
 import { describe, expect, test } from "bun:test";
-import { CommandError } from "./failure.ts";
+import { CommandError } from "./command_error.ts";
 import {
   bytes,
   count,
-  folded,
+  formatPartitions,
   milliseconds,
   parseCount,
   parseDuration,
@@ -13,7 +13,7 @@ import {
 import { Latencies } from "./histogram.ts";
 
 describe("cli: numbers", () => {
-  test("cli: numbers are written for people", () => {
+  test("cli: sizes, counts and times are formatted readably", () => {
     expect([0, 1023, 1024, 1536, 150 * 1024, 5 * 1024 ** 3].map(bytes)).toEqual([
       ...["0 B", "1023 B", "1.0 KiB", "1.5 KiB", "150 KiB", "5.0 GiB"],
     ]);
@@ -21,7 +21,7 @@ describe("cli: numbers", () => {
     expect([0.04, 3.14159, 10, 1234.5].map(milliseconds)).toEqual(["0.0", "3.1", "10", "1235"]);
   });
 
-  test("cli: sizes, durations and pairs are read as people write them", () => {
+  test("cli: sizes, durations and NAME=VALUE pairs are parsed", () => {
     expect(["100", "100B", "1KiB", "64k", "1.5 MiB", "2GB"].map(parseSize)).toEqual([
       ...[100, 100, 1024, 65_536, 1_572_864, 2e9],
     ]);
@@ -31,7 +31,7 @@ describe("cli: numbers", () => {
     expect(parsePair("a=b=c", "-c")).toEqual(["a", "b=c"]);
   });
 
-  test("cli: what is no number is told so", () => {
+  test("cli: malformed numbers are usage errors", () => {
     for (const text of ["", "x", "1 parsec", "-1", "1e3"]) {
       expect(() => parseSize(text)).toThrow(CommandError);
       expect(() => parseCount(text, "-n")).toThrow(CommandError);
@@ -43,7 +43,7 @@ describe("cli: numbers", () => {
 });
 
 describe("cli: latencies", () => {
-  test("cli: percentiles are those of what was added, to three digits", () => {
+  test("cli: percentiles are accurate to three digits", () => {
     const latencies = new Latencies();
     for (let i = 1; i <= 1000; i += 1) latencies.add(i / 10);
     expect(latencies.count).toBe(1000);
@@ -63,20 +63,20 @@ describe("cli: latencies", () => {
     expect(latencies.percentile(99)).toBe(latencies.max);
   });
 
-  test("cli: the picture counts everything once", () => {
+  test("cli: the histogram chart counts every sample once", () => {
     const latencies = new Latencies();
     for (let i = 0; i < 300; i += 1) latencies.add(1.5);
     for (let i = 0; i < 100; i += 1) latencies.add(40);
-    const shares = latencies.picture().map((line) => Number(/([\d.]+) %$/.exec(line)?.[1]));
+    const shares = latencies.chart().map((line) => Number(/([\d.]+) %$/.exec(line)?.[1]));
     expect(shares.reduce((sum, each) => sum + each, 0)).toBeCloseTo(100);
     expect(shares[0]).toBe(75);
     expect(shares.at(-1)).toBe(25);
-    expect(new Latencies().picture()).toEqual([]);
+    expect(new Latencies().chart()).toEqual([]);
   });
 });
 
-test("cli: partitions of a topic are one word, with those that follow each other as a range", () => {
+test("cli: consecutive partitions are printed as ranges", () => {
   const all = Array.from({ length: 50 }, (_, i) => `__consumer_offsets/${i}`);
-  expect(folded(all)).toBe("__consumer_offsets/0-49");
-  expect(folded(["t/10", "t/2", "u/5", "t/1", "t/0"])).toBe("t/0-2,10, u/5");
+  expect(formatPartitions(all)).toBe("__consumer_offsets/0-49");
+  expect(formatPartitions(["t/10", "t/2", "u/5", "t/1", "t/0"])).toBe("t/0-2,10, u/5");
 });

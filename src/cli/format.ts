@@ -1,6 +1,6 @@
-// Numbers as people write and read them.
+// Formats and parses human-readable sizes, counts and durations.
 
-import { usageError } from "./failure.ts";
+import { usageError } from "./command_error.ts";
 
 const units = ["B", "KiB", "MiB", "GiB", "TiB"] as const;
 
@@ -21,8 +21,8 @@ export function count(value: number): string {
   return Math.round(value).toLocaleString("en-US");
 }
 
-/** ["t/0", "t/1", "t/2", "u/5"] -> "t/0-2, u/5": by topic, numbers that follow each other as one range. */
-export function folded(partitions: readonly string[]): string {
+/** ["t/0", "t/1", "t/2", "u/5"] -> "t/0-2, u/5". */
+export function formatPartitions(partitions: readonly string[]): string {
   const byTopic = Map.groupBy(partitions, (each) => each.slice(0, each.lastIndexOf("/")));
   const numberOf = (each: string): number => Number(each.slice(each.lastIndexOf("/") + 1));
   return [...byTopic]
@@ -44,7 +44,7 @@ export function milliseconds(value: number): string {
   return value < 10 ? value.toFixed(1) : value.toFixed(0);
 }
 
-/** Local time of the day: "10:00:00.112". */
+/** Local time, such as "10:00:00.112". */
 export function timeOfDay(timestamp: number): string {
   if (timestamp < 0) return "--:--:--.---";
   const date = new Date(timestamp);
@@ -72,7 +72,7 @@ export function parseSize(text: string): number {
   const match = /^([0-9]+(?:\.[0-9]+)?)\s*([a-z]*)$/i.exec(text.trim());
   const unit = sizeUnits[(match?.[2] ?? "").toLowerCase()];
   if (match === null || unit === undefined) {
-    throw usageError(`"${text}" is no size`, "say 100, 64k or 1MiB");
+    throw usageError(`invalid size "${text}"`, "use a value like 100, 64k or 1MiB");
   }
   return Math.round(Number(match[1]) * unit);
 }
@@ -90,7 +90,7 @@ export function parseDuration(text: string): number {
   const match = /^([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d)$/.exec(text.trim());
   const unit = durationUnits[match?.[2] ?? ""];
   if (match === null || unit === undefined) {
-    throw usageError(`"${text}" is no duration`, "say 500ms, 10s, 5m, 2h or 1d");
+    throw usageError(`invalid duration "${text}"`, "use a value like 500ms, 10s, 5m, 2h or 1d");
   }
   return Number(match[1]) * unit;
 }
@@ -98,7 +98,7 @@ export function parseDuration(text: string): number {
 export function parseCount(text: string, what: string, least = 0): number {
   const value = /^[0-9]+$/.test(text) ? Number(text) : Number.NaN;
   if (!Number.isSafeInteger(value) || value < least) {
-    throw usageError(`${what} must be a whole number of at least ${least}, not "${text}"`);
+    throw usageError(`${what} must be an integer of at least ${least}, not "${text}"`);
   }
   return value;
 }
@@ -106,6 +106,6 @@ export function parseCount(text: string, what: string, least = 0): number {
 /** "name=value". */
 export function parsePair(text: string, what: string): readonly [name: string, value: string] {
   const at = text.indexOf("=");
-  if (at <= 0) throw usageError(`${what} "${text}" has no "="`, `say ${what} NAME=VALUE`);
+  if (at <= 0) throw usageError(`${what} "${text}" has no "="`, `use ${what} NAME=VALUE`);
   return [text.slice(0, at), text.slice(at + 1)];
 }

@@ -10,15 +10,15 @@ import {
   type StartAt,
   Time,
 } from "../client/client.ts";
-import { beginningOf } from "./beginning.ts";
+import { parseStartPosition } from "./start_position.ts";
 import { type Target, withClient } from "./connect.ts";
-import { CommandError, CommandExit, usageError } from "./failure.ts";
+import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { count } from "./format.ts";
-import { needPartition, placeOf } from "./topic.ts";
-import { confirm, type Format, show, talk } from "./terminal.ts";
+import { requirePartition, parseTopicPartition } from "./topic.ts";
+import { confirm, type Format, show, printMessage } from "./terminal.ts";
 
-/** Null: unknown, also where the group has committed nothing at all. */
-function totalOf(lag: readonly GroupLag[]): number | null {
+/** Null if the lag of any partition is unknown, or the group has no partitions. */
+function totalLag(lag: readonly GroupLag[]): number | null {
   let sum = 0;
   for (const each of lag) {
     if (each.lag === null) return null;
@@ -33,10 +33,10 @@ export async function list(target: Target, format: Format): Promise<void> {
     try {
       const rows = [];
       for (const summary of await groups.list())
-        rows.push({ ...summary, lag: totalOf(await groups.lag(summary.group)) });
+        rows.push({ ...summary, lag: totalLag(await groups.lag(summary.group)) });
       await showGroups(format, rows);
     } catch (error) {
-      // What they have read would be asked of nodes that are away.
+      // Skip the lag, which would need the unreachable nodes.
       if (error instanceof IncompleteList)
         await showGroups(
           format,
@@ -52,11 +52,11 @@ function showGroups(
   rows: readonly (GroupSummary & { readonly lag: number | null })[],
 ): Promise<void> {
   return show(format, rows, rows, [
-    { head: "GROUP", value: ({ group }) => group },
-    { head: "STATE", value: ({ state }) => state },
-    { head: "LAG", value: ({ lag }) => lag ?? "unknown" },
-    { head: "TYPE", value: ({ type }) => type, wide: true },
-    { head: "PROTOCOL", value: ({ protocol }) => protocol, wide: true },
+    { header: "GROUP", value: ({ group }) => group },
+    { header: "STATE", value: ({ state }) => state },
+    { header: "LAG", value: ({ lag }) => lag ?? "unknown" },
+    { header: "TYPE", value: ({ type }) => type, wide: true },
+    { header: "PROTOCOL", value: ({ protocol }) => protocol, wide: true },
   ]);
 }
 
@@ -80,23 +80,23 @@ export async function describe(target: Target, format: Format, name: string): Pr
       ...each,
       ...(memberOf.get(`${each.topic}/${each.partition}`) ?? noMember),
     }));
-    const total = totalOf(lag);
+    const total = totalLag(lag);
     if (format === "table" || format === "wide") {
-      const behind = total === null ? "unknown" : count(total);
-      talk(`${name} · ${group.state} · ${members.length} members · lag ${behind}`);
+      const lagText = total === null ? "unknown" : count(total);
+      printMessage(`${name} · ${group.state} · ${members.length} members · lag ${lagText}`);
     }
     const none = { topic: null, partition: null, offset: null, end: null, lag: null };
     const idle = members.filter(({ assigned }) => assigned.length === 0);
     const rows = [...partitions, ...idle.map(({ member }) => ({ ...none, ...member }))];
     await show(format, { ...group, lag: total, partitions }, rows, [
-      { head: "TOPIC", value: ({ topic }) => topic ?? "-" },
-      { head: "PARTITION", value: ({ partition }) => partition ?? "-" },
-      { head: "OFFSET", value: ({ offset }) => offset ?? "-" },
-      { head: "END", value: ({ end }) => end ?? "-" },
-      { head: "LAG", value: (row) => row.lag ?? "-" },
-      { head: "CLIENT", value: ({ clientId }) => clientId },
-      { head: "MEMBER", value: ({ memberId }) => memberId },
-      { head: "HOST", value: ({ host }) => host, wide: true },
+      { header: "TOPIC", value: ({ topic }) => topic ?? "-" },
+      { header: "PARTITION", value: ({ partition }) => partition ?? "-" },
+      { header: "OFFSET", value: ({ offset }) => offset ?? "-" },
+      { header: "END", value: ({ end }) => end ?? "-" },
+      { header: "LAG", value: (row) => row.lag ?? "-" },
+      { header: "CLIENT", value: ({ clientId }) => clientId },
+      { header: "MEMBER", value: ({ memberId }) => memberId },
+      { header: "HOST", value: ({ host }) => host, wide: true },
     ]);
   });
 }
@@ -107,29 +107,33 @@ export interface ResetOptions {
   readonly dryRun?: boolean;
 }
 
-/** Commits for a group without members where it shall go on. */
+/** Commits new offsets for an empty group. */
 export async function reset(
   target: Target,
   format: Format,
   name: string,
-  { topic: named, to, dryRun = false }: ResetOptions,
+  { topic: topics, to, dryRun = false }: ResetOptions,
 ): Promise<void> {
-  if (named.length === 0) throw usageError("which topic?", "say --topic TOPIC or TOPIC/PARTITION");
-  const from = beginningOf(to, "--to");
+  if (topics.length === 0)
+    throw usageError("no topic given", "use --topic TOPIC or TOPIC/PARTITION");
+  const from = parseStartPosition(to, "--to");
   if (typeof from === "object" && "positions" in from)
-    throw usageError("--to takes one place", "say --topic TOPIC/PARTITION --to offset:N for each");
+    throw usageError(
+      "--to takes a single position",
+      "run once per partition: --topic TOPIC/PARTITION --to offset:N",
+    );
   await withClient(target, async (client) => {
     const { groups } = client.admin;
     const known = (await groups.list()).some(({ group }) => group === name);
-    if (known) needNoMembers(await groups.describe(name));
-    else talk(`there is no group ${name} yet: it will begin there`);
-    const places = named.map((each) => placeOf(each));
-    for (const { topic, partition = 0 } of places)
-      needPartition(topic, (await client.admin.topic(topic)).partitions.length, partition);
+    if (known) requireEmpty(await groups.describe(name));
+    else printMessage(`group ${name} does not exist yet; it will start at these offsets`);
+    const selections = topics.map((each) => parseTopicPartition(each));
+    for (const { topic, partition = 0 } of selections)
+      requirePartition(topic, (await client.admin.topic(topic)).partitions.length, partition);
     const committed = new Map(
       (await groups.offsets(name)).map((each) => [`${each.topic}/${each.partition}`, each.offset]),
     );
-    const rows = (await placesFrom(client, places, from)).map(
+    const rows = (await resolveOffsets(client, selections, from)).map(
       ({ topic, partition, offset, end }) => ({
         topic,
         partition,
@@ -144,42 +148,42 @@ export async function reset(
         rows.map(({ after, ...id }) => ({ ...id, offset: after })),
       );
     await show(format, rows, rows, [
-      { head: "TOPIC", value: ({ topic }) => topic },
-      { head: "PARTITION", value: ({ partition }) => partition },
-      { head: "BEFORE", value: ({ before }) => before ?? "-" },
-      { head: "AFTER", value: ({ after }) => after },
-      { head: "LAG", value: ({ lag }) => lag },
+      { header: "TOPIC", value: ({ topic }) => topic },
+      { header: "PARTITION", value: ({ partition }) => partition },
+      { header: "BEFORE", value: ({ before }) => before ?? "-" },
+      { header: "AFTER", value: ({ after }) => after },
+      { header: "LAG", value: ({ lag }) => lag },
     ]);
-    if (dryRun) talk("nothing is changed (--dry-run)");
+    if (dryRun) printMessage("nothing was changed (--dry-run)");
   });
 }
 
-function needNoMembers({ group, members }: GroupDescription): void {
+function requireEmpty({ group, members }: GroupDescription): void {
   if (members.length === 0) return;
-  const who = members.length === 1 ? "a member" : `${members.length} members`;
-  const words = `group ${group} has ${who}, which would not notice`;
+  const memberText = members.length === 1 ? "an active member" : `${members.length} active members`;
+  const message = `cannot reset offsets: group ${group} has ${memberText}`;
   const next = `stop its members first: pyralog group describe ${group}`;
-  throw new CommandError(CommandExit.refused, words, next);
+  throw new CommandError(CommandExit.rejected, message, next);
 }
 
-/** Where a consumer would begin, within what the partitions have; says where that is another place. */
-async function placesFrom(
+/** Resolves the start position to offsets. An out-of-range offset is clamped, with a warning. */
+async function resolveOffsets(
   client: Client,
-  places: readonly { readonly topic: string; readonly partition?: number }[],
+  selections: readonly { readonly topic: string; readonly partition?: number }[],
   from: StartAt,
 ): Promise<readonly Position[]> {
-  const consumer = client.consumer(places.map((place) => ({ ...place, from })));
+  const consumer = client.consumer(selections.map((selection) => ({ ...selection, from })));
   await consumer.start();
   const { positions } = consumer;
   const starts = await client.admin.offsets(
     positions.map(({ topic, partition }) => ({ topic, partition, timestamp: Time.earliest })),
   );
   return positions.map((each, i) => {
-    const { topic, partition, offset: wanted, end } = each;
+    const { topic, partition, offset: requested, end } = each;
     const start = starts[i]?.offset ?? 0;
-    const offset = Math.min(Math.max(wanted, start), end);
-    const why = wanted > end ? `yet: its end, ${end},` : `any more: its first one, ${start},`;
-    if (offset !== wanted) talk(`${topic}/${partition} has no offset ${wanted} ${why} is taken`);
+    const offset = Math.min(Math.max(requested, start), end);
+    if (offset !== requested)
+      printMessage(`${topic}/${partition}: offset ${requested} is out of range; using ${offset}`);
     return { ...each, offset };
   });
 }
@@ -194,7 +198,7 @@ export async function remove(
     await confirm(`Delete ${names.join(", ")} with all offsets?`, yes ?? false);
     for (const name of names) {
       await client.admin.groups.delete(name);
-      talk(`group ${name} is deleted`);
+      printMessage(`deleted group ${name}`);
     }
   });
 }

@@ -1,11 +1,11 @@
-// Latencies with three significant digits, and their picture in text, as the only user of
-// hdr-histogram-js. Its plain build: the other one needs WebAssembly to be set up first.
+// A latency histogram with three significant digits, and its text chart. Uses the JavaScript build
+// of hdr-histogram-js, because the WebAssembly build needs initialization.
 
 import { build, type Histogram } from "hdr-histogram-js";
 
-/** Microseconds; what is longer counts as this. */
-const longest = 600_000_000;
-const pictureRowsMax = 12;
+/** Larger values are clamped to this. */
+const microsecondsMax = 600_000_000;
+const chartRowsMax = 12;
 const barWidth = 40;
 
 export class Latencies {
@@ -13,16 +13,18 @@ export class Latencies {
     bitBucketSize: 32,
     autoResize: false,
     lowestDiscernibleValue: 1,
-    highestTrackableValue: longest,
+    highestTrackableValue: microsecondsMax,
     numberOfSignificantValueDigits: 3,
     useWebAssembly: false,
   });
 
   add(ms: number): void {
-    this.#histogram.recordValue(Math.max(1, Math.min(longest, Math.round(ms * 1000))));
+    this.#histogram.recordValue(Math.max(1, Math.min(microsecondsMax, Math.round(ms * 1000))));
   }
 
-  /** Milliseconds. The histogram answers with the end of a value's bucket, which may pass the maximum. */
+  /**
+   * In milliseconds. Capped at the maximum, because the histogram returns a bucket's upper bound.
+   */
   percentile(percent: number): number {
     return Math.min(this.#histogram.getValueAtPercentile(percent) / 1000, this.max);
   }
@@ -39,36 +41,36 @@ export class Latencies {
     return this.#histogram.mean / 1000;
   }
 
-  /** Counts between bounds that double, a line each. */
-  picture(): readonly string[] {
+  /** Returns one bar per power-of-two bucket. */
+  chart(): readonly string[] {
     const rows = this.#rows();
-    const most = Math.max(1, ...rows.map(({ count }) => count));
+    const largest = Math.max(1, ...rows.map(({ count }) => count));
     return rows.map(({ from, to, count }) => {
-      const bar = "█".repeat(Math.round((count / most) * barWidth)).padEnd(barWidth);
+      const bar = "█".repeat(Math.round((count / largest) * barWidth)).padEnd(barWidth);
       const share = ((count / Math.max(1, this.count)) * 100).toFixed(1).padStart(5);
       return `${label(from)} – ${label(to)} ms  ${bar} ${share} %`;
     });
   }
 
   #rows(): readonly { readonly from: number; readonly to: number; readonly count: number }[] {
-    const least = this.#histogram.minNonZeroValue;
+    const smallest = this.#histogram.minNonZeroValue;
     const rows = [];
     let from = 1;
-    while (from * 2 <= least) from *= 2;
+    while (from * 2 <= smallest) from *= 2;
     for (; from <= this.#histogram.maxValue; from *= 2) {
       const count = countBelow(this.#histogram, from * 2) - countBelow(this.#histogram, from);
       rows.push({ from: from / 1000, to: (from * 2) / 1000, count });
     }
-    if (rows.length <= pictureRowsMax) return rows;
+    if (rows.length <= chartRowsMax) return rows;
     const [last] = rows.slice(-1);
-    const shown = rows.slice(0, pictureRowsMax);
-    const rest = rows.slice(pictureRowsMax).reduce((sum, { count }) => sum + count, 0);
-    const from0 = shown.at(-1)?.to ?? 0;
-    return [...shown, { from: from0, to: last?.to ?? from0, count: rest }];
+    const shown = rows.slice(0, chartRowsMax);
+    const rest = rows.slice(chartRowsMax).reduce((sum, { count }) => sum + count, 0);
+    const overflowStart = shown.at(-1)?.to ?? 0;
+    return [...shown, { from: overflowStart, to: last?.to ?? overflowStart, count: rest }];
   }
 }
 
-/** Values below `bound`, by the share of them. */
+/** Counts the values below `bound` by binary search over percentiles. */
 function countBelow(histogram: Histogram, bound: number): number {
   let low = 0;
   let high = histogram.totalCount;

@@ -1,10 +1,10 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import type { Bytes } from "../client/client.ts";
-import { CommandError } from "./failure.ts";
-import { lineOf, linesOf, recordOf } from "./lines.ts";
+import { CommandError } from "./command_error.ts";
+import { formatLine, splitLines, parseLine } from "./lines.ts";
 import { table } from "./table.ts";
-import { harmless } from "./terminal.ts";
+import { escapeControls } from "./terminal.ts";
 
 const bytes = fc.option(fc.uint8Array({ maxLength: 20 }), { nil: null });
 const asBytes = (value: Bytes): Uint8Array | null =>
@@ -17,7 +17,7 @@ async function* chunksOf(text: Uint8Array, size: number): AsyncGenerator<Uint8Ar
 }
 
 describe("cli: lines", () => {
-  test("cli: a record survives its line, whatever its bytes are", () => {
+  test("cli: any record survives a round trip through NDJSON", () => {
     fc.assert(
       fc.property(
         bytes,
@@ -26,9 +26,9 @@ describe("cli: lines", () => {
         fc.integer({ min: -1, max: 2 ** 53 - 1 }),
         (key, value, headers, timestamp) => {
           const pairs = headers.map(([name, content]) => ({ key: name, value: content }));
-          const line = lineOf("t", 3, { offset: 7, timestamp, key, value, headers: pairs });
+          const line = formatLine("t", 3, { offset: 7, timestamp, key, value, headers: pairs });
           expect(line).not.toContain("\n");
-          const back = recordOf(encoded(line), "here");
+          const back = parseLine(encoded(line), "here");
           expect(back.partition).toBe(3);
           expect(back.timestamp).toBe(timestamp);
           expect(asBytes(back.key)).toEqual(key);
@@ -39,17 +39,17 @@ describe("cli: lines", () => {
     );
   });
 
-  test("cli: lines are the same bytes however they arrive, whatever they are", async () => {
+  test("cli: line splitting preserves bytes for every chunk size", async () => {
     const text = Buffer.from("\xef\xbb\xbfeins\r\nzwölf\n\n\xff\xfe\x01\nlast ü", "latin1");
     const lines = ["\xef\xbb\xbfeins\r", "zwölf", "", "\xff\xfe\x01", "last ü"];
     for (let size = 1; size <= text.length; size += 1) {
       const found = [];
-      for await (const line of linesOf(chunksOf(text, size))) found.push(Buffer.from(line));
+      for await (const line of splitLines(chunksOf(text, size))) found.push(Buffer.from(line));
       expect(found).toEqual(lines.map((each) => Buffer.from(each, "latin1")));
     }
   });
 
-  test("cli: a long input leaves the event loop its turns", async () => {
+  test("cli: reading a long input yields to the event loop", async () => {
     const text = encoded("line\n".repeat(200_000));
     let turns = 0;
     let [lines, over] = [0, false];
@@ -58,15 +58,15 @@ describe("cli: lines", () => {
       if (!over) setImmediate(turn);
     };
     setImmediate(turn);
-    for await (const _ of linesOf(chunksOf(text, text.length))) lines += 1;
+    for await (const _ of splitLines(chunksOf(text, text.length))) lines += 1;
     over = true;
     expect(lines).toBe(200_000);
     expect(turns).toBeGreaterThanOrEqual(10);
   });
 
-  test("cli: a line of the HTTP API is the record that the API would store", () => {
+  test("cli: a line from the HTTP API parses to the record that the API would store", () => {
     const read = (line: string) => {
-      const { key, value, ...rest } = recordOf(encoded(line), "here");
+      const { key, value, ...rest } = parseLine(encoded(line), "here");
       const text = (bytes: Bytes) => (bytes === null ? null : Buffer.from(bytes).toString());
       return { key: text(key), value: text(value), ...rest };
     };
@@ -92,38 +92,38 @@ describe("cli: lines", () => {
   });
 
   const wrong = [
-    ["[1]", "no JSON object"],
-    ["{", "no JSON"],
-    ['{"value":"\\ud800"}', '"value" has half a character'],
-    ['{"value":"a","timestamp":"yesterday"}', '"timestamp" is no time'],
-    ['{"value":"a","headers":[{"key":"k","value":1}]}', '"value" of a header is no text'],
-    ['{"valueBase64":"*"}', '"valueBase64" is no base64'],
-    ['{"value":"a","extra":1}', 'unknown member "extra"'],
-    ['{"value":"a","partition":-7}', '"partition" is no whole number'],
-    ['{"value":"a","headers":{}}', '"headers" is no list'],
+    ["[1]", "expected a JSON object"],
+    ["{", "invalid JSON"],
+    ['{"value":"\\ud800"}', '"value" contains a lone surrogate'],
+    ['{"value":"a","timestamp":"yesterday"}', '"timestamp" must be a time'],
+    ['{"value":"a","headers":[{"key":"k","value":1}]}', '"value" of a header must be a string'],
+    ['{"valueBase64":"*"}', '"valueBase64" is not valid base64'],
+    ['{"value":"a","extra":1}', 'unknown field "extra"'],
+    ['{"value":"a","partition":-7}', '"partition" must be an integer'],
+    ['{"value":"a","headers":{}}', '"headers" must be an array'],
     ['{"value":"a","headers":[{"value":"v"}]}', "a header has no name"],
   ] as const;
-  for (const [line, words] of wrong) {
-    test(`cli: a line is refused with its place (${line})`, () => {
+  for (const [line, message] of wrong) {
+    test(`cli: an invalid line is rejected with its file and line number (${line})`, () => {
       let error: unknown;
       try {
-        recordOf(encoded(line), "file:9");
+        parseLine(encoded(line), "file:9");
       } catch (caught) {
         error = caught;
       }
       expect(error).toBeInstanceOf(CommandError);
-      expect(String(error)).toContain(`file:9: ${words}`);
+      expect(String(error)).toContain(`file:9: ${message}`);
     });
   }
 });
 
-test("cli: a record cannot steer the terminal that shows it", () => {
+test("cli: control characters in records are escaped on a terminal", () => {
   const title = "a\tb \u001b]0;title\u0007\u001b[2J\u009b31m é";
-  expect(harmless(title, true)).toBe("a\tb \\x1b]0;title\\x07\\x1b[2J\\x9b31m é");
-  expect(harmless(title, false)).toBe(title);
+  expect(escapeControls(title, true)).toBe("a\tb \\x1b]0;title\\x07\\x1b[2J\\x9b31m é");
+  expect(escapeControls(title, false)).toBe(title);
 });
 
-test("cli: columns are as wide as what they show", () => {
+test("cli: table columns account for wide characters", () => {
   const rows = [
     ["日本", "7"],
     ["a", "1000"],

@@ -1,18 +1,21 @@
-// Parses the arguments, runs what they say, and turns how it ends into words and an exit code.
+// Parses the arguments, runs the command, and turns a failure into a message and an exit code.
 
 import { isatty } from "node:tty";
 import { type Command, CommanderError } from "commander";
 import { nearest } from "../base/suggestion.ts";
-import { CommandError, CommandExit, usageError } from "./failure.ts";
-import { nodeProgramOf, type Ports, programOf } from "./program.ts";
-import { talk } from "./terminal.ts";
+import { CommandError, CommandExit, usageError } from "./command_error.ts";
+import { createServeProgram, type CliDependencies, createProgram } from "./program.ts";
+import { printMessage } from "./terminal.ts";
 
-/** Of a help text that goes elsewhere than to a terminal. */
+/** Used when the output is not a terminal. */
 const helpWidth = 100;
 
-export async function parse(argv: readonly string[], ports: Ports): Promise<number> {
-  const program = startsNode(argv) ? nodeProgramOf(ports) : programOf(ports);
-  quieten(program);
+export async function parse(
+  argv: readonly string[],
+  dependencies: CliDependencies,
+): Promise<number> {
+  const program = startsNode(argv) ? createServeProgram(dependencies) : createProgram(dependencies);
+  configureErrors(program);
   try {
     if (argv[0] === "complete") {
       const { complete } = await import("./completion.ts");
@@ -20,63 +23,68 @@ export async function parse(argv: readonly string[], ports: Ports): Promise<numb
       return CommandExit.ok;
     }
     const [first, second] = argv;
-    needKnown(program, first);
-    // Commands that do something by themselves would take it for an argument too many.
+    requireKnownCommand(program, first);
+    // Commander would report a misspelled subcommand as an excess argument of its parent.
     const parent = program.commands.find((each) => each.name() === first);
-    if (parent !== undefined && parent.commands.length > 0) needKnown(parent, second);
+    if (parent !== undefined && parent.commands.length > 0) requireKnownCommand(parent, second);
     await program.parseAsync([...argv], { from: "user" });
     return CommandExit.ok;
   } catch (error) {
-    // It has said what is wrong itself.
+    // Commander has already printed the error.
     if (error instanceof CommanderError)
       return error.exitCode === 0 ? CommandExit.ok : CommandExit.usage;
     const failure =
-      error instanceof CommandError ? error : (await import("./outcome.ts")).failureOf(error);
+      error instanceof CommandError
+        ? error
+        : (await import("./error_advice.ts")).toCommandError(error);
     if (failure === null) {
-      const words = error instanceof Error ? (error.stack ?? error.message) : String(error);
-      talk(`pyralog: a bug of Pyralog; please report it\n${words}`);
+      const message = error instanceof Error ? (error.stack ?? error.message) : String(error);
+      printMessage(`pyralog: internal error; please report it\n${message}`);
       return CommandExit.bug;
     }
-    talk(`pyralog: ${failure.message}`);
-    if (failure.next !== null) talk(`  next: ${failure.next}`);
+    printMessage(`pyralog: ${failure.message}`);
+    if (failure.next !== null) printMessage(`  next: ${failure.next}`);
     return failure.code;
   }
 }
 
-/** False where it is not plain to see, or where help would name the other commands. */
+/** True only if the arguments clearly start a node. Help needs the full command tree. */
 function startsNode(argv: readonly string[]): boolean {
   const [first = "serve"] = argv;
   const isNode = first === "serve" || /^--(set|config|check-config)\b/.test(first);
   return isNode && !argv.some((each) => each === "-h" || each === "--help");
 }
 
-/** A first word that is no command would be taken for an argument of the default one. */
-function needKnown(parent: Command, word: string | undefined): void {
+/** Without this check, an unknown command would become an argument of the default command. */
+function requireKnownCommand(parent: Command, word: string | undefined): void {
   if (word === undefined || word.startsWith("-")) return;
   const names = [...parent.commands.flatMap((each) => [each.name(), ...each.aliases()]), "help"];
   if (names.includes(word)) return;
-  const near = nearest(word, names);
-  const hint = near === null ? "" : `; did you mean "${near}"?`;
-  const where = path(parent);
-  const whole = where === "pyralog" ? word : `${parent.name()} ${word}`;
-  throw usageError(`there is no command "${whole}"${hint}`, `see them: ${where} --help`);
+  const suggestion = nearest(word, names);
+  const hint = suggestion === null ? "" : `; did you mean "${suggestion}"?`;
+  const parentPath = path(parent);
+  const fullName = parentPath === "pyralog" ? word : `${parent.name()} ${word}`;
+  throw usageError(
+    `unknown command "${fullName}"${hint}`,
+    `list the commands: ${parentPath} --help`,
+  );
 }
 
-/** Errors instead of exits, in the words of the other messages. */
-function quieten(command: Command): void {
+/** Makes Commander throw instead of exiting, and formats its errors like ours. */
+function configureErrors(command: Command): void {
   command.exitOverride().configureOutput({
-    // Not process.stdout where it can be helped: its first use takes longer than all the rest.
+    // console.log, because initializing process.stdout would take longer than the whole command.
     writeOut: (text) => console.log(text.replace(/\n$/, "")),
     getOutHelpWidth: () => (isatty(1) ? process.stdout.columns : helpWidth),
     getOutHasColors: () => false,
     writeErr: (text) => process.stderr.write(text),
-    outputError: (text, write) => write(`pyralog: ${ours(text)}`),
+    outputError: (text, write) => write(`pyralog: ${rewordError(text)}`),
   });
   command.showHelpAfterError(`  next: ${path(command)} --help`);
-  for (const each of command.commands) quieten(each);
+  for (const each of command.commands) configureErrors(each);
 }
 
-function ours(text: string): string {
+function rewordError(text: string): string {
   return text
     .replace(/^error: /, "")
     .replace("unknown option", "unknown argument")

@@ -1,13 +1,14 @@
-// `pyralog produce TOPIC [VALUE...]`: each argument is a record, or else each line of standard input.
+// `pyralog produce TOPIC [VALUE...]`: sends each argument, or each line of standard input, as a
+// record.
 
 import { type Client, type Compression, compressions, type Delivered } from "../client/client.ts";
 import { deliveryMs, type Target, withClient } from "./connect.ts";
-import { CommandError, CommandExit, usageError } from "./failure.ts";
+import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes, count, milliseconds, parseCount, parsePair } from "./format.ts";
-import { linesOf } from "./lines.ts";
-import type { Patience } from "./patience.ts";
-import { needPartition } from "./topic.ts";
-import { type Format, put, talk, yaml } from "./terminal.ts";
+import { splitLines } from "./lines.ts";
+import type { WaitNotice } from "./wait_notice.ts";
+import { requirePartition } from "./topic.ts";
+import { type Format, writeOutput, printMessage, yaml } from "./terminal.ts";
 
 export interface ProduceOptions {
   readonly key?: string;
@@ -22,7 +23,7 @@ export interface ProduceOptions {
 
 type Acks = "all" | "leader" | "none";
 
-/** Kafka's numbers are understood too. */
+/** Kafka's numeric values are accepted too. */
 const acksByName: ReadonlyMap<string, Acks> = new Map([
   ["all", "all"],
   ["-1", "all"],
@@ -32,19 +33,20 @@ const acksByName: ReadonlyMap<string, Acks> = new Map([
   ["0", "none"],
 ]);
 
-export function acksOf(text: string): Acks {
+export function parseAcks(text: string): Acks {
   const acks = acksByName.get(text);
-  if (acks === undefined) throw usageError(`--acks takes all, leader or none, not "${text}"`);
+  if (acks === undefined) throw usageError(`--acks must be all, leader or none, not "${text}"`);
   return acks;
 }
 
-export function compressionOf(text: string): Compression {
+export function parseCompression(text: string): Compression {
   const found = compressions.find((each) => each === text);
-  if (found === undefined) throw usageError(`-z takes ${compressions.join(", ")}, not "${text}"`);
+  if (found === undefined)
+    throw usageError(`-z must be one of ${compressions.join(", ")}, not "${text}"`);
   return found;
 }
 
-/** Places are printed one by one up to so many; what is more is counted. */
+/** Offsets are printed for this many records. After that, only a summary is. */
 const shownMax = 10;
 
 export async function produce(
@@ -54,45 +56,47 @@ export async function produce(
   values: readonly string[],
   options: ProduceOptions,
 ): Promise<void> {
-  const acks = acksOf(options.acks);
-  const compression = compressionOf(options.compression);
+  const acks = parseAcks(options.acks);
+  const compression = parseCompression(options.compression);
   const headers = options.header.map((text) => parsePair(text, "-H"));
   const partition = options.partition === undefined ? null : parseCount(options.partition, "-p");
   const timestamp =
     options.timestamp === undefined ? null : parseCount(options.timestamp, "--timestamp");
-  const splitter = splitterOf(options);
+  const splitter = createSplitter(options);
   if (values.length === 0 && process.stdin.isTTY) {
-    talk("reading records from the keyboard, one per line; Ctrl-D ends");
+    printMessage("enter one record per line; press Ctrl-D to finish");
   }
-  const use = async (client: Client, patience: Patience): Promise<void> => {
+  const use = async (client: Client, notice: WaitNotice): Promise<void> => {
     const { partitions } = await client.admin.topic(topic);
-    patience.pause();
-    if (partition !== null) needPartition(topic, partitions.length, partition);
+    notice.pause();
+    if (partition !== null) requirePartition(topic, partitions.length, partition);
     const producer = client.producer({ acks, compression, deliveryMs });
     const source = new Source(values);
-    const tally = new Tally(format, options.quiet ?? false, (error) => source.stop(error));
-    let [read, answered] = [0, 0];
-    const letGo = (): void => {
-      process.off("SIGINT", byHand);
-      process.off("SIGTERM", byHand);
+    const report = new DeliveryReport(format, options.quiet ?? false, (error) =>
+      source.stop(error),
+    );
+    let [read, completed] = [0, 0];
+    const removeHandlers = (): void => {
+      process.off("SIGINT", interrupt);
+      process.off("SIGTERM", interrupt);
     };
-    const byHand = (): void => {
-      letGo();
-      source.stop(new CommandError(CommandExit.failed, "stopped by hand"));
-      if (answered === read) return;
+    const interrupt = (): void => {
+      removeHandlers();
+      source.stop(new CommandError(CommandExit.failed, "interrupted"));
+      if (completed === read) return;
       const { refusal } = producer;
-      const why = refusal === null ? "" : ` (${refusal.message})`;
-      const waiting = `${count(read - answered)} of ${count(read)} records wait`;
-      talk(`${waiting} for their answer${why}; Ctrl-C ends at once`);
+      const cause = refusal === null ? "" : ` (${refusal.message})`;
+      const waiting = `${count(read - completed)} of ${count(read)} records`;
+      printMessage(`${waiting} are still in flight${cause}; press Ctrl-C to exit now`);
     };
-    process.on("SIGINT", byHand);
-    process.on("SIGTERM", byHand);
+    process.on("SIGINT", interrupt);
+    process.on("SIGTERM", interrupt);
     try {
       for await (const line of source.lines()) {
         read += 1;
         const [key, value] = splitter(line, read);
         const sentMs = performance.now();
-        if (answered === read - 1) patience.again();
+        if (completed === read - 1) notice.restart();
         producer.enqueue(
           {
             topic,
@@ -103,26 +107,27 @@ export async function produce(
             ...(timestamp === null ? {} : { timestamp }),
           },
           (error, delivered) => {
-            answered += 1;
-            if (answered === read) patience.pause();
-            else patience.again();
-            // What failed will fail again: a person wants to know before the end of a long input.
+            completed += 1;
+            if (completed === read) notice.pause();
+            else notice.restart();
+            // Later records would probably fail too, so stop instead of reading a long input to its
+            // end.
             if (error !== null) source.stop(error);
-            if (delivered !== null) tally.add(delivered, value, performance.now() - sentMs);
+            if (delivered !== null) report.add(delivered, value, performance.now() - sentMs);
           },
         );
         await producer.room();
-        await tally.printed();
+        await report.flush();
       }
     } catch (error) {
       source.stop(error);
     }
     await producer.flush();
-    letGo();
-    await tally.printed();
-    tally.close();
+    removeHandlers();
+    await report.flush();
+    report.close();
     if (source.failure === null) return;
-    talk(`${count(tally.records)} of ${count(read)} records are stored`);
+    printMessage(`${count(report.records)} of ${count(read)} records were stored`);
     throw source.failure;
   };
   await withClient(target, use, { writes: true });
@@ -130,20 +135,20 @@ export async function produce(
 
 const encoder = new TextEncoder();
 
-/** The records to be, until somebody stops them. */
+/** The input lines, which can be stopped early. */
 class Source {
   readonly #values: readonly string[];
   readonly #reader: ReadableStreamDefaultReader<Uint8Array> | null;
-  /** Why it was stopped first. */
+  /** The first reason for stopping. */
   failure: Error | null = null;
 
-  /** Without `values`: the lines of standard input. */
+  /** Reads standard input if `values` is empty. */
   constructor(values: readonly string[]) {
     this.#values = values;
     this.#reader = values.length > 0 ? null : Bun.stdin.stream().getReader();
   }
 
-  /** Also while a line is waited for. */
+  /** Also interrupts a pending read. */
   stop(reason: unknown): void {
     this.failure ??= reason instanceof Error ? reason : new Error(String(reason));
     void this.#reader?.cancel();
@@ -153,7 +158,7 @@ class Source {
     const all =
       this.#reader === null
         ? this.#values.map((each) => encoder.encode(each))
-        : linesOf(this.#chunks(this.#reader));
+        : splitLines(this.#chunks(this.#reader));
     for await (const line of all) {
       if (this.failure !== null) return;
       yield line;
@@ -174,22 +179,22 @@ type Splitter = (
   number: number,
 ) => readonly [key: Uint8Array | string | null, value: Uint8Array];
 
-function splitterOf({ key, delimiter }: ProduceOptions): Splitter {
+function createSplitter({ key, delimiter }: ProduceOptions): Splitter {
   if (delimiter === undefined) return (line) => [key ?? null, line];
-  const between = encoder.encode(delimiter);
+  const separator = encoder.encode(delimiter);
   return (line, number) => {
-    const at = Buffer.from(line.buffer, line.byteOffset, line.length).indexOf(between);
-    if (at >= 0) return [line.subarray(0, at), line.subarray(at + between.length)];
+    const at = Buffer.from(line.buffer, line.byteOffset, line.length).indexOf(separator);
+    if (at >= 0) return [line.subarray(0, at), line.subarray(at + separator.length)];
     throw new CommandError(
       CommandExit.failed,
       `line ${number} has no "${delimiter}" between key and value`,
-      "leave -K out, or say another delimiter",
+      "omit -K, or use another delimiter",
     );
   };
 }
 
-/** What became of the records: printed as soon as it is known while it is little, and summed up. */
-class Tally {
+/** Prints each delivery as it is acknowledged, and a summary if there are many. */
+class DeliveryReport {
   readonly #format: Format;
   readonly #quiet: boolean;
   readonly #onFailure: (error: unknown) => void;
@@ -200,7 +205,7 @@ class Tally {
   #bytes = 0;
   records = 0;
 
-  /** `onFailure` is told when nothing can be printed. */
+  /** `onFailure` is called if writing the output fails. */
   constructor(format: Format, quiet: boolean, onFailure: (error: unknown) => void) {
     this.#format = format;
     this.#quiet = quiet;
@@ -213,24 +218,24 @@ class Tally {
     this.#bytes += value.length;
     if (this.#quiet) return;
     const { topic, partition, offset } = delivered;
-    if (this.#format === "json") this.#say(`${JSON.stringify(delivered)}\n`);
-    else if (this.#format === "yaml") this.#say(`---\n${yaml(delivered)}\n`);
+    if (this.#format === "json") this.#print(`${JSON.stringify(delivered)}\n`);
+    else if (this.#format === "yaml") this.#print(`---\n${yaml(delivered)}\n`);
     else if (this.records <= shownMax) {
       const size = bytes(value.length);
-      this.#say(`${topic}/${partition} @ ${offset}   ${size}   ${milliseconds(ms)} ms\n`);
+      this.#print(`${topic}/${partition} @ ${offset}   ${size}   ${milliseconds(ms)} ms\n`);
     }
   }
 
-  /** What is known of one batch is written at once. */
-  #say(text: string): void {
-    if (this.#text === "") queueMicrotask(() => void this.printed());
+  /** Buffers the output so that a whole batch takes one write. */
+  #print(text: string): void {
+    if (this.#text === "") queueMicrotask(() => void this.flush());
     this.#text += text;
   }
 
-  /** Resolves when all that was said is written, or cannot be. */
-  printed(): Promise<void> {
+  /** Resolves when the buffered output has been written, or has failed. */
+  flush(): Promise<void> {
     if (this.#text !== "") {
-      this.#written = put(this.#text).catch(this.#onFailure);
+      this.#written = writeOutput(this.#text).catch(this.#onFailure);
       this.#text = "";
     }
     return this.#written;
@@ -240,7 +245,7 @@ class Tally {
     if (this.records <= shownMax || this.#quiet) return;
     const ms = performance.now() - this.#started;
     const rate = (this.records / Math.max(ms, 1)) * 1000;
-    talk(
+    printMessage(
       `${count(this.records)} records · ${bytes(this.#bytes)} · ${this.#partitions.size} partitions · ` +
         `${milliseconds(ms)} ms · ${count(rate)}/s`,
     );

@@ -1,18 +1,18 @@
-// Profiles: named clusters, kept in profiles.toml of the user's configuration folder
-// ($XDG_CONFIG_HOME/pyralog or ~/.config/pyralog), one of them current.
+// Profiles are named connection settings. They are stored in profiles.toml under
+// $XDG_CONFIG_HOME/pyralog or ~/.config/pyralog, along with the name of the current one.
 
 import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { homedir } from "node:os";
 import { dirname, join, resolve } from "node:path";
 import { nearest } from "../base/suggestion.ts";
-import { CommandError, CommandExit, usageError } from "./failure.ts";
-import { type Format, put, show, talk } from "./terminal.ts";
+import { CommandError, CommandExit, usageError } from "./command_error.ts";
+import { type Format, writeOutput, show, printMessage } from "./terminal.ts";
 
 export interface Profile {
   readonly name: string;
   readonly bootstrap: readonly string[];
   readonly tls: boolean;
-  /** File with the certificates that are trusted; null = those of the system. */
+  /** File of trusted CA certificates, or null for the system's. */
   readonly ca: string | null;
 }
 
@@ -21,7 +21,7 @@ export interface Profiles {
   readonly all: readonly Profile[];
 }
 
-/** A container may run under a number that is nobody's; such a user has no home. */
+/** A container may run with a user id that has no passwd entry, and so no home directory. */
 function home(): string {
   try {
     return homedir();
@@ -39,8 +39,8 @@ function isTable(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-function wrong(path: string, words: string): CommandError {
-  return usageError(`${path}: ${words}`, `mend the file, or remove it`);
+function invalidFile(path: string, message: string): CommandError {
+  return usageError(`${path}: ${message}`, `fix or remove the file`);
 }
 
 export function readProfiles(): Profiles {
@@ -50,23 +50,25 @@ export function readProfiles(): Profiles {
   try {
     table = Bun.TOML.parse(readFileSync(path, "utf8"));
   } catch (error) {
-    throw wrong(path, error instanceof Error ? error.message : String(error));
+    throw invalidFile(path, error instanceof Error ? error.message : String(error));
   }
-  if (!isTable(table)) throw wrong(path, "is no table");
+  if (!isTable(table)) throw invalidFile(path, "expected a table");
   const { current, profile } = table;
   const all = Object.entries(isTable(profile) ? profile : {}).map(([name, value]) => {
-    if (!isTable(value)) throw wrong(path, `profile.${name} is no table`);
+    if (!isTable(value)) throw invalidFile(path, `profile.${name} must be a table`);
     const { bootstrap, tls = false, ca = null } = value;
-    if (!Array.isArray(bootstrap)) throw wrong(path, `profile.${name}.bootstrap is no list`);
+    if (!Array.isArray(bootstrap))
+      throw invalidFile(path, `profile.${name}.bootstrap must be an array`);
     if (typeof tls !== "boolean")
-      throw wrong(path, `profile.${name}.tls is neither true nor false`);
-    if (ca !== null && typeof ca !== "string") throw wrong(path, `profile.${name}.ca is no path`);
+      throw invalidFile(path, `profile.${name}.tls must be true or false`);
+    if (ca !== null && typeof ca !== "string")
+      throw invalidFile(path, `profile.${name}.ca must be a path`);
     return { name, bootstrap: bootstrap.map(String), tls, ca };
   });
   return { current: typeof current === "string" ? current : null, all };
 }
 
-/** JSON's strings are TOML's basic strings for the text that names and addresses are made of. */
+/** For names, addresses and paths, a JSON string is also a valid TOML basic string. */
 function writeProfiles({ current, all }: Profiles): void {
   const path = profilesPath();
   const parts = all.map(({ name, bootstrap, tls, ca }) => {
@@ -75,35 +77,35 @@ function writeProfiles({ current, all }: Profiles): void {
     const trusted = ca === null ? "" : `ca = ${JSON.stringify(ca)}\n`;
     return `[profile.${JSON.stringify(name)}]\nbootstrap = [${addresses}]\n${secure}${trusted}`;
   });
-  const head = current === null ? "" : `current = ${JSON.stringify(current)}\n\n`;
+  const header = current === null ? "" : `current = ${JSON.stringify(current)}\n\n`;
   mkdirSync(dirname(path), { recursive: true });
-  const fresh = `${path}.${process.pid}`;
-  writeFileSync(fresh, head + parts.join("\n"));
-  renameSync(fresh, path);
+  const temporary = `${path}.${process.pid}`;
+  writeFileSync(temporary, header + parts.join("\n"));
+  renameSync(temporary, path);
 }
 
-/** @throws CommandError when there is none of that name. */
+/** @throws CommandError if the profile does not exist. */
 export function profileNamed(name: string, { all }: Profiles = readProfiles()): Profile {
   const found = all.find((each) => each.name === name);
   if (found !== undefined) return found;
-  const near = nearest(
+  const suggestion = nearest(
     name,
     all.map((each) => each.name),
   );
-  const hint = near === null ? "" : ` Did you mean "${near}"?`;
+  const hint = suggestion === null ? "" : ` Did you mean "${suggestion}"?`;
   const next = `pyralog profile create ${name} -b HOST:PORT`;
-  throw new CommandError(CommandExit.notFound, `there is no profile "${name}".${hint}`, next);
+  throw new CommandError(CommandExit.notFound, `unknown profile "${name}".${hint}`, next);
 }
 
 export async function list(format: Format): Promise<void> {
   const { current, all } = readProfiles();
   const rows = all.map((each) => ({ ...each, current: each.name === current }));
   await show(format, rows, rows, [
-    { head: "PROFILE", value: ({ name }) => name },
-    { head: "CURRENT", value: (row) => (row.current ? "*" : "") },
-    { head: "BOOTSTRAP", value: ({ bootstrap }) => bootstrap.join(",") },
-    { head: "TLS", value: ({ tls }) => String(tls), wide: true },
-    { head: "CA", value: ({ ca }) => ca ?? "", wide: true },
+    { header: "PROFILE", value: ({ name }) => name },
+    { header: "CURRENT", value: (row) => (row.current ? "*" : "") },
+    { header: "BOOTSTRAP", value: ({ bootstrap }) => bootstrap.join(",") },
+    { header: "TLS", value: ({ tls }) => String(tls), wide: true },
+    { header: "CA", value: ({ ca }) => ca ?? "", wide: true },
   ]);
 }
 
@@ -115,21 +117,22 @@ export interface NewProfile {
 }
 
 export function create(name: string, { bootstrap, tls, tlsCa }: NewProfile): void {
-  if (bootstrap === undefined) throw usageError("a profile needs addresses", "say -b HOST:PORT");
-  if (!/^[\w.-]+$/.test(name)) throw usageError(`"${name}" is no name: letters, digits, . _ -`);
+  if (bootstrap === undefined) throw usageError("a profile needs addresses", "use -b HOST:PORT");
+  if (!/^[\w.-]+$/.test(name))
+    throw usageError(`invalid profile name "${name}": use letters, digits, '.', '_' and '-'`);
   const { all } = readProfiles();
   const others = all.filter((each) => each.name !== name);
   const ca = tlsCa === undefined ? null : resolve(tlsCa);
-  const made = { name, bootstrap: bootstrap.split(","), tls: tls === true || ca !== null, ca };
-  writeProfiles({ current: name, all: [...others, made] });
-  talk(`profile "${name}" is written and current`);
+  const profile = { name, bootstrap: bootstrap.split(","), tls: tls === true || ca !== null, ca };
+  writeProfiles({ current: name, all: [...others, profile] });
+  printMessage(`saved and selected profile "${name}"`);
 }
 
 export function use(name: string): void {
   const profiles = readProfiles();
   profileNamed(name, profiles);
   writeProfiles({ ...profiles, current: name });
-  talk(`profile "${name}" is current`);
+  printMessage(`selected profile "${name}"`);
 }
 
 export function remove(name: string): void {
@@ -137,7 +140,7 @@ export function remove(name: string): void {
   profileNamed(name, profiles);
   const current = profiles.current === name ? null : profiles.current;
   writeProfiles({ current, all: profiles.all.filter((each) => each.name !== name) });
-  talk(`profile "${name}" is gone`);
+  printMessage(`deleted profile "${name}"`);
 }
 
 export async function current(): Promise<void> {
@@ -145,9 +148,9 @@ export async function current(): Promise<void> {
   if (name === null) {
     throw new CommandError(
       CommandExit.notFound,
-      "no profile is current",
+      "no profile is selected",
       "pyralog profile use NAME",
     );
   }
-  await put(`${name}\n`);
+  await writeOutput(`${name}\n`);
 }

@@ -1,22 +1,22 @@
-// The tree of commands with their options and examples. Only this is loaded for `--help`: what a
-// command does is behind the `import()` of its action.
+// The command tree with its options and examples. Each action imports its implementation lazily, so
+// `--help` loads only this file.
 
 import { Command, Option } from "commander";
-import type { ConfigurationDoor } from "./config.ts";
+import type { ConfigService } from "./config.ts";
 import type { Target } from "./connect.ts";
-import { devFolder } from "./dev_socket.ts";
-import { type Format, formatOf } from "./terminal.ts";
+import { devDirectory } from "./dev_socket.ts";
+import { type Format, parseFormat } from "./terminal.ts";
 
-/** What the command line gets from whoever puts the executable together. */
-export interface Ports {
+/** What the CLI needs from the rest of the executable. Supplied by main.ts. */
+export interface CliDependencies {
   readonly version: string;
-  /** Runs a node; ends the process. */
+  /** Runs a node, and exits the process when it stops. */
   serve(options: {
     readonly configFile: string | null;
     readonly set: readonly string[];
   }): Promise<void>;
-  configuration(): Promise<ConfigurationDoor>;
-  /** Starts this program again, in a process of its own. */
+  configuration(): Promise<ConfigService>;
+  /** The command line that runs this program, for spawning child processes. */
   readonly command: readonly string[];
 }
 
@@ -28,7 +28,7 @@ function collect(value: string, before: readonly string[]): readonly string[] {
   return [...before, value];
 }
 
-function many(flags: string, description: string): Option {
+function repeatable(flags: string, description: string): Option {
   return new Option(flags, description).default([], "none").argParser(collect);
 }
 
@@ -41,71 +41,75 @@ function globals(command: Command): Global {
 }
 
 function format(command: Command): Format {
-  return formatOf(globals(command).output);
+  return parseFormat(globals(command).output);
 }
 
-const yes = ["-y, --yes", "do not ask"] as const;
-const where = "earliest, latest, offset:N, last:N, -5m or 2026-01-31T10:00:00Z";
+const yes = ["-y, --yes", "skip the confirmation prompt"] as const;
+const positionHelp = "earliest, latest, offset:N, last:N, -5m or 2026-01-31T10:00:00Z";
 
-/** The command that starts a node, alone: making the whole tree would take a part of every start. */
-export function nodeProgramOf(ports: Ports): Command {
+/**
+ * A program with only the `serve` command, because building the full tree would slow node startup.
+ */
+export function createServeProgram(dependencies: CliDependencies): Command {
   const program = new Command("pyralog")
-    .description("A distributed log in one executable that speaks the Kafka protocol.")
-    .version(`pyralog ${ports.version}`, "-v, --version", "print the version")
-    .option("-b, --bootstrap <addresses>", "nodes to begin with, host:port,... (PYRALOG_BOOTSTRAP)")
-    .option("--profile <name>", "a cluster by its profile (PYRALOG_PROFILE)")
-    .option("--tls", "speak TLS, trusting the system's certificates")
-    .option("--tls-ca <file>", "speak TLS, trusting the certificates of the file")
+    .description("A Kafka-compatible distributed log in a single executable.")
+    .version(`pyralog ${dependencies.version}`, "-v, --version", "print the version")
+    .option("-b, --bootstrap <addresses>", "bootstrap servers as host:port,... (PYRALOG_BOOTSTRAP)")
+    .option("--profile <name>", "connection profile to use (PYRALOG_PROFILE)")
+    .option("--tls", "connect with TLS, trusting the system's CAs")
+    .option("--tls-ca <file>", "connect with TLS, trusting the CAs in this file")
     .option("-o, --output <format>", "table, wide, json or yaml")
     .configureHelp({ showGlobalOptions: true, sortSubcommands: false })
-    .helpOption("-h, --help", "print this text");
+    .helpOption("-h, --help", "show help");
   examples(
     program,
-    "pyralog                                    one node on loopback, data in ./pyralog-data",
-    "pyralog --config node.toml                 a node as the file says",
+    "pyralog                                    start a node on loopback, data in ./pyralog-data",
+    "pyralog --config node.toml                 start a node from a configuration file",
     "pyralog topic create orders -p 3",
     "echo '{\"id\":1}' | pyralog produce orders -k c-42",
     "pyralog tail orders",
   );
-  program.commandsGroup("A node:");
-  serve(program, ports);
+  program.commandsGroup("Running nodes:");
+  serve(program, dependencies);
   return program;
 }
 
-export function programOf(ports: Ports): Command {
-  const program = nodeProgramOf(ports);
-  dev(program, ports);
-  config(program, ports);
+export function createProgram(dependencies: CliDependencies): Command {
+  const program = createServeProgram(dependencies);
+  dev(program, dependencies);
+  config(program, dependencies);
   program.commandsGroup("Records:");
   produce(program);
   consume(program);
   transfer(program);
-  program.commandsGroup("A cluster:");
+  program.commandsGroup("Administration:");
   topic(program);
   group(program);
   cluster(program);
   health(program);
   bench(program);
-  program.commandsGroup("This program:");
+  program.commandsGroup("Other:");
   profile(program);
   program
     .command("completion")
-    .description("print the completion script of a shell")
+    .description("print a shell completion script")
     .argument("<shell>", "bash, zsh or fish")
     .action(async (shell: string) => (await import("./completion.ts")).printScript(shell));
   program.command("version").description("print the version");
-  const help = program.createCommand("help").argument("[command]").helpGroup("This program:");
-  program.addHelpCommand(help.description("print the help of a command"));
+  const help = program.createCommand("help").argument("[command]").helpGroup("Other:");
+  program.addHelpCommand(help.description("show help for a command"));
   return program;
 }
 
-function serve(program: Command, ports: Ports): void {
+function serve(program: Command, dependencies: CliDependencies): void {
   const command = program
     .command("serve", { isDefault: true })
-    .description("start a node (what happens without a command)")
+    .description("start a node (the default command)")
     .option("--config <file>", "read the configuration from FILE (TOML)")
-    .addOption(many("--set <section.key=value>", "set one value; wins over file and environment"))
-    .option("--check-config", "only check the configuration");
+    .addOption(
+      repeatable("--set <section.key=value>", "override a setting from the file or environment"),
+    )
+    .option("--check-config", "validate the configuration and exit");
   command.action(async () => {
     const {
       config: file = null,
@@ -116,65 +120,62 @@ function serve(program: Command, ports: Ports): void {
       set: readonly string[];
       checkConfig?: boolean;
     }>();
-    if (checkConfig !== true) return ports.serve({ configFile: file, set });
-    (await import("./config.ts")).check(await ports.configuration(), file, { set });
+    if (checkConfig !== true) return dependencies.serve({ configFile: file, set });
+    (await import("./config.ts")).check(await dependencies.configuration(), file, { set });
   });
   examples(command, "pyralog serve --config node.toml --set server.bind_addr=127.0.0.1:9093");
 }
 
-function dev(program: Command, ports: Ports): void {
+function dev(program: Command, dependencies: CliDependencies): void {
   const parent = program
     .command("dev")
-    .description("a cluster on this machine to try things with")
-    .option(
-      "--nodes <count>",
-      "how many processes; by default as many as there are, or one; more join those",
-    )
-    .option("--dir <path>", "where it keeps everything", devFolder)
-    .option("--fresh", "begin without what is there");
+    .description("run a local development cluster")
+    .option("--nodes <count>", "number of nodes (default: the existing cluster's size, or 1)")
+    .option("--dir <path>", "data directory", devDirectory)
+    .option("--fresh", "delete existing data first");
   examples(
     parent,
-    "pyralog dev                 one node, until Ctrl-C; a port in use moves to the next",
+    "pyralog dev                 run one node until Ctrl-C",
     "pyralog dev kill 1          from another terminal; then: pyralog dev start 1",
   );
   parent.action(async () =>
-    (await import("./dev.ts")).dev(ports.command, ports.version, parent.opts()),
+    (await import("./dev.ts")).dev(dependencies.command, dependencies.version, parent.opts()),
   );
   const dir = (): string => parent.opts<{ readonly dir: string }>().dir;
-  const state = parent.command("status").description("the nodes and what they do");
+  const state = parent.command("status").description("show the state of each node");
   state.action(async () => (await import("./dev_control.ts")).status(dir(), format(state)));
   for (const [name, description] of [
-    ["kill", "end a node at once, as a crash does"],
-    ["start", "start a node again"],
-    ["pause", "let a node stand still"],
-    ["resume", "let it go on"],
-    ["stop", "stop a node, or without a number all of them"],
+    ["kill", "crash a node (SIGKILL)"],
+    ["start", "restart a stopped or killed node"],
+    ["pause", "suspend a node (SIGSTOP)"],
+    ["resume", "resume a paused node"],
+    ["stop", "gracefully stop a node, or the whole cluster"],
   ] as const) {
     const argument = name === "stop" ? "[node]" : "<node>";
-    const command = parent.command(name).description(description).argument(argument, "its number");
+    const command = parent.command(name).description(description).argument(argument, "node id");
     command.action(async (node: string | undefined) =>
-      (await import("./dev_control.ts")).deed(dir(), name, node),
+      (await import("./dev_control.ts")).runAction(dir(), name, node),
     );
   }
-  const cut = parent
+  const isolate = parent
     .command("partition")
-    .description("cut a node off from others, as a broken network does")
-    .argument("<node>", "its number")
-    .option("--from <nodes>", "1,2,...; by default all others");
-  cut.action(async (node: string) => {
+    .description("isolate a node with a simulated network partition")
+    .argument("<node>", "node id")
+    .option("--from <nodes>", "comma-separated node ids (default: all other nodes)");
+  isolate.action(async (node: string) => {
     const { partition } = await import("./dev_control.ts");
-    await partition(dir(), node, cut.opts<{ from?: string }>().from);
+    await partition(dir(), node, isolate.opts<{ from?: string }>().from);
   });
-  const heal = parent.command("heal").description("let all nodes hear each other again");
+  const heal = parent.command("heal").description("remove all simulated network partitions");
   heal.action(async () => (await import("./dev_control.ts")).heal(dir()));
   const wipe = parent
     .command("clean")
-    .description("delete what is kept")
+    .description("delete the dev cluster's data")
     .option(...yes);
   wipe.action(async () => (await import("./dev.ts")).wipe(dir(), wipe.opts()));
 }
 
-function config(program: Command, ports: Ports): void {
+function config(program: Command, dependencies: CliDependencies): void {
   const parent = program
     .command("config")
     .description("write, check and show a node's configuration");
@@ -186,56 +187,60 @@ function config(program: Command, ports: Ports): void {
   );
   const init = parent
     .command("init")
-    .description("write a file with every key and its meaning")
-    .argument("[file]", 'where to; "-" prints it', "node.toml")
-    .option("--force", "write over a file that is there");
+    .description("write a documented configuration file")
+    .argument("[file]", 'output file, or "-" for standard output', "node.toml")
+    .option("--force", "overwrite an existing file");
   init.action(async (file: string) => {
     const { init: write } = await import("./config.ts");
-    await write(await ports.configuration(), file, init.opts());
+    await write(await dependencies.configuration(), file, init.opts());
   });
   const check = parent
     .command("check")
-    .description("say whether a node would start with it")
-    .argument("[file]", "TOML; without it the environment and --set alone")
-    .addOption(many("--set <section.key=value>", "set one value"));
+    .description("validate a configuration")
+    .argument("[file]", "TOML file (default: use only the environment and --set)")
+    .addOption(repeatable("--set <section.key=value>", "override a setting"));
   check.action(async (file: string | undefined) => {
-    const { check: judge } = await import("./config.ts");
-    judge(await ports.configuration(), file ?? null, check.opts<{ set: readonly string[] }>());
+    const { check: validate } = await import("./config.ts");
+    validate(
+      await dependencies.configuration(),
+      file ?? null,
+      check.opts<{ set: readonly string[] }>(),
+    );
   });
   parent
     .command("schema")
     .description("print the JSON schema of the file, for editors")
-    .action(async () => (await import("./config.ts")).showSchema(await ports.configuration()));
+    .action(async () =>
+      (await import("./config.ts")).showSchema(await dependencies.configuration()),
+    );
   const show = parent
     .command("show")
-    .description("every value that a node would use")
-    .argument("[file]", "TOML; without it the environment and --set alone")
-    .addOption(many("--set <section.key=value>", "set one value"))
-    .option("--origin", "where each value comes from")
-    .option("--changed", "only what somebody has set");
+    .description("show the effective configuration")
+    .argument("[file]", "TOML file (default: use only the environment and --set)")
+    .addOption(repeatable("--set <section.key=value>", "override a setting"))
+    .option("--origin", "show the source of each value")
+    .option("--changed", "show only values that are set explicitly");
   show.action(async (file: string | undefined) => {
     const { showConfig } = await import("./config.ts");
     const options = show.opts<{ set: readonly string[]; origin?: boolean; changed?: boolean }>();
-    await showConfig(await ports.configuration(), format(show), file ?? null, options);
+    await showConfig(await dependencies.configuration(), format(show), file ?? null, options);
   });
 }
 
 function produce(program: Command): void {
   const command = program
     .command("produce")
-    .description(
-      "send records: the arguments, or the lines of standard input, byte for byte; an empty line is an empty record",
-    )
+    .description("produce one record per argument or line of standard input")
     .argument("<topic>")
-    .argument("[values...]", "a record each")
-    .option("-k, --key <key>", "key of every record")
-    .option("-K, --delimiter <text>", "each line is KEY, this text, VALUE")
-    .addOption(many("-H, --header <name=value>", "a header of every record"))
-    .option("-p, --partition <number>", "by default the key decides")
-    .option("--timestamp <ms>", "milliseconds since 1970; by default now")
-    .option("--acks <whose>", "all, leader or none", "all")
+    .argument("[values...]", "record values (default: read standard input)")
+    .option("-k, --key <key>", "key for all records")
+    .option("-K, --delimiter <text>", "split each line into key and value at this delimiter")
+    .addOption(repeatable("-H, --header <name=value>", "add a header to all records (repeatable)"))
+    .option("-p, --partition <number>", "target partition (default: chosen by key)")
+    .option("--timestamp <ms>", "timestamp in epoch milliseconds (default: now)")
+    .option("--acks <level>", "all, leader or none", "all")
     .option("-z, --compression <codec>", "none, gzip or zstd", "none")
-    .option("-q, --quiet", "do not say where the records went");
+    .option("-q, --quiet", "do not print the offsets");
   command.action(async (name: string, values: readonly string[]) => {
     const { produce: send } = await import("./produce.ts");
     await send(globals(command), format(command), name, values, command.opts());
@@ -251,21 +256,24 @@ function produce(program: Command): void {
 function consume(program: Command): void {
   const command = program
     .command("consume")
-    .description("print records, by default to the end")
+    .description("print records up to the end of a topic")
     .argument("<topics...>", "TOPIC or TOPIC/PARTITION")
-    .option("--from <where>", where, "earliest")
-    .option("-f, --follow", "go on when the end is reached");
+    .option("--from <position>", positionHelp, "earliest")
+    .option("-f, --follow", "keep waiting for new records");
   const tail = program
     .command("tail")
-    .description("print the last records and follow")
+    .description("print the latest records and wait for new ones")
     .argument("<topics...>")
-    .option("--from <where>", "as in consume", "last:10");
+    .option("--from <position>", positionHelp, "last:10");
   for (const each of [command, tail]) {
     each
-      .option("-p, --partition <number>", "one partition")
-      .option("-n, --number <count>", "end after so many records")
-      .option("--format <text>", "%t topic, %p partition, %o offset, %k key, %s value, %T time, %h")
-      .option("--raw", "values alone, byte for byte, a newline after each");
+      .option("-p, --partition <number>", "read only this partition")
+      .option("-n, --number <count>", "exit after this many records")
+      .option(
+        "--format <text>",
+        "%t topic, %p partition, %o offset, %k key, %s value, %T time, %h headers",
+      )
+      .option("--raw", "print only the raw values, one per line");
     each.action(async (topics: readonly string[]) => {
       const { consume: read } = await import("./consume.ts");
       const follow = each === tail ? { follow: true } : {};
@@ -281,38 +289,44 @@ function consume(program: Command): void {
 }
 
 function transfer(program: Command): void {
-  const out = program
+  const exportCommand = program
     .command("export")
-    .description("write the records of a topic as NDJSON")
+    .description("export a topic's records as NDJSON")
     .argument("<topic>")
-    .option("--from <where>", "as in consume", "earliest")
-    .option("-p, --partition <number>", "one partition")
-    .option("--file <path>", "by default standard output");
-  out.action(async (name: string) => {
+    .option("--from <position>", positionHelp, "earliest")
+    .option("-p, --partition <number>", "export only this partition")
+    .option("--file <path>", "output file (default: standard output)");
+  exportCommand.action(async (name: string) => {
     const { exportTopic } = await import("./transfer.ts");
-    await exportTopic(globals(out), name, out.opts());
+    await exportTopic(globals(exportCommand), name, exportCommand.opts());
   });
   examples(
-    out,
+    exportCommand,
     "pyralog export orders > orders.ndjson",
-    'a line: {"topic":"orders","partition":1,"offset":0,"timestamp":1700000000123,"key":"k","value":"v"}',
+    'output: {"topic":"orders","partition":1,"offset":0,"timestamp":1700000000123,"key":"k","value":"v"}',
   );
-  const back = program
+  const importCommand = program
     .command("import")
-    .description("send NDJSON lines to a topic, as export or the HTTP API gives them")
+    .description("import NDJSON records written by export or the HTTP API")
     .argument("<topic>")
-    .argument("[file]", "by default standard input")
+    .argument("[file]", "input file (default: standard input)")
     .option("-z, --compression <codec>", "none, gzip or zstd", "none")
-    .option("--keep-partitions", "to the partition that the line names; else the key decides");
-  back.action(async (name: string, file: string | undefined) => {
+    .option("--keep-partitions", "keep each record's partition instead of partitioning by key");
+  importCommand.action(async (name: string, file: string | undefined) => {
     const { importTopic } = await import("./transfer.ts");
-    await importTopic(globals(back), name, file, back.opts());
+    await importTopic(globals(importCommand), name, file, importCommand.opts());
   });
-  examples(back, "pyralog import orders orders.ndjson", "zcat all.gz | pyralog import orders");
+  examples(
+    importCommand,
+    "pyralog import orders orders.ndjson",
+    "zcat all.gz | pyralog import orders",
+  );
 }
 
 function topic(program: Command): void {
-  const parent = program.command("topic").description("topics, their partitions and settings");
+  const parent = program
+    .command("topic")
+    .description("manage topics, partitions and topic configs");
   examples(
     parent,
     "pyralog topic create orders -p 3 -c retention.ms=86400000",
@@ -322,69 +336,69 @@ function topic(program: Command): void {
   const list = parent
     .command("list")
     .alias("ls")
-    .description("all topics")
-    .option("--internal", "with those of the cluster itself");
+    .description("list topics")
+    .option("--internal", "include internal topics");
   list.action(async () =>
     (await import("./topic.ts")).list(globals(list), format(list), list.opts()),
   );
   const create = parent
     .command("create")
-    .description("make topics")
+    .description("create topics")
     .argument("<names...>")
-    .option("-p, --partitions <count>", "by default the cluster's setting")
-    .option("-r, --replicas <count>", "by default the cluster's setting")
-    .addOption(many("-c, --config <name=value>", "a setting"))
-    .option("--if-not-exists", "leave those that exist as they are")
-    .option("--dry-run", "only check");
+    .option("-p, --partitions <count>", "number of partitions (default: the cluster's)")
+    .option("-r, --replicas <count>", "replication factor (default: the cluster's)")
+    .addOption(repeatable("-c, --config <name=value>", "topic config (repeatable)"))
+    .option("--if-not-exists", "skip topics that already exist")
+    .option("--dry-run", "validate without creating");
   create.action(async (names: readonly string[]) =>
     (await import("./topic.ts")).create(globals(create), format(create), names, create.opts()),
   );
   const describe = parent
     .command("describe")
-    .description("partitions of a topic")
+    .description("show a topic's partitions, leaders and offsets")
     .argument("<topic>");
   describe.action(async (name: string) =>
     (await import("./topic.ts")).describe(globals(describe), format(describe), name),
   );
   const settings = parent
     .command("config")
-    .description("show or change the settings of a topic")
+    .description("show or alter a topic's configs")
     .argument("<topic>")
-    .addOption(many("--set <name=value>", "change a setting"))
-    .addOption(many("--unset <name>", "back to the default"))
-    .option("--all", "show all settings also after a change");
+    .addOption(repeatable("--set <name=value>", "set a config (repeatable)"))
+    .addOption(repeatable("--unset <name>", "reset a config to its default (repeatable)"))
+    .option("--all", "after a change, show all configs");
   settings.action(async (name: string) =>
     (await import("./topic.ts")).config(globals(settings), format(settings), name, settings.opts()),
   );
-  topicSizes(parent);
+  topicDataCommands(parent);
 }
 
-/** What changes how much a topic holds, and where. */
-function topicSizes(parent: Command): void {
+/** The subcommands that add, move or delete data. */
+function topicDataCommands(parent: Command): void {
   const grow = parent
     .command("add-partitions")
-    .description("raise the number of partitions")
+    .description("increase a topic's partition count")
     .argument("<topic>")
-    .argument("<count>", "the number afterwards");
+    .argument("<count>", "new total number of partitions");
   grow.action(async (name: string, count: string) =>
     (await import("./topic.ts")).addPartitions(globals(grow), name, count),
   );
   const move = parent
     .command("move")
-    .description("have a partition lie on other nodes")
+    .description("reassign a partition to other nodes")
     .argument("<topic/partition>")
-    .requiredOption("--to <nodes>", "1,2,...: who keeps copies, the preferred leader first")
+    .requiredOption("--to <nodes>", "comma-separated replica node ids, preferred leader first")
     .option(...yes);
-  move.action(async (place: string) =>
-    (await import("./topic.ts")).move(globals(move), place, move.opts()),
+  move.action(async (target: string) =>
+    (await import("./topic.ts")).move(globals(move), target, move.opts()),
   );
   examples(move, "pyralog topic move orders/0 --to 1,2,3");
   const trim = parent
     .command("trim")
-    .description("delete the oldest records")
+    .description("delete records before an offset")
     .argument("<topic>")
-    .option("-p, --partition <number>", "by default all")
-    .requiredOption("--before <offset>", 'first offset that is kept, or "end"')
+    .option("-p, --partition <number>", "trim only this partition")
+    .requiredOption("--before <offset>", 'first offset to keep, or "end"')
     .option(...yes);
   trim.action(async (name: string) =>
     (await import("./topic.ts")).trim(globals(trim), format(trim), name, trim.opts()),
@@ -392,9 +406,9 @@ function topicSizes(parent: Command): void {
   const remove = parent
     .command("delete")
     .alias("rm")
-    .description("delete topics with their records")
+    .description("delete topics and their records")
     .argument("<topics...>")
-    .option("--if-exists", "pass over those that do not exist")
+    .option("--if-exists", "skip topics that do not exist")
     .option(...yes);
   remove.action(async (names: readonly string[]) =>
     (await import("./topic.ts")).remove(globals(remove), names, remove.opts()),
@@ -402,24 +416,24 @@ function topicSizes(parent: Command): void {
 }
 
 function group(program: Command): void {
-  const parent = program.command("group").description("consumer groups and how far they are");
+  const parent = program.command("group").description("manage consumer groups");
   examples(parent, "pyralog group list", "pyralog group describe billing");
-  const list = parent.command("list").alias("ls").description("all groups with their lag");
+  const list = parent.command("list").alias("ls").description("list groups with their lag");
   list.action(async () => (await import("./group.ts")).list(globals(list), format(list)));
   const describe = parent
     .command("describe")
     .alias("lag")
-    .description("members, offsets and lag of a group")
+    .description("show a group's members, offsets and lag")
     .argument("<group>");
   describe.action(async (name: string) =>
     (await import("./group.ts")).describe(globals(describe), format(describe), name),
   );
   const reset = parent
     .command("reset")
-    .description("set where a group without members goes on")
+    .description("reset the committed offsets of an empty group")
     .argument("<group>")
-    .addOption(many("--topic <topic>", "TOPIC or TOPIC/PARTITION; may be said again"))
-    .requiredOption("--to <where>", where)
+    .addOption(repeatable("--topic <topic>", "TOPIC or TOPIC/PARTITION (repeatable)"))
+    .requiredOption("--to <position>", positionHelp)
     .option("--dry-run", "only show what would change");
   reset.action(async (name: string) =>
     (await import("./group.ts")).reset(globals(reset), format(reset), name, reset.opts()),
@@ -432,7 +446,7 @@ function group(program: Command): void {
   const remove = parent
     .command("delete")
     .alias("rm")
-    .description("forget groups without members")
+    .description("delete empty groups")
     .argument("<groups...>")
     .option(...yes);
   remove.action(async (names: readonly string[]) =>
@@ -443,61 +457,63 @@ function group(program: Command): void {
 function cluster(program: Command): void {
   const http = [
     "--http <url>",
-    "HTTP address of any node (PYRALOG_HTTP, several with commas); by default port 8080",
+    "HTTP address of any node (PYRALOG_HTTP; default: port 8080 of the bootstrap host)",
   ] as const;
   const parent = program
     .command("cluster")
-    .description("the nodes and what they have")
+    .description("list, drain and remove nodes")
     .option(...http);
   examples(parent, "pyralog cluster", "pyralog cluster drain 3");
   parent.addHelpText(
     "after",
-    "\nThe table:\n" +
-      "  LEADS   partitions that the node leads\n" +
-      "  HOLDS   partitions whose new records it keeps copies of\n" +
-      "  COPIES  partitions that have copies on it, old ones too; with 0 nothing needs the node",
+    "\nColumns:\n" +
+      "  LEADERS   partitions that the node leads\n" +
+      "  ASSIGNED  partitions whose new records are replicated to the node\n" +
+      "  REPLICAS  partitions with any records on the node; at 0 it is safe to remove",
   );
   parent.action(async () => (await import("./cluster.ts")).nodes(globals(parent), format(parent)));
   for (const [kind, description] of [
-    ["drain", "move all that a node has to others, before it is removed"],
-    ["undrain", "let a node have partitions again"],
+    ["drain", "move all replicas off a node before removing it"],
+    ["undrain", "allow partitions on a drained node again"],
   ] as const) {
-    const command = parent.command(kind).description(description).argument("<node>", "its number");
+    const command = parent.command(kind).description(description).argument("<node>", "node id");
     command.action(async (node: string) =>
       (await import("./cluster.ts")).drain(globals(command), format(command), kind, node),
     );
   }
   const remove = parent
     .command("remove")
-    .description("forget a node that is stopped for good and has nothing left")
-    .argument("<node>", "its number")
-    .option("--force", "also when it has something left: the last copies are lost")
+    .description("unregister a drained and permanently stopped node")
+    .argument("<node>", "node id")
+    .option("--force", "remove it even if this loses the last replica of some records")
     .option(...yes);
   remove.action(async (node: string) =>
     (await import("./cluster.ts")).remove(globals(remove), format(remove), node, remove.opts()),
   );
   const explain = program
     .command("explain")
-    .description("which nodes hold a record, and why")
+    .description("show which nodes store a record, and why")
     .argument("<topic/partition@offset>")
     .option(...http);
-  explain.action(async (place: string) =>
-    (await import("./cluster.ts")).explain(globals(explain), format(explain), place),
+  explain.action(async (target: string) =>
+    (await import("./cluster.ts")).explain(globals(explain), format(explain), target),
   );
   examples(explain, "pyralog explain orders/0@42");
 }
 
 function health(program: Command): void {
-  const state = program.command("health").description("is every partition led and copied");
-  state.option("--node", "only whether the node answers, for what restarts it");
+  const state = program
+    .command("health")
+    .description("check that all partitions have a leader and are fully replicated");
+  state.option("--node", "only check that the node responds (for liveness probes)");
   state.action(async ({ node }: { readonly node?: boolean }) => {
     const { health, nodeHealth } = await import("./health.ts");
     return node === true ? nodeHealth(globals(state)) : health(globals(state), format(state));
   });
   const doctor = program
     .command("doctor")
-    .description("what would keep a node or a client from working")
-    .option("--data-dir <path>", "folder of a node's data on this machine", ".");
+    .description("diagnose connectivity, disk and file limit problems")
+    .option("--data-dir <path>", "local data directory to check", ".");
   doctor.action(async () =>
     (await import("./health.ts")).doctor(globals(doctor), format(doctor), doctor.opts()),
   );
@@ -506,16 +522,16 @@ function health(program: Command): void {
 function bench(program: Command): void {
   const command = program
     .command("bench")
-    .description("produce for a while, and measure")
-    .argument("[topic]", "by default one that is made and deleted")
-    .option("--size <bytes>", "of a record", "100B")
-    .option("-d, --duration <time>", "how long", "10s")
-    .option("-p, --partitions <count>", "of a topic that is made", "6")
-    .option("--acks <whose>", "all, leader or none", "all")
+    .description("measure produce throughput and latency")
+    .argument("[topic]", "topic to use (default: a temporary one)")
+    .option("--size <bytes>", "record size", "100B")
+    .option("-d, --duration <time>", "how long to run", "10s")
+    .option("-p, --partitions <count>", "partition count if the topic is created", "6")
+    .option("--acks <level>", "all, leader or none", "all")
     .option("-z, --compression <codec>", "none, gzip or zstd", "none")
-    .option("--rate <count>", "records a second; by default as many as go")
-    .option("--in-flight <count>", "records that wait for their acknowledgement", "10000")
-    .option("--keep", "leave the topic that was made");
+    .option("--rate <count>", "records per second (default: unlimited)")
+    .option("--in-flight <count>", "maximum unacknowledged records", "10000")
+    .option("--keep", "keep the created topic");
   command.action(async (name: string | undefined) =>
     (await import("./bench.ts")).bench(globals(command), format(command), name, command.opts()),
   );
@@ -523,34 +539,34 @@ function bench(program: Command): void {
 }
 
 function profile(program: Command): void {
-  const parent = program.command("profile").description("clusters by name");
+  const parent = program.command("profile").description("manage connection profiles");
   examples(
     parent,
     "pyralog profile create prod -b node1:9092,node2:9092",
     "pyralog profile use prod",
   );
-  const list = parent.command("list").alias("ls").description("all profiles");
+  const list = parent.command("list").alias("ls").description("list profiles");
   list.action(async () => (await import("./profiles.ts")).list(format(list)));
   const create = parent
     .command("create")
-    .description("write a profile, with what -b, --tls and --tls-ca say, and use it")
+    .description("save -b, --tls and --tls-ca as a profile and select it")
     .argument("<name>");
   create.action(async (name: string) =>
     (await import("./profiles.ts")).create(name, globals(create)),
   );
   parent
     .command("use")
-    .description("make a profile the current one")
+    .description("select a profile")
     .argument("<profile>")
     .action(async (name: string) => (await import("./profiles.ts")).use(name));
   parent
     .command("delete")
     .alias("rm")
-    .description("forget a profile")
+    .description("delete a profile")
     .argument("<profile>")
     .action(async (name: string) => (await import("./profiles.ts")).remove(name));
   parent
     .command("current")
-    .description("name of the current profile")
+    .description("print the selected profile")
     .action(async () => (await import("./profiles.ts")).current());
 }

@@ -1,11 +1,10 @@
-// A progress bar on standard error, as the only user of cli-progress. Without a terminal there is no
-// bar: the caller says one line at the end.
+// A progress bar on standard error, using cli-progress. It is shown only on a terminal.
 
 import { Presets, SingleBar } from "cli-progress";
 
 export interface Progress {
-  /** `words` stand behind the bar. */
-  update(done: number, words: string): void;
+  /** `message` is shown after the bar. */
+  update(done: number, message: string): void;
   stop(): void;
 }
 
@@ -15,7 +14,7 @@ export function progress(total: number): Progress {
   if (!process.stderr.isTTY || total <= 0) return silent;
   const bar = new SingleBar(
     {
-      format: "  [{bar}] {words}",
+      format: "  [{bar}] {message}",
       barsize: 28,
       hideCursor: true,
       clearOnComplete: true,
@@ -24,9 +23,9 @@ export function progress(total: number): Progress {
     },
     Presets.shades_classic,
   );
-  bar.start(total, 0, { words: "" });
+  bar.start(total, 0, { message: "" });
   return {
-    update: (done, words) => bar.update(Math.min(done, total), { words }),
+    update: (done, message) => bar.update(Math.min(done, total), { message }),
     stop: () => bar.stop(),
   };
 }

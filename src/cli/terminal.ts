@@ -1,54 +1,57 @@
-// What a command prints: data on standard output in the form that was asked for, talk on standard
-// error. Colour only for people: on a terminal, and not with NO_COLOR; CLICOLOR_FORCE insists.
+// Command output. Data goes to standard output in the requested format, and messages go to standard
+// error. Color is used on a terminal unless NO_COLOR is set, and always with CLICOLOR_FORCE.
 
-import { CommandExit, CommandError, usageError } from "./failure.ts";
+import { CommandExit, CommandError, usageError } from "./command_error.ts";
 
 export const formats = ["table", "wide", "json", "yaml"] as const;
 export type Format = (typeof formats)[number];
 
-export function formatOf(text: string | undefined): Format {
+export function parseFormat(text: string | undefined): Format {
   const found = formats.find((each) => each === (text ?? "table"));
-  if (found === undefined) throw usageError(`-o takes ${formats.join(", ")}, not "${text}"`);
+  if (found === undefined)
+    throw usageError(`-o must be one of ${formats.join(", ")}, not "${text}"`);
   return found;
 }
 
 export interface Column<T> {
-  readonly head: string;
+  readonly header: string;
   readonly value: (row: T) => string | number;
   /** Only with `-o wide`. */
   readonly wide?: boolean;
 }
 
-let watched = false;
+let hasErrorListener = false;
 
-/** What fails is told to `put`; nobody listening to the event would end the process with a stack. */
-function watch(): void {
-  if (!watched) process.stdout.on("error", () => {});
-  watched = true;
+/**
+ * `writeOutput` handles write errors. Without a listener, the error event would crash the process.
+ */
+function ignoreErrorEvents(): void {
+  if (!hasErrorListener) process.stdout.on("error", () => {});
+  hasErrorListener = true;
 }
 
 /**
- * Resolves when it is written: waits while whoever reads is slower than we write.
- * @throws CommandError when it cannot be written.
+ * Writes to standard output, waiting if the reader is slow.
+ * @throws CommandError if the write fails.
  */
-export function put(text: string | Uint8Array): Promise<void> {
-  watch();
+export function writeOutput(text: string | Uint8Array): Promise<void> {
+  ignoreErrorEvents();
   const { promise, resolve, reject } = Promise.withResolvers<void>();
   process.stdout.write(text, (error) => {
     if (!error) return resolve();
-    // Whoever reads our output may have had enough of it: `pyralog consume orders | head`.
+    // The reader closed the pipe, as in `pyralog consume orders | head`.
     if ("code" in error && error.code === "EPIPE") process.exit(0);
-    const next = "make room there, or send the output elsewhere";
+    const next = "free up disk space, or redirect the output elsewhere";
     reject(new CommandError(CommandExit.failed, `standard output: ${error.message}`, next));
   });
   return promise;
 }
 
-export function talk(line: string): void {
+export function printMessage(line: string): void {
   process.stderr.write(`${line}\n`);
 }
 
-/** Through JSON, since Bun writes a zero that is held as a double as "+0". */
+/** Round-trips through JSON, because Bun prints a floating-point zero as "+0". */
 export function yaml(value: unknown): string {
   return Bun.YAML.stringify(JSON.parse(JSON.stringify(value)), null, 2);
 }
@@ -60,23 +63,23 @@ export async function show<T>(
   rows: readonly T[],
   columns: readonly Column<T>[],
 ): Promise<void> {
-  if (format === "json") return put(`${JSON.stringify(data, null, 2)}\n`);
-  if (format === "yaml") return put(`${yaml(data)}\n`);
+  if (format === "json") return writeOutput(`${JSON.stringify(data, null, 2)}\n`);
+  if (format === "yaml") return writeOutput(`${yaml(data)}\n`);
   const shown = columns.filter(({ wide = false }) => format === "wide" || !wide);
   const cells = rows.map((row) => shown.map(({ value }) => value(row)));
   const { table } = await import("./table.ts");
-  // A dash among numbers stands for one that is not known.
+  // A dash marks an unknown number.
   const isNumber = (index: number): boolean =>
     cells.length > 0 && cells.every((row) => typeof row[index] === "number" || row[index] === "-");
   const text = table(
-    shown.map(({ head }) => head),
+    shown.map(({ header }) => header),
     cells.map((row) => row.map(String)),
     shown.map((_, index) => (isNumber(index) ? "right" : "left")),
   );
-  return put(`${text}\n`);
+  return writeOutput(`${text}\n`);
 }
 
-/** One value of which `lines` tell the parts. */
+/** Prints `lines` as name-value pairs, or `data` as JSON or YAML. */
 export async function showOne(
   format: Format,
   data: unknown,
@@ -84,10 +87,10 @@ export async function showOne(
 ): Promise<void> {
   if (format === "json" || format === "yaml") return show(format, data, [], []);
   const width = Math.max(...lines.map(([name]) => name.length));
-  return put(lines.map(([name, value]) => `${name.padEnd(width)}  ${value}\n`).join(""));
+  return writeOutput(lines.map(([name, value]) => `${name.padEnd(width)}  ${value}\n`).join(""));
 }
 
-function coloured(): boolean {
+function isColorEnabled(): boolean {
   const { env } = process;
   if ((env["CLICOLOR_FORCE"] ?? "0") !== "0") return true;
   return (env["NO_COLOR"] ?? "") === "" && process.stdout.isTTY;
@@ -95,12 +98,12 @@ function coloured(): boolean {
 
 const codes = { dim: 2, red: 31, green: 32, yellow: 33, cyan: 36 } as const;
 
-export function paint(colour: keyof typeof codes, text: string): string {
-  return coloured() ? `\u001b[${codes[colour]}m${text}\u001b[0m` : text;
+export function colorize(color: keyof typeof codes, text: string): string {
+  return isColorEnabled() ? `\u001b[${codes[color]}m${text}\u001b[0m` : text;
 }
 
-/** What a record says must not steer the terminal of whoever reads it. */
-export function harmless(text: string, isTerminal = process.stdout.isTTY): string {
+/** Escapes control characters, so that a record cannot send commands to the terminal. */
+export function escapeControls(text: string, isTerminal = process.stdout.isTTY): string {
   if (!isTerminal) return text;
   return text.replace(
     /[\u0000-\u0008\u000b-\u001f\u007f-\u009f]/g,
@@ -108,39 +111,39 @@ export function harmless(text: string, isTerminal = process.stdout.isTTY): strin
   );
 }
 
-/** Asks before something that cannot be taken back. Without a terminal the answer must be `--yes`. */
+/** Prompts before a destructive action. Without a terminal, `--yes` is required. */
 export async function confirm(question: string, yes: boolean): Promise<void> {
   if (yes) return;
   if (!process.stdin.isTTY || !process.stderr.isTTY) {
-    throw usageError(`${question} Nobody is there to confirm it`, "say --yes");
+    throw usageError(`${question} Cannot prompt without a terminal`, "use --yes");
   }
   const { createInterface } = await import("node:readline/promises");
-  const ask = createInterface({ input: process.stdin, output: process.stderr });
-  const answer = await ask.question(`${question} [y/N] `);
-  ask.close();
+  const prompt = createInterface({ input: process.stdin, output: process.stderr });
+  const answer = await prompt.question(`${question} [y/N] `);
+  prompt.close();
   if (!/^y(es)?$/i.test(answer.trim())) {
     throw new CommandError(CommandExit.failed, "nothing was changed");
   }
 }
 
 /**
- * One line that is drawn again and again under the data, while both streams are a terminal. Data is
- * printed through `above`, which takes the line away first.
+ * A line that is redrawn below the output when both streams are terminals. Print data with
+ * `printAbove`, which erases the line first.
  */
 export class StatusLine {
-  readonly #shown = process.stdout.isTTY && process.stderr.isTTY;
+  readonly #isEnabled = process.stdout.isTTY && process.stderr.isTTY;
   #visible = false;
 
   draw(text: string): void {
-    if (!this.#shown) return;
+    if (!this.#isEnabled) return;
     const columns = process.stderr.columns || 80;
-    process.stderr.write(`\r\u001b[K${Bun.sliceAnsi(paint("dim", text), 0, columns - 1)}`);
+    process.stderr.write(`\r\u001b[K${Bun.sliceAnsi(colorize("dim", text), 0, columns - 1)}`);
     this.#visible = true;
   }
 
-  async above(text: string | Uint8Array): Promise<void> {
+  async printAbove(text: string | Uint8Array): Promise<void> {
     this.clear();
-    await put(text);
+    await writeOutput(text);
   }
 
   clear(): void {

@@ -12,19 +12,19 @@ import {
 import { topicConfigWarning } from "../base/ineffective_configs.ts";
 import { nearest } from "../base/suggestion.ts";
 import { type Target, withClient } from "./connect.ts";
-import { CommandError, CommandExit, usageError } from "./failure.ts";
+import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes, parseCount, parsePair } from "./format.ts";
-import { confirm, type Format, show, talk } from "./terminal.ts";
+import { confirm, type Format, show, printMessage } from "./terminal.ts";
 
 interface Summary {
   readonly name: string;
   readonly partitions: number;
   readonly replicas: number;
-  /** Null: a partition has no leader that could say. */
+  /** Null if a partition has no leader. */
   readonly records: number | null;
   readonly bytes: number;
-  /** With all copies on nodes that answer. */
-  readonly allBytes: number;
+  /** Total size of all replicas on reachable nodes. */
+  readonly totalBytes: number;
   readonly id: string;
   readonly internal: boolean;
 }
@@ -33,8 +33,8 @@ function key({ topic, partition }: PartitionId): string {
   return `${topic}/${partition}`;
 }
 
-/** First and next offset of every partition of the topics; of those without a leader nobody knows. */
-async function ranges(
+/** Fetches the start and end offset of every partition that has a leader. */
+async function fetchOffsetRanges(
   client: Client,
   topics: readonly TopicMetadata[],
 ): Promise<ReadonlyMap<string, { readonly start: number; readonly end: number }>> {
@@ -61,20 +61,20 @@ export async function list(
     const chosen = topics
       .filter((each) => internal === true || !each.internal)
       .toSorted((a, b) => (a.name < b.name ? -1 : 1));
-    const [offsets, sizes, copies] = await Promise.all([
-      ranges(client, chosen),
+    const [offsets, sizes, factors] = await Promise.all([
+      fetchOffsetRanges(client, chosen),
       client.admin.sizes(),
       client.admin.copies(chosen),
     ]);
     const sizeOf = Map.groupBy(sizes, key);
-    const rows = chosen.map(({ name, partitions, topicId, internal: own }, i): Summary => {
+    const rows = chosen.map(({ name, partitions, topicId, internal: isInternal }, i): Summary => {
       const counted = partitions.map(({ partition }) =>
         offsets.get(key({ topic: name, partition })),
       );
       return {
         name,
         partitions: partitions.length,
-        replicas: copies[i] ?? 0,
+        replicas: factors[i] ?? 0,
         records: counted.reduce<number | null>(
           (sum, range) => (range && sum !== null ? sum + range.end - range.start : null),
           0,
@@ -83,40 +83,43 @@ export async function list(
           (sum, { partition }) => sum + largestBytes(sizeOf.get(key({ topic: name, partition }))),
           0,
         ),
-        allBytes: sizes.reduce((sum, each) => sum + (each.topic === name ? each.bytes : 0), 0),
+        totalBytes: sizes.reduce((sum, each) => sum + (each.topic === name ? each.bytes : 0), 0),
         id: topicId,
-        internal: own,
+        internal: isInternal,
       };
     });
     await show(format, rows, rows, [
-      { head: "TOPIC", value: ({ name }) => name },
-      { head: "PARTITIONS", value: ({ partitions }) => partitions },
-      { head: "REPLICAS", value: ({ replicas }) => replicas },
-      { head: "RECORDS", value: ({ records }) => records ?? "unknown" },
-      { head: "SIZE", value: (row) => bytes(row.bytes) },
-      { head: "ALL COPIES", value: (row) => bytes(row.allBytes), wide: true },
-      { head: "ID", value: ({ id }) => id, wide: true },
-      { head: "INTERNAL", value: (row) => String(row.internal), wide: true },
+      { header: "TOPIC", value: ({ name }) => name },
+      { header: "PARTITIONS", value: ({ partitions }) => partitions },
+      { header: "REPLICAS", value: ({ replicas }) => replicas },
+      { header: "RECORDS", value: ({ records }) => records ?? "unknown" },
+      { header: "SIZE", value: (row) => bytes(row.bytes) },
+      { header: "TOTAL SIZE", value: (row) => bytes(row.totalBytes), wide: true },
+      { header: "ID", value: ({ id }) => id, wide: true },
+      { header: "INTERNAL", value: (row) => String(row.internal), wide: true },
     ]);
   });
 }
 
-/** What the node that has most of a partition has of it: all of it, unless copies are spread. */
-function largestBytes(copies: readonly PartitionSize[] = []): number {
-  return Math.max(0, ...copies.map((copy) => copy.bytes));
+/**
+ * Size of the largest replica. This is the partition's size unless its batches use different
+ * copysets.
+ */
+function largestBytes(replicas: readonly PartitionSize[] = []): number {
+  return Math.max(0, ...replicas.map((replica) => replica.bytes));
 }
 
-/** Says which of the settings do not do what they say. */
-async function warnOf(
+/** Warns about configs that are accepted but have no effect. */
+async function warnIneffective(
   client: Client,
   settings: Readonly<Record<string, string | null>>,
-  copies: number,
+  factor: number,
 ): Promise<void> {
   if (Object.keys(settings).length === 0) return;
   const { nodes } = await client.admin.cluster();
   for (const [name, value] of Object.entries(settings)) {
-    const warning = topicConfigWarning(name, value ?? "", nodes.length, copies);
-    if (warning !== null) talk(warning);
+    const warning = topicConfigWarning(name, value ?? "", nodes.length, factor);
+    if (warning !== null) printMessage(warning);
   }
 }
 
@@ -137,7 +140,7 @@ export async function create(
   const partitions = options.partitions;
   const replicas = options.replicas;
   const configs = Object.fromEntries(options.config.map((text) => parsePair(text, "-c")));
-  const wanted = {
+  const requested = {
     configs,
     dryRun: options.dryRun ?? false,
     ...(partitions === undefined ? {} : { partitions: parseCount(partitions, "-p", 1) }),
@@ -145,44 +148,46 @@ export async function create(
   };
   await withClient(target, async (client) => {
     const rows = [];
-    const refusals: KafkaError[] = [];
+    const rejections: KafkaError[] = [];
     for (const name of names) {
       try {
-        const made = await client.admin.createTopic({ name, ...wanted });
-        rows.push({ ...made, status: wanted.dryRun ? "would be created" : "created" });
+        const created = await client.admin.createTopic({ name, ...requested });
+        rows.push({ ...created, status: requested.dryRun ? "would be created" : "created" });
       } catch (error) {
         if (!(error instanceof KafkaError)) throw error;
         if (options.ifNotExists === true && error.codeName === "TOPIC_ALREADY_EXISTS")
-          rows.push(await existing(client, name, wanted.partitions));
-        else refusals.push(error);
+          rows.push(await describeExisting(client, name, requested.partitions));
+        else rejections.push(error);
       }
     }
-    // The last one ends the command; what was made is shown before.
-    const last = refusals.pop();
-    for (const refusal of refusals) talk(`pyralog: ${refusal.message}`);
+    // The last error determines the exit code, and is thrown after the created topics are shown.
+    const last = rejections.pop();
+    for (const rejection of rejections) printMessage(`pyralog: ${rejection.message}`);
     if (last !== undefined && rows.length === 0) throw last;
-    await warnOf(client, configs, rows[0]?.replicas ?? 0);
+    await warnIneffective(client, configs, rows[0]?.replicas ?? 0);
     await show(format, rows, rows, [
-      { head: "TOPIC", value: ({ name }) => name },
-      { head: "PARTITIONS", value: (row) => row.partitions },
-      { head: "REPLICAS", value: (row) => row.replicas },
-      { head: "STATUS", value: ({ status }) => status },
-      { head: "ID", value: ({ topicId }) => topicId, wide: true },
+      { header: "TOPIC", value: ({ name }) => name },
+      { header: "PARTITIONS", value: (row) => row.partitions },
+      { header: "REPLICAS", value: (row) => row.replicas },
+      { header: "STATUS", value: ({ status }) => status },
+      { header: "ID", value: ({ topicId }) => topicId, wide: true },
     ]);
     if (last !== undefined) throw last;
   });
 }
 
-/** The topic as `create` shows it, and in words what it is not as it was asked for. */
-async function existing(client: Client, name: string, wanted?: number) {
-  // Whoever made it a moment ago may have asked another node.
+/**
+ * Describes a topic that already exists, and warns if its partition count differs from the request.
+ */
+async function describeExisting(client: Client, name: string, requested?: number) {
+  // It may have just been created through another node.
   await client.admin.seen(name);
   const topic = await client.admin.topic(name);
   const { topicId, partitions } = topic;
   const { length: count } = partitions;
-  const isOther = wanted !== undefined && wanted !== count;
-  const words = isOther ? ` with ${count} partitions, not ${wanted}` : "";
-  talk(`topic ${name} exists${words}, and stays as it is`);
+  const isDifferent = requested !== undefined && requested !== count;
+  const message = isDifferent ? ` with ${count} partitions, not ${requested}` : "";
+  printMessage(`topic ${name} already exists${message}; left unchanged`);
   const [replicas = 0] = await client.admin.copies([topic]);
   return { name, topicId, partitions: count, replicas, status: "exists" };
 }
@@ -191,7 +196,7 @@ export async function describe(target: Target, format: Format, name: string): Pr
   await withClient(target, async (client) => {
     const topic = await client.admin.topic(name);
     const [offsets, sizes, configs, moves] = await Promise.all([
-      ranges(client, [topic]),
+      fetchOffsetRanges(client, [topic]),
       client.admin.sizes(name),
       client.admin.topicConfigs(name),
       client.admin.moves(topic),
@@ -213,26 +218,26 @@ export async function describe(target: Target, format: Format, name: string): Pr
       configs: Object.fromEntries(set.map((each) => [each.name, each.value])),
     };
     if (format === "table" || format === "wide") {
-      talk(`${name} · id ${topic.topicId} · ${partitions.length} partitions`);
-      for (const each of set) talk(`  ${each.name} = ${each.value ?? ""}`);
-      for (const each of moves) talk(`  ${key(each)} is moving${routeOf(each)}`);
+      printMessage(`${name} · id ${topic.topicId} · ${partitions.length} partitions`);
+      for (const each of set) printMessage(`  ${each.name} = ${each.value ?? ""}`);
+      for (const each of moves) printMessage(`  ${key(each)} is moving${formatMove(each)}`);
     }
-    const isAlone = partitions.every(({ replicas }) => replicas.length < 2);
+    const isUnreplicated = partitions.every(({ replicas }) => replicas.length < 2);
     await show(format, data, partitions, [
-      { head: "PARTITION", value: ({ partition }) => partition },
-      { head: "LEADER", value: ({ leader }) => (leader < 0 ? "none" : leader) },
-      { head: "START", value: ({ start }) => start ?? "-" },
-      { head: "END", value: ({ end }) => end ?? "-" },
-      { head: "RECORDS", value: ({ start, end }) => (end === null ? "-" : end - start) },
-      { head: "SIZE", value: (row) => bytes(row.bytes) },
-      { head: "EPOCH", value: ({ leaderEpoch }) => leaderEpoch, wide: true },
-      { head: "REPLICAS", value: ({ replicas }) => replicas.join(","), wide: isAlone },
-      { head: "IN SYNC", value: ({ inSync }) => inSync.join(","), wide: isAlone },
+      { header: "PARTITION", value: ({ partition }) => partition },
+      { header: "LEADER", value: ({ leader }) => (leader < 0 ? "none" : leader) },
+      { header: "START", value: ({ start }) => start ?? "-" },
+      { header: "END", value: ({ end }) => end ?? "-" },
+      { header: "RECORDS", value: ({ start, end }) => (end === null ? "-" : end - start) },
+      { header: "SIZE", value: (row) => bytes(row.bytes) },
+      { header: "EPOCH", value: ({ leaderEpoch }) => leaderEpoch, wide: true },
+      { header: "REPLICAS", value: ({ replicas }) => replicas.join(","), wide: isUnreplicated },
+      { header: "IN SYNC", value: ({ inSync }) => inSync.join(","), wide: isUnreplicated },
     ]);
   });
 }
 
-function routeOf({ from, to }: PartitionMove): string {
+function formatMove({ from, to }: PartitionMove): string {
   const left = from.length === 0 ? "" : ` from ${from.join(",")}`;
   return to.length === 0 ? left : `${left} to ${to.join(",")}`;
 }
@@ -254,16 +259,18 @@ export async function config(
   );
   for (const each of options.unset) changes[each] = null;
   await withClient(target, async (client) => {
-    // A broker takes back what nobody ever set without a word.
+    // The broker silently accepts deleting an unknown config, so check the name here.
     const known = options.unset.length > 0 ? await client.admin.topicConfigs(name) : [];
-    for (const each of options.unset) needSetting(each, known);
+    for (const each of options.unset) requireConfig(each, known);
     if (Object.keys(changes).length > 0) {
       await client.admin.configureTopic(name, changes);
-      const [copies = 0] = await client.admin.copies([await client.admin.topic(name)]);
+      const [factor = 0] = await client.admin.copies([await client.admin.topic(name)]);
       for (const [setting, value] of Object.entries(changes)) {
-        talk(`${name}: ${setting} ${value === null ? "is the default again" : `= ${value}`}`);
+        printMessage(
+          `${name}: ${setting} ${value === null ? "reset to its default" : `= ${value}`}`,
+        );
       }
-      await warnOf(client, changes, copies);
+      await warnIneffective(client, changes, factor);
     }
     const settings = await client.admin.topicConfigs(name);
     const changed = Object.keys(changes);
@@ -271,38 +278,38 @@ export async function config(
       (each) => changed.length === 0 || options.all === true || changed.includes(each.name),
     );
     await show(format, shown, shown, [
-      { head: "SETTING", value: (row) => row.name },
-      { head: "VALUE", value: ({ value }) => value ?? "" },
-      { head: "SOURCE", value: ({ source }) => source },
-      { head: "MEANING", value: ({ documentation }) => documentation ?? "", wide: true },
+      { header: "CONFIG", value: (row) => row.name },
+      { header: "VALUE", value: ({ value }) => value ?? "" },
+      { header: "SOURCE", value: ({ source }) => source },
+      { header: "DESCRIPTION", value: ({ documentation }) => documentation ?? "", wide: true },
     ]);
   });
 }
 
-function needSetting(name: string, known: readonly { readonly name: string }[]): void {
+function requireConfig(name: string, known: readonly { readonly name: string }[]): void {
   const names = known.map((each) => each.name);
   if (names.includes(name)) return;
-  const near = nearest(name, names);
-  const hint = near === null ? "" : `; did you mean "${near}"?`;
+  const suggestion = nearest(name, names);
+  const hint = suggestion === null ? "" : `; did you mean "${suggestion}"?`;
   throw usageError(
-    `there is not a known setting "${name}"${hint}`,
-    "see them: pyralog topic config NAME",
+    `unknown config "${name}"${hint}`,
+    "list the configs: pyralog topic config NAME",
   );
 }
 
 export async function addPartitions(target: Target, name: string, text: string): Promise<void> {
-  const wanted = parseCount(text, "the number of partitions", 1);
+  const requested = parseCount(text, "the number of partitions", 1);
   await withClient(target, async (client) => {
     const before = (await client.admin.topic(name)).partitions.length;
-    if (wanted <= before) {
+    if (requested <= before) {
       throw usageError(
-        `topic "${name}" has ${before} partitions; ${wanted} are not more`,
-        `say the number afterwards: pyralog topic add-partitions ${name} ${before + 1}`,
+        `topic "${name}" already has ${before} partitions; the new count must be higher`,
+        `specify the new total: pyralog topic add-partitions ${name} ${before + 1}`,
       );
     }
-    await client.admin.addPartitions(name, wanted);
-    talk(
-      `${name}: ${before} -> ${wanted} partitions; keys may lie in other partitions from here on`,
+    await client.admin.addPartitions(name, requested);
+    printMessage(
+      `${name}: ${before} -> ${requested} partitions; keys may now map to different partitions`,
     );
   });
 }
@@ -313,7 +320,7 @@ export interface TrimOptions {
   readonly yes?: boolean;
 }
 
-/** Deletes records below an offset, or all that are there. */
+/** Deletes the records before an offset, or all records. */
 export async function trim(
   target: Target,
   format: Format,
@@ -327,7 +334,7 @@ export async function trim(
       options.partition === undefined
         ? partitions.map(({ partition }) => partition)
         : [parseCount(options.partition, "-p")];
-    for (const each of chosen) needPartition(name, partitions.length, each);
+    for (const each of chosen) requirePartition(name, partitions.length, each);
     const what = before < 0 ? "every record" : `every record below offset ${before}`;
     const where = options.partition === undefined ? name : `${name}/${options.partition}`;
     await confirm(`Delete ${what} of ${where}?`, options.yes ?? false);
@@ -337,15 +344,15 @@ export async function trim(
       rows.push({ topic: name, partition, start });
     }
     await show(format, rows, rows, [
-      { head: "TOPIC", value: ({ topic }) => topic },
-      { head: "PARTITION", value: ({ partition }) => partition },
-      { head: "START", value: ({ start }) => start },
+      { header: "TOPIC", value: ({ topic }) => topic },
+      { header: "PARTITION", value: ({ partition }) => partition },
+      { header: "START", value: ({ start }) => start },
     ]);
   });
 }
 
-/** "orders", or "orders/3" as everything here names a partition. */
-export function placeOf(
+/** Parses "orders" or "orders/3". */
+export function parseTopicPartition(
   text: string,
   partition: number | null = null,
 ): { readonly topic: string; readonly partition?: number } {
@@ -354,46 +361,54 @@ export function placeOf(
   return partition === null ? { topic } : { topic, partition };
 }
 
-export function needPartition(topic: string, count: number, partition: number): void {
+export function requirePartition(topic: string, count: number, partition: number): void {
   if (partition < count) return;
   throw new CommandError(
     CommandExit.notFound,
     `topic "${topic}" has partitions 0 to ${count - 1}, not ${partition}`,
-    `see them: pyralog topic describe ${topic}`,
+    `list them: pyralog topic describe ${topic}`,
   );
 }
 
-/** Has a partition lie on other nodes. */
+/** Reassigns a partition to other nodes. */
 export async function move(
   target: Target,
-  place: string,
+  spec: string,
   { to, yes }: { readonly to: string; readonly yes?: boolean },
 ): Promise<void> {
-  const { topic, partition } = placeOf(place);
+  const { topic, partition } = parseTopicPartition(spec);
   if (partition === undefined)
-    throw usageError(`"${place}" names no partition`, `say which: pyralog topic move ${place}/0`);
+    throw usageError(
+      `expected TOPIC/PARTITION, got "${spec}"`,
+      `for example: pyralog topic move ${spec}/0`,
+    );
   if (!/^\d+(,\d+)*$/.test(to))
-    throw usageError(`--to takes numbers of nodes, not "${to}"`, "say --to 1,2,3: pyralog cluster");
+    throw usageError(
+      `--to must be a list of node ids, got "${to}"`,
+      "list the nodes: pyralog cluster",
+    );
   const nodes = to.split(",").map((node) => parseCount(node, "--to"));
   await withClient(target, async (client) => {
     const known = await client.admin.topic(topic);
     const { partitions } = known;
-    needPartition(topic, partitions.length, partition);
+    requirePartition(topic, partitions.length, partition);
     const before = partitions[partition]?.replicas ?? [];
-    // A row may be spread over more nodes than it has copies.
-    const [copies = before.length] = await client.admin.copies([known]);
-    if (nodes.length < copies) {
-      const question = `Keep ${nodes.length} of the ${copies} copies of ${place}?`;
+    // The partition's nodeset may be larger than its replication factor.
+    const [factor = before.length] = await client.admin.copies([known]);
+    if (nodes.length < factor) {
+      const question = `Reduce the replication factor of ${spec} from ${factor} to ${nodes.length}?`;
       await confirm(question, yes ?? false);
     }
-    // Also where it lies there: older records may lie elsewhere, and follow.
+    // Reassign even if the nodes are unchanged, because older records may still be stored
+    // elsewhere.
     await client.admin.movePartition(topic, partition, nodes);
-    const isThere = nodes.length === copies && nodes.toSorted().join() === before.toSorted().join();
-    talk(
-      isThere
-        ? `${place} lies there already; node ${nodes[0]} is preferred to lead it`
-        : `${place} moves from nodes ${before.join(",")} to ${nodes.join(",")}; older records follow\n` +
-            `  watch it: pyralog topic describe ${topic}`,
+    const isUnchanged =
+      nodes.length === factor && nodes.toSorted().join() === before.toSorted().join();
+    printMessage(
+      isUnchanged
+        ? `${spec} is already on these nodes; node ${nodes[0]} is the preferred leader`
+        : `moving ${spec} from nodes ${before.join(",")} to ${nodes.join(",")}\n` +
+            `  check progress: pyralog topic describe ${topic}`,
     );
   });
 }
@@ -414,12 +429,12 @@ export async function remove(
     for (const name of names) {
       try {
         await client.admin.deleteTopic(name);
-        talk(`topic ${name} is deleted`);
+        printMessage(`deleted topic ${name}`);
       } catch (error) {
         const isUnknown =
           error instanceof KafkaError && error.codeName === "UNKNOWN_TOPIC_OR_PARTITION";
         if (!ifExists || !isUnknown) throw error;
-        talk(`there is no topic ${name}`);
+        printMessage(`topic ${name} does not exist`);
       }
     }
   });

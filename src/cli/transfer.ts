@@ -1,17 +1,17 @@
-// `pyralog export` writes the records of a topic as NDJSON, `pyralog import` sends such lines to one.
-// Key, value, headers and time survive the way; offsets are given anew.
+// `pyralog export` writes a topic's records as NDJSON, and `pyralog import` produces such lines.
+// Keys, values, headers and timestamps are preserved; offsets are not.
 
 import { createReadStream, createWriteStream, statSync } from "node:fs";
 import { finished } from "node:stream/promises";
-import { assignmentsOf, beginningOf } from "./beginning.ts";
+import { assignmentsOf, parseStartPosition } from "./start_position.ts";
 import { deliveryMs, type Target, withClient } from "./connect.ts";
-import { CommandError, CommandExit } from "./failure.ts";
+import { CommandError, CommandExit } from "./command_error.ts";
 import { bytes, count, parseCount } from "./format.ts";
-import { lineOf, linesOf, recordOf } from "./lines.ts";
-import { compressionOf } from "./produce.ts";
+import { formatLine, splitLines, parseLine } from "./lines.ts";
+import { parseCompression } from "./produce.ts";
 import { progress } from "./progress.ts";
-import { needPartition } from "./topic.ts";
-import { put, talk } from "./terminal.ts";
+import { requirePartition } from "./topic.ts";
+import { writeOutput, printMessage } from "./terminal.ts";
 
 export interface ExportOptions {
   readonly from?: string;
@@ -28,15 +28,15 @@ export async function exportTopic(
   topic: string,
   options: ExportOptions,
 ): Promise<void> {
-  const from = beginningOf(options.from ?? "earliest");
+  const from = parseStartPosition(options.from ?? "earliest");
   const partition = options.partition === undefined ? null : parseCount(options.partition, "-p");
-  await withClient(target, async (client, patience) => {
+  await withClient(target, async (client, notice) => {
     const { partitions } = await client.admin.topic(topic);
-    if (partition !== null) needPartition(topic, partitions.length, partition);
-    const place = { topic, ...(partition === null ? {} : { partition }) };
-    const consumer = client.consumer(assignmentsOf(place, from), { untilEnd: true });
+    if (partition !== null) requirePartition(topic, partitions.length, partition);
+    const selection = { topic, ...(partition === null ? {} : { partition }) };
+    const consumer = client.consumer(assignmentsOf(selection, from), { untilEnd: true });
     await consumer.start();
-    patience.pause();
+    notice.pause();
     const total = consumer.positions.reduce((sum, { lag }) => sum + Math.max(0, lag), 0);
     const sink = new Sink(options.file);
     const bar = progress(total);
@@ -45,7 +45,8 @@ export async function exportTopic(
     try {
       for await (const batch of consumer) {
         let text = "";
-        for (const record of batch.records) text += `${lineOf(topic, batch.partition, record)}\n`;
+        for (const record of batch.records)
+          text += `${formatLine(topic, batch.partition, record)}\n`;
         records += batch.records.length;
         await sink.write(text);
         bar.update(records, `${count(records)} of ${count(total)} · ${rate(records, startedMs)}`);
@@ -54,7 +55,7 @@ export async function exportTopic(
     } finally {
       bar.stop();
     }
-    talk(`${count(records)} records of ${topic} · ${rate(records, startedMs)}`);
+    printMessage(`exported ${count(records)} records from ${topic} · ${rate(records, startedMs)}`);
   });
 }
 
@@ -75,7 +76,7 @@ class Sink {
 
   async write(text: string): Promise<void> {
     const stream = this.#stream;
-    if (stream === null || this.#failed === null) return put(text);
+    if (stream === null || this.#failed === null) return writeOutput(text);
     if (stream.write(text)) return;
     const drained = new Promise<void>((resolve) => stream.once("drain", resolve));
     await Promise.race([drained, this.#failed]);
@@ -100,13 +101,14 @@ interface Source {
   readonly bytes: number;
 }
 
-function sourceOf(file: string | undefined): Source {
+function openSource(file: string | undefined): Source {
   if (file === undefined || file === "-") {
     return { name: "standard input", stream: Bun.stdin.stream(), bytes: 0 };
   }
   const found = statSync(file, { throwIfNoEntry: false });
-  if (found === undefined) throw new CommandError(CommandExit.notFound, `there is no file ${file}`);
-  if (!found.isFile()) throw new CommandError(CommandExit.failed, `${file} is no file`);
+  if (found === undefined)
+    throw new CommandError(CommandExit.notFound, `file ${file} does not exist`);
+  if (!found.isFile()) throw new CommandError(CommandExit.failed, `${file} is not a regular file`);
   return { name: file, stream: createReadStream(file), bytes: found.size };
 }
 
@@ -116,30 +118,30 @@ export async function importTopic(
   file: string | undefined,
   options: ImportOptions,
 ): Promise<void> {
-  const compression = compressionOf(options.compression);
-  const source = sourceOf(file);
+  const compression = parseCompression(options.compression);
+  const source = openSource(file);
   await withClient(
     target,
-    async (client, patience) => {
+    async (client, notice) => {
       const { partitions } = await client.admin.topic(topic);
-      patience.pause();
+      notice.pause();
       const producer = client.producer({ compression, deliveryMs });
       const bar = progress(source.bytes);
       const startedMs = performance.now();
       let readBytes = 0;
-      let taken = 0;
+      let delivered = 0;
       let number = 0;
       let failure: Error | null = null;
       try {
-        const lines = linesOf(source.stream, (more) => {
+        const lines = splitLines(source.stream, (more) => {
           readBytes += more;
         });
         for await (const line of lines) {
           number += 1;
           if (line.length === 0) continue;
-          const record = recordOf(line, `${source.name}:${number}`);
+          const record = parseLine(line, `${source.name}:${number}`);
           const keep = options.keepPartitions === true ? record.partition : null;
-          if (keep !== null) needPartition(topic, partitions.length, keep);
+          if (keep !== null) requirePartition(topic, partitions.length, keep);
           producer.enqueue(
             {
               topic,
@@ -150,7 +152,7 @@ export async function importTopic(
               ...(keep === null ? {} : { partition: keep }),
             },
             (error) => {
-              if (error === null) taken += 1;
+              if (error === null) delivered += 1;
               else failure ??= error;
             },
           );
@@ -159,7 +161,7 @@ export async function importTopic(
           if (number % 1000 === 0) {
             bar.update(
               readBytes,
-              `${count(taken)} records · ${bytes(readBytes)} · ${rate(taken, startedMs)}`,
+              `${count(delivered)} records · ${bytes(readBytes)} · ${rate(delivered, startedMs)}`,
             );
           }
         }
@@ -168,7 +170,9 @@ export async function importTopic(
       }
       await producer.flush();
       bar.stop();
-      talk(`${count(taken)} records to ${topic} · ${rate(taken, startedMs)}`);
+      printMessage(
+        `imported ${count(delivered)} records to ${topic} · ${rate(delivered, startedMs)}`,
+      );
       if (failure !== null) throw failure;
     },
     { writes: true },

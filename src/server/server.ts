@@ -27,7 +27,7 @@ import type { Gateway } from "./gateway/gateway.ts";
 import { Dispatcher } from "./requests/dispatcher.ts";
 import type { PeerRequests } from "./requests/peer_requests.ts";
 import { Host } from "./host.ts";
-import { createLog, type LevelledLog, type Log } from "./observability/log.ts";
+import { createLog, type NodeLog, type Log } from "./observability/log.ts";
 import type { HttpListener } from "./http/listener.ts";
 import type { GrpcListener } from "./rpc/grpc_listener.ts";
 import type { MetricsListener } from "./http/metrics_listener.ts";
@@ -36,7 +36,7 @@ import type { Registry } from "prom-client";
 import type { Opening } from "./startup.ts";
 import { Pace } from "./lifecycle/ticker.ts";
 import { bindFailure, grpcSetting, httpSetting, metricsSetting } from "./lifecycle/ports.ts";
-import { Pulse } from "./observability/event_loop_monitor.ts";
+import { EventLoopMonitor } from "./observability/event_loop_monitor.ts";
 import { reloaded } from "./config/reload.ts";
 import { KafkaListener, type KafkaLimits } from "./kafka/listener.ts";
 
@@ -78,7 +78,7 @@ class Node {
   readonly stopped: Promise<number>;
   #config: Config;
   readonly #version: string;
-  readonly #log: LevelledLog;
+  readonly #log: NodeLog;
   readonly #directory: Directory;
   readonly #host: Host;
   readonly #control: ControlThread;
@@ -90,7 +90,7 @@ class Node {
   #grpc: GrpcListener | null = null;
   #metricsListener: MetricsListener | null = null;
   #metrics: Promise<Registry> | null = null;
-  readonly #pulse: Pulse;
+  readonly #pulse: EventLoopMonitor;
   readonly #periodicGc = new FullCollection();
   readonly #ticker: Pace;
   #stop: (code: number) => void = () => {};
@@ -249,10 +249,10 @@ class Node {
     return reasons;
   }
 
-  private constructor(startup: Opening, log: LevelledLog, host: Host, disk: Disk) {
+  private constructor(startup: Opening, log: NodeLog, host: Host, disk: Disk) {
     const { config } = startup;
     this.#config = config;
-    this.#pulse = new Pulse(startup.beats?.data ?? null);
+    this.#pulse = new EventLoopMonitor(startup.beats?.data ?? null);
     this.#version = startup.settings.version;
     this.#log = log;
     this.#directory = startup.directory;
@@ -375,7 +375,7 @@ class Node {
   }
 
   #tick(now: number, intervalMs: number): void {
-    this.#pulse.beat(now, intervalMs);
+    this.#pulse.recordTick(now, intervalMs);
     this.#periodicGc.beat();
     this.#ticks[0] = (this.#ticks[0] ?? 0) + 1;
     this.#host.input({ kind: "tick", now: Math.floor(now), wall: Date.now(), intervalMs });

@@ -12,7 +12,7 @@ import type { PeersStart } from "./control/control_messages.ts";
 import type { ControlThread } from "./control/control_thread.ts";
 import { ExitCode, FatalError } from "./lifecycle/exit.ts";
 import { probePorts } from "./lifecycle/ports.ts";
-import { newBeats } from "./observability/event_loop_monitor.ts";
+import { createLoopStats } from "./observability/event_loop_monitor.ts";
 
 export interface StartOptions {
   readonly configFile: string | null;
@@ -51,7 +51,9 @@ export function open({ configFile, set, version }: StartOptions, control: Contro
   const hasOptionalListener =
     (config.server.http_addr ?? config.server.grpc_addr ?? config.observability.metrics_port) !==
     null;
-  const beats = hasOptionalListener ? { data: newBeats(), control: newBeats() } : null;
+  const beats = hasOptionalListener
+    ? { data: createLoopStats(), control: createLoopStats() }
+    : null;
   const ticks = new Float64Array(new SharedArrayBuffer(8));
   control.start({
     kind: "start",

@@ -1,5 +1,4 @@
-// Completion in real shells in a real terminal: Tab completes commands, options and the names of
-// topics that the cluster has.
+// Tab completion of commands, options and topic names, in real shells on a real terminal.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { chmodSync, existsSync, mkdirSync, writeFileSync } from "node:fs";
@@ -35,7 +34,7 @@ afterAll(async () => {
 interface Shell {
   readonly name: string;
   readonly debian: string;
-  /** Files below its home, and the command that starts it. */
+  /** Files to create in the shell's home directory. */
   readonly files: Readonly<Record<string, string>>;
   readonly args: (home: string) => readonly string[];
 }
@@ -69,7 +68,7 @@ const shells: readonly Shell[] = [
   },
 ];
 
-/** A script that is sourced, so no program can be looked for. */
+/** bash-completion is a sourced script, so it cannot be found on the PATH. */
 function needBashCompletion(): void {
   if (existsSync(bashCompletion)) return;
   installPackages(bashCompletion, "bash-completion");

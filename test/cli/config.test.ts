@@ -1,5 +1,4 @@
-// `pyralog config`: the file that it writes starts a node, a check says what a start would say, and
-// every value is told with where it comes from.
+// `pyralog config`: init, check, show and schema.
 
 import { afterAll, expect, test } from "bun:test";
 import { join } from "node:path";
@@ -12,10 +11,10 @@ afterAll(() => removeScratchDir(folder));
 const run = (args: readonly string[], options: CliOptions = {}) =>
   cli(args, { cwd: folder, ...options });
 
-test("cli: config init writes a file that checks, and never over another one", async () => {
-  const made = await run(["config", "init", "node.toml"]);
-  expect(made).toMatchObject({ code: 0, out: "" });
-  expect(made.err).toContain("pyralog --config node.toml");
+test("cli: config init writes a valid file and does not overwrite without --force", async () => {
+  const created = await run(["config", "init", "node.toml"]);
+  expect(created).toMatchObject({ code: 0, out: "" });
+  expect(created.err).toContain("pyralog --config node.toml");
   const again = await run(["config", "init", "node.toml"]);
   expect(again.code).toBe(1);
   expect(again.err).toContain("--force");
@@ -23,10 +22,10 @@ test("cli: config init writes a file that checks, and never over another one", a
   const printed = await run(["config", "init", "-"]);
   expect(printed.out).toBe(await Bun.file(join(folder, "node.toml")).text());
   const checked = await run(["config", "check", "node.toml"]);
-  expect(checked).toEqual({ code: 0, out: "", err: "node.toml is good\n" });
+  expect(checked).toEqual({ code: 0, out: "", err: "node.toml is valid\n" });
 });
 
-test("cli: config show tells each value with its file and line, variable or argument", async () => {
+test("cli: config show reports the file and line, variable or argument of each value", async () => {
   await Bun.write(
     join(folder, "some.toml"),
     "[server]\nnode_id = 7\n\n[kafka]\nnum_partitions = 5\nmin_insync_replicas = 1\n\n[storage.cache]\nflush_interval_ms = 99\n",
@@ -57,7 +56,7 @@ test("cli: config show tells each value with its file and line, variable or argu
   });
 });
 
-test("cli: a check says what a start would say, also as --check-config", async () => {
+test("cli: config check and --check-config report the same error as startup", async () => {
   await Bun.write(join(folder, "wrong.toml"), "[storage]\nsegment_max_sise = 1\n");
   const checked = await run(["config", "check", "wrong.toml"]);
   const started = await run(["--config", "wrong.toml"]);
@@ -76,7 +75,7 @@ test("cli: config schema is JSON on standard output", async () => {
   );
 });
 
-test("cli: what changes nothing is a warning of a check", async () => {
+test("cli: config check warns about settings without effect", async () => {
   const checked = await run(["config", "check", "--set", "cluster.name=x"]);
   expect(checked.code).toBe(0);
   expect(checked.err).toContain("warning: cluster.name (--set) changes nothing");

@@ -1,4 +1,4 @@
-// `pyralog dev` in a real terminal, and the commands that another terminal gives it.
+// `pyralog dev` on a real terminal, controlled by subcommands from another process.
 
 import { afterAll, expect, test } from "bun:test";
 import { existsSync, mkdirSync } from "node:fs";
@@ -34,7 +34,7 @@ interface Row {
   readonly http: string;
 }
 
-async function only(): Promise<Row> {
+async function onlyNode(): Promise<Row> {
   const [row] = JSON.parse((await dev("status", "-o", "json")).out);
   return row;
 }
@@ -43,14 +43,14 @@ function isAlive(pid: number): boolean {
   return existsSync(`/proc/${pid}`);
 }
 
-test("[system] cli: dev holds a node that another terminal kills, starts and pauses, and keeps its records", async () => {
+test("[system] cli: a dev node keeps its records across kill, start and pause", async () => {
   const dir = join(folder, "pyralog-dev");
   const screen = open("first", ["dev", "--dir", dir]);
-  const greeting = await screen.waitFor("Ctrl-C stops it");
-  expect(greeting).toMatch(/dev · 1 node · data in \S+ \(kept; --fresh to clear\)/);
-  expect(greeting).toMatch(/API docs {2}http:\/\/127\.0\.0\.1:\d+\/docs/);
+  const banner = await screen.waitFor("Ctrl-C stops it");
+  expect(banner).toMatch(/dev · 1 node · data in \S+ \(kept; --fresh to clear\)/);
+  expect(banner).toMatch(/API docs {2}http:\/\/127\.0\.0\.1:\d+\/docs/);
 
-  const { kafka, pid } = await only();
+  const { kafka, pid } = await onlyNode();
   expect((await run(["topic", "create", "t", "-b", kafka])).code).toBe(0);
   expect((await run(["produce", "t", "kept", "-b", kafka])).code).toBe(0);
   const found = await run(["topic", "list"]);
@@ -61,10 +61,10 @@ test("[system] cli: dev holds a node that another terminal kills, starts and pau
   expect((await cli(["topic", "list"], named)).code).toBe(5);
   const second = await dev();
   expect(second.code).toBe(1);
-  expect(second.err).toContain("a cluster runs in ./pyralog-dev already");
+  expect(second.err).toContain("a dev cluster is already running in ./pyralog-dev");
 
   expect(await dev("kill", "1")).toMatchObject({ code: 0, out: "" });
-  expect(await only()).toMatchObject({ state: "killed", pid: null });
+  expect(await onlyNode()).toMatchObject({ state: "killed", pid: null });
   expect(isAlive(pid)).toBe(false);
   const twice = await dev("kill", "1");
   expect([twice.code, twice.err]).toEqual([
@@ -75,9 +75,9 @@ test("[system] cli: dev holds a node that another terminal kills, starts and pau
   const read = ["consume", "t", "--raw", "-b", kafka];
   await until("the node is back", async () => (await run(read)).out === "kept\n");
   expect((await dev("pause", "1")).err).toContain("pyralog dev resume 1");
-  expect(await only()).toMatchObject({ state: "paused" });
+  expect(await onlyNode()).toMatchObject({ state: "paused" });
 
-  // Also with a node that stands still.
+  // Ctrl-C must also stop a paused node.
   screen.key("C-c");
   await screen.waitFor("ended with 0");
   const gone = await dev("status");
@@ -85,7 +85,7 @@ test("[system] cli: dev holds a node that another terminal kills, starts and pau
 
   const again = open("again", ["dev", "--dir", dir]);
   await again.waitFor("Ctrl-C stops it");
-  const { kafka: address } = await only();
+  const { kafka: address } = await onlyNode();
   expect((await run(["consume", "t", "--raw", "-b", address])).out).toBe("kept\n");
   expect((await dev("stop")).code).toBe(0);
   await again.waitFor("ended with 0");
@@ -100,38 +100,38 @@ test("[system] cli: dev holds a node that another terminal kills, starts and pau
   const fewer = await dev("--nodes", "1");
   expect([fewer.code, fewer.err]).toEqual([2, expect.stringContaining("a cluster of 2 nodes")]);
   await Bun.write(join(dir, "dev.json"), "[{");
-  expect((await dev()).err).toContain("dev.json is broken\n  next: begin anew");
+  expect((await dev()).err).toContain("dev.json is corrupt\n  next: start over");
   expect((await dev("clean")).code).toBe(2);
   expect((await dev("clean", "--yes")).code).toBe(0);
   expect(existsSync(join(dir, "node-1"))).toBe(false);
 });
 
-test("cli: dev says which folder it may not use, and what to do", async () => {
+test("cli: dev reports an unusable directory and suggests a fix", async () => {
   const locked = join(folder, "locked");
   mkdirSync(locked, { mode: 0o000 });
-  // What lets root in everywhere is taken from it.
+  // Drop the capabilities that let root bypass permissions.
   const rights = "-dac_override,-dac_read_search";
   const asUser =
     process.getuid?.() === 0 ? ["setpriv", `--inh-caps=${rights}`, `--bounding-set=${rights}`] : [];
   const file = join(folder, "file");
   await Bun.write(file, "");
-  for (const [args, words] of [
-    [["dev", "--dir", locked], `this user may not enter ${locked}, or not write there`],
-    [["dev", "status", "--dir", locked], `this user may not enter ${locked}, or not write there`],
-    [["dev", "--dir", join(file, "below")], `${join(file, "below")} is no folder`],
-    [["dev", "--dir", file], `${file} is no folder`],
+  for (const [args, message] of [
+    [["dev", "--dir", locked], `permission denied: ${locked}`],
+    [["dev", "status", "--dir", locked], `permission denied: ${locked}`],
+    [["dev", "--dir", join(file, "below")], `${join(file, "below")} is not a directory`],
+    [["dev", "--dir", file], `${file} is not a directory`],
   ] as const) {
     const child = Bun.spawn([...asUser, ...nodeCommand(), ...args], {
       stderr: "pipe",
       env: cleanEnvironment(),
     });
     const err = await new Response(child.stderr).text();
-    expect(err).toStartWith(`pyralog: ${words}\n  next: say another folder: --dir PATH`);
+    expect(err).toStartWith(`pyralog: ${message}\n  next: use another directory: --dir PATH`);
     expect(await child.exited).toBe(1);
   }
 });
 
-test("[system] cli: dev cuts one of three nodes off, and the others go on", async () => {
+test("[system] cli: a three-node dev cluster stays available when one node is isolated", async () => {
   const dir = join(folder, "three");
   const screen = open("three-screen", ["dev", "--nodes", "3", "--dir", dir]);
   await screen.waitFor("Ctrl-C stops it");
@@ -144,10 +144,12 @@ test("[system] cli: dev cuts one of three nodes off, and the others go on", asyn
   const drained = await run(["cluster", "drain", "3", ...cluster]);
   expect([drained.code, drained.err]).toEqual([
     0,
-    "node 3 cannot be emptied until another joins: partitions have 3 copies, and 2 other nodes are active\n" +
-      "  next: start another node, or take it back: pyralog cluster undrain 3\n",
+    "node 3 cannot finish draining: the replication factor is 3, but only 2 other nodes are active\n" +
+      "  next: add a node, or cancel the drain: pyralog cluster undrain 3\n",
   ]);
-  expect(drained.out).toMatch(/^NODE +ADDRESS +RACK +STATE +LEADS +HOLDS +COPIES +TO MOVE\n/);
+  expect(drained.out).toMatch(
+    /^NODE +ADDRESS +RACK +STATE +LEADERS +ASSIGNED +REPLICAS +TO MOVE\n/,
+  );
   expect(await run(["cluster", "undrain", "3", ...cluster])).toMatchObject({ code: 0, err: "" });
   expect((await run(["topic", "create", "m", "-p", "1", "-r", "2", ...all])).code).toBe(0);
   expect((await run(["produce", "m", "moved", ...all])).code).toBe(0);
@@ -157,26 +159,31 @@ test("[system] cli: dev cuts one of three nodes off, and the others go on", asyn
   const to = [1, 2, 3].filter((node) => !before.includes(node));
   const move = ["topic", "move", "m/0", "--to", to.join(), ...all];
   const unsure = await run(move);
-  expect([unsure.code, unsure.err]).toEqual([2, expect.stringContaining("Keep 1 of the 2 copies")]);
+  expect([unsure.code, unsure.err]).toEqual([
+    2,
+    expect.stringContaining("replication factor of m/0 from 2 to 1"),
+  ]);
   const moved = await run([...move, "--yes"]);
   expect([moved.code, moved.err]).toEqual([
     0,
-    `m/0 moves from nodes ${before.join()} to ${to.join()}; older records follow\n` +
-      "  watch it: pyralog topic describe m\n",
+    `moving m/0 from nodes ${before.join()} to ${to.join()}\n` +
+      "  check progress: pyralog topic describe m\n",
   ]);
-  await until("it lies there", async () => {
+  await until("the reassignment completes", async () => {
     const { partitions, moves } = await placed();
     return partitions[0].replicas.join() === to.join() && moves.length === 0;
   });
   expect(await run(move)).toMatchObject({
     code: 0,
-    err: `m/0 lies there already; node ${to[0]} is preferred to lead it\n`,
+    err: `m/0 is already on these nodes; node ${to[0]} is the preferred leader\n`,
   });
   expect((await run(["topic", "delete", "m", "--yes", ...all])).code).toBe(0);
-  const cut = await three("partition", "2");
-  expect(cut.err).toMatch(/^node 2 is cut off from 1 and 3\. .*\n {2}undo it: pyralog dev heal\n$/);
+  const isolation = await three("partition", "2");
+  expect(isolation.err).toMatch(
+    /^node 2 is isolated from 1 and 3\. .*\n {2}undo it: pyralog dev heal\n$/,
+  );
   expect(JSON.parse((await three("status", "-o", "json")).out)).toMatchObject([
-    ...[{ cutFrom: [2] }, { cutFrom: [1, 3] }, { cutFrom: [2] }],
+    ...[{ isolatedFrom: [2] }, { isolatedFrom: [1, 3] }, { isolatedFrom: [2] }],
   ]);
   const others = ["-b", `${nodes[0]?.kafka},${nodes[2]?.kafka}`];
   expect((await run(["produce", "t", "-k", "a", "during", ...others])).code).toBe(0);
@@ -186,12 +193,12 @@ test("[system] cli: dev cuts one of three nodes off, and the others go on", asyn
   await until("two nodes have it all", async () => (await run(read)).out === "before\nduring\n");
 
   const rest = ["-b", nodes[1]?.kafka ?? ""];
-  const words =
-    "pyralog: node 1 is away: 0 partitions without a leader, 3 with too few copies\n" +
-    "  next: start node 1 again; pyralog cluster shows all nodes\n";
-  // The node that was cut off comes back first.
-  await until("health names node 1", async () => (await run(["health", ...rest])).err === words);
-  expect((await run(["doctor", ...rest])).out).toMatch(/^node 1 +bad +node 1 is away/m);
+  const message =
+    "pyralog: node 1 is offline: 0 partitions without a leader, 3 under-replicated\n" +
+    "  next: restart node 1; pyralog cluster lists all nodes\n";
+  // The previously isolated node has to rejoin first.
+  await until("health names node 1", async () => (await run(["health", ...rest])).err === message);
+  expect((await run(["doctor", ...rest])).out).toMatch(/^node 1 +bad +node 1 is offline/m);
   for (const command of [
     ["health", "--node"],
     ["topic", "list"],
@@ -203,27 +210,27 @@ test("[system] cli: dev cuts one of three nodes off, and the others go on", asyn
   const unknown = await run(["explain", "t/9@0", ...http]);
   expect([unknown.code, unknown.err]).toEqual([
     3,
-    'pyralog: topic "t" has no partition 9\n  next: see what there is: pyralog topic list · pyralog topic describe t\n',
+    'pyralog: topic "t" has no partition 9\n  next: list topics and offsets: pyralog topic list · pyralog topic describe t\n',
   ]);
 
-  // One of three is left: who waits for a majority is told so.
-  const silent =
-    /waiting: nodes? (1 and )?3 do(es)? not answer. Without a majority of the nodes nothing is decided/;
-  expect((await three("kill", "3")).err).toMatch(silent);
+  // With one of three nodes left, waiting commands must mention the missing majority.
+  const waitNotice =
+    /waiting: nodes? (1 and )?3 (is|are) not responding. The cluster needs a majority of its nodes/;
+  expect((await three("kill", "3")).err).toMatch(waitNotice);
   const last = ["-b", nodes[1]?.kafka ?? ""];
   for (const command of [
     ["produce", "t", "-k", "a", "lost"],
     ["topic", "list"],
   ])
-    expect((await run([...command, ...last])).err).toMatch(silent);
+    expect((await run([...command, ...last])).err).toMatch(waitNotice);
   screen.key("C-c");
   await screen.waitFor("ended with 0");
 });
 
-test("[system] cli: a node ends with its terminal, under dev and alone", async () => {
+test("[system] cli: a node exits when its terminal closes, with and without dev", async () => {
   const held = open("held", ["dev", "--dir", join(folder, "pyralog-dev")]);
   await held.waitFor("Ctrl-C stops it");
-  const { pid } = await only();
+  const { pid } = await onlyNode();
   held.close();
   await until("its node ends", () => !isAlive(pid));
 
@@ -238,7 +245,7 @@ test("[system] cli: a node ends with its terminal, under dev and alone", async (
   await until("the node ends", () => !isAlive(owner));
 });
 
-test("[system] cli: dev goes on without a node that was removed, and says so", async () => {
+test("[system] cli: dev starts without a removed node and reports it", async () => {
   const dir = join(folder, "four");
   const begin = ["dev", "--nodes", "4", "--dir", dir];
   const first = open("four-first", begin);
@@ -253,7 +260,7 @@ test("[system] cli: dev goes on without a node that was removed, and says so", a
   await first.waitFor("ended with 0");
   const second = open("four-second", begin);
   expect(await second.waitFor("has not joined")).toContain(
-    `node 4 has not joined: ${dir}/node-4.log`,
+    `node 4 has not joined: see ${dir}/node-4.log`,
   );
   second.key("C-c");
   await second.waitFor("ended with 0");

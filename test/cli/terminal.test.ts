@@ -1,5 +1,5 @@
-// The two commands that are there to be looked at, in a real terminal: `pyralog tail` with its status
-// line, `pyralog bench` with its bar and its picture of latencies.
+// Interactive output on a real terminal: tail's status line, bench's progress bar and chart, and
+// prompts.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
@@ -23,12 +23,12 @@ afterAll(async () => {
 
 function open(name: string, args: readonly string[]): Screen {
   const quoted = [...nodeCommand(), ...args, "-b", server.address].map((each) => `'${each}'`);
-  // The screen stays when the command has ended.
+  // Keep the terminal open after the command exits.
   const command = ["sh", "-c", `trap : INT; ${quoted.join(" ")}; echo "ended with $?"; sleep 600`];
   return Screen.open({ folder: join(folder, name), command, columns: 110 });
 }
 
-test("[system] cli: tail follows with a status line under the records, which goes when it ends", async () => {
+test("[system] cli: tail draws a status line below the records and erases it on exit", async () => {
   await cli(["topic", "create", "orders", "-p", "3", "-b", server.address]);
   const send = (key: string, value: string) =>
     cli(["produce", "orders", "-k", key, value, "-b", server.address]);
@@ -66,7 +66,7 @@ test("[system] cli: bench draws a bar while it runs and latencies when it is don
   }
 });
 
-test("[system] cli: a deletion asks at a terminal, and a no changes nothing", async () => {
+test("[system] cli: delete prompts on a terminal, and declining changes nothing", async () => {
   await cli(["topic", "create", "kept", "-b", server.address]);
   const screen = open("confirm", ["topic", "delete", "kept"]);
   try {

@@ -1,5 +1,4 @@
-// Export and import: 100,000 records go to a file and back, and nothing of them is lost but their
-// offsets.
+// Export and import preserve everything about a record except its offset.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
@@ -24,7 +23,7 @@ afterAll(async () => {
   removeScratchDir(folder);
 });
 
-/** Text, tombstones, keys or none, bytes that are no text, headers, an awkward time now and then. */
+/** A mix of text, binary values, tombstones, null keys, headers and zero timestamps. */
 function recordOf(i: number): Parameters<ReturnType<Client["producer"]>["enqueue"]>[0] {
   return {
     topic: "from",
@@ -60,13 +59,13 @@ function contents(path: string): string[][] {
   return found;
 }
 
-async function good(args: readonly string[]): Promise<string> {
+async function runOk(args: readonly string[]): Promise<string> {
   const run = await cli([...args, "-b", server.address]);
   expect({ code: run.code, out: run.out }).toEqual({ code: 0, out: run.out });
   return run.err;
 }
 
-test("cli: 100,000 records are exported, imported, and the same", async () => {
+test("cli: 100,000 records are unchanged after export and import", async () => {
   await using client = new Client({ bootstrap: [server.address] });
   for (const name of ["from", "to"]) await client.admin.createTopic({ name, partitions });
   const producer = client.producer({ compression: "gzip" });
@@ -79,18 +78,18 @@ test("cli: 100,000 records are exported, imported, and the same", async () => {
   await producer.flush();
 
   const [first, second] = [join(folder, "from.ndjson"), join(folder, "to.ndjson")];
-  expect(await good(["export", "from", "--file", first])).toContain("100,000 records of from");
-  const imported = await good(["import", "to", first, "--keep-partitions", "-z", "zstd"]);
-  expect(imported).toContain("100,000 records to to");
-  await good(["export", "to", "--file", second]);
+  expect(await runOk(["export", "from", "--file", first])).toContain("exported 100,000 records");
+  const imported = await runOk(["import", "to", first, "--keep-partitions", "-z", "zstd"]);
+  expect(imported).toContain("imported 100,000 records");
+  await runOk(["export", "to", "--file", second]);
   const before = contents(first);
   expect(before.reduce((sum, { length }) => sum + length, 0)).toBe(count);
   expect(contents(second)).toEqual(before);
 }, 120_000);
 
-test("cli: without --keep-partitions the keys decide, and standard input and output will do", async () => {
+test("cli: import partitions by key by default, and works through pipes", async () => {
   for (const name of ["keys", "moved"]) {
-    await good(["topic", "create", name, "-p", name === "keys" ? "4" : "7"]);
+    await runOk(["topic", "create", name, "-p", name === "keys" ? "4" : "7"]);
   }
   const lines = Array.from({ length: 500 }, (_, i) => `key-${i % 20}:value-${i}`);
   await cli(["produce", "keys", "-K", ":", "-q", "-b", server.address], {

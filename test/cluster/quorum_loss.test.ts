@@ -51,15 +51,15 @@ test("cluster: a node without a quorum is unready, reports why, and recovers wit
   expect(await (await get("/v1/cluster")).json()).toMatchObject({ controller: null });
   const bad = await cli(health);
   expect(bad.code).toBe(1);
-  expect(bad.err).toContain("no leader of the metadata is heard");
-  expect(bad.err).toContain("start most of the nodes");
+  expect(bad.err).toContain("no active controller");
+  expect(bad.err).toContain("start a majority of the nodes");
   expect(bad.out.match(/ unknown$/gm)).toHaveLength(3);
   const unknown = { leaderless: null, underReplicated: null, underMinIsr: null };
   expect(JSON.parse((await cli([...health, "-o", "json"])).out)).toMatchObject(unknown);
   expect((await cli(["doctor", ...health.slice(1)])).out).toMatch(/^partitions +bad +unknown/m);
   const nodes = await cli(["cluster", "--http", base()]);
   expect([nodes.code, nodes.out.split("\n").length]).toEqual([1, 5]);
-  expect(nodes.err).toContain("knew last: it hears no leader of the metadata");
+  expect(nodes.err).toContain("cannot reach the controller, so this list may be stale");
 
   for (const lost of others) await cluster.server(lost).start();
   await until("it is ready again", async () => (await get("/readyz")).status === 200);

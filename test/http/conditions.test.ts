@@ -1,5 +1,5 @@
-// Idempotency-Key and Pyralog-Expected-Offset: decided in the core, so that kills, races and Kafka
-// producers beside it change nothing.
+// Idempotency-Key and Pyralog-Expected-Offset. The broker enforces both, so they hold across
+// crashes and races.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { kcat } from "../harness/tools/kcat.ts";
@@ -10,7 +10,7 @@ import {
   send,
   slugOf,
   startHttp,
-  type Told,
+  type HttpResult,
 } from "./http.ts";
 
 let node: HttpServer;
@@ -31,7 +31,7 @@ function produce(
   name: string,
   body: unknown,
   headers: Record<string, string>,
-): Promise<Told | null> {
+): Promise<HttpResult | null> {
   const url = `${base}/v1/topics/${name}/records`;
   return send(url, "POST", body, { ...jsonType, ...headers }).catch(() => null);
 }
@@ -41,14 +41,14 @@ async function values(name: string): Promise<readonly string[]> {
   return text === "" ? [] : text.trimEnd().split("\n");
 }
 
-test("[system] http: a thousand keys sent twice, some at once, with kill -9 between, are stored once", async () => {
+test("[system] http: 1,000 idempotent requests are stored once despite concurrent retries and kill -9", async () => {
   await topic("once", 3);
   const count = 1000;
   const one = (n: number) => produce("once", { value: n }, { "idempotency-key": `key-${n}` });
-  const first: (Told | null)[] = [];
+  const first: (HttpResult | null)[] = [];
   for (let n = 0; n < count; n += 50) {
     const round = Array.from({ length: 50 }, (_, i) => one(n + i));
-    // The killed round is sent again below, whatever became of it.
+    // The interrupted round is retried below, whatever its outcome.
     if (n === 500) {
       await Promise.race(round);
       await node.server.kill9();
@@ -57,7 +57,7 @@ test("[system] http: a thousand keys sent twice, some at once, with kill -9 betw
     }
     first.push(...(await Promise.all(round)));
   }
-  const again: (Told | null)[] = [];
+  const again: (HttpResult | null)[] = [];
   for (let n = 0; n < count; n += 50) {
     const twice = Array.from({ length: 50 }, (_, i) => [one(n + i), one(n + i)]).flat();
     const both = await Promise.all(twice);
@@ -66,17 +66,17 @@ test("[system] http: a thousand keys sent twice, some at once, with kill -9 betw
       again.push(both[i] ?? null);
     }
   }
-  for (const [n, told] of again.entries()) {
-    expect(told?.status).toBe(200);
-    // What was answered before the kill is answered again, word for word.
-    if (first[n]?.status === 200) expect(told?.body).toEqual(first[n]?.body);
+  for (const [n, result] of again.entries()) {
+    expect(result?.status).toBe(200);
+    // A request acknowledged before the kill gets an identical response.
+    if (first[n]?.status === 200) expect(result?.body).toEqual(first[n]?.body);
   }
   const stored = await values("once");
   expect(stored).toHaveLength(count);
   expect(new Set(stored).size).toBe(count);
 });
 
-test("[system] http: a key with another payload is 422, with another key the payload is another request", async () => {
+test("[system] http: reusing a key with another payload is 422, and a new key stores the payload again", async () => {
   await topic("reused");
   const key = { "idempotency-key": "k" };
   expect((await produce("reused", { value: 1 }, key))?.status).toBe(200);
@@ -96,22 +96,22 @@ test("[system] http: many records under one key are stored once in every partiti
   expect(await values("group")).toHaveLength(100);
 });
 
-test("[system] http: of a hundred writers with one expected offset one wins", async () => {
+test("[system] http: exactly one of 100 writers with the same expected offset succeeds", async () => {
   await topic("race");
   for (const offset of [0, 1, 2]) {
     const writers = Array.from({ length: 100 }, (_, i) =>
       produce("race", { value: i }, { "pyralog-expected-offset": `${offset}` }),
     );
-    const told = await Promise.all(writers);
-    expect(told.filter((each) => each?.status === 200)).toHaveLength(1);
-    const lost = told.filter((each) => each?.status === 409);
+    const result = await Promise.all(writers);
+    expect(result.filter((each) => each?.status === 200)).toHaveLength(1);
+    const lost = result.filter((each) => each?.status === 409);
     expect(lost).toHaveLength(99);
     expect(lost[0] && slugOf(lost[0])).toBe("offset-mismatch");
   }
   expect(await values("race")).toHaveLength(3);
 });
 
-test("[system] http: conditions that cannot be kept are refused (lines, several partitions, no offset, empty key)", async () => {
+test("[system] http: invalid conditions are rejected (NDJSON, several partitions, bad offset, empty key)", async () => {
   await topic("unfit", 2);
   const records = [
     { value: 1, partition: 0 },
@@ -123,8 +123,8 @@ test("[system] http: conditions that cannot be kept are refused (lines, several 
     [{ value: 1 }, { "pyralog-expected-offset": "last" }],
     [{ value: 1 }, { "idempotency-key": "" }],
   ] as const) {
-    const told = await produce("unfit", body, { ...headers });
-    expect([told?.status, told && slugOf(told)]).toEqual([422, "validation"]);
+    const result = await produce("unfit", body, { ...headers });
+    expect([result?.status, result && slugOf(result)]).toEqual([422, "validation"]);
   }
   expect(await values("unfit")).toEqual([]);
 });

@@ -1,4 +1,4 @@
-// Consume and browse over HTTP, written by a Kafka client.
+// Consuming over HTTP.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { httpPartitionsMax } from "../../src/base/limits.ts";
@@ -20,21 +20,21 @@ async function topic(name: string, partitions = 1): Promise<string> {
   return `${base}/v1/topics/${name}/records`;
 }
 
-interface Shown {
+interface RecordView {
   readonly partition: number;
   readonly offset: number;
   readonly value: unknown;
 }
 
 for (const codec of ["none", "gzip", "snappy", "lz4", "zstd"]) {
-  test(`[system] http: batches of Kafka clients are read from any place in them (${codec})`, async () => {
+  test(`[system] http: consuming can start anywhere inside a Kafka client's batch (${codec})`, async () => {
     const url = await topic(`codec-${codec}`);
     const lines = Array.from({ length: 100 }, (_, i) => `{"n": ${i}}\n`).join("");
     const args = ["-P", "-t", `codec-${codec}`, "-z", codec, "-X", "linger.ms=200"];
     await kcat(node.server.address, args, lines);
     const read = async (from: string) => {
       const page = await get(`${url}?from=${from}&limit=3`);
-      return page.body.records.map(({ offset, value }: Shown) => [offset, value]);
+      return page.body.records.map(({ offset, value }: RecordView) => [offset, value]);
     };
     const rows = (...at: number[]) => at.map((n) => [n, { n }]);
     expect(await read("earliest")).toEqual(rows(0, 1, 2));
@@ -45,7 +45,7 @@ for (const codec of ["none", "gzip", "snappy", "lz4", "zstd"]) {
   });
 }
 
-test("[system] http: `next` leads through a topic record by record", async () => {
+test("[system] http: paging with `next` returns every record once", async () => {
   const url = await topic("pages", 3);
   const args = ["-P", "-t", "pages", "-K", ":"];
   const lines = Array.from({ length: 200 }, (_, i) => `k${i}:v${i}\n`).join("");
@@ -55,21 +55,21 @@ test("[system] http: `next` leads through a topic record by record", async () =>
   for (;;) {
     const { body } = await get(`${url}?from=${from}&limit=7`);
     if (body.records.length === 0) break;
-    seen.push(...body.records.map(({ value }: Shown) => value));
+    seen.push(...body.records.map(({ value }: RecordView) => value));
     from = body.next;
   }
   expect(seen).toHaveLength(200);
   expect(new Set(seen).size).toBe(200);
 });
 
-test("[system] http: records are produced and consumed alike by curl (HTTP/1.1 and HTTP/2)", async () => {
+test("[system] http: curl produces and consumes (HTTP/1.1 and HTTP/2)", async () => {
   const url = await topic("curl");
   const sent = ["-H", "content-type: application/json", "-d"];
   for (const [i, version] of ["1.1", "2"].entries()) {
-    const how = version === "2" ? "--http2-prior-knowledge" : "--http1.1";
-    const [stored = "", , spoken] = await curl([how, ...sent, `{"value":${i}}`, url]);
-    expect([JSON.parse(stored).offsets[0].offset, spoken]).toEqual([i, version]);
-    const [lines = ""] = await curl([how, "-H", "accept: application/x-ndjson", url]);
+    const flags = version === "2" ? "--http2-prior-knowledge" : "--http1.1";
+    const [stored = "", , negotiated] = await curl([flags, ...sent, `{"value":${i}}`, url]);
+    expect([JSON.parse(stored).offsets[0].offset, negotiated]).toEqual([i, version]);
+    const [lines = ""] = await curl([flags, "-H", "accept: application/x-ndjson", url]);
     const values = lines
       .trimEnd()
       .split("\n")
@@ -78,22 +78,22 @@ test("[system] http: records are produced and consumed alike by curl (HTTP/1.1 a
   }
 });
 
-test("http: a long poll is answered by the next record, not by its deadline", async () => {
+test("http: a long poll returns as soon as a record arrives", async () => {
   const url = await topic("poll");
   const waiting = get(`${url}?from=latest&wait=60s`);
-  // Beyond the wait of the poll this test would end by its own limit.
-  let answered = false;
+  // If the poll ran to its deadline, the test would time out.
+  let isDone = false;
   void waiting.then(() => {
-    answered = true;
+    isDone = true;
   });
-  while (!answered) {
+  while (!isDone) {
     await send(url, "POST", { value: "now" });
     await Bun.sleep(20);
   }
   expect((await waiting).body.records[0].value).toBe("now");
 });
 
-test("[system] http: an offset that is not there is 416 with the ends, or the nearest with clamp", async () => {
+test("[system] http: an out-of-range offset is 416 with the valid range, unless clamp is set", async () => {
   const url = await topic("ends");
   await kcat(node.server.address, ["-P", "-t", "ends"], "a\nb\n");
   const beyond = await get(`${url}?from=offset:9`);
@@ -104,7 +104,7 @@ test("[system] http: an offset that is not there is 416 with the ends, or the ne
   expect(head.headers.get("pyralog-offsets")).toBe("0:0-2");
 });
 
-test("http: offsets of more partitions than a header takes are asked for one by one", async () => {
+test("http: a topic with too many partitions for one header must be read per partition", async () => {
   const wide = { name: "wide", partitions: httpPartitionsMax + 1 };
   await send(`${base}/v1/topics`, "POST", wide);
   const url = `${base}/v1/topics/wide/records`;
@@ -114,7 +114,7 @@ test("http: offsets of more partitions than a header takes are asked for one by 
   expect(one.headers.get("pyralog-offsets")).toBe(`${httpPartitionsMax}:0-0`);
 });
 
-test("http: text, JSON and bytes are told apart, and can be asked for", async () => {
+test("http: values are detected as JSON, text or binary, and the format can be overridden", async () => {
   const url = await topic("kinds");
   const records = [
     { value: '{"a":\n1}' },
@@ -146,7 +146,7 @@ test("http: text, JSON and bytes are told apart, and can be asked for", async ()
   expect(await joined.text()).toBe('{"a":\n1}\0plain\0');
 });
 
-test("http: one record has an ETag, and the client that has it is told so", async () => {
+test("http: a single record has an ETag and supports If-None-Match", async () => {
   const url = `${base}/v1/topics/single/partitions/0/records`;
   await topic("single");
   await send(`${base}/v1/topics/single/records`, "POST", { value: { a: 1 } });
@@ -166,7 +166,7 @@ test("http: one record has an ETag, and the client that has it is told so", asyn
   expect([other.status, other.body.value]).toEqual([200, 2]);
 });
 
-test("http: a consumer of events that is cut fifty times loses nothing and sees nothing twice", async () => {
+test("http: server-sent events have no gaps or duplicates across 50 reconnects", async () => {
   const url = await topic("events", 6);
   const count = 2000;
   const producing = (async () => {
@@ -177,15 +177,15 @@ test("http: a consumer of events that is cut fifty times loses nothing and sees 
   })();
   const seen = new Map<unknown, number>();
   let id = "";
-  let cuts = 0;
-  while (cuts < 50 || seen.size < count) {
+  let reconnects = 0;
+  while (reconnects < 50 || seen.size < count) {
     const control = new AbortController();
     const headers = { accept: "text/event-stream", ...(id !== "" && { "last-event-id": id }) };
     const response = await fetch(`${url}?from=earliest`, { headers, signal: control.signal });
     let rest = "";
     let events = 0;
-    // Cut in the middle of whatever comes, also of an event.
-    const eventsMax = cuts < 50 ? 1 + ((cuts * 37) % 60) : Number.POSITIVE_INFINITY;
+    // Disconnect at an arbitrary point, possibly in the middle of an event.
+    const eventsMax = reconnects < 50 ? 1 + ((reconnects * 37) % 60) : Number.POSITIVE_INFINITY;
     const decoder = new TextDecoder();
     if (response.body === null) throw new Error("no body");
     for await (const chunk of response.body) {
@@ -203,23 +203,23 @@ test("http: a consumer of events that is cut fifty times loses nothing and sees 
       if (events >= eventsMax || seen.size >= count) break;
     }
     control.abort();
-    cuts += 1;
+    reconnects += 1;
   }
   await producing;
-  expect(cuts).toBeGreaterThanOrEqual(50);
+  expect(reconnects).toBeGreaterThanOrEqual(50);
   expect(seen.size).toBe(count);
   expect([...seen.values()].every((times) => times === 1)).toBe(true);
 });
 
-test("http: events go on in partitions that are added, and end when the node stops", async () => {
+test("http: an event stream includes new partitions and ends at shutdown", async () => {
   const url = await topic("growing");
   const response = await fetch(url, { headers: { accept: "text/event-stream" } });
   const reader = response.body?.getReader();
   let text = "";
-  const until = async (wanted: string): Promise<void> => {
-    while (!text.includes(wanted)) {
+  const until = async (expected: string): Promise<void> => {
+    while (!text.includes(expected)) {
       const next = await reader?.read();
-      if (next === undefined || next.done) throw new Error(`ended before ${wanted}: ${text}`);
+      if (next === undefined || next.done) throw new Error(`ended before ${expected}: ${text}`);
       text += Buffer.from(next.value).toString();
     }
   };

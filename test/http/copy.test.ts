@@ -1,5 +1,5 @@
-// Records that are read from one topic and sent to another as they came: over HTTP, and from the lines
-// of `pyralog export`.
+// Copies records between topics by producing the output of the consume route and of `pyralog
+// export`.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { kcat } from "../harness/tools/kcat.ts";
@@ -44,7 +44,7 @@ const records = [
   },
 ];
 
-/** Every byte of a topic, as a Kafka client has it. */
+/** The topic's full contents as seen by a Kafka client. */
 async function stored(topic: string): Promise<string> {
   const format = "%p %o %T %K:%k %S:%s %h\n";
   const lines = await kcat(node.server.address, [
@@ -53,31 +53,31 @@ async function stored(topic: string): Promise<string> {
   return lines.toString("latin1").split("\n").sort().join("\n");
 }
 
-test("[system] http: lines that were read can be sent to another topic, and nothing of a record changes", async () => {
+test("[system] http: consumed NDJSON can be produced to another topic without changing any record", async () => {
   const read = await fetch(`${base}/v1/topics/first/records`, { headers: linesType });
-  const answer = await send(
+  const reply = await send(
     `${base}/v1/topics/second/records`,
     "POST",
     await read.text(),
     linesType,
   );
-  expect(answer.body).not.toContain("problem");
+  expect(reply.body).not.toContain("problem");
   const before = await stored("first");
   expect(before.trim().split("\n").length).toBe(records.length);
   expect(await stored("second")).toBe(before);
 });
 
-test("[system] http: lines of pyralog export are taken as they are", async () => {
+test("[system] http: the output of pyralog export is accepted unchanged", async () => {
   const command = [...nodeCommand(), "export", "first", "-b", node.server.address];
   const exported = Bun.spawnSync(command, { stderr: "pipe" });
   expect([exported.exitCode, exported.stdout.length > 0]).toEqual([0, true]);
   const lines = exported.stdout.toString();
-  const answer = await send(`${base}/v1/topics/third/records`, "POST", lines, linesType);
-  expect(answer.body).not.toContain("problem");
+  const reply = await send(`${base}/v1/topics/third/records`, "POST", lines, linesType);
+  expect(reply.body).not.toContain("problem");
   expect(await stored("third")).toBe(await stored("first"));
 });
 
-test("http: the text null is no tombstone", async () => {
+test("http: the text null is distinct from a tombstone", async () => {
   const shown = await get(`${base}/v1/topics/first/records?partition=0`);
   const [text, , , , tombstone] = shown.body.records;
   expect([text.value, text.key, tombstone.value]).toEqual(["null", "null", null]);

@@ -1,6 +1,6 @@
-// `bun run openapi [--examples N] [--seed N]`: the OpenAPI document against its standard, and requests
-// drawn from it against a node. An answer that the document does not know fails, and so does a 5xx or
-// a wrong request that is taken.
+// `bun run openapi [--examples N] [--seed N]`: validates the OpenAPI document, then uses
+// Schemathesis to send generated requests to a node. An undocumented response, a 5xx or an accepted
+// invalid request fails.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -31,16 +31,19 @@ async function python(folder: string, args: readonly string[]): Promise<string> 
     stdout: "pipe",
     stderr: "pipe",
   });
-  const [text, words, exit] = await Promise.all([
+  const [text, stderr, exit] = await Promise.all([
     new Response(child.stdout).text(),
     new Response(child.stderr).text(),
     child.exited,
   ]);
   if (exit === 0) return text;
-  throw new Error(`${args.join(" ")}: exit code ${exit}\n${text}${words}`);
+  throw new Error(`${args.join(" ")}: exit code ${exit}\n${text}${stderr}`);
 }
 
-/** What the run says; an error when a check fails. `examples`: requests drawn for each operation. */
+/**
+ * Returns the tools' output, or throws if a check fails. `examples` is the request count per
+ * operation.
+ */
 export async function checkDocument(examples: number, seed: number): Promise<string> {
   const { server, base } = await startHttp();
   try {
@@ -56,17 +59,17 @@ export async function checkDocument(examples: number, seed: number): Promise<str
     const document = join(folder, "openapi.json");
     writeFileSync(document, await (await fetch(`${url}/openapi.json`)).text());
     const valid = await python(folder, ["openapi_spec_validator", document]);
-    const drawn = ["-n", `${examples}`, "--seed", `${seed}`, "--checks", checks.join(",")];
-    const how = ["--phases", "examples,coverage,fuzzing", "--continue-on-failure", ...drawn];
+    const generation = ["-n", `${examples}`, "--seed", `${seed}`, "--checks", checks.join(",")];
+    const flags = ["--phases", "examples,coverage,fuzzing", "--continue-on-failure", ...generation];
     const where = ["run", `${url}/openapi.json`];
-    const named = ["--config-file", join(root, "test/http/schemathesis.toml")];
-    const stay = await python(folder, [
-      ...["schemathesis.cli", ...named, ...where, ...how, "--exclude-method", "DELETE"],
+    const config = ["--config-file", join(root, "test/http/schemathesis.toml")];
+    const nonDeleting = await python(folder, [
+      ...["schemathesis.cli", ...config, ...where, ...flags, "--exclude-method", "DELETE"],
     ]);
-    const go = await python(folder, [
-      ...["schemathesis.cli", ...where, ...how, "--include-method", "DELETE"],
+    const deleting = await python(folder, [
+      ...["schemathesis.cli", ...where, ...flags, "--include-method", "DELETE"],
     ]);
-    return `${valid}${stay}${go}`;
+    return `${valid}${nonDeleting}${deleting}`;
   } finally {
     await server.dispose();
   }

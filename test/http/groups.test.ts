@@ -1,4 +1,4 @@
-// Consumer groups over HTTP, beside Kafka consumers that are in them.
+// The consumer group routes, with real Kafka consumers as members.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { kcat, kcatCommand } from "../harness/tools/kcat.ts";
@@ -16,17 +16,17 @@ beforeAll(async () => {
 
 afterAll(() => node.server.dispose());
 
-test("http: a group that there is not is 404 before anybody has used a group, and so are offsets of an absent topic", async () => {
+test("http: an unknown group or topic is 404, even before any group exists", async () => {
   for (const path of ["", "/lag"]) {
-    const answer = await get(`${base}/v1/groups/nobody${path}`);
-    expect([answer.status, slugOf(answer)]).toEqual([404, "unknown-group"]);
+    const reply = await get(`${base}/v1/groups/nobody${path}`);
+    expect([reply.status, slugOf(reply)]).toEqual([404, "unknown-group"]);
   }
   const offsets = [{ topic: "absent", partition: 0, offset: 1 }];
-  const answer = await send(`${base}/v1/groups/g/offsets`, "PUT", { offsets });
-  expect([answer.status, slugOf(answer)]).toEqual([404, "unknown-topic"]);
+  const reply = await send(`${base}/v1/groups/g/offsets`, "PUT", { offsets });
+  expect([reply.status, slugOf(reply)]).toEqual([404, "unknown-topic"]);
 });
 
-test("[system] http: a group of a Kafka consumer is listed, described with its members, and measured", async () => {
+test("[system] http: a Kafka consumer's group can be listed, described, reset and deleted", async () => {
   await kcat(node.server.address, ["-P", "-t", "t", "-p", "1"], "a\nb\nc\n");
   const args = ["-u", "-G", "readers", "-X", "auto.offset.reset=earliest", "t"];
   const consumer = Bun.spawn(kcatCommand(node.server.address, args), {
@@ -34,7 +34,7 @@ test("[system] http: a group of a Kafka consumer is listed, described with its m
     stderr: "ignore",
   });
   try {
-    // It commits what it has printed when it is told to end.
+    // On shutdown kcat commits what it has printed.
     let read = "";
     for await (const chunk of consumer.stdout) {
       read += Buffer.from(chunk).toString();
@@ -77,7 +77,7 @@ test("[system] http: a group of a Kafka consumer is listed, described with its m
 test("[system] http: the lag of a group is unknown where a member has committed nothing", async () => {
   await send(`${base}/v1/topics`, "POST", { name: "quiet", partitions: 2 });
   await kcat(node.server.address, ["-P", "-t", "quiet", "-p", "1"], "a\nb\nc\n");
-  // It commits what it has read: nothing, from the end on.
+  // Starting at the end, it reads nothing and so commits nothing.
   const args = ["-G", "idlers", "-X", "auto.offset.reset=latest", "quiet"];
   const consumer = Bun.spawn(kcatCommand(node.server.address, args), {
     stdout: "ignore",

@@ -1,6 +1,6 @@
-"""A client written against grpcio alone: python grpc_client.py ADDRESS TOPIC [CA]
+"""A client that uses only grpcio: python grpc_client.py ADDRESS TOPIC [CA]
 
-Prints what each call brought as a line of JSON.
+Prints each result as a line of JSON.
 """
 
 import json
@@ -11,12 +11,12 @@ from pyralog.v1 import pyralog_pb2 as pb
 from pyralog.v1 import pyralog_pb2_grpc
 
 
-def say(name, value):
+def report(name, value):
     print(json.dumps({name: value}), flush=True)
 
 
 def connect(address, ca):
-    # Each with a connection of its own.
+    # Give each channel its own connection.
     options = [("grpc.use_local_subchannel_pool", 1)]
     if ca is None:
         channel = grpc.insecure_channel(address, options)
@@ -31,26 +31,26 @@ def main(address, topic, ca=None):
     client = connect(address, ca)
 
     metadata = client.GetMetadata(pb.GetMetadataRequest(topics=[topic]), timeout=30)
-    say("partitions", [partition.leader for partition in metadata.topics[0].partitions])
+    report("partitions", [partition.leader for partition in metadata.topics[0].partitions])
 
     records = [pb.Record(key=b"k", value=b"v%d" % i) for i in range(3)]
     records.append(pb.Record(headers=[pb.Header(key="h", value=b"\xff")]))
     stored = client.Produce(pb.ProduceRequest(topic=topic, partition=0, records=records), timeout=30)
-    say("offsets", [each.offset for each in stored.stored])
+    report("offsets", [each.offset for each in stored.stored])
 
-    # Comes while the stream waits for it.
+    # A record produced later must reach the waiting stream.
     stream = client.Consume(pb.ConsumeRequest(topic=topic, partition=0), timeout=60)
     first = next(stream)
-    say("read", [[r.offset, r.value.decode(), r.HasField("value")] for r in first.records])
-    say("header", first.records[3].headers[0].value.hex())
+    report("read", [[r.offset, r.value.decode(), r.HasField("value")] for r in first.records])
+    report("header", first.records[3].headers[0].value.hex())
     later = client.Produce(
         pb.ProduceRequest(topic=topic, partition=0, records=[pb.Record(value=b"late")]), timeout=30
     )
     second = next(stream)
-    say("late", [second.records[0].offset == later.stored[0].offset, second.next])
+    report("late", [second.records[0].offset == later.stored[0].offset, second.next])
     stream.cancel()
 
-    # More than the node has at a time: a stream that was left makes room.
+    # More streams than the node allows at once: canceling must release each one.
     for _ in range(2):
         other = connect(address, ca)
         for _ in range(600):
@@ -58,20 +58,20 @@ def main(address, topic, ca=None):
             next(stream)
             stream.cancel()
 
-    # One after the other, through many messages of the stream.
+    # Records stay in order across many stream messages.
     many = 20_000
     for start in range(0, many, 2_000):
         batch = [pb.Record(value=b"%d" % i) for i in range(start, start + 2_000)]
         client.Produce(pb.ProduceRequest(topic=topic, partition=1, records=batch), timeout=30)
     seen = []
-    for answer in client.Consume(pb.ConsumeRequest(topic=topic, partition=1, limit=many), timeout=60):
-        seen.extend(int(record.value) for record in answer.records)
-    say("in order", seen == list(range(many)))
+    for response in client.Consume(pb.ConsumeRequest(topic=topic, partition=1, limit=many), timeout=60):
+        seen.extend(int(record.value) for record in response.records)
+    report("in order", seen == list(range(many)))
 
     once = [("idempotency-key", "one")]
     request = pb.ProduceRequest(topic=topic, partition=0, records=[pb.Record(value=b"once")])
     offsets = [client.Produce(request, metadata=once, timeout=30).stored[0].offset for _ in range(2)]
-    say("once", offsets[0] == offsets[1])
+    report("once", offsets[0] == offsets[1])
 
     for name, wrong in {
         "unknown topic": pb.ProduceRequest(topic="nowhere", records=[pb.Record()]),
@@ -83,9 +83,9 @@ def main(address, topic, ca=None):
     }.items():
         try:
             client.Produce(wrong, timeout=30)
-            say(name, "taken")
+            report(name, "accepted")
         except grpc.RpcError as error:
-            say(name, [error.code().name, error.details()])
+            report(name, [error.code().name, error.details()])
 
 
 main(*sys.argv[1:])

@@ -1,5 +1,5 @@
-// A node with its HTTP address, and requests to it. curl is the client where HTTP/2 matters: Bun's
-// own speaks it over TLS only.
+// Starts a node and sends HTTP requests to it. HTTP/2 tests use curl, because Bun's fetch supports
+// HTTP/2 only over TLS.
 
 import { needTool } from "../harness/tools/tools.ts";
 import { node } from "../harness/servers/pyralog.ts";
@@ -23,18 +23,18 @@ export const linesType = {
   accept: "application/x-ndjson",
 };
 
-export interface Told {
+export interface HttpResult {
   readonly status: number;
   readonly headers: Headers;
-  /** Text, or what the JSON means: tests look into it by name. */
+  /** Parsed JSON, or text for other media types. */
   readonly body: ReturnType<typeof JSON.parse>;
 }
 
-async function told(response: Response): Promise<Told> {
+async function readResponse(response: Response): Promise<HttpResult> {
   const text = await response.text();
   const isJson = response.headers.get("content-type")?.includes("json") === true;
-  const isOne = isJson && !text.includes("}\n{") && text !== "";
-  const body = isOne ? JSON.parse(text) : text;
+  const isSingleValue = isJson && !text.includes("}\n{") && text !== "";
+  const body = isSingleValue ? JSON.parse(text) : text;
   return { status: response.status, headers: response.headers, body };
 }
 
@@ -44,18 +44,18 @@ export async function send(
   body?: unknown,
   headers: Record<string, string> = jsonType,
   tls: Bun.TLSOptions = {},
-): Promise<Told> {
-  if (body === undefined) return told(await fetch(url, { method, headers, tls }));
+): Promise<HttpResult> {
+  if (body === undefined) return readResponse(await fetch(url, { method, headers, tls }));
   const isText = typeof body === "string" || body instanceof Uint8Array;
   const bytes = Buffer.from(isText ? body : JSON.stringify(body));
-  return told(await fetch(url, { method, headers, body: bytes, tls }));
+  return readResponse(await fetch(url, { method, headers, body: bytes, tls }));
 }
 
-export async function get(url: string, headers: Record<string, string> = {}): Promise<Told> {
-  return told(await fetch(url, { headers }));
+export async function get(url: string, headers: Record<string, string> = {}): Promise<HttpResult> {
+  return readResponse(await fetch(url, { headers }));
 }
 
-/** curl with its own arguments; the body and, behind it, status and HTTP version. */
+/** Runs curl and returns the body, status and HTTP version. */
 export async function curl(args: readonly string[], input = ""): Promise<readonly string[]> {
   const command = [needTool("curl", "curl"), "-sS", "-w", "\n%{http_code} %{http_version}"];
   const child = Bun.spawn([...command, ...args], {
@@ -63,18 +63,18 @@ export async function curl(args: readonly string[], input = ""): Promise<readonl
     stdout: "pipe",
     stderr: "pipe",
   });
-  const [text, words, exit] = await Promise.all([
+  const [text, stderr, exit] = await Promise.all([
     new Response(child.stdout).text(),
     new Response(child.stderr).text(),
     child.exited,
   ]);
-  if (exit !== 0) throw new Error(`curl ${args.join(" ")}: exit code ${exit}\n${words}`);
+  if (exit !== 0) throw new Error(`curl ${args.join(" ")}: exit code ${exit}\n${stderr}`);
   const at = text.lastIndexOf("\n");
   return [text.slice(0, at), ...text.slice(at + 1).split(" ")];
 }
 
-/** The slug of a problem, and that it says what to do next. */
-export function slugOf({ headers, body }: Told): string {
+/** Returns a problem's slug, provided that its detail also suggests a next step. */
+export function slugOf({ headers, body }: HttpResult): string {
   if (headers.get("content-type") !== "application/problem+json") return "no problem document";
   return typeof body.detail === "string" && /\. [A-Z].*\.?/.test(body.detail)
     ? String(body.type).slice("https://pyralog.dev/problems/".length)

@@ -1,4 +1,4 @@
-// Clients that keep something open and say nothing.
+// Idle timeouts of streaming requests.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { get, type HttpServer, send, startHttp } from "./http.ts";
@@ -14,16 +14,16 @@ beforeAll(async () => {
 
 afterAll(() => node.server.dispose());
 
-test("http: a stream of lines whose client is silent is given up, what it sent is stored", async () => {
+test("http: an idle NDJSON upload is closed, and the lines it sent are stored", async () => {
   const { hostname, port } = new URL(base);
   const { promise: ended, resolve } = Promise.withResolvers<void>();
-  let said = "";
+  let received = "";
   const socket = await Bun.connect({
     hostname,
     port: Number(port),
     socket: {
       data(_socket, chunk) {
-        said += chunk.toString();
+        received += chunk.toString();
       },
       close: () => resolve(),
     },
@@ -33,13 +33,13 @@ test("http: a stream of lines whose client is silent is given up, what it sent i
       'accept: application/x-ndjson\r\ntransfer-encoding: chunked\r\n\r\nc\r\n{"value":1}\n\r\n',
   );
   await ended;
-  expect(said).toContain('{"line":1,"partition":0,"offset":0}');
+  expect(received).toContain('{"line":1,"partition":0,"offset":0}');
   expect((await get(`${base}/v1/topics/t/records`)).body.records).toHaveLength(1);
   const metrics = (await get(`${base}/metrics`)).body;
   expect(metrics).toContain('pyralog_rejections_total{reason="http stream idle"} 1');
 });
 
-test("http: a consumer of events may be silent for as long as it likes", async () => {
+test("http: an event stream has no idle timeout", async () => {
   const response = await fetch(`${base}/v1/topics/t/records`, {
     headers: { accept: "text/event-stream" },
   });
@@ -47,7 +47,7 @@ test("http: a consumer of events may be silent for as long as it likes", async (
   await reader?.read();
   const { hostname, port } = new URL(base);
   const { promise: ended, resolve } = Promise.withResolvers<void>();
-  // Another client that is given up shows that the time has passed.
+  // Once this second client is disconnected, the idle timeout has passed.
   const socket = await Bun.connect({
     hostname,
     port: Number(port),

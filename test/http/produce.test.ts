@@ -53,7 +53,7 @@ test("[system] http: a JSON value is stored byte for byte, a string as its chara
   expect(await (await fetch(`${url}?limit=1`)).text()).toContain(exact);
 });
 
-test("[system] http: key, headers, partition and time arrive as Kafka has them", async () => {
+test("[system] http: a Kafka client sees the key, headers, partition and timestamp", async () => {
   const url = await topic("parts", {}, 4);
   const sent = await send(url, "POST", {
     records: [
@@ -83,7 +83,7 @@ test("[system] http: key, headers, partition and time arrive as Kafka has them",
   expect(shown).toContain("2  2 ");
 });
 
-test("[system] http: bytes of a body are one value, with key and headers beside it (HTTP/2)", async () => {
+test("[system] http: a raw body is one value, with key and headers from the request (HTTP/2)", async () => {
   const url = await topic("bytes");
   const [, status, version] = await curl(
     [
@@ -97,7 +97,7 @@ test("[system] http: bytes of a body are one value, with key and headers beside 
   expect(await values("bytes", "%k %s %h")).toBe('k 1 {"not":looked at trace=7');
 });
 
-test("[system] http: a record batch is stored as it is, and judged like one of a Kafka client", async () => {
+test("[system] http: a record batch is validated and stored like a Kafka client's", async () => {
   const url = await topic("batch");
   const media = { "content-type": "application/vnd.pyralog.batch" };
   const batch = buildBatch([
@@ -108,14 +108,14 @@ test("[system] http: a record batch is stored as it is, and judged like one of a
   expect(sent.body.offsets).toEqual([{ partition: 0, offset: 0, timestamp: null }]);
   const broken = batch.slice();
   broken[70] = (broken[70] ?? 0) ^ 1;
-  const refused = await send(`${url}?partition=0`, "POST", broken, media);
-  expect([refused.status, slugOf(refused)]).toEqual([422, "corrupt-batch"]);
+  const rejected = await send(`${url}?partition=0`, "POST", broken, media);
+  expect([rejected.status, slugOf(rejected)]).toEqual([422, "corrupt-batch"]);
   const lost = await send(url, "POST", batch, media);
   expect([lost.status, slugOf(lost)]).toEqual([422, "validation"]);
   expect(await values("batch")).toBe("one\ntwo\n");
 });
 
-test("http: of records for several partitions each has its own outcome (207)", async () => {
+test("http: a partial failure reports a result per record (207)", async () => {
   const url = await topic("mixed", { "max.message.bytes": 300 }, 2);
   const mixed = await send(url, "POST", {
     records: [
@@ -128,7 +128,7 @@ test("http: of records for several partitions each has its own outcome (207)", a
   expect(mixed.body.offsets[1].problem.status).toBe(413);
 });
 
-test("http: of requests that come at once each has its own outcome, whatever its neighbours sent", async () => {
+test("http: coalesced concurrent requests succeed or fail independently", async () => {
   const url = await topic("crowd", {}, 3);
   const bodies = Array.from({ length: 400 }, (_, i) => {
     switch (i % 8) {
@@ -146,8 +146,8 @@ test("http: of requests that come at once each has its own outcome, whatever its
         return { text: `{"key":"k${i}","value":${i}}`, status: 200 };
     }
   });
-  const told = await Promise.all(bodies.map(({ text }) => send(url, "POST", text)));
-  expect(told.map(({ status }) => status)).toEqual(bodies.map(({ status }) => status));
+  const result = await Promise.all(bodies.map(({ text }) => send(url, "POST", text)));
+  expect(result.map(({ status }) => status)).toEqual(bodies.map(({ status }) => status));
   const stored = await get(`${url}?limit=1000`);
   const valueAt = new Map(
     stored.body.records.map((each: Record<string, number>) => [
@@ -156,26 +156,26 @@ test("http: of requests that come at once each has its own outcome, whatever its
     ]),
   );
   expect(valueAt.size).toBe(bodies.filter(({ status }) => status === 200).length);
-  for (const [i, { status, body }] of told.entries()) {
+  for (const [i, { status, body }] of result.entries()) {
     if (status !== 200) continue;
     const [at] = body.offsets;
     expect(valueAt.get(`${at.partition} ${at.offset}`)).toBe(i);
   }
 });
 
-test("http: acks=none answers before anything is stored (202)", async () => {
+test("http: acks=none responds without waiting (202)", async () => {
   const url = await topic("hurry");
   const sent = await send(`${url}?acks=none`, "POST", { value: 1 });
   expect([sent.status, sent.body.offsets]).toEqual([202, []]);
-  // Whatever is acknowledged behind it, is stored behind it.
+  // A later record is still stored after it.
   const next = await send(url, "POST", { value: 2 });
   expect(next.body.offsets[0].offset).toBe(1);
 });
 
-test("[system] http: lines are answered one by one while the request is open (each after the answer before)", async () => {
+test("[system] http: NDJSON lines are acknowledged while the upload is still open", async () => {
   const url = new URL(await topic("dialogue"));
   const count = 50;
-  const said: string[] = [];
+  const received: string[] = [];
   const { promise, resolve, reject } = Promise.withResolvers<void>();
   let sent = 0;
   const socket = await Bun.connect({
@@ -184,7 +184,7 @@ test("[system] http: lines are answered one by one while the request is open (ea
     socket: {
       data(socket, chunk) {
         const text = chunk.toString();
-        said.push(text);
+        received.push(text);
         if (text.includes('"done"')) return resolve();
         if (!text.includes('"line":')) return;
         sent += 1;
@@ -205,16 +205,16 @@ test("[system] http: lines are answered one by one while the request is open (ea
   line(socket, 0);
   await promise;
   socket.end();
-  expect(said.join("")).toContain(`{"done":true,"lines":${count},"failed":0}`);
+  expect(received.join("")).toContain(`{"done":true,"lines":${count},"failed":0}`);
   const numbers = Array.from({ length: count }, (_, i) => `${i}\n`).join("");
   expect(await values("dialogue")).toBe(numbers);
 });
 
-test("http: a bad line is told, the lines around it are stored, blank ones count", async () => {
+test("http: an invalid line fails alone, and blank lines count toward line numbers", async () => {
   const url = await topic("lines", {}, 3);
   const text = '{"value":1,"key":"a"}\n\n{"value":}\n{"value":2,"partition":9}\n{"value":3}';
-  const answered = await send(url, "POST", text, linesType);
-  const lines = answered.body
+  const reply = await send(url, "POST", text, linesType);
+  const lines = reply.body
     .trim()
     .split("\n")
     .map((line: string) => JSON.parse(line));
@@ -226,29 +226,29 @@ test("http: a bad line is told, the lines around it are stored, blank ones count
   expect([summary.status, summary.body.failed, summary.body.problems[0].line]).toEqual([207, 2, 3]);
 });
 
-test("[system] http: lines keep their order, whichever of them are plain records", async () => {
+test("[system] http: lines with and without headers keep their order", async () => {
   const url = await topic("kinds");
   const odd = (i: number) => i % 7 === 0 || (i > 500 && i < 900) || (i > 1500 && i % 2 === 0);
   const count = 3000;
   const lines = Array.from({ length: count }, (_, i) =>
     JSON.stringify({ value: i, ...(odd(i) && { headers: [{ key: "h", value: "v" }] }) }),
   );
-  const told = await send(url, "POST", `${lines.join("\n")}\n`, linesType);
-  const answers = told.body
+  const result = await send(url, "POST", `${lines.join("\n")}\n`, linesType);
+  const replies = result.body
     .trimEnd()
     .split("\n")
     .map((line: string) => JSON.parse(line));
-  expect(answers.pop()).toEqual({ done: true, lines: count, failed: 0 });
-  expect(answers).toEqual(lines.map((_, i) => ({ line: i + 1, partition: 0, offset: i })));
+  expect(replies.pop()).toEqual({ done: true, lines: count, failed: 0 });
+  expect(replies).toEqual(lines.map((_, i) => ({ line: i + 1, partition: 0, offset: i })));
   expect(await values("kinds")).toBe(`${lines.map((_, i) => i).join("\n")}\n`);
 });
 
-test("http: lines longer than a chunk and than the limit, in pieces of every size", async () => {
+test("http: a line may span chunks, and one over the size limit fails alone", async () => {
   const url = await topic("long", { "max.message.bytes": 2_000_000 });
   const long = `{"value":"${"y".repeat(600_000)}"}`;
   const tooLong = `{"value":"${"z".repeat(1_100_000)}"}`;
-  const answered = await send(url, "POST", `${long}\n${tooLong}\n{"value":1}\n`, linesType);
-  const lines = answered.body
+  const reply = await send(url, "POST", `${long}\n${tooLong}\n{"value":1}\n`, linesType);
+  const lines = reply.body
     .trim()
     .split("\n")
     .map((line: string) => JSON.parse(line));
@@ -257,7 +257,7 @@ test("http: lines longer than a chunk and than the limit, in pieces of every siz
   expect(lines[2]).toEqual({ line: 3, partition: 0, offset: 1 });
 });
 
-test("[system] http: a hundred thousand lines are answered in order and stored once (HTTP/1.1 and HTTP/2)", async () => {
+test("[system] http: 100,000 lines are acknowledged in order and stored once (HTTP/1.1 and HTTP/2)", async () => {
   const url = await topic("many", {}, 6);
   const count = 100_000;
   const lines = Array.from({ length: count }, (_, i) => `{"value":${i},"key":"${i % 1000}"}\n`);
@@ -267,30 +267,30 @@ test("[system] http: a hundred thousand lines are answered in order and stored o
       [version, "-X", "POST", "-T", "-", ...head, url],
       lines.join(""),
     );
-    const answers = text.trimEnd().split("\n");
-    expect(answers).toHaveLength(count + 1);
-    expect(answers.every((line, i) => i === count || line.startsWith(`{"line":${i + 1},`))).toBe(
+    const replies = text.trimEnd().split("\n");
+    expect(replies).toHaveLength(count + 1);
+    expect(replies.every((line, i) => i === count || line.startsWith(`{"line":${i + 1},`))).toBe(
       true,
     );
-    expect(answers[count]).toBe(`{"done":true,"lines":${count},"failed":0}`);
+    expect(replies[count]).toBe(`{"done":true,"lines":${count},"failed":0}`);
   }
   const stored = (await values("many")).trimEnd().split("\n");
   expect(stored).toHaveLength(2 * count);
   expect(new Set(stored).size).toBe(count);
 });
 
-test("[system] http: a stop answers what it took, and what was answered is there after the next start", async () => {
+test("[system] http: records acknowledged during shutdown survive a restart", async () => {
   const url = await topic("stopping");
-  const answers = Array.from({ length: 50 }, (_, i) =>
+  const replies = Array.from({ length: 50 }, (_, i) =>
     send(url, "POST", { value: i }, jsonType).catch(() => null),
   );
-  const first = await Promise.race(answers);
+  const first = await Promise.race(replies);
   expect(first?.status).toBe(200);
   await node.server.stop();
-  const done = await Promise.all(answers);
+  const done = await Promise.all(replies);
   await node.server.start();
   base = node.base();
   const stored = (await values("stopping")).trimEnd().split("\n");
-  const acknowledged = done.flatMap((told, i) => (told?.status === 200 ? [String(i)] : []));
+  const acknowledged = done.flatMap((result, i) => (result?.status === 200 ? [String(i)] : []));
   expect(acknowledged.filter((value) => !stored.includes(value))).toEqual([]);
 });

@@ -1,4 +1,4 @@
-// The RPC service with clients that others wrote: grpcio for gRPC, Connect's own for Connect and
+// Tests the RPC service with third-party clients: grpcio for gRPC, connect-node for Connect and
 // gRPC-Web, and curl.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
@@ -29,12 +29,12 @@ afterAll(async () => {
 
 const grpcio = "1.85.5";
 
-/** Folders with grpcio and with what it makes of our messages. */
+/** A PYTHONPATH with grpcio and the stubs generated from our .proto file. */
 function pythonPath(): string {
   const python = needTool("python3", "python3-pip");
   const packages = cached(`grpcio-${grpcio}`, (scratch) => {
-    const wanted = [`grpcio==${grpcio}`, `grpcio-tools==${grpcio}`];
-    run([python, "-m", "pip", "install", "-q", "--target", scratch, ...wanted], root);
+    const expected = [`grpcio==${grpcio}`, `grpcio-tools==${grpcio}`];
+    run([python, "-m", "pip", "install", "-q", "--target", scratch, ...expected], root);
     return scratch;
   });
   const stubs = join(folder, "stubs");
@@ -46,7 +46,7 @@ function pythonPath(): string {
   return `${packages}:${stubs}`;
 }
 
-async function talk(address: string, more: readonly string[] = []): Promise<unknown> {
+async function runGrpcClient(address: string, more: readonly string[] = []): Promise<unknown> {
   const client = join(root, "test/http/grpc_client.py");
   const env = { PYTHONPATH: pythonPath() };
   const text = await output(["python3", client, address, "grpc", ...more], { env });
@@ -62,8 +62,8 @@ async function talk(address: string, more: readonly string[] = []): Promise<unkn
 const grpcAddress = ({ server }: HttpServer) =>
   /gRPC\s+(\S+:\d+)/.exec(server.logTail())?.[1] ?? "";
 
-test("[system] http: grpcio produces, consumes as records come, and is told what is wrong", async () => {
-  expect(await talk(grpcAddress(node))).toEqual({
+test("[system] http: grpcio produces, streams records and receives error statuses", async () => {
+  expect(await runGrpcClient(grpcAddress(node))).toEqual({
     partitions: [1, 1],
     offsets: [0, 1, 2, 3],
     read: [
@@ -90,8 +90,10 @@ test("[system] http: grpcio produces, consumes as records come, and is told what
     const tls = { ca: readFileSync(pair.cert, "utf8") };
     const topic = { name: "grpc", partitions: 2 };
     await send(`${secure.base()}/v1/topics`, "POST", topic, jsonType, tls);
-    expect(await talk(grpcAddress(secure), [pair.cert])).toMatchObject({ "in order": true });
-    // A stop waits for no call that has its answer.
+    expect(await runGrpcClient(grpcAddress(secure), [pair.cert])).toMatchObject({
+      "in order": true,
+    });
+    // Completed calls must not delay shutdown.
     await secure.server.stop();
   } finally {
     await secure.server.dispose();
@@ -104,7 +106,7 @@ const transports = {
 };
 
 for (const [topic, transport] of Object.entries(transports)) {
-  test(`http: the port for HTTP speaks ${topic}`, async () => {
+  test(`http: the HTTP port serves ${topic}`, async () => {
     const client = createClient(PyralogService, transport(node.base()));
     const stream = client.consume({ topic })[Symbol.asyncIterator]();
     const first = stream.next();
@@ -127,7 +129,7 @@ for (const [topic, transport] of Object.entries(transports)) {
   });
 }
 
-test("[system] http: curl calls a method with JSON, and gRPC on this port is told where to go", async () => {
+test("[system] http: curl calls a method with JSON, and plain gRPC is pointed to its own port", async () => {
   const call = (method: string, body: string, media = "application/json") => {
     const url = `${node.base()}/pyralog.v1.PyralogService/${method}`;
     return curl(["-H", `content-type: ${media}`, "-d", body, url]);
@@ -139,14 +141,14 @@ test("[system] http: curl calls a method with JSON, and gRPC on this port is tol
   expect(produced[1]).toBe("200");
   expect(JSON.parse(produced[0] ?? "").stored).toMatchObject([{ partition: 1 }]);
   const deep = `${"[".repeat(33)}${"]".repeat(33)}`;
-  for (const [body, words] of [
+  for (const [body, message] of [
     ['{"topic":"connect","records":[', "cannot decode"],
     [`{"topic":"connect","records":${deep}}`, "nested too deep"],
     ['{"topic":"connect","recrods":[]}', "recrods"],
   ] as const) {
     const [text = "", status] = await call("Produce", body);
     expect([status, JSON.parse(text).code]).toEqual(["400", "invalid_argument"]);
-    expect(text).toContain(words);
+    expect(text).toContain(message);
   }
   const [text = "", status] = await call("Produce", "", "application/grpc");
   expect([status, text.includes("server.grpc_addr")]).toEqual(["415", true]);

@@ -15,13 +15,13 @@ beforeAll(async () => {
 afterAll(() => node.server.dispose());
 
 test("[system] http: a topic is created, described, changed and deleted", async () => {
-  const asked = { name: "orders", partitions: 3, config: { "retention.ms": 100_000 } };
-  const dry = await send(`${base}/v1/topics?dryRun=true`, "POST", asked);
+  const payload = { name: "orders", partitions: 3, config: { "retention.ms": 100_000 } };
+  const dry = await send(`${base}/v1/topics?dryRun=true`, "POST", payload);
   expect([dry.status, dry.body.partitions]).toEqual([200, 3]);
   expect((await get(`${base}/v1/topics/orders`)).status).toBe(404);
-  const created = await send(`${base}/v1/topics`, "POST", asked);
+  const created = await send(`${base}/v1/topics`, "POST", payload);
   expect([created.status, created.headers.get("location")]).toEqual([201, "/v1/topics/orders"]);
-  const again = await send(`${base}/v1/topics`, "POST", asked);
+  const again = await send(`${base}/v1/topics`, "POST", payload);
   expect([again.status, slugOf(again), again.body.kafkaCode]).toEqual([409, "topic-exists", 36]);
   const change = { config: { "retention.ms": null, "max.message.bytes": 5000 } };
   const changed = await send(`${base}/v1/topics/orders`, "PATCH", change);
@@ -36,7 +36,7 @@ test("[system] http: a topic is created, described, changed and deleted", async 
   expect(more.body.items).toHaveLength(5);
   const fewer = await send(`${base}/v1/topics/orders/partitions`, "POST", { count: 2 });
   expect([fewer.status, slugOf(fewer)]).toEqual([422, "invalid-partitions"]);
-  // What HTTP made, a Kafka client sees.
+  // Kafka clients see the changes.
   const seen = (await kcat(node.server.address, ["-L", "-t", "orders"])).toString();
   expect(seen).toContain('topic "orders" with 5 partitions');
   const gone = await send(`${base}/v1/topics/orders`, "DELETE");
@@ -44,7 +44,7 @@ test("[system] http: a topic is created, described, changed and deleted", async 
   expect((await get(`${base}/v1/topics/orders`)).status).toBe(404);
 });
 
-test("http: records before an offset are deleted, and the offsets that stay are told", async () => {
+test("http: deleting records returns the new start offset", async () => {
   await send(`${base}/v1/topics`, "POST", { name: "trim" });
   const url = `${base}/v1/topics/trim/records`;
   await send(url, "POST", { records: [{ value: 1 }, { value: 2 }, { value: 3 }] });
@@ -56,7 +56,7 @@ test("http: records before an offset are deleted, and the offsets that stay are 
   expect((await send(url, "DELETE")).status).toBe(422);
 });
 
-test("http: lists come in pages, and the cursor leads through all of them", async () => {
+test("http: the cursor pages through a whole list", async () => {
   for (const name of ["page-a", "page-b", "page-c"])
     await send(`${base}/v1/topics`, "POST", { name });
   const names: string[] = [];
@@ -82,7 +82,7 @@ test("[system] http: the cluster and its nodes are described (HTTP/1.1 and HTTP/
   expect(JSON.parse(text).clusterId).toBe(cluster.body.clusterId);
 });
 
-test("http: health, readiness and metrics answer on the same port", async () => {
+test("http: health, readiness and metrics are served on the API port", async () => {
   expect((await get(`${base}/healthz`)).body).toEqual({ status: "alive" });
   expect((await get(`${base}/readyz`)).body).toEqual({ status: "ready" });
   const metrics = await get(`${base}/metrics`);

@@ -63,14 +63,14 @@ test("[system] server: the CLI explains a TLS mismatch", async () => {
   expect([plain.code, plain.err]).toEqual([
     5,
     `pyralog: ${node.server.address}: the node requires TLS\n` +
-      "  next: add --tls, or --tls-ca FILE where the system does not know its authority\n",
+      "  next: add --tls, or --tls-ca FILE if the system does not trust the node's CA\n",
   ]);
   for (const trust of [["--tls"], ["--tls-ca", second.cert]]) {
     const untrusted = await cli([...list, ...trust]);
     expect([untrusted.code, untrusted.err]).toEqual([
       5,
       `pyralog: ${node.server.address}: the node's certificate is not trusted (self signed certificate)\n` +
-        "  next: add --tls-ca FILE: its certificate, or that of its authority\n",
+        "  next: add --tls-ca FILE with the node's certificate or its CA's\n",
     ]);
   }
 });
@@ -171,7 +171,7 @@ test("[system] server: certificates are validated, and a valid one allows non-lo
   const pair = [`security.tls.cert=${first.cert}`, `security.tls.key=${first.key}`];
   const all = ["server.bind_addr=0.0.0.0:9092", "server.http_addr=0.0.0.0:8080", ...pair];
   const checked = await cli(["config", "check", ...all.flatMap((each) => ["--set", each])]);
-  expect(checked).toMatchObject({ code: 0, err: "the configuration is good\n" });
+  expect(checked).toMatchObject({ code: 0, err: "the configuration is valid\n" });
 });
 
 test("[system] server: client_ca admits only clients with a certificate from that CA", async () => {

@@ -1,4 +1,4 @@
-// The build of msgpackr that makes no code from what it reads; the package types the others only.
+// Types for the msgpackr build that does not use eval, which the package omits.
 
 declare module "msgpackr/index-no-eval" {
   export { addExtension, Packr } from "msgpackr";

@@ -1,67 +1,67 @@
-// How well the loop of a thread runs: how late its ticks come and what its collector costs. Each
-// thread counts for itself into memory that the data thread, which tells of it, can read.
+// Measures a thread's event loop lag and garbage collection cost. Each thread writes to its own
+// shared memory, which the data thread reads during a metrics scrape.
 //
-// Bun emits no performance entries of collections; the profiler that V8 names does report them. It
-// gathers a record per collection until it is stopped, so it is read and started again every second.
+// Bun emits no performance entries for GC, but it implements V8's GCProfiler. The profiler
+// accumulates one record per collection, so it is read and restarted every second.
 
 import { heapSize } from "bun:jsc";
 import { GCProfiler } from "node:v8";
 
-/** Index of each number. */
+/** Indexes into a thread's statistics array. */
 export const LoopStat = {
   ticks: 0,
-  /** Sum of how late ticks came, in ms. */
+  /** Total delay of all ticks, in ms. */
   lagMs: 1,
-  /** The latest tick since somebody read it, in ms. */
+  /** Largest tick delay since the last scrape, in ms. */
   lagMsMax: 2,
   gcCount: 3,
   gcMs: 4,
   heapBytes: 5,
 } as const;
-const beatCount = 6;
+const statCount = 6;
 
-const turnMs = 1000;
+const gcSampleMs = 1000;
 
-export function newBeats(): Float64Array {
-  return new Float64Array(new SharedArrayBuffer(beatCount * Float64Array.BYTES_PER_ELEMENT));
+export function createLoopStats(): Float64Array {
+  return new Float64Array(new SharedArrayBuffer(statCount * Float64Array.BYTES_PER_ELEMENT));
 }
 
-export class Pulse {
-  readonly #beats: Float64Array | null;
+export class EventLoopMonitor {
+  readonly #stats: Float64Array | null;
   #profiler = new GCProfiler();
-  #last = -1;
-  #turnAt = 0;
+  #lastTick = -1;
+  #nextSampleAt = 0;
 
-  /** Null: nobody will read it, and nothing is counted. */
-  constructor(beats: Float64Array | null) {
-    this.#beats = beats;
-    if (beats !== null) this.#profiler.start();
+  /** Null disables monitoring. */
+  constructor(stats: Float64Array | null) {
+    this.#stats = stats;
+    if (stats !== null) this.#profiler.start();
   }
 
-  /** A tick of the thread's loop, in exact monotonic ms; it was meant to come after `intervalMs`. */
-  beat(now: number, intervalMs: number): void {
-    const beats = this.#beats;
-    if (beats === null) return;
-    const late = this.#last < 0 ? 0 : Math.max(0, now - this.#last - intervalMs);
-    this.#last = now;
-    add(beats, LoopStat.ticks, 1);
-    add(beats, LoopStat.lagMs, late);
-    if (late > (beats[LoopStat.lagMsMax] ?? 0)) beats[LoopStat.lagMsMax] = late;
-    if (now >= this.#turnAt) this.#turn(now, beats);
+  /** Records a tick at `now` (monotonic ms) that was due `intervalMs` after the previous one. */
+  recordTick(now: number, intervalMs: number): void {
+    const stats = this.#stats;
+    if (stats === null) return;
+    const lagMs = this.#lastTick < 0 ? 0 : Math.max(0, now - this.#lastTick - intervalMs);
+    this.#lastTick = now;
+    add(stats, LoopStat.ticks, 1);
+    add(stats, LoopStat.lagMs, lagMs);
+    if (lagMs > (stats[LoopStat.lagMsMax] ?? 0)) stats[LoopStat.lagMsMax] = lagMs;
+    if (now >= this.#nextSampleAt) this.#sampleGc(now, stats);
   }
 
-  #turn(now: number, beats: Float64Array): void {
-    this.#turnAt = now + turnMs;
+  #sampleGc(now: number, stats: Float64Array): void {
+    this.#nextSampleAt = now + gcSampleMs;
     const collections = this.#profiler.stop()?.statistics ?? [];
-    add(beats, LoopStat.gcCount, collections.length);
-    for (const { cost } of collections) add(beats, LoopStat.gcMs, cost / 1000);
-    // Node's memoryUsage opens a file, and ends the process where no descriptor is left.
-    beats[LoopStat.heapBytes] = heapSize();
+    add(stats, LoopStat.gcCount, collections.length);
+    for (const { cost } of collections) add(stats, LoopStat.gcMs, cost / 1000);
+    // process.memoryUsage opens a file, which would crash the node when it has no descriptors left.
+    stats[LoopStat.heapBytes] = heapSize();
     this.#profiler = new GCProfiler();
     this.#profiler.start();
   }
 }
 
-function add(beats: Float64Array, at: number, value: number): void {
-  beats[at] = (beats[at] ?? 0) + value;
+function add(stats: Float64Array, at: number, value: number): void {
+  stats[at] = (stats[at] ?? 0) + value;
 }

@@ -1,5 +1,3 @@
-// The log: what a line holds, which level it takes, and how it reads on a terminal.
-
 import { expect, test } from "bun:test";
 import { createLog, prettyLine } from "./log.ts";
 
@@ -9,7 +7,7 @@ function lines(level: "debug" | "info" | "warn" | "error"): string[] {
   log.debug("opened", { connection: 7 });
   log.info("ready", { address: "127.0.0.1:9092", ms: 41 });
   log.warn("recovered", { tornBytes: 0 });
-  log.error("damaged", { segment: 3 });
+  log.error("corruption", { segment: 3 });
   return written;
 }
 
@@ -24,21 +22,21 @@ test("server: a log line is JSON with level, time, event and flat fields", () =>
   });
 });
 
-test("server: the log takes its level and above", () => {
+test("server: the log drops events below its level", () => {
   expect(lines("debug")).toHaveLength(4);
   expect(lines("info")).toHaveLength(3);
   expect(lines("warn")).toHaveLength(2);
   expect(lines("error")).toHaveLength(1);
 });
 
-test("server: on a terminal a log line is one line for eyes", () => {
+test("server: a log line is human-readable on a terminal", () => {
   const json =
     '{"level":"warn","time":"2026-11-24T10:00:01.204Z","event":"slow","disk":"a b","ms":7}\n';
   expect(prettyLine(json, false)).toBe('10:00:01.204 warn  slow disk="a b" ms=7\n');
   expect(prettyLine(json, true)).toContain("\u001b[33mwarn \u001b[0m slow");
 });
 
-test("server: the last line is out before anybody goes on, unless nobody takes it", async () => {
+test("server: the final log line waits for the sink to drain, with a timeout", async () => {
   let drained = (): void => {};
   const lines: string[] = [];
   const log = createLog("info", {
@@ -47,12 +45,12 @@ test("server: the last line is out before anybody goes on, unless nobody takes i
       drained = then;
     },
   });
-  let isOut = false;
+  let flushed = false;
   const last = log.last("stopped").then(() => {
-    isOut = true;
+    flushed = true;
   });
   await Promise.resolve();
-  expect([lines.length, isOut]).toEqual([1, false]);
+  expect([lines.length, flushed]).toEqual([1, false]);
   drained();
   await last;
   await log.last("stopped");

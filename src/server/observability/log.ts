@@ -1,7 +1,8 @@
-// The log: one line per event on standard error. An event is a literal name with flat fields, never
-// a sentence built from values. On a terminal the line is for eyes, elsewhere it is JSON.
+// The node's log: one line per event on standard error. An event is a fixed name with flat fields,
+// never a sentence built from values. Lines are human-readable on a terminal and JSON otherwise.
 //
-// pino without transports: those start a Worker from a file, which a compiled executable has not.
+// pino's transports are not used, because they start a Worker from a file that a compiled
+// executable lacks.
 
 import pino from "pino";
 import { Loggers } from "../../base/loggers.ts";
@@ -16,20 +17,20 @@ export interface Log {
   error(event: string, fields: Fields): void;
 }
 
-export interface LevelledLog extends Log {
+export interface NodeLog extends Log {
   /** An event belongs to the logger named by its `logger` field, or to `root`. */
   readonly loggers: Loggers;
-  level(least: LogLevel): void;
-  /** The last line, which must be out before the process ends, unless nobody takes it. */
+  level(minimum: LogLevel): void;
+  /** Logs the final event before exit, and waits briefly for it to be flushed. */
   last(event: string): Promise<void>;
 }
 
-const lastLineMsMax = 100;
+const flushTimeoutMs = 100;
 
-/** Where lines go; a test takes them from here. */
+/** The destination of log lines. */
 export interface Sink {
   write(line: string): void;
-  /** Where lines leave later: `drained` is called when all have. */
+  /** Present on asynchronous sinks. Calls `drained` when all lines are written. */
   once?(event: "drain", drained: () => void): void;
 }
 
@@ -56,7 +57,7 @@ function standardError(): Sink {
   return { write: (line) => void process.stderr.write(prettyLine(line, color)) };
 }
 
-export function createLog(level: LogLevel, sink: Sink = standardError()): LevelledLog {
+export function createLog(level: LogLevel, sink: Sink = standardError()): NodeLog {
   const logger = pino(
     {
       level: "debug",
@@ -75,14 +76,14 @@ export function createLog(level: LogLevel, sink: Sink = standardError()): Levell
   };
   return {
     loggers,
-    level: (least) => loggers.setLevel("root", least.toUpperCase()),
+    level: (minimum) => loggers.setLevel("root", minimum.toUpperCase()),
     last: (event) => {
-      const isOut = new Promise<void>((resolve) => {
+      const flushed = new Promise<void>((resolve) => {
         if (sink.once === undefined) resolve();
         else sink.once("drain", resolve);
       });
       writer("info")(event, {});
-      return Promise.race([isOut, Bun.sleep(lastLineMsMax)]);
+      return Promise.race([flushed, Bun.sleep(flushTimeoutMs)]);
     },
     debug: writer("debug"),
     info: writer("info"),

@@ -3,7 +3,7 @@ import { ErrorCode } from "../../base/error_code.ts";
 import { apis } from "../../wire/apis.ts";
 import { ResponseErrors } from "./response_errors.ts";
 
-test("server: errors are counted by API and by name, wherever they lie in an answer", () => {
+test("server: error codes at any depth of a response are counted by API and name", () => {
   const errors = new ResponseErrors();
   const partition = (errorCode: number) => ({ index: 0, errorCode });
   const full = partition(ErrorCode.KAFKA_STORAGE_ERROR);

@@ -1,36 +1,36 @@
-// Counts the error codes in answers, whatever door they leave by. Where codes lie in an answer is
-// read once from its table; an answer without one costs a look at each of its partitions.
+// Counts the error codes in responses, for all listeners. The paths to an API's `errorCode` fields
+// are derived once from its schema, so counting costs one check per partition.
 
 import type { FieldSpec } from "../../../proto/schema.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type AnyApi, apiOf } from "../../wire/apis.ts";
 import { elementOf, membersOf } from "../../wire/layout.ts";
 
-/** A struct with a code, or with structs below it that have one. */
-interface Place {
+/** A struct that contains an error code, directly or in nested structs. */
+interface ErrorPaths {
   readonly hasCode: boolean;
-  readonly below: readonly Below[];
+  readonly children: readonly Child[];
 }
 
-interface Below {
+interface Child {
   readonly name: string;
   readonly isArray: boolean;
-  readonly place: Place;
+  readonly paths: ErrorPaths;
 }
 
 type Struct = Readonly<Record<string, unknown>>;
 
-function placeOf(struct: FieldSpec): Place | null {
+function findErrorPaths(struct: FieldSpec): ErrorPaths | null {
   let hasCode = false;
-  const below: Below[] = [];
+  const children: Child[] = [];
   for (const [name, member] of membersOf(struct)) {
     if (name === "errorCode") hasCode = true;
     const isArray = member.kind === "array";
     const inner = isArray ? elementOf(member) : member;
-    const place = inner.kind === "struct" ? placeOf(inner) : null;
-    if (place !== null) below.push({ name, isArray, place });
+    const paths = inner.kind === "struct" ? findErrorPaths(inner) : null;
+    if (paths !== null) children.push({ name, isArray, paths });
   }
-  return hasCode || below.length > 0 ? { hasCode, below } : null;
+  return hasCode || children.length > 0 ? { hasCode, children } : null;
 }
 
 const names = new Map<number, string>(
@@ -39,24 +39,23 @@ const names = new Map<number, string>(
 
 export class ResponseErrors {
   /** By API key. */
-  readonly #places: (Place | null)[] = [];
+  readonly #paths: (ErrorPaths | null)[] = [];
   /** Codes by API key. */
   readonly #counts: Map<number, number>[] = [];
 
-  add(apiKey: number, answer: unknown): void {
-    let place = this.#places[apiKey];
-    if (place === undefined) {
+  add(apiKey: number, response: unknown): void {
+    let paths = this.#paths[apiKey];
+    if (paths === undefined) {
       const api: AnyApi | undefined = apiOf(apiKey);
-      place = api === undefined ? null : placeOf(api.response.root.spec);
-      this.#places[apiKey] = place;
+      paths = api === undefined ? null : findErrorPaths(api.response.root.spec);
+      this.#paths[apiKey] = paths;
       this.#counts[apiKey] = new Map();
     }
     const counts = this.#counts[apiKey];
-    if (place === null || answer === null || counts === undefined) return;
-    count(place, answer as Struct, counts); // proof: an answer has the members of its table
+    if (paths === null || response === null || counts === undefined) return;
+    count(paths, response as Struct, counts); // proof: a response matches its schema
   }
 
-  /** Name of the API, name of the error, how often. */
   *entries(): Generator<readonly [api: string, error: string, count: number]> {
     for (const [key, counts] of this.#counts.entries()) {
       for (const [code, times] of counts ?? [])
@@ -65,16 +64,16 @@ export class ResponseErrors {
   }
 }
 
-function count(place: Place, struct: Struct, counts: Map<number, number>): void {
-  if (place.hasCode) {
-    const code = struct["errorCode"] as number; // proof: an int16 of the table
+function count(paths: ErrorPaths, struct: Struct, counts: Map<number, number>): void {
+  if (paths.hasCode) {
+    const code = struct["errorCode"] as number; // proof: an int16 in the schema
     if (code !== ErrorCode.NONE) counts.set(code, (counts.get(code) ?? 0) + 1);
   }
-  for (const { name, isArray, place: inner } of place.below) {
+  for (const { name, isArray, paths: inner } of paths.children) {
     const member = struct[name];
     if (member === null || member === undefined) continue;
     if (!isArray)
-      count(inner, member as Struct, counts); // proof: a struct of the table
+      count(inner, member as Struct, counts); // proof: a struct in the schema
     else for (const each of member as readonly Struct[]) count(inner, each, counts); // proof: an array of structs
   }
 }

@@ -41,7 +41,7 @@ import { FullCollection } from "../lifecycle/periodic_gc.ts";
 import type { Log } from "../observability/log.ts";
 import { Pace } from "../lifecycle/ticker.ts";
 import { type Loss, type PeerAddress, Peers, type PeerSink } from "../peers/peers.ts";
-import { Pulse } from "../observability/event_loop_monitor.ts";
+import { EventLoopMonitor } from "../observability/event_loop_monitor.ts";
 
 declare const self: Worker;
 
@@ -71,7 +71,7 @@ class ControlServer implements ControlEffects, PeerSink {
   readonly #store: Store;
   readonly #node: ControlNode;
   readonly #peers: Peers | null;
-  readonly #pulse: Pulse;
+  readonly #pulse: EventLoopMonitor;
   readonly #periodicGc = new FullCollection();
   #stream = 0;
   #end = 0;
@@ -114,7 +114,7 @@ class ControlServer implements ControlEffects, PeerSink {
       rebuildDelayMs,
       limits: controlLimits,
     });
-    this.#pulse = new Pulse(start.beats);
+    this.#pulse = new EventLoopMonitor(start.beats);
     this.#ticker = new Pace(
       (now, intervalMs) => this.#tick(now, intervalMs),
       () => this.#node.hasCompany || !this.#node.idle,
@@ -248,7 +248,7 @@ class ControlServer implements ControlEffects, PeerSink {
   #tick(now: number, intervalMs: number): void {
     if (this.#hasFailed) return;
     this.#warnIfUnregistered(now);
-    this.#pulse.beat(now, intervalMs);
+    this.#pulse.recordTick(now, intervalMs);
     this.#periodicGc.beat();
     if (this.#cluster === null && this.#peers !== null) {
       const nodes = this.#peers.answering(this.#start.peers?.servers ?? []);

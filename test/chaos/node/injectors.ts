@@ -137,7 +137,7 @@ export class FullDisks implements FaultInjector {
     await this.#waitForEvent(server, "disk-full");
     for (const command of ["health", "doctor"]) {
       const { code: exitCode, out, err } = await cli([command, "-b", server.address]);
-      if (exitCode === 0 || !`${out}${err}`.includes("what is produced is refused"))
+      if (exitCode === 0 || !`${out}${err}`.includes("produce requests are rejected"))
         throw new Error(`${command} does not see a full disk: ${out}${err}`);
     }
     const deleted = await deleteTopic(connection, this.#victim);

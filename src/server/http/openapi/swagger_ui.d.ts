@@ -1,4 +1,4 @@
-// The two files of Swagger UI that the executable carries, as paths.
+// The two Swagger UI files embedded in the executable, imported as paths.
 
 declare module "swagger-ui-dist/swagger-ui-bundle.js" {
   const path: string;

@@ -1,16 +1,16 @@
-// How a command says no: an exit code that a script can read, the cause, and what to do next.
+// Command failures: an exit code for scripts, the cause, and a suggested next step.
 
 export const CommandExit = {
   ok: 0,
-  /** Something did not work out; the message says what. */
+  /** Any failure without a more specific code. */
   failed: 1,
-  /** The command line or the configuration is wrong. */
+  /** Invalid arguments or configuration. */
   usage: 2,
-  /** A topic, partition, group, file or profile is not there. */
+  /** A topic, partition, group, file or profile does not exist. */
   notFound: 3,
-  /** The node understood and refused. */
-  refused: 4,
-  /** No node answered. */
+  /** The broker rejected the request. */
+  rejected: 4,
+  /** No node could be reached. */
   unreachable: 5,
   bug: 127,
 } as const;
@@ -19,7 +19,7 @@ export type CommandExit = (typeof CommandExit)[keyof typeof CommandExit];
 export class CommandError extends Error {
   override readonly name = "CommandError";
   readonly code: CommandExit;
-  /** A command or an action; null when the message says enough. */
+  /** The suggested next step, if any. */
   readonly next: string | null;
 
   constructor(code: CommandExit, message: string, next: string | null = null) {

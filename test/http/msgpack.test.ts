@@ -1,4 +1,4 @@
-// Records in MessagePack over HTTP; bodies written by hand, as its specification has them.
+// MessagePack bodies. The hex literals are encoded by hand from the specification.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Packr } from "msgpackr/index-no-eval";
@@ -19,7 +19,7 @@ beforeAll(async () => {
 
 afterAll(() => node.server.dispose());
 
-test("[system] http: bytes in MessagePack are stored and given as they are", async () => {
+test("[system] http: MessagePack preserves binary keys, values and headers", async () => {
   // {"key": bin 00 ff, "value": bin fe 0a, "headers": [{"key": "h", "value": bin 80}], "timestamp": 2^40}
   const body = Buffer.from(
     "84" +
@@ -38,17 +38,17 @@ test("[system] http: bytes in MessagePack are stored and given as they are", asy
   const stored = await kcat(node.server.address, ["-C", "-t", "packed", "-eq", "-f", "%k%s"]);
   expect(stored.toString("hex")).toBe("00fffe0a");
   for (const accept of ["application/vnd.msgpack", "application/msgpack"]) {
-    const answer = await fetch(url, { headers: { accept } });
-    expect(answer.headers.get("content-type")).toBe(accept);
-    const { records, next } = packr.unpack(new Uint8Array(await answer.arrayBuffer()));
+    const reply = await fetch(url, { headers: { accept } });
+    expect(reply.headers.get("content-type")).toBe(accept);
+    const { records, next } = packr.unpack(new Uint8Array(await reply.arrayBuffer()));
     const record = { partition: 0, offset: 0, timestamp, key: Buffer.from([0, 0xff]) };
     const headers = [{ key: "h", value: Buffer.from([0x80]) }];
     expect(records).toEqual([{ ...record, value: Buffer.from([0xfe, 0x0a]), headers }]);
-    expect(next).toBe(answer.headers.get("pyralog-next"));
+    expect(next).toBe(reply.headers.get("pyralog-next"));
   }
 });
 
-test("http: a page in MessagePack can be sent back as it is", async () => {
+test("http: a MessagePack page can be produced unchanged", async () => {
   const page = await fetch(`${url}?limit=1`, { headers: { accept: "application/msgpack" } });
   const sent = await send(
     url,
@@ -61,15 +61,18 @@ test("http: a page in MessagePack can be sent back as it is", async () => {
   expect({ ...again, offset: 0 }).toEqual(first);
 });
 
-test("http: what is no record in MessagePack is refused, and nothing of it is stored", async () => {
+test("http: invalid MessagePack records are rejected and nothing is stored", async () => {
   const before = (await get(url)).body.next;
   const value = Buffer.from("x");
   const wrong: readonly (readonly [string, Uint8Array])[] = [
     ["nothing", Buffer.alloc(0)],
-    ["cut", packr.pack({ value }).subarray(0, -1)],
+    ["truncated", packr.pack({ value }).subarray(0, -1)],
     ["more than one", Buffer.concat([packr.pack({ value }), packr.pack({ value })])],
     ["a bare list", packr.pack([{ value }])],
-    ["no UTF-8", Buffer.from("82a576616c7565c0a76865616465727391" + "81a36b6579a2fffe", "hex")],
+    [
+      "invalid UTF-8",
+      Buffer.from("82a576616c7565c0a76865616465727391" + "81a36b6579a2fffe", "hex"),
+    ],
     ["deep", Buffer.alloc(1_000_000, 0x91)],
     ["a list longer than the body", Buffer.from("81a77265636f726473ddffffffff", "hex")],
     ["text for bytes", packr.pack({ value: "x" })],
@@ -78,13 +81,13 @@ test("http: what is no record in MessagePack is refused, and nothing of it is st
     ["an unknown member", packr.pack({ value, keys: value })],
     ["no records", packr.pack({ records: [] })],
     ["a time as an extension", Buffer.from("81a576616c7565d6ff00000000", "hex")],
-    ["one string for many", Buffer.from("92c7040062a361626300", "hex")],
-    // A structure of msgpackr's own, which other libraries do not know.
+    ["one string for many", Buffer.from("bundled strings", "hex")],
+    // msgpackr's proprietary record extension.
     ["a private type", Buffer.from("d4724091a576616c756501", "hex")],
   ];
   for (const [what, body] of wrong) {
-    const refused = await send(url, "POST", body, packed);
-    expect([what, refused.status, slugOf(refused)]).toEqual([what, 422, "validation"]);
+    const rejected = await send(url, "POST", body, packed);
+    expect([what, rejected.status, slugOf(rejected)]).toEqual([what, 422, "validation"]);
   }
   expect((await get(url)).body.next).toBe(before);
 });

@@ -1,7 +1,7 @@
-// What a person does on the page /docs: names a topic, presses Execute, and sees the answer. The
-// browser reaches nothing but the node: everything else goes to a proxy that refuses it.
+// Drives /docs in a browser: enters a topic, clicks Execute and reads the response. All traffic
+// except to the node goes to an unreachable proxy.
 //
-// `bun test/http/page.ts` takes the picture in docs/ anew.
+// `bun test/http/swagger_ui.ts` regenerates the screenshot in docs/.
 
 import { join } from "node:path";
 import { needTool, root } from "../harness/tools/tools.ts";
@@ -9,20 +9,17 @@ import { until } from "../harness/until.ts";
 import { get, send, startHttp } from "./http.ts";
 
 const operation = "#operations-Records-postV1TopicsByTopicRecords";
-const answered = `${operation} .live-responses-table tbody .response-col_status`;
+const statusCell = `${operation} .live-responses-table tbody .response-col_status`;
 
-export interface PageTried {
-  /** What the page shows of the answer. */
+export interface BrowserResult {
+  /** The status code shown on the page. */
   readonly status: string;
   /** Values of the topic afterwards. */
   readonly stored: readonly unknown[];
-  readonly picture: Uint8Array;
+  readonly screenshot: Uint8Array;
 }
 
-/**
- * Clicks the element itself. Where it lies is no help: the page grows while it loads, and a click that
- * comes a moment late closes the operation.
- */
+/** Clicks by selector, not by coordinates, because the layout shifts while the page loads. */
 async function press(view: Bun.WebView, selector: string): Promise<void> {
   await until(`${selector} can be clicked`, async () => {
     const clicked = await view.evaluate(`(() => {
@@ -36,7 +33,7 @@ async function press(view: Bun.WebView, selector: string): Promise<void> {
   });
 }
 
-export async function tryPage(): Promise<PageTried> {
+export async function produceFromSwaggerUi(): Promise<BrowserResult> {
   const { server, base } = await startHttp();
   const path = needTool("chromium", "chromium");
   const argv = ["--no-sandbox", "--proxy-server=127.0.0.1:1", "--proxy-bypass-list=127.0.0.1"];
@@ -49,16 +46,16 @@ export async function tryPage(): Promise<PageTried> {
     await view.type("orders");
     await press(view, `${operation} .execute`);
     let status = "";
-    await until("the page shows the answer", async () => {
-      const text = `document.querySelector("${answered}")?.textContent ?? ""`;
+    await until("the page shows the response", async () => {
+      const text = `document.querySelector("${statusCell}")?.textContent ?? ""`;
       status = String(await view.evaluate(text));
       return /\d/.test(status);
     });
-    await view.scrollTo(answered);
-    const picture = await view.screenshot({ encoding: "buffer" });
+    await view.scrollTo(statusCell);
+    const screenshot = await view.screenshot({ encoding: "buffer" });
     const { body } = await get(`${base()}/v1/topics/orders/records`);
     const stored = body.records.map(({ value }: { readonly value: unknown }) => value);
-    return { status, stored, picture };
+    return { status, stored, screenshot };
   } finally {
     view.close();
     await server.dispose();
@@ -66,8 +63,8 @@ export async function tryPage(): Promise<PageTried> {
 }
 
 if (import.meta.main) {
-  const { status, picture } = await tryPage();
-  await Bun.write(join(root, "docs/http_api.png"), picture);
-  console.error(`docs/http_api.png: the page after a produce that was answered with ${status}`);
+  const { status, screenshot } = await produceFromSwaggerUi();
+  await Bun.write(join(root, "docs/http_api.png"), screenshot);
+  console.error(`wrote docs/http_api.png (response status ${status})`);
   process.exit(0);
 }

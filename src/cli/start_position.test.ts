@@ -1,10 +1,10 @@
 import { expect, test } from "bun:test";
-import { assignmentsOf, type Beginning, beginningOf } from "./beginning.ts";
-import { CommandError } from "./failure.ts";
+import { assignmentsOf, type StartPosition, parseStartPosition } from "./start_position.ts";
+import { CommandError } from "./command_error.ts";
 
 const timestamp = Date.UTC(2026, 0, 31, 10);
 
-test.each<[string, Beginning]>([
+test.each<[string, StartPosition]>([
   ["earliest", "earliest"],
   ["latest", "latest"],
   ["5", { offset: 5 }],
@@ -23,12 +23,15 @@ test.each<[string, Beginning]>([
       ]),
     },
   ],
-])("cli: a place to begin is what the HTTP API takes, or shorter (%s)", (text, from) => {
-  expect(beginningOf(text)).toEqual(from);
-});
+])(
+  "cli: --from accepts the HTTP API's start positions and their short forms (%s)",
+  (text, from) => {
+    expect(parseStartPosition(text)).toEqual(from);
+  },
+);
 
-test("cli: a duration is so long ago", () => {
-  const from = beginningOf("-5m");
+test("cli: a negative duration is relative to now", () => {
+  const from = parseStartPosition("-5m");
   const ago = typeof from === "object" && "timestamp" in from ? Date.now() - from.timestamp : 0;
   expect(ago).toBeGreaterThanOrEqual(300_000);
   expect(ago).toBeLessThan(360_000);
@@ -37,19 +40,19 @@ test("cli: a duration is so long ago", () => {
 test.each([
   ...["latest:10", "tail:3", "last-10", "yesterday 1", "offset:", "offset:-1", "last:x", "-5w"],
   ...["2026-01-31", "2026-01-31T10:00:00", "Jan 31 2026", "2026-01-31T10 1 Z", "time:5", ""],
-])("cli: what names no place is refused, and never a date by chance (%s)", (text) => {
-  let said: unknown = null;
+])("cli: an invalid start position is rejected, never misread as a date (%s)", (text) => {
+  let thrown: unknown = null;
   try {
-    beginningOf(text);
+    parseStartPosition(text);
   } catch (error) {
-    said = error;
+    thrown = error;
   }
-  expect(said).toBeInstanceOf(CommandError);
-  expect(said).toMatchObject({ code: 2, next: expect.stringContaining("offset:1234, last:10") });
+  expect(thrown).toBeInstanceOf(CommandError);
+  expect(thrown).toMatchObject({ code: 2, next: expect.stringContaining("offset:1234, last:10") });
 });
 
-test("cli: positions are those of their partitions, and others are read from the start", () => {
-  const from = beginningOf("1:40");
+test("cli: partitions missing from a position list are read from the start", () => {
+  const from = parseStartPosition("1:40");
   expect(assignmentsOf({ topic: "t" }, from)).toEqual([
     { topic: "t", from: "earliest" },
     { topic: "t", partition: 1, from: { offset: 40 } },

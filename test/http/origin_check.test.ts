@@ -1,4 +1,4 @@
-// Web pages of other sites: a browser sends their requests here, and says so in Origin and Host.
+// Protection against cross-site requests and DNS rebinding, based on Origin and Host.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { curl, type HttpServer, jsonType, send, slugOf, startHttp } from "./http.ts";
@@ -18,41 +18,41 @@ afterAll(() => node.server.dispose());
 
 const json = ["-H", "content-type: application/json"];
 
-test("[system] http: a page of another site can neither write, call a method nor open a socket", async () => {
+test("[system] http: a cross-origin page cannot produce, call RPC methods or open a WebSocket", async () => {
   const origins = ["http://evil.example", "null", "http://127.0.0.1:1", `${base}.evil.example`];
   for (const origin of origins) {
     const plain = { "content-type": "text/plain", origin };
     const rpc = `${base}/pyralog.v1.PyralogService/Produce`;
-    for (const answer of [
+    for (const reply of [
       await send(records, "POST", "x", plain),
       await send(records, "POST", { value: 1 }, { ...jsonType, origin }),
       await send(rpc, "POST", {}, { ...jsonType, origin }),
       await send(`${base}/v1/stream`, "GET", undefined, { origin }),
     ])
-      expect([origin, answer.status, slugOf(answer)]).toEqual([origin, 403, "cross-origin"]);
+      expect([origin, reply.status, slugOf(reply)]).toEqual([origin, 403, "cross-origin"]);
   }
   const upgrade = ["connection: upgrade", "upgrade: websocket", "sec-websocket-version: 13"];
-  const asked = [
+  const payload = [
     ...upgrade,
     "sec-websocket-key: AAAAAAAAAAAAAAAAAAAAAA==",
     "origin: http://x.example",
   ];
-  const headers = asked.flatMap((header) => ["-H", header]);
+  const headers = payload.flatMap((header) => ["-H", header]);
   expect((await curl(["--http1.1", ...headers, `${base}/v1/stream`]))[1]).toBe("403");
   const stored = await fetch(records, { method: "HEAD" });
   expect(stored.headers.get("pyralog-offsets")).toBe("0:0-0");
 });
 
-test("[system] http: a page of the node itself may write, by whatever name it was opened", async () => {
+test("[system] http: a same-origin page can produce under any allowed host name", async () => {
   for (const name of ["127.0.0.1", "localhost", "node.localhost", "[::1]", "logs.example"]) {
     const host = `${name}:${new URL(base).port}`;
-    const how = [...json, "-H", `host: ${host}`, "-H", `origin: http://${host}`];
-    const [, status] = await curl([...how, "-d", '{"value":1}', records]);
+    const flags = [...json, "-H", `host: ${host}`, "-H", `origin: http://${host}`];
+    const [, status] = await curl([...flags, "-d", '{"value":1}', records]);
     expect([name, status]).toEqual([name, "200"]);
   }
 });
 
-test("[system] http: a name that leads to loopback is no name of the node (HTTP/1.1 and HTTP/2)", async () => {
+test("[system] http: unknown host names are rejected on loopback (HTTP/1.1 and HTTP/2)", async () => {
   for (const version of ["--http1.1", "--http2-prior-knowledge"]) {
     for (const host of ["evil.example", "127.0.0.1.evil.example", "localhost.evil.example:80"]) {
       const [text = "", status] = await curl([version, "-H", `host: ${host}`, records]);

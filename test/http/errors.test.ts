@@ -1,4 +1,4 @@
-// Wrong uses of the HTTP API: each is answered with what is wrong and what to do next.
+// Invalid requests. Each error response must state the cause and a next step.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { curl, get, type HttpServer, jsonType, send, slugOf, startHttp } from "./http.ts";
@@ -16,19 +16,19 @@ beforeAll(async () => {
 
 afterAll(() => node.server.dispose());
 
-test("http: an unknown topic is 404, and nothing creates it by mistake", async () => {
+test("http: an unknown topic is 404 and is not auto-created", async () => {
   const url = `${base}/v1/topics/nowhere/records`;
-  for (const answer of [await send(url, "POST", { value: 1 }), await get(url)])
-    expect([answer.status, slugOf(answer), answer.body.kafkaCode]).toEqual([
+  for (const reply of [await send(url, "POST", { value: 1 }), await get(url)])
+    expect([reply.status, slugOf(reply), reply.body.kafkaCode]).toEqual([
       ...[404, "unknown-topic", 3],
     ]);
   expect((await get(`${base}/v1/topics/nowhere`)).status).toBe(404);
 });
 
-test("http: a wrong partition is 404 and says which there are", async () => {
-  const answer = await send(records, "POST", { value: 1, partition: 2 });
-  expect([answer.status, slugOf(answer)]).toEqual([404, "unknown-partition"]);
-  expect(answer.body.detail).toContain("0 to 1");
+test("http: an unknown partition is 404 with the valid range", async () => {
+  const reply = await send(records, "POST", { value: 1, partition: 2 });
+  expect([reply.status, slugOf(reply)]).toEqual([404, "unknown-partition"]);
+  expect(reply.body.detail).toContain("0 to 1");
 });
 
 test("[system] http: a record above max.message.bytes is 413, and so is a body above the limit (HTTP/1.1 and HTTP/2)", async () => {
@@ -40,8 +40,8 @@ test("[system] http: a record above max.message.bytes is 413, and so is a body a
   for (const version of ["--http1.1", "--http2-prior-knowledge"]) {
     const length = ["-H", "content-type: application/json", "--data-binary", "@-"];
     const chunked = ["-H", "content-type: application/json", "-X", "POST", "-T", "-"];
-    for (const how of [length, chunked]) {
-      const [text = "", status] = await curl([version, ...how, records], body);
+    for (const flags of [length, chunked]) {
+      const [text = "", status] = await curl([version, ...flags, records], body);
       expect([version, status, JSON.parse(text).bytesMax]).toEqual([version, "413", 1_048_576]);
     }
   }
@@ -49,37 +49,37 @@ test("[system] http: a record above max.message.bytes is 413, and so is a body a
 
 test("http: malformed JSON is 400", async () => {
   for (const text of ["{", '{"value":01}', "", '{"value":"\xff"}'.slice(0, -2), "nul"]) {
-    const answer = await send(records, "POST", text);
-    expect([text, answer.status, slugOf(answer)]).toEqual([text, 400, "malformed-json"]);
+    const reply = await send(records, "POST", text);
+    expect([text, reply.status, slugOf(reply)]).toEqual([text, 400, "malformed-json"]);
   }
   const bytes = Uint8Array.from([...Buffer.from('{"value":"'), 0xff, ...Buffer.from('"}')]);
-  const answer = await send(records, "POST", bytes);
-  expect([answer.status, slugOf(answer)]).toEqual([400, "malformed-json"]);
+  const reply = await send(records, "POST", bytes);
+  expect([reply.status, slugOf(reply)]).toEqual([400, "malformed-json"]);
 });
 
 test("http: deep JSON is 422 before it is parsed (33 and 200,000 levels, 32 pass)", async () => {
   const nested = (depth: number) => `{"value":${"[".repeat(depth - 1)}${"]".repeat(depth - 1)}}`;
   for (const depth of [33, 200_000]) {
-    const answer = await send(records, "POST", nested(depth));
-    expect([depth, answer.status, slugOf(answer)]).toEqual([depth, 422, "validation"]);
+    const reply = await send(records, "POST", nested(depth));
+    expect([depth, reply.status, slugOf(reply)]).toEqual([depth, 422, "validation"]);
   }
   expect((await send(records, "POST", nested(32))).status).toBe(200);
   const many = `{"records":[{"value":${"[".repeat(31)}${"]".repeat(31)}}]}`;
   expect((await send(records, "POST", many)).status).toBe(422);
 });
 
-test("[system] http: a wrong or missing media type is 415 with the one that fits (curl -d)", async () => {
+test("[system] http: a wrong or missing Content-Type is 415 with the supported types (curl -d)", async () => {
   for (const headers of [{ "content-type": "image/png" }, { "content-type": "" }]) {
-    const answer = await send(records, "POST", '{"value":1}', headers);
-    expect([answer.status, slugOf(answer)]).toEqual([415, "unsupported-media-type"]);
-    expect(answer.headers.get("accept-post")).toContain("application/x-ndjson");
+    const reply = await send(records, "POST", '{"value":1}', headers);
+    expect([reply.status, slugOf(reply)]).toEqual([415, "unsupported-media-type"]);
+    expect(reply.headers.get("accept-post")).toContain("application/x-ndjson");
   }
   const [text = "", status] = await curl(["-d", '{"value":1}', records]);
   expect(status).toBe("415");
   expect(JSON.parse(text).detail).toContain("curl -H 'content-type: application/json'");
 });
 
-test("http: a wrong method is 405 with those that the path takes, another path 404", async () => {
+test("http: a wrong method is 405 with Allow, and an unknown path is 404", async () => {
   const method = await send(`${base}/v1/topics`, "PUT", {});
   expect([method.status, slugOf(method)]).toEqual([405, "method-not-allowed"]);
   expect(method.headers.get("allow")).toBe("GET, POST");
@@ -87,7 +87,7 @@ test("http: a wrong method is 405 with those that the path takes, another path 4
   expect([path.status, slugOf(path)]).toEqual([404, "not-found"]);
 });
 
-test("http: an unknown member or parameter is 422 with the one that was meant", async () => {
+test("http: an unknown field or parameter is 422 with a spelling suggestion", async () => {
   const member = await send(records, "POST", { value: 1, partitoin: 0 });
   expect([member.status, slugOf(member)]).toEqual([422, "validation"]);
   expect(member.body.detail).toContain('Did you mean "partition"?');
@@ -100,7 +100,7 @@ test("http: an unknown member or parameter is 422 with the one that was meant", 
   expect(proto.status).toBe(422);
 });
 
-test("http: values that are no values are 422 (partition, time, surrogate, nothing, both)", async () => {
+test("http: invalid record fields are 422 (partition, timestamp, headers, value)", async () => {
   for (const text of [
     '{"value":1,"partition":-1}',
     '{"value":1,"partition":1.5}',
@@ -117,12 +117,12 @@ test("http: values that are no values are 422 (partition, time, surrogate, nothi
     '{"records":[]}',
     '{"records":{}}',
   ]) {
-    const answer = await send(records, "POST", text);
-    expect([text, answer.status, slugOf(answer)]).toEqual([text, 422, "validation"]);
+    const reply = await send(records, "POST", text);
+    expect([text, reply.status, slugOf(reply)]).toEqual([text, 422, "validation"]);
   }
 });
 
-test("http: what no client may write is refused (internal topic, key of a compacted topic)", async () => {
+test("http: a keyless record in a compacted topic and an invalid topic name are 422", async () => {
   const config = { "cleanup.policy": "compact" };
   await send(`${base}/v1/topics`, "POST", { name: "compacted", config });
   const keyless = await send(`${base}/v1/topics/compacted/records`, "POST", { value: 1 });
@@ -131,24 +131,24 @@ test("http: what no client may write is refused (internal topic, key of a compac
   expect([name.status, slugOf(name)]).toEqual([422, "invalid-topic-name"]);
 });
 
-test("http: what can never have enough copies is not to be sent again (422)", async () => {
+test("http: min.insync.replicas above the replication factor is a non-retryable 422", async () => {
   const config = { "min.insync.replicas": "2" };
   await send(`${base}/v1/topics`, "POST", { name: "never", partitions: 1, config });
   const url = `${base}/v1/topics/never/records`;
   const plain = { "content-type": "text/plain" };
-  for (const answer of [
+  for (const reply of [
     await send(url, "POST", { value: 1 }),
     await send(url, "POST", "x", plain),
   ]) {
-    expect([answer.status, slugOf(answer)]).toEqual([422, "invalid-config"]);
-    expect(answer.body).toMatchObject({ kafkaCode: 19, retryable: false });
-    expect(answer.headers.has("retry-after")).toBe(false);
+    expect([reply.status, slugOf(reply)]).toEqual([422, "invalid-config"]);
+    expect(reply.body).toMatchObject({ kafkaCode: 19, retryable: false });
+    expect(reply.headers.has("retry-after")).toBe(false);
   }
 });
 
-test("http: the type of a problem leads to what it means, also without a network", async () => {
-  const answer = await get(`${base}/v1/topics/nowhere`);
-  const { type, title, status } = answer.body;
+test("http: the node serves the description of each problem type", async () => {
+  const reply = await get(`${base}/v1/topics/nowhere`);
+  const { type, title, status } = reply.body;
   const path = new URL(type).pathname;
   const meaning = await get(`${base}${path}`);
   expect(meaning.body).toEqual({ type, title, status, kafkaCodes: [3, 100], retryable: false });
@@ -156,20 +156,20 @@ test("http: the type of a problem leads to what it means, also without a network
   expect([none.status, slugOf(none)]).toEqual([404, "not-found"]);
 });
 
-test("http: a representation that there is not is 406", async () => {
-  const answer = await get(records, { accept: "image/png" });
-  expect([answer.status, slugOf(answer)]).toEqual([406, "not-acceptable"]);
+test("http: an unsatisfiable Accept header is 406", async () => {
+  const reply = await get(records, { accept: "image/png" });
+  expect([reply.status, slugOf(reply)]).toEqual([406, "not-acceptable"]);
 });
 
-test("http: more records than one body may have are 413, and none of them is stored", async () => {
+test("http: too many records in one body is 413 and stores nothing", async () => {
   const before = await get(`${base}/v1/topics/t/partitions`);
   const body = `{"records":[${Array.from({ length: 10_001 }, () => '{"value":1}').join(",")}]}`;
-  const answer = await send(records, "POST", body, jsonType);
-  expect([answer.status, slugOf(answer)]).toEqual([413, "body-too-large"]);
+  const reply = await send(records, "POST", body, jsonType);
+  expect([reply.status, slugOf(reply)]).toEqual([413, "body-too-large"]);
   expect((await get(`${base}/v1/topics/t/partitions`)).body).toEqual(before.body);
 });
 
-test("http: a page of records can be sent as it is, a bare list cannot", async () => {
+test("http: a consumed page can be produced unchanged, but a bare array cannot", async () => {
   await send(records, "POST", { value: 1, partition: 0 }, jsonType);
   const page = await get(`${records}?partition=0&from=-1`);
   expect((await send(records, "POST", page.body, jsonType)).status).toBe(200);

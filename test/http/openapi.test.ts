@@ -1,4 +1,4 @@
-// The OpenAPI document and the page over it.
+// The OpenAPI document and Swagger UI.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { get, type HttpServer, startHttp } from "./http.ts";
@@ -13,7 +13,7 @@ beforeAll(async () => {
 
 afterAll(() => node.server.dispose());
 
-test("http: the document names every route once, with what each may answer", async () => {
+test("http: the document lists each operation once, with its responses", async () => {
   const { body } = await get(`${base}/openapi.json`);
   expect(body.openapi).toBe("3.1.0");
   const produce = body.paths["/v1/topics/{topic}/records"].post;
@@ -34,7 +34,7 @@ test("http: the document lists the media types that routes really use", async ()
   expect(Object.keys(post.responses[409].content)).toEqual(["application/problem+json"]);
 });
 
-test("http: the page and all it loads come from the node itself", async () => {
+test("http: the node serves Swagger UI and all its assets", async () => {
   const page = await fetch(`${base}/docs`);
   const html = await page.text();
   expect(page.headers.get("content-security-policy")).toContain("default-src 'none'");

@@ -1,0 +1,88 @@
+// Converts client, configuration and operating system errors into a CommandError. This module is
+// loaded only on failure, because it imports the client library.
+
+import {
+  CorruptBatchError,
+  KafkaError,
+  TlsMismatch,
+  Unreachable,
+  WrongUse,
+} from "../client/client.ts";
+import { CommandError, CommandExit, usageError } from "./command_error.ts";
+
+const inSyncAdvice =
+  "not enough in-sync replicas: pyralog health · check min.insync.replicas: pyralog topic config NAME";
+
+/** The suggested next step for each Kafka error. */
+const advice: Readonly<Record<string, string>> = {
+  TOPIC_ALREADY_EXISTS: "inspect it: pyralog topic describe NAME",
+  INVALID_PARTITIONS: "the partition count can only be increased",
+  INVALID_REPLICATION_FACTOR:
+    "the replication factor cannot exceed the number of nodes: pyralog cluster",
+  INVALID_TOPIC_EXCEPTION: "use letters, digits, '.', '_' and '-', at most 249 of them",
+  INVALID_CONFIG: "list the configs: pyralog topic config NAME",
+  MESSAGE_TOO_LARGE:
+    "raise the topic's limit: pyralog topic config NAME --set max.message.bytes=BYTES",
+  INVALID_REPLICA_ASSIGNMENT: "list only existing nodes, each once: pyralog cluster",
+  NON_EMPTY_GROUP: "stop its members first: pyralog group describe GROUP",
+  UNKNOWN_MEMBER_ID: "stop its members first: pyralog group describe GROUP",
+  OFFSET_OUT_OF_RANGE: "show the valid offsets: pyralog topic describe NAME",
+  COORDINATOR_NOT_AVAILABLE: "check which nodes are reachable: pyralog doctor",
+  REQUEST_TIMED_OUT: "check that a majority of the nodes is running: pyralog cluster",
+  NOT_ENOUGH_REPLICAS: inSyncAdvice,
+  NOT_ENOUGH_REPLICAS_AFTER_APPEND: inSyncAdvice,
+  KAFKA_STORAGE_ERROR:
+    "the node's disk is full or failing: check pyralog health and the node's log",
+  CORRUPT_MESSAGE:
+    "the node's log lists the corrupt offsets; to skip them: pyralog consume TOPIC --from OFFSET",
+  INVALID_RECORD: "records in a compacted topic need a key: -k KEY",
+};
+
+const tlsAdvice: Readonly<Record<TlsMismatch["problem"], string>> = {
+  "only-tls": "add --tls, or --tls-ca FILE if the system does not trust the node's CA",
+  "no-tls": "remove --tls and --tls-ca, which a profile may also set: pyralog profile list",
+  "not-trusted": "add --tls-ca FILE with the node's certificate or its CA's",
+};
+
+const notFound = new Set(["UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID", "GROUP_ID_NOT_FOUND"]);
+
+function adviceFor({ codeName, subject }: KafkaError): string | null {
+  // Kafka uses the same code for an invalid name and for an internal topic.
+  if (codeName === "INVALID_TOPIC_EXCEPTION" && /^(topic )?__[\w.-]+(\/\d+)?$/.test(subject))
+    return "this is an internal topic · to delete a group's offsets: pyralog group delete GROUP";
+  return advice[codeName] ?? null;
+}
+
+/** Returns null for an unexpected error, which is a bug. */
+export function toCommandError(error: unknown): CommandError | null {
+  if (error instanceof CommandError) return error;
+  if (error instanceof KafkaError) {
+    if (error.codeName === "GROUP_ID_NOT_FOUND") {
+      const next = "list the groups: pyralog group list";
+      return new CommandError(CommandExit.notFound, `${error.subject} does not exist`, next);
+    }
+    const code = notFound.has(error.codeName) ? CommandExit.notFound : CommandExit.rejected;
+    return new CommandError(code, error.message, adviceFor(error));
+  }
+  if (error instanceof TlsMismatch)
+    return new CommandError(CommandExit.unreachable, error.message, tlsAdvice[error.problem]);
+  if (error instanceof Unreachable) {
+    const suggestion = advice[error.refusal ?? ""];
+    if (suggestion !== undefined)
+      return new CommandError(CommandExit.rejected, error.message, suggestion);
+    const next = "check the connection: pyralog doctor · or use another address: -b HOST:PORT";
+    return new CommandError(CommandExit.unreachable, error.message, next);
+  }
+  if (error instanceof WrongUse) return new CommandError(CommandExit.usage, error.message);
+  if (error instanceof CorruptBatchError) {
+    const next = "check the node's log; to skip the batch: pyralog consume TOPIC --from OFFSET";
+    return new CommandError(CommandExit.failed, error.message, next);
+  }
+  // An operating system error, whose message already names the file.
+  if (error instanceof Error && "syscall" in error) {
+    return new CommandError(CommandExit.failed, error.message);
+  }
+  // Matched by name, because the CLI does not import server code.
+  if (error instanceof Error && error.name === "ConfigError") return usageError(error.message);
+  return null;
+}
