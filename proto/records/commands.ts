@@ -1,5 +1,5 @@
-// Commands for the leader of the metadata, and their outcomes, as they travel from a node to it and
-// back. src/base/commands.ts says what they mean.
+// Wire format of the commands that nodes forward to the controller, and of their outcomes.
+// src/base/commands.ts documents the fields.
 
 import type { ConfigChange } from "../../src/base/commands.ts";
 import type { LeaderEpoch, MemberId, NodeId, Offset } from "../../src/base/ids.ts";
@@ -20,7 +20,7 @@ import {
   uuid,
 } from "../schema.ts";
 
-function flat<F extends Fields>(name: string, fields: F): Message<F> {
+function singleVersion<F extends Fields>(name: string, fields: F): Message<F> {
   return message(name, { versions: [0, 0], flexible: 0, fields });
 }
 
@@ -28,15 +28,15 @@ const node = int32.as<NodeId>();
 const epoch = int32.as<LeaderEpoch>();
 const offset = int64.as<Offset>();
 const partition = { topic: uuid, partition: partitionIndex };
-const nothing = {};
-const ofLife = { node, incarnation: int64 };
-const ofNode = { node };
+const noFields = {};
+const incarnationFields = { node, incarnation: int64 };
+const nodeFields = { node };
 
-/** Every command with its number. Numbers are never reused. */
+/** Type codes are never reused. */
 export const commandTables = {
   register: {
     type: 1,
-    table: flat("Register", {
+    table: singleVersion("Register", {
       node,
       host: string,
       port: int32,
@@ -47,15 +47,15 @@ export const commandTables = {
       isLossy: bool,
       lostCache: bool,
       diskId: string,
-      life: int64,
-      starts: int64,
-      ticket: int64,
+      bootId: int64,
+      bootCount: int64,
+      logPosition: int64,
       clusterId: string,
     }),
   },
   "create-topics": {
     type: 2,
-    table: flat("CreateTopics", {
+    table: singleVersion("CreateTopics", {
       topics: array({
         name: string,
         partitions: int32,
@@ -67,10 +67,10 @@ export const commandTables = {
       validateOnly: bool,
     }),
   },
-  "delete-topics": { type: 3, table: flat("DeleteTopics", { topics: array(uuid) }) },
+  "delete-topics": { type: 3, table: singleVersion("DeleteTopics", { topics: array(uuid) }) },
   "create-partitions": {
     type: 4,
-    table: flat("CreatePartitions", {
+    table: singleVersion("CreatePartitions", {
       topics: array({
         name: string,
         count: int32,
@@ -81,7 +81,7 @@ export const commandTables = {
   },
   "alter-configs": {
     type: 5,
-    table: flat("AlterConfigs", {
+    table: singleVersion("AlterConfigs", {
       changes: array({
         resource: string.as<ConfigChange["resource"]>(),
         name: string,
@@ -95,95 +95,101 @@ export const commandTables = {
       validateOnly: bool,
     }),
   },
-  "allocate-producer-ids": { type: 6, table: flat("AllocateProducerIds", { count: int32 }) },
+  "allocate-producer-ids": {
+    type: 6,
+    table: singleVersion("AllocateProducerIds", { count: int32 }),
+  },
   "commit-seals": {
     type: 7,
-    table: flat("CommitSeals", {
+    table: singleVersion("CommitSeals", {
       seals: array({ ...partition, target: epoch, epoch, end: offset, lossPossible: bool }),
     }),
   },
   "soft-bumps": {
     type: 8,
-    table: flat("SoftBumps", {
+    table: singleVersion("SoftBumps", {
       bumps: array({ ...partition, epoch, incarnation: int64, end: offset }),
     }),
   },
-  resigns: { type: 9, table: flat("Resigns", { resigns: array({ ...partition, epoch }) }) },
+  resigns: {
+    type: 9,
+    table: singleVersion("Resigns", { resigns: array({ ...partition, epoch }) }),
+  },
   trim: {
     type: 10,
-    table: flat("Trim", { trims: array({ ...partition, offset, intoBatch: int32 }) }),
+    table: singleVersion("Trim", { trims: array({ ...partition, offset, intoBatch: int32 }) }),
   },
-  fence: { type: 11, table: flat("Fence", ofLife) },
-  unfence: { type: 12, table: flat("Unfence", ofLife) },
-  repaired: { type: 13, table: flat("Repaired", ofLife) },
-  drain: { type: 14, table: flat("Drain", ofNode) },
-  undrain: { type: 15, table: flat("Undrain", ofNode) },
-  unregister: { type: 16, table: flat("Unregister", { node, force: bool }) },
-  place: {
+  fence: { type: 11, table: singleVersion("Fence", incarnationFields) },
+  unfence: { type: 12, table: singleVersion("Unfence", incarnationFields) },
+  repaired: { type: 13, table: singleVersion("Repaired", incarnationFields) },
+  drain: { type: 14, table: singleVersion("Drain", nodeFields) },
+  undrain: { type: 15, table: singleVersion("Undrain", nodeFields) },
+  unregister: { type: 16, table: singleVersion("Unregister", { node, force: bool }) },
+  reassign: {
     type: 17,
-    table: flat("Place", {
+    table: singleVersion("Reassign", {
       partitions: array({ ...partition, nodes: array(int32).nullable() }),
     }),
   },
   transfer: {
     type: 18,
-    /** Leader -1: the preferred one. */
-    table: flat("Transfer", { partitions: array({ ...partition, leader: nodeId }) }),
+    /** A leader of -1 selects the preferred leader. */
+    table: singleVersion("Transfer", { partitions: array({ ...partition, leader: nodeId }) }),
   },
-  "describe-quorum": { type: 19, table: flat("DescribeQuorum", nothing) },
-  "give-up": { type: 20, table: flat("GiveUp", ofLife) },
-  gathered: {
+  "describe-quorum": { type: 19, table: singleVersion("DescribeQuorum", noFields) },
+  "declare-lost": { type: 20, table: singleVersion("DeclareLost", incarnationFields) },
+  "caught-up": {
     type: 21,
-    table: flat("Gathered", {
-      ...ofLife,
+    table: singleVersion("CaughtUp", {
+      ...incarnationFields,
       partitions: array({ ...partition, since: int64 }),
     }),
   },
 } as const;
 
-const verdictFields = { code: int16, message: string.nullable() };
-const verdict = struct(verdictFields);
-const verdicts = array(verdictFields);
+const resultFields = { code: int16, message: string.nullable() };
+const result = struct(resultFields);
+const results = array(resultFields);
 const member = { member: string.as<MemberId>(), node: nodeId, end: int64 };
 
-/** Every outcome with its number: that of its command, and one for what was refused. */
+/** An outcome has the type code of its command, except for a rejection. */
 export const outcomeTables = {
-  register: { type: 1, table: flat("Registered", { verdict }) },
+  register: { type: 1, table: singleVersion("Registered", { result }) },
   "create-topics": {
     type: 2,
-    table: flat("TopicsCreated", {
+    table: singleVersion("TopicsCreated", {
       topics: array({
-        ...verdictFields,
+        ...resultFields,
         name: string,
-        /** Zero: there is none. */
+        /** The zero UUID if the topic was not created. */
         id: uuid,
         partitions: int32,
         replicationFactor: int32,
       }),
     }),
   },
-  "delete-topics": { type: 3, table: flat("TopicsDeleted", { topics: verdicts }) },
-  "create-partitions": { type: 4, table: flat("PartitionsCreated", { topics: verdicts }) },
-  "alter-configs": { type: 5, table: flat("ConfigsAltered", { changes: verdicts }) },
+  "delete-topics": { type: 3, table: singleVersion("TopicsDeleted", { topics: results }) },
+  "create-partitions": { type: 4, table: singleVersion("PartitionsCreated", { topics: results }) },
+  "alter-configs": { type: 5, table: singleVersion("ConfigsAltered", { changes: results }) },
   "allocate-producer-ids": {
     type: 6,
-    table: flat("ProducerIdsAllocated", { verdict, first: int64, count: int32 }),
+    table: singleVersion("ProducerIdsAllocated", { result, first: int64, count: int32 }),
   },
-  "commit-seals": { type: 7, table: flat("SealsCommitted", nothing) },
-  "soft-bumps": { type: 8, table: flat("SoftlyBumped", nothing) },
-  resigns: { type: 9, table: flat("Resigned", nothing) },
-  trim: { type: 10, table: flat("Trimmed", nothing) },
-  fence: { type: 11, table: flat("Fenced", nothing) },
-  unfence: { type: 12, table: flat("Unfenced", nothing) },
-  repaired: { type: 13, table: flat("RepairNoted", nothing) },
-  drain: { type: 14, table: flat("Drained", { verdict }) },
-  undrain: { type: 15, table: flat("Undrained", { verdict }) },
-  unregister: { type: 16, table: flat("Unregistered", { verdict }) },
-  place: { type: 17, table: flat("Placed", { partitions: verdicts }) },
-  transfer: { type: 18, table: flat("Transferred", { partitions: verdicts }) },
+  "commit-seals": { type: 7, table: singleVersion("SealsCommitted", noFields) },
+  "soft-bumps": { type: 8, table: singleVersion("SoftlyBumped", noFields) },
+  resigns: { type: 9, table: singleVersion("Resigned", noFields) },
+  trim: { type: 10, table: singleVersion("Trimmed", noFields) },
+  fence: { type: 11, table: singleVersion("Fenced", noFields) },
+  unfence: { type: 12, table: singleVersion("Unfenced", noFields) },
+  repaired: { type: 13, table: singleVersion("RepairNoted", noFields) },
+  drain: { type: 14, table: singleVersion("Drained", { result }) },
+  undrain: { type: 15, table: singleVersion("Undrained", { result }) },
+  unregister: { type: 16, table: singleVersion("Unregistered", { result }) },
+  reassign: { type: 17, table: singleVersion("Reassigned", { partitions: results }) },
+  transfer: { type: 18, table: singleVersion("Transferred", { partitions: results }) },
   "describe-quorum": {
     type: 19,
-    table: flat("QuorumDescribed", {
+    table: singleVersion("QuorumDescribed", {
       leader: node,
       term: int64,
       committed: int64,
@@ -191,9 +197,9 @@ export const outcomeTables = {
       learners: array(member),
     }),
   },
-  "give-up": { type: 20, table: flat("GivenUp", nothing) },
-  gathered: { type: 21, table: flat("GatheredNoted", nothing) },
-  refused: { type: 100, table: flat("Refused", { verdict }) },
+  "declare-lost": { type: 20, table: singleVersion("DeclaredLost", noFields) },
+  "caught-up": { type: 21, table: singleVersion("CatchUpRecorded", noFields) },
+  rejected: { type: 100, table: singleVersion("Rejected", { result }) },
 } as const;
 
 type FieldsOf<T extends Record<string, { readonly table: unknown }>> = {

@@ -1,6 +1,6 @@
-// What Kafka's internal topic `__consumer_offsets` keeps: per group the committed offsets, and the
-// state of a classic group. A key or value is an int16 version and then the message in that
-// version; a key's version also says what the record is. A null value is a tombstone.
+// The records of `__consumer_offsets`, in Kafka's format: committed offsets and classic group
+// metadata. Each key and value is an int16 version followed by the message. The key's version also
+// identifies the record type. A null value is a tombstone.
 
 import {
   type MessageOf,
@@ -18,7 +18,7 @@ import {
   versionMax,
 } from "../schema.ts";
 
-/** Key version 0 or 1: a committed offset. Kafka writes 1; 0 stems from versions before 0.8.2. */
+/** Key version 0 or 1: a committed offset. Kafka has written version 1 since 0.8.2. */
 export const OffsetCommitKey = message("OffsetCommitKey", {
   versions: [0, 1],
   flexible: versionMax,
@@ -30,7 +30,7 @@ export const OffsetCommitKey = message("OffsetCommitKey", {
 });
 export type OffsetCommitKey = MessageOf<typeof OffsetCommitKey>;
 
-/** v1 keeps an expiry of its own; v3 leader epoch; v4 flexible, topic id. */
+/** v1 has an expiration time; v3 adds the leader epoch; v4 is flexible and adds the topic ID. */
 export const OffsetCommitValue = message("OffsetCommitValue", {
   versions: [0, 4],
   flexible: 4,
@@ -39,7 +39,7 @@ export const OffsetCommitValue = message("OffsetCommitValue", {
     offset,
     /** Epoch of the last record read; -1 = unknown. */
     leaderEpoch: leaderEpoch.since(3).default(-1).ignorable(),
-    /** Free text of the client. */
+    /** An arbitrary string from the client. */
     metadata: string,
     /** Milliseconds since 1970. */
     commitTimestamp: int64,
@@ -62,11 +62,11 @@ export type GroupMetadataKey = MessageOf<typeof GroupMetadataKey>;
 
 const member = struct({
   memberId: string,
-  /** Null: not a static member. */
+  /** Null for a dynamic member. */
   groupInstanceId: string.since(3).nullable(3).ignorable(),
   clientId: string,
   clientHost: string,
-  /** Milliseconds; -1 = as the session timeout. */
+  /** Milliseconds; -1 means the session timeout. */
   rebalanceTimeout: int32.since(1).default(-1).ignorable(),
   /** Milliseconds. */
   sessionTimeout: int32,
@@ -80,7 +80,7 @@ export const GroupMetadataValue = message("GroupMetadataValue", {
   versions: [0, 4],
   flexible: 4,
   fields: {
-    /** Empty: the group only keeps offsets. */
+    /** Empty if the group only stores offsets. */
     protocolType: string,
     generation: int32,
     /** Null: the group is empty. */

@@ -1,6 +1,6 @@
-// What members of a classic group of protocol type "consumer" say to each other through JoinGroup
-// and SyncGroup. The bytes are an int16 version and then the message in that version. A reader
-// takes a newer version for the newest that it knows, and ignores what follows.
+// The subscription and assignment that "consumer" group members exchange through JoinGroup and
+// SyncGroup: an int16 version followed by the message. A newer version is parsed as the latest
+// known one, and trailing bytes are ignored.
 
 import {
   type MessageOf,
@@ -20,13 +20,12 @@ export const ConsumerProtocolSubscription = message("ConsumerProtocolSubscriptio
   forward: true,
   fields: {
     topics: array(string),
-    /** For the assignor; null = nothing. */
+    /** Opaque data for the assignor. */
     userData: bytes.nullable(),
-    /** What the member holds now. */
     ownedPartitions: array({ topic: string, partitions: array(partitionIndex) })
       .since(1)
       .ignorable(),
-    /** The generation in which it got them; -1 = none. */
+    /** The generation in which the owned partitions were assigned, or -1. */
     generationId: int32.since(2).default(-1).ignorable(),
     rackId: string.since(3).nullable(3).ignorable(),
   },
@@ -40,7 +39,7 @@ export const ConsumerProtocolAssignment = message("ConsumerProtocolAssignment", 
   forward: true,
   fields: {
     assignedPartitions: array({ topic: string, partitions: array(partitionIndex) }),
-    /** From the assignor; null = nothing. */
+    /** Opaque data from the assignor. */
     userData: bytes.nullable(),
   },
 });

@@ -1,5 +1,5 @@
-// What control threads tell each other beside the messages of the metadata Raft. The transport has
-// made sure of the sender's node id and disk.
+// Messages between control threads, in addition to the Raft messages. The peer transport has
+// already authenticated the sender's node ID and member ID.
 
 import type { MemberId, NodeId } from "../../src/base/ids.ts";
 import { type MessageOf, array, bytes, int32, int64, message, string } from "../schema.ts";
@@ -8,55 +8,60 @@ import { ConfigurationField, raftTables } from "./raft.ts";
 const member = string.as<MemberId>();
 const flat = { versions: [0, 0], flexible: 0 } as const;
 
-/** From whoever has no leader: I am here, and this is where I can be reached. */
+/** Sent by a node that knows no controller, with the address at which it can be reached. */
 export const Greeting = message("Greeting", {
   ...flat,
   fields: {
     host: string,
     port: int32,
-    /** The id that a cluster founded by this node would have; empty: it belongs to one already. */
+    /**
+     * The cluster ID that the sender proposes for bootstrap. Empty if it is already in a cluster.
+     */
     clusterId: string,
-    /** Disks of all nodes that the configuration names, once they are known, by node id. */
+    /** The member IDs of all bootstrap servers, ordered by node ID. Empty until all are known. */
     seen: array(member),
   },
 });
 
-/** To whoever may join, or belongs to the founders and does not know it yet. */
+/** Admits a new node, or informs an initial member that bootstrap has completed. */
 export const Invitation = message("Invitation", {
   ...flat,
   fields: { clusterId: string, configuration: ConfigurationField },
 });
 
-/** To whoever greets a node that does not lead: ask there. */
-export const Referral = message("Referral", {
+/** Redirects a joining node to the controller. */
+export const Redirect = message("Redirect", {
   ...flat,
   fields: { node: int32.as<NodeId>(), host: string, port: int32 },
 });
 
-/** A command for the leader of the metadata, from a node that has no say in it. */
-export const Ask = message("Ask", {
+/** Forwards a command to the controller. */
+export const CommandRequest = message("CommandRequest", {
   ...flat,
   fields: {
-    /** Of the process that asks: the answer is for it alone. */
-    life: int64,
+    /** Identifies the sending process, so that it can discard responses from before a restart. */
+    bootId: int64,
     request: int64,
     command: bytes,
   },
 });
 
-/** The outcome holds when the entry at `index` is applied; null: ask the leader, this is none. */
-export const Answer = message("Answer", {
+/**
+ * The outcome is valid once entry `index` is applied. It is null if the sender is not the
+ * controller.
+ */
+export const CommandResponse = message("CommandResponse", {
   ...flat,
-  fields: { life: int64, request: int64, index: int64, outcome: bytes.nullable() },
+  fields: { bootId: int64, request: int64, index: int64, outcome: bytes.nullable() },
 });
 
-/** To the voters: this node is there, and so is its data thread. */
-export const Beat = message("Beat", {
+/** Sent by every node to all voters, for failure detection. */
+export const NodeHeartbeat = message("NodeHeartbeat", {
   ...flat,
   fields: {
-    /** Of the process: until it has registered, it does not speak for the one before it. */
-    life: int64,
-    /** How long the data thread has not moved. */
+    /** Identifies the process. Its heartbeats do not unfence the node until it has registered. */
+    bootId: int64,
+    /** Time since the sender's data thread last made progress. */
     dataAgeMs: int32,
   },
 });
@@ -65,10 +70,10 @@ export const controlTables = {
   ...raftTables,
   greeting: { type: 32, table: Greeting },
   invitation: { type: 33, table: Invitation },
-  ask: { type: 34, table: Ask },
-  answer: { type: 35, table: Answer },
-  beat: { type: 36, table: Beat },
-  referral: { type: 37, table: Referral },
+  "command-request": { type: 34, table: CommandRequest },
+  "command-response": { type: 35, table: CommandResponse },
+  "node-heartbeat": { type: 36, table: NodeHeartbeat },
+  redirect: { type: 37, table: Redirect },
 } as const;
 
 export type ControlFields = {

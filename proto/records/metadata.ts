@@ -1,16 +1,14 @@
-// Records of the metadata log: what the control thread appends and every node applies, in order.
-// A record travels as the value of a Kafka record without a key:
+// The records of the metadata log, which the controller appends and every node applies in order.
+// Each is stored as the value of a keyless Kafka record:
 //
 //   frame version (one byte, 1) | type (unsigned varint) | version (unsigned varint) | body
 //
-// The body is the flexible encoding of its table. Numbers of types are never reused. A reader that
-// meets a type or a version that it does not know refuses the log: it would build another image.
+// The body uses the flexible encoding. Type codes are never reused. An unknown type or version is
+// fatal, because skipping it would build a different image.
 //
-// Records that move an epoch or a trim point carry what their guard needs, so that the guard can be
-// judged where they are applied.
-//
-// Where copies lie is said in full by every record that changes it, once for all partitions that it
-// names: the numbers that an image gives its placements differ from image to image.
+// Records that change an epoch or a log start offset include their preconditions, which are checked
+// when they are applied. Records that change placements list them in full, because placement
+// numbers are local to each image.
 
 import type { LeaderEpoch, MemberId, NodeId, Offset, Ticket } from "../../src/base/ids.ts";
 import {
@@ -32,66 +30,64 @@ import {
 const node = int32.as<NodeId>();
 const epoch = int32.as<LeaderEpoch>();
 const offset = int64.as<Offset>();
-/** Records in front of the log start that lie in one batch with it. */
+/** The number of deleted records in the batch that contains the log start offset. */
 const intoBatch = int32.tag(0);
 
 function record<F extends Fields>(name: string, fields: F): Message<F> {
   return message(name, { versions: [0, 0], flexible: 0, fields });
 }
 
-/** Copyset tables, and what epochs are opened with. Other fields of a record name an index of these. */
-const placing = {
+/** Copyset tables and placements. Other fields of the same record refer to them by index. */
+const placementList = {
   tables: array({
     /** Index in `copysetStrategies`. */
     strategy: int8,
     width: int8,
-    /** Row after row, `width` nodes each. */
+    /** The copysets, concatenated, with `width` nodes each. */
     members: array(node),
   }),
   placements: array({ table: int32, salt: int32, shift: int8, writeQuorum: int8 }),
 };
 
-/** Who leads a partition and where its copies lie. */
-const home = { leader: node, placement: int32 };
+const assignment = { leader: node, placement: int32 };
 
 const registration = {
   node,
-  /** Address for clients and tools; a client is told the listener that it used. */
+  /** The advertised Kafka address. */
   host: string,
   port: int32,
-  /** Where other nodes find its control thread, and on the same host its data thread. */
+  /** The peer listeners: `peerPort` for the control thread, `dataPort` for the data thread. */
   peerHost: string,
   peerPort: int32,
   dataPort: int32,
-  /** Nodes of one rack fail together. */
   rack: string.nullable(),
-  /** Identity of the data directory: random, never reused. A wiped disk is another member. */
+  /** The random ID of the data directory. A wiped disk is a new member. */
   memberId: string.as<MemberId>(),
-  /** Drawn by the process: one registration may be asked for twice. */
-  life: int64,
-  /** How often the directory was started, this start included. */
-  starts: int64,
-  /** Durable ticket of the node's log at its start. */
-  ticket: int64.as<Ticket>(),
-  /** It may have lost copies and has not pulled them again. */
+  /** Random per process, so that a retried registration is recognized. */
+  bootId: int64,
+  /** The number of times that the data directory was opened, including this one. */
+  bootCount: int64,
+  /** The durable log position of the node at startup. */
+  logPosition: int64.as<Ticket>(),
+  /** The node may have lost replicas and has not finished repairing them. */
   isLimbo: bool,
-  /** Then: only copies of topics at durability "os", because nothing is lost that was synced. */
+  /** In limbo, but synced data survived: only topics with durability "os" are affected. */
   keptSynced: bool,
 };
 
-/** First record of a cluster: the identity of everything that follows. */
+/** The first record of every cluster. */
 export const ClusterRecord = record("ClusterRecord", { clusterId: string });
 
-/** What formats and messages the whole cluster may use. */
+/** Selects the formats and messages that the cluster may use, like Kafka's metadata.version. */
 export const FeatureLevelRecord = record("FeatureLevelRecord", { level: int16 });
 
 /**
- * A node has started: its incarnation is the index of this record, and it is active. Every partition
- * that it leads goes to its next epoch, in recovery, without a record of its own.
+ * A node has started and is active. The index of this record is its incarnation. Every partition
+ * that it leads implicitly moves to a new, recovering epoch.
  */
 export const RegisterRecord = record("RegisterRecord", registration);
 
-/** What the cluster thinks of a node, unless it has registered anew since. */
+/** Changes the state of a node, unless it has registered again since `incarnation`. */
 export const NodeStateRecord = record("NodeStateRecord", {
   node,
   incarnation: int64,
@@ -103,13 +99,13 @@ export const NodeStateRecord = record("NodeStateRecord", {
 export const UnregisterRecord = record("UnregisterRecord", { node });
 
 /**
- * Partitions find other homes, however many there are: those with this leader that are to be placed
- * like `from` are dealt out over `to`, in the order of topics and partitions. One that gets another
- * leader goes to its next epoch, in recovery; of the others the leader moves when it has learned it.
+ * Reassigns any number of partitions. Those with this `leader` and the desired placement `from` are
+ * distributed round-robin over `to`, in topic and partition order. A new leader starts a recovering
+ * epoch; an unchanged leader adopts the new placement with a soft bump.
  */
 export const MovesRecord = record("MovesRecord", {
-  ...placing,
-  moves: array({ leader: node, from: int32, to: array(home) }),
+  ...placementList,
+  moves: array({ leader: node, from: int32, to: array(assignment) }),
 });
 
 export const TopicRecord = record("TopicRecord", {
@@ -117,36 +113,38 @@ export const TopicRecord = record("TopicRecord", {
   name: string,
   partitions: int32,
   replicationFactor: int16,
-  ...placing,
-  /** Home of partition i = homes[i mod length]. Epoch 1 is open and starts at offset 0. */
-  homes: array(home),
+  ...placementList,
+  /** Partition i gets entry i mod length. Epoch 1 is open and starts at offset 0. */
+  assignments: array(assignment),
   configs: array({ name: string, value: string }),
 });
 
-/** The topic has `count` partitions from now on. */
+/** Increases the partition count of a topic to `count`. */
 export const PartitionsRecord = record("PartitionsRecord", {
   topicId: uuid,
   count: int32,
-  ...placing,
-  /** Home of the i-th new partition = homes[i mod length]. */
-  homes: array(home),
+  ...placementList,
+  /** The i-th new partition gets entry i mod length. */
+  assignments: array(assignment),
 });
 
 export const DeleteTopicRecord = record("DeleteTopicRecord", { topicId: uuid });
 
-/** Changes of the settings of one resource. */
+/** Changes the configs of one resource. */
 export const ConfigsRecord = record("ConfigsRecord", {
-  /** 2 = topic, 4 = node (without a name: all nodes), 16 = client metrics, 32 = group. */
+  /**
+   * 2 = topic, 4 = broker (an empty name is the cluster default), 16 = client metrics, 32 = group.
+   */
   resource: int8,
   name: string,
-  /** A null value takes the setting out. */
+  /** A null value deletes the config. */
   changes: array({ name: string, value: string.nullable() }),
 });
 
-/** Producer ids first .. first + count - 1 are handed out. */
+/** Allocates the producer IDs [first, first + count). */
 export const ProducerIdsRecord = record("ProducerIdsRecord", { first: int64, count: int32 });
 
-/** CommitSeal, many in one record: the epoch `target` ends, and `epoch` opens, at `end`. */
+/** Completes recoveries: epoch `target` ends and `epoch` opens at `end`. */
 export const SealsRecord = record("SealsRecord", {
   topics: array({
     topicId: uuid,
@@ -155,16 +153,13 @@ export const SealsRecord = record("SealsRecord", {
       target: epoch,
       epoch,
       end: offset,
-      /** Offsets from the end on may have been acknowledged, and no member holds them any more. */
+      /** Offsets from `end` on may have been acknowledged, but no replica has them anymore. */
       lossPossible: bool,
     }),
   }),
 });
 
-/**
- * SoftBump, many in one record: the leader goes on in its next epoch from `end` on, with the
- * placement that the partition is to have.
- */
+/** Soft bumps: the same leader continues at `end` in a new epoch with the desired placement. */
 export const BumpsRecord = record("BumpsRecord", {
   topics: array({
     topicId: uuid,
@@ -172,18 +167,18 @@ export const BumpsRecord = record("BumpsRecord", {
   }),
 });
 
-/** Assign: the epoch behind `epoch` recovers, under this leader. */
+/** Leader changes: if `epoch` is current, the next epoch starts recovering under this leader. */
 export const AssignsRecord = record("AssignsRecord", {
-  ...placing,
+  ...placementList,
   topics: array({
     topicId: uuid,
-    partitions: array({ partition: partitionIndex, epoch, ...home }),
+    partitions: array({ partition: partitionIndex, epoch, ...assignment }),
   }),
 });
 
-/** Where copies are to lie from the next epoch on, which the leader opens when it has learned this. */
-export const PlacesRecord = record("PlacesRecord", {
-  ...placing,
+/** Sets desired placements. The leader adopts one with a soft bump. */
+export const PlacementsRecord = record("PlacementsRecord", {
+  ...placementList,
   topics: array({
     topicId: uuid,
     partitions: array({ partition: partitionIndex, placement: int32 }),
@@ -191,25 +186,26 @@ export const PlacesRecord = record("PlacesRecord", {
 });
 
 /**
- * Sealed epochs follow their partitions to where the next one is to lie: those that are named, and all
- * with an epoch on one of these nodes that the next one is not to lie on.
+ * Starts copying sealed epochs to the desired placement, for the listed partitions and for every
+ * partition that has data on one of `nodes` but no longer includes that node in its desired
+ * placement.
  */
-export const GatherRecord = record("GatherRecord", {
+export const StartReassignmentRecord = record("StartReassignmentRecord", {
   nodes: array(node),
   topics: array({ topicId: uuid, partitions: array({ partition: partitionIndex }) }),
 });
 
 /**
- * The node holds its part of partitions that are gathered since an index. When all nodes of the new
- * placement do, it is that of the sealed epochs.
+ * The node has caught up on the reassignments that began at the index `since`. A reassignment
+ * completes when every node of the desired placement has caught up.
  */
-export const GatheredRecord = record("GatheredRecord", {
+export const CaughtUpRecord = record("CaughtUpRecord", {
   node,
   incarnation: int64,
   topics: array({ topicId: uuid, partitions: array({ partition: partitionIndex, since: int64 }) }),
 });
 
-/** Nothing below `offset` may be read again. */
+/** Raises log start offsets. */
 export const TrimsRecord = record("TrimsRecord", {
   topics: array({
     topicId: uuid,
@@ -217,7 +213,7 @@ export const TrimsRecord = record("TrimsRecord", {
   }),
 });
 
-/** Opens a snapshot of the image at `index`; all records up to the end of it have that index. */
+/** Begins a snapshot of the image at `index`. All records of the snapshot share that index. */
 export const SnapshotRecord = record("SnapshotRecord", { index: int64 });
 
 /** In snapshots: a registered node. */
@@ -228,11 +224,11 @@ export const NodeRecord = record("NodeRecord", {
   state: int8,
 });
 
-/** In snapshots: where the partitions from `first` on stand. */
+/** In snapshots: the states of consecutive partitions, starting at `first`. */
 export const PartitionStatesRecord = record("PartitionStatesRecord", {
   topicId: uuid,
   first: partitionIndex,
-  ...placing,
+  ...placementList,
   partitions: array({
     leader: node,
     epoch,
@@ -240,31 +236,30 @@ export const PartitionStatesRecord = record("PartitionStatesRecord", {
     logStart: offset,
     intoBatch,
     placement: int32,
-    /** What the next epoch is opened with. */
-    wanted: int32,
-    /** The epoch whose end is not known; it is `epoch` unless that is recovering. */
+    /** The placement that the next epoch will use. */
+    desired: int32,
+    /** The unsealed epoch. Equal to `epoch` except during recovery. */
     target: epoch,
     targetStart: offset,
     targetLeader: node,
     targetPlacement: int32,
     /** Sealed epochs that hold records, newest first; each ends where the one before it starts. */
-    sealed: array({ epoch, start: offset, ...home, lossPossible: bool }),
+    sealed: array({ epoch, start: offset, ...assignment, lossPossible: bool }),
   }),
 });
 
-/** In snapshots, behind their states: partitions that are gathered. */
-export const GatheringsRecord = record("GatheringsRecord", {
+/** In snapshots, after the partition states: the reassignments in progress. */
+export const ReassignmentsRecord = record("ReassignmentsRecord", {
   topicId: uuid,
   partitions: array({ partition: partitionIndex, since: int64, held: array(node) }),
 });
 
-/** Closes a snapshot. Without it the snapshot is not whole. */
+/** Ends a snapshot. A snapshot without this record is truncated. */
 export const SnapshotEndRecord = record("SnapshotEndRecord", {
-  /** Records of the snapshot, without the first and this one. */
+  /** The number of records between the first record and this one. */
   records: int32,
 });
 
-/** Every table with its number. */
 export const metadataTables = {
   cluster: { type: 1, table: ClusterRecord },
   "feature-level": { type: 2, table: FeatureLevelRecord },
@@ -281,19 +276,19 @@ export const metadataTables = {
   moves: { type: 13, table: MovesRecord },
   bumps: { type: 14, table: BumpsRecord },
   assigns: { type: 15, table: AssignsRecord },
-  places: { type: 16, table: PlacesRecord },
-  gather: { type: 17, table: GatherRecord },
-  gathered: { type: 18, table: GatheredRecord },
+  placements: { type: 16, table: PlacementsRecord },
+  "start-reassignment": { type: 17, table: StartReassignmentRecord },
+  "caught-up": { type: 18, table: CaughtUpRecord },
   snapshot: { type: 100, table: SnapshotRecord },
   node: { type: 101, table: NodeRecord },
   "partition-states": { type: 102, table: PartitionStatesRecord },
   "snapshot-end": { type: 103, table: SnapshotEndRecord },
-  gatherings: { type: 104, table: GatheringsRecord },
+  reassignments: { type: 104, table: ReassignmentsRecord },
 } as const;
 
 export type MetadataKind = keyof typeof metadataTables;
 
-/** One record of the metadata log, told apart by `kind`. */
+/** One record of the metadata log. */
 export type MetadataRecord = {
   [K in MetadataKind]: { readonly kind: K } & MessageOf<(typeof metadataTables)[K]["table"]>;
 }[MetadataKind];

@@ -1,5 +1,4 @@
-// What the metadata Raft keeps on disk and what its members tell each other. src/core/raft says what
-// it means; ids and terms are bound to it there.
+// The disk and wire formats of the metadata Raft group. src/core/raft documents the fields.
 
 import type { MemberId } from "../../src/base/ids.ts";
 import {
@@ -19,7 +18,7 @@ const member = string.as<MemberId>();
 const index = int64;
 const term = int64;
 
-function flat<F extends Fields>(name: string, fields: F): Message<F> {
+function singleVersion<F extends Fields>(name: string, fields: F): Message<F> {
   return message(name, { versions: [0, 0], flexible: 0, fields });
 }
 
@@ -34,41 +33,41 @@ const configuration = ConfigurationField;
 
 const entry = {
   index,
-  /** -1: not known, of an entry that is damaged; only on disk. */
+  /** -1 if the entry is corrupt and its term is unknown. Never sent to a peer. */
   term,
-  /** Of a command. */
+  /** Set for a command entry. */
   payload: bytes.nullable(),
-  /** Of a change of members. An entry with neither is a leader's first. */
+  /** Set for a membership change. An entry with neither field is a new leader's no-op. */
   configuration: configuration.nullable(),
 };
 
-const place = struct({ index, term });
+const position = struct({ index, term });
 
-/** One record of the journal: what a step of the Raft has changed, as a whole or not at all. */
-export const JournalRecord = flat("JournalRecord", {
+/** One journal record: the changes of one Raft step, written atomically. */
+export const JournalRecord = singleVersion("JournalRecord", {
   term,
   vote: member.nullable(),
   commit: index,
-  /** The last entry of the log before this record: what was lost in between shows. */
-  after: place,
-  reset: place.nullable(),
+  /** The last log entry before this record. Reveals what a corrupt predecessor changed. */
+  after: position,
+  reset: position.nullable(),
   entries: array(entry),
   repaired: array(entry),
-  /** First record of a disk: how it came to its cluster. */
+  /** Set in the first record only: the cluster ID and initial membership. */
   origin: struct({ clusterId: string, configuration }).nullable(),
 });
 
-/** Head of a snapshot; the state follows. */
-export const SnapshotHead = flat("SnapshotHead", { index, term, configuration });
+/** The header of a snapshot file, followed by the metadata records. */
+export const SnapshotHeader = singleVersion("SnapshotHeader", { index, term, configuration });
 
-const head = { from: member, to: member, term };
+const header = { from: member, to: member, term };
 
-/** Every message with its number. Numbers are never reused. */
+/** Type codes are never reused. */
 export const raftTables = {
   "vote-request": {
     type: 1,
-    table: flat("VoteRequest", {
-      ...head,
+    table: singleVersion("VoteRequest", {
+      ...header,
       pre: bool,
       transfer: bool,
       campaign: term,
@@ -78,12 +77,12 @@ export const raftTables = {
   },
   "vote-reply": {
     type: 2,
-    table: flat("VoteReply", { ...head, pre: bool, campaign: term, granted: bool }),
+    table: singleVersion("VoteReply", { ...header, pre: bool, campaign: term, granted: bool }),
   },
   append: {
     type: 3,
-    table: flat("Append", {
-      ...head,
+    table: singleVersion("Append", {
+      ...header,
       prevIndex: index,
       prevTerm: term,
       commit: index,
@@ -92,20 +91,26 @@ export const raftTables = {
   },
   "append-reply": {
     type: 4,
-    table: flat("AppendReply", {
-      ...head,
+    table: singleVersion("AppendReply", {
+      ...header,
       accepted: bool,
       index,
       hintIndex: index,
       hintTerm: term,
     }),
   },
-  heartbeat: { type: 5, table: flat("Heartbeat", { ...head, commit: index, round: int64 }) },
-  "heartbeat-reply": { type: 6, table: flat("HeartbeatReply", { ...head, round: int64 }) },
+  heartbeat: {
+    type: 5,
+    table: singleVersion("Heartbeat", { ...header, commit: index, round: int64 }),
+  },
+  "heartbeat-reply": {
+    type: 6,
+    table: singleVersion("HeartbeatReply", { ...header, round: int64 }),
+  },
   "snapshot-chunk": {
     type: 7,
-    table: flat("SnapshotChunk", {
-      ...head,
+    table: singleVersion("SnapshotChunk", {
+      ...header,
       snapshot: struct({ index, term, configuration, bytes: int64 }),
       position: int64,
       chunk: bytes,
@@ -113,14 +118,17 @@ export const raftTables = {
   },
   "snapshot-reply": {
     type: 8,
-    table: flat("SnapshotReply", { ...head, index, position: int64 }),
+    table: singleVersion("SnapshotReply", { ...header, index, position: int64 }),
   },
-  "timeout-now": { type: 9, table: flat("TimeoutNow", head) },
-  "repair-request": { type: 10, table: flat("RepairRequest", { ...head, index, entryTerm: term }) },
+  "timeout-now": { type: 9, table: singleVersion("TimeoutNow", header) },
+  "repair-request": {
+    type: 10,
+    table: singleVersion("RepairRequest", { ...header, index, entryTerm: term }),
+  },
   "repair-reply": {
     type: 11,
-    table: flat("RepairReply", {
-      ...head,
+    table: singleVersion("RepairReply", {
+      ...header,
       index,
       entryTerm: term,
       entry: struct(entry).nullable(),

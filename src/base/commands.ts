@@ -1,6 +1,6 @@
-// Commands for the metadata machine and their outcomes: what the data thread asks of the control
-// thread. A command is judged when it is planned, against everything that was appended before; the
-// guards of epochs and trim points are judged again where their records are applied.
+// Commands that the data thread proposes to the controller, and their outcomes. The controller
+// validates a command against all earlier log entries when it plans it. Preconditions on epochs and
+// log start offsets are checked again when the records are applied.
 
 import type {
   LeaderEpoch,
@@ -13,19 +13,21 @@ import type {
 } from "./ids.ts";
 
 /**
- * `fenced`: silent, or not trusted yet. `draining`: an operator wants it to have nothing. `retired`:
- * both. `lost`: silent for so long that others take what it had. Only an active node is given
- * leaderships or copies where another node can have them. In the order of their numbers in records.
+ * - `fenced`: unreachable, or not yet stable after returning.
+ * - `draining`: an operator is moving its partitions away.
+ * - `retired`: both draining and fenced.
+ * - `lost`: fenced for so long that its replicas are rebuilt on other nodes.
+ *
+ * Leaders and replicas go to active nodes whenever possible. Records store the index in this list.
  */
 export const nodeStates = ["active", "fenced", "draining", "retired", "lost"] as const;
 export type NodeState = (typeof nodeStates)[number];
 
-/** Nobody counts on it now. */
-export function isAway(state: NodeState): boolean {
+export function isOffline(state: NodeState): boolean {
   return state !== "active" && state !== "draining";
 }
 
-/** What it has, sealed epochs as well, is to lie on other nodes. */
+/** Whether the node's replicas, including sealed epochs, must move to other nodes. */
 export function isLeaving(state: NodeState): boolean {
   return state !== "active" && state !== "fenced";
 }
@@ -37,9 +39,9 @@ export interface PartitionName {
 
 export interface TopicToCreate {
   readonly name: string;
-  /** -1 = the default of the cluster. */
+  /** -1 selects num.partitions. */
   readonly partitions: number;
-  /** -1 = the default of the cluster. */
+  /** -1 selects default.replication.factor. */
   readonly replicationFactor: number;
   /** Explicit assignment by partition, or empty. */
   readonly assignments: readonly {
@@ -47,14 +49,16 @@ export interface TopicToCreate {
     readonly nodes: readonly number[];
   }[];
   readonly configs: readonly { readonly name: string; readonly value: string | null }[];
-  /** Topics of our own (`__consumer_offsets`) may be created by nobody else. */
+  /**
+   * Set by the broker itself. Required to create an internal topic such as `__consumer_offsets`.
+   */
   readonly internal: boolean;
 }
 
 export interface ConfigChange {
   readonly resource: "topic" | "broker" | "group" | "client-metrics";
   readonly name: string;
-  /** True: `operations` are the whole new set (AlterConfigs); false: changes (IncrementalAlterConfigs). */
+  /** Whether `operations` replace all configs (AlterConfigs) or change some of them. */
   readonly replace: boolean;
   readonly operations: readonly {
     readonly name: string;
@@ -63,37 +67,39 @@ export interface ConfigChange {
   }[];
 }
 
-/** A disk that keeps the log of the metadata. */
+/** A member of the metadata quorum, identified by its data directory. */
 export interface QuorumMember {
   readonly member: MemberId;
-  /** -1 = it has not registered. */
+  /** -1 if the member has not registered as a node. */
   readonly node: NodeId | None;
-  /** Index behind the last entry that is known to be durable there. */
+  /** One past the last entry that is known to be durable on the member. */
   readonly end: number;
 }
 
-/** What is planned against the metadata. */
+/** Commands that may change the metadata. */
 export type PlannedCommand =
-  /** A node has started. What it led goes to its next epoch, and it is active at once. */
+  /** A node has started. It becomes active, and the partitions that it leads get a new epoch. */
   | {
       readonly kind: "register";
       readonly node: NodeId;
       readonly host: string;
       readonly port: number;
-      /** Where other nodes find its control thread, and on the same host its data thread. */
+      /** The peer listeners: `peerPort` for the control thread, `dataPort` for the data thread. */
       readonly peerHost: string;
       readonly peerPort: number;
       readonly dataPort: number;
       readonly rack: string | null;
-      /** It may have lost copies that it had promised to keep. */
+      /** The node may have lost batches that it had acknowledged. */
       readonly isLossy: boolean;
-      /** The power was gone: copies are lost that were never synced, which topics at "os" promise. */
+      /**
+       * The page cache was lost, and with it acknowledged batches of topics with durability "os".
+       */
       readonly lostCache: boolean;
       readonly diskId: string;
-      /** Drawn by the process: who asks again, because he got no answer, registers once. */
-      readonly life: number;
-      readonly starts: number;
-      readonly ticket: number;
+      /** Random per process, so that a retried registration is recognized. */
+      readonly bootId: number;
+      readonly bootCount: number;
+      readonly logPosition: number;
       readonly clusterId: string;
     }
   | {
@@ -118,9 +124,10 @@ export type PlannedCommand =
     }
   | { readonly kind: "allocate-producer-ids"; readonly count: number }
   /**
-   * The end of the epoch `target` is known: `epoch` opens there. A seal is skipped unless `epoch` is
-   * current and recovering, `target` is the one without an end, and `end` lies at or above the log
-   * start and the start of `target`. At most `sealsPerCommandMax`, as of bumps, resigns and trims.
+   * Recovery found the end of epoch `target`, and `epoch` opens at that offset. A seal is skipped
+   * unless `epoch` is current and recovering, `target` is unsealed, and `end` is at or after both
+   * the log start and the start of `target`. Like bumps, resigns and trims, a command has at most
+   * `sealsPerCommandMax` of them.
    */
   | {
       readonly kind: "commit-seals";
@@ -132,19 +139,20 @@ export type PlannedCommand =
       })[];
     }
   /**
-   * Leaders that have stopped committing at `end` go on in their next epoch, placed as the partition
-   * is to be. A bump is skipped unless `epoch` is current, open and led by this incarnation.
+   * Leaders that stopped committing at `end` continue in a new epoch with the desired placement,
+   * without recovery. A bump is skipped unless `epoch` is current, open and led by this
+   * incarnation.
    */
   | {
       readonly kind: "soft-bumps";
       readonly bumps: readonly (PartitionName & {
         readonly epoch: LeaderEpoch;
-        /** Of the leader's node. */
+        /** The incarnation of the leader's node. */
         readonly incarnation: number;
         readonly end: Offset;
       })[];
     }
-  /** Leaders and recoverers that cannot go on: the next epoch is another node's, if there is one. */
+  /** Leaders that cannot make progress hand the partition to another node, if there is one. */
   | {
       readonly kind: "resigns";
       readonly resigns: readonly (PartitionName & { readonly epoch: LeaderEpoch })[];
@@ -153,39 +161,36 @@ export type PlannedCommand =
       readonly kind: "trim";
       readonly trims: readonly (PartitionName & {
         readonly offset: Offset;
-        /** How many records lie in front of it in its batch, which stays whole. */
+        /** The number of records that precede `offset` in its batch, which is kept whole. */
         readonly intoBatch: number;
       })[];
     }
-  /** A node is silent; skipped when it has registered anew. Partitions with one copy stay with it. */
+  /** The node is unreachable. Like the next three, skipped if the node has registered again. */
   | { readonly kind: "fence"; readonly node: NodeId; readonly incarnation: number }
   | { readonly kind: "unfence"; readonly node: NodeId; readonly incarnation: number }
-  /** It was silent for so long that it counts as gone for good. */
-  | { readonly kind: "give-up"; readonly node: NodeId; readonly incarnation: number }
-  /** All that the node may have lost was pulled again; skipped when it has registered anew. */
+  /** The node has been unreachable for so long that its replicas must be rebuilt. */
+  | { readonly kind: "declare-lost"; readonly node: NodeId; readonly incarnation: number }
+  /** The node has repaired everything that it may have lost, and leaves limbo. */
   | { readonly kind: "repaired"; readonly node: NodeId; readonly incarnation: number }
   | { readonly kind: "drain"; readonly node: NodeId }
   | { readonly kind: "undrain"; readonly node: NodeId }
-  /** `force`: also while partitions have copies there that no other node has taken. */
+  /** With `force`, succeeds even if the node still has replicas that were not reassigned. */
   | { readonly kind: "unregister"; readonly node: NodeId; readonly force: boolean }
-  /** A node has pulled its part of partitions that are gathered, `since` an index of the metadata. */
+  /** A node has caught up on the reassignments that began at the metadata index `since`. */
   | {
-      readonly kind: "gathered";
+      readonly kind: "caught-up";
       readonly node: NodeId;
       readonly incarnation: number;
       readonly partitions: readonly (PartitionName & { readonly since: number })[];
     }
-  /**
-   * Copies are to lie on these nodes, older ones as well, the preferred leader first; null = where
-   * they lay before.
-   */
+  /** Reassigns partitions to `nodes`, preferred leader first. Null cancels a reassignment. */
   | {
-      readonly kind: "place";
+      readonly kind: "reassign";
       readonly partitions: readonly (PartitionName & {
         readonly nodes: readonly number[] | null;
       })[];
     }
-  /** Another epoch in recovery; a null leader is the preferred one. */
+  /** Transfers leadership in a new epoch. A null leader selects the preferred leader. */
   | {
       readonly kind: "transfer";
       readonly partitions: readonly (PartitionName & { readonly leader: NodeId | null })[];
@@ -193,16 +198,16 @@ export type PlannedCommand =
 
 export type Command =
   | PlannedCommand
-  /** Changes nothing: the leader of the metadata tells how far its members are. */
+  /** Read-only: returns the replication progress of the metadata quorum. */
   | { readonly kind: "describe-quorum" };
 
-/** Kafka's code and a sentence for a person; code 0 = done. */
-export interface Verdict {
+/** A Kafka error code, 0 for success, and a human-readable message. */
+export interface CommandResult {
   readonly code: number;
   readonly message: string | null;
 }
 
-export interface CreatedTopic extends Verdict {
+export interface CreatedTopic extends CommandResult {
   readonly name: string;
   readonly id: TopicId | null;
   readonly partitions: number;
@@ -210,14 +215,14 @@ export interface CreatedTopic extends Verdict {
 }
 
 export type Outcome =
-  | { readonly kind: "register"; readonly verdict: Verdict }
+  | { readonly kind: "register"; readonly result: CommandResult }
   | { readonly kind: "create-topics"; readonly topics: readonly CreatedTopic[] }
-  | { readonly kind: "delete-topics"; readonly topics: readonly Verdict[] }
-  | { readonly kind: "create-partitions"; readonly topics: readonly Verdict[] }
-  | { readonly kind: "alter-configs"; readonly changes: readonly Verdict[] }
+  | { readonly kind: "delete-topics"; readonly topics: readonly CommandResult[] }
+  | { readonly kind: "create-partitions"; readonly topics: readonly CommandResult[] }
+  | { readonly kind: "alter-configs"; readonly changes: readonly CommandResult[] }
   | {
       readonly kind: "allocate-producer-ids";
-      readonly verdict: Verdict;
+      readonly result: CommandResult;
       readonly first: number;
       readonly count: number;
     }
@@ -227,26 +232,26 @@ export type Outcome =
   | { readonly kind: "trim" }
   | { readonly kind: "fence" }
   | { readonly kind: "unfence" }
-  | { readonly kind: "give-up" }
-  | { readonly kind: "gathered" }
+  | { readonly kind: "declare-lost" }
+  | { readonly kind: "caught-up" }
   | { readonly kind: "repaired" }
-  | { readonly kind: "drain"; readonly verdict: Verdict }
-  | { readonly kind: "undrain"; readonly verdict: Verdict }
-  | { readonly kind: "unregister"; readonly verdict: Verdict }
+  | { readonly kind: "drain"; readonly result: CommandResult }
+  | { readonly kind: "undrain"; readonly result: CommandResult }
+  | { readonly kind: "unregister"; readonly result: CommandResult }
   | {
       readonly kind: "describe-quorum";
       readonly leader: NodeId;
       readonly term: number;
-      /** Index behind the last entry that is committed. */
+      /** One past the last committed entry. */
       readonly committed: number;
       readonly voters: readonly QuorumMember[];
       readonly learners: readonly QuorumMember[];
     }
-  | { readonly kind: "place"; readonly partitions: readonly Verdict[] }
-  | { readonly kind: "transfer"; readonly partitions: readonly Verdict[] }
-  /** The metadata log cannot take it now (full, stopping); code is retriable. */
-  | { readonly kind: "refused"; readonly verdict: Verdict };
+  | { readonly kind: "reassign"; readonly partitions: readonly CommandResult[] }
+  | { readonly kind: "transfer"; readonly partitions: readonly CommandResult[] }
+  /** The command as a whole failed or timed out, for example because there is no controller. */
+  | { readonly kind: "rejected"; readonly result: CommandResult };
 
 export type OutcomeOf<C extends Command> =
   | Extract<Outcome, { kind: C["kind"] }>
-  | Extract<Outcome, { kind: "refused" }>;
+  | Extract<Outcome, { kind: "rejected" }>;

@@ -12,7 +12,7 @@ export interface Settings {
   /**
    * A random id for this run of the process. The boot count is not unique: a wiped disk resets it.
    */
-  readonly life: number;
+  readonly bootId: number;
   /** Size of a segment of the node's log. */
   readonly segmentBytes: number;
   /** Durability of topics that do not set their own. */

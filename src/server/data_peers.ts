@@ -4,7 +4,7 @@
 import type { NodeId } from "../base/ids.ts";
 import type { Company, Host } from "./host.ts";
 import type { Log } from "./observability/log.ts";
-import { isAway } from "../base/commands.ts";
+import { isOffline } from "../base/commands.ts";
 import { PeerRequests } from "./requests/peer_requests.ts";
 import { Peers, type PeerSelf, type PeerSink } from "./peers/peers.ts";
 
@@ -39,7 +39,7 @@ export class DataPeers implements PeerSink, Company {
     if (image.clusterId !== "") this.#peers.join(image.clusterId, image.featureLevel);
     const peers = [...image.nodes()].filter(({ node }) => node !== settings.nodeId);
     // Fail over without waiting for the liveness check.
-    for (const { node, state } of peers) if (isAway(state)) this.requests.down(node);
+    for (const { node, state } of peers) if (isOffline(state)) this.requests.down(node);
     this.#peers.know(
       peers.map(({ node, peerHost, dataPort }) => ({ node, host: peerHost, port: dataPort })),
     );

@@ -177,7 +177,7 @@ function settingsOf(config: Config, version: string, opened: Opened): Settings {
     nodeId: nodeId(config.server.node_id),
     clusterId: opened.clusterId,
     version,
-    life: a * 2 ** 20 + (b >>> 12),
+    bootId: a * 2 ** 20 + (b >>> 12),
     segmentBytes: config.storage.segment_max_size,
     durability: config.replication.durability,
     replicationFactor: config.replication.replication_factor,

@@ -28,17 +28,17 @@ const registration = {
   dataPort: 9193,
   rack: null,
   memberId: memberId("d"),
-  life: 5,
-  starts: 7,
-  ticket: ticket(2 ** 40),
+  bootId: 5,
+  bootCount: 7,
+  logPosition: ticket(2 ** 40),
   isLimbo: true,
   keptSynced: false,
 };
-const placing = {
+const placementList = {
   tables: [{ strategy: 1, width: 2, members: [1, 2, 1, 3].map(nodeId) }],
   placements: [{ table: 0, salt: 1, shift: 12, writeQuorum: 2 }],
 };
-const home = { leader: nodeId(3), placement: 0 };
+const assignment = { leader: nodeId(3), placement: 0 };
 const named = { partition: partitionIndex(1), epoch: leaderEpoch(5) };
 
 /** One record of each kind, with optional parts both present and absent. */
@@ -52,11 +52,17 @@ const samples: readonly MetadataRecord[] = [
     name: "t",
     partitions: 3,
     replicationFactor: 1,
-    ...placing,
-    homes: [home],
+    ...placementList,
+    assignments: [assignment],
     configs: [{ name: "a", value: "1" }],
   },
-  { kind: "partitions", topicId: id, count: 9, ...placing, homes: [home, home] },
+  {
+    kind: "partitions",
+    topicId: id,
+    count: 9,
+    ...placementList,
+    assignments: [assignment, assignment],
+  },
   { kind: "delete-topic", topicId: id },
   {
     kind: "configs",
@@ -90,24 +96,32 @@ const samples: readonly MetadataRecord[] = [
   },
   { kind: "node-state", node: nodeId(3), incarnation: 2 ** 40, state: 1, isLimbo: false },
   { kind: "unregister", node: nodeId(3) },
-  { kind: "moves", ...placing, moves: [{ leader: nodeId(1), from: 0, to: [home, home] }] },
+  {
+    kind: "moves",
+    ...placementList,
+    moves: [{ leader: nodeId(1), from: 0, to: [assignment, assignment] }],
+  },
   {
     kind: "bumps",
     topics: [{ topicId: id, partitions: [{ ...named, incarnation: 7, end: offset(2 ** 45) }] }],
   },
-  { kind: "assigns", ...placing, topics: [{ topicId: id, partitions: [{ ...named, ...home }] }] },
   {
-    kind: "places",
-    ...placing,
+    kind: "assigns",
+    ...placementList,
+    topics: [{ topicId: id, partitions: [{ ...named, ...assignment }] }],
+  },
+  {
+    kind: "placements",
+    ...placementList,
     topics: [{ topicId: id, partitions: [{ partition: partitionIndex(1), placement: 0 }] }],
   },
   {
-    kind: "gather",
+    kind: "start-reassignment",
     nodes: [nodeId(3)],
     topics: [{ topicId: id, partitions: [{ partition: partitionIndex(1) }] }],
   },
   {
-    kind: "gathered",
+    kind: "caught-up",
     node: nodeId(3),
     incarnation: 2 ** 40,
     topics: [{ topicId: id, partitions: [{ partition: partitionIndex(1), since: 2 ** 41 }] }],
@@ -118,7 +132,7 @@ const samples: readonly MetadataRecord[] = [
     kind: "partition-states",
     topicId: id,
     first: partitionIndex(0),
-    ...placing,
+    ...placementList,
     partitions: [
       {
         leader: nodeId(3),
@@ -127,17 +141,17 @@ const samples: readonly MetadataRecord[] = [
         logStart: offset(1),
         intoBatch: 1,
         placement: 0,
-        wanted: 0,
+        desired: 0,
         target: leaderEpoch(2),
         targetStart: offset(8),
         targetLeader: nodeId(2),
         targetPlacement: 0,
-        sealed: [{ epoch: leaderEpoch(1), start: offset(0), ...home, lossPossible: true }],
+        sealed: [{ epoch: leaderEpoch(1), start: offset(0), ...assignment, lossPossible: true }],
       },
     ],
   },
   {
-    kind: "gatherings",
+    kind: "reassignments",
     topicId: id,
     partitions: [{ partition: partitionIndex(1), since: 2 ** 41, held: [nodeId(3)] }],
   },

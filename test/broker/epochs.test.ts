@@ -172,9 +172,12 @@ describe("broker: producer ids, epochs and deleted records", () => {
     node.node.step({ kind: "trim-due", slot, offset: offset(3) }, node);
     node.settle();
     expect(trims).toEqual([3]);
-    const verdict = { code: ErrorCode.REQUEST_TIMED_OUT, message: null };
+    const result = { code: ErrorCode.REQUEST_TIMED_OUT, message: null };
     for (const request of seals)
-      node.node.step({ kind: "proposed", request, outcome: { kind: "refused", verdict } }, node);
+      node.node.step(
+        { kind: "proposed", request, outcome: { kind: "rejected", result: result } },
+        node,
+      );
     node.tick(askAgainMs);
     expect(deleteRecords(node, "t", { 0: 0 })).toEqual([[0, 3]]);
   });

@@ -298,7 +298,10 @@ test("broker: a partition whose copies come and go while the store opens it is n
   const hear = deafToMetadata(away);
   const id = away.settings.nodeId;
   for (const nodes of [[...members.slice(0, 2), id], members]) {
-    cluster.decide({ kind: "place", partitions: [{ topic, partition: partitionIndex(0), nodes }] });
+    cluster.decide({
+      kind: "reassign",
+      partitions: [{ topic, partition: partitionIndex(0), nodes }],
+    });
     cluster.tick(3000);
   }
   hear();
@@ -314,7 +317,7 @@ test("broker: producers are known as soon as what nobody could tell is trimmed",
   const id = cluster.image.topicByName("t")?.id ?? noTopicId;
   const partition = { topic: id, partition: partitionIndex(0) };
   const place = (nodes: readonly number[]): void => {
-    cluster.decide({ kind: "place", partitions: [{ ...partition, nodes }] });
+    cluster.decide({ kind: "reassign", partitions: [{ ...partition, nodes }] });
     cluster.settle();
   };
   const lead = (leader: number): void => {

@@ -74,9 +74,9 @@ describe("broker: many nodes", () => {
       batchOf(["a"], { producerId: 7, producerEpoch: 0, baseSequence });
     expect(produced(leader, from(0))?.errorCode).toBe(ErrorCode.NONE);
     expect(produced(leader, from(5))?.errorCode).toBe(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER);
-    const verdict = { code: ErrorCode.REQUEST_TIMED_OUT, message: null };
+    const result = { code: ErrorCode.REQUEST_TIMED_OUT, message: null };
     leader.propose = (request) =>
-      leader.receive({ kind: "proposed", request, outcome: { kind: "refused", verdict } });
+      leader.receive({ kind: "proposed", request, outcome: { kind: "rejected", result: result } });
     expect(produced(leader, from(5))?.errorCode).toBe(ErrorCode.NOT_LEADER_OR_FOLLOWER);
   });
 
@@ -234,7 +234,7 @@ describe("broker: many nodes", () => {
       [two, three],
     ] as const)
       cluster.decide({
-        kind: "place",
+        kind: "reassign",
         partitions: [
           {
             topic,
@@ -274,7 +274,7 @@ describe("broker: many nodes", () => {
       expect(nodes.length).toBe(3);
       if (moves)
         cluster.decide({
-          kind: "place",
+          kind: "reassign",
           partitions: [{ topic, partition: partitionIndex(0), nodes }],
         });
       cluster.settle();

@@ -52,7 +52,7 @@ function moveAll(name: string, nodes: typeof before, leader: number): void {
     topic: topic.id,
     partition: partitionIndex(index),
   }));
-  cluster.decide({ kind: "place", partitions: each.map((one) => ({ ...one, nodes })) });
+  cluster.decide({ kind: "reassign", partitions: each.map((one) => ({ ...one, nodes })) });
   cluster.tick(1000);
   cluster.decide({
     kind: "transfer",

@@ -40,9 +40,9 @@ function cluster(): OneNode {
       },
       ...{
         diskId: `disk-${other}`,
-        life: 1,
-        starts: 1,
-        ticket: 0,
+        bootId: 1,
+        bootCount: 1,
+        logPosition: 0,
         clusterId: node.settings.clusterId,
       },
     });

@@ -28,7 +28,10 @@ function singleNode() {
   createTopic(node, "t", 1);
   const topic = cluster.image.topicByName("t")?.id ?? noTopicId;
   const reassign = (nodes: readonly number[]) =>
-    cluster.decide({ kind: "place", partitions: [{ topic, partition: partitionIndex(0), nodes }] });
+    cluster.decide({
+      kind: "reassign",
+      partitions: [{ topic, partition: partitionIndex(0), nodes }],
+    });
   return { cluster, node, reassign };
 }
 

@@ -165,7 +165,7 @@ test("cli: a config without effect is accepted with a warning", async () => {
   expect((await runOk(["topic", "create", "idle", "-c", strategy])).err).toContain(message);
   expect((await runOk(["topic", "config", "idle", "--set", strategy])).err).toContain(message);
   const compacted = await runOk(["topic", "config", "idle", "--set", "cleanup.policy=compact"]);
-  expect(compacted.err).toContain("compaction is not implemented");
+  expect(compacted.err).toContain("compaction is not supported");
   const other = await runOk(["topic", "config", "idle", "--set", "retention.ms=5"]);
   expect(other.err).toBe("idle: retention.ms = 5\n");
 });

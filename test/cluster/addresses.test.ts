@@ -36,7 +36,7 @@ test("cluster: the cluster recovers when the nodes swap addresses", async () => 
 test("cluster: a node rejoins from an address that is not in its peers' configuration", async () => {
   const moved = cluster.controller === 3 ? 2 : 3;
   await cluster.server(moved).kill9();
-  await until("it is fenced", () => cluster.hasLogged(`"node":${moved},"because"`));
+  await until("it is fenced", () => cluster.hasLogged(`"node":${moved},"reason"`));
   await cluster.move(moved);
   await cluster.server(moved).whenReady();
   await create(moved, "t");

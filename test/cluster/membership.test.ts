@@ -50,13 +50,13 @@ test("cluster: a frozen node is fenced, and unfenced when it resumes", async () 
   process.kill(pid, "SIGSTOP");
   try {
     // The node may have led nothing since its restart, so check the log as well as the leaders.
-    const fenced = `"node":${frozen},"because":"it is silent"`;
+    const fenced = `"node":${frozen},"reason":"heartbeat timeout"`;
     await until("it is fenced", () => cluster.hasLogged(fenced));
     await waitForFailover(frozen, seenBy);
   } finally {
     process.kill(pid, "SIGCONT");
   }
-  const line = `"node":${frozen},"event":"node-returned"`;
+  const line = `"node":${frozen},"event":"node-unfenced"`;
   await until("it is unfenced", () => cluster.hasLogged(line));
 });
 

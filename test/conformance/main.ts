@@ -1,12 +1,12 @@
 // `bun run conformance`: librdkafka's own suite against the server under test.
 //
 //   --class A,B,C   only these classes (default: all)
-//   --quick         the runner's -Q; entries that it would empty are left out
-//   --entry 0045    only entries whose name starts so; may be repeated
+//   --quick         pass -Q to the runner and omit the tests that it would skip
+//   --entry 0045    only tests with this name prefix; may be repeated
 //   --add           write entries that passed for the first time to the allow-list
 //
-// The gate: every chosen entry of the allow-list passes, and the list lost nothing. Against Apache
-// Kafka (PYRALOG_TEST_BROKER=kafka) every chosen entry has to pass.
+// Fails if a selected test on the allow-list fails or an entry was removed from the list. Against
+// Apache Kafka (PYRALOG_TEST_BROKER=kafka), every selected test must pass.
 
 import { appendFileSync } from "node:fs";
 import { join } from "node:path";
@@ -43,36 +43,38 @@ const chosen = loadEntries()
       values.entry.length === 0 || values.entry.some((each) => entry.name.startsWith(each)),
   );
 if (chosen.length === 0) {
-  console.error("no entry of test/conformance/librdkafka/entries.tsv fits");
+  console.error("no entry of test/conformance/librdkafka/entries.tsv matches");
   process.exit(2);
 }
 
 const logFolder = join(cacheDir, "logs");
 const outcomes = await runEntries(chosen, { quick: values.quick, logFolder });
 const allowed = loadAllowList();
-const passed = (outcome: Outcome): boolean => outcome.state === "PASSED";
-const due = (outcome: Outcome): boolean => testsKafka || allowed.has(outcome.entry.name);
+const hasPassed = (outcome: Outcome): boolean => outcome.state === "PASSED";
+const isRequired = (outcome: Outcome): boolean => testsKafka || allowed.has(outcome.entry.name);
 
-for (const { entry, state, seconds, tries } of outcomes) {
+for (const { entry, state, seconds, attempts } of outcomes) {
   const time = `${seconds.toFixed(1).padStart(7)} s`;
-  const note = tries > 1 ? "  (second try)" : "";
+  const note = attempts > 1 ? "  (second try)" : "";
   console.error(`${entry.class} ${state.padEnd(7)} ${time}  ${entry.name}${note}`);
 }
-const fresh = outcomes.filter((outcome) => passed(outcome) && !allowed.has(outcome.entry.name));
-if (!testsKafka && fresh.length > 0) {
-  const names = fresh.map((outcome) => outcome.entry.name);
+const newlyPassing = outcomes.filter(
+  (outcome) => hasPassed(outcome) && !allowed.has(outcome.entry.name),
+);
+if (!testsKafka && newlyPassing.length > 0) {
+  const names = newlyPassing.map((outcome) => outcome.entry.name);
   if (values.add) appendFileSync(allowListPath, names.map((name) => `${name}\n`).join(""));
   else console.error(`passed and not on the allow-list (--add): ${names.join(" ")}`);
 }
-const failed = outcomes.filter((outcome) => due(outcome) && !passed(outcome));
+const failed = outcomes.filter((outcome) => isRequired(outcome) && !hasPassed(outcome));
 for (const { entry, state } of failed) console.error(`${state}: ${entry.name} has to pass`);
 const removed = removedFromAllowList();
 for (const name of removed) console.error(`${name} was taken off the allow-list, which only grows`);
-if (failed.length > 0) console.error(`the runner's words are in ${logFolder}`);
+if (failed.length > 0) console.error(`see the runner's output in ${logFolder}`);
 
-const good = outcomes.filter((outcome) => passed(outcome)).length;
+const passedCount = outcomes.filter((outcome) => hasPassed(outcome)).length;
 console.log(
-  `${outcomes.length} entries: ${good} passed, ${failed.length + removed.length} failed, ` +
-    `${outcomes.length - good - failed.length} not due yet`,
+  `${outcomes.length} entries: ${passedCount} passed, ${failed.length + removed.length} failed, ` +
+    `${outcomes.length - passedCount - failed.length} not required`,
 );
 process.exit(failed.length + removed.length > 0 ? 1 : 0);

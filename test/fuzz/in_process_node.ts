@@ -187,7 +187,7 @@ export class InProcessNode implements ControlPort {
       nodeId: nodeId(1),
       clusterId: "AAAAAAAAAAAAAAAAAAAAAQ",
       version: "0.0.0-test",
-      life: 1,
+      bootId: 1,
       segmentBytes: 64 * 1024 * 1024,
       durability: "fsync",
       replicationFactor: 1,
@@ -229,10 +229,10 @@ export class InProcessNode implements ControlPort {
       rack: null,
       isLossy: false,
       lostCache: false,
-      life: 1,
+      bootId: 1,
       diskId: noTopicId,
-      starts: 1,
-      ticket: 0,
+      bootCount: 1,
+      logPosition: 0,
       clusterId: settings.clusterId,
     });
     this.runUntilIdle();
@@ -340,7 +340,7 @@ export class InProcessNode implements ControlPort {
     readSnapshot: () => null,
     trim: () => {},
     send: () => {},
-    know: () => {},
+    setPeers: () => {},
     log: () => {},
     fatal: (event) => {
       throw new NodeCrash(`fatal error in the control node: ${event}`);

@@ -8,14 +8,14 @@ import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId, partitionIndex } from "../../src/base/ids.ts";
 import { deferredProduceBytesMax, inlineBatchBytesMax } from "../../src/base/limits.ts";
 import type { Call } from "../../src/base/node_contract.ts";
-import { Trial } from "../../src/core/metadata/fixture.ts";
+import { MetadataFixture } from "../../src/core/metadata/fixture.ts";
 import { library } from "../../src/storage/storage.ts";
 import { batchHeaderBytes, replaceRecords } from "../../src/wire/batch.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { ProduceValidator } from "../../src/server/validation/produce_validator.ts";
 
 library(embedded);
-const metadata = new Trial();
+const metadata = new MetadataFixture();
 metadata.create("plain", 3);
 metadata.create("compacted", 1, { "cleanup.policy": "compact" });
 

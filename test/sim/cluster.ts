@@ -90,7 +90,7 @@ export class Cluster {
       nodeId: id,
       clusterId: this.node(id).drive.id,
       version: "0.0.0-test",
-      life: random.uint32(),
+      bootId: random.uint32(),
       segmentBytes: 64 * 1024 * 1024,
       durability: "fsync",
       replicationFactor: Math.min(3, bootstrapNodes.length),

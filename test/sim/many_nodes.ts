@@ -86,7 +86,7 @@ export class ManyNodes {
       nodeId: nodeId(id),
       clusterId: "AAAAAAAAAAAAAAAAAAAAAQ",
       version: "0.0.0-test",
-      life: this.#lives,
+      bootId: this.#lives,
       segmentBytes: 64 * 1024 * 1024,
       durability: "fsync",
       replicationFactor,
@@ -121,10 +121,10 @@ export class ManyNodes {
       rack: this.#options.hasRacks === true ? `r${id}` : null,
       isLossy: false,
       lostCache: false,
-      life: settings.life,
+      bootId: settings.bootId,
       diskId,
-      starts,
-      ticket: disk.durable,
+      bootCount: starts,
+      logPosition: disk.durable,
       clusterId: settings.clusterId,
     });
     this.settle();
@@ -164,7 +164,7 @@ export class ManyNodes {
 
   /** `kept`: where its log ends, if not behind what was durable. */
   restart(id: number, kept?: number): OneOfMany {
-    const starts = this.image.nodeOf(nodeId(id))?.starts ?? 0;
+    const starts = this.image.nodeOf(nodeId(id))?.bootCount ?? 0;
     return this.start(id, this.node(id).disk.afterPowerCut(kept), starts + 1);
   }
 

@@ -46,7 +46,7 @@ export class OneNode extends DataSide {
       nodeId: nodeId(1),
       clusterId: "AAAAAAAAAAAAAAAAAAAAAQ",
       version: "0.0.0-test",
-      life: options.starts ?? 1,
+      bootId: options.starts ?? 1,
       segmentBytes: 64 * 1024 * 1024,
       durability: "fsync",
       replicationFactor: 1,
@@ -75,7 +75,7 @@ export class OneNode extends DataSide {
     return new OneNode(Object.fromEntries(this.settings.kafka), {
       disk: this.disk.afterPowerCut(),
       meta: this.meta.afterPowerCut(),
-      starts: this.settings.life + 1,
+      starts: this.settings.bootId + 1,
     });
   }
 
@@ -104,10 +104,10 @@ export class OneNode extends DataSide {
       rack: null,
       isLossy: false,
       lostCache: false,
-      life: this.settings.life,
+      bootId: this.settings.bootId,
       diskId: noTopicId,
-      starts: this.settings.life,
-      ticket: 0,
+      bootCount: this.settings.bootId,
+      logPosition: 0,
       clusterId: this.settings.clusterId,
     } as const;
     this.control.step({ kind: "propose", request: 0, command: register }, control);
@@ -200,7 +200,7 @@ export class OneNode extends DataSide {
     readSnapshot: () => null,
     trim: () => {},
     send: () => {},
-    know: () => {},
+    setPeers: () => {},
     log: () => {},
     fatal: (event) => {
       throw new Error(`fatal: ${event}`);

@@ -106,7 +106,7 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
     rebuildDelayMs: parameters.rebuildDelayMs,
     controlLimits: {
       snapshotAfterBytes: parameters.snapshotAfterBytes,
-      journalStretchBytes: 500,
+      journalChunkBytes: 500,
       raft: { ...controlLimits.raft, retainedBytes: 500, chunkBytes: 1000 },
     },
     rackOf: (node) => (racks === 0 ? null : `r${node % racks}`),

@@ -106,7 +106,7 @@ export class Broker implements Environment, PartitionListener {
         this.hasController = input.hasController;
         return;
       case "configured":
-        return this.image.configs.restate(input.texts);
+        return this.image.configs.updateStatic(input.texts);
       case "proposed":
         return this.#proposals.complete(input.request, input.outcome);
       case "metadata":

@@ -30,7 +30,7 @@ export class MetadataBarrier {
     // This command changes nothing, and its outcome arrives after all earlier metadata.
     this.#env.propose({ kind: "describe-quorum" }, ({ kind }) => {
       this.#isInFlight = false;
-      for (const then of waiters) then(kind !== "refused");
+      for (const then of waiters) then(kind !== "rejected");
       if (this.#waiters.length > 0 && !this.#isInFlight) this.#send();
     });
   }

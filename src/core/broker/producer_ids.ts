@@ -28,7 +28,7 @@ export class ProducerIds {
     if (this.#waiters.length > 1) return;
     this.#env.propose({ kind: "allocate-producer-ids", count: producerIdBlock }, (outcome) => {
       const waiters = this.#waiters.splice(0);
-      if (outcome.kind === "refused" || outcome.count === 0) {
+      if (outcome.kind === "rejected" || outcome.count === 0) {
         for (const waiter of waiters) waiter(null);
         return;
       }

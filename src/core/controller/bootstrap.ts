@@ -1,77 +1,84 @@
-// How a new disk comes to a cluster. It greets everybody whom the configuration names, until one of
-// two things has happened:
+// Cluster bootstrap. A node with an empty data directory sends greetings to all of
+// `cluster.bootstrap_servers` until one of two things happens:
 //
-//   a member invites it        -> it belongs to that cluster: as a founder, if it was counted as one
-//   all have met, and are new  -> they found a cluster, each by itself and all the same one
+// - A member of an existing cluster invites it, and it joins that cluster.
+// - All bootstrap servers are new and have seen each other. Each then derives the same initial
+//   configuration independently.
 //
-// The founders are those who answer at the addresses of the configuration. Each says whom it has
-// found there, and founds only when all say the same: nodes with different lists never found two
-// clusters. The lowest node ids vote, and the lowest of all gives the cluster its id.
+// Every greeting lists the members that its sender has seen, and a node bootstraps only when all
+// lists are equal. Nodes with different server lists therefore never form two clusters. The lowest
+// node IDs become voters, and the lowest one supplies the cluster ID.
 
 import type { MemberId, NodeId } from "../../base/ids.ts";
 import { raftFoundersMax } from "../../base/limits.ts";
 import type { Greeting } from "./control_codec.ts";
 import type { Origin } from "./journal.ts";
-import { founders } from "./raft_values.ts";
+import { initialConfiguration } from "./raft_values.ts";
 
-export interface Newcomer {
+export interface NewNode {
   readonly node: NodeId;
   readonly member: MemberId;
-  /** Drawn with the disk: that of the cluster, if this one founds it. */
+  /** Generated with the data directory. Becomes the cluster ID if this node has the lowest ID. */
   readonly clusterId: string;
 }
 
-export class Founding {
-  readonly #self: Newcomer;
-  /** Who answers at the addresses of the configuration, by node id; null until all do. */
-  #roll: readonly NodeId[] | null = null;
-  readonly #met = new Map<NodeId, { readonly member: MemberId; readonly greeting: Greeting }>();
+export class Bootstrap {
+  readonly #self: NewNode;
+  /** The sorted node IDs of the bootstrap servers. Null until all of them are connected. */
+  #servers: readonly NodeId[] | null = null;
+  readonly #greetings = new Map<
+    NodeId,
+    { readonly member: MemberId; readonly greeting: Greeting }
+  >();
 
-  constructor(self: Newcomer) {
+  constructor(self: NewNode) {
     this.#self = self;
   }
 
-  listed(nodes: readonly NodeId[]): void {
-    this.#roll = [...nodes].sort((a, b) => a - b);
+  setServers(nodes: readonly NodeId[]): void {
+    this.#servers = [...nodes].sort((a, b) => a - b);
   }
 
-  heard(node: NodeId, member: MemberId, greeting: Greeting): void {
-    this.#met.set(node, { member, greeting });
+  onGreeting(node: NodeId, member: MemberId, greeting: Greeting): void {
+    this.#greetings.set(node, { member, greeting });
   }
 
-  /** Its disk may be another one when it comes back. */
-  lost(node: NodeId): void {
-    this.#met.delete(node);
+  /** Forgets the greeting, because the node may return with a different data directory. */
+  onDisconnect(node: NodeId): void {
+    this.#greetings.delete(node);
   }
 
   greeting(): Pick<Greeting, "clusterId" | "seen"> {
     return { clusterId: this.#self.clusterId, seen: this.#seen() };
   }
 
-  /** Disks of everybody on the roll; empty until all of them have greeted. */
+  /** The member IDs of all bootstrap servers. Empty until all of them have sent a greeting. */
   #seen(): readonly MemberId[] {
     const seen: MemberId[] = [];
-    for (const node of this.#roll ?? []) {
-      const member = node === this.#self.node ? this.#self.member : this.#met.get(node)?.member;
+    for (const node of this.#servers ?? []) {
+      const member =
+        node === this.#self.node ? this.#self.member : this.#greetings.get(node)?.member;
       if (member === undefined) return [];
       seen.push(member);
     }
     return seen;
   }
 
-  /** The cluster that all of them found; null: not yet. */
-  founded(): Origin | null {
+  /** Returns the cluster ID and initial membership once all servers agree, otherwise null. */
+  agreedOrigin(): Origin | null {
     const seen = this.#seen();
-    const [first] = this.#roll ?? [];
+    const [first] = this.#servers ?? [];
     if (first === undefined || !seen.includes(this.#self.member)) return null;
     const text = seen.join();
-    for (const node of this.#roll ?? []) {
-      if (node !== this.#self.node && this.#met.get(node)?.greeting.seen.join() !== text)
+    for (const node of this.#servers ?? []) {
+      if (node !== this.#self.node && this.#greetings.get(node)?.greeting.seen.join() !== text)
         return null;
     }
     const clusterId =
-      first === this.#self.node ? this.#self.clusterId : this.#met.get(first)?.greeting.clusterId;
+      first === this.#self.node
+        ? this.#self.clusterId
+        : this.#greetings.get(first)?.greeting.clusterId;
     if (clusterId === undefined || clusterId === "") return null;
-    return { clusterId, configuration: founders(seen, raftFoundersMax) };
+    return { clusterId, configuration: initialConfiguration(seen, raftFoundersMax) };
   }
 }

@@ -11,8 +11,8 @@ type ByKind<T extends { readonly kind: string }> = {
 const [node, epoch] = [nodeId(3), leaderEpoch(7)];
 const topic = topicId("AAAAAAAAAAAAAAAAAAAAAQ");
 const partition = { topic, partition: partitionIndex(5) };
-const life = { node, incarnation: 2 ** 40 };
-const verdict = { code: -1, message: "no" };
+const incarnation = { node, incarnation: 2 ** 40 };
+const result = { code: -1, message: "no" };
 const done = { code: 0, message: null };
 
 const commands: ByKind<Command> = {
@@ -22,9 +22,9 @@ const commands: ByKind<Command> = {
       isLossy: true,
       lostCache: false,
       diskId: "d",
-      life: 2 ** 51,
-      starts: 3,
-      ticket: 2 ** 45,
+      bootId: 2 ** 51,
+      bootCount: 3,
+      logPosition: 2 ** 45,
       clusterId: "c",
     },
   },
@@ -62,15 +62,15 @@ const commands: ByKind<Command> = {
   "soft-bumps": { bumps: [{ ...partition, epoch, incarnation: 9, end: offset(0) }] },
   resigns: { resigns: [{ ...partition, epoch }] },
   trim: { trims: [{ ...partition, offset: offset(17), intoBatch: 2 }] },
-  fence: life,
-  unfence: life,
-  "give-up": life,
-  repaired: life,
-  gathered: { ...life, partitions: [{ ...partition, since: 2 ** 40 }] },
+  fence: incarnation,
+  unfence: incarnation,
+  "declare-lost": incarnation,
+  repaired: incarnation,
+  "caught-up": { ...incarnation, partitions: [{ ...partition, since: 2 ** 40 }] },
   drain: { node },
   undrain: { node },
   unregister: { node, force: true },
-  place: {
+  reassign: {
     partitions: [
       { ...partition, nodes: [1, 2, 3] },
       { ...partition, nodes: null },
@@ -87,36 +87,36 @@ const commands: ByKind<Command> = {
 
 const created = { name: "t", id: topic, partitions: 3, replicationFactor: 2 };
 const outcomes: ByKind<Outcome> = {
-  register: { verdict },
+  register: { result },
   "create-topics": {
     topics: [
       { ...done, ...created },
-      { ...verdict, ...created, id: null },
+      { ...result, ...created, id: null },
     ],
   },
-  "delete-topics": { topics: [done, verdict] },
+  "delete-topics": { topics: [done, result] },
   "create-partitions": { topics: [done] },
-  "alter-configs": { changes: [verdict] },
-  "allocate-producer-ids": { verdict: done, first: 2 ** 51, count: 1000 },
+  "alter-configs": { changes: [result] },
+  "allocate-producer-ids": { result: done, first: 2 ** 51, count: 1000 },
   "commit-seals": {},
   "soft-bumps": {},
   resigns: {},
   trim: {},
   fence: {},
   unfence: {},
-  "give-up": {},
+  "declare-lost": {},
   repaired: {},
-  gathered: {},
-  drain: { verdict },
-  undrain: { verdict },
-  unregister: { verdict: done },
+  "caught-up": {},
+  drain: { result },
+  undrain: { result },
+  unregister: { result: done },
   "describe-quorum": {
     ...{ leader: node, term: 4, committed: 99, learners: [] },
     voters: [{ member: memberId("m"), node: -1, end: 98 }],
   },
-  place: { partitions: [done] },
-  transfer: { partitions: [verdict] },
-  refused: { verdict },
+  reassign: { partitions: [done] },
+  transfer: { partitions: [result] },
+  rejected: { result },
 };
 
 function listOf<T extends { readonly kind: string }>(byKind: ByKind<T>): readonly T[] {
@@ -124,21 +124,21 @@ function listOf<T extends { readonly kind: string }>(byKind: ByKind<T>): readonl
 }
 
 for (const command of listOf<Command>(commands))
-  test(`node: a command is the same behind the wire (${command.kind})`, () => {
+  test(`controller: a command survives encoding and decoding (${command.kind})`, () => {
     expect(decodeCommand(encodeCommand(command))).toEqual(command);
   });
 
 for (const outcome of listOf<Outcome>(outcomes))
-  test(`node: an outcome is the same behind the wire (${outcome.kind})`, () => {
+  test(`controller: an outcome survives encoding and decoding (${outcome.kind})`, () => {
     expect(decodeOutcome(encodeOutcome(outcome))).toEqual(outcome);
   });
 
-test("node: no bytes make a command or an outcome do anything but read or refuse", () => {
+test("controller: decoding a corrupt command or outcome never throws", () => {
   const all = [
     ...listOf<Command>(commands).map(encodeCommand),
     ...listOf<Outcome>(outcomes).map(encodeOutcome),
   ].map((each) => new Uint8Array(each));
-  expect(decodeCommand(new Uint8Array(0))).toMatchObject({ kind: "refused" });
+  expect(decodeCommand(new Uint8Array(0))).toMatchObject({ kind: "rejected" });
   expect(all.length).toBe(43);
   fc.assert(
     fc.property(
@@ -146,10 +146,10 @@ test("node: no bytes make a command or an outcome do anything but read or refuse
       fc.nat(),
       fc.nat(255),
       fc.nat(),
-      (whole, at, byte, cut) => {
-        const bent = new Uint8Array(whole);
-        bent[at % bent.byteLength] = byte;
-        const part = bent.subarray(0, 1 + (cut % bent.byteLength));
+      (original, at, byte, length) => {
+        const mutated = new Uint8Array(original);
+        mutated[at % mutated.byteLength] = byte;
+        const part = mutated.subarray(0, 1 + (length % mutated.byteLength));
         for (const read of [decodeCommand(part), decodeOutcome(part)])
           expect(typeof read.kind).toBe("string");
       },

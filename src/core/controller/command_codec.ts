@@ -1,6 +1,6 @@
-// Commands and outcomes as bytes, between a node and the leader of the metadata.
+// Encodes and decodes the commands and outcomes that nodes exchange with the controller.
 
-import type { Command, Outcome, Verdict } from "../../base/commands.ts";
+import type { Command, Outcome, CommandResult } from "../../base/commands.ts";
 import { clipped } from "../../base/error_code.ts";
 import { none, noTopicId } from "../../base/ids.ts";
 import {
@@ -43,12 +43,12 @@ export function encodeOutcome(outcome: Outcome): Uint8Array {
   if ("partitions" in outcome)
     return outcomes.encode({ ...outcome, partitions: outcome.partitions.map(truncate) });
   return outcomes.encode(
-    "verdict" in outcome ? { ...outcome, verdict: truncate(outcome.verdict) } : outcome,
+    "result" in outcome ? { ...outcome, result: truncate(outcome.result) } : outcome,
   );
 }
 
-function truncate<T extends Verdict>(verdict: T): T {
-  return { ...verdict, message: clipped(verdict.message) };
+function truncate<T extends CommandResult>(result: T): T {
+  return { ...result, message: clipped(result.message) };
 }
 
 export function decodeOutcome(bytes: Uint8Array): Outcome | DecodeRejection {

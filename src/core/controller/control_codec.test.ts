@@ -16,7 +16,7 @@ const configuration = fc.record({
   removed: members,
 });
 
-/** Entries as a log has them, from `first` on. */
+/** Consecutive log entries starting at index `first`. */
 function entries(first: number): fc.Arbitrary<readonly Entry[]> {
   const body = fc.oneof(
     fc.record({ kind: fc.constant("command" as const), payload: bytes }),
@@ -43,7 +43,7 @@ function message<K extends ControlMessage["kind"], T>(
   return fc.record({ ...fields, kind: fc.constant(kind) }) as fc.Arbitrary<T & { kind: K }>; // proof: the fields and the kind
 }
 
-const one = fc.record({ index: fc.nat(50).map((n) => n + 1) }).chain(({ index }) =>
+const repairReply = fc.record({ index: fc.nat(50).map((n) => n + 1) }).chain(({ index }) =>
   fc.record({
     kind: fc.constant("repair-reply" as const),
     ...head,
@@ -97,10 +97,10 @@ const raftMessage: fc.Arbitrary<Message> = fc.oneof(
   message("snapshot-reply", { ...head, index: count, position: count }),
   message("timeout-now", head),
   message("repair-request", { ...head, index: count, entryTerm: fc.constantFrom(-1, 0, 7) }),
-  one,
+  repairReply,
 );
 
-test("node: every message of the Raft is the same behind the wire", () => {
+test("controller: every Raft message survives encoding and decoding", () => {
   fc.assert(
     fc.property(raftMessage, (sent) => {
       expect(decodeControl(encodeControl(sent))).toEqual(sent);
@@ -109,13 +109,13 @@ test("node: every message of the Raft is the same behind the wire", () => {
   );
 });
 
-test("node: no bytes make a control message do anything but read or refuse", () => {
+test("controller: a corrupt control message is rejected or decodes consistently", () => {
   const flips = fc.array(fc.tuple(fc.nat(), fc.nat(255)), { minLength: 1, maxLength: 4 });
   fc.assert(
-    fc.property(raftMessage, flips, fc.nat(), (sent, changes, cut) => {
-      const whole = new Uint8Array(encodeControl(sent));
-      for (const [at, byte] of changes) whole[at % whole.byteLength] = byte;
-      const read = decodeControl(whole.subarray(0, 1 + (cut % whole.byteLength)));
+    fc.property(raftMessage, flips, fc.nat(), (sent, changes, length) => {
+      const mutated = new Uint8Array(encodeControl(sent));
+      for (const [at, byte] of changes) mutated[at % mutated.byteLength] = byte;
+      const read = decodeControl(mutated.subarray(0, 1 + (length % mutated.byteLength)));
       if (isRejected(read) || read.kind !== "append") return;
       for (const [i, entry] of read.entries.entries())
         expect(entry.index).toBe(read.prevIndex + 1 + i);

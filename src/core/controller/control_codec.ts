@@ -1,5 +1,5 @@
-// Messages between control threads as bytes. Whoever sends them has proved to belong to the cluster,
-// so what is judged here is only what the machines rely on.
+// Encodes and decodes messages between control threads. Senders are authenticated cluster members,
+// so only the properties that the state machines rely on are validated.
 
 import { type Message, unknownTerm } from "../raft/raft.ts";
 import { type ControlFields, controlTables } from "../../../proto/records/control.ts";
@@ -7,13 +7,13 @@ import { type DecodeRejection, isRejected, rejection } from "../../wire/rejectio
 import { UnionCodec } from "../../wire/union_codec.ts";
 import { entriesOf, entryOf, fieldsOf } from "./raft_values.ts";
 
-type Other = Exclude<ControlFields, { kind: Message["kind"] }>;
-export type Greeting = Extract<Other, { kind: "greeting" }>;
-export type Invitation = Extract<Other, { kind: "invitation" }>;
-export type Ask = Extract<Other, { kind: "ask" }>;
-export type Answer = Extract<Other, { kind: "answer" }>;
-export type Beat = Extract<Other, { kind: "beat" }>;
-export type ControlMessage = Message | Other;
+type NonRaftMessage = Exclude<ControlFields, { kind: Message["kind"] }>;
+export type Greeting = Extract<NonRaftMessage, { kind: "greeting" }>;
+export type Invitation = Extract<NonRaftMessage, { kind: "invitation" }>;
+export type CommandRequest = Extract<NonRaftMessage, { kind: "command-request" }>;
+export type CommandResponse = Extract<NonRaftMessage, { kind: "command-response" }>;
+export type NodeHeartbeat = Extract<NonRaftMessage, { kind: "node-heartbeat" }>;
+export type ControlMessage = Message | NonRaftMessage;
 
 const tagged = new UnionCodec<ControlFields>(controlTables);
 
@@ -30,11 +30,11 @@ export function encodeControl(message: ControlMessage): Uint8Array {
   }
 }
 
-/** The message keeps views of the bytes. */
+/** The returned message references `bytes` instead of copying them. */
 export function decodeControl(bytes: Uint8Array): ControlMessage | DecodeRejection {
   const fields = tagged.decode(bytes);
   if (isRejected(fields)) return fields;
-  // The term of a damaged entry may be unknown.
+  // The term of a corrupt entry may be unknown.
   for (const [name, value] of Object.entries(fields))
     if (typeof value === "number" && value < (name === "entryTerm" ? unknownTerm : 0))
       return rejection("unsafe-int64");

@@ -1,4 +1,4 @@
-// What the control node is told and what it does; the server (a Worker) and the simulator carry it.
+// The inputs and effects of `ControlNode`, implemented by the control Worker and by the simulator.
 
 import type { Command, Outcome } from "../../base/commands.ts";
 import type { MemberId, NodeId, Ticket } from "../../base/ids.ts";
@@ -8,26 +8,25 @@ import { type Index, type RaftLimits, raftLimits } from "../raft/raft.ts";
 export interface ControlLimits {
   /** Bytes of entries after which a snapshot is written. */
   readonly snapshotAfterBytes: number;
-  /** The journal is trimmed by stretches of so many bytes. */
-  readonly journalStretchBytes: number;
+  /** The journal is trimmed in chunks of this size. */
+  readonly journalChunkBytes: number;
   readonly raft: RaftLimits;
 }
 
 export const controlLimits: ControlLimits = {
   snapshotAfterBytes,
-  journalStretchBytes: 256 * 1024,
+  journalChunkBytes: 256 * 1024,
   raft: raftLimits,
 };
 
-/** This node among the others. */
-export interface Seat {
-  /** The disk that the metadata lies on. */
+export interface ControlOptions {
+  /** The ID of the data directory, which is the node's identity in Raft. */
   readonly member: MemberId;
-  /** False: the configuration names nobody else, and a new disk founds a cluster alone. */
+  /** If false, a node with an empty data directory bootstraps a single-node cluster. */
   readonly hasPeers: boolean;
-  /** Where other control threads reach this one, as far as it knows now. */
+  /** The address at which other control threads can reach this one. */
   address(): { readonly host: string; readonly port: number };
-  /** How long the data thread of this node has not moved. */
+  /** Time since this node's data thread last made progress. */
   dataAgeMs(): number;
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
@@ -38,67 +37,63 @@ export interface Seat {
 export type ControlInput =
   /** `now` = monotonic ms, `wall` = Unix ms. */
   | { readonly kind: "tick"; readonly now: number; readonly wall: number }
-  /** At start: the newest snapshot, if there is one; then the batches of the journal, in order. */
+  /** At startup: the latest snapshot, if any, followed by the journal batches in order. */
   | { readonly kind: "snapshot-read"; readonly bytes: Uint8Array }
   | { readonly kind: "replay"; readonly batches: Uint8Array }
-  /** At start: the record of the journal at this offset is damaged. */
-  | { readonly kind: "replay-damaged"; readonly offset: number }
+  /** At startup: the journal record at this offset is corrupt. */
+  | { readonly kind: "replay-corrupt"; readonly offset: number }
   | { readonly kind: "start" }
-  /** The node is about to stop: another one leads the metadata from now on, if one can. */
+  /** The node is shutting down. If it is the controller, it transfers leadership. */
   | { readonly kind: "leave" }
   | { readonly kind: "propose"; readonly request: number; readonly command: Command }
-  /** Progress of the metadata store: tickets written and durable, bytes that it takes. */
+  /** Progress of the metadata store: written and durable log positions, and free buffer bytes. */
   | {
       readonly kind: "appended";
       readonly written: Ticket;
       readonly durable: Ticket;
       readonly credit: number;
     }
-  /** The snapshot at `index` is durable; or it could not be written and the log stays. */
+  /** The snapshot at `index` is durable, or writing it failed and the log must be kept. */
   | { readonly kind: "snapshot-done"; readonly index: Index }
   | { readonly kind: "snapshot-failed"; readonly index: Index }
-  /** Who answers at the addresses of the configuration, this node among them. */
-  | { readonly kind: "listed"; readonly nodes: readonly NodeId[] }
+  /** The node IDs of all bootstrap servers, including this node. */
+  | { readonly kind: "servers-discovered"; readonly nodes: readonly NodeId[] }
   | { readonly kind: "peer-up"; readonly node: NodeId; readonly member: MemberId }
-  /** The connection to it is gone; refused: connection refused any more, its process has ended. */
+  /** The connection closed. A refused reconnect means that the peer's process has exited. */
   | { readonly kind: "peer-down"; readonly node: NodeId; readonly isRejected: boolean }
-  /** The bytes are the node's own from now on. */
+  /** Ownership of `bytes` passes to the control node. */
   | { readonly kind: "frame"; readonly from: NodeId; readonly bytes: Uint8Array };
 
-export interface KnownNode {
+export interface PeerEndpoint {
   readonly node: NodeId;
   readonly host: string;
   readonly port: number;
 }
 
 export interface ControlEffects {
-  /**
-   * Appends a batch of one record at `offset` of the journal and syncs it as soon as possible. The
-   * sink copies the bytes before it returns.
-   */
+  /** Appends a one-record batch at `offset` of the journal and schedules a sync. Copies `batch`. */
   append(offset: number, batch: Uint8Array): Ticket;
   /**
-   * Committed batches for the data thread, in order; they come before the outcomes that they lead
-   * to. The sink copies them before it returns.
+   * Delivers committed batches to the data thread, in order and before their outcomes. Copies them.
    */
   committed(batches: Uint8Array): void;
   outcome(request: number, outcome: Outcome): void;
-  /** Writes a snapshot file, replacing the older one; answered by `snapshot-done` or `-failed`. */
+  /** Replaces the snapshot file. Completes with `snapshot-done` or `snapshot-failed`. */
   snapshot(index: Index, bytes: Uint8Array): void;
-  /** The newest durable snapshot; null: there is none. */
+  /** Returns the latest durable snapshot, or null. */
   readSnapshot(): Uint8Array | null;
-  /** Nothing below `offset` of the journal is needed any more. */
+  /** Discards the journal before `offset`. */
   trim(offset: number): void;
-  /** May be lost. */
+  /** Best effort: the message may be lost. */
   send(to: NodeId, message: Uint8Array): void;
-  /** Where the other nodes are, beside those whom the configuration names. */
-  know(nodes: readonly KnownNode[]): void;
+  /** Sets the peers to connect to, in addition to the bootstrap servers. */
+  setPeers(nodes: readonly PeerEndpoint[]): void;
   /** `event` is a literal; fields are flat. */
   log(
     level: "debug" | "info" | "warn" | "error",
     event: string,
     fields: Readonly<Record<string, string | number>>,
   ): void;
-  /** Going on would be unsafe: the metadata cannot be read. No input may follow. */
+  /** The metadata is unreadable and the process must exit. No further input is allowed. */
   fatal(event: string, fields: Readonly<Record<string, string | number>>): void;
 }

@@ -28,8 +28,8 @@ import {
   type ControlInput,
   controlLimits,
   ControlNode,
-  type KnownNode,
-  type Seat,
+  type PeerEndpoint,
+  type ControlOptions,
 } from "./controller.ts";
 import { type ControlMessage, encodeControl } from "./control_codec.ts";
 import { snapshotBatches } from "./metadata_replica.ts";
@@ -38,7 +38,7 @@ import { readSnapshot, snapshotBytes } from "./raft_values.ts";
 const settings: Settings = {
   nodeId: nodeId(1),
   clusterId: "AAAAAAAAAAAAAAAAAAAAAQ",
-  life: 1,
+  bootId: 1,
   segmentBytes: 64 * 1024 * 1024,
   version: "0.0.0-test",
   durability: "fsync",
@@ -49,7 +49,7 @@ const settings: Settings = {
   seed: [1, 2, 3, 4],
 };
 
-const seat: Seat = {
+const options: ControlOptions = {
   member: memberId("d"),
   hasPeers: false,
   address: () => ({ host: "", port: 0 }),
@@ -71,10 +71,10 @@ const register: Command = {
   rack: null,
   isLossy: false,
   lostCache: false,
-  life: 1,
+  bootId: 1,
   diskId: "d",
-  starts: 1,
-  ticket: 0,
+  bootCount: 1,
+  logPosition: 0,
   clusterId: settings.clusterId,
 };
 
@@ -90,20 +90,20 @@ function create(name: string, partitions = 1, configs: TopicToCreate["configs"] 
   return { kind: "create-topics", topics: [topic], validateOnly: false };
 }
 
-/** A control node on a journal in memory that becomes durable when the test says so. */
-class Bench {
-  readonly node = new ControlNode(settings, seat);
+/** A control node with an in-memory journal. The test decides when writes become durable. */
+class ControllerFixture {
+  readonly node = new ControlNode(settings, options);
   readonly log: { readonly offset: number; readonly batch: Uint8Array }[] = [];
-  /** What was told to the data thread: metadata, and outcomes by request, in order. */
-  readonly told: ("metadata" | number)[] = [];
+  /** What the data thread received, in order: metadata, or the outcome of a request. */
+  readonly delivered: ("metadata" | number)[] = [];
   readonly outcomes = new Map<number, Outcome>();
   readonly committed: Uint8Array[] = [];
   readonly snapshots: { readonly index: number; readonly bytes: Uint8Array }[] = [];
-  /** The one that is durable. */
+  /** The durable snapshot. */
   snapshot: Uint8Array | null = null;
   readonly trims: number[] = [];
   readonly fatals: string[] = [];
-  known: readonly KnownNode[] = [];
+  known: readonly PeerEndpoint[] = [];
   credit = 64 * 1024 * 1024;
   #tail = 0;
   #now = 0;
@@ -115,32 +115,35 @@ class Bench {
       return ticket(this.#tail);
     },
     committed: (batches) => {
-      this.told.push("metadata");
+      this.delivered.push("metadata");
       this.committed.push(new Uint8Array(batches));
     },
     outcome: (request, outcome) => {
-      this.told.push(request);
+      this.delivered.push(request);
       this.outcomes.set(request, outcome);
     },
     snapshot: (index, bytes) => void this.snapshots.push({ index, bytes }),
     readSnapshot: () => this.snapshot,
     trim: (offset) => void this.trims.push(offset),
     send: () => {},
-    know: (nodes) => void (this.known = nodes),
+    setPeers: (nodes) => void (this.known = nodes),
     log: () => {},
     fatal: (event) => void this.fatals.push(event),
   };
 
-  /** A process that starts on what another one has written. */
-  static after(log: readonly Uint8Array[], snapshot: Uint8Array | null = null): Bench {
-    const bench = new Bench();
-    bench.snapshot = snapshot;
-    if (snapshot !== null) bench.step({ kind: "snapshot-read", bytes: snapshot });
-    for (const batches of log) bench.step({ kind: "replay", batches });
-    bench.progress();
-    bench.step({ kind: "start" });
-    bench.settle();
-    return bench;
+  /** Starts a new node from an existing journal and snapshot. */
+  static restart(
+    log: readonly Uint8Array[],
+    snapshot: Uint8Array | null = null,
+  ): ControllerFixture {
+    const fixture = new ControllerFixture();
+    fixture.snapshot = snapshot;
+    if (snapshot !== null) fixture.step({ kind: "snapshot-read", bytes: snapshot });
+    for (const batches of log) fixture.step({ kind: "replay", batches });
+    fixture.progress();
+    fixture.step({ kind: "start" });
+    fixture.syncAll();
+    return fixture;
   }
 
   get tail(): number {
@@ -160,8 +163,8 @@ class Bench {
     const written = ticket(this.#tail);
     this.step({ kind: "appended", written, durable: ticket(durable), credit });
   }
-  /** Until nothing follows: a vote has to be durable before its leader appends. */
-  settle(): void {
+  /** Syncs until no more writes follow. The vote must be durable before the leader appends. */
+  syncAll(): void {
     for (let tail = -1; tail < this.#tail; ) {
       tail = this.#tail;
       this.progress();
@@ -171,7 +174,7 @@ class Bench {
     this.#now += ms;
     this.step({ kind: "tick", now: this.#now, wall: 1_700_000_000_000 + this.#now });
   }
-  hear(from: number, message: ControlMessage): void {
+  receive(from: number, message: ControlMessage): void {
     this.step({ kind: "frame", from: nodeId(from), bytes: encodeControl(message) });
   }
   snapshotDone(): void {
@@ -188,11 +191,11 @@ class Bench {
       this.step({ kind: "start" });
     }
     this.propose(0, register);
-    this.settle();
-    this.told.length = 0;
+    this.syncAll();
+    this.delivered.length = 0;
     return this;
   }
-  /** The log grows by at least `bytes`, by trims of a topic that does not exist. */
+  /** Grows the log by at least `bytes`, using trims of a nonexistent topic. */
   grow(bytes: number): void {
     const trims = Array.from({ length: 20_000 }, (_, i) => ({
       topic: noTopicId,
@@ -210,11 +213,11 @@ class Bench {
   }
 }
 
-function saidBy(image: ClusterImage): Uint8Array {
+function snapshotOf(image: ClusterImage): Uint8Array {
   return snapshotBatches(image, 0);
 }
 
-/** The image of a data thread that was told this. */
+/** The image that a data thread builds from these batches. */
 function imageOf(batches: readonly Uint8Array[]): ClusterImage {
   const image = new ClusterImage(settings);
   for (const each of batches)
@@ -222,210 +225,213 @@ function imageOf(batches: readonly Uint8Array[]): ClusterImage {
   return image;
 }
 
-describe("node: control", () => {
-  test("a proposal is answered when it is durable, and its metadata comes first", () => {
-    const bench = new Bench().start();
-    bench.propose(1, create("a"));
-    bench.progress(bench.tail - 1);
-    expect(bench.told).toEqual([]);
-    bench.progress();
-    expect(bench.told).toEqual(["metadata", 1]);
-    expect(bench.outcomes.get(1)).toMatchObject({ topics: [{ code: 0 }] });
-    expect(bench.node.idle).toBe(true);
+describe("controller", () => {
+  test("a proposal completes once it is durable, after its metadata is delivered", () => {
+    const fixture = new ControllerFixture().start();
+    fixture.propose(1, create("a"));
+    fixture.progress(fixture.tail - 1);
+    expect(fixture.delivered).toEqual([]);
+    fixture.progress();
+    expect(fixture.delivered).toEqual(["metadata", 1]);
+    expect(fixture.outcomes.get(1)).toMatchObject({ topics: [{ code: 0 }] });
+    expect(fixture.node.isIdle).toBe(true);
   });
 
-  test("proposals see what was appended before them, and one sync commits all that came meanwhile", () => {
-    const bench = new Bench().start();
-    const before = bench.log.length;
+  test("proposals see uncommitted entries, and one sync commits them all", () => {
+    const fixture = new ControllerFixture().start();
+    const before = fixture.log.length;
     for (const request of [1, 2, 3])
-      bench.propose(request, create(request === 2 ? "a" : `a${request}`));
-    bench.propose(4, create("a"));
-    expect(bench.log.length).toBe(before + 3);
-    bench.progress();
-    expect(bench.told).toEqual(["metadata", 1, "metadata", 2, "metadata", 3, 4]);
-    expect(bench.outcomes.get(4)).toMatchObject({
+      fixture.propose(request, create(request === 2 ? "a" : `a${request}`));
+    fixture.propose(4, create("a"));
+    expect(fixture.log.length).toBe(before + 3);
+    fixture.progress();
+    expect(fixture.delivered).toEqual(["metadata", 1, "metadata", 2, "metadata", 3, 4]);
+    expect(fixture.outcomes.get(4)).toMatchObject({
       topics: [{ code: ErrorCode.TOPIC_ALREADY_EXISTS }],
     });
   });
 
-  test("a node that is told to forget itself says at once that it runs", () => {
-    const bench = new Bench().start();
-    bench.propose(1, { kind: "unregister", node: nodeId(1), force: false });
-    expect(bench.outcomes.get(1)).toMatchObject({ verdict: { code: ErrorCode.INVALID_REQUEST } });
-    expect(bench.node.idle).toBe(true);
+  test("unregistering the running controller fails immediately", () => {
+    const fixture = new ControllerFixture().start();
+    fixture.propose(1, { kind: "unregister", node: nodeId(1), force: false });
+    expect(fixture.outcomes.get(1)).toMatchObject({ result: { code: ErrorCode.INVALID_REQUEST } });
+    expect(fixture.node.isIdle).toBe(true);
   });
 
-  const second = { ...register, node: nodeId(2), diskId: "e", life: 7, peerPort: 20 } as const;
+  const second = { ...register, node: nodeId(2), diskId: "e", bootId: 7, peerPort: 20 } as const;
 
-  test("a node that greets from another address is looked for at both, until it registers there", () => {
-    const bench = new Bench().start();
-    bench.propose(1, second);
-    bench.progress();
-    const ports = (): readonly number[] => bench.known.map(({ port }) => port);
+  test("both addresses of a moved node are tried until it registers again", () => {
+    const fixture = new ControllerFixture().start();
+    fixture.propose(1, second);
+    fixture.progress();
+    const ports = (): readonly number[] => fixture.known.map(({ port }) => port);
     expect(ports()).toEqual([20]);
-    bench.hear(2, { kind: "greeting", host: "127.0.0.1", port: 21, clusterId: "", seen: [] });
+    fixture.receive(2, { kind: "greeting", host: "127.0.0.1", port: 21, clusterId: "", seen: [] });
     expect(ports()).toEqual([20, 21]);
-    bench.propose(2, { ...second, life: 8, peerPort: 22 });
-    bench.progress();
+    fixture.propose(2, { ...second, bootId: 8, peerPort: 22 });
+    fixture.progress();
     expect(ports()).toEqual([22]);
   });
 
-  test("a fenced node returns by signs of life of the process that has registered, of no other", () => {
-    const bench = new Bench().start();
-    bench.propose(1, second);
-    bench.progress();
-    const hearFor = (ms: number, life: number): void => {
-      for (let heard = 0; heard < ms; heard += 50) {
-        bench.hear(2, { kind: "beat", life, dataAgeMs: 0 });
-        bench.tick(50);
-        bench.progress();
+  test("only heartbeats from the registered process unfence a node", () => {
+    const fixture = new ControllerFixture().start();
+    fixture.propose(1, second);
+    fixture.progress();
+    const heartbeatFor = (ms: number, bootId: number): void => {
+      for (let elapsed = 0; elapsed < ms; elapsed += 50) {
+        fixture.receive(2, { kind: "node-heartbeat", bootId, dataAgeMs: 0 });
+        fixture.tick(50);
+        fixture.progress();
       }
     };
-    const state = (): string | undefined => bench.node.image.nodeOf(nodeId(2))?.state;
-    bench.tick(proposeAgainMs);
-    bench.step({ kind: "peer-down", node: nodeId(2), isRejected: true });
-    bench.progress();
+    const state = (): string | undefined => fixture.node.image.nodeOf(nodeId(2))?.state;
+    fixture.tick(proposeAgainMs);
+    fixture.step({ kind: "peer-down", node: nodeId(2), isRejected: true });
+    fixture.progress();
     expect(state()).toBe("fenced");
-    hearFor(3 * rejoinHoldMs, second.life + 1);
+    heartbeatFor(3 * rejoinHoldMs, second.bootId + 1);
     expect(state()).toBe("fenced");
-    hearFor(3 * rejoinHoldMs, second.life);
+    heartbeatFor(3 * rejoinHoldMs, second.bootId);
     expect(state()).toBe("active");
   });
 
-  test("a no waits for the record that it rests on, and comes at once where nothing is on its way", () => {
-    const bench = new Bench().start();
-    bench.propose(1, create("a"));
-    bench.propose(2, create("a"));
-    expect(bench.told).toEqual([]);
-    bench.progress();
-    bench.propose(3, create("a"));
-    expect(bench.told).toEqual(["metadata", 1, 2, 3]);
+  test("an error waits for the entry that caused it to commit", () => {
+    const fixture = new ControllerFixture().start();
+    fixture.propose(1, create("a"));
+    fixture.propose(2, create("a"));
+    expect(fixture.delivered).toEqual([]);
+    fixture.progress();
+    fixture.propose(3, create("a"));
+    expect(fixture.delivered).toEqual(["metadata", 1, 2, 3]);
   });
 
-  test("nothing is appended beyond the credit; what waits is planned when there is room", () => {
-    const bench = new Bench();
-    bench.credit = 100;
-    bench.progress();
-    bench.step({ kind: "start" });
-    bench.propose(0, register);
-    expect(bench.log.length).toBe(0);
-    bench.credit = 10_000;
-    bench.settle();
-    expect(bench.told).toEqual(["metadata", 0]);
+  test("proposals wait while the store is full", () => {
+    const fixture = new ControllerFixture();
+    fixture.credit = 100;
+    fixture.progress();
+    fixture.step({ kind: "start" });
+    fixture.propose(0, register);
+    expect(fixture.log.length).toBe(0);
+    fixture.credit = 10_000;
+    fixture.syncAll();
+    expect(fixture.delivered).toEqual(["metadata", 0]);
   });
 
-  test("a proposal that waits too long, or too many of them, is refused with a retriable code", () => {
-    const bench = new Bench();
+  test("a timeout or a full queue fails a proposal with a retriable error", () => {
+    const fixture = new ControllerFixture();
     const command: Command = { kind: "allocate-producer-ids", count: 1000 };
-    for (let request = 0; request <= proposalsMax; request += 1) bench.propose(request, command);
-    expect(bench.told).toEqual([proposalsMax]);
-    bench.tick(proposalWaitMs - 1);
-    expect(bench.told.length).toBe(1);
-    bench.tick(1);
-    expect(bench.told.length).toBe(1 + proposalsMax);
-    expect(bench.outcomes.get(7)).toMatchObject({
-      kind: "refused",
-      verdict: { code: ErrorCode.REQUEST_TIMED_OUT },
+    for (let request = 0; request <= proposalsMax; request += 1) fixture.propose(request, command);
+    expect(fixture.delivered).toEqual([proposalsMax]);
+    fixture.tick(proposalWaitMs - 1);
+    expect(fixture.delivered.length).toBe(1);
+    fixture.tick(1);
+    expect(fixture.delivered.length).toBe(1 + proposalsMax);
+    expect(fixture.outcomes.get(7)).toMatchObject({
+      kind: "rejected",
+      result: { code: ErrorCode.REQUEST_TIMED_OUT },
     });
-    expect(bench.node.idle).toBe(true);
+    expect(fixture.node.isIdle).toBe(true);
   });
 
-  test("a command that no entry can hold is refused, and the image stays as it is", () => {
-    const bench = new Bench().start();
-    const said = saidBy(bench.node.image);
+  test("a command that exceeds the entry size is rejected without changing the image", () => {
+    const fixture = new ControllerFixture().start();
+    const expected = snapshotOf(fixture.node.image);
     const value = "0:1,".repeat(2499).slice(0, -1);
     const topics = Array.from({ length: 1000 }, (_, i) =>
       create(`t${i}`, 1, [{ name: "leader.replication.throttled.replicas", value }]),
     );
-    bench.propose(1, {
+    fixture.propose(1, {
       kind: "create-topics",
       topics: topics.flatMap((each) => (each.kind === "create-topics" ? each.topics : [])),
       validateOnly: false,
     });
-    expect(bench.outcomes.get(1)).toMatchObject({
-      kind: "refused",
-      verdict: { code: ErrorCode.POLICY_VIOLATION },
+    expect(fixture.outcomes.get(1)).toMatchObject({
+      kind: "rejected",
+      result: { code: ErrorCode.POLICY_VIOLATION },
     });
-    expect(saidBy(bench.node.image)).toEqual(said);
+    expect(snapshotOf(fixture.node.image)).toEqual(expected);
   });
 
-  test("the log replays to the same image, and the data thread was told the same", () => {
-    const bench = new Bench().start();
-    bench.propose(1, create("a", 5));
-    bench.propose(2, create("b"));
-    bench.progress();
-    const again = Bench.after(bench.written);
-    expect(saidBy(again.node.image)).toEqual(saidBy(bench.node.image));
-    expect(saidBy(imageOf(again.committed))).toEqual(saidBy(bench.node.image));
-    expect(saidBy(imageOf(bench.committed))).toEqual(saidBy(bench.node.image));
+  test("replay rebuilds the same image on the control thread and the data thread", () => {
+    const fixture = new ControllerFixture().start();
+    fixture.propose(1, create("a", 5));
+    fixture.propose(2, create("b"));
+    fixture.progress();
+    const restarted = ControllerFixture.restart(fixture.written);
+    expect(snapshotOf(restarted.node.image)).toEqual(snapshotOf(fixture.node.image));
+    expect(snapshotOf(imageOf(restarted.committed))).toEqual(snapshotOf(fixture.node.image));
+    expect(snapshotOf(imageOf(fixture.committed))).toEqual(snapshotOf(fixture.node.image));
   });
 
   test("two starts with the same seed give their topics different ids", () => {
     const ids = [0, 1].map((restarts) => {
-      const bench = new Bench().start();
+      const fixture = new ControllerFixture().start();
       for (let i = 0; i < restarts; i += 1) {
-        const next = Bench.after(bench.written).start();
+        const next = ControllerFixture.restart(fixture.written).start();
         next.propose(1, create("x"));
         return next.node.image.topicByName("x")?.id;
       }
-      bench.propose(1, create("x"));
-      return bench.node.image.topicByName("x")?.id;
+      fixture.propose(1, create("x"));
+      return fixture.node.image.topicByName("x")?.id;
     });
     expect(ids[0]).not.toBe(ids[1]);
   });
 
-  test("after 16 MiB of log comes a snapshot of what is committed, then the log below it may go", () => {
-    const bench = new Bench().start();
-    bench.propose(1, create("t"));
-    bench.grow(snapshotAfterBytes);
-    bench.propose(2, create("held back"));
-    bench.propose(3, create("late"));
-    expect(bench.snapshots).toEqual([]);
-    expect(bench.node.image.topicByName("late")).toBeUndefined();
-    bench.progress();
-    expect(bench.snapshots.length).toBe(1);
-    expect(bench.node.image.topicByName("late")).toBeDefined();
-    bench.snapshotDone();
-    const snapshot = readSnapshot(bench.snapshot ?? new Uint8Array(0));
+  test("a snapshot of the committed state is taken after 16 MiB, and the log is trimmed", () => {
+    const fixture = new ControllerFixture().start();
+    fixture.propose(1, create("t"));
+    fixture.grow(snapshotAfterBytes);
+    fixture.propose(2, create("held back"));
+    fixture.propose(3, create("late"));
+    expect(fixture.snapshots).toEqual([]);
+    expect(fixture.node.image.topicByName("late")).toBeUndefined();
+    fixture.progress();
+    expect(fixture.snapshots.length).toBe(1);
+    expect(fixture.node.image.topicByName("late")).toBeDefined();
+    fixture.snapshotDone();
+    const snapshot = readSnapshot(fixture.snapshot ?? new Uint8Array(0));
     const image = isRejected(snapshot) ? null : imageOf([snapshot.state]);
     expect(image?.topicByName("t")).toBeDefined();
     expect(image?.topicByName("late")).toBeUndefined();
-    const [kept = 0] = bench.trims;
-    expect(bench.trims.length).toBe(1);
-    bench.progress();
-    const log = bench.log.filter((each) => each.offset >= kept).map((each) => each.batch);
-    const again = Bench.after(log, bench.snapshot);
-    expect(saidBy(again.node.image)).toEqual(saidBy(bench.node.image));
-    expect(saidBy(imageOf(again.committed))).toEqual(saidBy(bench.node.image));
+    const [firstOffset = 0] = fixture.trims;
+    expect(fixture.trims.length).toBe(1);
+    fixture.progress();
+    const log = fixture.log.filter((each) => each.offset >= firstOffset).map((each) => each.batch);
+    const restarted = ControllerFixture.restart(log, fixture.snapshot);
+    expect(snapshotOf(restarted.node.image)).toEqual(snapshotOf(fixture.node.image));
+    expect(snapshotOf(imageOf(restarted.committed))).toEqual(snapshotOf(fixture.node.image));
   });
 
-  test("while a snapshot is written no other is asked for; a failed one is tried again later", () => {
-    const bench = new Bench().start();
-    bench.propose(1, create("t"));
-    bench.grow(snapshotAfterBytes);
-    bench.progress();
-    bench.grow(snapshotAfterBytes / 2);
-    bench.progress();
-    expect(bench.snapshots.length).toBe(1);
-    bench.snapshotFailed();
-    expect([bench.snapshots.length, bench.trims.length]).toEqual([1, 0]);
-    bench.grow(snapshotAfterBytes / 2);
-    bench.progress();
-    expect(bench.snapshots.length).toBe(2);
+  test("only one snapshot is written at a time, and a failed one is retried later", () => {
+    const fixture = new ControllerFixture().start();
+    fixture.propose(1, create("t"));
+    fixture.grow(snapshotAfterBytes);
+    fixture.progress();
+    fixture.grow(snapshotAfterBytes / 2);
+    fixture.progress();
+    expect(fixture.snapshots.length).toBe(1);
+    fixture.snapshotFailed();
+    expect([fixture.snapshots.length, fixture.trims.length]).toEqual([1, 0]);
+    fixture.grow(snapshotAfterBytes / 2);
+    fixture.progress();
+    expect(fixture.snapshots.length).toBe(2);
   });
 
-  test("replayed log counts for the next snapshot, the snapshot itself does not", () => {
-    const bench = new Bench().start();
-    bench.propose(1, create("t"));
-    bench.grow(snapshotAfterBytes);
-    const again = Bench.after(bench.written).start();
-    expect(again.snapshots.length).toBe(1);
-    again.snapshotDone();
-    const third = Bench.after([...bench.written, ...again.written], again.snapshot).start();
+  test("replayed entries count toward the next snapshot, but a loaded snapshot does not", () => {
+    const fixture = new ControllerFixture().start();
+    fixture.propose(1, create("t"));
+    fixture.grow(snapshotAfterBytes);
+    const restarted = ControllerFixture.restart(fixture.written).start();
+    expect(restarted.snapshots.length).toBe(1);
+    restarted.snapshotDone();
+    const third = ControllerFixture.restart(
+      [...fixture.written, ...restarted.written],
+      restarted.snapshot,
+    ).start();
     expect(third.snapshots.length).toBe(0);
   });
 
-  const damaged: readonly (readonly [string, (log: Uint8Array[]) => Uint8Array[], string])[] = [
+  const corruptions: readonly (readonly [string, (log: Uint8Array[]) => Uint8Array[], string])[] = [
     ["a record is missing", (log) => log.toSpliced(1, 1), "journal-unreadable"],
     [
       "a bit is flipped",
@@ -436,35 +442,35 @@ describe("node: control", () => {
       "journal-unreadable",
     ],
   ];
-  for (const [what, harm, event] of damaged) {
+  for (const [what, corrupt, event] of corruptions) {
     test(`a log that cannot be read is fatal, never skipped (${what})`, () => {
-      const bench = new Bench().start();
-      for (const name of ["a", "b", "c"]) bench.propose(1, create(name));
-      const again = Bench.after(harm([...bench.written]));
-      expect(again.fatals).toEqual([event]);
-      expect(again.node.image.topicByName("c")).toBeUndefined();
+      const fixture = new ControllerFixture().start();
+      for (const name of ["a", "b", "c"]) fixture.propose(1, create(name));
+      const restarted = ControllerFixture.restart(corrupt([...fixture.written]));
+      expect(restarted.fatals).toEqual([event]);
+      expect(restarted.node.image.topicByName("c")).toBeUndefined();
     });
   }
 
-  test("a snapshot without a journal behind it is fatal: nobody knows whom this disk voted for", () => {
-    const configuration = { voters: [seat.member], outgoing: [], learners: [], removed: [] };
-    const state = snapshotBatches(new Bench().start().node.image, 0);
-    const again = Bench.after([], snapshotBytes(7, 1, configuration, state));
-    expect(again.fatals).toEqual(["journal-missing"]);
+  test("a snapshot without a journal is fatal, because the vote is unknown", () => {
+    const configuration = { voters: [options.member], outgoing: [], learners: [], removed: [] };
+    const state = snapshotBatches(new ControllerFixture().start().node.image, 0);
+    const restarted = ControllerFixture.restart([], snapshotBytes(7, 1, configuration, state));
+    expect(restarted.fatals).toEqual(["journal-missing"]);
   });
 
-  test("a snapshot without its end is fatal", () => {
-    const bench = new Bench().start();
-    for (let i = 0; i < 100; i += 1) bench.propose(i, create(`t${i}`));
-    const whole = snapshotBatches(bench.node.image, 0);
-    const cut = whole.slice(0, new DataView(whole.buffer).getInt32(8) + 12);
-    const configuration = { voters: [seat.member], outgoing: [], learners: [], removed: [] };
-    const again = Bench.after([], snapshotBytes(7, 1, configuration, cut));
-    expect(again.fatals).toEqual(["snapshot-cut"]);
+  test("a truncated snapshot is fatal", () => {
+    const fixture = new ControllerFixture().start();
+    for (let i = 0; i < 100; i += 1) fixture.propose(i, create(`t${i}`));
+    const complete = snapshotBatches(fixture.node.image, 0);
+    const truncated = complete.slice(0, new DataView(complete.buffer).getInt32(8) + 12);
+    const configuration = { voters: [options.member], outgoing: [], learners: [], removed: [] };
+    const restarted = ControllerFixture.restart([], snapshotBytes(7, 1, configuration, truncated));
+    expect(restarted.fatals).toEqual(["snapshot-truncated"]);
   });
 
-  test("whatever the disk does, what is told is the log, in order (any schedule)", () => {
-    const act = fc.oneof(
+  test("metadata and outcomes are delivered in log order under any disk schedule", () => {
+    const action = fc.oneof(
       fc.record({ kind: fc.constant("propose" as const), name: fc.constantFrom("a", "b", "c") }),
       fc.record({
         kind: fc.constant("sync" as const),
@@ -473,26 +479,26 @@ describe("node: control", () => {
       }),
     );
     fc.assert(
-      fc.property(fc.array(act, { maxLength: 60 }), (acts) => {
-        const bench = new Bench().start();
-        let durable = bench.tail;
+      fc.property(fc.array(action, { maxLength: 60 }), (actions) => {
+        const fixture = new ControllerFixture().start();
+        let durable = fixture.tail;
         let request = 0;
-        for (const each of acts) {
+        for (const each of actions) {
           if (each.kind === "propose") {
             request += 1;
-            bench.propose(request, create(each.name));
+            fixture.propose(request, create(each.name));
           } else {
-            durable += Math.floor((bench.tail - durable) * each.part);
-            bench.credit = each.credit;
-            bench.progress(durable);
+            durable += Math.floor((fixture.tail - durable) * each.part);
+            fixture.credit = each.credit;
+            fixture.progress(durable);
           }
         }
-        bench.credit = 1_000_000;
-        bench.progress(durable);
-        bench.progress();
-        const requests = bench.told.filter((each) => each !== "metadata");
+        fixture.credit = 1_000_000;
+        fixture.progress(durable);
+        fixture.progress();
+        const requests = fixture.delivered.filter((each) => each !== "metadata");
         expect(requests).toEqual(Array.from({ length: request }, (_, i) => i + 1));
-        expect(saidBy(imageOf(bench.committed))).toEqual(saidBy(bench.node.image));
+        expect(snapshotOf(imageOf(fixture.committed))).toEqual(snapshotOf(fixture.node.image));
       }),
     );
   });

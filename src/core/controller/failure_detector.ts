@@ -1,19 +1,18 @@
-// Who lives: every control thread tells the voters of the metadata that it is there, and each voter
-// keeps book, so that a new leader knows how long everybody has been silent. The leader proposes what
-// follows from it.
+// Heartbeat-based failure detection. Every node sends heartbeats to all voters, so a newly elected
+// controller already knows how long each node has been unreachable. The controller proposes these
+// transitions:
 //
-//   active  -> fenced   its process has ended: connection refused any more; at once
-//                       it was silent for `silentMsMax`
-//                       its data thread hangs behind a control thread that is well
-//   fenced  -> active   it has been heard for a while without a break, by the process that registered
-//   fenced  -> lost     it was silent for `goneMs`: others take what it had
+//   active -> fenced   immediately if connections are refused; after `timeoutMs` without a
+//                      heartbeat; or if heartbeats report that the data thread is stalled
+//   fenced -> active   after uninterrupted heartbeats from the registered process
+//   fenced -> lost     after `lostAfterMs` without a heartbeat; its replicas are rebuilt
 //
-// Who comes and goes is back each time, since its copies may be all that is left; but what it led it
-// leads again only after a time that doubles, or everything would move with it each time.
+// A flapping node is always unfenced, because it may have the only remaining replicas. It regains
+// its leaderships only after an exponential backoff.
 //
-// A thread that was late itself has not listened: that time counts for nobody.
+// Time during which this thread itself was paused does not count against other nodes.
 
-import { isAway, type NodeState } from "../../base/commands.ts";
+import { isOffline, type NodeState } from "../../base/commands.ts";
 import type { NodeId } from "../../base/ids.ts";
 import {
   dataHungMs,
@@ -23,113 +22,120 @@ import {
   rejoinHoldMs,
 } from "../../base/limits.ts";
 
-interface Seen {
-  heardAt: number;
-  /** Since when it has been heard without a break. */
-  steadyAt: number;
-  /** Its process has ended. */
+interface Health {
+  lastHeartbeatAt: number;
+  /** The start of the current run of uninterrupted heartbeats. */
+  stableSince: number;
+  /** A connection was refused, so the process has exited. */
   isDead: boolean;
-  /** How long its data thread has not moved, when it was heard last. */
+  /** How long the data thread had been stalled at the last heartbeat. */
   dataAgeMs: number;
-  /** Fencings in a row, each soon after the return before. */
+  /** Consecutive times that the node was fenced soon after being unfenced. */
   flaps: number;
-  returnedAt: number;
+  unfencedAt: number;
   isFenced: boolean;
 }
 
-export class Watch {
-  readonly #silentMsMax: number;
-  readonly #goneMs: number;
-  readonly #seen = new Map<NodeId, Seen>();
+export class FailureDetector {
+  readonly #timeoutMs: number;
+  readonly #lostAfterMs: number;
+  readonly #health = new Map<NodeId, Health>();
 
-  constructor(silentMsMax: number, goneMs: number) {
-    this.#silentMsMax = silentMsMax;
-    this.#goneMs = goneMs;
+  constructor(timeoutMs: number, lostAfterMs: number) {
+    this.#timeoutMs = timeoutMs;
+    this.#lostAfterMs = lostAfterMs;
   }
 
-  #of(node: NodeId, now: number): Seen {
-    let seen = this.#seen.get(node);
-    if (seen === undefined) {
-      seen = {
-        heardAt: now,
-        steadyAt: now,
+  #healthOf(node: NodeId, now: number): Health {
+    let health = this.#health.get(node);
+    if (health === undefined) {
+      health = {
+        lastHeartbeatAt: now,
+        stableSince: now,
         isDead: false,
         dataAgeMs: 0,
         flaps: 0,
-        returnedAt: Number.NEGATIVE_INFINITY,
+        unfencedAt: Number.NEGATIVE_INFINITY,
         isFenced: false,
       };
-      this.#seen.set(node, seen);
+      this.#health.set(node, health);
     }
-    return seen;
+    return health;
   }
 
-  heard(node: NodeId, dataAgeMs: number, now: number): void {
-    const seen = this.#of(node, now);
-    if (!this.lives(node, now) || dataAgeMs > dataHungMs) seen.steadyAt = now;
-    seen.heardAt = now;
-    seen.isDead = false;
-    seen.dataAgeMs = dataAgeMs;
+  onHeartbeat(node: NodeId, dataAgeMs: number, now: number): void {
+    const health = this.#healthOf(node, now);
+    if (!this.isAlive(node, now) || dataAgeMs > dataHungMs) health.stableSince = now;
+    health.lastHeartbeatAt = now;
+    health.isDead = false;
+    health.dataAgeMs = dataAgeMs;
   }
 
-  /** A process that may not have registered yet: it lives, and what the one before it had stays away. */
-  begins(node: NodeId, now: number): void {
-    this.heard(node, 0, now);
-    this.#of(node, now).steadyAt = now;
+  /** A process that may be unregistered is alive, but does not unfence its previous incarnation. */
+  onProcessStart(node: NodeId, now: number): void {
+    this.onHeartbeat(node, 0, now);
+    this.#healthOf(node, now).stableSince = now;
   }
 
-  /** Nobody listens at its address. */
-  refused(node: NodeId, now: number): void {
-    this.#of(node, now).isDead = true;
+  onConnectionRefused(node: NodeId, now: number): void {
+    this.#healthOf(node, now).isDead = true;
   }
 
-  /** This thread did not run for so long, and heard nobody. */
-  late(ms: number): void {
-    for (const seen of this.#seen.values()) seen.heardAt += ms;
+  /** Discounts time during which this thread did not run and could not receive heartbeats. */
+  onLocalPause(ms: number): void {
+    for (const health of this.#health.values()) health.lastHeartbeatAt += ms;
   }
 
-  /** Its record says so now: every voter counts how often a node comes and goes. */
-  changed(node: NodeId, state: NodeState, now: number): void {
-    const seen = this.#of(node, now);
-    const isFenced = isAway(state);
-    if (isFenced === seen.isFenced) return;
-    seen.isFenced = isFenced;
-    if (isFenced) seen.flaps = now - seen.returnedAt < flapWindowMs ? seen.flaps + 1 : 0;
-    else seen.returnedAt = now;
+  /** Tracks committed state changes, so that every voter can count flaps. */
+  onStateChange(node: NodeId, state: NodeState, now: number): void {
+    const health = this.#healthOf(node, now);
+    const isFenced = isOffline(state);
+    if (isFenced === health.isFenced) return;
+    health.isFenced = isFenced;
+    if (isFenced) health.flaps = now - health.unfencedAt < flapWindowMs ? health.flaps + 1 : 0;
+    else health.unfencedAt = now;
   }
 
   forget(node: NodeId): void {
-    this.#seen.delete(node);
+    this.#health.delete(node);
   }
 
-  lives(node: NodeId, now: number): boolean {
-    const seen = this.#of(node, now);
-    return !seen.isDead && now - seen.heardAt < this.#silentMsMax && seen.dataAgeMs <= dataHungMs;
+  isAlive(node: NodeId, now: number): boolean {
+    const health = this.#healthOf(node, now);
+    return (
+      !health.isDead &&
+      now - health.lastHeartbeatAt < this.#timeoutMs &&
+      health.dataAgeMs <= dataHungMs
+    );
   }
 
-  why(node: NodeId): string {
-    const seen = this.#seen.get(node);
-    if (seen?.isDead === true) return "its process has ended";
-    return (seen?.dataAgeMs ?? 0) > dataHungMs ? "its data thread hangs" : "it is silent";
+  failureReason(node: NodeId): string {
+    const health = this.#health.get(node);
+    if (health?.isDead === true) return "connection refused";
+    return (health?.dataAgeMs ?? 0) > dataHungMs ? "data thread stalled" : "heartbeat timeout";
   }
 
-  silentMs(node: NodeId, now: number): number {
-    return now - this.#of(node, now).heardAt;
+  heartbeatAgeMs(node: NodeId, now: number): number {
+    return now - this.#healthOf(node, now).lastHeartbeatAt;
   }
 
-  /** What the leader has to propose for a node in this state; null: nothing. */
-  verdict(node: NodeId, state: NodeState, now: number): "fence" | "unfence" | "give-up" | null {
-    const lives = this.lives(node, now);
-    if (!isAway(state)) return lives ? null : "fence";
-    const { heardAt, steadyAt } = this.#of(node, now);
-    if (state === "fenced" && now - heardAt >= this.#goneMs) return "give-up";
-    return lives && now - steadyAt >= rejoinHoldMs ? "unfence" : null;
+  /** Returns the command that the controller should propose for the node, or null. */
+  nextCommand(
+    node: NodeId,
+    state: NodeState,
+    now: number,
+  ): "fence" | "unfence" | "declare-lost" | null {
+    const isAlive = this.isAlive(node, now);
+    if (!isOffline(state)) return isAlive ? null : "fence";
+    const { lastHeartbeatAt, stableSince } = this.#healthOf(node, now);
+    if (state === "fenced" && now - lastHeartbeatAt >= this.#lostAfterMs) return "declare-lost";
+    return isAlive && now - stableSince >= rejoinHoldMs ? "unfence" : null;
   }
 
-  /** It has been there for long enough to lead again what it led. */
-  isSteady(node: NodeId, now: number): boolean {
-    const { steadyAt, flaps } = this.#of(node, now);
+  /** Whether the node has been stable for long enough to regain its leaderships. */
+  isStable(node: NodeId, now: number): boolean {
+    const { stableSince, flaps } = this.#healthOf(node, now);
     const holdMs = Math.min(leadHoldMsMin * 2 ** flaps, leadHoldMsMax);
-    return this.lives(node, now) && now - steadyAt >= holdMs;
+    return this.isAlive(node, now) && now - stableSince >= holdMs;
   }
 }

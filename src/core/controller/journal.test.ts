@@ -12,12 +12,16 @@ function command(index: number, term: number): Entry {
   return { kind: "command", index, term, payload: new Uint8Array([index, term]) };
 }
 
-/** A journal of these writes: each a term and its entries, the first of which may replace others. */
-function written(writes: readonly (readonly [term: number, ...indexes: number[]])[]): Uint8Array[] {
+/**
+ * Writes a journal. Each write is a term and entry indexes, which may overwrite earlier entries.
+ */
+function writeJournal(
+  writes: readonly (readonly [term: number, ...indexes: number[]])[],
+): Uint8Array[] {
   const records: Uint8Array[] = [];
   const append = (_: number, batch: Uint8Array): Ticket => ticket(records.push(batch));
   const journal = new Journal(1000);
-  journal.progress(ticket(0), 1_000_000, append);
+  journal.onProgress(ticket(0), 1_000_000, append);
   journal.begin({ clusterId: "c", configuration }, append);
   for (const [term, ...indexes] of writes) {
     const entries = indexes.map((index) => command(index, term));
@@ -27,73 +31,73 @@ function written(writes: readonly (readonly [term: number, ...indexes: number[]]
   return records;
 }
 
-/** What a start finds when some records are damaged; null: their loss cannot be told. */
-function found(records: readonly Uint8Array[], ...damaged: number[]): Stored | null {
+/** Replays the journal with some records corrupt. Returns null if it cannot be recovered. */
+function replay(records: readonly Uint8Array[], ...corruptOffsets: number[]): Stored | null {
   const journal = new Journal(1000);
   for (const [i, batch] of records.entries()) {
-    if (damaged.includes(i + 1)) journal.lost(i + 1);
-    else if (isRejected(journal.replay(batch))) throw new Error("the journal can be read");
+    if (corruptOffsets.includes(i + 1)) journal.markCorrupt(i + 1);
+    else if (isRejected(journal.replay(batch))) throw new Error("the journal is unreadable");
   }
-  return journal.isTorn ? null : journal.stored(mark);
+  return journal.isTorn ? null : journal.takeState(mark);
 }
 
-function shown(stored: Stored | null): string | null {
+function format(stored: Stored | null): string | null {
   if (stored === null) return null;
   return stored.entries
     .map(({ kind, index, term }) => `${index}${kind === "corrupt" ? "?" : ":"}${term}`)
     .join(" ");
 }
 
-test("node: a journal is read as it was written, with entries that replaced others", () => {
-  const records = written([
+test("journal: replays writes, including overwritten entries", () => {
+  const records = writeJournal([
     [1, 1, 2, 3],
     [2, 3],
     [2, 4],
   ]);
-  const stored = found(records);
-  expect(shown(stored)).toBe("1:1 2:1 3:2 4:2");
+  const stored = replay(records);
+  expect(format(stored)).toBe("1:1 2:1 3:2 4:2");
   expect(stored).toMatchObject({ term: 2, vote: other, commit: 0 });
 });
 
-test("node: what a damaged record held is damaged, never absent", () => {
-  const records = written([
+test("journal: the entries of a corrupt record are marked corrupt, not missing", () => {
+  const records = writeJournal([
     [1, 1],
     [1, 2],
     [1, 3],
     [1, 4],
   ]);
-  expect(shown(found(records, 3))).toBe("1?-1 2?1 3:1 4:1");
-  expect(shown(found(records, 3, 4))).toBe("1?-1 2?-1 3?1 4:1");
+  expect(format(replay(records, 3))).toBe("1?-1 2?1 3:1 4:1");
+  expect(format(replay(records, 3, 4))).toBe("1?-1 2?-1 3?1 4:1");
 });
 
-test("node: an entry that a damaged record may have replaced is not taken for the old one", () => {
-  const records = written([
+test("journal: an entry that a corrupt record may have overwritten is marked corrupt", () => {
+  const records = writeJournal([
     [1, 1, 2, 3],
     [2, 2],
     [2, 3],
   ]);
-  expect(shown(found(records))).toBe("1:1 2:2 3:2");
-  expect(shown(found(records, 3))).toBe("1?-1 2?2 3:2");
+  expect(format(replay(records))).toBe("1:1 2:2 3:2");
+  expect(format(replay(records, 3))).toBe("1?-1 2?2 3:2");
 });
 
-test("node: what was committed before is as it was", () => {
-  const records = written([
+test("journal: entries committed before a corrupt record are intact", () => {
+  const records = writeJournal([
     [4, 1, 2, 3],
     [4, 4],
     [4, 5],
   ]);
-  expect(shown(found(records, 3))).toBe("1:4 2:4 3?4 4?4 5:4");
+  expect(format(replay(records, 3))).toBe("1:4 2:4 3?4 4?4 5:4");
 });
 
-test("node: a lost record that left the log as it was harms nothing", () => {
-  const records = written([[1, 1, 2], [3], [3, 3]]);
-  expect(shown(found(records, 3))).toBe("1:1 2:1 3:3");
+test("journal: a corrupt record without entries is harmless", () => {
+  const records = writeJournal([[1, 1, 2], [3], [3, 3]]);
+  expect(format(replay(records, 3))).toBe("1:1 2:1 3:3");
 });
 
-test("node: without the newest record nobody knows whom the disk voted for", () => {
-  const records = written([
+test("journal: the vote is unknown if the latest record is corrupt", () => {
+  const records = writeJournal([
     [1, 1],
     [2, 2],
   ]);
-  expect(found(records, records.length)).toBeNull();
+  expect(replay(records, records.length)).toBeNull();
 });

@@ -1,15 +1,13 @@
-// The journal of the metadata Raft in the metadata store: one record for each write, in a batch of
-// its own, at rising offsets. A start reads it again and finds what `Stored` wants.
+// The Raft write-ahead log, kept in the metadata store. Each Raft write is one record in its own
+// batch and is identified by its offset. Startup replays the records to rebuild the Raft state. If
+// the store is full, writes queue in order, which Raft sees as a slow disk.
 //
-// The Raft knows a write by its offset here. The store may have no room for it at once: then it waits,
-// in order, and the Raft notices nothing but a slow disk.
+// A corrupt record is never mistaken for a missing one. Each record names the last log entry before
+// it, so the entries that a corrupt record may have written are marked corrupt and repaired from a
+// peer. Only the latest record is irreplaceable, because it has the current term and vote.
 //
-// A record whose bytes are bad leaves a hole, never an absence: every record says which entry the log
-// ended with before it, so what the lost one may have changed is known to be damaged, and comes again
-// from another member. Only the newest record cannot be missed, for it has the term and the vote.
-//
-// Invariants: offsets rise by one; what is durable is a beginning of what was written; the newest
-// record, which holds term and vote, is never trimmed.
+// Invariants: offsets are consecutive; the durable records are a prefix of the written ones; the
+// latest record is never trimmed.
 
 import { assert } from "../../base/assert.ts";
 import { type Ticket, ticket } from "../../base/ids.ts";
@@ -30,20 +28,20 @@ import { buildBatch, readValues } from "../../wire/records.ts";
 import { type DecodeRejection, isRejected, rejection } from "../../wire/rejection.ts";
 import { entriesOf, entryOf, fieldsOf } from "./raft_values.ts";
 
-/** How a disk came to its cluster: as one of its founders, or later. */
+/** The cluster that a data directory belongs to, stored in its first journal record. */
 export interface Origin {
   readonly clusterId: string;
-  /** Nobody, where it came later. */
+  /** The initial membership. Empty if the node joined an existing cluster. */
   readonly configuration: Configuration;
 }
 
-/** The store appends at `offset`, syncs as soon as possible, and returns its ticket. */
+/** Appends at `offset`, schedules a sync and returns the log position. */
 export type Append = (offset: number, batch: Uint8Array) => Ticket;
 
-/** Neighbouring records that are trimmed together, by the highest entry that they hold. */
-interface Stretch {
+/** Consecutive records that are trimmed together once their highest entry is in a snapshot. */
+interface Chunk {
   readonly offset: number;
-  reach: Index;
+  maxIndex: Index;
   bytes: number;
 }
 
@@ -53,73 +51,74 @@ export class Journal {
   #vote: Stored["vote"] = null;
   #commit: Index = 0;
   #reset: Stored["reset"] = null;
-  /** Of the log at a start; given away then. */
+  /** The replayed log, until it is handed to Raft. */
   #entries: Entry[] = [];
   #first: Index = 1;
   /** The last entry of the log. */
   #last = { index: 0, term: 0 };
   /** Offset of the newest record. */
   #offset = 0;
-  readonly #stretches: Stretch[] = [];
-  readonly #stretchBytes: number;
-  /** Up to here a snapshot holds everything. */
+  readonly #chunks: Chunk[] = [];
+  readonly #chunkBytes: number;
+  /** The last entry that the snapshot covers. */
   snapshot = { index: 0, term: 0 };
-  /** The newest record that was read is damaged. */
   #isTorn = false;
   #credit = 0;
   readonly #waiting: { readonly offset: number; readonly batch: Uint8Array }[] = [];
   #written: { readonly offset: number; readonly ticket: number }[] = [];
 
-  constructor(stretchBytes: number) {
-    this.#stretchBytes = stretchBytes;
+  constructor(chunkBytes: number) {
+    this.#chunkBytes = chunkBytes;
   }
 
-  /** Nothing was ever written here. */
-  get empty(): boolean {
+  get isEmpty(): boolean {
     return this.#offset === 0;
   }
 
-  /** The newest record is damaged: nobody knows whom this disk voted for. */
+  /** The latest record is corrupt, so the vote is unknown. */
   get isTorn(): boolean {
     return this.#isTorn;
   }
 
-  /** Everything has gone to the store and is durable there. */
-  get idle(): boolean {
+  /** All writes are durable. */
+  get isIdle(): boolean {
     return this.#waiting.length === 0 && this.#written.length === 0;
   }
 
-  /** Room for so many bytes of an entry, at once. */
-  takes(bytes: number): boolean {
+  /** Whether an entry of this size can be written without queuing. */
+  canAccept(bytes: number): boolean {
     return this.#waiting.length === 0 && bytes + recordOverheadBytes <= this.#credit;
   }
 
-  /** At start: batches of the journal, in order. */
+  /** Replays journal batches, in order, at startup. */
   replay(batches: Uint8Array): DecodeRejection | null {
-    return readValues(batches, (value, offset) => this.#take(new Uint8Array(value), offset));
+    return readValues(batches, (value, offset) =>
+      this.#replayRecord(new Uint8Array(value), offset),
+    );
   }
 
-  /** At start: the record at this offset is damaged. */
-  lost(offset: number): void {
+  /** Notes during replay that the record at this offset is corrupt. */
+  markCorrupt(offset: number): void {
     this.#offset = offset;
     this.#isTorn = true;
   }
 
   /**
-   * Behind a damaged record, where the log ended with `last`: what was committed before is as it was,
-   * everything else up to there may have been replaced.
+   * Called after a corrupt record that left the log ending at `last`. Committed entries are intact;
+   * all later ones up to `last` may have been replaced.
    */
-  #doubt(last: { readonly index: Index; readonly term: Term }): void {
-    const certain = Math.max(this.#commit, this.snapshot.index);
-    this.#entries.length = Math.min(this.#entries.length, Math.max(0, certain + 1 - this.#first));
-    if (this.#entries.length === 0 || this.#first + this.#entries.length <= certain) {
-      // The log began anew behind a snapshot, or all of it is in one.
+  #markEntriesCorrupt(last: { readonly index: Index; readonly term: Term }): void {
+    const committed = Math.max(this.#commit, this.snapshot.index);
+    this.#entries.length = Math.min(this.#entries.length, Math.max(0, committed + 1 - this.#first));
+    if (this.#entries.length === 0 || this.#first + this.#entries.length <= committed) {
+      // The log was reset after a snapshot, or the snapshot covers all of it.
       this.#entries = [];
-      this.#first = certain + 1;
-      if (last.index <= certain) this.#reset = last;
+      this.#first = committed + 1;
+      if (last.index <= committed) this.#reset = last;
     }
-    // Terms do not fall: between two equal ones all are the same.
-    const before = this.#entries.at(-1) ?? (certain === this.snapshot.index ? this.snapshot : null);
+    // Terms never decrease, so entries between two equal terms have that term too.
+    const before =
+      this.#entries.at(-1) ?? (committed === this.snapshot.index ? this.snapshot : null);
     const between = before?.term === last.term ? last.term : unknownTerm;
     for (let index = this.#first + this.#entries.length; index <= last.index; index += 1) {
       const term = index === last.index ? last.term : between;
@@ -127,16 +126,16 @@ export class Journal {
     }
   }
 
-  #take(value: Uint8Array, offset: number): DecodeRejection | null {
+  #replayRecord(value: Uint8Array, offset: number): DecodeRejection | null {
     const record = decodeVersioned(JournalRecord, value);
     if (isRejected(record)) return record;
     const entries = entriesOf(record.entries);
     if (isRejected(entries)) return entries;
     if (this.#offset > 0 && offset !== this.#offset + 1) return rejection("count");
     const { after, reset } = record;
-    const continues = after.index === this.#last.index && after.term === this.#last.term;
-    if (!this.empty && !continues && !this.#isTorn) return rejection("count");
-    if (this.#isTorn && !continues) this.#doubt(after);
+    const isContiguous = after.index === this.#last.index && after.term === this.#last.term;
+    if (!this.isEmpty && !isContiguous && !this.#isTorn) return rejection("count");
+    if (this.#isTorn && !isContiguous) this.#markEntriesCorrupt(after);
     this.#isTorn = false;
     this.#last = after;
     this.#offset = offset;
@@ -161,12 +160,12 @@ export class Journal {
       this.#entries.length = Math.max(0, head.index - this.#first);
       this.#entries.push(...entries);
     }
-    this.#follow(entries, record.repaired, value.byteLength);
+    this.#trackRecord(entries, record.repaired, value.byteLength);
     return null;
   }
 
-  /** What a start of the Raft wants to know. The entries are its own from now on. */
-  stored(snapshot: SnapshotMetadata): Stored {
+  /** Returns the replayed state for starting Raft, which takes ownership of the entries. */
+  takeState(snapshot: SnapshotMetadata): Stored {
     const entries = this.#entries;
     this.#entries = [];
     return {
@@ -179,9 +178,9 @@ export class Journal {
     };
   }
 
-  /** How this disk came to its cluster: the first record of all. */
+  /** Writes the first record. */
   begin(origin: Origin, append: Append): Ticket {
-    assert(this.empty, "a disk comes to one cluster");
+    assert(this.isEmpty, "a data directory joins only one cluster");
     this.origin = origin;
     const write = { term: 0, vote: null, commit: 0, reset: null, entries: [], repaired: [] };
     return this.#write(write, origin, append);
@@ -204,32 +203,32 @@ export class Journal {
     const offset = this.#offset + 1;
     const batch = buildBatch([{ key: null, value, timestamp: -1 }], { baseOffset: offset });
     this.#offset = offset;
-    this.#follow(write.entries, write.repaired, value.byteLength);
+    this.#trackRecord(write.entries, write.repaired, value.byteLength);
     this.#waiting.push({ offset, batch });
-    this.#run(append);
+    this.#flush(append);
     return ticket(offset);
   }
 
-  /** Keeps in mind where the log ends, and what may be trimmed together. */
-  #follow(
+  /** Updates the last entry and the trim chunks. */
+  #trackRecord(
     entries: readonly { readonly index: Index; readonly term: Term }[],
     repaired: readonly { readonly index: Index }[],
     bytes: number,
   ): void {
     const last = entries.at(-1);
     if (last !== undefined) this.#last = { index: last.index, term: last.term };
-    let reach = last?.index ?? 0;
-    for (const { index } of repaired) reach = Math.max(reach, index);
-    const newest = this.#stretches.at(-1);
-    if (newest === undefined || newest.bytes >= this.#stretchBytes) {
-      this.#stretches.push({ offset: this.#offset, reach, bytes });
+    let maxIndex = last?.index ?? 0;
+    for (const { index } of repaired) maxIndex = Math.max(maxIndex, index);
+    const newest = this.#chunks.at(-1);
+    if (newest === undefined || newest.bytes >= this.#chunkBytes) {
+      this.#chunks.push({ offset: this.#offset, maxIndex, bytes });
     } else {
-      newest.reach = Math.max(newest.reach, reach);
+      newest.maxIndex = Math.max(newest.maxIndex, maxIndex);
       newest.bytes += bytes;
     }
   }
 
-  #run(append: Append): void {
+  #flush(append: Append): void {
     let count = 0;
     for (const { offset, batch } of this.#waiting) {
       const cost = batch.byteLength + frameOverheadBytes;
@@ -241,8 +240,8 @@ export class Journal {
     this.#waiting.splice(0, count);
   }
 
-  /** The store has made progress. Returns the newest write that is durable; 0 = none that is new. */
-  progress(durable: Ticket, credit: number, append: Append): number {
+  /** Handles store progress. Returns the offset of the latest newly durable write, or 0. */
+  onProgress(durable: Ticket, credit: number, append: Append): number {
     this.#credit = credit;
     let count = 0;
     let newest = 0;
@@ -252,17 +251,17 @@ export class Journal {
       count += 1;
     }
     if (count > 0) this.#written = this.#written.slice(count);
-    this.#run(append);
+    this.#flush(append);
     return newest;
   }
 
-  /** Entries up to `index` are not needed any more; returns the first offset that still is. */
+  /** Releases the entries up to `index` and returns the first offset that is still needed. */
   trim(index: Index): number {
-    while (this.#stretches.length > 1 && (this.#stretches[0]?.reach ?? 0) <= index)
-      this.#stretches.shift();
-    return this.#stretches[0]?.offset ?? 0;
+    while (this.#chunks.length > 1 && (this.#chunks[0]?.maxIndex ?? 0) <= index)
+      this.#chunks.shift();
+    return this.#chunks[0]?.offset ?? 0;
   }
 }
 
-/** What an entry costs in the store beside its payload, whatever else the record says. */
+/** An upper bound on the size of a stored record beyond its payload. */
 const recordOverheadBytes = frameOverheadBytes + 1024;

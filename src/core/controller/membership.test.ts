@@ -5,16 +5,16 @@ import { leadersBackMs } from "../../base/limits.ts";
 import { Random } from "../../base/random.ts";
 import type { Settings } from "../../base/settings.ts";
 import { ClusterImage, plan } from "../metadata/metadata.ts";
-import { Keeper } from "./membership.ts";
+import { Membership } from "./membership.ts";
 
 const clusterId = "AAAAAAAAAAAAAAAAAAAAAQ";
 const settings: Settings = {
-  ...{ nodeId: nodeId(1), clusterId, version: "", life: 1, segmentBytes: 1, kafka: new Map() },
+  ...{ nodeId: nodeId(1), clusterId, version: "", bootId: 1, segmentBytes: 1, kafka: new Map() },
   ...{ durability: "fsync", replicationFactor: 3, writeQuorum: 2 },
   ...{ copysetStrategy: "per_partition", seed: [1, 2, 3, 4] },
 };
 
-test("node: who was away leads again after a while, once", () => {
+test("membership: a returned node regains its leaderships once, after a delay", () => {
   const image = new ClusterImage(settings);
   const random = new Random(settings.seed, 0);
   const run = (command: PlannedCommand): void => {
@@ -23,7 +23,7 @@ test("node: who was away leads again after a while, once", () => {
   for (const id of [1, 2, 3]) {
     const addresses = { host: "h", port: 1, peerHost: "h", peerPort: 1, dataPort: 1, rack: null };
     const lost = { isLossy: false, lostCache: false };
-    const disk = { ...lost, diskId: `d${id}`, life: id, starts: 1, ticket: 0, clusterId };
+    const disk = { ...lost, diskId: `d${id}`, bootId: id, bootCount: 1, logPosition: 0, clusterId };
     run({ kind: "register", node: nodeId(id), ...addresses, ...disk });
   }
   const counts = { partitions: 3, replicationFactor: 3, assignments: [], configs: [] };
@@ -37,21 +37,21 @@ test("node: who was away leads again after a while, once", () => {
   run({ kind: "fence", node, incarnation });
   run({ kind: "unfence", node, incarnation });
 
-  const keeper = new Keeper(nodeId(1), {
+  const membership = new Membership(nodeId(1), {
     heartbeatMs: 50,
     rebuildDelayMs: 600_000,
     dataAgeMs: () => 0,
   });
-  keeper.tick(1000);
-  expect(keeper.leadersBack(image)).toBeNull();
+  membership.tick(1000);
+  expect(membership.pollLeaderTransfers(image)).toBeNull();
   for (let now = 1000; now <= 1000 + leadersBackMs; now += 50) {
-    keeper.tick(now);
-    keeper.heard(node, 0);
+    membership.tick(now);
+    membership.onHeartbeat(node, 0);
   }
-  const transfer = keeper.leadersBack(image);
+  const transfer = membership.pollLeaderTransfers(image);
   expect(transfer?.partitions.length).toBe(1);
-  expect(keeper.leadersBack(image)).toBeNull();
+  expect(membership.pollLeaderTransfers(image)).toBeNull();
   if (transfer !== null) run(transfer);
-  keeper.tick(1000 + 2 * leadersBackMs);
-  expect(keeper.leadersBack(image)).toBeNull();
+  membership.tick(1000 + 2 * leadersBackMs);
+  expect(membership.pollLeaderTransfers(image)).toBeNull();
 });

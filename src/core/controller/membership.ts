@@ -1,5 +1,5 @@
-// What a node does for the company that it keeps: it says that it lives, and as the leader of the
-// metadata it looks after the others: who is fenced and who is trusted again, who leads, and who votes.
+// Cluster membership. On every node, schedules heartbeats and feeds the failure detector. On the
+// controller, also decides which nodes to fence, which leaderships to move and which members vote.
 
 import type { Command } from "../../base/commands.ts";
 import type { MemberId, NodeId } from "../../base/ids.ts";
@@ -10,120 +10,125 @@ import {
   proposeAgainMs,
   voterGoneMs,
 } from "../../base/limits.ts";
-import { type ClusterImage, misled, type Node } from "../metadata/metadata.ts";
+import { type ClusterImage, findLeaderTransfers, type Node } from "../metadata/metadata.ts";
 import type { Configuration } from "../raft/raft.ts";
-import { betterMembers } from "./voters.ts";
-import { Watch } from "./failure_detector.ts";
+import { chooseMembers } from "./voters.ts";
+import { FailureDetector } from "./failure_detector.ts";
 
-interface Company {
+interface MembershipOptions {
   readonly heartbeatMs: number;
-  /** A node that was silent for so long counts as gone for good. */
+  /** A node that is unreachable for this long is declared lost. */
   readonly rebuildDelayMs: number;
   dataAgeMs(): number;
 }
 
-type LifeCommand = Extract<Command, { kind: "fence" | "unfence" | "give-up" }>;
+type LivenessCommand = Extract<Command, { kind: "fence" | "unfence" | "declare-lost" }>;
 
-export class Keeper {
+export class Membership {
   readonly #self: NodeId;
-  readonly #seat: Company;
-  readonly #watch: Watch;
+  readonly #options: MembershipOptions;
+  readonly #detector: FailureDetector;
   #now = 0;
-  #beatAt = 0;
-  /** Disks of nodes that were connected once. */
-  readonly #disks = new Map<NodeId, MemberId>();
-  /** When something was proposed for a node last. */
+  #nextHeartbeatAt = 0;
+  /** The member IDs of previously connected nodes. */
+  readonly #memberIds = new Map<NodeId, MemberId>();
+  /** When a command was last proposed for each node. */
   readonly #proposedAt = new Map<NodeId, number>();
-  #membersAt = 0;
-  /** Null: this node has not led the metadata yet. */
-  #leadersAt: number | null = null;
+  #nextVoterCheckAt = 0;
+  /** Null until this node first becomes the controller. */
+  #nextLeaderCheckAt: number | null = null;
 
-  constructor(self: NodeId, seat: Company) {
+  constructor(self: NodeId, options: MembershipOptions) {
     this.#self = self;
-    this.#seat = seat;
-    this.#watch = new Watch(missedBeatsMax * seat.heartbeatMs, seat.rebuildDelayMs);
+    this.#options = options;
+    this.#detector = new FailureDetector(
+      missedBeatsMax * options.heartbeatMs,
+      options.rebuildDelayMs,
+    );
   }
 
   tick(now: number): void {
-    const lateMs = now - this.#now - this.#seat.heartbeatMs;
-    if (lateMs > 0 && this.#now > 0) this.#watch.late(lateMs);
+    const pausedMs = now - this.#now - this.#options.heartbeatMs;
+    if (pausedMs > 0 && this.#now > 0) this.#detector.onLocalPause(pausedMs);
     this.#now = now;
   }
 
-  heard(node: NodeId, dataAgeMs: number): void {
-    this.#watch.heard(node, dataAgeMs, this.#now);
+  onHeartbeat(node: NodeId, dataAgeMs: number): void {
+    this.#detector.onHeartbeat(node, dataAgeMs, this.#now);
   }
 
-  /** A process of the node that may not have registered yet. */
-  begins(node: NodeId): void {
-    this.#watch.begins(node, this.#now);
+  onProcessStart(node: NodeId): void {
+    this.#detector.onProcessStart(node, this.#now);
   }
 
-  /** The disk of a node whose process has ended; null: it may still live. */
-  peerDown(node: NodeId, member: MemberId | undefined, isRejected: boolean): MemberId | null {
-    if (member !== undefined) this.#disks.set(node, member);
+  /** Returns the node's member ID if its process is known to have exited, otherwise null. */
+  onPeerDown(node: NodeId, member: MemberId | undefined, isRejected: boolean): MemberId | null {
+    if (member !== undefined) this.#memberIds.set(node, member);
     if (!isRejected) return null;
-    this.#watch.refused(node, this.#now);
-    return this.#disks.get(node) ?? null;
+    this.#detector.onConnectionRefused(node, this.#now);
+    return this.#memberIds.get(node) ?? null;
   }
 
-  changed(node: NodeId, now: Node | undefined): void {
-    if (now === undefined) this.#watch.forget(node);
-    else this.#watch.changed(node, now.state, this.#now);
+  onNodeChange(node: NodeId, record: Node | undefined): void {
+    if (record === undefined) this.#detector.forget(node);
+    else this.#detector.onStateChange(node, record.state, this.#now);
   }
 
-  /** How long the data thread has not moved, when it is time to tell the voters. */
-  beat(): number | null {
-    if (this.#now < this.#beatAt) return null;
-    this.#beatAt = this.#now + this.#seat.heartbeatMs;
-    const dataAgeMs = Math.floor(this.#seat.dataAgeMs());
-    this.heard(this.#self, dataAgeMs);
+  /** Returns the `dataAgeMs` to send if a heartbeat is due, otherwise null. */
+  pollHeartbeat(): number | null {
+    if (this.#now < this.#nextHeartbeatAt) return null;
+    this.#nextHeartbeatAt = this.#now + this.#options.heartbeatMs;
+    const dataAgeMs = Math.floor(this.#options.dataAgeMs());
+    this.onHeartbeat(this.#self, dataAgeMs);
     return dataAgeMs;
   }
 
-  /** What the leader has to propose now. */
-  commands(image: ClusterImage): readonly LifeCommand[] {
-    const commands: LifeCommand[] = [];
+  /** Returns the commands that the controller should propose now. */
+  pollCommands(image: ClusterImage): readonly LivenessCommand[] {
+    const pollCommands: LivenessCommand[] = [];
     for (const { node, state, incarnation } of image.nodes()) {
-      const kind = this.#watch.verdict(node, state, this.#now);
+      const kind = this.#detector.nextCommand(node, state, this.#now);
       if (kind === null) continue;
-      // A single node stays: there is nobody to whom its work could go.
+      // A single node is never fenced, because no other node could take over.
       if (kind === "fence" && image.nodeCount === 1) continue;
       if (this.#now < (this.#proposedAt.get(node) ?? 0) + proposeAgainMs) continue;
       this.#proposedAt.set(node, this.#now);
-      commands.push({ kind, node, incarnation });
+      pollCommands.push({ kind, node, incarnation });
     }
-    return commands;
+    return pollCommands;
   }
 
-  /** Whoever was away leads again what it is to lead, or its share, some time after it returned. */
-  leadersBack(image: ClusterImage): Extract<Command, { kind: "transfer" }> | null {
-    this.#leadersAt ??= this.#now + leadersBackMs;
-    if (this.#now < this.#leadersAt) return null;
-    this.#leadersAt = this.#now + leadersBackMs;
-    const isSteady = (node: NodeId): boolean => this.#watch.isSteady(node, this.#now);
-    const partitions = misled(image, leadersBackMax, isSteady);
+  /** Periodically moves leaderships back to stable nodes, like Kafka's auto leader rebalance. */
+  pollLeaderTransfers(image: ClusterImage): Extract<Command, { kind: "transfer" }> | null {
+    this.#nextLeaderCheckAt ??= this.#now + leadersBackMs;
+    if (this.#now < this.#nextLeaderCheckAt) return null;
+    this.#nextLeaderCheckAt = this.#now + leadersBackMs;
+    const isStable = (node: NodeId): boolean => this.#detector.isStable(node, this.#now);
+    const partitions = findLeaderTransfers(image, leadersBackMax, isStable);
     return partitions.length === 0 ? null : { kind: "transfer", partitions };
   }
 
-  /** Why it was fenced, for the log. */
-  why(node: NodeId): { readonly because: string; readonly silentMs: number } {
-    return { because: this.#watch.why(node), silentMs: this.#watch.silentMs(node, this.#now) };
+  /** Returns log fields that explain why the node is considered failed. */
+  describeFailure(node: NodeId): { readonly reason: string; readonly heartbeatAgeMs: number } {
+    return {
+      reason: this.#detector.failureReason(node),
+      heartbeatAgeMs: this.#detector.heartbeatAgeMs(node, this.#now),
+    };
   }
 
-  /** Who should be a member of the Raft, if somebody else than now. */
-  members(
+  /** Returns a new Raft membership, or null if no change is needed. */
+  pollVoterChange(
     image: ClusterImage,
     configuration: Configuration,
   ): Pick<Configuration, "voters" | "learners"> | null {
-    if (this.#now < this.#membersAt || configuration.outgoing.length > 0) return null;
-    this.#membersAt = this.#now + proposeAgainMs;
+    if (this.#now < this.#nextVoterCheckAt || configuration.outgoing.length > 0) return null;
+    this.#nextVoterCheckAt = this.#now + proposeAgainMs;
     const nodes = [...image.nodes()].sort((a, b) => a.node - b.node);
     const candidates = nodes.map(({ node, state, memberId: member }) => ({
       member,
-      lives: this.#watch.lives(node, this.#now),
-      isGone: state === "lost" || this.#watch.silentMs(node, this.#now) >= voterGoneMs,
+      isAlive: this.#detector.isAlive(node, this.#now),
+      isGone: state === "lost" || this.#detector.heartbeatAgeMs(node, this.#now) >= voterGoneMs,
     }));
-    return betterMembers(configuration, candidates);
+    return chooseMembers(configuration, candidates);
   }
 }

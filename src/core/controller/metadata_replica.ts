@@ -1,9 +1,8 @@
-// This node's copy of the metadata: the image, and how far the data thread was told of it.
+// This node's replica of the metadata: the image, and its publication to the data thread.
 //
-// There is one image. A leader's holds everything in its log, committed or not, so commands are
-// planned one after the other without waiting for the disk, and one sync commits all that came
-// meanwhile. What was held too early stays until another entry is committed in its place; then the
-// image is built again, from the durable snapshot and the log.
+// There is only one image. On the controller it includes uncommitted entries, so commands are
+// planned back to back and one sync commits many of them. If a later controller overwrites such an
+// entry, the image is rebuilt from the durable snapshot and the log.
 
 import { assert } from "../../base/assert.ts";
 import type { Settings } from "../../base/settings.ts";
@@ -22,142 +21,145 @@ import { readSnapshot, type Snapshot } from "./raft_values.ts";
 /** Records go into a batch of a snapshot until it holds so many. */
 const recordsPerSnapshotBatch = 64;
 
-interface Place {
+interface EntryId {
   readonly index: Index;
   readonly term: Term;
 }
 
-export interface CopyOwner {
-  /** For the data thread, which copies it before this returns. */
+export interface ReplicaListener {
+  /** Publishes batches to the data thread. Copies them. */
   committed(batches: Uint8Array): void;
   readSnapshot(): Uint8Array | null;
   changed(change: MetadataChange): void;
   rebuilt(index: Index): void;
-  /** Nothing may follow. */
-  fatal(event: string, because: string): void;
+  /** No call follows this one. */
+  fatal(event: string, reason: string): void;
 }
 
-export class MetadataCopy {
+export class MetadataReplica {
   image: ClusterImage;
-  /** Bytes of all entries that the image took. */
+  /** The total size of the entries applied to the image. */
   bytes = 0;
   readonly #settings: Settings;
-  readonly #owner: CopyOwner;
-  /** Entries that the image holds though they are not applied, oldest first. */
-  #early: Place[] = [];
+  readonly #listener: ReplicaListener;
+  /** Entries that are in the image but not yet committed, oldest first. */
+  #uncommitted: EntryId[] = [];
   /**
-   * What the data thread is told when this node is registered: until then a snapshot of the leader may
-   * take its place. Null: it is told at once.
+   * Batches held back from the data thread until this node registers, because a snapshot from the
+   * controller may still replace them. Null once batches are published immediately.
    */
-  #untold: Uint8Array[] | null;
-  #isDead = false;
+  #unpublished: Uint8Array[] | null;
+  #hasFailed = false;
 
-  constructor(settings: Settings, tellsAtOnce: boolean, owner: CopyOwner) {
+  constructor(settings: Settings, publishImmediately: boolean, listener: ReplicaListener) {
     this.#settings = settings;
-    this.#owner = owner;
-    this.#untold = tellsAtOnce ? null : [];
+    this.#listener = listener;
+    this.#unpublished = publishImmediately ? null : [];
     this.image = new ClusterImage(settings);
   }
 
-  /** The image holds what is applied and nothing else. */
-  get isSettled(): boolean {
-    return this.#early.length === 0;
+  /** Whether the image contains only committed entries. */
+  get isCommitted(): boolean {
+    return this.#uncommitted.length === 0;
   }
 
-  #fatal(event: string, because: string): void {
-    if (this.#isDead) return;
-    this.#isDead = true;
-    this.#owner.fatal(event, because);
+  #fatal(event: string, reason: string): void {
+    if (this.#hasFailed) return;
+    this.#hasFailed = true;
+    this.#listener.fatal(event, reason);
   }
 
-  /** At start: the newest snapshot. Null: it cannot be read, and that was fatal. */
+  /** Loads the snapshot at startup. Reports a fatal error and returns null if it is unreadable. */
   read(bytes: Uint8Array): Snapshot | null {
     const snapshot = this.#load(bytes);
-    if (snapshot !== null) this.#tell(snapshot.state);
+    if (snapshot !== null) this.#publish(snapshot.state);
     return snapshot;
   }
 
-  /** The durable snapshot of the leader is the state now, whatever it was. */
+  /** Replaces the state with a durable snapshot from the controller. */
   restore(bytes: Uint8Array): void {
     const snapshot = this.#load(bytes);
     if (snapshot === null) return;
-    // A data thread that runs already changes what differs.
-    if (this.#untold === null) this.#owner.committed(snapshot.state);
-    else this.#untold = [snapshot.state];
+    // A running data thread applies the snapshot on top of its image.
+    if (this.#unpublished === null) this.#listener.committed(snapshot.state);
+    else this.#unpublished = [snapshot.state];
   }
 
   #load(bytes: Uint8Array): Snapshot | null {
     const snapshot = readSnapshot(bytes);
     const image = new ClusterImage(this.#settings);
     this.image = image;
-    this.#early = [];
+    this.#uncommitted = [];
     const refusal = isRejected(snapshot)
       ? snapshot
       : readMetadata(snapshot.state, (record, at) => void image.apply(record, at, this.#changed));
     if (refusal !== null) this.#fatal("snapshot-unreadable", refusal.reason);
-    else if (image.readsSnapshot) this.#fatal("snapshot-cut", `index ${image.index}`);
+    else if (image.isLoadingSnapshot) this.#fatal("snapshot-truncated", `index ${image.index}`);
     else this.#checkLevel();
-    return this.#isDead || isRejected(snapshot) ? null : snapshot;
+    return this.#hasFailed || isRejected(snapshot) ? null : snapshot;
   }
 
-  readonly #changed = (change: MetadataChange): void => this.#owner.changed(change);
+  readonly #changed = (change: MetadataChange): void => this.#listener.changed(change);
 
   #checkLevel(): void {
     const { featureLevel } = this.image;
     if (featureLevel > featureLevelMax)
-      this.#fatal("metadata-too-new", `level ${featureLevel}, known is ${featureLevelMax}`);
+      this.#fatal(
+        "metadata-too-new",
+        `feature level ${featureLevel}; this version supports ${featureLevelMax}`,
+      );
   }
 
-  #tell(batches: Uint8Array): void {
-    if (this.#untold === null) this.#owner.committed(batches);
-    else this.#untold.push(batches);
+  #publish(batches: Uint8Array): void {
+    if (this.#unpublished === null) this.#listener.committed(batches);
+    else this.#unpublished.push(batches);
   }
 
-  /** This node is registered: from now on its data thread follows the log. */
-  tellAll(): void {
-    const untold = this.#untold ?? [];
-    this.#untold = null;
-    for (const batches of untold) this.#owner.committed(batches);
+  /** Called once this node has registered. */
+  startPublishing(): void {
+    const unpublished = this.#unpublished ?? [];
+    this.#unpublished = null;
+    for (const batches of unpublished) this.#listener.committed(batches);
   }
 
-  /** The image takes all that the log holds: what this leader commits, it commits behind that. */
-  lead(raft: Raft): void {
-    if (this.#early.some(({ index, term }) => raft.entryAt(index)?.term !== term))
+  /** Applies all uncommitted entries, because the new controller's entries will follow them. */
+  becomeLeader(raft: Raft): void {
+    if (this.#uncommitted.some(({ index, term }) => raft.entryAt(index)?.term !== term))
       this.#rebuild(raft, raft.applied);
-    const from = this.#early.at(-1)?.index ?? raft.applied;
+    const from = this.#uncommitted.at(-1)?.index ?? raft.applied;
     for (let index = from + 1; index <= raft.last; index += 1) {
       const entry = raft.entryAt(index);
-      assert(entry !== undefined, "a leader has what is not applied");
+      assert(entry !== undefined, "a leader has every unapplied entry");
       if (entry.kind !== "command") continue;
-      this.#hold(entry.payload);
-      this.#early.push({ index, term: entry.term });
+      this.#applyPayload(entry.payload);
+      this.#uncommitted.push({ index, term: entry.term });
     }
   }
 
-  /** The leader has appended these records as the newest entry. */
-  append(records: readonly MetadataRecord[], base: number, bytes: number, at: Place): void {
+  /** Applies records that this controller just appended to the log. */
+  append(records: readonly MetadataRecord[], base: number, bytes: number, at: EntryId): void {
     for (const [i, record] of records.entries()) this.image.apply(record, base + i, this.#changed);
-    this.#early.push(at);
+    this.#uncommitted.push(at);
     this.bytes += bytes;
   }
 
-  /** The next entry is committed. */
+  /** Handles the next committed entry. */
   apply(entry: Entry, raft: Raft): void {
     const { index, term } = entry;
-    const [next] = this.#early;
+    const [next] = this.#uncommitted;
     if (next !== undefined && next.index === index && next.term === term) {
-      this.#early.shift();
+      this.#uncommitted.shift();
     } else {
-      // Another entry stands where the image holds one of a leader that was replaced.
-      const wrong = next !== undefined && (next.index <= index || entry.kind === "command");
-      if (wrong) this.#rebuild(raft, index - 1);
-      if (entry.kind === "command") this.#hold(entry.payload);
+      // The image may contain an uncommitted entry that a later controller overwrote.
+      const hasDiverged = next !== undefined && (next.index <= index || entry.kind === "command");
+      if (hasDiverged) this.#rebuild(raft, index - 1);
+      if (entry.kind === "command") this.#applyPayload(entry.payload);
     }
-    if (entry.kind === "command" && !this.#isDead) this.#tell(entry.payload);
+    if (entry.kind === "command" && !this.#hasFailed) this.#publish(entry.payload);
   }
 
   /** Applies a command's records to the image. */
-  #hold(payload: Uint8Array): void {
+  #applyPayload(payload: Uint8Array): void {
     let missing = -1;
     const refusal = readMetadata(payload, (record, at) => {
       const applied = this.image.apply(record, at, this.#changed);
@@ -165,28 +167,28 @@ export class MetadataCopy {
     });
     this.bytes += payload.byteLength;
     if (refusal !== null) return this.#fatal("metadata-unreadable", refusal.reason);
-    if (missing >= 0) return this.#fatal("metadata-gap", `next is ${missing}`);
+    if (missing >= 0) return this.#fatal("metadata-gap", `the next record has index ${missing}`);
     this.#checkLevel();
   }
 
-  /** The image again as of `index`, from the durable snapshot and the log behind it. */
+  /** Rebuilds the image as of `index` from the durable snapshot and the log. */
   #rebuild(raft: Raft, index: Index): void {
-    this.#owner.rebuilt(index);
+    this.#listener.rebuilt(index);
     const { bytes } = this;
     this.image = new ClusterImage(this.#settings);
-    this.#early = [];
-    const stored = this.#owner.readSnapshot();
+    this.#uncommitted = [];
+    const stored = this.#listener.readSnapshot();
     const snapshot = stored === null ? null : this.#load(stored);
-    for (let at = (snapshot?.mark.index ?? 0) + 1; at <= index && !this.#isDead; at += 1) {
+    for (let at = (snapshot?.mark.index ?? 0) + 1; at <= index && !this.#hasFailed; at += 1) {
       const entry = raft.entryAt(at);
       assert(entry !== undefined, "the log reaches back to the snapshot");
-      if (entry.kind === "command") this.#hold(entry.payload);
+      if (entry.kind === "command") this.#applyPayload(entry.payload);
     }
     this.bytes = bytes;
   }
 }
 
-/** The batches of a snapshot, one behind the other. */
+/** Serializes the image as concatenated record batches. */
 export function snapshotBatches(image: ClusterImage, wall: number): Uint8Array {
   const batches: Uint8Array[] = [];
   let records: MetadataRecord[] = [];
@@ -203,11 +205,11 @@ export function snapshotBatches(image: ClusterImage, wall: number): Uint8Array {
     if (records.length >= recordsPerSnapshotBatch) flush();
   });
   flush();
-  const whole = new Uint8Array(bytes);
+  const joined = new Uint8Array(bytes);
   let at = 0;
   for (const batch of batches) {
-    whole.set(batch, at);
+    joined.set(batch, at);
     at += batch.byteLength;
   }
-  return whole;
+  return joined;
 }

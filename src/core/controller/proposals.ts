@@ -1,9 +1,8 @@
-// Commands on their way: those that wait for the leader of the metadata, those that it was asked, and
-// those that this node, as the leader, has planned and not answered yet.
+// Tracks commands in flight: queued, forwarded to the controller, or planned by this node and
+// awaiting commit.
 //
-// Invariants: a command is planned at most once for each time that it was proposed; an outcome comes
-// when everything that it rests on is applied here; whoever cannot know what became of his command is
-// told so, with a retriable code.
+// Invariants: a proposal is planned at most once; its outcome is delivered only after the metadata
+// that it depends on is applied locally; an unknown outcome is reported as a retriable error.
 
 import { assert } from "../../base/assert.ts";
 import type { Command, Outcome } from "../../base/commands.ts";
@@ -12,145 +11,156 @@ import type { NodeId } from "../../base/ids.ts";
 import { proposalsMax, proposalWaitMs } from "../../base/limits.ts";
 import type { Index, Term } from "../raft/raft.ts";
 
-/** Who wants to know. `node` null: this one. */
-export interface Asker {
+/** Identifies the recipient of an outcome. A null `node` is this node. */
+export interface Proposer {
   readonly node: NodeId | null;
-  readonly life: number;
+  readonly bootId: number;
   readonly request: number;
 }
 
-/** `request` of what the leader proposes by itself: nobody waits for it. */
-export const ownRequest = -1;
+/** The `request` of a command that the controller proposes itself. Its outcome is dropped. */
+export const internalRequest = -1;
 
-export interface Proposal extends Asker {
+export interface Proposal extends Proposer {
   readonly command: Command;
   readonly deadline: number;
 }
 
-/** Planned: the outcome holds when the entry at `index` is applied, if that is of this term. */
+/** The outcome is valid if the entry that is applied at `index` has this term. */
 interface Planned {
-  readonly asker: Asker;
+  readonly proposer: Proposer;
   readonly outcome: Outcome;
   readonly index: Index;
   readonly term: Term;
 }
 
-/** Asked of another node. With an outcome: answered, and not applied here yet. */
-interface Asked {
+/** A response is held until its entry has been applied locally. */
+interface Forwarded {
   readonly proposal: Proposal;
   readonly leader: NodeId;
-  answer: { readonly outcome: Outcome; readonly index: Index } | null;
+  response: { readonly outcome: Outcome; readonly index: Index } | null;
 }
 
-/** Null: ask the leader, which this node is not. */
-export type Tell = (asker: Asker, outcome: Outcome | null, index: Index) => void;
+/** A null outcome means that this node is not the controller. */
+export type Respond = (proposer: Proposer, outcome: Outcome | null, index: Index) => void;
 
 export class Proposals {
   readonly waiting: Proposal[] = [];
   #planned: Planned[] = [];
-  readonly #asked = new Map<number, Asked>();
-  readonly #tell: Tell;
+  readonly #forwarded = new Map<number, Forwarded>();
+  readonly #respond: Respond;
 
-  constructor(tell: Tell) {
-    this.#tell = tell;
+  constructor(respond: Respond) {
+    this.#respond = respond;
   }
 
-  get idle(): boolean {
-    return this.waiting.length === 0 && this.#planned.length === 0 && this.#asked.size === 0;
+  get isIdle(): boolean {
+    return this.waiting.length === 0 && this.#planned.length === 0 && this.#forwarded.size === 0;
   }
 
-  /** Nothing that was planned waits for its entry. */
-  get settled(): boolean {
-    return this.#planned.length === 0;
-  }
-
-  add(asker: Asker, command: Command, now: number): void {
-    if (this.waiting.length + this.#asked.size >= proposalsMax)
-      return this.#tell(asker, late("too many proposals wait"), 0);
-    this.waiting.push({ ...asker, command, deadline: now + proposalWaitMs });
+  add(proposer: Proposer, command: Command, now: number): void {
+    if (this.waiting.length + this.#forwarded.size >= proposalsMax)
+      return this.#respond(
+        proposer,
+        timedOut("too many metadata changes are pending; retry later"),
+        0,
+      );
+    this.waiting.push({ ...proposer, command, deadline: now + proposalWaitMs });
   }
 
   expire(now: number): void {
     let expired = 0;
     while ((this.waiting[expired]?.deadline ?? Number.POSITIVE_INFINITY) <= now) expired += 1;
     for (const proposal of this.waiting.splice(0, expired))
-      this.#tell(proposal, late("the metadata log takes nothing"), 0);
-    for (const [request, { proposal }] of this.#asked) {
+      this.#respond(
+        proposal,
+        timedOut(
+          "timed out waiting for the controller; check that a majority of voters is running and has disk space",
+        ),
+        0,
+      );
+    for (const [request, { proposal }] of this.#forwarded) {
       if (proposal.deadline > now) continue;
-      this.#asked.delete(request);
-      this.#tell(proposal, late(unknown), 0);
+      this.#forwarded.delete(request);
+      this.#respond(proposal, timedOut(unknownOutcome), 0);
     }
   }
 
-  planned(asker: Asker, outcome: Outcome, index: Index, term: Term, applied: Index): void {
-    if (index <= applied) return this.#tell(asker, outcome, index);
-    this.#planned.push({ asker, outcome, index, term });
+  addPlanned(proposer: Proposer, outcome: Outcome, index: Index, term: Term, applied: Index): void {
+    if (index <= applied) return this.#respond(proposer, outcome, index);
+    this.#planned.push({ proposer, outcome, index, term });
   }
 
-  /** The entry at `index` is applied here. */
-  applied(index: Index, term: Term): void {
+  /** Delivers the outcomes that were waiting for the entry at `index`. */
+  onApplied(index: Index, term: Term): void {
     let count = 0;
     for (const each of this.#planned) {
       if (each.index > index) break;
       count += 1;
       assert(each.index === index, "every entry is applied");
-      this.#tell(each.asker, each.term === term ? each.outcome : late(unknown), index);
+      this.#respond(
+        each.proposer,
+        each.term === term ? each.outcome : timedOut(unknownOutcome),
+        index,
+      );
     }
     if (count > 0) this.#planned.splice(0, count);
-    for (const [request, { proposal, answer }] of this.#asked) {
-      if (answer === null || answer.index > index) continue;
-      this.#asked.delete(request);
-      this.#tell(proposal, answer.outcome, index);
+    for (const [request, { proposal, response }] of this.#forwarded) {
+      if (response === null || response.index > index) continue;
+      this.#forwarded.delete(request);
+      this.#respond(proposal, response.outcome, index);
     }
   }
 
-  /** This node does not lead any more: what it has planned may be committed by the next, or not. */
+  /** Called on losing leadership. The next controller may or may not commit the planned entries. */
   abandon(): void {
     const planned = this.#planned;
     this.#planned = [];
-    for (const { asker } of planned) this.#tell(asker, late(unknown), 0);
+    for (const { proposer } of planned) this.#respond(proposer, timedOut(unknownOutcome), 0);
   }
 
-  /** Hands what waits to the leader; what others have asked goes back to them. */
-  ask(leader: NodeId | null, say: (proposal: Proposal) => boolean): void {
-    const kept: Proposal[] = [];
+  /** Forwards local proposals to the controller, and returns other nodes' proposals to them. */
+  forward(leader: NodeId | null, send: (proposal: Proposal) => boolean): void {
+    const unsent: Proposal[] = [];
     for (const proposal of this.waiting.splice(0)) {
-      // The next leader finds out by itself.
-      if (proposal.request === ownRequest) continue;
-      if (proposal.node !== null) this.#tell(proposal, null, 0);
-      else if (leader !== null && say(proposal))
-        this.#asked.set(proposal.request, { proposal, leader, answer: null });
-      else kept.push(proposal);
+      // The next controller makes its own decisions.
+      if (proposal.request === internalRequest) continue;
+      if (proposal.node !== null) this.#respond(proposal, null, 0);
+      else if (leader !== null && send(proposal))
+        this.#forwarded.set(proposal.request, { proposal, leader, response: null });
+      else unsent.push(proposal);
     }
-    this.waiting.push(...kept);
+    this.waiting.push(...unsent);
   }
 
-  /** `outcome` null: it was not the leader, and did nothing. */
-  answered(request: number, outcome: Outcome | null, index: Index, applied: Index): void {
-    const asked = this.#asked.get(request);
-    if (asked === undefined || asked.answer !== null) return;
+  /**
+   * A null outcome means that the recipient was not the controller, so the proposal is requeued.
+   */
+  onResponse(request: number, outcome: Outcome | null, index: Index, applied: Index): void {
+    const forwarded = this.#forwarded.get(request);
+    if (forwarded === undefined || forwarded.response !== null) return;
     if (outcome !== null && index > applied) {
-      asked.answer = { outcome, index };
+      forwarded.response = { outcome, index };
       return;
     }
-    this.#asked.delete(request);
-    if (outcome === null) this.waiting.push(asked.proposal);
-    else this.#tell(asked.proposal, outcome, index);
+    this.#forwarded.delete(request);
+    if (outcome === null) this.waiting.push(forwarded.proposal);
+    else this.#respond(forwarded.proposal, outcome, index);
   }
 
-  /** The connection to a node is gone, and with it perhaps what it was asked. */
-  lost(node: NodeId): void {
-    for (const [request, { proposal, leader, answer }] of this.#asked) {
-      if (leader !== node || answer !== null) continue;
-      this.#asked.delete(request);
-      this.#tell(proposal, late(unknown), 0);
+  /** Fails the proposals that were forwarded to a disconnected node and have no response. */
+  onDisconnect(node: NodeId): void {
+    for (const [request, { proposal, leader, response }] of this.#forwarded) {
+      if (leader !== node || response !== null) continue;
+      this.#forwarded.delete(request);
+      this.#respond(proposal, timedOut(unknownOutcome), 0);
     }
   }
 }
 
-const unknown = "the leader of the metadata changed; the command may have been carried out";
+const unknownOutcome =
+  "the controller changed or did not respond; the command may have been applied";
 
-/** Retriable. */
-export function late(message: string): Outcome {
-  return { kind: "refused", verdict: { code: ErrorCode.REQUEST_TIMED_OUT, message } };
+export function timedOut(message: string): Outcome {
+  return { kind: "rejected", result: { code: ErrorCode.REQUEST_TIMED_OUT, message } };
 }

@@ -1,5 +1,5 @@
-// Entries, configurations and snapshots of the metadata Raft as proto/records/raft.ts has them, and
-// back. What comes from a disk or a peer is judged here, so that the machine may rely on it.
+// Converts Raft entries and snapshots to and from their serialized form, and validates what comes
+// from a disk or a peer so that Raft can rely on it.
 
 import type { MemberId } from "../../base/ids.ts";
 import {
@@ -8,7 +8,7 @@ import {
   type SnapshotMetadata,
   unknownTerm,
 } from "../raft/raft.ts";
-import { type EntryFields, SnapshotHead } from "../../../proto/records/raft.ts";
+import { type EntryFields, SnapshotHeader } from "../../../proto/records/raft.ts";
 import { decodeMessage, encodeMessage } from "../../wire/codec.ts";
 import { type DecodeRejection, isRejected, rejection } from "../../wire/rejection.ts";
 import { Writer } from "../../wire/writer.ts";
@@ -29,21 +29,21 @@ export function entryOf({ index, term, payload, configuration }: EntryFields): E
   return { kind: "no-op", index, term };
 }
 
-/** Entries as a leader can have appended them: contiguous, with terms that do not fall. */
+/** Rejects entries unless their indexes are consecutive and their terms do not decrease. */
 export function entriesOf(fields: readonly EntryFields[]): readonly Entry[] | DecodeRejection {
-  let before: EntryFields | null = null;
+  let previous: EntryFields | null = null;
   for (const each of fields) {
     if (each.index < 1 || each.term <= unknownTerm) return rejection("unsafe-int64");
-    if (before !== null && (each.index !== before.index + 1 || each.term < before.term))
+    if (previous !== null && (each.index !== previous.index + 1 || each.term < previous.term))
       return rejection("count");
-    before = each;
+    previous = each;
   }
   return fields.map(entryOf);
 }
 
-const headBytesAt = 4;
+const sizePrefixBytes = 4;
 
-/** A snapshot in one piece: length of its head, head, state. */
+/** Encodes a snapshot file: the header size, the header and the state. */
 export function snapshotBytes(
   index: number,
   term: number,
@@ -51,14 +51,14 @@ export function snapshotBytes(
   state: Uint8Array,
 ): Uint8Array {
   const writer = new Writer(256);
-  writer.position = headBytesAt;
-  encodeMessage(SnapshotHead, 0, writer, { index, term, configuration });
-  const head = writer.written();
-  const whole = new Uint8Array(head.byteLength + state.byteLength);
-  whole.set(head, 0);
-  whole.set(state, head.byteLength);
-  new DataView(whole.buffer).setUint32(0, head.byteLength);
-  return whole;
+  writer.position = sizePrefixBytes;
+  encodeMessage(SnapshotHeader, 0, writer, { index, term, configuration });
+  const header = writer.written();
+  const file = new Uint8Array(header.byteLength + state.byteLength);
+  file.set(header, 0);
+  file.set(state, header.byteLength);
+  new DataView(file.buffer).setUint32(0, header.byteLength);
+  return file;
 }
 
 export interface Snapshot {
@@ -68,17 +68,20 @@ export interface Snapshot {
 }
 
 export function readSnapshot(bytes: Uint8Array): Snapshot | DecodeRejection {
-  if (bytes.byteLength < headBytesAt) return rejection("truncated");
+  if (bytes.byteLength < sizePrefixBytes) return rejection("truncated");
   const end = new DataView(bytes.buffer, bytes.byteOffset).getUint32(0);
-  if (end < headBytesAt || end > bytes.byteLength) return rejection("truncated");
-  const head = decodeMessage(SnapshotHead, 0, bytes, headBytesAt, end);
-  if (isRejected(head)) return head;
-  if (head.index < 1 || head.term < 0) return rejection("unsafe-int64");
-  return { mark: { ...head, bytes: bytes.byteLength }, state: bytes.subarray(end) };
+  if (end < sizePrefixBytes || end > bytes.byteLength) return rejection("truncated");
+  const header = decodeMessage(SnapshotHeader, 0, bytes, sizePrefixBytes, end);
+  if (isRejected(header)) return header;
+  if (header.index < 1 || header.term < 0) return rejection("unsafe-int64");
+  return { mark: { ...header, bytes: bytes.byteLength }, state: bytes.subarray(end) };
 }
 
-/** Who is where: the founders all vote, or the first few of them do. */
-export function founders(members: readonly MemberId[], votersMax: number): Configuration {
+/** The initial membership: an odd number of voters up to `votersMax`, and the rest as learners. */
+export function initialConfiguration(
+  members: readonly MemberId[],
+  votersMax: number,
+): Configuration {
   const count = Math.min(members.length, votersMax);
   const voters = members.slice(0, count % 2 === 1 ? count : count - 1);
   return { voters, outgoing: [], learners: members.slice(voters.length), removed: [] };

@@ -1,31 +1,30 @@
-// Who should agree on the metadata: 1, 3 or 5 of the nodes, the others learn. Learners take the place
-// of voters that are missing, so that the loss of a node is made good where there is another one.
+// Chooses the voters of the metadata quorum: 1, 3 or 5 nodes, with the rest as learners. A learner
+// replaces a voter that has been offline for too long.
 
 import type { MemberId } from "../../base/ids.ts";
 import type { Configuration } from "../raft/raft.ts";
 
-/** An odd number: one more than that survives no more losses. */
-function wantedVoters(nodes: number): number {
+/** Always odd, because one additional voter would not tolerate an additional failure. */
+function targetVoterCount(nodes: number): number {
   if (nodes >= 5) return 5;
   return nodes >= 3 ? 3 : 1;
 }
 
 export interface Candidate {
   readonly member: MemberId;
-  /** It can be counted on now. */
-  readonly lives: boolean;
-  /** It has been away for so long that another one may take its place. */
+  readonly isAlive: boolean;
+  /** Offline for long enough to be replaced. */
   readonly isGone: boolean;
 }
 
-/** The members that should be, of registered nodes in the order of their ids; null: those that are. */
-export function betterMembers(
+/** Returns the new membership, or null if it should not change. `nodes` is sorted by node ID. */
+export function chooseMembers(
   { voters, learners }: Pick<Configuration, "voters" | "learners">,
   nodes: readonly Candidate[],
 ): Pick<Configuration, "voters" | "learners"> | null {
-  const spares = nodes.filter(({ member, lives }) => lives && learners.includes(member));
+  const spares = nodes.filter(({ member, isAlive }) => isAlive && learners.includes(member));
   const gone = nodes.filter(({ member, isGone }) => isGone && voters.includes(member));
-  const missing = wantedVoters(nodes.length) - voters.length;
+  const missing = targetVoterCount(nodes.length) - voters.length;
   const replaced = gone.slice(0, Math.max(0, spares.length - Math.max(0, missing)));
   let count = Math.min(voters.length + Math.max(0, missing), voters.length + spares.length);
   if (count % 2 === 0 && count > voters.length) count -= 1;
@@ -33,6 +32,6 @@ export function betterMembers(
   const staying = voters.filter((voter) => !replaced.some(({ member }) => member === voter));
   const added = spares.slice(0, count - staying.length).map(({ member }) => member);
   const next = [...staying, ...added];
-  const others = [...voters, ...learners].filter((member) => !next.includes(member));
-  return { voters: next, learners: others };
+  const nextLearners = [...voters, ...learners].filter((member) => !next.includes(member));
+  return { voters: next, learners: nextLearners };
 }

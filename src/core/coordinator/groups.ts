@@ -69,7 +69,7 @@ export class Groups {
       this.#creating = null;
       const exists = host.image.topicByName(groupsTopic) !== undefined;
       if (!exists) {
-        const verdict = outcome.kind === "refused" ? outcome.verdict : outcome.topics[0];
+        const verdict = outcome.kind === "rejected" ? outcome.result : outcome.topics[0];
         host.effects.log("warn", "groups-topic-refused", {
           code: verdict?.code ?? 0,
           reason: verdict?.message ?? "",

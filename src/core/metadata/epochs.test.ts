@@ -5,12 +5,11 @@ import { ownerOf, type PartitionEpochs } from "../../base/epochs.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { leaderEpoch, noTopicId, nodeId, offset, partitionIndex } from "../../base/ids.ts";
 import { placementsKeptMin } from "../../base/limits.ts";
-import { Trial } from "./fixture.ts";
+import { MetadataFixture } from "./fixture.ts";
 
 const replicated = { "default.replication.factor": "3", "min.insync.replicas": "2" };
 
-/** One epoch as the rules of the metadata log have it, without columns. */
-interface Plain {
+interface ModelEpoch {
   readonly epoch: number;
   state: "recovering" | "open" | "sealed";
   start: number;
@@ -18,17 +17,17 @@ interface Plain {
   lossPossible: boolean;
 }
 
-/** The partition as a list of all its epochs. */
-class PlainPartition {
-  epochs: Plain[] = [{ epoch: 1, state: "open", start: 0, end: -1, lossPossible: false }];
+/** A reference model that keeps every epoch in a list. */
+class PartitionModel {
+  epochs: ModelEpoch[] = [{ epoch: 1, state: "open", start: 0, end: -1, lossPossible: false }];
   logStart = 0;
 
-  get current(): Plain {
+  get current(): ModelEpoch {
     return (
       this.epochs.at(-1) ?? { epoch: 0, state: "open", start: 0, end: -1, lossPossible: false }
     );
   }
-  get target(): Plain {
+  get target(): ModelEpoch {
     return this.epochs.findLast(({ start }) => start >= 0) ?? this.current;
   }
   assign(): void {
@@ -53,19 +52,19 @@ class PlainPartition {
     if (!this.end(end, false)) return;
     this.epochs.push({ epoch: epoch + 1, state: "open", start: end, end: -1, lossPossible: false });
   }
-  kept(): Plain[] {
+  retained(): ModelEpoch[] {
     return this.epochs.filter(({ start, end }) => end < 0 || (end > start && end > this.logStart));
   }
 }
 
-function plainly({ epochs }: PartitionEpochs): Plain[] {
+function toModel({ epochs }: PartitionEpochs): ModelEpoch[] {
   return epochs.map(({ epoch, state, start, end, lossPossible }) => ({
     ...{ epoch, state, start, end, lossPossible },
   }));
 }
 
 const small = fc.integer({ min: 0, max: 30 });
-const act = fc.oneof(
+const action = fc.oneof(
   fc.record({ kind: fc.constant("restart" as const), node: fc.integer({ min: 1, max: 4 }) }),
   fc.record({
     kind: fc.constant("seal" as const),
@@ -78,22 +77,22 @@ const act = fc.oneof(
   fc.record({ kind: fc.constant("trim" as const), at: small }),
 );
 
-describe("cluster: epochs of a partition", () => {
-  test("they are what a plain list of them says (any history)", () => {
+describe("metadata: epochs of a partition", () => {
+  test("epochs match a reference model for any history", () => {
     fc.assert(
-      fc.property(fc.array(act, { maxLength: 40 }), (acts) => {
-        const trial = new Trial(replicated, 4);
-        const { image } = trial;
-        const topic = trial.create("t")?.id ?? noTopicId;
-        const slot = trial.slot("t");
-        const plain = new PlainPartition();
+      fc.property(fc.array(action, { maxLength: 40 }), (actions) => {
+        const fixture = new MetadataFixture(replicated, 4);
+        const { image } = fixture;
+        const topic = fixture.create("t")?.id ?? noTopicId;
+        const slot = fixture.slot("t");
+        const model = new PartitionModel();
         const partition = { topic, partition: partitionIndex(0) };
-        for (const each of acts) {
-          const { current, target } = plain;
+        for (const each of actions) {
+          const { current, target } = model;
           switch (each.kind) {
             case "restart":
-              if (image.leaderOf(slot) === each.node) plain.assign();
-              trial.start(each.node);
+              if (image.leaderOf(slot) === each.node) model.assign();
+              fixture.start(each.node);
               break;
             case "seal": {
               const by = leaderEpoch(current.epoch - (each.isOld ? 1 : 0));
@@ -106,31 +105,36 @@ describe("cluster: epochs of a partition", () => {
                 end: offset(each.at),
                 lossPossible,
               };
-              trial.run({ kind: "commit-seals", seals: [seal] });
-              plain.seal(of, by, each.at, lossPossible);
+              fixture.run({ kind: "commit-seals", seals: [seal] });
+              model.seal(of, by, each.at, lossPossible);
               break;
             }
             case "bump": {
               const incarnation = image.nodeOf(image.leaderOf(slot))?.incarnation ?? 0;
-              const life = incarnation - (each.isOld ? 1 : 0);
+              const leaderIncarnation = incarnation - (each.isOld ? 1 : 0);
               const epoch = leaderEpoch(current.epoch);
-              const bump = { ...partition, epoch, incarnation: life, end: offset(each.at) };
-              trial.run({ kind: "soft-bumps", bumps: [bump] });
-              if (!each.isOld) plain.bump(epoch, each.at);
+              const bump = {
+                ...partition,
+                epoch,
+                incarnation: leaderIncarnation,
+                end: offset(each.at),
+              };
+              fixture.run({ kind: "soft-bumps", bumps: [bump] });
+              if (!each.isOld) model.bump(epoch, each.at);
               break;
             }
             case "trim":
-              trial.run({
+              fixture.run({
                 kind: "trim",
                 trims: [{ ...partition, offset: offset(each.at), intoBatch: 0 }],
               });
-              plain.logStart = Math.max(plain.logStart, each.at);
+              model.logStart = Math.max(model.logStart, each.at);
           }
           const epochs = image.epochsOf(slot);
-          expect(plainly(epochs)).toEqual(plain.kept());
+          expect(toModel(epochs)).toEqual(model.retained());
           expect([epochs.current, epochs.logStart]).toEqual([
-            plain.current.epoch,
-            plain.logStart,
+            model.current.epoch,
+            model.logStart,
           ] as never);
           const { leader, leaderIncarnation } = epochs.epochs.at(-1) ?? {};
           expect(leaderIncarnation).toBe(image.nodeOf(nodeId(leader ?? 0))?.incarnation ?? -1);
@@ -139,45 +143,45 @@ describe("cluster: epochs of a partition", () => {
     );
   });
 
-  test("a new partition has a leader in its row, and the write quorum of its topic", () => {
-    const trial = new Trial(replicated, 5);
-    trial.create("t", 20);
+  test("a new partition's leader is in its copyset, and it has the topic's write quorum", () => {
+    const fixture = new MetadataFixture(replicated, 5);
+    fixture.create("t", 20);
     const leaders = new Map<number, number>();
-    const rows = new Set<string>();
+    const copysets = new Set<string>();
     for (let i = 0; i < 20; i += 1) {
-      const { placement, epochs } = trial.image.epochsOf(trial.slot("t", i));
+      const { placement, epochs } = fixture.image.epochsOf(fixture.slot("t", i));
       const [open] = epochs;
       const nodes = nodesetOf(placement.table);
       expect(open?.placement).toBe(placement);
       expect([nodes.length, placement.writeQuorum, open?.state]).toEqual([3, 2, "open"] as never);
       expect(nodes[0]).toBe(open?.leader as never);
       leaders.set(open?.leader ?? 0, (leaders.get(open?.leader ?? 0) ?? 0) + 1);
-      rows.add(nodes.join());
+      copysets.add(nodes.join());
     }
     expect([...leaders.values()]).toEqual([4, 4, 4, 4, 4]);
-    expect(rows.size).toBe(20);
+    expect(copysets.size).toBe(20);
   });
 
-  test("partitions of a striped topic begin in different rows, and compacted topics are not striped", () => {
-    const trial = new Trial(
+  test("striped partitions start in different copysets, and compacted topics are not striped", () => {
+    const fixture = new MetadataFixture(
       { ...replicated, "pyralog.copyset.strategy": "per_record_coordinator" },
       10,
     );
-    trial.create("t", 60);
+    fixture.create("t", 60);
     const salts = new Set<number>();
     for (let i = 0; i < 60; i += 1) {
-      const { placement, epochs } = trial.image.epochsOf(trial.slot("t", i));
+      const { placement, epochs } = fixture.image.epochsOf(fixture.slot("t", i));
       expect(nodesetOf(placement.table)).not.toContain(epochs[0]?.leader as never);
       salts.add(placement.salt);
     }
     expect(salts.size).toBe(6);
-    trial.create("c", 1, { "cleanup.policy": "compact" });
-    const { table } = trial.image.epochsOf(trial.slot("c")).placement;
+    fixture.create("c", 1, { "cleanup.policy": "compact" });
+    const { table } = fixture.image.epochsOf(fixture.slot("c")).placement;
     expect([table.strategy, table.members.length]).toEqual(["per_partition", 3]);
   });
 
-  test("a record has no more copies than there are bits for them", () => {
-    const trial = new Trial({}, 40);
+  test("the replication factor is limited to 31", () => {
+    const fixture = new MetadataFixture({}, 40);
     const create = { partitions: 1, configs: [], internal: false };
     const nodes = Array.from({ length: 32 }, (_, i) => i + 1);
     const topics = [
@@ -191,42 +195,47 @@ describe("cluster: epochs of a partition", () => {
         assignments: [{ partition: 0, nodes }],
       },
     ];
-    const outcome = trial.run({ kind: "create-topics", topics, validateOnly: false });
+    const outcome = fixture.run({ kind: "create-topics", topics, validateOnly: false });
     const codes = outcome.kind === "create-topics" ? outcome.topics.map(({ code }) => code) : [];
     const { INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT } = ErrorCode;
     expect(codes).toEqual([INVALID_REPLICATION_FACTOR, 0, INVALID_REPLICA_ASSIGNMENT]);
   });
 
-  test("placements that nobody names any more are forgotten, the others stay as they are", () => {
-    const trial = new Trial(replicated, 30);
-    const topic = trial.create("t", 2)?.id ?? noTopicId;
-    const kept = trial.image.epochsOf(trial.slot("t", 1));
-    let most = 0;
+  test("unreferenced placements are pruned without affecting the others", () => {
+    const fixture = new MetadataFixture(replicated, 30);
+    const topic = fixture.create("t", 2)?.id ?? noTopicId;
+    const retained = fixture.image.epochsOf(fixture.slot("t", 1));
+    let peak = 0;
     for (let i = 0; i < 3 * placementsKeptMin; i += 1) {
       const left = Array.from({ length: 30 }, (_, node) => node + 1);
       const nodes = [i % 30, Math.floor(i / 30) % 29, Math.floor(i / 870)].flatMap((at) =>
         left.splice(at, 1),
       );
-      const named = { topic, partition: partitionIndex(0) };
-      trial.run({ kind: "place", partitions: [{ ...named, nodes }] });
-      most = Math.max(most, trial.image.placementCount);
+      const partitionName = { topic, partition: partitionIndex(0) };
+      fixture.run({ kind: "reassign", partitions: [{ ...partitionName, nodes }] });
+      peak = Math.max(peak, fixture.image.placementCount);
     }
-    expect(most).toBeLessThanOrEqual(placementsKeptMin);
-    expect(trial.image.epochsOf(trial.slot("t", 1))).toEqual(kept);
+    expect(peak).toBeLessThanOrEqual(placementsKeptMin);
+    expect(fixture.image.epochsOf(fixture.slot("t", 1))).toEqual(retained);
   });
 
-  test("who owns an offset is known through restarts and bumps", () => {
-    const trial = new Trial(replicated, 3);
-    const topic = trial.create("t")?.id ?? noTopicId;
-    const slot = trial.slot("t");
-    const { image } = trial;
-    const named = { topic, partition: partitionIndex(0) };
+  test("the epoch of an offset is known across restarts and bumps", () => {
+    const fixture = new MetadataFixture(replicated, 3);
+    const topic = fixture.create("t")?.id ?? noTopicId;
+    const slot = fixture.slot("t");
+    const { image } = fixture;
+    const partitionName = { topic, partition: partitionIndex(0) };
     const incarnation = image.nodeOf(image.leaderOf(slot))?.incarnation ?? 0;
-    const bump = { ...named, epoch: leaderEpoch(1), incarnation, end: offset(10) };
-    trial.run({ kind: "soft-bumps", bumps: [bump, { ...bump, end: offset(11) }] });
-    trial.start(image.leaderOf(slot));
-    const seal = { ...named, target: leaderEpoch(2), epoch: leaderEpoch(3), end: offset(25) };
-    trial.run({ kind: "commit-seals", seals: [{ ...seal, lossPossible: false }] });
+    const bump = { ...partitionName, epoch: leaderEpoch(1), incarnation, end: offset(10) };
+    fixture.run({ kind: "soft-bumps", bumps: [bump, { ...bump, end: offset(11) }] });
+    fixture.start(image.leaderOf(slot));
+    const seal = {
+      ...partitionName,
+      target: leaderEpoch(2),
+      epoch: leaderEpoch(3),
+      end: offset(25),
+    };
+    fixture.run({ kind: "commit-seals", seals: [{ ...seal, lossPossible: false }] });
     const owners = [0, 9, 10, 24, 25, 99].map((at) => ownerOf(image.epochsOf(slot), at)?.epoch);
     expect(owners).toEqual([1, 1, 2, 2, 3, 3] as never);
   });

@@ -1,5 +1,5 @@
-// For tests only: an image with a metadata log in memory. Every command is planned, logged and
-// applied at once.
+// Test fixture: an image with an in-memory metadata log. Commands are planned and applied
+// synchronously.
 
 import type { OutcomeOf, PlannedCommand } from "../../base/commands.ts";
 import { nodeId, type Slot } from "../../base/ids.ts";
@@ -8,10 +8,10 @@ import type { Settings } from "../../base/settings.ts";
 import type { MetadataRecord } from "../../../proto/records/metadata.ts";
 import { ClusterImage, type MetadataChange, plan, snapshotRecords } from "./metadata.ts";
 
-export const trialSettings: Settings = {
+export const fixtureSettings: Settings = {
   nodeId: nodeId(1),
   clusterId: "AAAAAAAAAAAAAAAAAAAAAQ",
-  life: 1,
+  bootId: 1,
   segmentBytes: 64 * 1024 * 1024,
   version: "0.0.0-test",
   durability: "fsync",
@@ -22,25 +22,25 @@ export const trialSettings: Settings = {
   seed: [1, 2, 3, 4],
 };
 
-export class Trial {
+export class MetadataFixture {
   readonly settings: Settings;
   readonly image: ClusterImage;
   readonly log: MetadataRecord[] = [];
   readonly changes: MetadataChange[] = [];
   readonly #random: Random;
-  #starts = 0;
+  #bootCount = 0;
 
-  /** Nodes 1 to `nodes` have registered. */
+  /** Registers nodes 1 to `nodes`. */
   constructor(kafka: Readonly<Record<string, string>> = {}, nodes = 1) {
-    this.settings = { ...trialSettings, kafka: new Map(Object.entries(kafka)) };
+    this.settings = { ...fixtureSettings, kafka: new Map(Object.entries(kafka)) };
     this.image = new ClusterImage(this.settings);
     this.#random = new Random(this.settings.seed, 7);
     for (let node = 1; node <= nodes; node += 1) this.start(node);
   }
 
-  /** The node starts once more. */
-  start(node = 1, over: Partial<Extract<PlannedCommand, { kind: "register" }>> = {}): void {
-    this.#starts += 1;
+  /** Registers the node, as after a restart. */
+  start(node = 1, overrides: Partial<Extract<PlannedCommand, { kind: "register" }>> = {}): void {
+    this.#bootCount += 1;
     this.run({
       kind: "register",
       node: nodeId(node),
@@ -52,12 +52,12 @@ export class Trial {
       rack: null,
       isLossy: false,
       lostCache: false,
-      life: this.#starts,
+      bootId: this.#bootCount,
       diskId: `disk-${node}`,
-      starts: this.#starts,
-      ticket: 0,
+      bootCount: this.#bootCount,
+      logPosition: 0,
       clusterId: this.settings.clusterId,
-      ...over,
+      ...overrides,
     });
   }
 
@@ -71,13 +71,13 @@ export class Trial {
   }
 
   create(name: string, partitions = 1, configs: Readonly<Record<string, string | null>> = {}) {
-    const texts = Object.entries(configs).map(([key, value]) => ({ name: key, value }));
+    const values = Object.entries(configs).map(([key, value]) => ({ name: key, value }));
     const topic = {
       name,
       partitions,
       replicationFactor: -1,
       assignments: [],
-      configs: texts,
+      configs: values,
       internal: false,
     };
     const outcome = this.run({ kind: "create-topics", topics: [topic], validateOnly: false });
@@ -86,20 +86,20 @@ export class Trial {
 
   slot(name: string, partition = 0): Slot {
     const slot = this.image.topicByName(name)?.slotOf(partition);
-    if (slot === undefined) throw new Error(`there is no ${name}/${partition}`);
+    if (slot === undefined) throw new Error(`${name}/${partition} does not exist`);
     return slot;
   }
 }
 
-/** Everything that the image says, as records. */
-export function saidBy(image: ClusterImage): MetadataRecord[] {
+/** Returns the complete state of the image as snapshot records. */
+export function snapshotOf(image: ClusterImage): MetadataRecord[] {
   const records: MetadataRecord[] = [];
   snapshotRecords(image, (record) => records.push(record));
   return records;
 }
 
-/** An image built from records: a snapshot where they begin with one, then the log behind it. */
-export function built(settings: Settings, records: readonly MetadataRecord[]): ClusterImage {
+/** Builds an image from log records, which may start with a snapshot. */
+export function buildImage(settings: Settings, records: readonly MetadataRecord[]): ClusterImage {
   const image = new ClusterImage(settings);
   for (const record of records) image.apply(record, image.index + 1);
   return image;

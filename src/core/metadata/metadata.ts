@@ -12,7 +12,7 @@
 // per-partition arrays of other modules. They are local to one image and are never persisted.
 //
 // A placement describes which nodes store the replicas. Each partition has the placement of its
-// current epoch and a target placement, which the leader adopts with its next epoch. When nodes
+// current epoch and a desired placement, which the leader adopts with its next epoch. When nodes
 // join or leave, one record reassigns the leaders and copysets of all affected partitions.
 //
 // A leader never resumes an epoch after a restart. Registering a node moves every partition that it
@@ -34,27 +34,27 @@ export {
   ConfigResource,
   Configs,
   ConfigSource,
-  kafkaSettingNames,
-  kafkaSettingProblem,
-  type SourcedText,
+  brokerConfigNames,
+  validateStaticBrokerConfig,
+  type SourcedValue,
   specOf,
   specsOf,
   type TopicConfigs,
 } from "./configs/configs.ts";
 export { type Candidate, generateTable, type TableRequest } from "./placement/copyset_tables.ts";
 export {
-  type Applied,
+  type ApplyResult,
   ClusterImage,
   type MetadataChange,
   type Node,
   type OnChange,
 } from "./image/image.ts";
-export type { EpochEnd, EpochStart, PartitionPlace } from "./image/partition_table.ts";
+export type { EpochEnd, EpochStart, PartitionState } from "./image/partition_table.ts";
 export { plan } from "./plan/plan.ts";
-export { misled } from "./plan/plan_partitions.ts";
-export { featureLevelMax, stillNeeded } from "./plan/plan_nodes.ts";
+export { findLeaderTransfers } from "./plan/plan_partitions.ts";
+export { featureLevelMax, validateUnregister } from "./plan/plan_nodes.ts";
 export { snapshotRecords } from "./image/snapshot.ts";
 export { topicConfigByName, topicConfigs } from "./configs/topic_configs.ts";
-export { isInternalTopic, topicNameProblem } from "./image/topic_names.ts";
+export { isInternalTopic, validateTopicName } from "./image/topic_names.ts";
 export { Topic } from "./image/topics.ts";
 export type { Plan } from "./plan/plan_result.ts";

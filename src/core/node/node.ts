@@ -10,8 +10,8 @@ export {
   type ControlInput,
   controlLimits,
   ControlNode,
-  type KnownNode,
-  type Seat,
+  type PeerEndpoint,
+  type ControlOptions,
 } from "../controller/controller.ts";
 export { DataNode } from "./data.ts";
 export { type GatewayApis, gatewayApiKeys } from "../broker/apis.ts";

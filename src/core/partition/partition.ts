@@ -368,7 +368,7 @@ export class Partitions {
 
   readonly #canPropose = (proposal: Proposal): boolean => {
     if (proposal.kind === "repaired") return this.#registered.size === 0;
-    if (proposal.kind !== "gathered") return true;
+    if (proposal.kind !== "caught-up") return true;
     return this.isStored(proposal.slot) && this.#loader.pullSnapshot(proposal.slot, proposal.since);
   };
 
@@ -398,7 +398,7 @@ export class Partitions {
     const record = image.nodeOf(node);
     if (record === undefined) return this.#replicator?.nodeGone(node);
     if (this.#replicator !== null) return this.#replicator.nodeApplied(record, this.#host);
-    if (node !== settings.nodeId || record.life !== settings.life) return;
+    if (node !== settings.nodeId || record.bootId !== settings.bootId) return;
     const replicator = new Replicator(record, replicationLimits, []);
     this.#replicator = replicator;
     replicator.appended(this.#progress.written, this.#progress.durable, this.#host);

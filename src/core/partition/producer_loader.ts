@@ -214,7 +214,7 @@ export class ProducerLoader {
     }
     const { status, headers, nextOffset } = input.outcome;
     const isTrimmed = status === "out-of-range";
-    const next = isTrimmed ? this.#env.image.copiesStartOf(slot) : nextOffset;
+    const next = isTrimmed ? this.#env.image.firstBatchOffsetOf(slot) : nextOffset;
     this.#peers.send(served.from, {
       kind: "headers-told",
       slot,
@@ -247,7 +247,7 @@ export class ProducerLoader {
   }
 
   #progressOf({ slot, replicas, replayedTo }: Load, node: NodeId): Progress {
-    const next = offset(Math.max(this.#env.image.copiesStartOf(slot), replayedTo));
+    const next = offset(Math.max(this.#env.image.firstBatchOffsetOf(slot), replayedTo));
     const progress = replicas.get(node) ?? { next, isCertain: true, hasFailed: false };
     replicas.set(node, progress);
     return progress;

@@ -112,7 +112,7 @@ export class ReplicationHost implements ReplicationEffects {
       const partition = image.slotPartition(each.slot);
       if (each.kind === "commit-seal") seals.push({ ...each, topic, partition, epoch: each.by });
       else if (each.kind === "soft-bump") bumps.push({ ...each, topic, partition });
-      else if (each.kind === "gathered") reassigned.push({ ...each, topic, partition });
+      else if (each.kind === "caught-up") reassigned.push({ ...each, topic, partition });
       else resigns.push({ topic, partition, epoch: each.epoch });
     }
     if (seals.length > 0) yield { kind: "commit-seals", seals };

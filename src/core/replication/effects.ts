@@ -39,7 +39,7 @@ export type Proposal =
   | { readonly kind: "resign"; readonly slot: Slot; readonly epoch: LeaderEpoch }
   /** This node has pulled its batches for the reassignment that began at metadata index `since`. */
   | {
-      readonly kind: "gathered";
+      readonly kind: "caught-up";
       readonly node: NodeId;
       readonly incarnation: number;
       readonly slot: Slot;

@@ -7,7 +7,7 @@
 
 import type { CopyOutcome } from "../../base/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
-import { isAway, type NodeState } from "../../base/commands.ts";
+import { isOffline, type NodeState } from "../../base/commands.ts";
 import { hasMember, samePlacement } from "../../base/copyset.ts";
 import { epochRecord, type PartitionEpochs, unsealedEpoch } from "../../base/epochs.ts";
 import { type NodeId, type Slot, type Ticket } from "../../base/ids.ts";
@@ -132,7 +132,7 @@ export class Replicator {
     const { node, incarnation, isLimbo, state } = record;
     const before = this.incarnations.get(node);
     this.incarnations.set(node, incarnation);
-    if (isAway(state)) this.away.add(node);
+    if (isOffline(state)) this.away.add(node);
     else this.away.delete(node);
     this.repair.nodeKnown(node, true);
     if (node === this.node) {
@@ -338,7 +338,7 @@ export class Replicator {
       const { gathering, placement } = epochs;
       if (gathering === null || !samePlacement(current.placement, placement)) continue;
       const { since } = gathering;
-      effects.propose({ kind: "gathered", node, incarnation, slot, since });
+      effects.propose({ kind: "caught-up", node, incarnation, slot, since });
     }
   }
 

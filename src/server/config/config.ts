@@ -13,8 +13,8 @@ import {
 } from "../../base/address.ts";
 import {
   brokerConfigByName,
-  kafkaSettingNames,
-  kafkaSettingProblem,
+  brokerConfigNames,
+  validateStaticBrokerConfig,
   numberOf,
 } from "../../core/metadata/metadata.ts";
 import { configKeys, keyByPath, type Sections, sectionsOf } from "./config_keys.ts";
@@ -124,7 +124,7 @@ export function defaultWords(path: string): string | null {
 
 /** Path in the file -> Kafka's name. */
 export const kafkaPaths: ReadonlyMap<string, string> = new Map(
-  kafkaSettingNames.map((name) => [`kafka.${name.replaceAll(".", "_")}`, name]),
+  brokerConfigNames.map((name) => [`kafka.${name.replaceAll(".", "_")}`, name]),
 );
 
 function settablePaths(): readonly string[] {
@@ -208,7 +208,7 @@ class ConfigBuilder {
     const text = kafkaText(raw);
     if (text === null)
       throw new ConfigError(`${given} must be a string, a number or a list`, location);
-    const problem = kafkaSettingProblem(name, text);
+    const problem = validateStaticBrokerConfig(name, text);
     if (problem !== null) throw new ConfigError(`${given}: ${problem}`, location);
     const warning = configWarning(name, text);
     if (warning !== null) this.#warn(warning);

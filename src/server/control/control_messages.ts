@@ -38,7 +38,7 @@ export interface ControlStart {
 /** The data thread's part of the command that registers this node. */
 export type Registration = Omit<
   Extract<Command, { kind: "register" }>,
-  "kind" | "clusterId" | "life" | "peerHost" | "peerPort"
+  "kind" | "clusterId" | "bootId" | "peerHost" | "peerPort"
 >;
 
 export type ToControl =

@@ -117,7 +117,7 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#pulse = new EventLoopMonitor(start.beats);
     this.#ticker = new Pace(
       (now, intervalMs) => this.#tick(now, intervalMs),
-      () => this.#node.hasCompany || !this.#node.idle,
+      () => this.#node.hasPeers || !this.#node.isIdle,
     );
   }
 
@@ -189,7 +189,7 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#cluster = clusterId;
     const { settings } = this.#start;
     const { host: peerHost, port: peerPort } = this.#node.address;
-    const own = { life: settings.life, peerHost, peerPort, clusterId };
+    const own = { bootId: settings.bootId, peerHost, peerPort, clusterId };
     const command = { kind: "register", ...this.#registrationFields, ...own } as const;
     this.#node.step({ kind: "propose", request: registerRequest, command }, this);
   }
@@ -230,7 +230,7 @@ class ControlServer implements ControlEffects, PeerSink {
   #finishReplay(): void {
     this.#replayDone = true;
     this.#step({ kind: "start" });
-    this.know([]);
+    this.setPeers([]);
     this.#ticker.start();
   }
 
@@ -252,7 +252,7 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#periodicGc.beat();
     if (this.#cluster === null && this.#peers !== null) {
       const nodes = this.#peers.answering(this.#start.peers?.servers ?? []);
-      if (nodes !== null) this.#step({ kind: "listed", nodes });
+      if (nodes !== null) this.#step({ kind: "servers-discovered", nodes });
     }
     this.#step({ kind: "tick", now: Math.floor(now), wall: Date.now() });
     this.#reportControllerState();
@@ -317,7 +317,7 @@ class ControlServer implements ControlEffects, PeerSink {
   /** Continues after a corrupt journal record. The later records show what is missing. */
   #replayAfter(at: number): void {
     this.log("error", "journal-corrupt", { record: at });
-    this.#node.step({ kind: "replay-damaged", offset: at }, this);
+    this.#node.step({ kind: "replay-corrupt", offset: at }, this);
     this.#replayFrom({ stream: this.#stream, end: this.#end }, at + 1);
   }
 
@@ -330,7 +330,7 @@ class ControlServer implements ControlEffects, PeerSink {
   /** Completes a shutdown once every append is durable. */
   #maybeFinishStop(): void {
     if (!this.#stopping || this.#durable < this.#tail) return;
-    if (!this.#node.idle && performance.now() < this.#stopBy) return;
+    if (!this.#node.isIdle && performance.now() < this.#stopBy) return;
     this.#stopping = false;
     this.#ticker.stop();
     this.#store.detach();
@@ -353,16 +353,16 @@ class ControlServer implements ControlEffects, PeerSink {
 
   outcome(request: number, outcome: Outcome): void {
     if (request !== registerRequest) return post({ kind: "outcome", request, outcome });
-    if (outcome.kind === "register" && outcome.verdict.code === 0) {
+    if (outcome.kind === "register" && outcome.result.code === 0) {
       this.#registration = "done";
       return post({ kind: "ready" });
     }
     // There is no controller at the moment. The next step retries.
-    if (outcome.kind === "refused") {
+    if (outcome.kind === "rejected") {
       this.#registration = "none";
-      return this.#logNotRegistered(outcome.verdict.message ?? "");
+      return this.#logNotRegistered(outcome.result.message ?? "");
     }
-    const verdict = outcome.kind === "register" ? outcome.verdict.message : null;
+    const verdict = outcome.kind === "register" ? outcome.result.message : null;
     const message = `this node could not be registered: ${verdict ?? outcome.kind}`;
     post({ kind: "rejected", message });
   }
@@ -389,7 +389,7 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#peers?.send(to, [message]);
   }
 
-  know(nodes: readonly PeerAddress[]): void {
+  setPeers(nodes: readonly PeerAddress[]): void {
     const bootstrap = this.#start.peers?.servers.map((each) => ({ ...each, node: null })) ?? [];
     // Deferred, because closing a connection is an input and steps must not nest.
     queueMicrotask(() => this.#peers?.know([...nodes, ...bootstrap]));

@@ -1,5 +1,5 @@
-// Java kafka-clients behind the line protocol of line_driver.ts. Arguments: bootstrap address, rack of
-// its consumers.
+// Drives the Java kafka-clients through the line protocol of line_driver.ts. Arguments: the
+// bootstrap address and the consumers' client.rack.
 
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
@@ -67,7 +67,7 @@ public final class ClientDriver {
         Map<String, Object> settings = new HashMap<>();
         settings.put("bootstrap.servers", address);
         settings.put("acks", acks);
-        // The idempotent producer is the default and asks for acks=all.
+        // Idempotence is on by default and requires acks=all.
         settings.put("enable.idempotence", acks.equals("-1"));
         settings.put("compression.type", codec);
         settings.put("linger.ms", 200);

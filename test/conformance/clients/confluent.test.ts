@@ -7,7 +7,7 @@ import { confluentPackage } from "../../harness/tools/confluent.ts";
 import { lineSession } from "./line_driver.ts";
 import { roundTrips, type PartitionRecord } from "./scenario.ts";
 
-/** The driver as JavaScript, for a Node that takes no TypeScript; keyed by its source. */
+/** Transpiles the driver for Node versions without TypeScript support. Cached by source hash. */
 async function driverScript(): Promise<string> {
   const source = await Bun.file(join(import.meta.dir, "confluent_driver.ts")).text();
   return cached(`confluent-driver-${Bun.hash(source).toString(36)}.mjs`, (scratch) => {
@@ -21,7 +21,7 @@ function emptyIsNull(bytes: Uint8Array | null): Uint8Array | null {
   return bytes?.length === 0 ? null : bytes;
 }
 
-/** The add-on hands over no empty buffers and no headers without a value. */
+/** The add-on returns empty keys and values as null, and null header values as empty. */
 function shape(record: PartitionRecord): PartitionRecord {
   return {
     ...record,

@@ -1,5 +1,6 @@
-// @confluentinc/kafka-javascript (librdkafka) behind the line protocol of line_driver.ts. It runs
-// under Node, which the native add-on is built for. Arguments: package folder, bootstrap address.
+// Drives @confluentinc/kafka-javascript (librdkafka) through the line protocol of line_driver.ts.
+// Runs under Node, which the native add-on requires. Arguments: package directory, bootstrap
+// address.
 
 import { createRequire } from "node:module";
 import { join } from "node:path";
@@ -60,7 +61,7 @@ const load = createRequire(join(home, "package.json"));
 // proof: the package of the pinned version exports both classes in this shape
 const { Producer, KafkaConsumer } = load("@confluentinc/kafka-javascript") as Package;
 
-/** A call of the package with a callback at its end, as a promise. */
+/** Promisifies a callback-style call. */
 function done<T>(call: (callback: (error: Error | null, value: T) => void) => void): Promise<T> {
   return new Promise((resolve, reject) =>
     call((error, value) => (error ? reject(error) : resolve(value))),
@@ -121,18 +122,18 @@ async function produce(
 }
 
 async function consume(topic: string, group: string, count: number): Promise<string[]> {
-  const alone = group === "-";
+  const isStandalone = group === "-";
   const consumer = new KafkaConsumer(
     {
       "bootstrap.servers": address,
-      // The client asks for a name even where no group is joined.
-      "group.id": alone ? "unused" : group,
+      // The client requires a group ID even with manual assignment.
+      "group.id": isStandalone ? "unused" : group,
       "enable.auto.commit": false,
     },
     { "auto.offset.reset": "earliest" },
   );
   await done((callback) => consumer.connect({ timeout: 30_000 }, callback));
-  if (alone) {
+  if (isStandalone) {
     const found = await done<{
       topics: readonly { name: string; partitions: readonly { id: number }[] }[];
     }>((callback) => consumer.getMetadata({ topic, timeout: 30_000 }, callback));
@@ -145,15 +146,15 @@ async function consume(topic: string, group: string, count: number): Promise<str
   const lines: string[] = [];
   const next = new Map<number, number>();
   while (lines.length < count) {
-    const wanted = count - lines.length;
+    const remaining = count - lines.length;
     for (const message of await done<readonly Message[]>((call) =>
-      consumer.consume(wanted, call),
+      consumer.consume(remaining, call),
     )) {
       next.set(message.partition, message.offset + 1);
       lines.push(toLine(message));
     }
   }
-  if (!alone) {
+  if (!isStandalone) {
     const offsets = [...next].map(([partition, offset]) => ({ topic, partition, offset }));
     consumer.commitSync(offsets);
   }
@@ -179,7 +180,7 @@ async function nextLine(): Promise<string | undefined> {
 for (let line = await nextLine(); line !== undefined; line = await nextLine()) {
   const [command, topic = "", ...rest] = line.split(" ");
   try {
-    let answer: string[] = [];
+    let output: string[] = [];
     if (command === "produce") {
       const [codec = "none", acks, count] = rest;
       const lines: string[] = [];
@@ -187,14 +188,14 @@ for (let line = await nextLine(); line !== undefined; line = await nextLine()) {
       await produce(topic, codec, Number(acks), lines);
     } else if (command === "consume") {
       const [group = "-", count] = rest;
-      answer = await consume(topic, group, Number(count));
+      output = await consume(topic, group, Number(count));
     } else {
       throw new Error(`unknown command ${line}`);
     }
-    process.stdout.write([...answer, "ok"].map((each) => `${each}\n`).join(""));
+    process.stdout.write([...output, "ok"].map((each) => `${each}\n`).join(""));
   } catch (error) {
-    const words = error instanceof Error ? error.message : String(error);
-    process.stdout.write(`error ${words.replaceAll("\n", " ")}\n`);
+    const message = error instanceof Error ? error.message : String(error);
+    process.stdout.write(`error ${message.replaceAll("\n", " ")}\n`);
   }
 }
 process.exit(0);

@@ -1,5 +1,5 @@
-// Java kafka-clients of the Kafka release that the wire promises: the reference client. It can say
-// everything, so nothing is cut down; its producer is idempotent at acks=all.
+// The Java kafka-clients of Kafka 4.4, the reference client. It supports every record shape, and
+// its producer is idempotent with acks=all.
 
 import { javaSession } from "./java_driver.ts";
 import { roundTrips } from "./scenario.ts";

@@ -1,4 +1,4 @@
-// Java kafka-clients of the Kafka release that the wire promises, as a child process.
+// Runs the Java kafka-clients as a child process.
 
 import { join } from "node:path";
 import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
@@ -6,7 +6,7 @@ import { cached, needJava, needTool, run } from "../../harness/tools/tools.ts";
 import { lineSession } from "./line_driver.ts";
 import type { Session } from "./scenario.ts";
 
-/** Folder of the compiled driver, keyed by its source. */
+/** Compiles the driver and returns its directory. Cached by source hash. */
 async function driverClasses(libs: string): Promise<string> {
   const source = join(import.meta.dir, "ClientDriver.java");
   const key = Bun.hash(await Bun.file(source).bytes()).toString(36);
@@ -17,7 +17,7 @@ async function driverClasses(libs: string): Promise<string> {
   });
 }
 
-/** `rack`: where its consumers say that they stand. */
+/** `rack` is the consumers' client.rack. */
 export async function javaSession(address: string, rack = ""): Promise<Session> {
   const libs = kafkaLibs();
   const quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error";

@@ -1,5 +1,4 @@
-// kafka-ts: the newest versions of every API; its producer always asks for a producer id and does
-// not compress; its consumer also works without a group.
+// kafka-ts uses the latest API versions. Its producer is always idempotent and does not compress.
 
 import { createKafkaClient, setLogger } from "kafka-ts";
 import type { Header } from "../../harness/kafka/batch.ts";
@@ -66,7 +65,7 @@ async function consume(
     },
   });
   await complete;
-  // The offsets of the last batch are committed behind onBatch; closing waits for that.
+  // The last offsets are committed after onBatch returns; close() waits for that.
   await consumer.close();
   return found;
 }

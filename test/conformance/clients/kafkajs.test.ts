@@ -1,5 +1,5 @@
-// kafkajs: the floor of the JavaScript world, non-flexible versions only, no consuming without a
-// classic group. It brings gzip; the other codecs are handed to it.
+// kafkajs uses only old, non-flexible API versions and consumes only in a classic group. It has
+// gzip built in; the other codecs are registered here.
 
 import { Buffer } from "node:buffer";
 import { zstdCompressSync, zstdDecompressSync } from "node:zlib";
@@ -44,7 +44,7 @@ addCodec("snappy", snappyCompress, snappyDecompress);
 addCodec("lz4", lz4Compress, lz4Decompress);
 addCodec("zstd", zstdCompressSync, zstdDecompressSync);
 
-/** kafkajs keeps headers in an object: repeats of a name lie together, in order. */
+/** kafkajs stores headers in an object, so values with the same name are grouped, in order. */
 function headersOut(headers: readonly Header[]): IHeaders {
   const all: Record<string, Buffer[]> = {};
   for (const [key, value] of headers) (all[key] ??= []).push(Buffer.from(value ?? ""));

@@ -1,4 +1,4 @@
-// kcat of Debian, on a librdkafka that still asks for exact old versions.
+// Debian's kcat, whose librdkafka requires specific old API versions.
 
 import { kcatFamily } from "./kcat_driver.ts";
 import { roundTrips } from "./scenario.ts";

@@ -1,11 +1,11 @@
-// kcat in the terms of the scenario set. It writes text, one header list per invocation and no
-// timestamps, so a partition's records go out in one invocation each.
+// Adapts kcat to the client scenarios. kcat produces only text, with one header list per invocation
+// and no timestamps, so it is invoked once per partition.
 
 import type { Codec, Header } from "../../harness/kafka/batch.ts";
 import { kcat } from "../../harness/tools/kcat.ts";
 import type { ConsumedRecord, Family, PartitionRecord, ProduceOptions } from "./scenario.ts";
 
-/** Unit separator: in no key and no value. */
+/** The ASCII unit separator, which no key or value contains. */
 const keyDelimiter = "\x1f";
 
 function headersOf(partition: number): Header[] {
@@ -21,7 +21,7 @@ function asString(bytes: Uint8Array | null): string {
   return bytes === null ? "" : Buffer.from(bytes).toString("utf8");
 }
 
-/** Text of one line; anything else becomes a word about its size. */
+/** Replaces anything other than single-line text with a placeholder. */
 function asText(bytes: Uint8Array | null): Uint8Array | null {
   if (bytes === null) return null;
   return /^[^\0-\x1f\ufffd]+$/.test(asString(bytes)) ? bytes : Buffer.from(`bytes ${bytes.length}`);
@@ -36,7 +36,7 @@ export function kcatShape(record: PartitionRecord): PartitionRecord {
   };
 }
 
-/** Writes the records as kcat can, and returns them as they must come back. */
+/** Produces the records within kcat's limits and returns what a consumer should read. */
 export async function kcatProduce(
   address: string,
   topic: string,
@@ -75,7 +75,7 @@ export async function kcatProduce(
 
 const format = "%p %o %T %K %S %k%s%h\\n";
 
-/** Output of `format`; keys and values are told by their sizes, not by delimiters. */
+/** Parses `format`. Keys and values are delimited by their sizes. */
 function parse(output: Buffer): ConsumedRecord[] {
   const found: ConsumedRecord[] = [];
   for (let start = 0; start < output.length; ) {

@@ -1,9 +1,9 @@
-// A client that lives in another runtime, as a child process that takes commands and records as
-// lines on stdin and answers on stdout. Bytes cross as base64, "-" is null.
+// Drives a client in another runtime as a child process, with line-based commands on stdin and
+// responses on stdout. Bytes are base64, and "-" is null.
 //
-//   produce TOPIC CODEC ACKS COUNT    then COUNT record lines; answer: ok
-//   consume TOPIC GROUP COUNT         GROUP "-" = without one; answer: record lines, then ok
-//   error WORDS                       instead of ok
+//   produce TOPIC CODEC ACKS COUNT    followed by COUNT record lines; response: ok
+//   consume TOPIC GROUP COUNT         GROUP "-" means no group; response: record lines, then ok
+//   error MESSAGE                     replaces ok on failure
 //
 // Record line, tab separated: partition, offset, timestamp, key, value, headers. Headers are
 // NAME:VALUE, comma separated, both in base64.
@@ -11,21 +11,21 @@
 import type { Header } from "../../harness/kafka/batch.ts";
 import type { ConsumedRecord, PartitionRecord, Session } from "./scenario.ts";
 
-const answerMsMax = 100_000;
+const responseTimeoutMs = 100_000;
 
-function encoded(bytes: Uint8Array | null): string {
+function encode(bytes: Uint8Array | null): string {
   return bytes === null ? "-" : Buffer.from(bytes).toString("base64");
 }
 
-function decoded(text: string): Uint8Array | null {
+function decode(text: string): Uint8Array | null {
   return text === "-" ? null : Buffer.from(text, "base64");
 }
 
 function toLine(record: PartitionRecord): string {
   const headers = (record.headers ?? []).map(
-    ([key, value]) => `${encoded(Buffer.from(key))}:${encoded(value)}`,
+    ([key, value]) => `${encode(Buffer.from(key))}:${encode(value)}`,
   );
-  const bytes = [encoded(record.key), encoded(record.value), headers.join(",")];
+  const bytes = [encode(record.key), encode(record.value), headers.join(",")];
   return [record.partition, 0, record.timestamp, ...bytes].join("\t");
 }
 
@@ -35,19 +35,19 @@ function fromLine(line: string): ConsumedRecord {
     partition: Number(partition),
     offset: Number(offset),
     timestamp: Number(timestamp),
-    key: decoded(key),
-    value: decoded(value),
+    key: decode(key),
+    value: decode(value),
     headers: headers
       .split(",")
       .filter((each) => each !== "")
       .map((each): Header => {
         const [name = "", content = "-"] = each.split(":");
-        return [Buffer.from(name, "base64").toString("utf8"), decoded(content)];
+        return [Buffer.from(name, "base64").toString("utf8"), decode(content)];
       }),
   };
 }
 
-/** `command` speaks the lines above. Its stderr goes to ours. */
+/** Starts `command`, which must implement the protocol above. Its stderr is inherited. */
 export function lineSession(
   command: readonly string[],
   env: Readonly<Record<string, string>> = {},
@@ -63,14 +63,14 @@ export function lineSession(
   const lines = linesOf(child.stdout);
 
   /** Sends a command and collects the lines before "ok". */
-  const ask = async (text: string): Promise<string[]> => {
+  const send = async (text: string): Promise<string[]> => {
     await child.stdin.write(text);
     await child.stdin.flush();
-    const timer = setTimeout(killAtExit, answerMsMax);
+    const timer = setTimeout(killAtExit, responseTimeoutMs);
     try {
       for (const found: string[] = []; ; ) {
         const { value: line, done } = await lines.next();
-        if (done) throw new Error(`${command[0]} ended or took more than ${answerMsMax} ms`);
+        if (done) throw new Error(`${command[0]} ended or took more than ${responseTimeoutMs} ms`);
         if (line === "ok") return found;
         if (line.startsWith("error ")) throw new Error(line);
         found.push(line);
@@ -83,10 +83,10 @@ export function lineSession(
   return {
     async produce(topic, records, { codec, acks }) {
       const head = `produce ${topic} ${codec} ${acks} ${records.length}\n`;
-      await ask(head + records.map((record) => `${toLine(record)}\n`).join(""));
+      await send(head + records.map((record) => `${toLine(record)}\n`).join(""));
     },
     async consume(topic, { group, count }) {
-      return (await ask(`consume ${topic} ${group ?? "-"} ${count}\n`)).map(fromLine);
+      return (await send(`consume ${topic} ${group ?? "-"} ${count}\n`)).map(fromLine);
     },
     async close() {
       await child.stdin.end();

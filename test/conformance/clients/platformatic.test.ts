@@ -1,4 +1,4 @@
-// @platformatic/kafka: a young client with high versions and all codecs built in.
+// @platformatic/kafka uses recent API versions and has all codecs built in.
 
 import { Consumer, Producer } from "@platformatic/kafka";
 import type { Header } from "../../harness/kafka/batch.ts";
@@ -10,7 +10,7 @@ import {
   type PartitionRecord,
 } from "./scenario.ts";
 
-/** A map, but by buffer and not by content: repeats of a name stay. A value cannot be null. */
+/** The map is keyed by Buffer identity, so duplicate names survive. Values cannot be null. */
 function headersOut(headers: readonly Header[]): Map<Buffer, Buffer> {
   return new Map(headers.map(([key, value]) => [Buffer.from(key), Buffer.from(value ?? "")]));
 }

@@ -1,5 +1,5 @@
-// One scenario set for every client family: what it writes must lie in the log as it said, and what
-// it reads must be what was written: content, order, headers, timestamps, tombstones, once each.
+// Scenarios that run against every client. Each record must be stored and consumed exactly once, in
+// order, with its content, headers and timestamp.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import {
@@ -33,9 +33,9 @@ export interface ProduceOptions {
 }
 
 export interface ConsumeOptions {
-  /** Null = without a group, from the start. With one, from where it committed. */
+  /** Null consumes from the beginning without a group. A group resumes from its offsets. */
   readonly group: string | null;
-  /** Resolves once so many records came. */
+  /** The number of records to wait for. */
   readonly count: number;
 }
 
@@ -50,25 +50,25 @@ export interface Session {
   close(): Promise<void>;
 }
 
-/** What a client can say at all; the records of a scenario are cut down to it. */
+/** The capabilities of a client. Scenario records are reduced to what it supports. */
 export interface Family {
   readonly name: string;
-  /** Codecs that its producer has. */
+  /** The codecs that its producer supports. */
   readonly codecs: readonly Codec[];
   readonly acks: readonly Acks[];
   readonly withoutGroup: boolean;
   /** The producer lets the caller set a record's timestamp. */
   readonly timestamps: boolean;
-  /** The expected form of a record; identity for a client that can say everything. */
+  /** Reduces a record to what the client can represent. */
   shape(record: PartitionRecord): PartitionRecord;
   open(address: string): Promise<Session>;
 }
 
 const partitions = 3;
 const allCodecs: readonly Codec[] = ["none", "gzip", "snappy", "lz4", "zstd"];
-const testMsMax = 120_000;
+const testTimeoutMs = 120_000;
 
-/** Not a multiple of anything, in the past, so that a broker's own clock never fits by chance. */
+/** In the past and not round, so that it cannot match a broker's timestamp by chance. */
 const firstTimestamp = 1_700_000_000_123;
 
 function headersOf(index: number): readonly Header[] {
@@ -124,12 +124,12 @@ function keyOf(index: number): Uint8Array | null {
   }
 }
 
-/** Records of every shape, dealt to the partitions in turn. */
+/** Records of every shape, assigned to partitions round-robin. */
 export function scenarioRecords(count: number, run: string): PartitionRecord[] {
   return Array.from({ length: count }, (_, index) => ({
     partition: index % partitions,
     key: keyOf(index),
-    // A record without key and value says nothing that could be compared.
+    // A record with neither key nor value could not be identified.
     value: keyOf(index) === null ? Buffer.from(`${run} keyless ${index}`) : valueOf(index, run),
     headers: headersOf(index),
     timestamp: firstTimestamp + index * 1009,
@@ -140,8 +140,8 @@ function hex(bytes: Uint8Array | null): string | null {
   return bytes === null ? null : Buffer.from(bytes).toString("hex");
 }
 
-/** A record in a form that a failed comparison prints readably. */
-function shown(record: PartitionRecord, timestamps: boolean): unknown {
+/** Formats a record for readable assertion failures. */
+function format(record: PartitionRecord, timestamps: boolean): unknown {
   return {
     key: hex(record.key),
     value: hex(record.value),
@@ -152,39 +152,41 @@ function shown(record: PartitionRecord, timestamps: boolean): unknown {
 
 /** Same records, in order within each partition, at consecutive offsets from `start` on. */
 export function expectSame(
-  got: readonly ConsumedRecord[],
-  wanted: readonly PartitionRecord[],
+  actual: readonly ConsumedRecord[],
+  expected: readonly PartitionRecord[],
   options: { timestamps: boolean; start?: (partition: number) => number },
 ): void {
   for (let partition = 0; partition < partitions; partition += 1) {
-    const have = got.filter((record) => record.partition === partition);
-    const want = wanted.filter((record) => record.partition === partition);
+    const actualRecords = actual.filter((record) => record.partition === partition);
+    const expectedRecords = expected.filter((record) => record.partition === partition);
     const start = options.start?.(partition) ?? 0;
-    expect(have.map((record) => record.offset)).toEqual(want.map((_, index) => start + index));
-    expect(have.map((record) => shown(record, options.timestamps))).toEqual(
-      want.map((record) => shown(record, options.timestamps)),
+    expect(actualRecords.map((record) => record.offset)).toEqual(
+      expectedRecords.map((_, index) => start + index),
+    );
+    expect(actualRecords.map((record) => format(record, options.timestamps))).toEqual(
+      expectedRecords.map((record) => format(record, options.timestamps)),
     );
   }
-  expect(got).toHaveLength(wanted.length);
+  expect(actual).toHaveLength(expected.length);
 }
 
-/** What only the log itself can tell. */
-class Log {
+/** Inspects the log through the test client, independently of the client under test. */
+class LogInspector {
   readonly #connection: Connection;
 
   constructor(connection: Connection) {
     this.#connection = connection;
   }
 
-  static async open(address: string): Promise<Log> {
-    return new Log(await Connection.open(address));
+  static async open(address: string): Promise<LogInspector> {
+    return new LogInspector(await Connection.open(address));
   }
 
   close(): void {
     this.#connection.close();
   }
 
-  /** A new topic whose partitions all take requests. */
+  /** Creates a topic and waits until every partition serves requests. */
   async topic(name: string): Promise<string> {
     const { error, message } = await createTopic(this.#connection, name, { partitions });
     if (error !== 0) throw new Error(`CreateTopics ${name}: error ${error} ${message}`);
@@ -200,7 +202,7 @@ class Log {
     return name;
   }
 
-  /** Kafka makes the offsets topic at the first look-up and loads it behind the answer. */
+  /** Kafka creates the offsets topic on the first lookup and loads it asynchronously. */
   async coordinator(group: string): Promise<void> {
     await until(`${group} has a coordinator`, async () => {
       if ((await findCoordinator(this.#connection, group)) !== 0) return false;
@@ -237,7 +239,7 @@ class Log {
   }
 }
 
-/** A client keeps a batch as it is where compression would not make it smaller. */
+/** A client may send a batch uncompressed if compression would not shrink it. */
 function expectCodec(found: ReadonlySet<Codec>, codec: Codec): void {
   expect([...found]).toContain(codec);
   expect([...found].filter((each) => each !== codec && each !== "none")).toEqual([]);
@@ -248,15 +250,15 @@ const recordsPerRun = 120;
 /** Registers the tests of one family. The server starts once for all of them. */
 export function roundTrips(family: Family): void {
   let server: Server;
-  let log: Log;
+  let log: LogInspector;
   let session: Session;
-  const named = (what: string): string => `${family.name.replaceAll(/[^a-z0-9]+/g, "-")}-${what}`;
-  const wanted = (run: string, count = recordsPerRun): PartitionRecord[] =>
+  const nameFor = (what: string): string => `${family.name.replaceAll(/[^a-z0-9]+/g, "-")}-${what}`;
+  const expected = (run: string, count = recordsPerRun): PartitionRecord[] =>
     scenarioRecords(count, run).map((record) => family.shape(record));
 
   beforeAll(async () => {
     server = await Server.start({ kafka: { "group.initial.rebalance.delay.ms": 0 } });
-    log = await Log.open(server.address);
+    log = await LogInspector.open(server.address);
     session = await family.open(server.address);
   }, 600_000);
 
@@ -265,9 +267,9 @@ export function roundTrips(family: Family): void {
     log?.close();
     await server?.stop();
     await server?.dispose();
-  }, testMsMax);
+  }, testTimeoutMs);
 
-  /** Any way of reading that the family has. */
+  /** Consumes without a group if the client can. */
   const read = async (topic: string, count: number): Promise<ConsumedRecord[]> => {
     const group = family.withoutGroup ? null : `${topic}-readers`;
     if (group !== null) await log.coordinator(group);
@@ -278,14 +280,14 @@ export function roundTrips(family: Family): void {
     test(
       `${family.name}: produces and consumes every shape of record (${codec})`,
       async () => {
-        const topic = await log.topic(named(`codec-${codec}`));
-        const records = wanted(codec);
+        const topic = await log.topic(nameFor(`codec-${codec}`));
+        const records = expected(codec);
         await session.produce(topic, records, { codec, acks: -1 });
         expect(await log.count(topic)).toBe(records.length);
         expectCodec(await log.codecs(topic), codec);
         expectSame(await read(topic, records.length), records, family);
       },
-      testMsMax,
+      testTimeoutMs,
     );
   }
 
@@ -293,17 +295,17 @@ export function roundTrips(family: Family): void {
     test(
       `${family.name}: produces with acks=${acks}`,
       async () => {
-        const topic = await log.topic(named(`acks-${acks}`));
-        const records = wanted(`acks ${acks}`);
+        const topic = await log.topic(nameFor(`acks-${acks}`));
+        const records = expected(`acks ${acks}`);
         await session.produce(topic, records, { codec: "none", acks });
-        // Without an answer the client cannot know when the records are in.
+        // With acks=0, the client does not know when the records are stored.
         await until("every record is in the log", async () => {
           return (await log.count(topic)) >= records.length;
         });
         expectSame(await read(topic, records.length), records, family);
         expect(await log.count(topic)).toBe(records.length);
       },
-      testMsMax,
+      testTimeoutMs,
     );
   }
 
@@ -311,7 +313,7 @@ export function roundTrips(family: Family): void {
     test(
       `${family.name}: consumes what librdkafka compressed (${codec})`,
       async () => {
-        const topic = await log.topic(named(`foreign-${codec}`));
+        const topic = await log.topic(nameFor(`foreign-${codec}`));
         const records = await kcatProduce(server.address, topic, scenarioRecords(60, codec), {
           codec,
           acks: -1,
@@ -320,26 +322,26 @@ export function roundTrips(family: Family): void {
         const visible = records.map((record) => family.shape(record));
         expectSame(await read(topic, records.length), visible, { timestamps: false });
       },
-      testMsMax,
+      testTimeoutMs,
     );
   }
 
   test(
-    `${family.name}: a group goes on where it committed`,
+    `${family.name}: a group resumes from its committed offsets`,
     async () => {
-      const topic = await log.topic(named("group"));
-      const group = named("members");
+      const topic = await log.topic(nameFor("group"));
+      const group = nameFor("members");
       await log.coordinator(group);
-      const first = wanted("first");
+      const first = expected("first");
       await session.produce(topic, first, { codec: "none", acks: -1 });
       expectSame(await session.consume(topic, { group, count: first.length }), first, family);
-      const second = wanted("second", recordsPerRun / 2);
+      const second = expected("second", recordsPerRun / 2);
       await session.produce(topic, second, { codec: "none", acks: -1 });
       expectSame(await session.consume(topic, { group, count: second.length }), second, {
         ...family,
         start: (partition) => first.filter((record) => record.partition === partition).length,
       });
     },
-    testMsMax,
+    testTimeoutMs,
   );
 }

@@ -1,5 +1,5 @@
-// librdkafka's suite, class A (produce, fetch, topic administration) in its quick form, and the
-// rules of the lists that steer it.
+// Runs class A of librdkafka's test suite (produce, fetch, topic administration) in quick mode, and
+// checks the allow-list.
 
 import { beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
@@ -17,17 +17,17 @@ import {
 const suiteMsMax = 1_200_000;
 const allowed = loadAllowList();
 const entries = loadEntries();
-const due = entries.filter(
+const required = entries.filter(
   (entry) => entry.class === "A" && entry.quick && (testsKafka || allowed.has(entry.name)),
 );
 let outcomes: readonly Outcome[] = [];
 
 beforeAll(async () => {
-  if (due.length === 0) return;
-  outcomes = await runEntries(due, { quick: true, logFolder: join(cacheDir, "logs") });
+  if (required.length === 0) return;
+  outcomes = await runEntries(required, { quick: true, logFolder: join(cacheDir, "logs") });
 }, suiteMsMax);
 
-for (const entry of due) {
+for (const entry of required) {
   test(`librdkafka: ${entry.name}`, () => {
     expect(outcomes.find((outcome) => outcome.entry === entry)?.state).toBe("PASSED");
   });
@@ -53,6 +53,6 @@ test("librdkafka: only the state in the report counts", () => {
   expect(states).toEqual(["PASSED", "FAILED", "SKIPPED", "MISSING"]);
 });
 
-test("librdkafka: comments in the allow-list are no entries", () => {
+test("librdkafka: comments in the allow-list are ignored", () => {
   expect([...loadAllowList("# all\n0001_a # first\n\n0002_b\n")]).toEqual(["0001_a", "0002_b"]);
 });

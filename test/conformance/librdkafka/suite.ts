@@ -1,6 +1,5 @@
-// librdkafka's own test suite as a judge: which entries, how the runner is called, and what its
-// report says. Exit code 0 of the runner proves nothing (a skipped or unknown entry exits 0 too),
-// so only the state that the report gives to each entry counts.
+// Runs librdkafka's own test suite and parses its report. The runner also exits with 0 for skipped
+// and unknown tests, so only the per-test state in the report counts.
 
 import {
   closeSync,
@@ -26,7 +25,7 @@ export interface Entry {
   readonly name: string;
   readonly class: EntryClass;
   readonly mode: Mode;
-  /** -Q leaves the entry as it is. */
+  /** The test still runs in full under -Q. */
   readonly quick: boolean;
   /** Duration against Apache Kafka without -Q. */
   readonly seconds: number;
@@ -38,13 +37,13 @@ export interface Outcome {
   readonly entry: Entry;
   readonly state: State;
   readonly seconds: number;
-  readonly tries: number;
+  readonly attempts: number;
 }
 
 const modes: readonly Mode[] = ["plain", "sockem", "noautocreate"];
 
-/** A busy machine and a slower run may take this much longer than the table says. */
-const slowness = 4;
+/** The timeout, as a multiple of the duration in entries.tsv. */
+const timeoutFactor = 4;
 const runnerSecondsMin = 300;
 
 export function loadEntries(): Entry[] {
@@ -62,7 +61,7 @@ export function loadEntries(): Entry[] {
   });
 }
 
-/** Names of entries that must pass, one a line; `#` starts a comment. */
+/** Returns the names of the tests that must pass, one per line; `#` starts a comment. */
 export function loadAllowList(text = readFileSync(allowListPath, "utf8")): Set<string> {
   const lines = text.split("\n").map((line) => line.replace(/#.*/, "").trim());
   return new Set(lines.filter((line) => line !== ""));
@@ -70,7 +69,7 @@ export function loadAllowList(text = readFileSync(allowListPath, "utf8")): Set<s
 
 export const allowListPath = join(import.meta.dir, "librdkafka.allow");
 
-/** Entries that the allow-list once held, in any commit, and no longer holds. */
+/** Returns entries that were on the allow-list in any commit and have been removed. */
 export function removedFromAllowList(): string[] {
   const git = Bun.which("git");
   const command = ["log", "--format=", "--patch", "--unified=0", "--", allowListPath];
@@ -115,7 +114,7 @@ function kafkaInstallation(tests: string): string {
 export interface RunOptions {
   /** -Q: parts of entries that librdkafka marks as slow are left out. */
   readonly quick: boolean;
-  /** Folder for the runner's output, one file a mode: long, and needed only after a failure. */
+  /** The directory for the runner's output, one file per mode. */
   readonly logFolder: string;
 }
 
@@ -150,16 +149,18 @@ async function runMode(
   const log = openSync(join(options.logFolder, `librdkafka-${mode}.log`), "w");
   try {
     const first = await runRunner(server.address, mode, entries, options.quick, log);
-    // The suite measures wall clock, so on a busy machine an entry may fail by chance; and a runner
-    // that dies takes every result with it. What did not pass is tried again, each number alone.
-    const again = first.filter(
+    // Some tests depend on timing, and a runner crash loses all results. Retry each failed test
+    // number separately.
+    const failed = first.filter(
       (outcome) => outcome.state !== "PASSED" && outcome.state !== "SKIPPED",
     );
     const second = new Map<Entry, Outcome>();
-    for (const number of new Set(again.map(({ entry }) => numberOf(entry)))) {
-      const few = again.map(({ entry }) => entry).filter((entry) => numberOf(entry) === number);
-      for (const outcome of await runRunner(server.address, mode, few, options.quick, log)) {
-        second.set(outcome.entry, { ...outcome, tries: 2 });
+    for (const number of new Set(failed.map(({ entry }) => numberOf(entry)))) {
+      const retries = failed
+        .map(({ entry }) => entry)
+        .filter((entry) => numberOf(entry) === number);
+      for (const outcome of await runRunner(server.address, mode, retries, options.quick, log)) {
+        second.set(outcome.entry, { ...outcome, attempts: 2 });
       }
     }
     return first.map((outcome) => second.get(outcome.entry) ?? outcome);
@@ -190,7 +191,7 @@ async function runRunner(
     const seconds = entries.reduce((sum, entry) => sum + entry.seconds, 0);
     const flags = [
       "-p1",
-      "-L", // not the entries that need no broker and share a number
+      "-L", // skip local tests that share a number with a broker test
       ...(mode === "sockem" ? [] : ["-E"]),
       ...(mode === "noautocreate" ? ["-s", "noautocreate"] : []),
       ...(quick ? ["-Q"] : []),
@@ -200,7 +201,7 @@ async function runRunner(
       stdin: "ignore",
       stdout: log,
       stderr: log,
-      timeout: Math.ceil(Math.max(runnerSecondsMin, seconds * slowness)) * 1000,
+      timeout: Math.ceil(Math.max(runnerSecondsMin, seconds * timeoutFactor)) * 1000,
       killSignal: "SIGKILL",
       env: {
         ...process.env,
@@ -220,7 +221,7 @@ async function runRunner(
   }
 }
 
-/** The report is JSON only as long as no entry puts a quote into its words, so it is searched. */
+/** Uses a regex because the runner does not escape quotes, so the report may not be valid JSON. */
 export function readReport(text: string, entries: readonly Entry[]): Outcome[] {
   const found = new Map<string, { state: State; seconds: number }>();
   const each = /"name": "(\w+)", "state": "(\w+)",.*?"duration": ([\d.]+)/g;
@@ -230,7 +231,7 @@ export function readReport(text: string, entries: readonly Entry[]): Outcome[] {
   }
   return entries.map((entry) => ({
     entry,
-    tries: 1,
+    attempts: 1,
     ...(found.get(entry.name) ?? { state: "MISSING", seconds: 0 }),
   }));
 }

@@ -1,11 +1,10 @@
-// Kafka's own message classes as an oracle: every line of stdin is answered by one of stdout.
+// Uses Kafka's own message classes as an oracle. Each line on stdin gets one line on stdout.
 //
-//   codec CLASS VERSION HEX    decode HEX, encode the result again, and say it as JSON
-//                              answer: HEX, tab, base64 of the JSON
-//   spec NAME                  the definition of a message, from the jar
-//                              answer: base64 of its JSON
+//   codec CLASS VERSION HEX    decodes HEX and re-encodes it
+//                              response: HEX, a tab, and the message as base64 JSON
+//   spec NAME                  response: the message definition from the jar, as base64 JSON
 //
-// Anything that goes wrong is answered by "error" and its words.
+// A failure is reported as "error" followed by the message.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import java.io.BufferedReader;
@@ -29,20 +28,20 @@ public final class KafkaCodec {
         BufferedReader in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.US_ASCII));
         PrintStream out = new PrintStream(System.out, false, StandardCharsets.US_ASCII);
         for (String line = in.readLine(); line != null; line = in.readLine()) {
-            String answer;
+            String response;
             try {
-                answer = answer(line.split(" ", -1));
+                response = response(line.split(" ", -1));
             } catch (Throwable error) {
                 Throwable cause = error.getCause() == null ? error : error.getCause();
-                answer = "error " + cause.toString().replace('\n', ' ');
+                response = "error " + cause.toString().replace('\n', ' ');
             }
-            out.println(answer);
+            out.println(response);
             out.flush();
         }
     }
 
-    private static String answer(String[] words) throws Exception {
-        return words[0].equals("spec") ? spec(words[1]) : codec(words[1], Short.parseShort(words[2]), HEX.parseHex(words[3]));
+    private static String response(String[] args) throws Exception {
+        return args[0].equals("spec") ? spec(args[1]) : codec(args[1], Short.parseShort(args[2]), HEX.parseHex(args[3]));
     }
 
     private static String spec(String name) throws Exception {

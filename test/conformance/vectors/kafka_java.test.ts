@@ -1,5 +1,5 @@
-// Our tables and codecs against Kafka's own: its message definitions field by field, and its message
-// classes over random values of every message in every version: same bytes, same meaning.
+// Checks the message tables against Kafka's definitions, field by field, and the codecs against
+// Kafka's message classes, with random values of every message version.
 
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
@@ -24,12 +24,13 @@ import { kafkaClass, kafkaName } from "./names.ts";
 
 const seed = 44;
 const runs = 15;
-const kafkas = ({ name }: AnyMessage): boolean => !/^(Everything|DescribeCopysets)/.test(name);
+const isKafkaMessage = ({ name }: AnyMessage): boolean =>
+  !/^(Everything|DescribeCopysets)/.test(name);
 
-/** Keys of `__consumer_offsets`: our version is the record's type, Kafka's class has version 0. */
+/** For `__consumer_offsets` keys, our version is the record type; Kafka's class has version 0. */
 const isKey = (message: AnyMessage): boolean => message.name.endsWith("Key");
 
-/** Folder of the compiled oracle, keyed by its source. */
+/** Compiles the oracle and returns its directory. Cached by source hash. */
 function classes(libs: string): string {
   const source = join(import.meta.dir, "KafkaCodec.java");
   const key = Bun.hash(readFileSync(source)).toString(36);
@@ -67,13 +68,14 @@ class Oracle {
     }
   }
 
-  async ask(line: string): Promise<string> {
+  async send(line: string): Promise<string> {
     await this.#child.stdin.write(`${line}\n`);
     await this.#child.stdin.flush();
-    const answer = await this.#lines.next();
-    if (answer.done === true) throw new Error("the oracle ended");
-    if (answer.value.startsWith("error")) throw new Error(`${answer.value}: ${line.slice(0, 200)}`);
-    return answer.value;
+    const response = await this.#lines.next();
+    if (response.done === true) throw new Error("the oracle process exited");
+    if (response.value.startsWith("error"))
+      throw new Error(`${response.value}: ${line.slice(0, 200)}`);
+    return response.value;
   }
 
   async end(): Promise<void> {
@@ -88,7 +90,7 @@ beforeAll(() => {
 }, 120_000);
 afterAll(() => oracle.end());
 
-/** A value of ours as Kafka's JSON has it, by names that Kafka uses; absent = not in this version. */
+/** Converts a value to Kafka's JSON form, omitting fields that the version lacks. */
 function asJson(field: FieldSpec, value: unknown, version: number, path: string): unknown {
   if (value === null) return null;
   switch (field.kind) {
@@ -115,7 +117,7 @@ function asJson(field: FieldSpec, value: unknown, version: number, path: string)
   }
 }
 
-/** Adds to Kafka's JSON what it leaves out: tagged members that hold their default. */
+/** Adds the tagged fields that Kafka's JSON omits because they have their default value. */
 function withDefaults(field: FieldSpec, json: unknown, version: number, path: string): unknown {
   if (json === null || json === undefined) return json;
   if (field.kind === "array") {
@@ -138,7 +140,7 @@ function withDefaults(field: FieldSpec, json: unknown, version: number, path: st
 describe("wire: Kafka's own message classes", () => {
   const writer = new Writer();
   for (const [message, version] of allVersions) {
-    if (!kafkas(message)) continue;
+    if (!isKafkaMessage(message)) continue;
     test(`wire: Kafka reads and writes the same bytes (${message.name} v${version})`, async () => {
       const spec = message.root.spec;
       const theirs = isKey(message) ? 0 : version;
@@ -146,11 +148,11 @@ describe("wire: Kafka's own message classes", () => {
         writer.reset();
         encodeMessage(message, version, writer, value);
         const hex = writer.written().toHex();
-        const answer = await oracle.ask(`codec ${kafkaClass(message.name)} ${theirs} ${hex}`);
-        const [again, json = ""] = answer.split("\t");
-        expect(again).toBe(hex);
-        const said: unknown = JSON.parse(Buffer.from(json, "base64").toString("utf8"));
-        expect(withDefaults(spec, said, version, message.name)).toEqual(
+        const response = await oracle.send(`codec ${kafkaClass(message.name)} ${theirs} ${hex}`);
+        const [reencoded, json = ""] = response.split("\t");
+        expect(reencoded).toBe(hex);
+        const decoded: unknown = JSON.parse(Buffer.from(json, "base64").toString("utf8"));
+        expect(withDefaults(spec, decoded, version, message.name)).toEqual(
           asJson(spec, value, version, message.name),
         );
       }
@@ -189,7 +191,7 @@ function isIn([first, last]: readonly [number, number], version: number): boolea
   return first <= version && version <= last;
 }
 
-/** Kafka's default of a field, as a value of ours; undefined = it has none that we could compare. */
+/** Returns Kafka's default for a field, or undefined if it has no comparable one. */
 function kafkaDefault(field: KafkaField): unknown {
   const declared = field.default;
   if (declared === "null" || declared === "9223372036854775807") return null;
@@ -199,7 +201,7 @@ function kafkaDefault(field: KafkaField): unknown {
   return /^u?int/.test(field.type) ? Number(declared ?? 0) : undefined;
 }
 
-const small = (name: string): string => (name[0] ?? "").toLowerCase() + name.slice(1);
+const lowerFirst = (name: string): string => (name[0] ?? "").toLowerCase() + name.slice(1);
 
 /** Compares the members of a struct in one version; Kafka's keys have a version of their own. */
 function compareFields(
@@ -213,7 +215,7 @@ function compareFields(
   const mine = membersOf(ours).filter(([, member]) => isPresent(member, version));
   expect([path, ...mine.map(([name]) => kafkaName(`${path}.${name}`))]).toEqual([
     path,
-    ...live.map((field) => small(field.name)),
+    ...live.map((field) => lowerFirst(field.name)),
   ]);
   for (const [index, [name, member]] of mine.entries()) {
     const field = live[index];
@@ -223,8 +225,8 @@ function compareFields(
     const type = array ? field.type.slice(2) : field.type;
     const structured = /^[A-Z]/.test(type);
     const scalar = array ? elementOf(member) : member;
-    // Only a default that is seen on the wire, or where a version lacks the field, has to be Kafka's.
-    const declared = alwaysThere(field, definition) ? undefined : kafkaDefault(field);
+    // A default matters only for a tagged field or one that some version lacks.
+    const declared = isAlwaysPresent(field, definition) ? undefined : kafkaDefault(field);
     expect({
       inner,
       array: member.kind === "array",
@@ -246,8 +248,7 @@ function compareFields(
   }
 }
 
-/** In every version and without a tag: its default is never seen on the wire. */
-function alwaysThere(field: KafkaField, definition: KafkaMessage): boolean {
+function isAlwaysPresent(field: KafkaField, definition: KafkaMessage): boolean {
   const [first, last] = range(field.versions);
   const [oldest, newest] = range(definition.validVersions);
   return field.taggedVersions === undefined && first <= oldest && last >= newest;
@@ -255,9 +256,11 @@ function alwaysThere(field: KafkaField, definition: KafkaMessage): boolean {
 
 describe("proto: Kafka's definitions", () => {
   for (const message of allMessages) {
-    if (!kafkas(message)) continue;
-    test(`proto: the table says what Kafka's definition says (${message.name})`, async () => {
-      const text = Buffer.from(await oracle.ask(`spec ${message.name}`), "base64").toString("utf8");
+    if (!isKafkaMessage(message)) continue;
+    test(`proto: the table matches Kafka's definition (${message.name})`, async () => {
+      const text = Buffer.from(await oracle.send(`spec ${message.name}`), "base64").toString(
+        "utf8",
+      );
       const plain = text
         .replaceAll(/^\s*\/\/.*$/gm, "")
         .replaceAll(/:\s*9223372036854775807/g, ': "9223372036854775807"');

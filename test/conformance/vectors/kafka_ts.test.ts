@@ -1,6 +1,5 @@
-// kafka-ts as an oracle: its encoders write requests that we read, its decoders read responses that
-// we write, in every version that it has. It was written from the protocol guide and knows nothing
-// of us.
+// Uses kafka-ts, an independent implementation, as an oracle: we decode the requests that it
+// encodes, and it decodes our responses, in every version that it supports.
 
 import { describe, expect, test } from "bun:test";
 import { createRequire } from "node:module";
@@ -76,7 +75,7 @@ const forms: Forms = {
   },
 };
 
-/** It encodes and decodes these itself, from objects: the bytes of one that both sides know. */
+/** kafka-ts parses these fields itself, so they must be valid rather than random bytes. */
 const assignment = encodeVersioned(ConsumerProtocolAssignment, 0, {
   assignedPartitions: [{ topic: "t", partitions: [0, 7].map(partitionIndex) }],
   userData: new Uint8Array(0),
@@ -105,7 +104,7 @@ const responses: Limits = {
 };
 const unread = new Set(["OffsetFetchResponse.errorCode"]);
 
-/** The record batch of oracle.ts in its words: it builds the bytes, CRC included, by itself. */
+/** The record batch of oracle.ts as kafka-ts input. It encodes the bytes and the CRC itself. */
 const batch = {
   baseOffset: 0n,
   partitionLeaderEpoch: -1,
@@ -133,7 +132,7 @@ function list(data: Members, name: string): readonly Members[] {
   return data[name] as readonly Members[]; // proof: the table
 }
 
-/** Where it wants a request in another shape than Kafka's. */
+/** Adapters for requests whose shape in kafka-ts differs from Kafka's. */
 const requestShapes: Readonly<Record<string, (data: Members, version: number) => unknown>> = {
   DeleteTopics: (data, version) =>
     version < 6 ? { ...data, topics: list(data, "topicNames").map((name) => ({ name })) } : data,
@@ -160,7 +159,7 @@ const requestShapes: Readonly<Record<string, (data: Members, version: number) =>
   }),
 };
 
-/** Where it gives a response in another shape than Kafka's. */
+/** Adapters for responses whose shape in kafka-ts differs from Kafka's. */
 const responseShapes: Readonly<Record<string, (read: Members, version: number) => Members>> = {
   FindCoordinator: (read, version) =>
     version < 4 ? { ...read, ...list(read, "coordinators")[0] } : read,
@@ -183,7 +182,7 @@ describe("wire: kafka-ts", () => {
       expect(their.responseHeaderVersion).toBe(flexible && api.key !== 18 ? 1 : 0);
     });
 
-    test(`wire: what kafka-ts writes reads as meant (${request.name} v${version})`, () => {
+    test(`wire: decodes what kafka-ts encodes (${request.name} v${version})`, () => {
       for (const value of samples(request, version, requests, 20)) {
         const data = toTheirs(request.root.spec, value, version, request.name, forms);
         const shaped = requestShapes[api.name]?.(data as Members, version) ?? data; // proof: a struct
@@ -205,7 +204,7 @@ describe("wire: kafka-ts", () => {
   }
 });
 
-test("wire: kafka-ts covers what it is here for", () => {
+test("wire: kafka-ts covers more than 150 API versions", () => {
   const covered = pairs.filter(([api, version]) => byPair.has(`${api.key} ${version}`));
   expect(covered.length).toBeGreaterThan(150);
 });

@@ -1,5 +1,4 @@
-// kafkajs as an oracle for the old versions: requests as a client of 2018 to 2023 writes them, by
-// its own request modules.
+// Uses the request encoders of kafkajs as an oracle for old API versions.
 
 import { describe, expect, test } from "bun:test";
 import { existsSync } from "node:fs";
@@ -113,7 +112,7 @@ const limits: Limits = {
   },
 };
 
-/** Where it wants a request in another shape than Kafka's. */
+/** Adapters for requests whose shape in kafkajs differs from Kafka's. */
 const shapes: Readonly<Record<string, (data: Members, version: number) => unknown>> = {
   CreatePartitions: (data) => ({
     ...data,
@@ -169,13 +168,13 @@ describe("wire: kafkajs", () => {
     const make = moduleOf(api.name, version);
     if (make === null) continue;
     const { request } = api;
-    test(`wire: what kafkajs writes reads as meant (${request.name} v${version})`, async () => {
+    test(`wire: decodes what kafkajs encodes (${request.name} v${version})`, async () => {
       for (const value of samples(request, version, limits, 20)) {
         const data = toTheirs(request.root.spec, value, version, request.name, forms) as Members; // proof: a struct
         const their = make(shapes[api.name]?.(data, version) ?? data);
         expect([their.apiKey, their.apiVersion]).toEqual([api.key, version]);
         const expected = asRead(value, version, request.name) as Members; // proof: as above
-        // It writes the end of a flexible header with the body.
+        // kafkajs encodes the header's tagged fields as part of the body.
         const from = version >= api.flexible ? 1 : 0;
         expectRead(request, version, (await their.encode()).buffer.subarray(from), expected);
       }
@@ -183,7 +182,7 @@ describe("wire: kafkajs", () => {
   }
 });
 
-test("wire: kafkajs covers what it is here for", () => {
+test("wire: kafkajs covers more than 50 API versions", () => {
   const covered = pairs.filter(([api, version]) => moduleOf(api.name, version) !== null);
   expect(covered.length).toBeGreaterThan(50);
 });

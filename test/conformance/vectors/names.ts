@@ -1,8 +1,8 @@
-// Where our tables name a field otherwise than Kafka does, so that the oracles can be compared: the
-// name of every other field is Kafka's with a small first letter.
+// Maps our message and field names to Kafka's. Fields that are not listed have Kafka's name with a
+// lowercase first letter.
 
 /** Path of a member in our table -> Kafka's name. */
-const otherwise: Readonly<Record<string, string>> = {
+const renamedFields: Readonly<Record<string, string>> = {
   "ProduceRequest.topics": "topicData",
   "ProduceRequest.topics.partitions": "partitionData",
   "ProduceResponse.topics": "responses",
@@ -10,12 +10,12 @@ const otherwise: Readonly<Record<string, string>> = {
   "ProduceResponse.topics.partitions.recordErrors.message": "batchIndexErrorMessage",
 };
 
-/** `path`: the message's name and the members down to this one, with dots. */
+/** `path` is the dotted path of the field, starting with the message name. */
 export function kafkaName(path: string): string {
-  return otherwise[path] ?? path.slice(path.lastIndexOf(".") + 1);
+  return renamedFields[path] ?? path.slice(path.lastIndexOf(".") + 1);
 }
 
-/** Name of Kafka's class behind a message of ours. */
+/** Returns the name of Kafka's Java class for a message. */
 export function kafkaClass(message: string): string {
   if (/^(OffsetCommit|GroupMetadata)(Key|Value)$/.test(message)) {
     return `org.apache.kafka.coordinator.group.generated.${message}`;

@@ -1,5 +1,5 @@
-// What the oracles written in JavaScript share: values that they can carry, the forms in which they
-// want them, and the comparison of what they give back.
+// Shared by the JavaScript oracles: generates values that an oracle supports, converts them to its
+// representation and compares its results.
 
 import { expect } from "bun:test";
 import fc from "fast-check";
@@ -26,18 +26,18 @@ export const pairs: readonly (readonly [AnyApi, number])[] = Object.values(apis)
   return Array.from({ length: last - first + 1 }, (_, i) => [api, first + i] as const);
 });
 
-/** One uncompressed batch: a decoder that opens `records` finds one there. */
+/** One valid batch, for decoders that parse `records`. */
 const someRecords = buildBatch([
   { key: Uint8Array.of(1), value: Uint8Array.of(2, 3), timestamp: 1_700_000_000_000 },
 ]);
 
-/** What an oracle cannot say or will not take. */
+/** The limitations of an oracle. */
 export interface Limits {
-  /** Tagged members keep their default. */
+  /** If false, tagged fields keep their default. */
   readonly tags: boolean;
-  /** Arrays and strings are never null. */
+  /** If false, arrays and strings are never null. */
   readonly nulls: boolean;
-  /** Member path -> the only value that the oracle writes, or takes. */
+  /** By field path, the only value that the oracle supports. */
   readonly fixed: Readonly<Record<string, unknown>>;
 }
 
@@ -48,13 +48,13 @@ export function samples(
   limits: Limits,
   count: number,
 ): readonly Members[] {
-  const drawn = fc.sample(valuesOf(message.root.spec, version), { seed: 7, numRuns: count });
-  return drawn.map(
-    (value) => limited(message.root.spec, value, version, message.name, limits) as Members,
+  const generated = fc.sample(valuesOf(message.root.spec, version), { seed: 7, numRuns: count });
+  return generated.map(
+    (value) => restrict(message.root.spec, value, version, message.name, limits) as Members,
   ); // proof: a root is a struct
 }
 
-function limited(
+function restrict(
   field: FieldSpec,
   value: unknown,
   version: number,
@@ -68,14 +68,16 @@ function limited(
   if (value === null) return limits.nulls ? null : notNull(field);
   if (field.kind === "array") {
     const element = elementOf(field);
-    return (value as readonly unknown[]).map((one) => limited(element, one, version, path, limits)); // proof: the table
+    return (value as readonly unknown[]).map((one) =>
+      restrict(element, one, version, path, limits),
+    ); // proof: the table
   }
   if (field.kind !== "struct") return value;
   const members: Record<string, unknown> = {};
   for (const [name, member] of membersOf(field)) {
     const inner = (value as Members)[name]; // proof: the table
     members[name] = isPresent(member, version)
-      ? limited(member, inner, version, `${path}.${name}`, limits)
+      ? restrict(member, inner, version, `${path}.${name}`, limits)
       : inner;
   }
   return members;
@@ -85,11 +87,11 @@ function notNull(field: FieldSpec): unknown {
   return defaultOf({ ...field, default: undefined, nullableSince: 32767 });
 }
 
-/** Forms that an oracle wants values in. */
+/** How an oracle represents values. */
 export interface Forms {
   readonly int64: (value: number) => unknown;
   readonly uuid: (bytes: Buffer) => unknown;
-  /** Names that the oracle uses beside Kafka's, by member path. */
+  /** By field path, the oracle's names that differ from Kafka's. */
   readonly names: Readonly<Record<string, string>>;
   /** The oracle reads a null array as an empty one. */
   readonly nullIsEmpty: boolean;
@@ -99,7 +101,7 @@ export function theirName(path: string, forms: Forms): string {
   return forms.names[path] ?? kafkaName(path);
 }
 
-/** A value of ours in the oracle's form. */
+/** Converts a value to the oracle's representation. */
 export function toTheirs(
   field: FieldSpec,
   value: unknown,
@@ -137,7 +139,7 @@ export function toTheirs(
   }
 }
 
-/** What an oracle read, member by member; members in `unread` are those that it does not keep. */
+/** Compares what an oracle decoded, field by field. `unread` lists the fields that it discards. */
 export function expectSame(
   field: FieldSpec,
   theirs: unknown,
@@ -186,7 +188,7 @@ export function expectSame(
   }
 }
 
-/** An id in hexadecimal, with dashes or without, or in base64, as we print it. */
+/** Normalizes a hex or base64 UUID to base64url. */
 function idOf(text: string): string {
   const plain = text.replaceAll("-", "");
   const hex = /^[0-9a-f]{32}$/.test(plain);
@@ -202,19 +204,19 @@ export function encoded(message: AnyMessage, version: number, value: Members): B
 }
 
 /**
- * Reads what an oracle wrote: it means `value`, and writing it again gives the same bytes, unless
- * the oracle is wordy: then it writes tagged fields that hold their default.
+ * Asserts that an oracle's bytes decode to `value` and re-encode identically. The second check is
+ * skipped if the oracle writes tagged fields that have their default value.
  */
 export function expectRead(
   message: AnyMessage,
   version: number,
   bytes: Uint8Array,
   value: Members,
-  wordy = false,
+  writesDefaultTags = false,
 ): void {
   const decoded = decodeMessage(message, version, bytes);
   expect(decoded).toEqual(value);
-  if (wordy) return;
+  if (writesDefaultTags) return;
   expect(encoded(message, version, decoded as Members).toString("hex")).toBe(
     Buffer.from(bytes).toString("hex"),
   );

@@ -1,6 +1,5 @@
-// @platformatic/kafka as an oracle: its modules, one per API and version, write requests that we
-// read and parse responses that we write. It was written from the protocol guide and knows nothing
-// of us.
+// Uses @platformatic/kafka, an independent implementation, as an oracle: we decode the requests
+// that it encodes, and it decodes our responses.
 
 import { describe, expect, test } from "bun:test";
 import * as platformatic from "@platformatic/kafka";
@@ -50,7 +49,7 @@ const forms: Forms = {
   },
 };
 
-/** Members of a request in the order of its arguments. */
+/** The request fields in the order of the `createRequest` arguments. */
 const args: Readonly<Record<string, readonly string[]>> = {
   AlterConfigs: ["resources", "validateOnly"],
   AlterPartitionReassignments: ["timeoutMs", "allowReplicationFactorChange", "topics"],
@@ -119,7 +118,7 @@ const args: Readonly<Record<string, readonly string[]>> = {
   UnregisterBroker: ["brokerId"],
 };
 
-/** Its record batch says epoch 0 and sequence 0 where there is no producer. */
+/** This client writes epoch 0 and sequence 0 for a non-idempotent batch. */
 const batch = buildBatch([{ key: Uint8Array.of(1), value: null, timestamp: 1_700_000_000_000 }], {
   leaderEpoch: 0,
   producerEpoch: 0,
@@ -128,7 +127,7 @@ const batch = buildBatch([{ key: Uint8Array.of(1), value: null, timestamp: 1_700
 const message = { key: Buffer.of(1), value: null, timestamp: 1_700_000_000_000n };
 
 function requestLimits(name: string, version: number): Limits {
-  // Metadata knows ids as names of topics from v12 on only.
+  // Metadata supports lookup by topic ID only from v12.
   const nameless = name === "Metadata" && version < 12;
   return {
     tags: false,
@@ -150,7 +149,7 @@ function requestLimits(name: string, version: number): Limits {
 const responses: Limits = {
   tags: true,
   nulls: true,
-  // It throws on them.
+  // The client throws if a record error has a message.
   fixed: { "ProduceResponse.topics.partitions.recordErrors.message": null },
 };
 const unread = new Set<string>([]);
@@ -160,7 +159,7 @@ function list(read: Members, name: string): readonly Members[] {
   return read[name] as readonly Members[]; // proof: the table
 }
 
-/** Where it wants a request in another shape than Kafka's. */
+/** Adapters for requests whose shape in this client differs from Kafka's. */
 const requestShapes: Readonly<Record<string, (data: Members, version: number) => Members>> = {
   DeleteTopics: (data, version) =>
     version < 6 ? { ...data, topics: list(data, "topicNames").map((name) => ({ name })) } : data,
@@ -175,7 +174,7 @@ const requestShapes: Readonly<Record<string, (data: Members, version: number) =>
   }),
 };
 
-/** Where it gives a response in another shape than Kafka's. */
+/** Adapters for responses whose shape in this client differs from Kafka's. */
 const responseShapes: Readonly<Record<string, (read: Members, version: number) => Members>> = {
   FindCoordinator: (read, version) =>
     version < 4 ? { ...read, ...list(read, "coordinators")[0] } : read,
@@ -187,7 +186,7 @@ describe("wire: @platformatic/kafka", () => {
     if (their === undefined) continue;
     const { request, response } = api;
 
-    test(`wire: what platformatic writes reads as meant (${request.name} v${version})`, () => {
+    test(`wire: decodes what platformatic encodes (${request.name} v${version})`, () => {
       for (const value of samples(request, version, requestLimits(api.name, version), 20)) {
         const data = toTheirs(request.root.spec, value, version, request.name, forms) as Members; // proof: a struct
         const shaped = requestShapes[api.name]?.(data, version) ?? data;
@@ -217,7 +216,7 @@ describe("wire: @platformatic/kafka", () => {
   }
 });
 
-test("wire: platformatic covers what it is here for", () => {
+test("wire: platformatic covers more than 120 API versions", () => {
   const covered = pairs.filter(([api, version]) => byPair.has(`${api.key} ${version}`));
   expect(covered.length).toBeGreaterThan(120);
 });

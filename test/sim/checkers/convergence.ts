@@ -1,6 +1,6 @@
 // Liveness: after the faults end, the cluster must return to full health by itself.
 
-import { isAway } from "../../../src/base/commands.ts";
+import { isOffline } from "../../../src/base/commands.ts";
 import type { Slot } from "../../../src/base/ids.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario, Task } from "../scenario.ts";
@@ -14,7 +14,7 @@ export function checkUnfencing(scenario: Scenario): Task {
   const deadline = clock.now + unfenceTimeoutMs;
   return scenario.waitFor(() => {
     const fenced = nodes.find(
-      ({ id, isReady }) => isReady && isAway(image.nodeOf(id)?.state ?? "fenced"),
+      ({ id, isReady }) => isReady && isOffline(image.nodeOf(id)?.state ?? "fenced"),
     );
     if (fenced === undefined) return null;
     const problem = `node ${fenced.id} is still fenced`;
@@ -36,7 +36,7 @@ function findNodeProblem({ nodes, image }: Cluster): string | null {
     const control = process.control.core;
     if (control.leader === null) return `node ${id} has no controller`;
     if (process.data.image.index !== image.index) return `node ${id} has stale metadata`;
-    if (!control.idle) return `node ${id} has pending proposals`;
+    if (!control.isIdle) return `node ${id} has pending proposals`;
     if (registration?.state !== "active") return `node ${id} is ${registration?.state}`;
     if (registration.isLimbo) return `node ${id} is in limbo`;
     const { voters } = control.members;
@@ -51,7 +51,8 @@ function findPartitionProblem({ image }: Cluster): string | null {
   for (const { name, slots } of image.topics())
     for (const [index, slot] of slots.entries()) {
       if (image.epochStateOf(slot as Slot) !== "open") return `${name}/${index} is recovering`;
-      if (image.gatheringOf(slot as Slot) !== null) return `${name}/${index} is being reassigned`;
+      if (image.reassignmentOf(slot as Slot) !== null)
+        return `${name}/${index} is being reassigned`;
     }
   return null;
 }

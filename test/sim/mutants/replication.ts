@@ -253,7 +253,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/metadata/image/partition_table.ts",
-        "if (by !== this.#epoch[at] || target !== this.#target[at] || this.isOpen(at)) return false;",
+        "if (current !== this.#epoch[at] || target !== this.#target[at] || this.isOpen(at)) return false;",
         "if (target < 0 || by < 0) return false;",
       ],
     ],
@@ -477,8 +477,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/metadata/image/partition_epochs.ts",
-        "offset(place.logStart - place.intoBatch)",
-        "offset(place.logStart)",
+        "offset(partition.logStart - partition.intoBatch)",
+        "offset(partition.logStart)",
       ],
     ],
     violation: /I2|I6|I13|I17|I20|never goes back|hole/,
@@ -726,7 +726,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/metadata/image/reassignments.ts",
-        "if (this.#under.has(slot)) this.#under.set(slot, { since: index, held: nobody });",
+        "if (this.#inProgress.has(slot)) this.#inProgress.set(slot, { since: index, held: noNodes });",
         "void index;",
       ],
     ],

@@ -8,7 +8,7 @@ import {
   type ControlEffects,
   type ControlInput,
   ControlNode,
-  type KnownNode,
+  type PeerEndpoint,
 } from "../../../src/core/node/node.ts";
 import { Disk } from "../disk.ts";
 import { fail } from "../violation.ts";
@@ -58,7 +58,7 @@ export class ControlThread implements ControlEffects {
     if (snapshot !== null) this.#step({ kind: "snapshot-read", bytes: snapshot });
     for (const { offset, batch, isCorrupt } of journal)
       this.#step(
-        isCorrupt ? { kind: "replay-damaged", offset } : { kind: "replay", batches: batch },
+        isCorrupt ? { kind: "replay-corrupt", offset } : { kind: "replay", batches: batch },
       );
     this.#step(progress);
     this.#needsRegistration = true;
@@ -93,16 +93,16 @@ export class ControlThread implements ControlEffects {
       rack: cluster.options.rackOf(id),
       isLossy: false,
       lostCache: lostPageCache,
-      life: this.#data.settings.life,
+      bootId: this.#data.settings.bootId,
       diskId: drive.id,
-      starts: drive.bootCount,
-      ticket: drive.log.durable,
+      bootCount: drive.bootCount,
+      logPosition: drive.log.durable,
       clusterId,
     };
     this.propose(command, (outcome) => {
       if (outcome.kind !== "register") this.#needsRegistration = true;
-      else if (outcome.verdict.code === 0) this.#data.isReady = true;
-      else this.#node.exitAndRestart(`registration rejected: ${outcome.verdict.message}`);
+      else if (outcome.result.code === 0) this.#data.isReady = true;
+      else this.#node.exitAndRestart(`registration rejected: ${outcome.result.message}`);
     });
   }
 
@@ -113,7 +113,7 @@ export class ControlThread implements ControlEffects {
       this.core.clusterId === null &&
       nodes.every((peer) => peer === id || this.transport.isConnected(peer))
     )
-      this.#step({ kind: "listed", nodes });
+      this.#step({ kind: "servers-discovered", nodes });
     this.#step({ kind: "tick", now: nowMs, wall: wallMs });
     const { hasController } = this.core;
     if (hasController === this.#hasController || !this.#data.isReady) return;
@@ -185,7 +185,7 @@ export class ControlThread implements ControlEffects {
     this.transport.send(to, new Uint8Array(message));
   }
 
-  know(nodes: readonly KnownNode[]): void {
+  setPeers(nodes: readonly PeerEndpoint[]): void {
     for (const { node } of nodes) this.transport.addPeer(node);
   }
 

@@ -75,7 +75,7 @@ function* run(scenario: Scenario): Task {
   // A delayed drain can commit until every node has finished its proposals.
   yield* scenario.waitFor(() => {
     const draining = [...cluster.image.nodes()].find(({ state }) => isLeaving(state));
-    if (!cluster.nodes.every(({ process }) => process?.control.core.idle))
+    if (!cluster.nodes.every(({ process }) => process?.control.core.isIdle))
       return "pending proposals";
     if (draining === undefined) return null;
     propose({ kind: "undrain", node: draining.node });

@@ -120,7 +120,10 @@ function listPartition(
     if (code !== ErrorCode.NONE) return reject(code);
     const epoch = broker.partitions.epochOf(knownSlot);
     if (query.currentLeaderEpoch > epoch) return reject(ErrorCode.UNKNOWN_LEADER_EPOCH);
-    if (query.currentLeaderEpoch >= 0 && query.currentLeaderEpoch < broker.image.sinceOf(knownSlot))
+    if (
+      query.currentLeaderEpoch >= 0 &&
+      query.currentLeaderEpoch < broker.image.leaderSinceOf(knownSlot)
+    )
       return reject(ErrorCode.FENCED_LEADER_EPOCH);
     if (query.timestamp < 0) return bySpecialTimestamp(broker, knownSlot, query, epoch, done);
     byTime(broker, knownSlot, query, offset(0), done);

@@ -17,7 +17,7 @@ import {
   isInternalTopic,
   type Node,
   type Topic,
-  topicNameProblem,
+  validateTopicName,
 } from "../../metadata/metadata.ts";
 import {
   addressOf,
@@ -58,7 +58,7 @@ function topicsToCreate(broker: Broker, call: MetadataCall): string[] {
   for (const { name, topicId } of call.request.topics ?? []) {
     if (name === null || topicId !== noTopicId || broker.image.topicByName(name) !== undefined)
       continue;
-    if (topicNameProblem(name) === null && !isInternalTopic(name)) names.add(name);
+    if (validateTopicName(name) === null && !isInternalTopic(name)) names.add(name);
   }
   return [...names];
 }
@@ -77,10 +77,10 @@ function newTopic(name: string): TopicToCreate {
 /** Error codes by name, for the topics that were not created. */
 function failedCreations(
   missing: readonly string[],
-  outcome: Extract<Outcome, { kind: "create-topics" | "refused" }>,
+  outcome: Extract<Outcome, { kind: "create-topics" | "rejected" }>,
 ): ReadonlyMap<string, number> {
   const codes = new Map<string, number>();
-  if (outcome.kind === "refused") {
+  if (outcome.kind === "rejected") {
     for (const name of missing) codes.set(name, ErrorCode.LEADER_NOT_AVAILABLE);
     return codes;
   }
@@ -200,7 +200,7 @@ function topicResponse(
   const topic = broker.image.topicByName(name);
   if (topic !== undefined) return describe(broker, topic, replicaStates, operations);
   const invalid =
-    topicNameProblem(name) === null
+    validateTopicName(name) === null
       ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
       : ErrorCode.INVALID_TOPIC_EXCEPTION;
   return {

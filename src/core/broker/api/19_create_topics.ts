@@ -10,7 +10,7 @@ import type {
   CreateTopicsRequest,
   CreateTopicsResponse,
 } from "../../../../proto/kafka/19_create_topics.ts";
-import type { CreatedTopic, TopicToCreate, Verdict } from "../../../base/commands.ts";
+import type { CreatedTopic, TopicToCreate, CommandResult } from "../../../base/commands.ts";
 import { clipped, ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
@@ -41,14 +41,14 @@ function plan(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsRespon
   broker.propose(
     { kind: "create-topics", topics: requested.map(toCreate), validateOnly },
     (outcome) => {
-      if (outcome.kind === "refused")
-        return reply(requested.map(({ name }) => errorResponse(name, outcome.verdict)));
+      if (outcome.kind === "rejected")
+        return reply(requested.map(({ name }) => errorResponse(name, outcome.result)));
       reply(outcome.topics.map((created, i) => topicResponse(broker, created, requested[i])));
     },
   );
 }
 
-function validateName(name: string, duplicates: ReadonlySet<string>): Verdict | null {
+function validateName(name: string, duplicates: ReadonlySet<string>): CommandResult | null {
   if (duplicates.has(name))
     return { code: ErrorCode.INVALID_REQUEST, message: "duplicate topic name in the request" };
   if (name === metadataTopic) {
@@ -74,7 +74,7 @@ function toCreate(topic: RequestTopic): TopicToCreate {
   };
 }
 
-function errorResponse(name: string, verdict: Verdict): TopicResponse {
+function errorResponse(name: string, verdict: CommandResult): TopicResponse {
   return {
     name,
     topicId: noTopicId,

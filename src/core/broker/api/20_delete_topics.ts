@@ -9,7 +9,7 @@ import type {
   DeleteTopicsRequest,
   DeleteTopicsResponse,
 } from "../../../../proto/kafka/20_delete_topics.ts";
-import type { Verdict } from "../../../base/commands.ts";
+import type { CommandResult } from "../../../base/commands.ts";
 import { clipped, ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, type TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
@@ -33,7 +33,7 @@ function plan(broker: Broker, call: Call<DeleteTopicsRequest, DeleteTopicsRespon
       ? request.topicNames.map((name) => ({ name, id: noTopicId }))
       : request.topics.map((topic) => ({ name: topic.name, id: topic.topicId }));
   const resolved = distinct(resolve(broker, requested));
-  const reply = (verdicts: readonly Verdict[]): void => {
+  const reply = (verdicts: readonly CommandResult[]): void => {
     const responses = resolved.map((topic, i) => topicResponse(topic, verdicts[i]));
     broker.reply(call, { throttleTimeMs: 0, responses });
   };
@@ -48,14 +48,14 @@ function plan(broker: Broker, call: Call<DeleteTopicsRequest, DeleteTopicsRespon
   const topics = resolved.filter((topic) => topic.verdict === null).map((topic) => topic.id);
   if (topics.length === 0) return reply(merged(errors, []));
   broker.propose({ kind: "delete-topics", topics }, (outcome) => {
-    const results = outcome.kind === "refused" ? topics.map(() => outcome.verdict) : outcome.topics;
+    const results = outcome.kind === "rejected" ? topics.map(() => outcome.result) : outcome.topics;
     reply(merged(errors, results));
   });
 }
 
 interface Resolved extends RequestTopic {
   /** Null if the deletion is valid and will be proposed. */
-  readonly verdict: Verdict | null;
+  readonly verdict: CommandResult | null;
 }
 
 function resolve(broker: Broker, requested: readonly RequestTopic[]): Resolved[] {
@@ -118,7 +118,7 @@ function resolveOne(
   return reject(ErrorCode.UNKNOWN_TOPIC_ID, "topic id ${id} does not exist");
 }
 
-function topicResponse(topic: Resolved, verdict: Verdict | undefined): TopicResponse {
+function topicResponse(topic: Resolved, verdict: CommandResult | undefined): TopicResponse {
   return {
     name: topic.name,
     topicId: topic.id,

@@ -110,8 +110,8 @@ function trim(broker: Broker, call: DeleteCall, jobs: readonly Job[]): void {
   }
   if (trims.length === 0) return respond(broker, call, jobs);
   broker.propose({ kind: "trim", trims }, (outcome) => {
-    if (outcome.kind === "refused") {
-      for (const job of jobs) if (job.code === ErrorCode.NONE) job.code = outcome.verdict.code;
+    if (outcome.kind === "rejected") {
+      for (const job of jobs) if (job.code === ErrorCode.NONE) job.code = outcome.result.code;
     }
     respond(broker, call, jobs);
   });

@@ -64,7 +64,7 @@ function findEpochEnd(
     const { image, partitions } = broker;
     const clientEpoch = query.currentLeaderEpoch;
     if (clientEpoch > partitions.epochOf(slot)) return reject(ErrorCode.UNKNOWN_LEADER_EPOCH);
-    if (clientEpoch >= 0 && clientEpoch < image.sinceOf(slot))
+    if (clientEpoch >= 0 && clientEpoch < image.leaderSinceOf(slot))
       return reject(ErrorCode.FENCED_LEADER_EPOCH);
     const { epoch, end } = image.epochEnd(slot, query.leaderEpoch, partitions.endOf(slot));
     respond(ErrorCode.NONE, epoch, end);

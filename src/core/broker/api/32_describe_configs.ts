@@ -10,11 +10,11 @@ import type {
   DescribeConfigsRequest,
   DescribeConfigsResponse,
 } from "../../../../proto/kafka/32_describe_configs.ts";
-import type { Verdict } from "../../../base/commands.ts";
+import type { CommandResult } from "../../../base/commands.ts";
 import { clipped, ErrorCode } from "../../../base/error_code.ts";
 import { responseRowsMax } from "../../../base/limits.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { ConfigResource, topicNameProblem } from "../../metadata/metadata.ts";
+import { ConfigResource, validateTopicName } from "../../metadata/metadata.ts";
 import { ResourceType } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 import {
@@ -32,7 +32,7 @@ type Result = DescribeConfigsResponse["results"][number];
 
 type Description =
   | { readonly kind: "entries"; readonly entries: readonly ConfigEntry[] }
-  | { readonly kind: "refused"; readonly verdict: Verdict };
+  | { readonly kind: "refused"; readonly verdict: CommandResult };
 
 const documentationSince = 3;
 
@@ -113,7 +113,7 @@ function validateBrokerId(broker: Broker, name: string): Description | null {
 }
 
 function describeTopic(broker: Broker, name: string, options: EntryOptions): Description {
-  const problem = topicNameProblem(name);
+  const problem = validateTopicName(name);
   if (problem !== null) return reject(ErrorCode.INVALID_TOPIC_EXCEPTION, problem);
   const { image } = broker;
   if (image.topicByName(name) === undefined) {

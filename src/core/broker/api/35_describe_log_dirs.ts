@@ -33,7 +33,7 @@ function plan(broker: Broker, call: Call<DescribeLogDirsRequest, DescribeLogDirs
   }
   const directory = {
     errorCode: broker.partitions.disk.isWritable ? ErrorCode.NONE : ErrorCode.KAFKA_STORAGE_ERROR,
-    logDir: broker.image.configs.brokerText("log.dirs") ?? "",
+    logDir: broker.image.configs.brokerValue("log.dirs") ?? "",
     topics,
     totalBytes: unknownBytes,
     usableBytes: unknownBytes,

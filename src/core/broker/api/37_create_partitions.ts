@@ -9,13 +9,13 @@ import type {
   CreatePartitionsRequest,
   CreatePartitionsResponse,
 } from "../../../../proto/kafka/37_create_partitions.ts";
-import type { Verdict } from "../../../base/commands.ts";
+import type { CommandResult } from "../../../base/commands.ts";
 import { clipped, ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { duplicatesOf, merged } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 
-const duplicateError: Verdict = {
+const duplicateError: CommandResult = {
   code: ErrorCode.INVALID_REQUEST,
   message: "duplicate topic name in the request",
 };
@@ -26,7 +26,7 @@ function plan(broker: Broker, call: Call<CreatePartitionsRequest, CreatePartitio
   // One result for each name, as in Kafka.
   const requested = [...new Map(call.request.topics.map((topic) => [topic.name, topic])).values()];
   const errors = requested.map((topic) => (duplicates.has(topic.name) ? duplicateError : null));
-  const reply = (verdicts: readonly Verdict[]): void => {
+  const reply = (verdicts: readonly CommandResult[]): void => {
     const results = requested.map(({ name }, i) => ({
       name,
       errorCode: verdicts[i]?.code ?? ErrorCode.NONE,
@@ -43,7 +43,7 @@ function plan(broker: Broker, call: Call<CreatePartitionsRequest, CreatePartitio
     }));
   if (topics.length === 0) return reply(merged(errors, []));
   broker.propose({ kind: "create-partitions", topics, validateOnly }, (outcome) => {
-    const results = outcome.kind === "refused" ? topics.map(() => outcome.verdict) : outcome.topics;
+    const results = outcome.kind === "rejected" ? topics.map(() => outcome.result) : outcome.topics;
     reply(merged(errors, results));
   });
 }

@@ -9,7 +9,7 @@ import type {
   ElectLeadersRequest,
   ElectLeadersResponse,
 } from "../../../../proto/kafka/43_elect_leaders.ts";
-import type { Verdict } from "../../../base/commands.ts";
+import type { CommandResult } from "../../../base/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
@@ -22,7 +22,7 @@ function plan(broker: Broker, call: Call<ElectLeadersRequest, ElectLeadersRespon
     topicPartitions?.flatMap(({ topic, partitions }) =>
       partitions.map((partition) => ({ topic, partition })),
     ) ?? allPartitions(broker);
-  const reply = (verdicts: readonly Verdict[]): void => {
+  const reply = (verdicts: readonly CommandResult[]): void => {
     const results = requested.map((target, i) => ({
       ...target,
       partitionId: target.partition,

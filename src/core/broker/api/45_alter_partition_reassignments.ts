@@ -41,7 +41,7 @@ function plan(broker: Broker, call: AlterCall): void {
     broker,
     allowed,
     (existing) => ({
-      kind: "place",
+      kind: "reassign",
       partitions: existing.map(({ name, nodes }) => ({ ...name, nodes })),
     }),
     (verdicts) => {

@@ -25,7 +25,7 @@ function plan(broker: Broker, call: ListCall): void {
   const topics = candidates.map(({ name, slots }) => ({
     name,
     partitions: slots
-      .filter((slot) => image.isMoving(slot))
+      .filter((slot) => image.isReassigning(slot))
       .map((slot) => describeReassignment(broker, slot)),
   }));
   broker.reply(call, {

@@ -18,12 +18,12 @@ import { type Broker, entry } from "../broker.ts";
 const metadataTopic = "__cluster_metadata";
 
 type Topic = DescribeQuorumResponse["topics"][number];
-type Quorum = Exclude<OutcomeOf<{ readonly kind: "describe-quorum" }>, { kind: "refused" }>;
+type Quorum = Exclude<OutcomeOf<{ readonly kind: "describe-quorum" }>, { kind: "rejected" }>;
 
 function plan(broker: Broker, call: Call<DescribeQuorumRequest, DescribeQuorumResponse>): void {
   broker.propose({ kind: "describe-quorum" }, (outcome) => {
-    if (outcome.kind === "refused") {
-      const { code, message } = outcome.verdict;
+    if (outcome.kind === "rejected") {
+      const { code, message } = outcome.result;
       const response = { errorCode: code, errorMessage: clipped(message), topics: [], nodes: [] };
       return broker.reply(call, response);
     }

@@ -6,7 +6,7 @@ import type {
   DescribeClusterRequest,
   DescribeClusterResponse,
 } from "../../../../proto/kafka/60_describe_cluster.ts";
-import { isAway } from "../../../base/commands.ts";
+import { isOffline } from "../../../base/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
@@ -29,7 +29,7 @@ function plan(broker: Broker, call: Call<DescribeClusterRequest, DescribeCluster
     brokers: (includeFencedBrokers ? [...image.nodes()] : upNodes(broker)).map((node) => ({
       brokerId: node.node,
       ...addressOf(broker, call, node),
-      isFenced: isAway(node.state),
+      isFenced: isOffline(node.state),
     })),
     clusterAuthorizedOperations: includeClusterAuthorizedOperations
       ? clusterOperations

@@ -18,8 +18,8 @@ function plan(broker: Broker, call: Call<UnregisterBrokerRequest, UnregisterBrok
     broker.reply(call, { throttleTimeMs: 0, errorCode, errorMessage });
   if (brokerId < 0)
     return reply(ErrorCode.BROKER_ID_NOT_REGISTERED, `broker ${brokerId} is not registered`);
-  broker.propose({ kind: "unregister", node: nodeId(brokerId), force: false }, ({ verdict }) =>
-    reply(verdict.code, verdict.message),
+  broker.propose({ kind: "unregister", node: nodeId(brokerId), force: false }, ({ result }) =>
+    reply(result.code, result.message),
   );
 }
 

@@ -12,7 +12,7 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, partitionIndex, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { isInternalTopic, type Topic, topicNameProblem } from "../../metadata/metadata.ts";
+import { isInternalTopic, type Topic, validateTopicName } from "../../metadata/metadata.ts";
 import { noNodes, operationsUnknown, Rows, topicOperations } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 
@@ -85,7 +85,7 @@ function firstAtOrAfter(names: readonly string[], name: string): number {
 }
 
 function unknownCode(name: string): number {
-  return topicNameProblem(name) === null
+  return validateTopicName(name) === null
     ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     : ErrorCode.INVALID_TOPIC_EXCEPTION;
 }

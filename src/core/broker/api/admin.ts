@@ -1,7 +1,7 @@
 // Shared by the admin APIs: authorized operations, resource types, broker addresses and replica
 // states.
 
-import { isAway, type Verdict } from "../../../base/commands.ts";
+import { isOffline, type CommandResult } from "../../../base/commands.ts";
 import { fewestOf, nodesetOf, type Placement } from "../../../base/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, type None, none, type Slot } from "../../../base/ids.ts";
@@ -63,12 +63,18 @@ export interface Address {
 export function addressOf(broker: Environment, call: Call, node: Node): Address {
   if (node.node !== broker.settings.nodeId)
     return { host: node.host, port: node.port, rack: node.rack };
-  return { host: call.host, port: call.port, rack: broker.image.configs.brokerText("broker.rack") };
+  return {
+    host: call.host,
+    port: call.port,
+    rack: broker.image.configs.brokerValue("broker.rack"),
+  };
 }
 
 /** The brokers that clients can connect to. */
 export function upNodes({ image, settings }: Environment): readonly Node[] {
-  return [...image.nodes()].filter(({ node, state }) => !isAway(state) || node === settings.nodeId);
+  return [...image.nodes()].filter(
+    ({ node, state }) => !isOffline(state) || node === settings.nodeId,
+  );
 }
 
 /** A partition's leader and replicas, as reported to clients. */
@@ -105,7 +111,7 @@ export class Rows {
   }
 
   #isUp(node: NodeId): boolean {
-    return !isAway(this.#image.nodeOf(node)?.state ?? "fenced");
+    return !isOffline(this.#image.nodeOf(node)?.state ?? "fenced");
   }
 
   #nodesOf(placement: Placement): Nodes {
@@ -175,10 +181,10 @@ export function duplicatesOf<T>(names: Iterable<T>): ReadonlySet<T> {
  * was proposed, and is replaced by the next element of `results`.
  */
 export function merged(
-  errors: readonly (Verdict | null)[],
-  results: readonly Verdict[],
-): Verdict[] {
-  const missing: Verdict = { code: -1, message: "the controller returned no result" };
+  errors: readonly (CommandResult | null)[],
+  results: readonly CommandResult[],
+): CommandResult[] {
+  const missing: CommandResult = { code: -1, message: "the controller returned no result" };
   let next = 0;
   return errors.map((verdict) => {
     if (verdict !== null) return verdict;

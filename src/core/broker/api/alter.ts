@@ -5,7 +5,7 @@
 // POLICY_VIOLATION (too many configs), INVALID_CONFIG, and INVALID_REQUEST (duplicate resource or
 // key, null value, bad resource or operation, invalid or read-only broker config).
 
-import type { ConfigChange, Verdict } from "../../../base/commands.ts";
+import type { ConfigChange, CommandResult } from "../../../base/commands.ts";
 import { clipped, ErrorCode } from "../../../base/error_code.ts";
 import { configWarning } from "../../../base/ineffective_configs.ts";
 import { loggerLevels, loggerNames } from "../../../base/loggers.ts";
@@ -40,7 +40,7 @@ export function alter(
 ): void {
   const duplicates = duplicatesOf(requested.map(keyOf));
   const changes: ConfigChange[] = [];
-  const localResults = requested.map((resource): Verdict | null => {
+  const localResults = requested.map((resource): CommandResult | null => {
     if (duplicates.has(keyOf(resource))) return invalid("Duplicate resource in the request");
     if (resource.resourceType === ResourceType.brokerLogger && !replace)
       return alterLoggers(broker, resource, validateOnly);
@@ -49,13 +49,13 @@ export function alter(
     changes.push(change);
     return null;
   });
-  const respond = (verdicts: readonly Verdict[]): void => {
+  const respond = (verdicts: readonly CommandResult[]): void => {
     reply(requested.map((resource, i) => responseOf(resource, verdicts[i])));
   };
   if (changes.length === 0) return respond(merged(localResults, []));
   broker.propose({ kind: "alter-configs", changes, validateOnly }, (outcome) => {
     const controllerResults =
-      outcome.kind === "refused" ? changes.map(() => outcome.verdict) : outcome.changes;
+      outcome.kind === "rejected" ? changes.map(() => outcome.result) : outcome.changes;
     for (const [i, change] of changes.entries())
       if (!validateOnly && controllerResults[i]?.code === ErrorCode.NONE)
         warnAboutConfigs(broker, change);
@@ -81,7 +81,11 @@ function warnAboutConfigs(broker: Broker, change: ConfigChange): void {
   }
 }
 
-function alterLoggers(broker: Broker, resource: ResourceToAlter, validateOnly: boolean): Verdict {
+function alterLoggers(
+  broker: Broker,
+  resource: ResourceToAlter,
+  validateOnly: boolean,
+): CommandResult {
   const { resourceName, operations } = resource;
   if (resourceName !== String(broker.settings.nodeId))
     return invalid(`Expected broker ID ${broker.settings.nodeId}, got "${resourceName}"`);
@@ -109,7 +113,7 @@ function keyOf(resource: ResourceToAlter): string {
   return `${resource.resourceType} ${resource.resourceName}`;
 }
 
-function invalid(message: string): Verdict {
+function invalid(message: string): CommandResult {
   return { code: ErrorCode.INVALID_REQUEST, message };
 }
 
@@ -125,7 +129,10 @@ function toChange(requested: ResourceToAlter, replace: boolean): ConfigChange | 
   return { resource, name: requested.resourceName, replace, operations };
 }
 
-function responseOf(requested: ResourceToAlter, verdict: Verdict | undefined): AlteredResource {
+function responseOf(
+  requested: ResourceToAlter,
+  verdict: CommandResult | undefined,
+): AlteredResource {
   return {
     errorCode: verdict?.code ?? ErrorCode.NONE,
     errorMessage: clipped(verdict?.message ?? null),

@@ -13,7 +13,7 @@ import {
   configTypeCodes,
   documentationOf,
   formatValue,
-  type SourcedText,
+  type SourcedValue,
   specsOf,
   topicConfigs,
 } from "../../metadata/metadata.ts";
@@ -30,8 +30,8 @@ export interface EntryOptions {
 export const allEntries: EntryOptions = { keys: null, synonyms: false, documentation: false };
 
 /** Kafka omits the synonyms that precede the first value set under `name` itself. */
-function brokerSynonyms(configs: Configs, name: string): SourcedText[] {
-  const texts = configs.brokerTexts(name);
+function brokerSynonyms(configs: Configs, name: string): SourcedValue[] {
+  const texts = configs.brokerValues(name);
   const first = texts.findIndex((each) => each.name === name);
   return first < 0 ? [] : texts.slice(first);
 }
@@ -44,7 +44,7 @@ function entryOf(
   spec: ConfigSpec,
   value: string | null,
   readOnly: boolean,
-  texts: readonly SourcedText[],
+  texts: readonly SourcedValue[],
   options: EntryOptions,
 ): ConfigEntry {
   const isSensitive = spec.type === "password";
@@ -60,7 +60,7 @@ function entryOf(
   };
 }
 
-function synonymsOf(texts: readonly SourcedText[], isSensitive: boolean): ConfigEntry["synonyms"] {
+function synonymsOf(texts: readonly SourcedValue[], isSensitive: boolean): ConfigEntry["synonyms"] {
   return texts.map(({ name, text, source }) => ({
     name,
     value: isSensitive ? null : text,
@@ -80,7 +80,7 @@ export function topicEntries(
     const text = overrides.get(spec.name);
     if (text !== undefined)
       texts.unshift({ name: spec.name, text: formatValue(spec, text), source: ConfigSource.topic });
-    entries.push(entryOf(spec, configs.topicText(overrides, spec), false, texts, options));
+    entries.push(entryOf(spec, configs.topicValue(overrides, spec), false, texts, options));
   }
   return entries;
 }
@@ -98,7 +98,7 @@ export function brokerEntries(
     // Kafka lists its replication quotas only while they are set.
     if (/throttled\.rate$|^replica\.alter/.test(spec.name) && texts.length === 1) continue;
     entries.push(
-      entryOf(spec, configs.brokerText(spec.name), spec.update === "read-only", texts, options),
+      entryOf(spec, configs.brokerValue(spec.name), spec.update === "read-only", texts, options),
     );
   }
   const dynamicNames = new Set([
@@ -107,7 +107,7 @@ export function brokerEntries(
   ]);
   for (const name of dynamicNames) {
     if (brokerConfigByName.has(name) || !isRequested(options, name)) continue;
-    entries.push(unknownEntry(name, configs.brokerTexts(name), options));
+    entries.push(unknownEntry(name, configs.brokerValues(name), options));
   }
   return entries;
 }
@@ -130,7 +130,7 @@ export function clusterDefaultEntries(configs: Configs, options: EntryOptions): 
   for (const [name, text] of configs.of(ConfigResource.broker, "")) {
     if (!isRequested(options, name)) continue;
     const texts = configs
-      .brokerTexts(name)
+      .brokerValues(name)
       .filter((each) => each.source === ConfigSource.dynamicDefaultBroker);
     const spec = brokerConfigByName.get(name);
     if (spec === undefined) entries.push(unknownEntry(name, texts, options));
@@ -142,7 +142,7 @@ export function clusterDefaultEntries(configs: Configs, options: EntryOptions): 
 /** A config with an unknown name might be a secret, so, as in Kafka, its value is withheld. */
 function unknownEntry(
   name: string,
-  texts: readonly SourcedText[],
+  texts: readonly SourcedValue[],
   options: EntryOptions,
 ): ConfigEntry {
   return {
@@ -174,10 +174,10 @@ export function plainEntries(
   for (const spec of specsOf(resource)) {
     if (!isRequested(options, spec.name)) continue;
     const text = set.get(spec.name);
-    const texts: SourcedText[] = [];
+    const texts: SourcedValue[] = [];
     if (text !== undefined) texts.push({ name: spec.name, text: formatValue(spec, text), source });
     const name = spec.synonyms[0]?.name ?? spec.name;
-    if (brokerConfigByName.has(name)) texts.push(...configs.brokerTexts(name));
+    if (brokerConfigByName.has(name)) texts.push(...configs.brokerValues(name));
     else if (isGroup && spec.default !== null)
       texts.push({ name, text: spec.default, source: ConfigSource.default });
     entries.push(entryOf(spec, texts[0]?.text ?? spec.default, false, texts, options));

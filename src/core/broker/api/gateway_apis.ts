@@ -3,7 +3,7 @@
 // have no wire format.
 
 import { assert } from "../../../base/assert.ts";
-import type { Command, NodeState, Verdict } from "../../../base/commands.ts";
+import type { Command, NodeState, CommandResult } from "../../../base/commands.ts";
 import { nodesetOf } from "../../../base/copyset.ts";
 import { type EpochRecord, ownerOf } from "../../../base/epochs.ts";
 import type { NodeId, TopicId } from "../../../base/ids.ts";
@@ -44,7 +44,7 @@ export interface GatewayApis {
   };
   AlterNode: {
     request: Extract<Command, { kind: "drain" | "undrain" | "unregister" }>;
-    response: Verdict;
+    response: CommandResult;
   };
 }
 
@@ -72,7 +72,7 @@ const handlers: {
     broker.reply(call, { topicCount, partitionCount, metadataIndex, nodes });
   },
   AlterNode(broker, call) {
-    broker.propose(call.request, ({ verdict }) => broker.reply(call, verdict));
+    broker.propose(call.request, ({ result }) => broker.reply(call, result));
   },
 };
 
@@ -81,7 +81,7 @@ function nodeStatuses(image: ClusterImage): ReadonlyMap<NodeId, NodeStatus> {
   const zero = { leaderCount: 0, assignedCount: 0, replicationFactorMax: 0 };
   for (const { node, state, isLimbo } of image.nodes())
     nodes.set(node, { state, isLimbo, replicaCount: image.slotsOn(node).length, ...zero });
-  for (const { leader, placement, count } of image.homeKinds()) {
+  for (const { leader, placement, count } of image.assignmentGroups()) {
     const leaderStatus = nodes.get(leader);
     if (leaderStatus !== undefined) leaderStatus.leaderCount += count;
     for (const node of nodesetOf(placement.table)) {

@@ -1,7 +1,7 @@
 // Turns a request about individual partitions into one controller command for those that exist, and
 // returns a result for every requested partition.
 
-import type { Command, PartitionName, Verdict } from "../../../base/commands.ts";
+import type { Command, PartitionName, CommandResult } from "../../../base/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
 import { merged } from "./admin.ts";
@@ -12,17 +12,17 @@ export interface AskedPartition {
   readonly partition: PartitionIndex;
 }
 
-type PartitionCommand = Extract<Command, { kind: "transfer" | "place" }>;
+type PartitionCommand = Extract<Command, { kind: "transfer" | "reassign" }>;
 
 /** `commandOf` receives the entries whose partitions exist. Results are in request order. */
 export function proposeFor<T extends AskedPartition>(
   broker: Broker,
   requested: readonly T[],
   commandOf: (existing: readonly (T & { readonly name: PartitionName })[]) => PartitionCommand,
-  reply: (verdicts: readonly Verdict[]) => void,
+  reply: (verdicts: readonly CommandResult[]) => void,
 ): void {
   const existing: (T & { readonly name: PartitionName })[] = [];
-  const errors = requested.map((target): Verdict | null => {
+  const errors = requested.map((target): CommandResult | null => {
     const topic = broker.image.topicByName(target.topic);
     if (topic?.slotOf(target.partition) === undefined) {
       // Quoting the name would repeat up to 32 KB for each partition.
@@ -34,7 +34,7 @@ export function proposeFor<T extends AskedPartition>(
   if (existing.length === 0) return reply(merged(errors, []));
   broker.propose(commandOf(existing), (outcome) => {
     const results =
-      outcome.kind === "refused" ? existing.map(() => outcome.verdict) : outcome.partitions;
+      outcome.kind === "rejected" ? existing.map(() => outcome.result) : outcome.partitions;
     reply(merged(errors, results));
   });
 }

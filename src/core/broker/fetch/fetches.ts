@@ -290,7 +290,7 @@ export class Fetches {
       return;
     }
     // Only a leader change fences the client. An older epoch of the same leader is accepted.
-    if (part.currentLeaderEpoch >= 0 && part.currentLeaderEpoch < image.sinceOf(slot)) {
+    if (part.currentLeaderEpoch >= 0 && part.currentLeaderEpoch < image.leaderSinceOf(slot)) {
       part.code = ErrorCode.FENCED_LEADER_EPOCH;
       return;
     }

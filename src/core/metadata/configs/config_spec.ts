@@ -135,13 +135,13 @@ export function documentationOf({ name, documentation }: ConfigSpec): string {
   return reason === null ? documentation : `${documentation} No effect: ${reason}.`.trim();
 }
 
-export function tooLong(name: string): string {
+export function valueTooLong(name: string): string {
   return `the value of ${name} is longer than ${configTextMax} characters`;
 }
 
 /** Returns an error message if `text` is not a valid value of the config, otherwise null. */
-export function problemOf(spec: ConfigSpec, text: string): string | null {
-  if (text.length > configTextMax) return tooLong(spec.name);
+export function validateValue(spec: ConfigSpec, text: string): string | null {
+  if (text.length > configTextMax) return valueTooLong(spec.name);
   const reason = validateType(spec, text) ?? validateRule(spec, text);
   return reason === null
     ? null

@@ -2,13 +2,13 @@ import { describe, expect, test } from "bun:test";
 import { configTextMax } from "../../../base/limits.ts";
 import type { Settings } from "../../../base/settings.ts";
 import { brokerConfigByName, brokerConfigs } from "./broker_configs.ts";
-import { documentationOf, formatValue, problemOf } from "./config_spec.ts";
-import { ConfigResource, Configs, ConfigSource, kafkaSettingProblem } from "./configs.ts";
+import { documentationOf, formatValue, validateValue } from "./config_spec.ts";
+import { ConfigResource, Configs, ConfigSource, validateStaticBrokerConfig } from "./configs.ts";
 import { topicConfigByName, topicConfigs } from "./topic_configs.ts";
-import { trialSettings } from "../fixture.ts";
+import { fixtureSettings } from "../fixture.ts";
 
 function configsWith(kafka: Record<string, string> = {}, over: Partial<Settings> = {}): Configs {
-  return new Configs({ ...trialSettings, kafka: new Map(Object.entries(kafka)), ...over });
+  return new Configs({ ...fixtureSettings, kafka: new Map(Object.entries(kafka)), ...over });
 }
 
 function topicSpec(name: string) {
@@ -22,7 +22,7 @@ function textOf(
   name: string,
   overrides: Record<string, string> = {},
 ): string | null {
-  return configs.topicText(new Map(Object.entries(overrides)), topicSpec(name));
+  return configs.topicValue(new Map(Object.entries(overrides)), topicSpec(name));
 }
 
 const none = new Map<string, string>();
@@ -46,7 +46,7 @@ describe("configs: value validation", () => {
   ];
   for (const [name, text] of valid) {
     test(`accepts ${name}=${text}`, () => {
-      expect(problemOf(topicSpec(name), text)).toBeNull();
+      expect(validateValue(topicSpec(name), text)).toBeNull();
     });
   }
 
@@ -73,14 +73,14 @@ describe("configs: value validation", () => {
   ];
   for (const [name, text, message] of invalid) {
     test(`rejects ${name}=${text.slice(0, 20)}`, () => {
-      expect(problemOf(topicSpec(name), text)).toContain(message);
+      expect(validateValue(topicSpec(name), text)).toContain(message);
     });
   }
 
   test("every default is valid", () => {
     for (const spec of [...topicConfigs, ...brokerConfigs]) {
       if (spec.default !== null && spec.name !== "broker.id")
-        expect([spec.name, problemOf(spec, spec.default)]).toEqual([spec.name, null]);
+        expect([spec.name, validateValue(spec, spec.default)]).toEqual([spec.name, null]);
     }
   });
 
@@ -112,9 +112,9 @@ describe("configs: value validation", () => {
   });
 
   test("the [kafka] section accepts only known configs with valid values", () => {
-    expect(kafkaSettingProblem("num.partitions", "4")).toBeNull();
-    expect(kafkaSettingProblem("num.partitions", "0")).toContain("at least 1");
-    expect(kafkaSettingProblem("num.partitons", "4")).toContain("Unknown broker config");
+    expect(validateStaticBrokerConfig("num.partitions", "4")).toBeNull();
+    expect(validateStaticBrokerConfig("num.partitions", "0")).toContain("at least 1");
+    expect(validateStaticBrokerConfig("num.partitons", "4")).toContain("Unknown broker config");
   });
 });
 
@@ -127,11 +127,11 @@ describe("configs: effective values", () => {
     configs.change(broker, "", [{ name: "log.retention.bytes", value: "4" }]);
     configs.change(broker, "1", [{ name: "log.retention.bytes", value: "3" }]);
     configs.change(broker, "2", [{ name: "log.retention.bytes", value: "9" }]);
-    const texts = configs.topicTexts(
+    const values = configs.topicValues(
       new Map([["retention.bytes", "2"]]),
       topicSpec("retention.bytes"),
     );
-    expect(texts).toEqual([
+    expect(values).toEqual([
       { name: "retention.bytes", text: "2", source: ConfigSource.topic },
       { name: "log.retention.bytes", text: "3", source: ConfigSource.dynamicBroker },
       { name: "log.retention.bytes", text: "4", source: ConfigSource.dynamicDefaultBroker },
@@ -184,7 +184,7 @@ describe("configs: effective values", () => {
     const configs = configsWith({}, { durability: "os", writeQuorum: 2, replicationFactor: 3 });
     expect(configs.topicDefaults).toMatchObject({ durability: "os", minInsyncReplicas: 2 });
     expect(configs.brokerNumber("default.replication.factor")).toBe(3);
-    expect(configs.brokerTexts("min.insync.replicas")[0]).toEqual({
+    expect(configs.brokerValues("min.insync.replicas")[0]).toEqual({
       name: "min.insync.replicas",
       text: "2",
       source: ConfigSource.staticBroker,
@@ -198,7 +198,7 @@ describe("configs: effective values", () => {
   test("contradictory configs are rejected", () => {
     const configs = configsWith();
     const problem = (of: Record<string, string>): string | null =>
-      configs.topicProblem(new Map(Object.entries(of)));
+      configs.validateTopicConfigs(new Map(Object.entries(of)));
     expect(problem({ "min.compaction.lag.ms": "10", "max.compaction.lag.ms": "5" })).toContain(
       "(10) exceeds",
     );

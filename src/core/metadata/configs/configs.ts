@@ -16,9 +16,9 @@ import {
   type ConfigSpec,
   listOf,
   numberOf,
-  problemOf,
+  validateValue,
   type Synonym,
-  tooLong,
+  valueTooLong,
 } from "./config_spec.ts";
 import {
   clientMetricsConfigByName,
@@ -45,7 +45,7 @@ export const ConfigSource = {
 } as const;
 export type ConfigSource = (typeof ConfigSource)[keyof typeof ConfigSource];
 
-export interface SourcedText {
+export interface SourcedValue {
   readonly name: string;
   /** The value as it was set, in the unit of `name`. */
   readonly text: string;
@@ -72,7 +72,7 @@ export interface TopicConfigs {
   readonly minCompactionLagMs: number;
   readonly minInsyncReplicas: number;
   /** The topic overrides min.insync.replicas, so it applies even above the replication factor. */
-  readonly ownsMinInsyncReplicas: boolean;
+  readonly overridesMinInsyncReplicas: boolean;
   /** Negative means no limit. */
   readonly retentionBytes: number;
   /** Negative means no limit. */
@@ -148,7 +148,7 @@ const blank: TopicConfigs = {
   minCleanableRatio: 0,
   minCompactionLagMs: 0,
   minInsyncReplicas: 1,
-  ownsMinInsyncReplicas: false,
+  overridesMinInsyncReplicas: false,
   retentionBytes: -1,
   retentionMs: -1,
   segmentBytes: 0,
@@ -156,13 +156,13 @@ const blank: TopicConfigs = {
   timestampBeforeMaxMs: 0,
 };
 
-function parseOnto(base: TopicConfigs, texts: Iterable<readonly [string, string]>): TopicConfigs {
+function parseOnto(base: TopicConfigs, values: Iterable<readonly [string, string]>): TopicConfigs {
   const draft: Draft = { ...base };
-  for (const [name, text] of texts) parsers.get(name)?.(draft, text);
+  for (const [name, text] of values) parsers.get(name)?.(draft, text);
   return draft;
 }
 
-const noTexts: ReadonlyMap<string, string> = new Map();
+const noValues: ReadonlyMap<string, string> = new Map();
 const brokerDefaults = new Map(brokerConfigs.map((spec) => [spec.name, spec.default]));
 
 export class Configs {
@@ -178,13 +178,13 @@ export class Configs {
   constructor(settings: Settings) {
     this.#settings = settings;
     this.#node = String(settings.nodeId);
-    this.#static = staticTexts(settings);
+    this.#static = staticValues(settings);
     this.#reparse();
   }
 
   /** Updates static configs after node.toml was reloaded. A null value removes the config. */
-  restate(texts: ReadonlyMap<string, string | null>): void {
-    for (const [name, text] of texts) {
+  updateStatic(values: ReadonlyMap<string, string | null>): void {
+    for (const [name, text] of values) {
       if (text === null) this.#static.delete(name);
       else this.#static.set(name, text);
     }
@@ -198,20 +198,20 @@ export class Configs {
 
   topicConfigs(overrides: ReadonlyMap<string, string>): TopicConfigs {
     if (overrides.size === 0) return this.#topicDefaults;
-    const ownsMinInsyncReplicas = overrides.has("min.insync.replicas");
-    return { ...parseOnto(this.#topicDefaults, overrides), ownsMinInsyncReplicas };
+    const overridesMinInsyncReplicas = overrides.has("min.insync.replicas");
+    return { ...parseOnto(this.#topicDefaults, overrides), overridesMinInsyncReplicas };
   }
 
   /** Returns a copy of the broker configs with `changes` applied to the broker resource `name`. */
-  changedNodes(name: string, changes: Parameters<Configs["change"]>[2]): Configs {
+  withBrokerChanges(name: string, changes: Parameters<Configs["change"]>[2]): Configs {
     const next = new Configs(this.#settings);
     const resource = ConfigResource.broker;
     for (const each of this.names(resource)) {
-      const texts = [...this.of(resource, each)];
+      const values = [...this.of(resource, each)];
       next.change(
         resource,
         each,
-        texts.map(([setting, value]) => ({ name: setting, value })),
+        values.map(([setting, value]) => ({ name: setting, value })),
       );
     }
     next.change(resource, name, changes);
@@ -220,7 +220,7 @@ export class Configs {
 
   /** Returns the dynamic configs of one resource. */
   of(resource: number, name: string): ReadonlyMap<string, string> {
-    return this.#dynamic.get(resource)?.get(name) ?? noTexts;
+    return this.#dynamic.get(resource)?.get(name) ?? noValues;
   }
 
   /** Counts the resources of a type that have dynamic configs. */
@@ -244,13 +244,13 @@ export class Configs {
       byName = new Map();
       this.#dynamic.set(resource, byName);
     }
-    const texts = byName.get(name) ?? new Map<string, string>();
+    const values = byName.get(name) ?? new Map<string, string>();
     for (const change of changes) {
-      if (change.value === null) texts.delete(change.name);
-      else texts.set(change.name, change.value);
+      if (change.value === null) values.delete(change.name);
+      else values.set(change.name, change.value);
     }
-    if (texts.size === 0) byName.delete(name);
-    else byName.set(name, texts);
+    if (values.size === 0) byName.delete(name);
+    else byName.set(name, values);
     if (resource === ConfigResource.broker) this.#reparse();
   }
 
@@ -259,49 +259,49 @@ export class Configs {
   }
 
   /** Returns the effective value of a broker config, or null if it is unset and has no default. */
-  brokerText(name: string): string | null {
-    return this.#brokerTexts([{ name, factor: 1 }])[0]?.text ?? null;
+  brokerValue(name: string): string | null {
+    return this.#brokerValues([{ name, factor: 1 }])[0]?.text ?? null;
   }
 
   /** Returns the effective value of a numeric broker config that has a default. */
   brokerNumber(name: string): number {
-    return numberOf(this.brokerText(name) ?? "0");
+    return numberOf(this.brokerValue(name) ?? "0");
   }
 
   brokerBoolean(name: string): boolean {
-    return booleanOf(this.brokerText(name) ?? "false");
+    return booleanOf(this.brokerValue(name) ?? "false");
   }
 
   /** Returns every value of a broker config and its synonyms, in order of precedence. */
-  brokerTexts(name: string): SourcedText[] {
+  brokerValues(name: string): SourcedValue[] {
     const spec = brokerConfigByName.get(name);
     const synonyms =
       spec === undefined || spec.synonyms.length === 0 ? [{ name, factor: 1 }] : spec.synonyms;
-    return this.#brokerTexts(synonyms);
+    return this.#brokerValues(synonyms);
   }
 
   /** Returns every value of a topic config and its synonyms, in order of precedence. */
-  topicTexts(overrides: ReadonlyMap<string, string>, spec: ConfigSpec): SourcedText[] {
-    const texts = this.#brokerTexts(spec.synonyms);
+  topicValues(overrides: ReadonlyMap<string, string>, spec: ConfigSpec): SourcedValue[] {
+    const values = this.#brokerValues(spec.synonyms);
     const text = overrides.get(spec.name);
-    if (text !== undefined) texts.unshift({ name: spec.name, text, source: ConfigSource.topic });
-    return texts;
+    if (text !== undefined) values.unshift({ name: spec.name, text, source: ConfigSource.topic });
+    return values;
   }
 
   /** Returns the effective value of a topic config, in the unit of the topic config. */
-  topicText(overrides: ReadonlyMap<string, string>, spec: ConfigSpec): string | null {
-    const effective = this.topicTexts(overrides, spec)[0];
+  topicValue(overrides: ReadonlyMap<string, string>, spec: ConfigSpec): string | null {
+    const effective = this.topicValues(overrides, spec)[0];
     if (effective === undefined) return spec.default;
     const factor = spec.synonyms.find((synonym) => synonym.name === effective.name)?.factor ?? 1;
     return toMilliseconds(effective.text, factor);
   }
 
   /** Returns an error message if these topic overrides are invalid, otherwise null. */
-  topicProblem(overrides: ReadonlyMap<string, string>): string | null {
+  validateTopicConfigs(overrides: ReadonlyMap<string, string>): string | null {
     const error = validateAll(topicConfigByName, overrides, "topic");
     if (error !== null) return error;
     if (booleanOf(overrides.get("remote.storage.enable") ?? "false")) {
-      return "remote.storage.enable cannot be true: tiered storage is not implemented";
+      return "remote.storage.enable cannot be true: tiered storage is not supported";
     }
     const { minCompactionLagMs, maxCompactionLagMs } = this.topicConfigs(overrides);
     if (minCompactionLagMs > maxCompactionLagMs) {
@@ -313,7 +313,7 @@ export class Configs {
 
   /** Returns the maximum number of connections from one IP address. */
   connectionLimitOf(address: string): number {
-    for (const override of listOf(this.brokerText("max.connections.per.ip.overrides") ?? "")) {
+    for (const override of listOf(this.brokerValue("max.connections.per.ip.overrides") ?? "")) {
       const colon = override.lastIndexOf(":");
       if (override.slice(0, colon).replace(/^\[|\]$/g, "") === address)
         return numberOf(override.slice(colon + 1));
@@ -322,25 +322,25 @@ export class Configs {
   }
 
   #reparse(): void {
-    const texts: [string, string][] = [];
+    const values: [string, string][] = [];
     for (const spec of topicConfigs) {
-      const text = this.topicText(noTexts, spec);
-      if (text !== null) texts.push([spec.name, text]);
+      const text = this.topicValue(noValues, spec);
+      if (text !== null) values.push([spec.name, text]);
     }
-    this.#topicDefaults = parseOnto(blank, texts);
+    this.#topicDefaults = parseOnto(blank, values);
   }
 
-  #brokerTexts(names: readonly Synonym[]): SourcedText[] {
+  #brokerValues(names: readonly Synonym[]): SourcedValue[] {
     const levels = [
-      { texts: this.of(ConfigResource.broker, this.#node), source: ConfigSource.dynamicBroker },
-      { texts: this.of(ConfigResource.broker, ""), source: ConfigSource.dynamicDefaultBroker },
-      { texts: this.#static, source: ConfigSource.staticBroker },
-      { texts: brokerDefaults, source: ConfigSource.default },
+      { values: this.of(ConfigResource.broker, this.#node), source: ConfigSource.dynamicBroker },
+      { values: this.of(ConfigResource.broker, ""), source: ConfigSource.dynamicDefaultBroker },
+      { values: this.#static, source: ConfigSource.staticBroker },
+      { values: brokerDefaults, source: ConfigSource.default },
     ];
-    const found: SourcedText[] = [];
-    for (const { texts, source } of levels) {
+    const found: SourcedValue[] = [];
+    for (const { values, source } of levels) {
       for (const { name } of names) {
-        const text = texts.get(name) ?? null;
+        const text = values.get(name) ?? null;
         if (text !== null) found.push({ name, text, source });
       }
     }
@@ -356,8 +356,8 @@ function toMilliseconds(text: string, factor: number): string {
 }
 
 /** The `[kafka]` section, plus the broker configs that other sections of node.toml imply. */
-function staticTexts(settings: Settings): Map<string, string> {
-  const texts = new Map(settings.kafka);
+function staticValues(settings: Settings): Map<string, string> {
+  const values = new Map(settings.kafka);
   const derived: readonly (readonly [string, string])[] = [
     ["node.id", String(settings.nodeId)],
     ["broker.id", String(settings.nodeId)],
@@ -368,63 +368,67 @@ function staticTexts(settings: Settings): Map<string, string> {
     ["pyralog.durability", settings.durability],
   ];
   for (const [name, text] of derived) {
-    if (!texts.has(name) && brokerConfigByName.get(name)?.default !== text) texts.set(name, text);
+    if (!values.has(name) && brokerConfigByName.get(name)?.default !== text) values.set(name, text);
   }
-  return texts;
+  return values;
 }
 
 function validateAll(
   specs: ReadonlyMap<string, ConfigSpec>,
-  texts: ReadonlyMap<string, string>,
+  values: ReadonlyMap<string, string>,
   resourceType: string,
 ): string | null {
-  for (const [name, text] of texts) {
+  for (const [name, text] of values) {
     const spec = specs.get(name);
     if (spec === undefined) return `Unknown ${resourceType} config name: ${name}`;
-    const error = problemOf(spec, text);
+    const error = validateValue(spec, text);
     if (error !== null) return error;
   }
   return null;
 }
 
-export function groupProblem(texts: ReadonlyMap<string, string>): string | null {
-  return validateAll(groupConfigByName, texts, "group");
+export function validateGroupConfigs(values: ReadonlyMap<string, string>): string | null {
+  return validateAll(groupConfigByName, values, "group");
 }
 
-export function clientMetricsProblem(texts: ReadonlyMap<string, string>): string | null {
-  return validateAll(clientMetricsConfigByName, texts, "client metrics");
+export function validateClientMetricsConfigs(values: ReadonlyMap<string, string>): string | null {
+  return validateAll(clientMetricsConfigByName, values, "client metrics");
 }
 
 /**
  * Returns an error message if a broker config cannot be set dynamically to `text`, otherwise null.
  * As in Kafka, an unknown name is accepted because it may belong to a plugin.
  */
-export function brokerProblem(name: string, text: string, perNode: boolean): string | null {
+export function validateDynamicBrokerConfig(
+  name: string,
+  text: string,
+  perNode: boolean,
+): string | null {
   // Accepting and ignoring one of these would leave the operator believing that a node is secured.
   if (/^(listeners?|ssl|sasl|principal)\b/.test(name))
     return `Cannot update ${name} dynamically; configure listeners and security in node.toml`;
   const spec = brokerConfigByName.get(name);
-  if (spec === undefined) return text.length > configTextMax ? tooLong(name) : null;
+  if (spec === undefined) return text.length > configTextMax ? valueTooLong(name) : null;
   if (spec.update === "read-only")
     return `Cannot update ${name} dynamically; set it in node.toml and restart the node`;
   if (spec.update === "per-broker" && !perNode)
     return `Cannot update ${name} as a cluster-wide default; specify a broker ID`;
   if (name === "max.connections" && numberOf(text) === 0)
     return "max.connections=0 would also lock out the client that reverts it; use at least 1";
-  return problemOf(spec, text);
+  return validateValue(spec, text);
 }
 
 /**
  * Returns an error message if this is not a valid entry of the `[kafka]` section, otherwise null.
  */
-export function kafkaSettingProblem(name: string, text: string): string | null {
+export function validateStaticBrokerConfig(name: string, text: string): string | null {
   const spec = brokerConfigByName.get(name);
   if (spec === undefined) return `Unknown broker config name: ${name}`;
-  return problemOf(spec, text);
+  return validateValue(spec, text);
 }
 
 /** The names that the `[kafka]` section accepts. */
-export const kafkaSettingNames: readonly string[] = brokerConfigs.map((spec) => spec.name);
+export const brokerConfigNames: readonly string[] = brokerConfigs.map((spec) => spec.name);
 
 /** Returns the definition of a config of this resource type, if there is one. */
 export function specOf(resource: number, name: string): ConfigSpec | undefined {

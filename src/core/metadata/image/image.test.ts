@@ -14,10 +14,10 @@ import {
 } from "../../../base/ids.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { ClusterImage, ConfigResource } from "../metadata.ts";
-import { built, saidBy, Trial, trialSettings } from "../fixture.ts";
+import { buildImage, snapshotOf, MetadataFixture, fixtureSettings } from "../fixture.ts";
 
-/** What a client or the node itself may do, over a handful of names. */
-const act = fc.oneof(
+/** Random client and node operations on a few topic names. */
+const action = fc.oneof(
   fc.record({
     kind: fc.constant("create" as const),
     name: fc.constantFrom("a", "b", "c.d", "c_d"),
@@ -48,7 +48,7 @@ const act = fc.oneof(
     kind: fc.constantFrom(
       "fence" as const,
       "unfence" as const,
-      "give-up" as const,
+      "declare-lost" as const,
       "repaired" as const,
     ),
     node: fc.integer({ min: 1, max: 4 }),
@@ -58,7 +58,7 @@ const act = fc.oneof(
     node: fc.integer({ min: 1, max: 4 }),
   }),
   fc.record({
-    kind: fc.constantFrom("resign" as const, "transfer" as const, "place" as const),
+    kind: fc.constantFrom("resign" as const, "transfer" as const, "reassign" as const),
     name: fc.constantFrom("a", "b"),
     partition: fc.nat(3),
   }),
@@ -87,7 +87,7 @@ const act = fc.oneof(
   }),
   fc.record({ kind: fc.constant("ids" as const), count: fc.integer({ min: 1, max: 10 }) }),
 );
-type Act = typeof act extends fc.Arbitrary<infer A> ? A : never;
+type Action = typeof action extends fc.Arbitrary<infer A> ? A : never;
 
 function retention(
   name: string,
@@ -107,100 +107,103 @@ function retention(
   };
 }
 
-function perform(trial: Trial, of: Act): void {
-  const idOf = (name: string): TopicId => trial.image.topicByName(name)?.id ?? noTopicId;
+function perform(fixture: MetadataFixture, of: Action): void {
+  const idOf = (name: string): TopicId => fixture.image.topicByName(name)?.id ?? noTopicId;
   switch (of.kind) {
     case "create":
-      trial.create(of.name, of.count);
+      fixture.create(of.name, of.count);
       return;
     case "delete":
-      trial.run({ kind: "delete-topics", topics: [idOf(of.name)] });
+      fixture.run({ kind: "delete-topics", topics: [idOf(of.name)] });
       return;
     case "grow":
-      trial.run({
+      fixture.run({
         kind: "create-partitions",
         topics: [{ name: of.name, count: of.count, assignments: null }],
         validateOnly: false,
       });
       return;
     case "retain":
-      trial.run(retention(of.name, of.ms, "topic"));
+      fixture.run(retention(of.name, of.ms, "topic"));
       return;
     case "retain-all":
-      trial.run(retention("", of.ms, "broker"));
+      fixture.run(retention("", of.ms, "broker"));
       return;
     case "restart":
-      // A cluster of one node stays one.
-      if (of.node <= trial.image.nodeCount) trial.start(of.node, { isLossy: of.isLossy });
+      // Restart existing nodes only.
+      if (of.node <= fixture.image.nodeCount) fixture.start(of.node, { isLossy: of.isLossy });
       return;
     case "fence":
     case "unfence":
-    case "give-up":
+    case "declare-lost":
     case "repaired": {
       const { kind, node } = { kind: of.kind, node: nodeId(of.node) };
-      const incarnation = trial.image.nodeOf(node)?.incarnation ?? 0;
-      // The last node that works is never fenced: nobody could.
-      const active = [...trial.image.nodes()].filter(({ state }) => state === "active");
-      if (kind !== "fence" || active.length > 1) trial.run({ kind, node, incarnation });
+      const incarnation = fixture.image.nodeOf(node)?.incarnation ?? 0;
+      // The last active node is the controller and never fences itself.
+      const active = [...fixture.image.nodes()].filter(({ state }) => state === "active");
+      if (kind !== "fence" || active.length > 1) fixture.run({ kind, node, incarnation });
       return;
     }
     case "drain":
     case "undrain":
-      trial.run({ kind: of.kind, node: nodeId(of.node) });
+      fixture.run({ kind: of.kind, node: nodeId(of.node) });
       return;
     case "unregister":
-      trial.run({ kind: of.kind, node: nodeId(of.node), force: true });
+      fixture.run({ kind: of.kind, node: nodeId(of.node), force: true });
       return;
     case "resign": {
-      const slot = trial.image.topicByName(of.name)?.slotOf(of.partition);
+      const slot = fixture.image.topicByName(of.name)?.slotOf(of.partition);
       if (slot === undefined) return;
       const partition = partitionIndex(of.partition);
-      const resign = { topic: idOf(of.name), partition, epoch: trial.image.epochOf(slot) };
-      trial.run({ kind: "resigns", resigns: [resign] });
+      const resign = { topic: idOf(of.name), partition, epoch: fixture.image.epochOf(slot) };
+      fixture.run({ kind: "resigns", resigns: [resign] });
       return;
     }
     case "transfer":
-    case "place": {
-      const named = { topic: idOf(of.name), partition: partitionIndex(of.partition) };
-      const nodes = [...trial.image.nodes()].map(({ node }) => node).reverse();
-      if (of.kind === "place")
-        trial.run({ kind: "place", partitions: [{ ...named, nodes: nodes.slice(0, 2) }] });
-      else trial.run({ kind: "transfer", partitions: [{ ...named, leader: null }] });
+    case "reassign": {
+      const partitionName = { topic: idOf(of.name), partition: partitionIndex(of.partition) };
+      const nodes = [...fixture.image.nodes()].map(({ node }) => node).reverse();
+      if (of.kind === "reassign")
+        fixture.run({
+          kind: "reassign",
+          partitions: [{ ...partitionName, nodes: nodes.slice(0, 2) }],
+        });
+      else fixture.run({ kind: "transfer", partitions: [{ ...partitionName, leader: null }] });
       return;
     }
     case "stripe": {
       const name = "pyralog.copyset.strategy";
       const operations = [{ name, operation: "set", value: of.strategy }] as const;
       const change = { resource: "topic", name: of.name, replace: false, operations } as const;
-      trial.run({ kind: "alter-configs", changes: [change], validateOnly: false });
+      fixture.run({ kind: "alter-configs", changes: [change], validateOnly: false });
       return;
     }
     case "bump": {
-      const slot = trial.image.topicByName(of.name)?.slotOf(of.partition);
+      const slot = fixture.image.topicByName(of.name)?.slotOf(of.partition);
       if (slot === undefined) return;
-      const leader = trial.image.nodeOf(trial.image.leaderOf(slot));
+      const leader = fixture.image.nodeOf(fixture.image.leaderOf(slot));
       const bump = {
         topic: idOf(of.name),
         partition: partitionIndex(of.partition),
-        epoch: trial.image.epochOf(slot),
+        epoch: fixture.image.epochOf(slot),
         incarnation: leader?.incarnation ?? 0,
         end: of.end as Offset, // proof: a natural number
       };
-      trial.run({ kind: "soft-bumps", bumps: [bump] });
+      fixture.run({ kind: "soft-bumps", bumps: [bump] });
       return;
     }
     case "seal": {
-      const slot = trial.image.topicByName(of.name)?.slotOf(of.partition);
-      const epoch = slot === undefined ? (1 as LeaderEpoch) : trial.image.epochOf(slot); // proof: 1 is an epoch
+      const slot = fixture.image.topicByName(of.name)?.slotOf(of.partition);
+      const epoch = slot === undefined ? (1 as LeaderEpoch) : fixture.image.epochOf(slot); // proof: 1 is an epoch
       const seal = {
         topic: idOf(of.name),
         partition: partitionIndex(of.partition),
-        target: slot === undefined ? epoch : trial.image.targetOf(slot),
+        target: slot === undefined ? epoch : fixture.image.targetOf(slot),
         epoch,
         end: of.end as Offset,
         lossPossible: of.end % 2 === 1,
       }; // proof: a natural number
-      trial.run({ kind: "commit-seals", seals: [seal] });
+      fixture.run({ kind: "commit-seals", seals: [seal] });
       return;
     }
     case "trim": {
@@ -210,24 +213,24 @@ function perform(trial: Trial, of: Act): void {
         offset: of.to as Offset,
         intoBatch: of.to % 2,
       }; // proof: a natural number
-      trial.run({ kind: "trim", trims: [trim] });
+      fixture.run({ kind: "trim", trims: [trim] });
       return;
     }
     case "ids":
-      trial.run({ kind: "allocate-producer-ids", count: of.count });
+      fixture.run({ kind: "allocate-producer-ids", count: of.count });
       return;
   }
 }
 
-/** Without the numbers of tables, which are each image's own. */
-function plainly(epochs: PartitionEpochs): unknown {
+/** Table IDs are local to an image. */
+function withoutTableIds(epochs: PartitionEpochs): unknown {
   return JSON.parse(
     JSON.stringify(epochs, (name, value: unknown) => (name === "id" ? undefined : value)),
   );
 }
 
-/** Everything that an image answers, asked one by one: what a snapshot must carry. */
-function answersOf(image: ClusterImage): unknown {
+/** Reads all state through the public accessors, independently of the snapshot code. */
+function observableState(image: ClusterImage): unknown {
   const { index, clusterId, featureLevel, nextProducerId, topicCount, partitionCount } = image;
   const topics = [...image.topics()].map((topic) => ({
     id: topic.id,
@@ -239,8 +242,8 @@ function answersOf(image: ClusterImage): unknown {
     collides: image.collisionOf(topic.name.replaceAll(".", "_")),
     partitions: [...topic.slots.keys()].map((i) => {
       const slot = topic.slotOf(i) ?? (-1 as Slot); // proof: below the length
-      const epochs = plainly(image.epochsOf(slot));
-      return { epochs, since: image.sinceOf(slot), chain: image.chainOf(slot) };
+      const epochs = withoutTableIds(image.epochsOf(slot));
+      return { epochs, since: image.leaderSinceOf(slot), chain: image.chainOf(slot) };
     }),
   }));
   const names = image.configs.names(ConfigResource.broker);
@@ -249,174 +252,191 @@ function answersOf(image: ClusterImage): unknown {
   return { ...counts, nodes: [...image.nodes()], topics, brokers };
 }
 
-interface PlainTopic {
+interface ModelTopic {
   partitions: number;
   retentionMs: number | null;
 }
 
-describe("cluster: image", () => {
-  test("topics are what a plain map of them says (any history)", () => {
+describe("metadata: image", () => {
+  test("topics match a reference model for any history", () => {
     fc.assert(
-      fc.property(fc.array(act, { maxLength: 40 }), (acts) => {
-        const trial = new Trial();
-        const plain = new Map<string, PlainTopic>();
+      fc.property(fc.array(action, { maxLength: 40 }), (actions) => {
+        const fixture = new MetadataFixture();
+        const model = new Map<string, ModelTopic>();
         let retentionMs: number | null = null;
         const collides = (name: string): boolean =>
-          name.startsWith("c") && (plain.has("c.d") || plain.has("c_d"));
-        for (const each of acts) {
-          perform(trial, each);
-          const known = "name" in each ? plain.get(each.name) : undefined;
+          name.startsWith("c") && (model.has("c.d") || model.has("c_d"));
+        for (const each of actions) {
+          perform(fixture, each);
+          const known = "name" in each ? model.get(each.name) : undefined;
           if (each.kind === "create" && known === undefined && !collides(each.name))
-            plain.set(each.name, { partitions: each.count, retentionMs: null });
-          if (each.kind === "delete") plain.delete(each.name);
+            model.set(each.name, { partitions: each.count, retentionMs: null });
+          if (each.kind === "delete") model.delete(each.name);
           if (each.kind === "grow" && known !== undefined)
             known.partitions = Math.max(known.partitions, each.count);
           if (each.kind === "retain" && known !== undefined) known.retentionMs = each.ms;
           if (each.kind === "retain-all") retentionMs = each.ms;
         }
-        const { image } = trial;
-        expect(image.topicNames()).toEqual([...plain.keys()].sort());
-        expect([...image.topics()].map((topic) => topic.name)).toEqual([...plain.keys()]);
+        const { image } = fixture;
+        expect(image.topicNames()).toEqual([...model.keys()].sort());
+        expect([...image.topics()].map((topic) => topic.name)).toEqual([...model.keys()]);
         let partitions = 0;
-        for (const [name, { partitions: count, retentionMs: own }] of plain) {
+        for (const [name, { partitions: count, retentionMs: own }] of model) {
           const topic = image.topicByName(name);
           expect(topic?.slots.length).toBe(count);
           expect(topic?.retentionMs).toBe(own ?? retentionMs ?? 604_800_000);
           expect(image.topicById(topic?.id ?? noTopicId)).toBe(topic);
           for (let i = 0; i < count; i += 1) {
             expect([
-              image.slotTopic(trial.slot(name, i)),
-              image.slotPartition(trial.slot(name, i)),
+              image.slotTopic(fixture.slot(name, i)),
+              image.slotPartition(fixture.slot(name, i)),
             ]).toEqual([topic, i] as never);
           }
           partitions += count;
         }
-        expect([image.topicCount, image.partitionCount]).toEqual([plain.size, partitions]);
+        expect([image.topicCount, image.partitionCount]).toEqual([model.size, partitions]);
       }),
     );
   });
 
-  test("a snapshot at any point and the log behind it build the image of the whole log", () => {
+  test("a snapshot plus the rest of the log builds the same image as the whole log", () => {
     const striped = {
       "default.replication.factor": "2",
       "pyralog.copyset.strategy": "per_record_coordinator",
     };
     fc.assert(
-      fc.property(fc.array(act, { maxLength: 40 }), fc.nat(40), (acts, cut) => {
-        const trial = new Trial(cut % 2 === 0 ? striped : {}, 1 + (cut % 4));
+      fc.property(fc.array(action, { maxLength: 40 }), fc.nat(40), (actions, splitAt) => {
+        const fixture = new MetadataFixture(splitAt % 2 === 0 ? striped : {}, 1 + (splitAt % 4));
         let snapshot: MetadataRecord[] = [];
-        let behind = 0;
-        for (const [i, each] of acts.entries()) {
-          if (i === Math.min(cut, acts.length - 1)) {
-            snapshot = saidBy(trial.image);
-            behind = trial.log.length;
+        let prefixLength = 0;
+        for (const [i, each] of actions.entries()) {
+          if (i === Math.min(splitAt, actions.length - 1)) {
+            snapshot = snapshotOf(fixture.image);
+            prefixLength = fixture.log.length;
           }
-          perform(trial, each);
+          perform(fixture, each);
         }
-        const whole = saidBy(trial.image);
-        const answers = answersOf(trial.image);
-        const replayed = built(trial.settings, trial.log);
-        expect([saidBy(replayed), answersOf(replayed)]).toEqual([whole, answers]);
-        const restored = built(trial.settings, [...snapshot, ...trial.log.slice(behind)]);
-        expect([saidBy(restored), answersOf(restored)]).toEqual([whole, answers]);
+        const expected = snapshotOf(fixture.image);
+        const state = observableState(fixture.image);
+        const replayed = buildImage(fixture.settings, fixture.log);
+        expect([snapshotOf(replayed), observableState(replayed)]).toEqual([expected, state]);
+        const restored = buildImage(fixture.settings, [
+          ...snapshot,
+          ...fixture.log.slice(prefixLength),
+        ]);
+        expect([snapshotOf(restored), observableState(restored)]).toEqual([expected, state]);
       }),
     );
   });
 
-  /** A topic whose name collides with that of one that is gone. */
-  const successor: Act[] = [
+  /** A topic whose name collides with that of a deleted topic. */
+  const successor: Action[] = [
     { kind: "create", name: "c_d", count: 1 },
     { kind: "delete", name: "c_d" },
     { kind: "create", name: "c.d", count: 1 },
   ];
 
-  test("an image that is not empty becomes what a newer snapshot says, and tells what changes", () => {
+  test("a newer snapshot updates a non-empty image and reports the deletions", () => {
     fc.assert(
-      fc.property(fc.array(act, { minLength: 2, maxLength: 40 }), fc.nat(40), (acts, cut) => {
-        const trial = new Trial({}, 1 + (cut % 4));
-        let behind = trial.log.length;
-        for (const [i, each] of acts.entries()) {
-          if (i === cut % acts.length) behind = trial.log.length;
-          perform(trial, each);
-        }
-        const late = built(trial.settings, trial.log.slice(0, behind));
-        const before = new Map([...late.topics()].map((topic) => [topic.id, topic.slots.length]));
-        const deleted = new Set<TopicId>();
-        for (const record of saidBy(trial.image))
-          late.apply(record, 0, (change) => {
-            if (change.kind === "topic-deleted") deleted.add(change.topic.id);
-          });
-        expect([saidBy(late), answersOf(late)]).toEqual([
-          saidBy(trial.image),
-          answersOf(trial.image),
-        ]);
-        const gone = [...before.keys()].filter((id) => trial.image.topicById(id) === undefined);
-        expect(deleted).toEqual(new Set(gone));
-      }),
+      fc.property(
+        fc.array(action, { minLength: 2, maxLength: 40 }),
+        fc.nat(40),
+        (actions, splitAt) => {
+          const fixture = new MetadataFixture({}, 1 + (splitAt % 4));
+          let prefixLength = fixture.log.length;
+          for (const [i, each] of actions.entries()) {
+            if (i === splitAt % actions.length) prefixLength = fixture.log.length;
+            perform(fixture, each);
+          }
+          const lagging = buildImage(fixture.settings, fixture.log.slice(0, prefixLength));
+          const before = new Map(
+            [...lagging.topics()].map((topic) => [topic.id, topic.slots.length]),
+          );
+          const deleted = new Set<TopicId>();
+          for (const record of snapshotOf(fixture.image))
+            lagging.apply(record, 0, (change) => {
+              if (change.kind === "topic-deleted") deleted.add(change.topic.id);
+            });
+          expect([snapshotOf(lagging), observableState(lagging)]).toEqual([
+            snapshotOf(fixture.image),
+            observableState(fixture.image),
+          ]);
+          const gone = [...before.keys()].filter((id) => fixture.image.topicById(id) === undefined);
+          expect(deleted).toEqual(new Set(gone));
+        },
+      ),
       { examples: [[successor, 1]] },
     );
   });
 
-  test("records that were applied are old, records beyond the next are a gap, and neither changes anything", () => {
-    const trial = new Trial();
-    trial.create("t");
-    const said = saidBy(trial.image);
+  test("duplicate and out-of-order records are reported and not applied", () => {
+    const fixture = new MetadataFixture();
+    fixture.create("t");
+    const before = snapshotOf(fixture.image);
     const record: MetadataRecord = { kind: "producer-ids", first: 0, count: 10 };
-    expect(trial.image.apply(record, trial.image.index)).toBe("old");
-    expect(trial.image.apply(record, trial.image.index + 2)).toBe("gap");
-    expect(trial.image.apply({ kind: "snapshot", index: 1 }, 0)).toBe("old");
-    expect(saidBy(trial.image)).toEqual(said);
+    expect(fixture.image.apply(record, fixture.image.index)).toBe("old");
+    expect(fixture.image.apply(record, fixture.image.index + 2)).toBe("gap");
+    expect(fixture.image.apply({ kind: "snapshot", index: 1 }, 0)).toBe("old");
+    expect(snapshotOf(fixture.image)).toEqual(before);
   });
 
-  test("a snapshot that says nothing new changes nothing, whatever its records are numbered", () => {
-    const trial = new Trial();
-    trial.create("t");
-    const said = saidBy(trial.image);
-    for (const record of said) expect(trial.image.apply(record, trial.image.index + 1)).toBe("old");
-    expect(saidBy(trial.image)).toEqual(said);
+  test("a snapshot that is not newer is ignored", () => {
+    const fixture = new MetadataFixture();
+    fixture.create("t");
+    const before = snapshotOf(fixture.image);
+    for (const record of before)
+      expect(fixture.image.apply(record, fixture.image.index + 1)).toBe("old");
+    expect(snapshotOf(fixture.image)).toEqual(before);
     const next: MetadataRecord = { kind: "producer-ids", first: 0, count: 10 };
-    expect(trial.image.apply(next, trial.image.index + 1)).toBe("applied");
+    expect(fixture.image.apply(next, fixture.image.index + 1)).toBe("applied");
   });
 
   test("a repeated creation or deletion changes nothing", () => {
-    const trial = new Trial();
-    const id = trial.create("t", 2)?.id ?? noTopicId;
-    const creation = trial.log.at(-1);
+    const fixture = new MetadataFixture();
+    const id = fixture.create("t", 2)?.id ?? noTopicId;
+    const creation = fixture.log.at(-1);
     const apply = (record: MetadataRecord | undefined): unknown =>
-      record && trial.image.apply(record, trial.image.index + 1);
+      record && fixture.image.apply(record, fixture.image.index + 1);
     expect(apply(creation)).toBe("skipped");
     expect(
-      apply({ kind: "partitions", topicId: id, count: 2, tables: [], placements: [], homes: [] }),
+      apply({
+        kind: "partitions",
+        topicId: id,
+        count: 2,
+        tables: [],
+        placements: [],
+        assignments: [],
+      }),
     ).toBe("skipped");
     expect(apply({ kind: "delete-topic", topicId: id })).toBe("applied");
     expect(apply({ kind: "delete-topic", topicId: id })).toBe("skipped");
     expect(apply({ kind: "configs", resource: 2, name: "t", changes: [] })).toBe("skipped");
-    expect(trial.image.slotCount).toBe(2);
+    expect(fixture.image.slotCount).toBe(2);
   });
 
-  test("names do not outlive their topic, nor do its settings", () => {
-    const trial = new Trial();
-    const id = trial.create("t", 1, { "retention.ms": "5" })?.id ?? noTopicId;
-    trial.run({ kind: "delete-topics", topics: [id] });
-    trial.create("t");
-    expect(trial.image.topicByName("t")?.retentionMs).toBe(604_800_000);
+  test("a recreated topic does not inherit the configs of the deleted one", () => {
+    const fixture = new MetadataFixture();
+    const id = fixture.create("t", 1, { "retention.ms": "5" })?.id ?? noTopicId;
+    fixture.run({ kind: "delete-topics", topics: [id] });
+    fixture.create("t");
+    expect(fixture.image.topicByName("t")?.retentionMs).toBe(604_800_000);
   });
 });
 
-describe("cluster: 100,000 partitions", () => {
+describe("metadata: 100,000 partitions", () => {
   const count = 100_000;
 
-  function wide(): { trial: Trial; bytes: number } {
-    const trial = new Trial();
-    for (let i = 0; i < 10; i += 1) trial.create(`t${i}`, count / 10);
-    return { trial, bytes: trial.image.partitionBytes };
+  function createLargeCluster(): { fixture: MetadataFixture; bytes: number } {
+    const fixture = new MetadataFixture();
+    for (let i = 0; i < 10; i += 1) fixture.create(`t${i}`, count / 10);
+    return { fixture, bytes: fixture.image.partitionBytes };
   }
 
   test("a partition costs at most 256 bytes, after a restart with records too", () => {
-    const { trial, bytes } = wide();
+    const { fixture, bytes } = createLargeCluster();
     expect(bytes / count).toBeLessThan(128);
-    trial.start();
-    for (const topic of trial.image.topics()) {
+    fixture.start();
+    for (const topic of fixture.image.topics()) {
       const seals = [...topic.slots.keys()].map((i) => ({
         topic: topic.id,
         partition: partitionIndex(i),
@@ -425,38 +445,38 @@ describe("cluster: 100,000 partitions", () => {
         epoch: 2 as LeaderEpoch,
         end: 9 as Offset,
       })); // proof: constants in range
-      trial.run({ kind: "commit-seals", seals });
+      fixture.run({ kind: "commit-seals", seals });
     }
-    expect(trial.image.chainOf(trial.slot("t9", 7)).length).toBe(2);
-    expect(trial.image.partitionBytes / count).toBeLessThan(256);
+    expect(fixture.image.chainOf(fixture.slot("t9", 7)).length).toBe(2);
+    expect(fixture.image.partitionBytes / count).toBeLessThan(256);
   });
 
-  test("records do not grow with partitions: ten creations, one registration, ten seals", () => {
-    const { trial } = wide();
-    trial.start();
-    expect(trial.log.length).toBe(3 + 10 + 1);
-    expect(saidBy(trial.image).length).toBeLessThan(200);
+  test("the number of records does not grow with the number of partitions", () => {
+    const { fixture } = createLargeCluster();
+    fixture.start();
+    expect(fixture.log.length).toBe(3 + 10 + 1);
+    expect(snapshotOf(fixture.image).length).toBeLessThan(200);
   });
 
-  test("applying touches each partition once, whatever is there already", () => {
-    const image = new ClusterImage(trialSettings);
-    const { trial } = wide();
+  test("applying a record notifies each affected partition once", () => {
+    const image = new ClusterImage(fixtureSettings);
+    const { fixture } = createLargeCluster();
     let touched = 0;
-    for (const record of trial.log) image.apply(record, image.index + 1, () => (touched += 1));
+    for (const record of fixture.log) image.apply(record, image.index + 1, () => (touched += 1));
     expect(touched).toBe(1 + count);
-    trial.changes.length = 0;
-    trial.start();
-    expect(trial.changes.length).toBe(1 + count);
-    trial.changes.length = 0;
-    const seals = [...(trial.image.topicByName("t3")?.slots.keys() ?? [])].map((i) => ({
-      topic: trial.image.topicByName("t3")?.id ?? noTopicId,
+    fixture.changes.length = 0;
+    fixture.start();
+    expect(fixture.changes.length).toBe(1 + count);
+    fixture.changes.length = 0;
+    const seals = [...(fixture.image.topicByName("t3")?.slots.keys() ?? [])].map((i) => ({
+      topic: fixture.image.topicByName("t3")?.id ?? noTopicId,
       partition: partitionIndex(i),
       target: 1 as LeaderEpoch,
       lossPossible: false,
       epoch: 2 as LeaderEpoch,
       end: 0 as Offset,
     })); // proof: constants in range
-    trial.run({ kind: "commit-seals", seals });
-    expect(trial.changes.length).toBe(count / 10);
+    fixture.run({ kind: "commit-seals", seals });
+    expect(fixture.changes.length).toBe(count / 10);
   });
 });

@@ -1,8 +1,8 @@
-// The image of the metadata: what all records up to `index` add up to. `apply` takes one record,
-// decides nothing, and costs what it changes; equal records in equal order build equal images.
+// The metadata image: the state that results from applying all records up to `index`. `apply` makes
+// no decisions, so the same records in the same order always build the same image.
 //
-// A record that carries a guard is skipped where the guard does not hold, so that a late or
-// repeated one changes nothing. `apply` says what became of it.
+// Some records carry a precondition, such as the expected leader epoch. A record whose precondition
+// fails is skipped, which makes late and duplicate records harmless.
 
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
@@ -26,15 +26,19 @@ import {
 import type { Settings } from "../../../base/settings.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { ConfigResource, Configs } from "../configs/configs.ts";
-import { Gatherings } from "./reassignments.ts";
-import { partitionEpochs, renumbered } from "./partition_epochs.ts";
+import { Reassignments } from "./reassignments.ts";
+import { partitionEpochs, renumberPlacements } from "./partition_epochs.ts";
 import {
   type EpochEnd,
   type EpochStart,
-  type PartitionPlace,
+  type PartitionState,
   PartitionTable,
 } from "./partition_table.ts";
-import { Placements, type Placing, PlacingList } from "../placement/placement_table.ts";
+import {
+  Placements,
+  type PlacementList,
+  PlacementListBuilder,
+} from "../placement/placement_table.ts";
 import { canCollide, collisionKey, isInternalTopic } from "./topic_names.ts";
 import { Topic } from "./topics.ts";
 
@@ -42,60 +46,61 @@ export interface Node {
   readonly node: NodeId;
   readonly host: string;
   readonly port: number;
-  /** Where other nodes find its control thread, and on the same host its data thread. */
+  /** The peer listeners: `peerPort` for the control thread, `dataPort` for the data thread. */
   readonly peerHost: string;
   readonly peerPort: number;
   readonly dataPort: number;
   readonly rack: string | null;
   readonly memberId: MemberId;
-  readonly life: number;
-  readonly starts: number;
-  readonly ticket: Ticket;
-  /** Index of the registration: one life of the node's process. */
+  readonly bootId: number;
+  readonly bootCount: number;
+  readonly logPosition: Ticket;
+  /**
+   * The metadata index of the registration. Identifies one run of the node, like a broker epoch.
+   */
   readonly incarnation: MetadataIndex;
   readonly state: NodeState;
-  /** It may have lost copies and has not pulled them again. */
+  /** The node may have lost replicas and has not finished repairing them. */
   readonly isLimbo: boolean;
-  /** In limbo: only copies of topics at durability "os" may be lost. */
+  /** In limbo, but synced data survived: only topics with durability "os" are affected. */
   readonly keptSynced: boolean;
 }
 
-/** What a record changed, for those who hold state of their own beside the image. */
+/** Notifies modules that keep their own state alongside the image of what a record changed. */
 export type MetadataChange =
   | { readonly kind: "topic-deleted"; readonly topic: Topic; readonly slots: Int32Array }
   | { readonly kind: "configs-changed"; readonly topic: Topic; readonly slots: Int32Array }
-  /** `epochsOf` says something else, or something for the first time. */
+  /** The partition is new, or the result of `epochsOf` changed. */
   | { readonly kind: "epochs-changed"; readonly slot: Slot }
-  /** The node registered, or its record changed, or it is gone. */
+  /** The node registered, changed state or was unregistered. */
   | { readonly kind: "node-changed"; readonly node: NodeId }
   | { readonly kind: "trimmed"; readonly slot: Slot; readonly offset: Offset };
 
-/** Partitions that are alike in who leads them and where their copies are to lie. */
-export interface HomeKind {
+/** The partitions that share one leader and one desired placement. */
+export interface AssignmentGroup {
   readonly leader: NodeId;
   readonly placement: Placement;
-  /** How many there are. */
   readonly count: number;
 }
 
 export type OnChange = (change: MetadataChange) => void;
 
-export type Applied =
+export type ApplyResult =
   | "applied"
-  /** Its guard did not hold: nothing changed. */
+  /** The record's precondition failed. */
   | "skipped"
-  /** It lies at or below the index of the image: nothing changed. */
+  /** The image already contains the record. */
   | "old"
-  /** Records before it are missing: nothing changed. */
+  /** Earlier records are missing, so this one was not applied. */
   | "gap";
 
 function ignore(): void {}
 
-type Homed = Placing & Pick<MetadataRecordOf<"topic">, "homes">;
+type Assignments = PlacementList & Pick<MetadataRecordOf<"topic">, "assignments">;
 
-/** Homes that partitions are dealt out over, and how many were. */
-interface Dealt {
-  readonly to: Homed["homes"];
+/** Assignments that are handed out round-robin, and how many have been handed out. */
+interface RoundRobin {
+  readonly to: Assignments["assignments"];
   count: number;
 }
 
@@ -107,27 +112,27 @@ export class ClusterImage {
   readonly #nodes = new Map<NodeId, Node>();
   readonly #byName = new Map<string, Topic>();
   readonly #byId = new Map<TopicId, Topic>();
-  /** By the number of the topic; a deleted topic leaves a hole. */
+  /** Indexed by `Topic.number`. A deleted topic leaves a hole. */
   readonly #byNumber: (Topic | undefined)[] = [];
-  /** Only names that can collide. */
+  /** Topic names that contain "." or "_", by collision key. */
   readonly #collisions = new Map<string, string>();
   #sortedNames: readonly string[] | null = null;
   readonly #partitions = new PartitionTable();
   readonly #placements = new Placements();
-  readonly #gatherings = new Gatherings(this.#partitions);
+  readonly #reassignments = new Reassignments(this.#partitions);
   #partitionCount = 0;
   #nextProducerId = 0;
   /**
-   * The snapshot that is being read: its records so far, and what was there before and is not in it
-   * so far. Null outside of one.
+   * While a snapshot is loading: the number of records applied, and the existing topics and nodes
+   * that it has not mentioned yet. Those are removed when the snapshot ends.
    */
   #snapshot: {
     records: number;
     readonly topics: Set<TopicId>;
     readonly nodes: Set<NodeId>;
   } | null = null;
-  /** The snapshot that is being read says nothing new. */
-  #passesSnapshot = false;
+  /** The snapshot being read is not newer than this image. */
+  #isSkippingSnapshot = false;
   readonly settings: Settings;
 
   constructor(settings: Settings) {
@@ -135,7 +140,7 @@ export class ClusterImage {
     this.configs = new Configs(settings);
   }
 
-  /** Index of the last record that was applied; 0 = none. */
+  /** The index of the last applied record, or 0. */
   get index(): MetadataIndex {
     return this.#index;
   }
@@ -149,28 +154,26 @@ export class ClusterImage {
   get nextProducerId(): number {
     return this.#nextProducerId;
   }
-  /** Topics that exist. */
   get topicCount(): number {
     return this.#byId.size;
   }
-  /** Partitions that exist. */
   get partitionCount(): number {
     return this.#partitionCount;
   }
-  /** Slots given so far, those of deleted topics included. */
+  /** The number of slots ever allocated, including those of deleted topics. */
   get slotCount(): number {
     return this.#partitions.count;
   }
-  /** Bytes of the columns that grow with partitions. */
+  /** Memory used by the partition table. */
   get partitionBytes(): number {
     return this.#partitions.bytes;
   }
-  /** Different placements that are kept in memory. */
+  /** The number of distinct placements in memory. */
   get placementCount(): number {
     return this.#placements.count;
   }
   /** True between the first and the last record of a snapshot. */
-  get readsSnapshot(): boolean {
+  get isLoadingSnapshot(): boolean {
     return this.#snapshot !== null;
   }
 
@@ -190,22 +193,22 @@ export class ClusterImage {
   topicById(id: TopicId): Topic | undefined {
     return this.#byId.get(id);
   }
-  /** In the order of their creation. */
+  /** In creation order. */
   topics(): Iterable<Topic> {
     return this.#byId.values();
   }
-  /** Sorted; the same array until a topic comes or goes. */
+  /** Sorted. Cached until a topic is created or deleted. */
   topicNames(): readonly string[] {
     this.#sortedNames ??= [...this.#byName.keys()].sort();
     return this.#sortedNames;
   }
-  /** An existing topic whose name collides with this one but is another. */
+  /** Returns an existing topic whose name differs from `name` only in "." and "_". */
   collisionOf(name: string): string | undefined {
     const other = canCollide(name) ? this.#collisions.get(collisionKey(name)) : undefined;
     return other === name ? undefined : other;
   }
 
-  /** Undefined: the topic was deleted. */
+  /** Returns undefined if the topic was deleted. */
   slotTopic(slot: Slot): Topic | undefined {
     const number = this.#partitions.topicOf(slot);
     return number < 0 ? undefined : this.#byNumber[number];
@@ -224,81 +227,78 @@ export class ClusterImage {
   isOnlyOn(slot: Slot, node: NodeId): boolean {
     if (!this.isLedBy(slot, node) || !isSoleMember(this.placementOf(slot).table, node))
       return false;
-    return !this.#partitions.isScattered(slot) && !this.isMoving(slot);
+    return !this.#partitions.needsReassignment(slot) && !this.isReassigning(slot);
   }
   epochOf(slot: Slot): LeaderEpoch {
     return this.#partitions.epochOf(slot);
   }
-  /** First epoch of the present incarnation of the leader: older ones are fenced. */
-  sinceOf(slot: Slot): LeaderEpoch {
-    return this.#partitions.sinceOf(slot);
+  /** The first epoch of the leader's current tenure. Older epochs are fenced. */
+  leaderSinceOf(slot: Slot): LeaderEpoch {
+    return this.#partitions.leaderSinceOf(slot);
   }
   epochStateOf(slot: Slot): "open" | "recovering" {
     return this.#partitions.isOpen(slot) ? "open" : "recovering";
   }
-  /** First offset of the open epoch, or of the one whose end recovery looks for. */
+  /** The start offset of the epoch that `targetOf` returns. */
   targetStartOf(slot: Slot): Offset {
     return this.#partitions.targetStartOf(slot);
   }
   logStartOf(slot: Slot): Offset {
     return this.#partitions.logStartOf(slot);
   }
-  /** Where the batch begins that holds the log start: batches are kept whole. */
-  copiesStartOf(slot: Slot): Offset {
-    return this.#partitions.copiesStartOf(slot);
+  /** The base offset of the batch that contains the log start offset. */
+  firstBatchOffsetOf(slot: Slot): Offset {
+    return this.#partitions.firstBatchOffsetOf(slot);
   }
   chainOf(slot: Slot): EpochStart[] {
     return this.#partitions.chainOf(slot);
   }
-  /** Highest epoch not above `asked`, and its end; see PartitionTable. */
-  epochEnd(slot: Slot, asked: number, logEnd: Offset): EpochEnd {
-    return this.#partitions.epochEnd(slot, asked, logEnd);
+  /** See `PartitionTable.epochEnd`. */
+  epochEnd(slot: Slot, epoch: number, logEnd: Offset): EpochEnd {
+    return this.#partitions.epochEnd(slot, epoch, logEnd);
   }
-  /** The epoch whose end is not known; the current one unless that is recovering. */
+  /** The unsealed epoch: the current one or, during recovery, the one being recovered. */
   targetOf(slot: Slot): LeaderEpoch {
     return this.#partitions.targetOf(slot);
   }
-  /** What the next epoch of the partition is opened with. */
+  /** The desired placement, which the next epoch will use. */
   placementOf(slot: Slot): Placement {
-    return this.#placements.at(this.#partitions.wantedOf(slot));
+    return this.#placements.at(this.#partitions.desiredOf(slot));
   }
-  /**
-   * True until the leader has opened an epoch with the placement that the partition is to have, and
-   * what was to be gathered lies there as well.
-   */
-  isMoving(slot: Slot): boolean {
-    if (this.#gatherings.of(slot) !== null) return true;
-    return this.#partitions.placementOf(slot) !== this.#partitions.wantedOf(slot);
+  /** Whether the current epoch or a pending reassignment has yet to reach the desired placement. */
+  isReassigning(slot: Slot): boolean {
+    if (this.#reassignments.of(slot) !== null) return true;
+    return this.#partitions.placementOf(slot) !== this.#partitions.desiredOf(slot);
   }
-  /** Every pair of leader and placement that partitions have. */
-  homeKinds(): HomeKind[] {
+  /** Groups all partitions by leader and desired placement. */
+  assignmentGroups(): AssignmentGroup[] {
     const counts = new Map<number, Map<NodeId, number>>();
     for (const { slots } of this.#byId.values())
       for (const each of slots) {
         const slot = each as Slot; // proof: slots of the image
-        const wanted = this.#partitions.wantedOf(slot);
+        const desired = this.#partitions.desiredOf(slot);
         const leader = this.#partitions.leaderOf(slot);
-        const byLeader = counts.get(wanted) ?? new Map<NodeId, number>();
-        counts.set(wanted, byLeader.set(leader, (byLeader.get(leader) ?? 0) + 1));
+        const byLeader = counts.get(desired) ?? new Map<NodeId, number>();
+        counts.set(desired, byLeader.set(leader, (byLeader.get(leader) ?? 0) + 1));
       }
     return [...counts].flatMap(([number, byLeader]) => {
       const placement = this.#placements.at(number);
       return [...byLeader].map(([leader, count]) => ({ leader, placement, count }));
     });
   }
-  /** Nodes that rows name, or have named; some may not be registered any more. */
-  nodesInRows(): readonly NodeId[] {
+  /** Nodes that appear in a current or former copyset. Some may no longer be registered. */
+  nodesInCopysets(): readonly NodeId[] {
     return this.#placements.nodes();
   }
-  /** Null: no sealed epoch is on its way to where the next one is to lie. */
-  gatheringOf(slot: Slot): Gathering | null {
-    return this.#gatherings.of(slot);
+  /** Returns the reassignment in progress, or null. */
+  reassignmentOf(slot: Slot): Gathering | null {
+    return this.#reassignments.of(slot);
   }
-  /** Where the partition lay before it was to lie where it is to now. */
+  /** The placement that canceling a reassignment returns to. */
   formerPlacementOf(slot: Slot): Placement {
     return this.#placements.at(this.#partitions.formerOf(slot));
   }
-  /** Partitions that have copies on the node, in whatever epoch, or are to have some there. */
+  /** Partitions that have a replica on the node in any epoch, or in their desired placement. */
   slotsOn(node: NodeId): readonly Slot[] {
     const on = this.#placements.on(node);
     const slots: Slot[] = [];
@@ -306,22 +306,22 @@ export class ClusterImage {
     for (let at = 0; at < this.#partitions.count; at += 1) {
       const slot = at as Slot; // proof: below the count
       if (this.#partitions.topicOf(slot) < 0) continue;
-      if (on.has(this.#partitions.wantedOf(slot)) || this.#partitions.isPlacedBy(slot, on))
+      if (on.has(this.#partitions.desiredOf(slot)) || this.#partitions.hasAnyPlacement(slot, on))
         slots.push(slot);
     }
     return slots;
   }
-  placeOf(slot: Slot): PartitionPlace {
-    return this.#partitions.placeOf(slot);
+  partitionStateOf(slot: Slot): PartitionState {
+    return this.#partitions.stateOf(slot);
   }
 
-  /** All that replication needs to know of a partition; a value of its own. */
+  /** Returns a copy of the partition's epoch history, for replication. */
   epochsOf(slot: Slot): PartitionEpochs {
     const topic = this.slotTopic(slot);
-    assert(topic !== undefined, "a partition that exists has epochs");
-    const place = this.#partitions.placeOf(slot);
+    assert(topic !== undefined, "the partition exists");
+    const place = this.#partitions.stateOf(slot);
     const incarnation = this.#nodes.get(place.leader)?.incarnation ?? 0;
-    const gathering = this.#gatherings.of(slot);
+    const gathering = this.#reassignments.of(slot);
     return partitionEpochs(place, this.#placements, incarnation, topic.durability, gathering);
   }
   asEpoch(epoch: number): LeaderEpoch {
@@ -329,14 +329,14 @@ export class ClusterImage {
   }
 
   /**
-   * Applies the record at `position` of the metadata log. The records of a snapshot all count as
-   * standing at its index. An image that is not empty becomes what a newer one says: a node that was
-   * away for long catches up while it runs, and is told what changes.
+   * Applies the record at `position` of the metadata log. The records of a snapshot all share the
+   * snapshot's index. A newer snapshot can be applied to a non-empty image, so that a lagging node
+   * catches up without a restart; `onChange` is then called for everything that may differ.
    */
-  apply(record: MetadataRecord, position: number, changed: OnChange = ignore): Applied {
+  apply(record: MetadataRecord, position: number, onChange: OnChange = ignore): ApplyResult {
     if (record.kind === "snapshot") return this.#beginSnapshot(record);
-    if (this.#passesSnapshot) {
-      this.#passesSnapshot = record.kind !== "snapshot-end";
+    if (this.#isSkippingSnapshot) {
+      this.#isSkippingSnapshot = record.kind !== "snapshot-end";
       return "old";
     }
     if (this.#snapshot === null) {
@@ -346,11 +346,11 @@ export class ClusterImage {
     } else {
       this.#snapshot.records += 1;
     }
-    return this.#take(record, changed) ? "applied" : "skipped";
+    return this.#applyRecord(record, onChange) ? "applied" : "skipped";
   }
 
-  #take(record: Exclude<MetadataRecord, { kind: "snapshot" }>, changed: OnChange): boolean {
-    if (this.#placements.isDue) this.#placements.keep(this.#partitions.placementsUsed());
+  #applyRecord(record: Exclude<MetadataRecord, { kind: "snapshot" }>, onChange: OnChange): boolean {
+    if (this.#placements.needsPruning) this.#placements.prune(this.#partitions.placementsUsed());
     switch (record.kind) {
       case "cluster":
         this.#clusterId = record.clusterId;
@@ -359,51 +359,51 @@ export class ClusterImage {
         this.#featureLevel = record.level;
         return true;
       case "register":
-        return this.#register(record, changed);
+        return this.#register(record, onChange);
       case "node-state":
-        return this.#changeNode(record, changed);
+        return this.#changeNode(record, onChange);
       case "unregister":
         if (!this.#nodes.delete(record.node)) return false;
-        changed({ kind: "node-changed", node: record.node });
+        onChange({ kind: "node-changed", node: record.node });
         return true;
       case "moves":
-        return this.#move(record, changed);
+        return this.#move(record, onChange);
       case "topic":
-        return this.#addTopic(record, changed);
+        return this.#addTopic(record, onChange);
       case "partitions":
-        return this.#addPartitions(record, changed);
+        return this.#addPartitions(record, onChange);
       case "delete-topic":
-        return this.#deleteTopic(record.topicId, changed);
+        return this.#deleteTopic(record.topicId, onChange);
       case "configs":
-        return this.#changeConfigs(record, changed);
+        return this.#changeConfigs(record, onChange);
       case "producer-ids":
-        return this.#takeProducerIds(record);
+        return this.#allocateProducerIds(record);
       case "seals":
-        return this.#eachPartition(record.topics, changed, (slot, seal) =>
+        return this.#eachPartition(record.topics, onChange, (slot, seal) =>
           this.#partitions.seal(slot, seal.target, seal.epoch, seal.end, seal.lossPossible),
         );
       case "bumps":
-        return this.#eachPartition(record.topics, changed, (slot, bump) => {
+        return this.#eachPartition(record.topics, onChange, (slot, bump) => {
           const leader = this.#nodes.get(this.leaderOf(slot));
           if (leader?.incarnation !== bump.incarnation) return false;
           return this.#partitions.bump(slot, bump.epoch, bump.end);
         });
       case "assigns":
-        return this.#assign(record, changed);
-      case "places":
-        return this.#place(record, changed);
-      case "gather":
-        return this.#gather(record, changed);
-      case "gathered":
+        return this.#assign(record, onChange);
+      case "placements":
+        return this.#place(record, onChange);
+      case "start-reassignment":
+        return this.#startReassignments(record, onChange);
+      case "caught-up":
         if (this.#nodes.get(record.node)?.incarnation !== record.incarnation) return false;
-        return this.#eachPartition(record.topics, changed, (slot, { since }) => {
+        return this.#eachPartition(record.topics, onChange, (slot, { since }) => {
           const { table } = this.placementOf(slot);
-          return this.#gatherings.hold(slot, since, record.node, nodesetOf(table));
+          return this.#reassignments.markCaughtUp(slot, since, record.node, nodesetOf(table));
         });
       case "trims":
-        return this.#eachPartition(record.topics, changed, (slot, { offset, intoBatch }) => {
+        return this.#eachPartition(record.topics, onChange, (slot, { offset, intoBatch }) => {
           if (!this.#partitions.trim(slot, offset, intoBatch)) return false;
-          changed({ kind: "trimmed", slot, offset });
+          onChange({ kind: "trimmed", slot, offset });
           return true;
         });
       case "node":
@@ -413,145 +413,147 @@ export class ClusterImage {
           incarnation: metadataIndex(record.incarnation),
           state: stateOf(record.state),
         });
-        changed({ kind: "node-changed", node: record.node });
+        onChange({ kind: "node-changed", node: record.node });
         return true;
       case "partition-states":
-        return this.#placePartitions(record, changed);
-      case "gatherings":
-        return this.#eachPartition([record], changed, (slot, { since, held }) => {
-          this.#gatherings.place(slot, { since, held });
+        return this.#restorePartitions(record, onChange);
+      case "reassignments":
+        return this.#eachPartition([record], onChange, (slot, { since, held }) => {
+          this.#reassignments.restore(slot, { since, held });
           return true;
         });
       case "snapshot-end":
-        return this.#endSnapshot(record, changed);
+        return this.#endSnapshot(record, onChange);
     }
   }
 
-  #register(record: MetadataRecordOf<"register">, changed: OnChange): boolean {
+  #register(record: MetadataRecordOf<"register">, onChange: OnChange): boolean {
     const { node } = record;
-    // What an operator wants of a node outlives its process.
+    // A drain survives a restart.
     const before = this.#nodes.get(node)?.state;
     const state = before === "draining" || before === "retired" ? "draining" : "active";
     this.#nodes.set(node, { ...fieldsOf(record), incarnation: this.#index, state });
-    changed({ kind: "node-changed", node });
-    for (const slot of this.#gatherings.forget(node)) changed({ kind: "epochs-changed", slot });
+    onChange({ kind: "node-changed", node });
+    for (const slot of this.#reassignments.discardReports(node))
+      onChange({ kind: "epochs-changed", slot });
     for (let at = 0; at < this.#partitions.count; at += 1) {
       const slot = at as Slot; // proof: below the count
       if (this.#partitions.leaderAt(slot) !== node) continue;
       this.#partitions.assign(slot, node);
-      changed({ kind: "epochs-changed", slot });
+      onChange({ kind: "epochs-changed", slot });
     }
     return true;
   }
 
-  #changeNode(record: MetadataRecordOf<"node-state">, changed: OnChange): boolean {
+  #changeNode(record: MetadataRecordOf<"node-state">, onChange: OnChange): boolean {
     const known = this.#nodes.get(record.node);
     if (known?.incarnation !== record.incarnation) return false;
     const { isLimbo } = record;
     this.#nodes.set(record.node, { ...known, isLimbo, state: stateOf(record.state) });
-    changed({ kind: "node-changed", node: record.node });
+    onChange({ kind: "node-changed", node: record.node });
     return true;
   }
 
-  /** Deals in the order of topics and partitions: the order of slots differs from image to image. */
-  #move(record: MetadataRecordOf<"moves">, changed: OnChange): boolean {
+  /** Iterates by topic and partition, because slot order differs between images. */
+  #move(record: MetadataRecordOf<"moves">, onChange: OnChange): boolean {
     const numbers = this.#placements.numbersOf(record);
-    const moves = new Map<number, Map<NodeId, Dealt>>();
+    const moves = new Map<number, Map<NodeId, RoundRobin>>();
     for (const { leader, from, to } of record.moves) {
       const number = elementAt(numbers, from);
-      const byLeader = moves.get(number) ?? new Map<NodeId, Dealt>();
+      const byLeader = moves.get(number) ?? new Map<NodeId, RoundRobin>();
       moves.set(number, byLeader.set(leader, { to, count: 0 }));
     }
-    let took = false;
+    let isApplied = false;
     for (const topic of this.#byId.values())
       for (const each of topic.slots) {
         const slot = each as Slot; // proof: slots of the image
         const leader = this.#partitions.leaderOf(slot);
-        const move = moves.get(this.#partitions.wantedOf(slot))?.get(leader);
-        const home = move?.to[move.count % move.to.length];
-        if (move === undefined || home === undefined) continue;
+        const move = moves.get(this.#partitions.desiredOf(slot))?.get(leader);
+        const assignment = move?.to[move.count % move.to.length];
+        if (move === undefined || assignment === undefined) continue;
         move.count += 1;
-        took = true;
-        this.#want(slot, elementAt(numbers, home.placement));
-        if (home.leader !== leader) this.#partitions.assign(slot, home.leader);
-        changed({ kind: "epochs-changed", slot });
+        isApplied = true;
+        this.#setDesiredPlacement(slot, elementAt(numbers, assignment.placement));
+        if (assignment.leader !== leader) this.#partitions.assign(slot, assignment.leader);
+        onChange({ kind: "epochs-changed", slot });
       }
-    return took;
+    return isApplied;
   }
 
-  #assign(record: MetadataRecordOf<"assigns">, changed: OnChange): boolean {
+  #assign(record: MetadataRecordOf<"assigns">, onChange: OnChange): boolean {
     const numbers = this.#placements.numbersOf(record);
-    return this.#eachPartition(record.topics, changed, (slot, { epoch, leader, placement }) => {
+    return this.#eachPartition(record.topics, onChange, (slot, { epoch, leader, placement }) => {
       if (this.#partitions.epochOf(slot) !== epoch) return false;
-      this.#want(slot, elementAt(numbers, placement));
+      this.#setDesiredPlacement(slot, elementAt(numbers, placement));
       this.#partitions.assign(slot, leader);
       return true;
     });
   }
 
-  #place(record: MetadataRecordOf<"places">, changed: OnChange): boolean {
+  #place(record: MetadataRecordOf<"placements">, onChange: OnChange): boolean {
     const numbers = this.#placements.numbersOf(record);
-    return this.#eachPartition(record.topics, changed, (slot, { placement }) => {
-      this.#want(slot, elementAt(numbers, placement));
+    return this.#eachPartition(record.topics, onChange, (slot, { placement }) => {
+      this.#setDesiredPlacement(slot, elementAt(numbers, placement));
       return true;
     });
   }
 
-  #want(slot: Slot, placement: number): void {
-    if (this.#partitions.wantedOf(slot) === placement) return;
-    this.#partitions.want(slot, placement);
-    this.#countCopies(slot);
-    this.#gatherings.redirect(slot, this.#index);
-    this.#gatherings.check(slot);
+  #setDesiredPlacement(slot: Slot, placement: number): void {
+    if (this.#partitions.desiredOf(slot) === placement) return;
+    this.#partitions.setDesired(slot, placement);
+    this.#updateReplicationFactor(slot);
+    this.#reassignments.restart(slot, this.#index);
+    this.#reassignments.endIfUnneeded(slot);
   }
 
-  #countCopies(slot: Slot): void {
+  #updateReplicationFactor(slot: Slot): void {
     const topic = this.slotTopic(slot);
     if (topic !== undefined && this.slotPartition(slot) === 0)
       topic.replicationFactor = this.placementOf(slot).table.width;
   }
 
-  #gather(record: MetadataRecordOf<"gather">, changed: OnChange): boolean {
-    let took = this.#eachPartition(record.topics, changed, (slot) =>
-      this.#gatherings.begin(slot, this.#index),
+  #startReassignments(record: MetadataRecordOf<"start-reassignment">, onChange: OnChange): boolean {
+    let isApplied = this.#eachPartition(record.topics, onChange, (slot) =>
+      this.#reassignments.begin(slot, this.#index),
     );
     for (const node of record.nodes) {
       const on = this.#placements.on(node);
       for (let at = 0; at < this.#partitions.count && on.size > 0; at += 1) {
         const slot = at as Slot; // proof: below the count
-        if (this.#partitions.topicOf(slot) < 0 || on.has(this.#partitions.wantedOf(slot))) continue;
-        if (!this.#partitions.isPlacedBy(slot, on)) continue;
-        if (!this.#gatherings.begin(slot, this.#index)) continue;
-        took = true;
-        changed({ kind: "epochs-changed", slot });
+        if (this.#partitions.topicOf(slot) < 0 || on.has(this.#partitions.desiredOf(slot)))
+          continue;
+        if (!this.#partitions.hasAnyPlacement(slot, on)) continue;
+        if (!this.#reassignments.begin(slot, this.#index)) continue;
+        isApplied = true;
+        onChange({ kind: "epochs-changed", slot });
       }
     }
-    return took;
+    return isApplied;
   }
 
-  /** `take` changes one partition, or says that the guard does not hold. */
+  /** `update` changes one partition, or returns false if the precondition fails. */
   #eachPartition<P extends { readonly partition: PartitionIndex }>(
     topics: readonly { readonly topicId: TopicId; readonly partitions: readonly P[] }[],
-    changed: OnChange,
-    take: (slot: Slot, of: P) => boolean,
+    onChange: OnChange,
+    update: (slot: Slot, of: P) => boolean,
   ): boolean {
-    let took = false;
+    let isApplied = false;
     for (const { topicId, partitions } of topics) {
       const topic = this.#byId.get(topicId);
       for (const each of partitions) {
         const slot = topic?.slotOf(each.partition);
-        if (slot === undefined || !take(slot, each)) continue;
-        took = true;
-        this.#gatherings.check(slot);
-        changed({ kind: "epochs-changed", slot });
+        if (slot === undefined || !update(slot, each)) continue;
+        isApplied = true;
+        this.#reassignments.endIfUnneeded(slot);
+        onChange({ kind: "epochs-changed", slot });
       }
     }
-    return took;
+    return isApplied;
   }
 
-  #addTopic(record: MetadataRecordOf<"topic">, changed: OnChange): boolean {
+  #addTopic(record: MetadataRecordOf<"topic">, onChange: OnChange): boolean {
     const { topicId, name } = record;
-    if (this.#snapshot !== null && this.#renewTopic(this.#snapshot.topics, record, changed))
+    if (this.#snapshot !== null && this.#restoreTopic(this.#snapshot.topics, record, onChange))
       return true;
     if (this.#byName.has(name) || this.#byId.has(topicId)) return false;
     this.configs.change(ConfigResource.topic, name, record.configs);
@@ -570,60 +572,64 @@ export class ClusterImage {
     this.#byId.set(topicId, topic);
     if (canCollide(name)) this.#collisions.set(collisionKey(name), name);
     this.#sortedNames = null;
-    this.#extend(topic, record.partitions, record, changed);
+    this.#extend(topic, record.partitions, record, onChange);
     return true;
   }
 
-  /** A snapshot names a topic: one of that id stays and changes, another of that name goes first. */
-  #renewTopic(stale: Set<TopicId>, record: MetadataRecordOf<"topic">, changed: OnChange): boolean {
+  /** Updates an existing topic from a snapshot, or deletes an older topic of the same name. */
+  #restoreTopic(
+    stale: Set<TopicId>,
+    record: MetadataRecordOf<"topic">,
+    onChange: OnChange,
+  ): boolean {
     const { topicId, name } = record;
-    const named = this.#byName.get(name);
-    if (named !== undefined && named.id !== topicId) this.#deleteTopic(named.id, changed);
+    const sameName = this.#byName.get(name);
+    if (sameName !== undefined && sameName.id !== topicId) this.#deleteTopic(sameName.id, onChange);
     const topic = this.#byId.get(topicId);
     if (topic === undefined) return false;
     stale.delete(topicId);
     this.configs.change(ConfigResource.topic, name, record.configs);
-    this.#reconfigure(topic, changed);
+    this.#reconfigure(topic, onChange);
     if (record.partitions > topic.slots.length)
-      this.#extend(topic, record.partitions, record, changed);
+      this.#extend(topic, record.partitions, record, onChange);
     return true;
   }
 
-  #addPartitions(record: MetadataRecordOf<"partitions">, changed: OnChange): boolean {
+  #addPartitions(record: MetadataRecordOf<"partitions">, onChange: OnChange): boolean {
     const topic = this.#byId.get(record.topicId);
     if (topic === undefined || record.count <= topic.slots.length) return false;
-    this.#extend(topic, record.count, record, changed);
+    this.#extend(topic, record.count, record, onChange);
     return true;
   }
 
-  #extend(topic: Topic, count: number, homed: Homed, changed: OnChange): void {
-    const numbers = this.#placements.numbersOf(homed);
-    const { homes } = homed;
+  #extend(topic: Topic, count: number, record: Assignments, onChange: OnChange): void {
+    const numbers = this.#placements.numbersOf(record);
+    const { assignments } = record;
     const from = topic.slots.length;
     const slots = new Int32Array(count);
     slots.set(topic.slots);
     for (let i = from; i < count; i += 1) {
-      const home = homes[(i - from) % homes.length];
-      assert(home !== undefined, "a partition has a home");
-      const placement = numbers[home.placement];
-      assert(placement !== undefined, "a home has a placement");
-      slots[i] = this.#partitions.add(topic.number, i, home.leader, placement);
+      const assignment = assignments[(i - from) % assignments.length];
+      assert(assignment !== undefined, "a partition has an assignment");
+      const placement = numbers[assignment.placement];
+      assert(placement !== undefined, "an assignment has a placement");
+      slots[i] = this.#partitions.add(topic.number, i, assignment.leader, placement);
     }
     topic.slots = slots;
     this.#partitionCount += count - from;
-    // A snapshot says next where its partitions stand.
+    // In a snapshot, the partition states follow and trigger the notifications.
     if (this.#snapshot !== null) return;
     for (const slot of slots.subarray(from))
-      changed({ kind: "epochs-changed", slot: slot as Slot }); // proof: from the table
+      onChange({ kind: "epochs-changed", slot: slot as Slot }); // proof: from the table
   }
 
-  #deleteTopic(id: TopicId, changed: OnChange): boolean {
+  #deleteTopic(id: TopicId, onChange: OnChange): boolean {
     const topic = this.#byId.get(id);
     if (topic === undefined) return false;
     this.#byId.delete(id);
     this.#byName.delete(topic.name);
     this.#byNumber[topic.number] = undefined;
-    // A snapshot brings the topic that took its place before this one goes.
+    // A snapshot may add a colliding topic before this one is deleted.
     const key = collisionKey(topic.name);
     if (this.#collisions.get(key) === topic.name) this.#collisions.delete(key);
     this.#sortedNames = null;
@@ -631,59 +637,59 @@ export class ClusterImage {
     for (const each of topic.slots) {
       const slot = each as Slot; // proof: from the table
       this.#partitions.remove(slot);
-      this.#gatherings.place(slot, null);
+      this.#reassignments.restore(slot, null);
     }
     this.#partitionCount -= topic.slots.length;
-    changed({ kind: "topic-deleted", topic, slots: topic.slots });
+    onChange({ kind: "topic-deleted", topic, slots: topic.slots });
     return true;
   }
 
-  #changeConfigs(record: MetadataRecordOf<"configs">, changed: OnChange): boolean {
+  #changeConfigs(record: MetadataRecordOf<"configs">, onChange: OnChange): boolean {
     if (record.resource === ConfigResource.topic) {
       const topic = this.#byName.get(record.name);
       if (topic === undefined) return false;
       this.configs.change(record.resource, record.name, record.changes);
-      this.#reconfigure(topic, changed);
+      this.#reconfigure(topic, onChange);
       return true;
     }
     this.configs.change(record.resource, record.name, record.changes);
-    // A snapshot goes on with all topics, and with what is set for each.
+    // In a snapshot, the topic records follow and reconfigure every topic.
     if (record.resource === ConfigResource.broker && this.#snapshot === null) {
-      for (const topic of this.#byId.values()) this.#reconfigure(topic, changed);
+      for (const topic of this.#byId.values()) this.#reconfigure(topic, onChange);
     }
     return true;
   }
 
-  #reconfigure(topic: Topic, changed: OnChange): void {
+  #reconfigure(topic: Topic, onChange: OnChange): void {
     const { durability } = topic;
     topic.configs = this.configs.topicConfigs(this.configs.of(ConfigResource.topic, topic.name));
-    changed({ kind: "configs-changed", topic, slots: topic.slots });
+    onChange({ kind: "configs-changed", topic, slots: topic.slots });
     if (topic.durability === durability) return;
-    for (const slot of topic.slots) changed({ kind: "epochs-changed", slot: slot as Slot }); // proof: from the table
+    for (const slot of topic.slots) onChange({ kind: "epochs-changed", slot: slot as Slot }); // proof: from the table
   }
 
-  #takeProducerIds(record: MetadataRecordOf<"producer-ids">): boolean {
+  #allocateProducerIds(record: MetadataRecordOf<"producer-ids">): boolean {
     if (record.first < this.#nextProducerId) return false;
     this.#nextProducerId = record.first + record.count;
     return true;
   }
 
-  #beginSnapshot(record: MetadataRecordOf<"snapshot">): Applied {
-    this.#passesSnapshot = record.index <= this.#index;
-    if (this.#passesSnapshot) return "old";
+  #beginSnapshot(record: MetadataRecordOf<"snapshot">): ApplyResult {
+    this.#isSkippingSnapshot = record.index <= this.#index;
+    if (this.#isSkippingSnapshot) return "old";
     assert(this.#snapshot === null, "a snapshot ends before the next one begins");
     const topics = new Set(this.#byId.keys());
     this.#snapshot = { records: 0, topics, nodes: new Set(this.#nodes.keys()) };
-    if (this.#index > 0) this.#forgetConfigs();
+    if (this.#index > 0) this.#clearConfigs();
     this.#index = metadataIndex(record.index);
     return "applied";
   }
 
   /**
-   * The snapshot says all that are set. Nobody is told in between: a store that hears of the default
-   * retention deletes by it.
+   * Clears all configs before a snapshot restores them. Listeners are not notified: a store that
+   * briefly saw the default retention would delete records because of it.
    */
-  #forgetConfigs(): void {
+  #clearConfigs(): void {
     for (const resource of Object.values(ConfigResource))
       for (const name of this.configs.names(resource)) {
         const set = [...this.configs.of(resource, name).keys()];
@@ -692,61 +698,66 @@ export class ClusterImage {
       }
   }
 
-  #placePartitions(record: MetadataRecordOf<"partition-states">, changed: OnChange): boolean {
+  #restorePartitions(record: MetadataRecordOf<"partition-states">, onChange: OnChange): boolean {
     const topic = this.#byId.get(record.topicId);
-    assert(topic !== undefined, "a snapshot names a topic before its partitions");
+    assert(topic !== undefined, "a snapshot lists a topic before its partitions");
     const numbers = this.#placements.numbersOf(record);
     const numberAt = (index: number): number => elementAt(numbers, index);
     for (const [i, place] of record.partitions.entries()) {
       const slot = topic.slotOf(record.first + i);
-      assert(slot !== undefined, "a snapshot places partitions that exist");
+      assert(slot !== undefined, "a snapshot restores only existing partitions");
       const logStart = this.logStartOf(slot);
-      this.#partitions.place(slot, renumbered(place, numberAt));
-      this.#countCopies(slot);
-      this.#gatherings.place(slot, null);
-      changed({ kind: "epochs-changed", slot });
-      if (place.logStart > logStart) changed({ kind: "trimmed", slot, offset: place.logStart });
+      this.#partitions.restore(slot, renumberPlacements(place, numberAt));
+      this.#updateReplicationFactor(slot);
+      this.#reassignments.restore(slot, null);
+      onChange({ kind: "epochs-changed", slot });
+      if (place.logStart > logStart) onChange({ kind: "trimmed", slot, offset: place.logStart });
     }
     return true;
   }
 
-  /** In a snapshot: where the partitions of a topic stand, from `first` on. */
+  /** Builds the snapshot record for `count` partitions starting at `first`. */
   statesOf(
     topic: Topic,
     first: PartitionIndex,
     count: number,
   ): MetadataRecordOf<"partition-states"> {
-    const list = new PlacingList();
+    const list = new PlacementListBuilder();
     const indexOf = (number: number): number => list.add(this.#placements.at(number));
-    const partitions: PartitionPlace[] = [];
+    const partitions: PartitionState[] = [];
     for (const slot of topic.slots.subarray(first, first + count))
-      partitions.push(renumbered(this.#partitions.placeOf(slot as Slot), indexOf)); // proof: from the table
-    return { kind: "partition-states", topicId: topic.id, first, ...list.placing, partitions };
+      partitions.push(renumberPlacements(this.#partitions.stateOf(slot as Slot), indexOf)); // proof: from the table
+    return {
+      kind: "partition-states",
+      topicId: topic.id,
+      first,
+      ...list.placementList,
+      partitions,
+    };
   }
 
-  /** In a snapshot: partitions of a topic that are gathered; null = none is. */
-  gatheringsOf(topic: Topic): MetadataRecordOf<"gatherings"> | null {
+  /** Builds the snapshot record for a topic's reassignments, or returns null if it has none. */
+  reassignmentsOf(topic: Topic): MetadataRecordOf<"reassignments"> | null {
     const partitions = [];
     for (const [at, each] of topic.slots.entries()) {
-      const gathering = this.#gatherings.of(each as Slot); // proof: from the table
+      const gathering = this.#reassignments.of(each as Slot); // proof: from the table
       if (gathering === null) continue;
       partitions.push({ partition: partitionIndex(at), ...gathering });
     }
-    return partitions.length === 0 ? null : { kind: "gatherings", topicId: topic.id, partitions };
+    return partitions.length === 0
+      ? null
+      : { kind: "reassignments", topicId: topic.id, partitions };
   }
 
-  #endSnapshot(record: MetadataRecordOf<"snapshot-end">, changed: OnChange): boolean {
+  #endSnapshot(record: MetadataRecordOf<"snapshot-end">, onChange: OnChange): boolean {
     assert(this.#snapshot !== null, "the end of a snapshot follows its beginning");
-    assert(
-      this.#snapshot.records === record.records + 1,
-      "a snapshot holds as many records as it says",
-    );
+    assert(this.#snapshot.records === record.records + 1, "the snapshot's record count matches");
     const { topics, nodes } = this.#snapshot;
     this.#snapshot = null;
-    for (const id of topics) this.#deleteTopic(id, changed);
+    for (const id of topics) this.#deleteTopic(id, onChange);
     for (const node of nodes) {
       this.#nodes.delete(node);
-      changed({ kind: "node-changed", node });
+      onChange({ kind: "node-changed", node });
     }
     return true;
   }
@@ -754,7 +765,7 @@ export class ClusterImage {
 
 function stateOf(number: number): NodeState {
   const state = nodeStates[number];
-  assert(state !== undefined, "a record names a state that this version knows");
+  assert(state !== undefined, "the node state is known to this version");
   return state;
 }
 
@@ -762,9 +773,9 @@ function fieldsOf(
   record: Omit<Node, "incarnation" | "state">,
 ): Omit<Node, "incarnation" | "state"> {
   const { node, host, port, peerHost, peerPort, dataPort } = record;
-  const { rack, memberId, life, starts, ticket, isLimbo, keptSynced } = record;
+  const { rack, memberId, bootId, bootCount, logPosition, isLimbo, keptSynced } = record;
   return {
     ...{ node, host, port, peerHost, peerPort, dataPort },
-    ...{ rack, memberId, life, starts, ticket, isLimbo, keptSynced },
+    ...{ rack, memberId, bootId, bootCount, logPosition, isLimbo, keptSynced },
   };
 }

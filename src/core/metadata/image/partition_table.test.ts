@@ -6,7 +6,7 @@ import { PartitionTable } from "./partition_table.ts";
 const one = nodeId(1);
 const two = nodeId(2);
 
-/** The partitions of `leader` get their next epoch, as its registration has them. */
+/** Starts a new epoch for every partition of `leader`, as its registration does. */
 function assignAll(table: PartitionTable, leader: NodeId): void {
   for (let at = 0 as Slot; at < table.count; at = (at + 1) as Slot)
     if (table.leaderAt(at) === leader) table.assign(at, leader);
@@ -26,7 +26,7 @@ function chain(table: PartitionTable, at: Slot): [number, number][] {
   return table.chainOf(at).map(({ epoch, start }) => [epoch, start]);
 }
 
-describe("cluster: partition table", () => {
+describe("metadata: partition table", () => {
   test("a new partition is open in epoch 1 from offset 0", () => {
     const table = new PartitionTable();
     const at = table.add(0, 0, one, 0);
@@ -35,12 +35,12 @@ describe("cluster: partition table", () => {
     expect(table.epochEnd(at, 1, offset(7))).toEqual({ epoch: 1, end: 7 } as never);
   });
 
-  test("a registration moves the partitions of that leader only, and they recover", () => {
+  test("a registration starts recovery only for that leader's partitions", () => {
     const table = new PartitionTable();
     const mine = table.add(0, 0, one, 0);
     const other = table.add(0, 1, two, 0);
     assignAll(table, one);
-    expect([table.epochOf(mine), table.sinceOf(mine), table.isOpen(mine)]).toEqual([
+    expect([table.epochOf(mine), table.leaderSinceOf(mine), table.isOpen(mine)]).toEqual([
       2,
       2,
       false,
@@ -48,7 +48,7 @@ describe("cluster: partition table", () => {
     expect([table.epochOf(other), table.isOpen(other)]).toEqual([1, true] as never);
   });
 
-  test("an epoch that ends where it started leaves the chain at once", () => {
+  test("an empty epoch is removed from the chain", () => {
     const table = new PartitionTable();
     const at = table.add(0, 0, one, 0);
     for (let start = 0; start < 5; start += 1) restart(table, at, one, 0);
@@ -61,7 +61,7 @@ describe("cluster: partition table", () => {
     ]);
   });
 
-  test("epochs with records stay, void ones between them do not", () => {
+  test("the chain keeps epochs with records and skips empty ones", () => {
     const table = new PartitionTable();
     const at = table.add(0, 0, one, 0);
     restart(table, at, one, 10);
@@ -85,7 +85,7 @@ describe("cluster: partition table", () => {
     ]);
   });
 
-  test("a seal is refused for another epoch, twice, below the start, and below the log start", () => {
+  test("a seal is rejected if stale, repeated, or before the epoch start or log start", () => {
     const table = new PartitionTable();
     const at = table.add(0, 0, one, 0);
     expect(seal(table, at, 1, 5)).toBe(false);
@@ -99,7 +99,7 @@ describe("cluster: partition table", () => {
     expect(seal(table, at, 3, 8)).toBe(true);
   });
 
-  test("trim points only rise, and epochs below them leave the chain", () => {
+  test("the log start only increases, and earlier epochs leave the chain", () => {
     const table = new PartitionTable();
     const at = table.add(0, 0, one, 0);
     for (const end of [10, 20, 30]) restart(table, at, one, end);
@@ -124,7 +124,7 @@ describe("cluster: partition table", () => {
     expect(chain(table, at)).toEqual([[2, 50]]);
   });
 
-  test("cells of trimmed and removed chains are used again", () => {
+  test("cells of trimmed and removed chains are reused", () => {
     const table = new PartitionTable();
     const a = table.add(0, 0, one, 0);
     let end = 0;
@@ -142,7 +142,7 @@ describe("cluster: partition table", () => {
     expect([a, b, table.topicOf(a)]).toEqual([0, 1, -1] as never);
   });
 
-  test("the chain is what a plain list of epochs says (any history)", () => {
+  test("the chain matches a reference model for any history", () => {
     const action = fc.oneof(
       fc.record({ kind: fc.constant("restart" as const), end: fc.nat(40), opens: fc.boolean() }),
       fc.record({ kind: fc.constant("trim" as const), to: fc.nat(60) }),
@@ -167,9 +167,9 @@ describe("cluster: partition table", () => {
             open = false;
             if (act.opens) {
               const last = starts.at(-1) ?? [0, 0];
-              const holds = act.end >= last[1] && act.end >= logStart;
-              expect(seal(table, at, epoch, act.end)).toBe(holds);
-              if (holds) {
+              const isValid = act.end >= last[1] && act.end >= logStart;
+              expect(seal(table, at, epoch, act.end)).toBe(isValid);
+              if (isValid) {
                 if (act.end === last[1]) starts.pop();
                 starts.push([epoch, act.end]);
                 open = true;
@@ -184,9 +184,9 @@ describe("cluster: partition table", () => {
           expect(table.isOpen(at)).toBe(open);
         }
         const copy = new PartitionTable();
-        const placed = copy.add(0, 0, two, 0);
-        copy.place(placed, table.placeOf(at));
-        expect(copy.placeOf(placed)).toEqual(table.placeOf(at));
+        const restored = copy.add(0, 0, two, 0);
+        copy.restore(restored, table.stateOf(at));
+        expect(copy.stateOf(restored)).toEqual(table.stateOf(at));
       }),
     );
   });

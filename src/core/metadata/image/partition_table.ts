@@ -1,18 +1,18 @@
-// Where every partition stands, in columns of typed arrays indexed by slot: 60 bytes a partition
-// and no object, so that 100,000 idle partitions cost little and one registration moves all of them
-// in one pass. Placements are numbers that the image knows the meaning of.
+// The state of every partition, stored in typed arrays indexed by slot. At 60 bytes and no object
+// per partition, 100,000 idle partitions are cheap and one pass can update all of them. Placements
+// are stored as numbers; see `Placements`.
 //
-// Epochs of a partition. Only those that hold records are kept:
+// The epoch chain of a partition keeps only epochs that contain records:
 //
-//   sealed, newest last            target              void           current
-//   (e1, s1) (e2, s2) ... (ek, sk) (target, targetStart)  ...          epoch
+//   sealed, newest last              target                  empty   current
+//   (e1, s1) (e2, s2) ... (ek, sk)   (target, targetStart)   ...     epoch
 //
-// `target` is the highest epoch with a known start and an unknown end. Where it is the current
-// epoch the partition is open, else it is recovering and the epochs between are void. An epoch ends
-// where the next one starts. One that ends where it started leaves the chain when that is decided.
+// `target` is the epoch with a known start and an unknown end. If it is the current epoch, the
+// partition is open. Otherwise the partition is recovering `target`, and the epochs in between are
+// empty. Each epoch ends where the next one starts.
 //
-// Invariants: since <= epoch; target <= epoch; starts grow along the chain; a free slot has topic
-// -1 and is never used again.
+// Invariants: since <= epoch; target <= epoch; start offsets increase along the chain; a freed slot
+// has topic -1 and is never reused.
 
 import { f64At, grown, i32At } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
@@ -31,7 +31,6 @@ import {
   slot,
 } from "../../../base/ids.ts";
 
-/** An epoch that owns offsets from `start` on. */
 export interface EpochStart {
   readonly epoch: LeaderEpoch;
   readonly start: Offset;
@@ -49,17 +48,17 @@ export interface EpochEnd {
   readonly end: Offset | None;
 }
 
-/** State of one partition, as snapshots keep it. */
-export interface PartitionPlace {
+/** The state of one partition, as stored in snapshots. */
+export interface PartitionState {
   readonly leader: NodeId;
   readonly epoch: LeaderEpoch;
   readonly since: LeaderEpoch;
   readonly logStart: Offset;
-  /** Records in front of the log start that lie in one batch with it. */
+  /** The number of deleted records in the batch that contains the log start offset. */
   readonly intoBatch: number;
   readonly placement: number;
-  /** What the next epoch is opened with. */
-  readonly wanted: number;
+  /** The placement that the next epoch will use. */
+  readonly desired: number;
   readonly target: LeaderEpoch;
   readonly targetStart: Offset;
   readonly targetLeader: NodeId;
@@ -69,51 +68,51 @@ export interface PartitionPlace {
 }
 
 const undefinedEnd: EpochEnd = { epoch: none, end: none };
-const slotsAtStart = 64;
-const cellsAtStart = 16;
+const initialSlots = 64;
+const initialCells = 16;
 
 export class PartitionTable {
   #count = 0;
-  #topic = new Int32Array(slotsAtStart);
-  #index = new Int32Array(slotsAtStart);
-  #leader = new Int32Array(slotsAtStart);
-  #epoch = new Int32Array(slotsAtStart);
-  #since = new Int32Array(slotsAtStart);
-  #target = new Int32Array(slotsAtStart);
-  #targetStart = new Float64Array(slotsAtStart);
-  #targetLeader = new Int32Array(slotsAtStart);
-  #targetPlacement = new Int32Array(slotsAtStart);
-  #placement = new Int32Array(slotsAtStart);
-  #wanted = new Int32Array(slotsAtStart);
-  #logStart = new Float64Array(slotsAtStart);
-  /** Only partitions whose log start lies inside a batch. */
+  #topic = new Int32Array(initialSlots);
+  #index = new Int32Array(initialSlots);
+  #leader = new Int32Array(initialSlots);
+  #epoch = new Int32Array(initialSlots);
+  #since = new Int32Array(initialSlots);
+  #target = new Int32Array(initialSlots);
+  #targetStart = new Float64Array(initialSlots);
+  #targetLeader = new Int32Array(initialSlots);
+  #targetPlacement = new Int32Array(initialSlots);
+  #placement = new Int32Array(initialSlots);
+  #desired = new Int32Array(initialSlots);
+  #logStart = new Float64Array(initialSlots);
+  /** Only for partitions whose log start offset is inside a batch. */
   readonly #intoBatch = new Map<Slot, number>();
-  /** Cell of the newest sealed epoch, -1 = none. */
-  #sealed = new Int32Array(slotsAtStart);
+  /** The cell of the newest sealed epoch, or -1. */
+  #sealed = new Int32Array(initialSlots);
 
   // Sealed epochs: cells linked from newest to oldest; free ones are linked from #cellFree.
-  #cellEpoch = new Int32Array(cellsAtStart);
-  #cellStart = new Float64Array(cellsAtStart);
-  #cellLeader = new Int32Array(cellsAtStart);
-  #cellPlacement = new Int32Array(cellsAtStart);
-  /** 1 = a loss is possible. */
-  #cellLoss = new Uint8Array(cellsAtStart);
-  #cellOlder = new Int32Array(cellsAtStart);
+  #cellEpoch = new Int32Array(initialCells);
+  #cellStart = new Float64Array(initialCells);
+  #cellLeader = new Int32Array(initialCells);
+  #cellPlacement = new Int32Array(initialCells);
+  /** 1 if `lossPossible`. */
+  #cellLoss = new Uint8Array(initialCells);
+  #cellOlder = new Int32Array(initialCells);
   #cellCount = 0;
   #cellFree = -1;
 
-  /** Slots given so far, those of deleted topics included. */
+  /** The number of slots ever allocated, including those of deleted topics. */
   get count(): number {
     return this.#count;
   }
 
-  /** Bytes of all columns. */
+  /** Memory used by all columns. */
   get bytes(): number {
     const perSlot = 11 * 4 + 2 * 8;
     return this.#topic.length * perSlot + this.#cellEpoch.length * (4 * 4 + 8 + 1);
   }
 
-  /** A new partition: epoch 1 is open and starts at 0. */
+  /** Adds a partition with epoch 1 open at offset 0. */
   add(topic: number, index: number, leader: NodeId, placement: number): Slot {
     const at = this.#count;
     if (at === this.#topic.length) this.#grow();
@@ -128,7 +127,7 @@ export class PartitionTable {
     this.#targetLeader[at] = leader;
     this.#targetPlacement[at] = placement;
     this.#placement[at] = placement;
-    this.#wanted[at] = placement;
+    this.#desired[at] = placement;
     this.#logStart[at] = 0;
     this.#intoBatch.delete(slot(at));
     this.#sealed[at] = -1;
@@ -143,14 +142,14 @@ export class PartitionTable {
     this.#leader[at] = -1;
   }
 
-  /** Number of the topic within its image; -1 = the slot is free. */
+  /** Returns `Topic.number`, or -1 if the slot was freed. */
   topicOf(at: Slot): number {
-    assert(at < this.#count, "slot was given");
+    assert(at < this.#count, "the slot was allocated");
     return i32At(this.#topic, at);
   }
 
   indexOf(at: Slot): PartitionIndex {
-    assert(at < this.#count, "slot was given");
+    assert(at < this.#count, "the slot was allocated");
     return partitionIndex(i32At(this.#index, at));
   }
 
@@ -158,7 +157,7 @@ export class PartitionTable {
     return nodeId(i32At(this.#leader, at));
   }
 
-  /** -1 = the slot is free. */
+  /** Like `leaderOf`, but returns -1 for a freed slot. */
   leaderAt(at: Slot): number {
     return i32At(this.#leader, at);
   }
@@ -167,15 +166,15 @@ export class PartitionTable {
     return leaderEpoch(i32At(this.#epoch, at));
   }
 
-  sinceOf(at: Slot): LeaderEpoch {
+  leaderSinceOf(at: Slot): LeaderEpoch {
     return leaderEpoch(i32At(this.#since, at));
   }
 
   logStartOf(at: Slot): Offset {
     return offset(f64At(this.#logStart, at));
   }
-  /** Where the batch begins that holds the log start. */
-  copiesStartOf(at: Slot): Offset {
+  /** The base offset of the batch that contains the log start offset. */
+  firstBatchOffsetOf(at: Slot): Offset {
     return offset(f64At(this.#logStart, at) - (this.#intoBatch.get(at) ?? 0));
   }
 
@@ -183,33 +182,32 @@ export class PartitionTable {
     return this.#target[at] === this.#epoch[at];
   }
 
-  /** The epoch without an end: the current one when it is open. */
+  /** The unsealed epoch: the current one or, during recovery, the one being recovered. */
   targetOf(at: Slot): LeaderEpoch {
     return leaderEpoch(i32At(this.#target, at));
   }
 
-  /** First offset of the epoch that is open, or of the one whose end is to be found. */
   targetStartOf(at: Slot): Offset {
     return offset(f64At(this.#targetStart, at));
   }
 
-  /** Number of the placement that the current epoch is opened with. */
+  /** The placement number of the current epoch. */
   placementOf(at: Slot): number {
     return i32At(this.#placement, at);
   }
 
-  /** Number of the placement that the next epoch is opened with. */
-  wantedOf(at: Slot): number {
-    return i32At(this.#wanted, at);
+  /** The placement number that the next epoch will use. */
+  desiredOf(at: Slot): number {
+    return i32At(this.#desired, at);
   }
 
-  /** Numbers of all placements that partitions name. */
+  /** The placement numbers that any partition references. */
   placementsUsed(): ReadonlySet<number> {
     const used = new Set<number>();
     for (let at = 0; at < this.#count; at += 1) {
       if (i32At(this.#topic, at) < 0) continue;
       used.add(i32At(this.#placement, at));
-      used.add(i32At(this.#wanted, at));
+      used.add(i32At(this.#desired, at));
       used.add(i32At(this.#targetPlacement, at));
       for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell))
         used.add(i32At(this.#cellPlacement, cell));
@@ -217,29 +215,29 @@ export class PartitionTable {
     return used;
   }
 
-  /** An epoch that owns offsets lies elsewhere than the next one is to. */
-  isScattered(at: Slot): boolean {
-    const wanted = this.#wanted[at];
-    if (this.#targetPlacement[at] !== wanted || this.#placement[at] !== wanted) return true;
+  /** Whether any epoch has a placement other than the desired one. */
+  needsReassignment(at: Slot): boolean {
+    const desired = this.#desired[at];
+    if (this.#targetPlacement[at] !== desired || this.#placement[at] !== desired) return true;
     for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell))
-      if (this.#cellPlacement[cell] !== wanted) return true;
+      if (this.#cellPlacement[cell] !== desired) return true;
     return false;
   }
 
-  /** Its epoch is open, and lies where the next one is to. */
-  isSettled(at: Slot): boolean {
-    return this.isOpen(at) && this.#targetPlacement[at] === this.#wanted[at];
+  /** Whether the current epoch is open and has the desired placement. */
+  isOpenAsDesired(at: Slot): boolean {
+    return this.isOpen(at) && this.#targetPlacement[at] === this.#desired[at];
   }
 
-  /** Sealed epochs lie from now on where the open one does. */
-  gather(at: Slot): void {
-    assert(this.isSettled(at), "epochs are gathered where an open one lies");
+  /** Moves all sealed epochs to the desired placement. */
+  completeReassignment(at: Slot): void {
+    assert(this.isOpenAsDesired(at), "the open epoch has the desired placement");
     for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell))
-      this.#cellPlacement[cell] = i32At(this.#wanted, at);
+      this.#cellPlacement[cell] = i32At(this.#desired, at);
   }
 
-  /** An epoch has one of these placements; what is wanted of the next one does not count. */
-  isPlacedBy(at: Slot, placements: ReadonlySet<number>): boolean {
+  /** Whether any epoch has one of these placements. The desired placement does not count. */
+  hasAnyPlacement(at: Slot, placements: ReadonlySet<number>): boolean {
     if (placements.has(i32At(this.#targetPlacement, at))) return true;
     if (placements.has(i32At(this.#placement, at))) return true;
     for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell))
@@ -247,61 +245,61 @@ export class PartitionTable {
     return false;
   }
 
-  /** Where the partition lay before it was to lie where it is to now. */
+  /** The most recent placement that differs from the desired one, if there is one. */
   formerOf(at: Slot): number {
-    const wanted = i32At(this.#wanted, at);
+    const desired = i32At(this.#desired, at);
     const target = i32At(this.#targetPlacement, at);
-    if (target !== wanted) return target;
+    if (target !== desired) return target;
     for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell)) {
       const placement = i32At(this.#cellPlacement, cell);
-      if (placement !== wanted) return placement;
+      if (placement !== desired) return placement;
     }
-    return wanted;
+    return desired;
   }
 
-  want(at: Slot, placement: number): void {
-    this.#wanted[at] = placement;
+  setDesired(at: Slot, placement: number): void {
+    this.#desired[at] = placement;
   }
 
-  /** Assign: the next epoch is `leader`'s, in recovery, placed as the partition is to be. */
+  /** Starts a new, recovering epoch under `leader` with the desired placement. */
   assign(at: Slot, leader: NodeId): void {
     const next = leaderEpoch(i32At(this.#epoch, at) + 1);
     this.#epoch[at] = next;
     this.#since[at] = next;
     this.#leader[at] = leader;
-    this.#placement[at] = i32At(this.#wanted, at);
+    this.#placement[at] = i32At(this.#desired, at);
   }
 
   /**
-   * CommitSeal: `by` is the current epoch and opens where `target` ends. False, and nothing changes,
-   * unless `by` is current and recovering, `target` has no end, and `end` lies at or above its start
-   * and the log start.
+   * Ends `target` and opens `current` at `end`. Returns false and changes nothing unless `current`
+   * is the recovering epoch, `target` is unsealed, and `end` is at or after both its start and the
+   * log start offset.
    */
-  seal(at: Slot, target: number, by: number, end: number, lossPossible: boolean): boolean {
-    if (by !== this.#epoch[at] || target !== this.#target[at] || this.isOpen(at)) return false;
+  seal(at: Slot, target: number, current: number, end: number, lossPossible: boolean): boolean {
+    if (current !== this.#epoch[at] || target !== this.#target[at] || this.isOpen(at)) return false;
     return this.#open(at, end, lossPossible);
   }
 
-  /** SoftBump: the leader of the open epoch `from` goes on in the next one. Guarded as a seal is. */
+  /** Ends the open epoch `from` at `end` and opens the next one under the same leader. */
   bump(at: Slot, from: number, end: number): boolean {
-    if (from !== this.#epoch[at] || !this.isOpen(at) || !this.#mayEnd(at, end)) return false;
+    if (from !== this.#epoch[at] || !this.isOpen(at) || !this.#canEndAt(at, end)) return false;
     this.#epoch[at] = leaderEpoch(from + 1);
-    this.#placement[at] = i32At(this.#wanted, at);
+    this.#placement[at] = i32At(this.#desired, at);
     return this.#open(at, end, false);
   }
 
-  #mayEnd(at: Slot, end: number): boolean {
+  #canEndAt(at: Slot, end: number): boolean {
     return end >= f64At(this.#targetStart, at) && end >= f64At(this.#logStart, at);
   }
 
-  /** The target ends, and the current epoch opens, at `end`. */
+  /** Seals the target and opens the current epoch at `end`. */
   #open(at: Slot, end: number, lossPossible: boolean): boolean {
-    if (!this.#mayEnd(at, end)) return false;
+    if (!this.#canEndAt(at, end)) return false;
     if (end > f64At(this.#targetStart, at)) {
       const { epoch, start } = this.#startOf(at);
       const [leader, placement] = [i32At(this.#targetLeader, at), i32At(this.#targetPlacement, at)];
       const sealed = { epoch, start, leader: nodeId(leader), placement, lossPossible };
-      this.#sealed[at] = this.#take(sealed, i32At(this.#sealed, at));
+      this.#sealed[at] = this.#allocateCell(sealed, i32At(this.#sealed, at));
       this.#dropTrimmed(at, end);
     }
     this.#target[at] = i32At(this.#epoch, at);
@@ -311,21 +309,21 @@ export class PartitionTable {
     return true;
   }
 
-  /** Trim points only rise. False when this one is not above the last. */
+  /** Raises the log start offset. Returns false if `to` is not higher than the current one. */
   trim(at: Slot, to: number, intoBatch = 0): boolean {
     if (to <= f64At(this.#logStart, at)) return false;
-    this.#start(at, to, intoBatch);
+    this.#setLogStart(at, to, intoBatch);
     this.#dropTrimmed(at, f64At(this.#targetStart, at));
     return true;
   }
 
-  #start(at: Slot, to: number, intoBatch: number): void {
+  #setLogStart(at: Slot, to: number, intoBatch: number): void {
     this.#logStart[at] = to;
     if (intoBatch > 0) this.#intoBatch.set(at, intoBatch);
     else this.#intoBatch.delete(at);
   }
 
-  /** Epochs that own offsets at or above the log start, oldest first; the last has no known end. */
+  /** The epochs that contain retained offsets, oldest first. The last one is unsealed. */
   chainOf(at: Slot): EpochStart[] {
     const chain = [this.#startOf(at)];
     for (const { epoch, start } of this.#sealedOf(at)) chain.push({ epoch, start });
@@ -333,35 +331,34 @@ export class PartitionTable {
   }
 
   /**
-   * Which epoch ends where, for a reader that knows `asked` (KIP-101, KIP-320): the highest epoch
-   * that is not above it and where the next one starts. `logEnd` is the end of the open epoch.
-   * Unknown (-1, -1) for an epoch above the current one.
+   * Returns the highest epoch at or below `requested` and its end offset (KIP-101, KIP-320), or
+   * (-1, -1) for an epoch above the current one. `logEnd` is the end of the open epoch.
    */
-  epochEnd(at: Slot, asked: number, logEnd: Offset): EpochEnd {
+  epochEnd(at: Slot, requested: number, logEnd: Offset): EpochEnd {
     const current = i32At(this.#epoch, at);
-    if (asked < 0 || asked > current) return undefinedEnd;
+    if (requested < 0 || requested > current) return undefinedEnd;
     const target = i32At(this.#target, at);
-    if (asked >= target) return { epoch: leaderEpoch(target), end: logEnd };
+    if (requested >= target) return { epoch: leaderEpoch(target), end: logEnd };
     let end = f64At(this.#targetStart, at);
     for (let cell = i32At(this.#sealed, at); cell >= 0; cell = i32At(this.#cellOlder, cell)) {
       const epoch = i32At(this.#cellEpoch, cell);
-      if (epoch <= asked) return { epoch: leaderEpoch(epoch), end: offset(end) };
+      if (epoch <= requested) return { epoch: leaderEpoch(epoch), end: offset(end) };
       end = f64At(this.#cellStart, cell);
     }
-    // Older than all that is left: its records ended at or below the oldest start.
+    // The epoch is older than all retained ones, so it ended at or before the oldest start.
     const oldest = Math.max(end, f64At(this.#logStart, at));
-    return { epoch: leaderEpoch(asked), end: offset(oldest) };
+    return { epoch: leaderEpoch(requested), end: offset(oldest) };
   }
 
-  placeOf(at: Slot): PartitionPlace {
+  stateOf(at: Slot): PartitionState {
     return {
       leader: this.leaderOf(at),
       epoch: this.epochOf(at),
-      since: this.sinceOf(at),
+      since: this.leaderSinceOf(at),
       logStart: this.logStartOf(at),
       intoBatch: this.#intoBatch.get(at) ?? 0,
       placement: this.placementOf(at),
-      wanted: this.wantedOf(at),
+      desired: this.desiredOf(at),
       target: this.targetOf(at),
       targetStart: this.targetStartOf(at),
       targetLeader: nodeId(i32At(this.#targetLeader, at)),
@@ -370,15 +367,15 @@ export class PartitionTable {
     };
   }
 
-  /** Takes the state of a snapshot over a new partition. */
-  place(at: Slot, of: PartitionPlace): void {
+  /** Replaces the state of a partition with one from a snapshot. */
+  restore(at: Slot, of: PartitionState): void {
     this.#releaseFrom(i32At(this.#sealed, at));
     this.#leader[at] = of.leader;
     this.#epoch[at] = of.epoch;
     this.#since[at] = of.since;
-    this.#start(at, of.logStart, of.intoBatch);
+    this.#setLogStart(at, of.logStart, of.intoBatch);
     this.#placement[at] = of.placement;
-    this.#wanted[at] = of.wanted;
+    this.#desired[at] = of.desired;
     this.#target[at] = of.target;
     this.#targetStart[at] = of.targetStart;
     this.#targetLeader[at] = of.targetLeader;
@@ -386,7 +383,7 @@ export class PartitionTable {
     let newest = -1;
     for (let i = of.sealed.length - 1; i >= 0; i -= 1) {
       const sealed = of.sealed[i];
-      if (sealed !== undefined) newest = this.#take(sealed, newest);
+      if (sealed !== undefined) newest = this.#allocateCell(sealed, newest);
     }
     this.#sealed[at] = newest;
   }
@@ -409,7 +406,7 @@ export class PartitionTable {
     return sealed;
   }
 
-  /** Takes sealed epochs out of the chain that end at or below the log start. */
+  /** Removes the sealed epochs that end at or before the log start offset. */
   #dropTrimmed(at: Slot, endOfNewest: number): void {
     const logStart = f64At(this.#logStart, at);
     let end = endOfNewest;
@@ -421,7 +418,7 @@ export class PartitionTable {
       cell = i32At(this.#cellOlder, cell);
     }
     if (cell < 0) return;
-    // Everything older ends lower still.
+    // All older epochs end even earlier.
     if (newer >= 0) this.#cellOlder[newer] = -1;
     else this.#sealed[at] = -1;
     this.#releaseFrom(cell);
@@ -437,7 +434,7 @@ export class PartitionTable {
     }
   }
 
-  #take(sealed: SealedEpoch, older: number): number {
+  #allocateCell(sealed: SealedEpoch, older: number): number {
     let cell = this.#cellFree;
     if (cell >= 0) {
       this.#cellFree = i32At(this.#cellOlder, cell);
@@ -467,7 +464,7 @@ export class PartitionTable {
     this.#targetLeader = grown(this.#targetLeader, capacity);
     this.#targetPlacement = grown(this.#targetPlacement, capacity);
     this.#placement = grown(this.#placement, capacity);
-    this.#wanted = grown(this.#wanted, capacity);
+    this.#desired = grown(this.#desired, capacity);
     this.#logStart = grown(this.#logStart, capacity);
     this.#sealed = grown(this.#sealed, capacity);
   }

@@ -1,75 +1,79 @@
-// Partitions whose sealed epochs are on their way to where the next one is to lie: because a node
-// leaves, or because somebody wants them there. All epochs of a partition arrive at once, when every
-// node of the new placement has said that it holds its part; until then each lies where it was written.
+// Reassignments in progress: partitions whose sealed epochs are being copied to the desired
+// placement, because a node is leaving or an operator requested it. All epochs of a partition
+// switch at once, when every node of the new placement has reported that it caught up.
 //
-// Invariants: a node counts only in the life in which it has said so, and only for the placement that
-// it was asked for; what is open is never placed anew.
+// Invariants: a report counts only for the incarnation that sent it and the placement that it was
+// about; the placement of an open epoch never changes.
 
 import type { Gathering } from "../../../base/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import type { PartitionTable } from "./partition_table.ts";
 
-const nobody: readonly NodeId[] = [];
+const noNodes: readonly NodeId[] = [];
 
-export class Gatherings {
+export class Reassignments {
   readonly #partitions: PartitionTable;
-  readonly #under = new Map<Slot, Gathering>();
+  readonly #inProgress = new Map<Slot, Gathering>();
 
   constructor(partitions: PartitionTable) {
     this.#partitions = partitions;
   }
 
   of(slot: Slot): Gathering | null {
-    return this.#under.get(slot) ?? null;
+    return this.#inProgress.get(slot) ?? null;
   }
 
-  /** False: it is under way, or everything lies there. */
+  /** Returns false if a reassignment is already in progress or none is needed. */
   begin(slot: Slot, index: number): boolean {
-    if (this.#under.has(slot) || !this.#partitions.isScattered(slot)) return false;
-    this.#under.set(slot, { since: index, held: nobody });
+    if (this.#inProgress.has(slot) || !this.#partitions.needsReassignment(slot)) return false;
+    this.#inProgress.set(slot, { since: index, held: noNodes });
     return true;
   }
 
-  /** The partition is to lie elsewhere: what was said holds no more. */
-  redirect(slot: Slot, index: number): void {
-    if (this.#under.has(slot)) this.#under.set(slot, { since: index, held: nobody });
+  /** Discards the reports after the desired placement changed. */
+  restart(slot: Slot, index: number): void {
+    if (this.#inProgress.has(slot)) this.#inProgress.set(slot, { since: index, held: noNodes });
   }
 
-  /** There may be nothing left to gather. */
-  check(slot: Slot): void {
-    if (this.#under.has(slot) && !this.#partitions.isScattered(slot)) this.#under.delete(slot);
+  /** Ends the reassignment if no epoch is left to move. */
+  endIfUnneeded(slot: Slot): void {
+    if (this.#inProgress.has(slot) && !this.#partitions.needsReassignment(slot))
+      this.#inProgress.delete(slot);
   }
 
   /**
-   * The node holds its part. False, and nothing changes, unless the partition is gathered since this
-   * index and its open epoch lies there already: no other epoch can be sealed elsewhere then.
+   * Records that a node caught up. Returns false and changes nothing unless the reassignment began
+   * at `since` and the open epoch already has the desired placement. That ensures that no further
+   * epoch can be sealed on the old nodes.
    */
-  hold(slot: Slot, since: number, node: NodeId, nodeset: readonly NodeId[]): boolean {
-    const gathering = this.#under.get(slot);
+  markCaughtUp(slot: Slot, since: number, node: NodeId, nodeset: readonly NodeId[]): boolean {
+    const gathering = this.#inProgress.get(slot);
     if (gathering?.since !== since || gathering.held.includes(node)) return false;
-    if (!nodeset.includes(node) || !this.#partitions.isSettled(slot)) return false;
+    if (!nodeset.includes(node) || !this.#partitions.isOpenAsDesired(slot)) return false;
     const held = [...gathering.held, node];
     if (nodeset.every((each) => held.includes(each))) {
-      this.#partitions.gather(slot);
-      this.#under.delete(slot);
-    } else this.#under.set(slot, { since, held });
+      this.#partitions.completeReassignment(slot);
+      this.#inProgress.delete(slot);
+    } else this.#inProgress.set(slot, { since, held });
     return true;
   }
 
-  /** The node has begun another life, and may hold less. Returns the partitions that it had spoken of. */
-  forget(node: NodeId): readonly Slot[] {
+  /**
+   * Discards the reports of a restarted node, which may have lost data. Returns their partitions.
+   */
+  discardReports(node: NodeId): readonly Slot[] {
     const slots: Slot[] = [];
-    for (const [slot, { since, held }] of this.#under) {
+    for (const [slot, { since, held }] of this.#inProgress) {
       if (!held.includes(node)) continue;
-      this.#under.set(slot, { since, held: held.filter((each) => each !== node) });
+      this.#inProgress.set(slot, { since, held: held.filter((each) => each !== node) });
       slots.push(slot);
     }
     return slots;
   }
 
-  /** As a snapshot says. */
-  place(slot: Slot, gathering: Gathering | null): void {
-    if (gathering === null) this.#under.delete(slot);
-    else this.#under.set(slot, gathering);
+  /** Sets the state from a snapshot. */
+  restore(slot: Slot, gathering: Gathering | null): void {
+    if (gathering === null) this.#inProgress.delete(slot);
+    else this.#inProgress.set(slot, gathering);
   }
 }

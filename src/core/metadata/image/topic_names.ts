@@ -1,23 +1,23 @@
-// Which names topics may have (Kafka's rules).
+// Kafka's rules for topic names.
 
 import { topicNameMax } from "../../../base/limits.ts";
 
 const legal = /^[a-zA-Z0-9._-]+$/;
 
-/** Why this is no name for a topic, in words; null when it is one. */
-export function topicNameProblem(name: string): string | null {
-  if (name === "") return "a topic has a name";
-  if (name === "." || name === "..") return `a topic cannot be named ${name}`;
+/** Returns an error message if the name is invalid, otherwise null. */
+export function validateTopicName(name: string): string | null {
+  if (name === "") return "The topic name is empty";
+  if (name === "." || name === "..") return `The topic name cannot be "${name}"`;
   if (name.length > topicNameMax) {
-    return `a topic's name has at most ${topicNameMax} characters`;
+    return `The topic name is longer than ${topicNameMax} characters`;
   }
   if (!legal.test(name)) {
-    return `a topic's name has letters, digits, ".", "_" and "-" only: ${name}`;
+    return `A topic name can contain only ASCII letters, digits, ".", "_" and "-": ${name}`;
   }
   return null;
 }
 
-/** Two names that differ in "." and "_" only collide, because metric names know one of them. */
+/** Names that differ only in "." and "_" collide, because metric names do not distinguish them. */
 export function collisionKey(name: string): string {
   return name.replaceAll(".", "_");
 }
@@ -32,7 +32,7 @@ const internalTopics: ReadonlySet<string> = new Set([
   "__share_group_state",
 ]);
 
-/** Topics that the nodes write themselves: clients read and describe them, nothing else. */
+/** Internal topics are written by the brokers. Clients can only read and describe them. */
 export function isInternalTopic(name: string): boolean {
   return internalTopics.has(name);
 }

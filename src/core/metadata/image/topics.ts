@@ -1,41 +1,45 @@
-// A topic as the image knows it. Its settings are one object, shared by all topics that set nothing
-// themselves.
+// A topic in the metadata image.
 
 import { Codec } from "../../../base/batch_summary.ts";
 import type { CopysetStrategy } from "../../../base/copyset.ts";
 import type { Slot, TopicId } from "../../../base/ids.ts";
 import type { TopicConfigs } from "../configs/configs.ts";
 
-/** What a topic asks of its placements. */
+/** The constraints that a topic's configs put on its placements. */
 export interface PlacementRules {
   readonly strategy: CopysetStrategy;
-  /** Copies of each record. */
+  /** The replication factor. */
   readonly width: number;
   readonly writeQuorum: number;
 }
 
-/** Compaction needs all records of a key in one place. */
+/**
+ * Compacted topics are never striped, because compaction needs all records of a key on one node.
+ */
 export function rulesOf(
   topic: Pick<Topic, "configs" | "internal" | "replicationFactor">,
 ): PlacementRules {
   const { configs, internal, replicationFactor: width } = topic;
-  const isWhole = internal || configs.compacts;
+  const needsSingleCopyset = internal || configs.compacts;
   const writeQuorum = Math.min(configs.minInsyncReplicas, width);
-  return { strategy: isWhole ? "per_partition" : configs.copysetStrategy, width, writeQuorum };
+  return {
+    strategy: needsSingleCopyset ? "per_partition" : configs.copysetStrategy,
+    width,
+    writeQuorum,
+  };
 }
 
 export class Topic {
   readonly id: TopicId;
   readonly name: string;
-  /** Written by the nodes themselves. */
   readonly internal: boolean;
-  /** Copies of its first partition, which others may differ from after they were reassigned. */
+  /** That of partition 0. Other partitions may differ after a reassignment. */
   replicationFactor: number;
-  /** Slot of partition i. Another array after partitions were added. */
+  /** Slots by partition index. Replaced when partitions are added. */
   slots: Int32Array;
-  /** Another object after a change of the settings. */
+  /** Replaced when a config changes. Topics without overrides share one object. */
   configs: TopicConfigs;
-  /** Number within the image, for the partition table. */
+  /** Identifies the topic in this image's partition table. */
   readonly number: number;
 
   constructor(
@@ -80,10 +84,10 @@ export class Topic {
   get maxMessageBytes(): number {
     return this.configs.maxMessageBytes;
   }
-  /** The default of the cluster is as high as `copies` allow; what a topic sets holds as it is. */
-  minInsyncReplicas(copies: number): number {
-    const { minInsyncReplicas, ownsMinInsyncReplicas } = this.configs;
-    return ownsMinInsyncReplicas ? minInsyncReplicas : Math.min(minInsyncReplicas, copies);
+  /** A broker-level default is capped at the replication factor; a topic override is not. */
+  minInsyncReplicas(replicas: number): number {
+    const { minInsyncReplicas, overridesMinInsyncReplicas } = this.configs;
+    return overridesMinInsyncReplicas ? minInsyncReplicas : Math.min(minInsyncReplicas, replicas);
   }
   get retentionBytes(): number {
     return this.configs.retentionBytes;

@@ -26,9 +26,9 @@ function tableOf(strategy: CopysetStrategy, count: number, width = 3, seed = 1, 
   return generateTable({ strategy, width, leader, candidates, turn: seed }, random);
 }
 
-describe("cluster: copyset tables", () => {
+describe("metadata: copyset tables", () => {
   for (const strategy of strategies)
-    test(`cluster: every row has distinct members and never too few (${strategy})`, () => {
+    test(`every copyset is complete and has distinct members (${strategy})`, () => {
       for (let count = 3; count <= 50; count += 1)
         for (const width of [1, 2, 3]) {
           const { members } = tableOf(strategy, count, width, count);
@@ -38,19 +38,20 @@ describe("cluster: copyset tables", () => {
         }
     });
 
-  test("cluster: per-partition has one row, the leader first", () => {
+  test("per_partition has one copyset, with the leader first", () => {
     expect(rowsOf(tableOf("per_partition", 9))).toBe(1);
     expect(tableOf("per_partition", 9).members[0]).toBe(leader);
   });
 
-  test("cluster: hybrid has the leader in every row, the others equally often", () => {
+  test("hybrid has the leader in every copyset and uses followers equally", () => {
     const table = tableOf("per_record_hybrid", 9);
-    for (let row = 0; row < rowsOf(table); row += 1) expect(positionOf(table, row, leader)).toBe(0);
+    for (let copyset = 0; copyset < rowsOf(table); copyset += 1)
+      expect(positionOf(table, copyset, leader)).toBe(0);
     for (let node = 1; node < 9; node += 1)
       expect(table.members.filter((member) => member === node)).toHaveLength(2);
   });
 
-  test("cluster: coordinator keeps the leader out, and uses every other node equally often", () => {
+  test("coordinator excludes the leader and uses the other nodes equally", () => {
     for (let count = 4; count <= 50; count += 1)
       for (let seed = 1; seed < 6; seed += 1) {
         const table = tableOf("per_record_coordinator", count, 3, seed);
@@ -63,38 +64,38 @@ describe("cluster: copyset tables", () => {
       }
   });
 
-  test("cluster: coordinator takes the leader in where the rows need it", () => {
+  test("coordinator includes the leader if there are too few nodes", () => {
     expect(nodesetOf(tableOf("per_record_coordinator", 3))).toHaveLength(3);
   });
 
-  test("cluster: the row of one partition spans the racks", () => {
+  test("a per-partition copyset spans racks", () => {
     for (let turn = 0; turn < 8; turn += 1) {
       const { members } = tableOf("per_partition", 9, 3, turn, 3);
       expect(new Set([...members].map((node) => node % 3)).size).toBe(3);
     }
   });
 
-  test("cluster: partitions with a leader each burden all nodes alike", () => {
+  test("one partition per leader loads all nodes equally", () => {
     const candidates = [1, 2, 3, 4, 5].map((node) => ({ node: nodeId(node), rack: "" }));
     const random = new Random([1, 2, 3, 4], 0);
     for (let turn = 0; turn < 4; turn += 1) {
       const request = { strategy: "per_partition", width: 3, candidates, turn } as const;
-      const rows = candidates.map(({ node }) =>
+      const copysets = candidates.map(({ node }) =>
         generateTable({ ...request, leader: node }, random),
       );
-      const members = rows.flatMap((table) => [...table.members]).toSorted((a, b) => a - b);
+      const members = copysets.flatMap((table) => [...table.members]).toSorted((a, b) => a - b);
       expect(members).toEqual([1, 1, 1, 2, 2, 2, 3, 3, 3, 4, 4, 4, 5, 5, 5].map(nodeId));
     }
   });
 
   for (const strategy of ["per_record_hybrid", "per_record_coordinator"] as const)
-    test(`cluster: blocks spread evenly over the nodes (${strategy}, 10 nodes, 1,024 blocks)`, () => {
+    test(`blocks spread evenly over the nodes (${strategy}, 10 nodes, 1,024 blocks)`, () => {
       const table = tableOf(strategy, 10);
       const placement = { table, salt: 5, shift: 12, writeQuorum: 2 };
       const load = new Map<number, number>();
       for (let block = 0; block < 1024; block += 1) {
-        const row = rowOf(placement, block * 4096);
-        for (const node of table.members.slice(row * 3, row * 3 + 3))
+        const copyset = rowOf(placement, block * 4096);
+        for (const node of table.members.slice(copyset * 3, copyset * 3 + 3))
           if (node !== leader) load.set(node, (load.get(node) ?? 0) + 1);
       }
       expect(load.size).toBe(9);

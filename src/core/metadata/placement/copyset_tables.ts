@@ -1,8 +1,8 @@
-// The generators of copyset tables: the only place where the three strategies differ. Everything else
-// asks a table for a row.
+// Generates copyset tables. This is the only place where the three strategies differ; all other
+// code just looks up a copyset in a table.
 //
-// Invariants of every table: each row has `width` distinct members; each node of the nodeset is in
-// equally many rows, but for the leader of a hybrid table, which is in all of them.
+// Invariants: each copyset has `width` distinct members, and every node of the nodeset is in the
+// same number of copysets, except for the leader of a hybrid table, which is in all of them.
 
 import { assert } from "../../../base/assert.ts";
 import type { CopysetStrategy, CopysetTable } from "../../../base/copyset.ts";
@@ -12,7 +12,7 @@ import type { Random } from "../../../base/random.ts";
 
 export interface Candidate {
   readonly node: NodeId;
-  /** Empty = unknown; nodes with equal racks fail together. */
+  /** Empty if unknown. */
   readonly rack: string;
 }
 
@@ -20,22 +20,19 @@ export interface TableRequest {
   readonly strategy: CopysetStrategy;
   readonly width: number;
   readonly leader: NodeId;
-  /** Nodes that may keep copies, in any order; at least `width`, else the caller has refused. */
+  /** The nodes that can store replicas, in any order. The caller ensures at least `width`. */
   readonly candidates: readonly Candidate[];
-  /** Which of the equal choices: a partition's index, so that neighbours differ. */
+  /** Selects among equivalent tables, so that adjacent partitions get different ones. */
   readonly turn: number;
 }
 
-/** Shuffles of the nodeset that are tried until one of them cuts evenly. */
+/** Attempts to find permutations that split evenly into copysets. */
 const shufflesMax = 64;
 
 export function generateTable(request: TableRequest, random: Random): CopysetTable {
   const { strategy, width } = request;
-  assert(
-    width >= 1 && width <= replicationFactorMax,
-    "members of a row are counted in the bits of an int32",
-  );
-  assert(request.candidates.length >= width, "a row is never short of members");
+  assert(width >= 1 && width <= replicationFactorMax, "a copyset fits in a 32-bit mask");
+  assert(request.candidates.length >= width, "there are enough nodes for one copyset");
   const members = Int32Array.from(generators[strategy](request, random));
   return { id: 0, strategy, width, members };
 }
@@ -43,111 +40,119 @@ export function generateTable(request: TableRequest, random: Random): CopysetTab
 const generators: Readonly<
   Record<CopysetStrategy, (request: TableRequest, random: Random) => readonly NodeId[]>
 > = {
-  per_partition: onePartition,
-  per_record_hybrid: leaderAndOthers,
+  per_partition: singleCopyset,
+  per_record_hybrid: leaderWithRotatingFollowers,
   per_record_coordinator: nodesetWithoutLeader,
 };
 
 /**
- * One row with the leader in it, owned by the partition. The others are the next ones of the ring
- * behind the leader, so that neighbours share the work; racks that the row lacks come first.
+ * One copyset that contains the leader. Followers come from the ring of nodes after the leader,
+ * preferring racks that the copyset does not cover yet.
  */
-function onePartition({ leader, candidates, width, turn }: TableRequest): readonly NodeId[] {
+function singleCopyset({ leader, candidates, width, turn }: TableRequest): readonly NodeId[] {
   const rackOf = new Map(candidates.map(({ node, rack }) => [node, rack]));
-  const ring = spread(candidates);
-  const behind = ring.indexOf(leader) + 1;
-  const others = ring.map((_, i) => ringAt(ring, behind + i)).filter((node) => node !== leader);
-  const left = others.map((_, i) => ringAt(others, turn + i));
-  const row = rackOf.has(leader) ? [leader] : [];
-  while (row.length < width) {
-    const racks = new Set(row.map((node) => rackOf.get(node)));
-    const apart = left.findIndex((node) => !racks.has(rackOf.get(node)));
-    row.push(...left.splice(Math.max(0, apart), 1));
+  const ring = interleaveRacks(candidates);
+  const afterLeader = ring.indexOf(leader) + 1;
+  const followers = ring
+    .map((_, i) => ringAt(ring, afterLeader + i))
+    .filter((node) => node !== leader);
+  const remaining = followers.map((_, i) => ringAt(followers, turn + i));
+  const copyset = rackOf.has(leader) ? [leader] : [];
+  while (copyset.length < width) {
+    const racks = new Set(copyset.map((node) => rackOf.get(node)));
+    const inNewRack = remaining.findIndex((node) => !racks.has(rackOf.get(node)));
+    copyset.push(...remaining.splice(Math.max(0, inNewRack), 1));
   }
-  return row;
+  return copyset;
 }
 
-/** The leader and a part of the ring of the others, in as many rows as there are others. */
-function leaderAndOthers({ leader, candidates, width }: TableRequest): readonly NodeId[] {
-  const keeps = candidates.some(({ node }) => node === leader);
-  const others = spread(candidates.filter(({ node }) => node !== leader));
-  if (width === 1) return [keeps ? leader : ringAt(others, 0)];
-  const rows: NodeId[] = [];
-  for (let from = 0; from < others.length; from += 1) {
-    if (keeps) rows.push(leader);
-    for (let i = 0; i < width - (keeps ? 1 : 0); i += 1) rows.push(ringAt(others, from + i));
+/** One copyset per follower, each with the leader and a window of the follower ring. */
+function leaderWithRotatingFollowers({
+  leader,
+  candidates,
+  width,
+}: TableRequest): readonly NodeId[] {
+  const isLeaderReplica = candidates.some(({ node }) => node === leader);
+  const followers = interleaveRacks(candidates.filter(({ node }) => node !== leader));
+  if (width === 1) return [isLeaderReplica ? leader : ringAt(followers, 0)];
+  const copysets: NodeId[] = [];
+  for (let from = 0; from < followers.length; from += 1) {
+    if (isLeaderReplica) copysets.push(leader);
+    for (let i = 0; i < width - (isLeaderReplica ? 1 : 0); i += 1)
+      copysets.push(ringAt(followers, from + i));
   }
-  return rows;
+  return copysets;
 }
 
 /**
- * Rows cut from permutations of the nodeset (Cidon et al., Copysets, ATC 2013): two where the width
- * divides them, so that few sets of nodes can lose anything, else as many as a row has members. The
- * leader stays outside, so that its death takes no copy away, unless the rows need it.
+ * Splits permutations of the nodeset into copysets (Cidon et al., "Copysets", USENIX ATC 2013). Two
+ * permutations are used if they divide evenly, which keeps the number of copysets low, and `width`
+ * otherwise. The leader is excluded if there are enough nodes, so that its failure loses no
+ * replica.
  */
 function nodesetWithoutLeader(request: TableRequest, random: Random): readonly NodeId[] {
   const { leader, candidates, width } = request;
-  const outside = candidates.filter(({ node }) => node !== leader);
-  const nodeset = spread(outside.length >= width ? outside : candidates);
+  const withoutLeader = candidates.filter(({ node }) => node !== leader);
+  const nodeset = interleaveRacks(withoutLeader.length >= width ? withoutLeader : candidates);
   const permutations = (nodeset.length * 2) % width === 0 ? 2 : width;
   if (nodeset.length === width) return nodeset;
   for (let i = 0; i < shufflesMax; i += 1) {
-    const rows = cut(nodeset, width, permutations, random);
-    if (rows !== null) return rows;
+    const copysets = splitPermutations(nodeset, width, permutations, random);
+    if (copysets !== null) return copysets;
   }
   return nodeset.flatMap((_, from) =>
     Array.from({ length: width }, (_each, i) => ringAt(nodeset, from + i)),
   );
 }
 
-/** Null: what is left at the end would put a node into a row twice. */
-function cut(
+/** Returns null if the last copyset would contain a node twice. */
+function splitPermutations(
   nodeset: readonly NodeId[],
   width: number,
   permutations: number,
   random: Random,
 ): readonly NodeId[] | null {
-  const rows: NodeId[] = [];
+  const copysets: NodeId[] = [];
   const pool: NodeId[] = [];
-  let row: NodeId[] = [];
-  let taken = 0;
-  while (rows.length + row.length < nodeset.length * permutations) {
-    let at = pool.findIndex((node) => !row.includes(node));
+  let copyset: NodeId[] = [];
+  let usedPermutations = 0;
+  while (copysets.length + copyset.length < nodeset.length * permutations) {
+    let at = pool.findIndex((node) => !copyset.includes(node));
     if (at < 0) {
-      if (taken === permutations) return null;
-      taken += 1;
+      if (usedPermutations === permutations) return null;
+      usedPermutations += 1;
       at = pool.length;
       pool.push(...shuffled(nodeset, random));
-      at = pool.findIndex((node, i) => i >= at && !row.includes(node));
+      at = pool.findIndex((node, i) => i >= at && !copyset.includes(node));
     }
-    row.push(...pool.splice(at, 1));
-    if (row.length < width) continue;
-    rows.push(...row);
-    row = [];
+    copyset.push(...pool.splice(at, 1));
+    if (copyset.length < width) continue;
+    copysets.push(...copyset);
+    copyset = [];
   }
-  return rows;
+  return copysets;
 }
 
 function shuffled(nodes: readonly NodeId[], random: Random): NodeId[] {
-  const left = [...nodes];
+  const remaining = [...nodes];
   const out: NodeId[] = [];
-  while (left.length > 0) out.push(...left.splice(random.below(left.length), 1));
+  while (remaining.length > 0) out.push(...remaining.splice(random.below(remaining.length), 1));
   return out;
 }
 
-/** By turns from each rack, so that neighbours of the ring are in different racks where they can be. */
-function spread(candidates: readonly Candidate[]): readonly NodeId[] {
+/** Orders nodes so that neighbors are in different racks where possible. */
+function interleaveRacks(candidates: readonly Candidate[]): readonly NodeId[] {
   const racks = new Map<string, NodeId[]>();
   for (const { node, rack } of candidates.toSorted((a, b) => a.node - b.node)) {
     const same = racks.get(rack);
     if (same === undefined) racks.set(rack, [node]);
     else same.push(node);
   }
-  const lines = [...racks.values()];
+  const byRack = [...racks.values()];
   const out: NodeId[] = [];
   for (let i = 0; out.length < candidates.length; i += 1)
-    for (const line of lines) {
-      const node = line[i];
+    for (const rackNodes of byRack) {
+      const node = rackNodes[i];
       if (node !== undefined) out.push(node);
     }
   return out;
@@ -155,6 +160,6 @@ function spread(candidates: readonly Candidate[]): readonly NodeId[] {
 
 function ringAt(nodes: readonly NodeId[], at: number): NodeId {
   const node = nodes[at % nodes.length];
-  assert(node !== undefined, "a ring has nodes");
+  assert(node !== undefined, "the ring is not empty");
   return node;
 }

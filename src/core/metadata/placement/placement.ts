@@ -1,12 +1,12 @@
-// Where partitions go: leaders in turn over the nodes, from a random one on, so that small topics do
-// not all meet on the first node, and copies as the strategy of the topic spreads them.
+// Replica placement for new partitions. Leaders are assigned round-robin from a random node, so
+// that small topics do not all land on the first one. Replicas follow the topic's copyset strategy.
 //
-// Nodes that are active come first. Others are taken only where there are too few of those: a row
-// always has its width, and a node that is silent now gets what it missed when it returns.
+// Inactive nodes are used only if there are too few active ones. A copyset is always complete, and
+// an offline member catches up when it returns.
 
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
-import type { Verdict } from "../../../base/commands.ts";
+import type { CommandResult } from "../../../base/commands.ts";
 import { type CopysetTable, type Placement, rowsOf } from "../../../base/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, nodeId } from "../../../base/ids.ts";
@@ -15,53 +15,56 @@ import type { Random } from "../../../base/random.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { type Candidate, generateTable } from "./copyset_tables.ts";
 import type { ClusterImage, Node } from "../image/image.ts";
-import { placementOf, type Placing, PlacingList } from "./placement_table.ts";
+import { placementOf, type PlacementList, PlacementListBuilder } from "./placement_table.ts";
 import type { PlacementRules } from "../image/topics.ts";
 
-export type Homes = Placing & Pick<MetadataRecordOf<"topic">, "homes">;
+export type Assignments = PlacementList & Pick<MetadataRecordOf<"topic">, "assignments">;
 
-/** What placing looks at. */
-export type SettledNode = Pick<Node, "node" | "rack" | "state" | "isLimbo">;
+/** The node properties that placement depends on. */
+export type PlacementNode = Pick<Node, "node" | "rack" | "state" | "isLimbo">;
 
-/** Nodes that may keep copies, at least `width` where there are so many. */
-export function candidatesFor(nodes: readonly SettledNode[], width: number): readonly Candidate[] {
+/** Returns the active nodes, plus as many inactive ones as are needed to reach `width`. */
+export function candidatesFor(
+  nodes: readonly PlacementNode[],
+  width: number,
+): readonly Candidate[] {
   const active = nodes.filter(({ state }) => state === "active");
-  const others = nodes.filter(({ state }) => state !== "active");
-  const taken = [...active, ...others.slice(0, Math.max(0, width - active.length))];
-  return taken.map(({ node, rack }) => ({ node, rack: rack ?? "" }));
+  const inactive = nodes.filter(({ state }) => state !== "active");
+  const chosen = [...active, ...inactive.slice(0, Math.max(0, width - active.length))];
+  return chosen.map(({ node, rack }) => ({ node, rack: rack ?? "" }));
 }
 
-/** Homes of new partitions, one after the other; fewer than `count` repeat. */
-export function spreadHomes(
+/** Assigns `count` new partitions. If the result is shorter, it is applied cyclically. */
+export function assignRoundRobin(
   image: ClusterImage,
   rules: PlacementRules,
   count: number,
   random: Random,
-): Homes {
+): Assignments {
   const nodes = [...image.nodes()];
   const candidates = candidatesFor(nodes, rules.width);
   const active = nodes.filter(({ state }) => state === "active");
   const leaders = (active.length > 0 ? active : nodes).map(({ node }) => node);
   const from = leaders.length > 1 ? random.below(leaders.length) : 0;
-  const placed = leaders.map(
+  const placers = leaders.map(
     (leader) => new Placer(rules, leader, candidates, random, image.settings.blockShift),
   );
-  const list = new PlacingList();
-  const homes: Homes["homes"][number][] = [];
-  const turns = placed[0]?.turns ?? 0;
+  const list = new PlacementListBuilder();
+  const assignments: Assignments["assignments"][number][] = [];
+  const turns = placers[0]?.turns ?? 0;
   for (let i = 0; i < Math.min(count, leaders.length * turns); i += 1) {
-    const placer = placed[(from + i) % leaders.length];
+    const placer = placers[(from + i) % leaders.length];
     assert(placer !== undefined, "there are nodes");
     const placement = list.add(placer.at(Math.floor(i / leaders.length)));
-    homes.push({ leader: placer.leader, placement });
+    assignments.push({ leader: placer.leader, placement });
   }
-  return { ...list.placing, homes };
+  return { ...list.placementList, assignments };
 }
 
-/** The placements that one leader's partitions take by turns. */
+/** Generates the placements that the partitions of one leader rotate through. */
 export class Placer {
   readonly leader: NodeId;
-  /** How many differ. */
+  /** The number of distinct placements. */
   readonly turns: number;
   readonly #tableAt: (turn: number) => CopysetTable;
   readonly #writeQuorum: number;
@@ -83,7 +86,7 @@ export class Placer {
       this.turns = width === 1 ? 1 : candidates.length - 1;
       this.#tableAt = (turn) => generateTable({ ...request, turn }, random);
     } else {
-      // One table for all of them, entered at another row.
+      // All partitions share one table and start at different copysets.
       const table = generateTable({ ...request, turn: 0 }, random);
       this.turns = rowsOf(table);
       this.#tableAt = () => table;
@@ -100,23 +103,23 @@ export class Placer {
   }
 }
 
-/** The striped table of another leader. */
-export function tableUnder(
+/** Regenerates a striped table for a new leader. */
+export function tableForLeader(
   table: CopysetTable,
   leader: NodeId,
-  nodes: readonly SettledNode[],
+  nodes: readonly PlacementNode[],
   random: Random,
 ): CopysetTable {
   const { strategy, width } = table;
-  // Rows keep their width: while the cluster has fewer nodes they stay as they are.
+  // Never reduce the replication factor.
   if (nodes.length < width) return table;
   const candidates = candidatesFor(nodes, width);
   const request = { strategy, width, leader, candidates, turn: 0 };
   return generateTable(request, random);
 }
 
-/** The placement that a partition has under another leader: its own row stays, stripes follow. */
-export function placedUnder(
+/** Returns the placement under a new leader. Only striped placements depend on the leader. */
+export function placementForLeader(
   image: ClusterImage,
   placement: Placement,
   leader: NodeId,
@@ -124,78 +127,84 @@ export function placedUnder(
 ): Placement {
   const { table, salt, shift, writeQuorum } = placement;
   if (table.strategy === "per_partition") return placement;
-  const next = tableUnder(table, leader, [...image.nodes()], random);
+  const next = tableForLeader(table, leader, [...image.nodes()], random);
   return placementOf(next, salt, shift, writeQuorum);
 }
 
-/** Homes on nodes that somebody named: one row each, whose first node leads. */
-export function namedHomes(
-  assignments: readonly (readonly number[])[],
+/** Converts a manual replica assignment. The first node of each list is the leader. */
+export function assignManually(
+  replicaLists: readonly (readonly number[])[],
   writeQuorum: number,
-): Homes {
-  const list = new PlacingList();
-  const byNodes = new Map<string, Homes["homes"][number]>();
-  const homes: Homes["homes"][number][] = [];
-  for (const nodes of assignments) {
+): Assignments {
+  const list = new PlacementListBuilder();
+  const byNodes = new Map<string, Assignments["assignments"][number]>();
+  const assignments: Assignments["assignments"][number][] = [];
+  for (const nodes of replicaLists) {
     const text = nodes.join();
-    let home = byNodes.get(text);
-    if (home === undefined) {
-      home = {
+    let assignment = byNodes.get(text);
+    if (assignment === undefined) {
+      assignment = {
         leader: nodeId(elementAt(nodes, 0)),
-        placement: list.add(rowOn(nodes, writeQuorum)),
+        placement: list.add(placementOn(nodes, writeQuorum)),
       };
-      byNodes.set(text, home);
+      byNodes.set(text, assignment);
     }
-    homes.push(home);
+    assignments.push(assignment);
   }
-  return { ...list.placing, homes };
+  return { ...list.placementList, assignments };
 }
 
-/** All copies on these nodes, the preferred leader first. */
-export function rowOn(nodes: readonly number[], writeQuorum: number): Placement {
+/** Returns a placement with one copyset, preferred leader first. */
+export function placementOn(nodes: readonly number[], writeQuorum: number): Placement {
   const width = nodes.length;
   const members = Int32Array.from(nodes);
   const table = { id: 0, strategy: "per_partition", width, members } as const;
   return placementOf(table, 0, blockShift, Math.min(writeQuorum, width));
 }
 
-/** Null: there are enough nodes for this many copies. */
-export function tooFewNodes(image: ClusterImage, replicationFactor: number): Verdict | null {
+/** Returns an error if the cluster cannot satisfy the replication factor, otherwise null. */
+export function validateReplicationFactor(
+  image: ClusterImage,
+  replicationFactor: number,
+): CommandResult | null {
   if (replicationFactor > replicationFactorMax) {
-    const message = `a record has at most ${replicationFactorMax} copies, not ${replicationFactor}`;
+    const message = `Replication factor ${replicationFactor} exceeds the maximum of ${replicationFactorMax}`;
     return { code: ErrorCode.INVALID_REPLICATION_FACTOR, message };
   }
   if (replicationFactor <= image.nodeCount) return null;
-  const message = `${replicationFactor} copies need as many nodes; there are ${image.nodeCount}`;
+  const message = `Replication factor ${replicationFactor} is larger than the number of nodes (${image.nodeCount})`;
   return { code: ErrorCode.INVALID_REPLICATION_FACTOR, message };
 }
 
 /**
- * Judges one explicitly assigned list of nodes. `expected` is the replication factor that it must
- * have; -1 = any.
+ * Validates the replica list of one partition. `expected` is the required length, or -1 for any.
  */
-export function assignmentProblem(
+export function validateReplicaList(
   image: ClusterImage,
   nodes: readonly number[],
   expected: number,
-): Verdict | null {
+): CommandResult | null {
   const seen = new Set<number>();
   for (const node of nodes) {
-    if (seen.has(node)) return bad(`the assignment names node ${node} twice`);
+    if (seen.has(node)) return invalidAssignment(`The assignment lists node ${node} twice`);
     seen.add(node);
     if (node < 0 || image.nodeOf(nodeId(node)) === undefined) {
-      return bad(`the assignment names node ${node}, which is not registered`);
+      return invalidAssignment(`The assignment lists node ${node}, which is not registered`);
     }
   }
-  if (nodes.length === 0) return bad("the assignment of a partition names no node");
+  if (nodes.length === 0) return invalidAssignment("The assignment has an empty replica list");
   if (nodes.length > replicationFactorMax)
-    return bad(`the assignment names ${nodes.length} nodes; ${replicationFactorMax} are the most`);
+    return invalidAssignment(
+      `The assignment has ${nodes.length} replicas; the maximum is ${replicationFactorMax}`,
+    );
   if (expected >= 0 && nodes.length !== expected) {
-    return bad(`a partition is assigned ${nodes.length} nodes where others have ${expected}`);
+    return invalidAssignment(
+      `A partition is assigned ${nodes.length} replicas, but the others have ${expected}`,
+    );
   }
   return null;
 }
 
-export function bad(message: string): Verdict {
+export function invalidAssignment(message: string): CommandResult {
   return { code: ErrorCode.INVALID_REPLICA_ASSIGNMENT, message };
 }

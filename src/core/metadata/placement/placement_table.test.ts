@@ -8,7 +8,7 @@ function tableOf(members: readonly number[]): CopysetTable {
   return { id: 0, strategy, width: 3, members: Int32Array.from(members) };
 }
 
-test("cluster: a partition that had one row for a while is spread again over several", () => {
+test("placement: a partition that shrank to one copyset is striped again when nodes return", () => {
   const wide = placementOf(tableOf([1, 2, 3, 2, 3, 4]), 0, blockShift, 2);
   const narrow = placementOf(tableOf([1, 2, 3]), wide.salt, wide.shift, 2);
   expect(rowOf(narrow, 2 ** blockShift)).toBe(0);

@@ -1,6 +1,6 @@
-// Where copies lie, each way once: partitions name a placement by its number, so that a column of an
-// image says it in four bytes. Numbers belong to one image. Records say placements in full, in the
-// lists that `PlacingList` writes and `Placements` reads.
+// Interns placements, so that a partition can reference one with a 4-byte number. The numbers are
+// local to one image. Metadata records therefore contain full placements, in lists that
+// `PlacementListBuilder` writes and `Placements` reads.
 
 import { assert } from "../../../base/assert.ts";
 import {
@@ -13,23 +13,23 @@ import type { NodeId } from "../../../base/ids.ts";
 import { blockShift, placementsKeptMin } from "../../../base/limits.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 
-/** The part of a record that says placements. */
-export type Placing = Pick<MetadataRecordOf<"moves">, "tables" | "placements">;
+/** The fields of a metadata record that list its placements. */
+export type PlacementList = Pick<MetadataRecordOf<"moves">, "tables" | "placements">;
 
-/** Offsets reach 2^53: with this shift a partition is one block. */
-const wholeShift = 53;
+/** Offsets are below 2^53, so this shift makes the whole partition one block. */
+const singleBlockShift = 53;
 
-function tableText({ strategy, width, members }: CopysetTable): string {
+function tableKey({ strategy, width, members }: CopysetTable): string {
   return `${strategy} ${width} ${members.join()}`;
 }
 
-function placementText(table: number, { salt, shift, writeQuorum }: Placement): string {
+function placementKey(table: number, { salt, shift, writeQuorum }: Placement): string {
   return `${table} ${salt} ${shift} ${writeQuorum}`;
 }
 
 /**
- * One spelling for all placements that keep every batch on the same nodes. A partition that was one
- * block while nodes were away has blocks again when there are more rows.
+ * Returns a canonical placement, so that equivalent placements compare equal. A partition that
+ * shrank to one copyset while nodes were offline is striped again once there are more.
  */
 export function placementOf(
   table: CopysetTable,
@@ -37,48 +37,52 @@ export function placementOf(
   shift: number,
   writeQuorum: number,
 ): Placement {
-  assert(writeQuorum >= 1 && writeQuorum <= table.width, "a row can commit");
-  const rows = rowsOf(table);
-  const parted = shift === wholeShift ? blockShift : shift;
-  return { table, salt: salt % rows, shift: rows === 1 ? wholeShift : parted, writeQuorum };
+  assert(writeQuorum >= 1 && writeQuorum <= table.width, "the write quorum fits in a copyset");
+  const copysets = rowsOf(table);
+  const stripedShift = shift === singleBlockShift ? blockShift : shift;
+  return {
+    table,
+    salt: salt % copysets,
+    shift: copysets === 1 ? singleBlockShift : stripedShift,
+    writeQuorum,
+  };
 }
 
 export class Placements {
   readonly #tables = new Map<string, CopysetTable>();
   readonly #numbers = new Map<string, number>();
-  /** A hole: nobody named it any more, and its number is free. */
+  /** Indexed by number. A hole is a pruned placement whose number can be reused. */
   readonly #placements: (Placement | undefined)[] = [];
   readonly #free: number[] = [];
   #tableCount = 0;
-  /** So many are known when it is time to look for those that nobody names. */
-  #dueAt = placementsKeptMin;
+  #pruneAtCount = placementsKeptMin;
 
   get count(): number {
     return this.#numbers.size;
   }
-  get isDue(): boolean {
-    return this.count >= this.#dueAt;
+  get needsPruning(): boolean {
+    return this.count >= this.#pruneAtCount;
   }
 
-  /** Forgets all others. */
-  keep(used: ReadonlySet<number>): void {
+  /** Removes every placement that is not in `used`. */
+  prune(used: ReadonlySet<number>): void {
     const tables = new Set<CopysetTable>();
-    for (const [text, number] of this.#numbers) {
+    for (const [key, number] of this.#numbers) {
       if (used.has(number)) {
         tables.add(this.at(number).table);
         continue;
       }
-      this.#numbers.delete(text);
+      this.#numbers.delete(key);
       this.#placements[number] = undefined;
       this.#free.push(number);
     }
-    for (const [text, table] of this.#tables) if (!tables.has(table)) this.#tables.delete(text);
-    this.#dueAt = Math.max(placementsKeptMin, this.count * 2);
+    for (const [key, table] of this.#tables) if (!tables.has(table)) this.#tables.delete(key);
+    this.#pruneAtCount = Math.max(placementsKeptMin, this.count * 2);
   }
 
   at(number: number): Placement {
     const placement = this.#placements[number];
-    assert(placement !== undefined, "a placement has a number");
+    assert(placement !== undefined, "the placement number is in use");
     return placement;
   }
 
@@ -88,7 +92,7 @@ export class Placements {
     return [...nodes].sort((a, b) => a - b) as NodeId[]; // proof: tables hold node ids only
   }
 
-  /** Numbers of the placements that keep copies on a node. */
+  /** Returns the numbers of the placements that have replicas on the node. */
   on(node: NodeId): ReadonlySet<number> {
     const numbers = new Set<number>();
     for (const number of this.#numbers.values())
@@ -96,38 +100,38 @@ export class Placements {
     return numbers;
   }
 
-  /** Number of a placement; a new one where no equal one is known. */
+  /** Interns a placement and returns its number. */
   numberOf(placement: Placement): number {
     const table = this.#tableOf(placement.table);
-    const text = placementText(table.id, placement);
-    let number = this.#numbers.get(text);
+    const key = placementKey(table.id, placement);
+    let number = this.#numbers.get(key);
     if (number === undefined) {
       number = this.#free.pop() ?? this.#placements.length;
-      this.#numbers.set(text, number);
+      this.#numbers.set(key, number);
       this.#placements[number] = { ...placement, table };
     }
     return number;
   }
 
   #tableOf(table: CopysetTable): CopysetTable {
-    const text = tableText(table);
-    let known = this.#tables.get(text);
+    const key = tableKey(table);
+    let known = this.#tables.get(key);
     if (known === undefined) {
       this.#tableCount += 1;
       known = { ...table, id: this.#tableCount };
-      this.#tables.set(text, known);
+      this.#tables.set(key, known);
     }
     return known;
   }
 
-  /** Numbers of the placements that a record says, in its order. */
-  numbersOf(placing: Placing): readonly number[] {
-    const tables = placing.tables.map(({ strategy, width, members }): CopysetTable => {
-      const named = copysetStrategies[strategy];
-      assert(named !== undefined, "a record names a strategy that this version knows");
-      return { id: 0, strategy: named, width, members: Int32Array.from(members) };
+  /** Interns the placements of a record and returns their numbers in record order. */
+  numbersOf(placementList: PlacementList): readonly number[] {
+    const tables = placementList.tables.map(({ strategy, width, members }): CopysetTable => {
+      const strategyName = copysetStrategies[strategy];
+      assert(strategyName !== undefined, "the strategy is known to this version");
+      return { id: 0, strategy: strategyName, width, members: Int32Array.from(members) };
     });
-    return placing.placements.map(({ table: at, salt, shift, writeQuorum }) => {
+    return placementList.placements.map(({ table: at, salt, shift, writeQuorum }) => {
       const table = tables[at];
       assert(table !== undefined, "a placement uses a table of its record");
       return this.numberOf({ table, salt, shift, writeQuorum });
@@ -137,38 +141,41 @@ export class Placements {
 
 type Writable<T> = { -readonly [K in keyof T]: T[K] extends readonly (infer E)[] ? E[] : T[K] };
 
-/** Gathers the placements of one record, each once. */
-export class PlacingList {
-  readonly placing: Writable<Placing> = { tables: [], placements: [] };
-  /** By object, so that those of an image are compared once, and by what they say. */
+/** Collects the distinct placements of one metadata record. */
+export class PlacementListBuilder {
+  readonly placementList: Writable<PlacementList> = { tables: [], placements: [] };
+  /** Keyed both by value and by identity, so that an interned object is serialized only once. */
   readonly #tables = new Map<CopysetTable | string, number>();
   readonly #numbers = new Map<Placement | string, number>();
 
-  /** Index of the placement in the lists of the record. */
+  /** Returns the index of the placement in the record. */
   add(placement: Placement): number {
     const known = this.#numbers.get(placement);
     if (known !== undefined) return known;
     const { salt, shift, writeQuorum } = placement;
     const table = this.#addTable(placement.table);
-    const text = placementText(table, placement);
+    const key = placementKey(table, placement);
     const index =
-      this.#numbers.get(text) ??
-      this.placing.placements.push({ table, salt, shift, writeQuorum }) - 1;
-    this.#numbers.set(text, index).set(placement, index);
+      this.#numbers.get(key) ??
+      this.placementList.placements.push({ table, salt, shift, writeQuorum }) - 1;
+    this.#numbers.set(key, index).set(placement, index);
     return index;
   }
 
   #addTable(table: CopysetTable): number {
     const known = this.#tables.get(table);
     if (known !== undefined) return known;
-    const text = tableText(table);
+    const key = tableKey(table);
     const { strategy, width } = table;
     const members = [...table.members] as NodeId[]; // proof: generators write node ids only
     const index =
-      this.#tables.get(text) ??
-      this.placing.tables.push({ strategy: copysetStrategies.indexOf(strategy), width, members }) -
-        1;
-    this.#tables.set(text, index).set(table, index);
+      this.#tables.get(key) ??
+      this.placementList.tables.push({
+        strategy: copysetStrategies.indexOf(strategy),
+        width,
+        members,
+      }) - 1;
+    this.#tables.set(key, index).set(table, index);
     return index;
   }
 }

@@ -1,66 +1,67 @@
-// Finds other homes for partitions when nodes come and go: a leader that can work, and rows without
-// nodes that cannot, as far as there are others. What has a good home stays where it is.
+// Reassigns leaders and replicas when nodes join, fail or leave. A partition with a healthy leader
+// and healthy replicas does not move.
 //
-// A node that is fenced keeps its places in rows that have enough others: most return soon, and would
-// come back to nothing. It loses them when it is given up.
+// A fenced node stays in copysets that have enough other members, because it usually returns soon
+// with its data. It is replaced once it is declared lost.
 //
-// It looks at kinds of partitions: all with the same leader and placement get the same homes, dealt
-// out over them. So a node that dies costs a record whose size does not follow the partitions.
+// Partitions with the same leader and placement are handled as a group and distributed round-robin
+// over the group's new assignments. The record for a node failure therefore does not grow with the
+// number of partitions.
 //
-// Invariants: a partition whose copies all lie on nodes that cannot be asked stays with its leader; a
-// row keeps its width; of a row on one partition's own nodes, those that work stay.
+// Invariants: a partition whose replicas are all offline keeps its leader; the replication factor
+// never changes; a per-partition copyset keeps its healthy members.
 
 import { assert } from "../../../base/assert.ts";
-import { isAway } from "../../../base/commands.ts";
+import { isOffline } from "../../../base/commands.ts";
 import { type CopysetTable, nodesetOf, type Placement } from "../../../base/copyset.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { homesPerRecordMax } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
-import type { ClusterImage, HomeKind } from "../image/image.ts";
-import { type SettledNode, tableUnder } from "../placement/placement.ts";
-import { placementOf, PlacingList } from "../placement/placement_table.ts";
+import type { ClusterImage, AssignmentGroup } from "../image/image.ts";
+import { type PlacementNode, tableForLeader } from "../placement/placement.ts";
+import { placementOf, PlacementListBuilder } from "../placement/placement_table.ts";
 
-interface Home {
+interface Assignment {
   readonly leader: NodeId;
   readonly placement: Placement;
 }
 
-export interface Settled {
+export interface Rebalance {
   readonly moves: readonly MetadataRecordOf<"moves">[];
-  /** False: there are more than one record takes; settle again behind it. */
-  readonly isWhole: boolean;
+  /** False if the moves did not fit in one record. Rebalance again after applying it. */
+  readonly isComplete: boolean;
 }
 
-/** `nodes`: all of them, as they will be. */
-export function settle(
+/** `nodes` is the complete node list after the change. */
+export function rebalance(
   image: ClusterImage,
-  nodes: readonly SettledNode[],
+  nodes: readonly PlacementNode[],
   random: Random,
-): Settled {
-  const kinds = image.homeKinds();
-  const settlement = new Settlement(nodes, kinds, random);
-  const list = new PlacingList();
+): Rebalance {
+  const groups = image.assignmentGroups();
+  const rebalancer = new Rebalancer(nodes, groups, random);
+  const list = new PlacementListBuilder();
   const moves: MetadataRecordOf<"moves">["moves"][number][] = [];
-  let homes = 0;
-  for (const kind of kinds) {
-    const to = settlement.homesOf(kind);
+  let assignments = 0;
+  for (const group of groups) {
+    const to = rebalancer.assignmentsOf(group);
     if (to.length === 0) continue;
-    homes += to.length;
-    if (homes > homesPerRecordMax) {
-      return { moves: [{ kind: "moves", ...list.placing, moves }], isWhole: false };
+    assignments += to.length;
+    if (assignments > homesPerRecordMax) {
+      return { moves: [{ kind: "moves", ...list.placementList, moves }], isComplete: false };
     }
     moves.push({
-      leader: kind.leader,
-      from: list.add(kind.placement),
+      leader: group.leader,
+      from: list.add(group.placement),
       to: to.map(({ leader, placement }) => ({ leader, placement: list.add(placement) })),
     });
   }
-  if (moves.length === 0) return { moves: [], isWhole: true };
-  return { moves: [{ kind: "moves", ...list.placing, moves }], isWhole: true };
+  if (moves.length === 0) return { moves: [], isComplete: true };
+  return { moves: [{ kind: "moves", ...list.placementList, moves }], isComplete: true };
 }
 
-/** How much each node has to do, counted in partitions. */
+/** Load per node, in partitions. */
 class Loads {
   readonly #loads = new Map<NodeId, number>();
 
@@ -68,164 +69,178 @@ class Loads {
     this.#loads.set(node, (this.#loads.get(node) ?? 0) + load);
   }
 
-  /** The least loaded of some nodes, which has `load` more from now on. */
-  take(nodes: readonly NodeId[], load: number): NodeId {
+  /** Picks the least loaded of `nodes` and adds `load` to it. */
+  assignLeastLoaded(nodes: readonly NodeId[], load: number): NodeId {
     let least = nodes[0];
     for (const node of nodes)
       if ((this.#loads.get(node) ?? 0) < (this.#loads.get(least ?? node) ?? 0)) least = node;
-    assert(least !== undefined, "a choice has choices");
+    assert(least !== undefined, "there is a node to pick");
     this.add(least, load);
     return least;
   }
 }
 
-class Settlement {
-  readonly #nodes: readonly SettledNode[];
-  /** Of these, who is sure to have what it should. */
-  readonly #whole = new Set<NodeId>();
-  readonly #active = new Map<NodeId, SettledNode>();
-  /** Active or draining: whoever takes their place can ask them. */
-  readonly #present = new Set<NodeId>();
-  /** Away, and not given up. */
-  readonly #awaited = new Set<NodeId>();
+class Rebalancer {
+  readonly #nodes: readonly PlacementNode[];
+  /** Active and not in limbo. */
+  readonly #inSync = new Set<NodeId>();
+  readonly #active = new Map<NodeId, PlacementNode>();
+  /** Active or draining, so replicas can be copied from them. */
+  readonly #online = new Set<NodeId>();
+  readonly #fenced = new Set<NodeId>();
   readonly #random: Random;
   readonly #tables = new Map<string, CopysetTable>();
-  readonly #leads = new Loads();
-  readonly #keeps = new Loads();
+  readonly #leaderLoad = new Loads();
+  readonly #replicaLoad = new Loads();
 
-  constructor(nodes: readonly SettledNode[], kinds: readonly HomeKind[], random: Random) {
+  constructor(nodes: readonly PlacementNode[], groups: readonly AssignmentGroup[], random: Random) {
     this.#nodes = nodes;
     this.#random = random;
-    // Where all others are away, nodes that are drained go on: they run and have the records.
-    const working = nodes.some(({ state }) => state === "active") ? "active" : "draining";
+    // If no node is active, draining nodes keep serving: they are running and have the records.
+    const usableState = nodes.some(({ state }) => state === "active") ? "active" : "draining";
     for (const node of nodes) {
-      if (!isAway(node.state)) this.#present.add(node.node);
-      if (node.state === "fenced") this.#awaited.add(node.node);
-      if (node.state !== working) continue;
+      if (!isOffline(node.state)) this.#online.add(node.node);
+      if (node.state === "fenced") this.#fenced.add(node.node);
+      if (node.state !== usableState) continue;
       this.#active.set(node.node, node);
-      if (!node.isLimbo) this.#whole.add(node.node);
+      if (!node.isLimbo) this.#inSync.add(node.node);
     }
-    for (const { leader, placement, count } of kinds) {
-      this.#leads.add(leader, count);
-      for (const node of nodesetOf(placement.table)) this.#keeps.add(node, count);
+    for (const { leader, placement, count } of groups) {
+      this.#leaderLoad.add(leader, count);
+      for (const node of nodesetOf(placement.table)) this.#replicaLoad.add(node, count);
     }
   }
 
-  /** Homes that the partitions of a kind are dealt out over; none = they stay. */
-  homesOf(kind: HomeKind): readonly Home[] {
-    const { leader, placement } = kind;
+  /** Returns the new assignments for a group, or none if its partitions do not move. */
+  assignmentsOf(group: AssignmentGroup): readonly Assignment[] {
+    const { leader, placement } = group;
     const nodes = nodesetOf(placement.table);
-    if (!nodes.some((node) => this.#present.has(node))) return [];
-    if (placement.table.strategy !== "per_partition") return this.#stripedHomes(kind, nodes);
+    if (!nodes.some((node) => this.#online.has(node))) return [];
+    if (placement.table.strategy !== "per_partition") return this.#stripedAssignments(group, nodes);
     const live = nodes.filter((node) => this.#active.has(node));
-    const isPatient = live.length >= enoughOf(placement);
-    const staying = isPatient
-      ? nodes.filter((node) => this.#active.has(node) || this.#awaited.has(node))
+    const canWaitForFenced = live.length >= liveMembersMin(placement);
+    const staying = canWaitForFenced
+      ? nodes.filter((node) => this.#active.has(node) || this.#fenced.has(node))
       : live;
     if (this.#active.has(leader) && staying.length === nodes.length) return [];
-    return this.#rowHomes(kind, nodes, live, staying);
+    return this.#copysetAssignments(group, nodes, live, staying);
   }
 
   #leadersAmong(nodes: readonly NodeId[]): readonly NodeId[] {
-    const whole = nodes.filter((node) => this.#whole.has(node));
-    return whole.length > 0 ? whole : nodes;
+    const inSync = nodes.filter((node) => this.#inSync.has(node));
+    return inSync.length > 0 ? inSync : nodes;
   }
 
-  #rowHomes(
-    kind: HomeKind,
-    row: readonly NodeId[],
+  #copysetAssignments(
+    group: AssignmentGroup,
+    copyset: readonly NodeId[],
     live: readonly NodeId[],
     staying: readonly NodeId[],
-  ): readonly Home[] {
-    const { leader, placement, count } = kind;
-    const isLed = this.#active.has(leader);
-    const isWhole = staying.length === row.length;
-    const spares = isWhole ? [] : [...this.#active.keys()].filter((node) => !row.includes(node));
-    if (spares.length === 0 && (isLed || live.length === 0)) return [];
-    const leaders = isLed ? [leader] : this.#leadersAmong(live.length > 0 ? live : spares);
-    const homes: Home[] = [];
-    const different = Math.min(count, leaders.length * Math.max(1, spares.length));
-    for (let i = 0; i < different; i += 1) {
-      const to = isLed ? leader : this.#leads.take(leaders, count / different);
-      const place =
-        spares.length === 0 ? placement : this.#mended(kind, to, row, staying, spares, different);
-      homes.push({ leader: to, placement: place });
+  ): readonly Assignment[] {
+    const { leader, placement, count } = group;
+    const hasActiveLeader = this.#active.has(leader);
+    const isComplete = staying.length === copyset.length;
+    const spares = isComplete
+      ? []
+      : [...this.#active.keys()].filter((node) => !copyset.includes(node));
+    if (spares.length === 0 && (hasActiveLeader || live.length === 0)) return [];
+    const leaders = hasActiveLeader
+      ? [leader]
+      : this.#leadersAmong(live.length > 0 ? live : spares);
+    const assignments: Assignment[] = [];
+    const variants = Math.min(count, leaders.length * Math.max(1, spares.length));
+    for (let i = 0; i < variants; i += 1) {
+      const to = hasActiveLeader
+        ? leader
+        : this.#leaderLoad.assignLeastLoaded(leaders, count / variants);
+      const next =
+        spares.length === 0
+          ? placement
+          : this.#replaceMembers(group, to, copyset, staying, spares, variants);
+      assignments.push({ leader: to, placement: next });
     }
-    return homes;
+    return assignments;
   }
 
   /**
-   * The row with spares where nodes are away, those of other racks first. A spare has the very place of
-   * the node that it replaces, so that it comes to lead as much.
+   * Replaces leaving members with spares, preferring new racks. A spare takes the position of the
+   * node that it replaces, so it inherits that node's preferred leaderships.
    */
-  #mended(
-    { placement, count }: HomeKind,
+  #replaceMembers(
+    { placement, count }: AssignmentGroup,
     leader: NodeId,
-    row: readonly NodeId[],
+    copyset: readonly NodeId[],
     staying: readonly NodeId[],
     spares: readonly NodeId[],
-    different: number,
+    variants: number,
   ): Placement {
     const isMember = staying.includes(leader);
     const members = isMember || staying.length === 0 ? [leader] : [];
     members.push(...staying.filter((node) => node !== leader));
     const racks = new Set(members.map((node) => this.#active.get(node)?.rack));
-    let left = spares.filter((node) => !members.includes(node));
-    while (members.length < row.length && left.length > 0) {
-      const apart = left.filter((node) => !racks.has(this.#active.get(node)?.rack));
-      const spare = this.#keeps.take(apart.length > 0 ? apart : left, count / different);
+    let remaining = spares.filter((node) => !members.includes(node));
+    while (members.length < copyset.length && remaining.length > 0) {
+      const inNewRack = remaining.filter((node) => !racks.has(this.#active.get(node)?.rack));
+      const spare = this.#replicaLoad.assignLeastLoaded(
+        inNewRack.length > 0 ? inNewRack : remaining,
+        count / variants,
+      );
       members.push(spare);
       racks.add(this.#active.get(spare)?.rack);
-      left = left.filter((node) => node !== spare);
+      remaining = remaining.filter((node) => node !== spare);
     }
-    const away = row.filter((node) => !staying.includes(node));
-    members.push(...away.slice(0, row.length - members.length));
-    const fresh = members.filter((node) => !row.includes(node));
-    const places = row.map((node) => (members.includes(node) ? node : (fresh.shift() ?? node)));
-    const table = { ...placement.table, members: Int32Array.from(places) };
+    const leaving = copyset.filter((node) => !staying.includes(node));
+    members.push(...leaving.slice(0, copyset.length - members.length));
+    const added = members.filter((node) => !copyset.includes(node));
+    const ordered = copyset.map((node) =>
+      members.includes(node) ? node : (added.shift() ?? node),
+    );
+    const table = { ...placement.table, members: Int32Array.from(ordered) };
     return placementOf(table, placement.salt, placement.shift, placement.writeQuorum);
   }
 
-  /** Striped copies lie on all nodes that work or are awaited: the table changes with them. */
-  #stripedHomes(kind: HomeKind, nodes: readonly NodeId[]): readonly Home[] {
-    const { leader, placement, count } = kind;
-    const isLed = this.#active.has(leader);
-    if (isLed) {
+  /** A striped table covers all active and fenced nodes, and is regenerated when they change. */
+  #stripedAssignments(group: AssignmentGroup, nodes: readonly NodeId[]): readonly Assignment[] {
+    const { leader, placement, count } = group;
+    const hasActiveLeader = this.#active.has(leader);
+    if (hasActiveLeader) {
       const next = nodesetOf(this.#tableFor(placement, leader));
       if (next.length === nodes.length && next.every((node) => nodes.includes(node))) return [];
     }
-    const leaders = isLed ? [leader] : this.#leadersAmong([...this.#active.keys()]);
-    const homes: Home[] = [];
-    const different = Math.min(count, leaders.length);
-    for (let i = 0; i < different; i += 1) {
-      const to = isLed ? leader : this.#leads.take(leaders, count / different);
+    const leaders = hasActiveLeader ? [leader] : this.#leadersAmong([...this.#active.keys()]);
+    const assignments: Assignment[] = [];
+    const variants = Math.min(count, leaders.length);
+    for (let i = 0; i < variants; i += 1) {
+      const to = hasActiveLeader
+        ? leader
+        : this.#leaderLoad.assignLeastLoaded(leaders, count / variants);
       const { salt, shift, writeQuorum } = placement;
       const table = this.#tableFor(placement, to);
-      homes.push({ leader: to, placement: placementOf(table, salt, shift, writeQuorum) });
+      assignments.push({ leader: to, placement: placementOf(table, salt, shift, writeQuorum) });
     }
-    return homes;
+    return assignments;
   }
 
   #tableFor(placement: Placement, leader: NodeId): CopysetTable {
     const { table } = placement;
-    // Any row may have all of those who are away.
-    const isPatient = table.width - this.#awaited.size >= enoughOf(placement);
-    const key = `${table.strategy} ${table.width} ${leader} ${isPatient}`;
+    // In the worst case, one copyset contains every fenced node.
+    const canWaitForFenced = table.width - this.#fenced.size >= liveMembersMin(placement);
+    const key = `${table.strategy} ${table.width} ${leader} ${canWaitForFenced}`;
     let known = this.#tables.get(key);
     if (known === undefined) {
-      const nodes = isPatient ? this.#nodes.map(asIfReturned) : this.#nodes;
-      known = tableUnder(table, leader, nodes, this.#random);
+      const nodes = canWaitForFenced ? this.#nodes.map(asUnfenced) : this.#nodes;
+      known = tableForLeader(table, leader, nodes, this.#random);
       this.#tables.set(key, known);
     }
     return known;
   }
 }
 
-/** Members that a row needs to wait for the others: a write quorum, and not too few copies. */
-function enoughOf({ table, writeQuorum }: Placement): number {
+/** A copyset waits for its fenced members only if both a write quorum and a majority are live. */
+function liveMembersMin({ table, writeQuorum }: Placement): number {
   return Math.max(writeQuorum, Math.floor(table.width / 2) + 1);
 }
 
-function asIfReturned(node: SettledNode): SettledNode {
+function asUnfenced(node: PlacementNode): PlacementNode {
   return node.state === "fenced" ? { ...node, state: "active" } : node;
 }

@@ -1,6 +1,6 @@
-// From a command to records: judges it against the image and decides, and mutates nothing. The
-// image holds everything that was appended before, so that commands planned one after the other
-// agree without waiting for the disk.
+// Validates a command and turns it into metadata records, without mutating the image. The
+// controller's image includes uncommitted entries, so consecutive commands can be planned without
+// waiting for the disk.
 
 import { assert, assertNever } from "../../../base/assert.ts";
 import type { OutcomeOf, PlannedCommand } from "../../../base/commands.ts";
@@ -9,18 +9,18 @@ import { keyedProducerIdMin } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { planConfigs } from "./plan_configs.ts";
-import { planDrain, planLife, planRegister, planUnregister } from "./plan_nodes.ts";
+import { planDrain, planLiveness, planRegister, planUnregister } from "./plan_nodes.ts";
 import {
   planBumps,
-  planGathered,
-  planPlace,
+  planCaughtUp,
+  planReassign,
   planResigns,
   planSeals,
   planTransfer,
   planTrims,
 } from "./plan_partitions.ts";
 import { planCreatePartitions, planCreateTopics, planDeleteTopics } from "./plan_topics.ts";
-import { done, type Plan } from "./plan_result.ts";
+import { success, type Plan } from "./plan_result.ts";
 
 export function plan(image: ClusterImage, command: PlannedCommand, random: Random): Plan {
   switch (command.kind) {
@@ -28,9 +28,9 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return planRegister(image, command, random);
     case "fence":
     case "unfence":
-    case "give-up":
+    case "declare-lost":
     case "repaired":
-      return planLife(image, command, random);
+      return planLiveness(image, command, random);
     case "drain":
     case "undrain":
       return planDrain(image, command, random);
@@ -54,10 +54,10 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return planResigns(image, command, random);
     case "transfer":
       return planTransfer(image, command, random);
-    case "place":
-      return planPlace(image, command);
-    case "gathered":
-      return planGathered(image, command);
+    case "reassign":
+      return planReassign(image, command);
+    case "caught-up":
+      return planCaughtUp(image, command);
     case "trim":
       return planTrims(command);
     default:
@@ -74,17 +74,17 @@ function planProducerIds(
   assert(command.count > 0, "a block of producer ids is not empty");
   const first = image.nextProducerId;
   if (first + command.count > keyedProducerIdMin) {
-    const verdict = {
+    const result = {
       code: ErrorCode.UNKNOWN_SERVER_ERROR,
-      message: "all producer ids have been handed out",
+      message: "Producer IDs are exhausted",
     };
     return {
       records: [],
-      outcome: { kind: "allocate-producer-ids", verdict, first: -1, count: 0 },
+      outcome: { kind: "allocate-producer-ids", result, first: -1, count: 0 },
     };
   }
   return {
     records: [{ kind: "producer-ids", first, count: command.count }],
-    outcome: { kind: "allocate-producer-ids", verdict: done, first, count: command.count },
+    outcome: { kind: "allocate-producer-ids", result: success, first, count: command.count },
   };
 }

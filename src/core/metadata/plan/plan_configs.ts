@@ -1,23 +1,23 @@
 // Plans config changes. AlterConfigs replaces all configs of a resource; IncrementalAlterConfigs
 // changes individual ones. Each resource changes atomically and has its own result.
 
-import type { Command, ConfigChange, OutcomeOf, Verdict } from "../../../base/commands.ts";
+import type { Command, ConfigChange, OutcomeOf, CommandResult } from "../../../base/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { configsPerResourceMax, configuredResourcesMax } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
-import { listOf, numberOf, problemOf, validateType } from "../configs/config_spec.ts";
+import { listOf, numberOf, validateValue, validateType } from "../configs/config_spec.ts";
 import {
-  brokerProblem,
-  clientMetricsProblem,
+  validateDynamicBrokerConfig,
+  validateClientMetricsConfigs,
   ConfigResource,
-  groupProblem,
+  validateGroupConfigs,
   specOf,
 } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
-import { replaced, requorumed } from "./plan_partitions.ts";
-import { topicNameProblem } from "../image/topic_names.ts";
-import { done, type Plan } from "./plan_result.ts";
+import { updatePlacements, updateWriteQuorums } from "./plan_partitions.ts";
+import { validateTopicName } from "../image/topic_names.ts";
+import { success, type Plan } from "./plan_result.ts";
 
 type AlterConfigs = Extract<Command, { kind: "alter-configs" }>;
 
@@ -34,34 +34,36 @@ export function planConfigs(
   random: Random,
 ): Plan<OutcomeOf<AlterConfigs>> {
   const records: MetadataRecord[] = [];
-  const changes: Verdict[] = [];
+  const changes: CommandResult[] = [];
   /** By type, the number of resources that get their first config from this command. */
   const added = new Map<ConfigChange["resource"], number>();
   for (const change of command.changes) {
     const isNew = image.configs.of(resources[change.resource], change.name).size === 0;
     const planned = planChange(image, change, added.get(change.resource) ?? 0);
-    if (planned.kind === "refused") {
-      changes.push(planned.verdict);
+    if (planned.kind === "rejected") {
+      changes.push(planned.result);
       continue;
     }
-    changes.push(done);
+    changes.push(success);
     if (command.validateOnly || planned.changes.length === 0) continue;
     if (isNew) added.set(change.resource, (added.get(change.resource) ?? 0) + 1);
     const resource = resources[change.resource];
     records.push({ kind: "configs", resource, name: change.name, changes: planned.changes });
     if (change.resource === "broker") {
-      const configs = image.configs.changedNodes(change.name, planned.changes);
-      records.push(...requorumed(image, configs));
+      const configs = image.configs.withBrokerChanges(change.name, planned.changes);
+      records.push(...updateWriteQuorums(image, configs));
     }
     const topic = change.resource === "topic" ? image.topicByName(change.name) : undefined;
     if (topic === undefined) continue;
-    records.push(...replaced(image, topic, image.configs.topicConfigs(planned.after), random));
+    records.push(
+      ...updatePlacements(image, topic, image.configs.topicConfigs(planned.after), random),
+    );
   }
   return { records, outcome: { kind: "alter-configs", changes } };
 }
 
 type ChangePlan =
-  | { readonly kind: "refused"; readonly verdict: Verdict }
+  | { readonly kind: "rejected"; readonly result: CommandResult }
   | {
       readonly kind: "planned";
       readonly changes: readonly { name: string; value: string | null }[];
@@ -70,7 +72,7 @@ type ChangePlan =
     };
 
 function reject(code: number, message: string): ChangePlan {
-  return { kind: "refused", verdict: { code, message } };
+  return { kind: "rejected", result: { code, message } };
 }
 
 function planChange(image: ClusterImage, change: ConfigChange, added: number): ChangePlan {
@@ -95,8 +97,8 @@ function planChange(image: ClusterImage, change: ConfigChange, added: number): C
       `A resource can have at most ${configsPerResourceMax} configs`,
     );
   }
-  const verdict = validateValues(image, change, after) ?? validateResource(image, change, added);
-  return verdict === null ? { kind: "planned", changes, after } : { kind: "refused", verdict };
+  const result = validateValues(image, change, after) ?? validateResource(image, change, added);
+  return result === null ? { kind: "planned", changes, after } : { kind: "rejected", result };
 }
 
 type Operation = ConfigChange["operations"][number];
@@ -113,28 +115,28 @@ function validateOperations(change: ConfigChange): string | null {
 }
 
 /** Returns false for an append or subtract on a config that is not a list. */
-function applyOperation(resource: number, texts: Map<string, string>, of: Operation): boolean {
+function applyOperation(resource: number, values: Map<string, string>, of: Operation): boolean {
   const { name, operation } = of;
   const value = of.value ?? "";
   if (operation === "delete") {
-    texts.delete(name);
+    values.delete(name);
     return true;
   }
   if (operation === "set") {
-    texts.set(name, value);
+    values.set(name, value);
     return true;
   }
   const spec = specOf(resource, name);
   if (spec?.type !== "list") return false;
   // Like Kafka, start from the built-in default rather than from an inherited value.
-  const elements = listOf(texts.get(name) ?? spec.default ?? "");
+  const elements = listOf(values.get(name) ?? spec.default ?? "");
   const operands = [...new Set(listOf(value))];
   const excluded = new Set(operation === "append" ? elements : operands);
   const next =
     operation === "append"
       ? [...elements, ...operands.filter((each) => !excluded.has(each))]
       : elements.filter((each) => !excluded.has(each));
-  texts.set(name, next.join(","));
+  values.set(name, next.join(","));
   return true;
 }
 
@@ -152,31 +154,31 @@ function validateValues(
   image: ClusterImage,
   change: ConfigChange,
   after: ReadonlyMap<string, string>,
-): Verdict | null {
+): CommandResult | null {
   switch (change.resource) {
     case "topic": {
       if (change.name === "") return invalid(ErrorCode.INVALID_REQUEST, "The topic name is empty");
-      const name = topicNameProblem(change.name);
+      const name = validateTopicName(change.name);
       if (name !== null) return { code: ErrorCode.INVALID_TOPIC_EXCEPTION, message: name };
-      return invalid(ErrorCode.INVALID_CONFIG, image.configs.topicProblem(after));
+      return invalid(ErrorCode.INVALID_CONFIG, image.configs.validateTopicConfigs(after));
     }
     case "group":
       if (change.name === "") return invalid(ErrorCode.INVALID_REQUEST, "The group ID is empty");
-      return invalid(ErrorCode.INVALID_CONFIG, groupProblem(after));
+      return invalid(ErrorCode.INVALID_CONFIG, validateGroupConfigs(after));
     case "client-metrics":
       if (change.name === "")
         return invalid(ErrorCode.INVALID_REQUEST, "The subscription name is empty");
       return validateClientMetrics(after);
     case "broker": {
       for (const [name, value] of after) {
-        const error = brokerProblem(name, value, change.name !== "");
+        const error = validateDynamicBrokerConfig(name, value, change.name !== "");
         if (error !== null) return { code: ErrorCode.INVALID_REQUEST, message: error };
       }
-      const next = image.configs.changedNodes(
+      const next = image.configs.withBrokerChanges(
         change.name,
         difference(image.configs.of(ConfigResource.broker, change.name), after),
       );
-      const valueOf = (name: string): string => after.get(name) ?? next.brokerText(name) ?? "";
+      const valueOf = (name: string): string => after.get(name) ?? next.brokerValue(name) ?? "";
       const perIp = "max.connections.per.ip";
       if (numberOf(valueOf(perIp)) === 0 && valueOf(`${perIp}.overrides`).trim() === "")
         return invalid(ErrorCode.INVALID_REQUEST, `${perIp}=0 requires ${perIp}.overrides`);
@@ -186,15 +188,15 @@ function validateValues(
 }
 
 /** Kafka checks names, types, the interval and the selectors in this order, with alternating codes. */
-function validateClientMetrics(configs: ReadonlyMap<string, string>): Verdict | null {
-  const error = clientMetricsProblem(configs);
+function validateClientMetrics(configs: ReadonlyMap<string, string>): CommandResult | null {
+  const error = validateClientMetricsConfigs(configs);
   let isMalformed = false;
   let isOutOfRange = false;
   for (const [name, value] of configs) {
     const spec = specOf(ConfigResource.clientMetrics, name);
     if (spec === undefined) return invalid(ErrorCode.INVALID_REQUEST, error);
     isMalformed ||= validateType(spec, value) !== null;
-    isOutOfRange ||= spec.type === "int" && problemOf(spec, value) !== null;
+    isOutOfRange ||= spec.type === "int" && validateValue(spec, value) !== null;
   }
   return invalid(
     isOutOfRange && !isMalformed ? ErrorCode.INVALID_REQUEST : ErrorCode.INVALID_CONFIG,
@@ -202,7 +204,7 @@ function validateClientMetrics(configs: ReadonlyMap<string, string>): Verdict | 
   );
 }
 
-function invalid(code: number, message: string | null): Verdict | null {
+function invalid(code: number, message: string | null): CommandResult | null {
   return message === null ? null : { code, message };
 }
 
@@ -211,7 +213,7 @@ function validateResource(
   image: ClusterImage,
   change: ConfigChange,
   added: number,
-): Verdict | null {
+): CommandResult | null {
   if (change.resource === "group" || change.resource === "client-metrics") {
     const resource = resources[change.resource];
     const known = image.configs.of(resource, change.name).size > 0;

@@ -1,41 +1,45 @@
-// Nodes come, fall silent, return and go. Each time partitions find other homes in the same entry.
+// Plans node registration, fencing, draining and removal. The resulting partition moves are part of
+// the same log entry.
 
 import {
   type Command,
-  isAway,
+  isOffline,
   isLeaving,
   type NodeState,
   nodeStates,
   type OutcomeOf,
-  type Verdict,
+  type CommandResult,
 } from "../../../base/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { memberId, type NodeId, ticket } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage, Node } from "../image/image.ts";
-import { requorumed, widened } from "./plan_partitions.ts";
-import type { SettledNode } from "../placement/placement.ts";
-import { settle } from "./assignment.ts";
-import { done, type Plan, refusal } from "./plan_result.ts";
+import { updateWriteQuorums, expandInternalTopics } from "./plan_partitions.ts";
+import type { PlacementNode } from "../placement/placement.ts";
+import { rebalance } from "./assignment.ts";
+import { success, type Plan, errorResult } from "./plan_result.ts";
 
-/** What this version may write and read. */
+/** The highest metadata feature level that this version can read and write. */
 export const featureLevelMax = 1;
 
 type CommandOf<K extends Command["kind"]> = Extract<Command, { kind: K }>;
 
 /**
- * What is on nodes that leave, or have left, follows to the new homes, however many partitions that
- * are. `nodes`: all of them, as they will be.
+ * Returns one record that starts reassigning all data on leaving or removed nodes. `nodes` is the
+ * complete node list after the change.
  */
-function gathers(image: ClusterImage, nodes: readonly SettledNode[]): readonly MetadataRecord[] {
+function reassignFromLeavingNodes(
+  image: ClusterImage,
+  nodes: readonly PlacementNode[],
+): readonly MetadataRecord[] {
   const staying = new Set<NodeId>();
   for (const { node, state } of nodes) if (!isLeaving(state)) staying.add(node);
-  const leaving = image.nodesInRows().filter((node) => !staying.has(node));
-  return leaving.length === 0 ? [] : [{ kind: "gather", nodes: leaving, topics: [] }];
+  const leaving = image.nodesInCopysets().filter((node) => !staying.has(node));
+  return leaving.length === 0 ? [] : [{ kind: "start-reassignment", nodes: leaving, topics: [] }];
 }
 
-function nodesBut(image: ClusterImage, node: NodeId): readonly Node[] {
+function nodesExcept(image: ClusterImage, node: NodeId): readonly Node[] {
   return [...image.nodes()].filter((each) => each.node !== node);
 }
 
@@ -45,93 +49,100 @@ export function planRegister(
   random: Random,
 ): Plan<OutcomeOf<CommandOf<"register">>> {
   if (image.clusterId !== "" && image.clusterId !== command.clusterId) {
-    return refusedRegistration(
-      `the metadata belongs to cluster ${image.clusterId}, the node to ${command.clusterId}`,
+    return rejectRegistration(
+      `cluster ID mismatch: the cluster has ${image.clusterId}, the node has ${command.clusterId}`,
     );
   }
-  const { node, host, port, peerHost, peerPort, dataPort, rack, life, starts } = command;
-  // What it holds was given to it under that number: under another one nobody would find it.
-  const owner = nodesBut(image, node).find((each) => each.memberId === command.diskId);
+  const { node, host, port, peerHost, peerPort, dataPort, rack, bootId, bootCount } = command;
+  // Its replicas are recorded under the old node ID and could not be found under a new one.
+  const owner = nodesExcept(image, node).find((each) => each.memberId === command.diskId);
   if (owner !== undefined) {
-    return refusedRegistration(
+    return rejectRegistration(
       `the data directory belongs to node ${owner.node}, not to node ${node}: set server.node_id = ${owner.node}`,
     );
   }
-  if (image.nodeOf(node)?.life === life)
-    return { records: [], outcome: { kind: "register", verdict: done } };
+  if (image.nodeOf(node)?.bootId === bootId)
+    return { records: [], outcome: { kind: "register", result: success } };
   const records: MetadataRecord[] = [];
   if (image.clusterId === "") {
     records.push({ kind: "cluster", clusterId: command.clusterId });
     records.push({ kind: "feature-level", level: featureLevelMax });
   }
-  const message = rolledBack(image, command);
-  const lost = lostBy(image, command, message !== null);
+  const message = detectRollback(image, command);
+  const lost = possibleLoss(image, command, message !== null);
   const isLimbo = lost !== "nothing";
   records.push({
     kind: "register",
-    ...{ node, host, port, peerHost, peerPort, dataPort, rack, life, starts },
+    ...{ node, host, port, peerHost, peerPort, dataPort, rack, bootId, bootCount },
     memberId: memberId(command.diskId),
-    ticket: ticket(command.ticket),
+    logPosition: ticket(command.logPosition),
     isLimbo,
     keptSynced: lost === "unsynced",
   });
-  // Partitions without a leader, or with rows on nodes that are away, may have waited for it.
-  const others = nodesBut(image, node);
-  if (others.length > 0) {
-    const known = image.nodeOf(node)?.state ?? "active";
-    const fresh = { node, rack, state: stateAfter.unfence[known], isLimbo };
-    const nodes = [...others, fresh];
-    records.push(...settle(image, nodes, random).moves, ...gathers(image, nodes));
-    // The configuration of nodes may have changed with their restart.
-    records.push(...requorumed(image, image.configs), ...widened(image, nodes));
+  // Leaderless and under-replicated partitions may be able to use this node.
+  const otherNodes = nodesExcept(image, node);
+  if (otherNodes.length > 0) {
+    const existing = image.nodeOf(node)?.state ?? "active";
+    const registered = { node, rack, state: stateAfter.unfence[existing], isLimbo };
+    const nodes = [...otherNodes, registered];
+    records.push(
+      ...rebalance(image, nodes, random).moves,
+      ...reassignFromLeavingNodes(image, nodes),
+    );
+    // Static configs may have changed with the restart.
+    records.push(
+      ...updateWriteQuorums(image, image.configs),
+      ...expandInternalTopics(image, nodes),
+    );
   }
-  return { records, outcome: { kind: "register", verdict: { code: ErrorCode.NONE, message } } };
+  return { records, outcome: { kind: "register", result: { code: ErrorCode.NONE, message } } };
 }
 
-function refusedRegistration(message: string): Plan<OutcomeOf<CommandOf<"register">>> {
-  const verdict = { code: ErrorCode.INVALID_REQUEST, message };
-  return { records: [], outcome: { kind: "register", verdict } };
+function rejectRegistration(message: string): Plan<OutcomeOf<CommandOf<"register">>> {
+  const result = { code: ErrorCode.INVALID_REQUEST, message };
+  return { records: [], outcome: { kind: "register", result } };
 }
 
-/** A node that is alone has nobody to pull from: it goes on with what it has. */
-function lostBy(
+/** Decides what the node must repair. A single node has no source to repair from. */
+function possibleLoss(
   image: ClusterImage,
   command: CommandOf<"register">,
   isRolledBack: boolean,
 ): "nothing" | "unsynced" | "all" {
-  const known = image.nodeOf(command.node);
-  if (nodesBut(image, command.node).length === 0) return "nothing";
-  // Whoever had this number before may have had copies.
-  if (known === undefined) return image.slotsOn(command.node).length > 0 ? "all" : "nothing";
-  const wasLossy = known.isLimbo && !known.keptSynced;
-  const isOther = known.memberId !== command.diskId;
-  if (command.isLossy || isRolledBack || wasLossy || isOther) return "all";
-  if (known.isLimbo) return "unsynced";
-  return command.lostCache && hasUnsynced(image) ? "unsynced" : "nothing";
+  const existing = image.nodeOf(command.node);
+  if (nodesExcept(image, command.node).length === 0) return "nothing";
+  // A previous node with this ID may have had replicas.
+  if (existing === undefined) return image.slotsOn(command.node).length > 0 ? "all" : "nothing";
+  const wasLossy = existing.isLimbo && !existing.keptSynced;
+  const isNewDisk = existing.memberId !== command.diskId;
+  if (command.isLossy || isRolledBack || wasLossy || isNewDisk) return "all";
+  if (existing.isLimbo) return "unsynced";
+  return command.lostCache && hasUnsyncedTopics(image) ? "unsynced" : "nothing";
 }
 
-function hasUnsynced(image: ClusterImage): boolean {
+function hasUnsyncedTopics(image: ClusterImage): boolean {
   for (const { durability } of image.topics()) if (durability === "os") return true;
   return false;
 }
 
 /**
- * A disk that was started less often, or holds less, than the metadata knows was put back to an
- * older state: nothing on the disk itself can tell. The node goes on with what it has and says so.
+ * Detects a disk that was restored to an older state: its boot count or log position is lower than
+ * at its last registration. The disk alone cannot reveal this. Returns a warning or null.
  */
-function rolledBack(image: ClusterImage, command: CommandOf<"register">): string | null {
-  const known = image.nodeOf(command.node);
-  if (known === undefined || known.memberId !== command.diskId) return null;
-  if (command.starts > known.starts && command.ticket >= known.ticket) return null;
-  const starts = `start ${command.starts} after start ${known.starts}`;
-  const tickets = `ticket ${command.ticket} after ticket ${known.ticket}`;
-  return `the disk was put back to an older state: ${starts}, ${tickets}`;
+function detectRollback(image: ClusterImage, command: CommandOf<"register">): string | null {
+  const existing = image.nodeOf(command.node);
+  if (existing === undefined || existing.memberId !== command.diskId) return null;
+  if (command.bootCount > existing.bootCount && command.logPosition >= existing.logPosition)
+    return null;
+  const bootCount = `boot ${command.bootCount} after boot ${existing.bootCount}`;
+  const positions = `log position ${command.logPosition} after ${existing.logPosition}`;
+  return `the disk was rolled back to an older state: ${bootCount}, ${positions}`;
 }
 
-/** The states in the order in which a node was before. */
+/** The next node state, by command and current state. */
 const stateAfter: Readonly<
   Record<
-    "fence" | "unfence" | "give-up" | "drain" | "undrain",
+    "fence" | "unfence" | "declare-lost" | "drain" | "undrain",
     Readonly<Record<NodeState, NodeState>>
   >
 > = {
@@ -143,7 +154,7 @@ const stateAfter: Readonly<
     ...{ active: "active", fenced: "active", draining: "draining", retired: "draining" },
     lost: "active",
   },
-  "give-up": {
+  "declare-lost": {
     ...{ active: "active", fenced: "lost", draining: "draining", retired: "retired" },
     lost: "lost",
   },
@@ -159,75 +170,77 @@ const stateAfter: Readonly<
 
 type NodeChange = Partial<Pick<Node, "state" | "isLimbo">>;
 
-/** Records that change a node. Homes first: the state follows when nothing is left to move. */
-function changed(
+/** Moves partitions first. The node's state changes only once nothing is left to move. */
+function planNodeChange(
   image: ClusterImage,
-  known: Node,
+  existing: Node,
   to: NodeChange,
   random: Random,
 ): readonly MetadataRecord[] {
-  const after = { ...known, ...to };
+  const after = { ...existing, ...to };
   const { node, incarnation, state, isLimbo } = after;
-  if (state === known.state && isLimbo === known.isLimbo) return [];
-  const nodes = [...nodesBut(image, node), after];
-  const { moves, isWhole } = settle(image, nodes, random);
-  if (!isWhole) return moves;
+  if (state === existing.state && isLimbo === existing.isLimbo) return [];
+  const nodes = [...nodesExcept(image, node), after];
+  const { moves, isComplete } = rebalance(image, nodes, random);
+  if (!isComplete) return moves;
   const number = nodeStates.indexOf(state);
   const record = { kind: "node-state", node, incarnation, state: number, isLimbo } as const;
-  return [...moves, ...gathers(image, nodes), record];
+  return [...moves, ...reassignFromLeavingNodes(image, nodes), record];
 }
 
-/** Of one life of a node: skipped when it has registered anew. */
-export function planLife(
+/** Plans a change to one incarnation of a node. Does nothing if the node has registered again. */
+export function planLiveness(
   image: ClusterImage,
-  { kind, node, incarnation }: CommandOf<"fence" | "unfence" | "give-up" | "repaired">,
+  { kind, node, incarnation }: CommandOf<"fence" | "unfence" | "declare-lost" | "repaired">,
   random: Random,
 ): Plan {
-  const known = image.nodeOf(node);
-  if (known?.incarnation !== incarnation) return { records: [], outcome: { kind } };
-  const to = kind === "repaired" ? { isLimbo: false } : { state: stateAfter[kind][known.state] };
-  return { records: changed(image, known, to, random), outcome: { kind } };
+  const existing = image.nodeOf(node);
+  if (existing?.incarnation !== incarnation) return { records: [], outcome: { kind } };
+  const to = kind === "repaired" ? { isLimbo: false } : { state: stateAfter[kind][existing.state] };
+  return { records: planNodeChange(image, existing, to, random), outcome: { kind } };
 }
 
-function unknownNode(node: NodeId): Verdict {
-  return refusal(ErrorCode.BROKER_ID_NOT_REGISTERED, `node ${node} is not registered`);
+function unknownNode(node: NodeId): CommandResult {
+  return errorResult(ErrorCode.BROKER_ID_NOT_REGISTERED, `node ${node} is not registered`);
 }
 
-/** Of a node, as an operator names it. */
 export function planDrain(
   image: ClusterImage,
   { kind, node }: CommandOf<"drain" | "undrain">,
   random: Random,
 ): Plan {
-  const known = image.nodeOf(node);
-  if (known === undefined) {
-    return { records: [], outcome: { kind, verdict: unknownNode(node) } };
+  const existing = image.nodeOf(node);
+  if (existing === undefined) {
+    return { records: [], outcome: { kind, result: unknownNode(node) } };
   }
-  if (kind === "drain" && nodesBut(image, node).length === 0) {
-    const message = `node ${node} is the only one: start another that takes its records first`;
-    const verdict = refusal(ErrorCode.INVALID_REQUEST, message);
-    return { records: [], outcome: { kind, verdict } };
+  if (kind === "drain" && nodesExcept(image, node).length === 0) {
+    const message = `node ${node} is the only node; add another one before draining it`;
+    const result = errorResult(ErrorCode.INVALID_REQUEST, message);
+    return { records: [], outcome: { kind, result } };
   }
-  const state = stateAfter[kind][known.state];
-  return { records: changed(image, known, { state }, random), outcome: { kind, verdict: done } };
+  const state = stateAfter[kind][existing.state];
+  return {
+    records: planNodeChange(image, existing, { state }, random),
+    outcome: { kind, result: success },
+  };
 }
 
-/** Null: the node may be forgotten. */
-export function stillNeeded(
+/** Returns an error if the node cannot be unregistered, otherwise null. */
+export function validateUnregister(
   image: ClusterImage,
   { node, force }: CommandOf<"unregister">,
-): Verdict | null {
-  const known = image.nodeOf(node);
-  if (known === undefined) return unknownNode(node);
-  if (!isAway(known.state)) {
-    const message = `node ${node} is running: stop it before it is unregistered`;
-    return refusal(ErrorCode.INVALID_REQUEST, message);
+): CommandResult | null {
+  const existing = image.nodeOf(node);
+  if (existing === undefined) return unknownNode(node);
+  if (!isOffline(existing.state)) {
+    const message = `node ${node} is running; stop it before unregistering it`;
+    return errorResult(ErrorCode.INVALID_REQUEST, message);
   }
   const { length } = force ? [] : image.slotsOn(node);
   if (length === 0) return null;
-  const has = `node ${node} has copies of ${length} partitions that no other node has taken`;
-  const next = "drain it, and wait until it has none; for what only it has, start it again";
-  return refusal(ErrorCode.INVALID_REQUEST, `${has}: ${next}, or remove it by force`);
+  const has = `node ${node} still has replicas of ${length} partitions`;
+  const next = "drain it and wait, restart it if it has the only replica";
+  return errorResult(ErrorCode.INVALID_REQUEST, `${has}: ${next}, or remove it by force`);
 }
 
 export function planUnregister(
@@ -236,11 +249,15 @@ export function planUnregister(
   random: Random,
 ): Plan {
   const { kind, node } = command;
-  const verdict = stillNeeded(image, command);
-  if (verdict !== null) return { records: [], outcome: { kind, verdict } };
-  const others = nodesBut(image, node);
-  const { moves } = settle(image, others, random);
-  // What only this node had is lost; of the rest the others make new copies.
-  const records = [...moves, ...gathers(image, others), { kind: "unregister", node } as const];
-  return { records, outcome: { kind, verdict: done } };
+  const result = validateUnregister(image, command);
+  if (result !== null) return { records: [], outcome: { kind, result } };
+  const otherNodes = nodesExcept(image, node);
+  const { moves } = rebalance(image, otherNodes, random);
+  // Data that only this node had is lost. The rest is replicated again from the other nodes.
+  const records = [
+    ...moves,
+    ...reassignFromLeavingNodes(image, otherNodes),
+    { kind: "unregister", node } as const,
+  ];
+  return { records, outcome: { kind, result: success } };
 }

@@ -1,5 +1,5 @@
-// Epochs of partitions end and begin, and partitions move, one by one or many together. What a node
-// proposes of an epoch is guarded where its record is applied.
+// Plans epoch changes, leader elections and reassignments. The preconditions of seals, bumps and
+// trims are checked when their records are applied.
 
 import { assert } from "../../../base/assert.ts";
 import type {
@@ -7,7 +7,7 @@ import type {
   NodeState,
   OutcomeOf,
   PartitionName,
-  Verdict,
+  CommandResult,
 } from "../../../base/commands.ts";
 import { hasMember, memberAt, nodesetOf, type Placement } from "../../../base/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -25,23 +25,20 @@ import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records
 import { ConfigResource, type Configs, type TopicConfigs } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import {
-  assignmentProblem,
-  placedUnder,
+  validateReplicaList,
+  placementForLeader,
   Placer,
-  rowOn,
-  type SettledNode,
+  placementOn,
+  type PlacementNode,
 } from "../placement/placement.ts";
-import { placementOf, PlacingList } from "../placement/placement_table.ts";
+import { placementOf, PlacementListBuilder } from "../placement/placement_table.ts";
 import { rulesOf, type Topic } from "../image/topics.ts";
-import { done, type Plan, refusal } from "./plan_result.ts";
+import { success, type Plan, errorResult } from "./plan_result.ts";
 
 type CommandOf<K extends Command["kind"]> = Extract<Command, { kind: K }>;
 
-/**
- * Groups what belongs to a topic, in the order of first mention. The guards are judged where the
- * record is applied.
- */
-function grouped<T extends { readonly topic: TopicId }, P>(
+/** Groups entries by topic, in order of first appearance. */
+function groupByTopic<T extends { readonly topic: TopicId }, P>(
   all: readonly T[],
   partitionOf: (of: T) => P,
 ): { topicId: TopicId; partitions: P[] }[] {
@@ -58,7 +55,7 @@ export function planSeals(
   command: CommandOf<"commit-seals">,
 ): Plan<{ readonly kind: "commit-seals" }> {
   assert(command.seals.length <= sealsPerCommandMax, "seals of one command are bounded");
-  const topics = grouped(command.seals, ({ partition, target, epoch, end, lossPossible }) => ({
+  const topics = groupByTopic(command.seals, ({ partition, target, epoch, end, lossPossible }) => ({
     ...{ partition, target, epoch, end, lossPossible },
   }));
   const records: MetadataRecord[] = topics.length === 0 ? [] : [{ kind: "seals", topics }];
@@ -67,7 +64,7 @@ export function planSeals(
 
 export function planBumps(command: CommandOf<"soft-bumps">): Plan<{ readonly kind: "soft-bumps" }> {
   assert(command.bumps.length <= sealsPerCommandMax, "bumps of one command are bounded");
-  const topics = grouped(command.bumps, ({ partition, epoch, incarnation, end }) => ({
+  const topics = groupByTopic(command.bumps, ({ partition, epoch, incarnation, end }) => ({
     ...{ partition, epoch, incarnation, end },
   }));
   const records: MetadataRecord[] = topics.length === 0 ? [] : [{ kind: "bumps", topics }];
@@ -76,86 +73,88 @@ export function planBumps(command: CommandOf<"soft-bumps">): Plan<{ readonly kin
 
 export function planTrims(command: CommandOf<"trim">): Plan<{ readonly kind: "trim" }> {
   assert(command.trims.length <= sealsPerCommandMax, "trims of one command are bounded");
-  const topics = grouped(command.trims, ({ partition, offset, intoBatch }) => ({
+  const topics = groupByTopic(command.trims, ({ partition, offset, intoBatch }) => ({
     ...{ partition, offset, intoBatch },
   }));
   const records: MetadataRecord[] = topics.length === 0 ? [] : [{ kind: "trims", topics }];
   return { records, outcome: { kind: "trim" } };
 }
 
-/** What is known already is not said again: a node repeats itself until it has learned that. */
-export function planGathered(
+/** Drops duplicate reports: a node repeats its report until it sees it in the metadata. */
+export function planCaughtUp(
   image: ClusterImage,
-  command: CommandOf<"gathered">,
-): Plan<{ readonly kind: "gathered" }> {
+  command: CommandOf<"caught-up">,
+): Plan<{ readonly kind: "caught-up" }> {
   const { node, incarnation, partitions } = command;
   assert(partitions.length <= sealsPerCommandMax, "partitions of one command are bounded");
-  const isNews = ({ topic, partition, since }: (typeof partitions)[number]): boolean => {
+  const isNew = ({ topic, partition, since }: (typeof partitions)[number]): boolean => {
     const slot = image.topicById(topic)?.slotOf(partition);
-    const gathering = slot === undefined ? null : image.gatheringOf(slot);
+    const gathering = slot === undefined ? null : image.reassignmentOf(slot);
     return gathering?.since === since && !gathering.held.includes(node);
   };
-  const news = partitions.filter(isNews);
-  const topics = grouped(news, ({ partition, since }) => ({ partition, since }));
+  const reports = partitions.filter(isNew);
+  const topics = groupByTopic(reports, ({ partition, since }) => ({ partition, since }));
   const records: MetadataRecord[] =
-    topics.length === 0 ? [] : [{ kind: "gathered", node, incarnation, topics }];
-  return { records, outcome: { kind: "gathered" } };
+    topics.length === 0 ? [] : [{ kind: "caught-up", node, incarnation, topics }];
+  return { records, outcome: { kind: "caught-up" } };
 }
 
-type Said<K extends "assigns" | "places"> =
+type EntryOf<K extends "assigns" | "placements"> =
   MetadataRecordOf<K>["topics"][number]["partitions"][number];
 
-/** Partitions that get their next epoch, or are to lie elsewhere, gathered for one record of each. */
-class Changes {
-  readonly #assigned = new PlacingList();
-  readonly #placed = new PlacingList();
-  readonly #assigns: { readonly topic: TopicId; readonly said: Said<"assigns"> }[] = [];
-  readonly #places: { readonly topic: TopicId; readonly said: Said<"places"> }[] = [];
+/** Collects leader changes and placement changes into at most one record each. */
+class PartitionChanges {
+  readonly #assigned = new PlacementListBuilder();
+  readonly #placed = new PlacementListBuilder();
+  readonly #assigns: { readonly topic: TopicId; readonly entry: EntryOf<"assigns"> }[] = [];
+  readonly #places: { readonly topic: TopicId; readonly entry: EntryOf<"placements"> }[] = [];
 
   assign(of: PartitionName, epoch: LeaderEpoch, leader: NodeId, placement: Placement): void {
     const { topic, partition } = of;
-    const home = { leader, placement: this.#assigned.add(placement) };
-    this.#assigns.push({ topic, said: { partition, epoch, ...home } });
+    const assignment = { leader, placement: this.#assigned.add(placement) };
+    this.#assigns.push({ topic, entry: { partition, epoch, ...assignment } });
   }
 
   place({ topic, partition }: PartitionName, placement: Placement): void {
-    this.#places.push({ topic, said: { partition, placement: this.#placed.add(placement) } });
+    this.#places.push({ topic, entry: { partition, placement: this.#placed.add(placement) } });
   }
 
   records(): readonly MetadataRecord[] {
     const records: MetadataRecord[] = [];
     if (this.#assigns.length > 0) {
-      const topics = grouped(this.#assigns, ({ said }) => said);
-      records.push({ kind: "assigns", ...this.#assigned.placing, topics });
+      const topics = groupByTopic(this.#assigns, ({ entry }) => entry);
+      records.push({ kind: "assigns", ...this.#assigned.placementList, topics });
     }
     if (this.#places.length > 0) {
-      const topics = grouped(this.#places, ({ said }) => said);
-      records.push({ kind: "places", ...this.#placed.placing, topics });
+      const topics = groupByTopic(this.#places, ({ entry }) => entry);
+      records.push({ kind: "placements", ...this.#placed.placementList, topics });
     }
     return records;
   }
 }
 
-/** Who may lead a partition: members of its own row, or anybody where copies are striped. */
-function leadersOf(image: ClusterImage, { table }: Placement): readonly NodeId[] {
+/** The members of a per-partition copyset, or every node for a striped partition. */
+function eligibleLeaders(image: ClusterImage, { table }: Placement): readonly NodeId[] {
   if (table.strategy === "per_partition") return nodesetOf(table);
   return [...image.nodes()].map(({ node }) => node).sort((a, b) => a - b);
 }
 
-/** The next node in turn that can lead, so that each gets its chance; null = there is none. */
+/** Returns the next eligible leader in ring order, so that repeated resignations try every node. */
 function successorOf(image: ClusterImage, slot: Slot): NodeId | null {
   const leader = image.leaderOf(slot);
-  const ring = leadersOf(image, image.placementOf(slot));
+  const ring = eligibleLeaders(image, image.placementOf(slot));
   const from = ring.indexOf(leader) + 1;
-  const others = [...ring.slice(from), ...ring.slice(0, from)].filter((node) => node !== leader);
-  const inState = (wanted: NodeState): readonly NodeId[] =>
-    others.filter((node) => image.nodeOf(node)?.state === wanted);
+  const otherNodes = [...ring.slice(from), ...ring.slice(0, from)].filter(
+    (node) => node !== leader,
+  );
+  const inState = (desired: NodeState): readonly NodeId[] =>
+    otherNodes.filter((node) => image.nodeOf(node)?.state === desired);
   const active = inState("active");
-  const whole = active.find((node) => image.nodeOf(node)?.isLimbo === false);
-  // A node that is drained runs and has the records: it leads where nobody else can.
-  const next = whole ?? active[0] ?? inState("draining")[0];
+  const inSync = active.find((node) => image.nodeOf(node)?.isLimbo === false);
+  // A draining node is running and has the records, so it is the last resort.
+  const next = inSync ?? active[0] ?? inState("draining")[0];
   if (next !== undefined) return next;
-  // A recovery that was overtaken needs another epoch; a leader that is alone stays.
+  // A preempted recovery needs a new epoch even if the leader stays the same.
   const isStuck = image.epochStateOf(slot) === "recovering";
   return isStuck && image.nodeOf(leader) !== undefined ? leader : null;
 }
@@ -166,37 +165,36 @@ export function planResigns(
   random: Random,
 ): Plan<{ readonly kind: "resigns" }> {
   assert(command.resigns.length <= sealsPerCommandMax, "resigns of one command are bounded");
-  const changes = new Changes();
+  const changes = new PartitionChanges();
   for (const of of command.resigns) {
     const slot = image.topicById(of.topic)?.slotOf(of.partition);
     if (slot === undefined || image.epochOf(slot) !== of.epoch) continue;
     const leader = successorOf(image, slot);
     if (leader === null) continue;
-    const placement = placedUnder(image, image.placementOf(slot), leader, random);
+    const placement = placementForLeader(image, image.placementOf(slot), leader, random);
     changes.assign(of, of.epoch, leader, placement);
   }
   return { records: changes.records(), outcome: { kind: "resigns" } };
 }
 
-/** A partition and who is to lead it. */
 interface Transfer extends PartitionName {
   readonly leader: NodeId;
 }
 
 /**
- * Partitions that another node should lead: their preferred one when it has the records, or where copies
- * are striped and any leader is as good as another, one that leads fewer. At most so many.
+ * Returns up to `countMax` leadership transfers: to the preferred leader once it has the records
+ * or, for striped partitions, to a node that leads fewer of them.
  */
-export function misled(
+export function findLeaderTransfers(
   image: ClusterImage,
   countMax: number,
-  mayLead: (node: NodeId) => boolean,
+  canLead: (node: NodeId) => boolean,
 ): readonly Transfer[] {
-  const able = new Set<NodeId>();
+  const eligible = new Set<NodeId>();
   for (const { node, state, isLimbo } of image.nodes())
-    if (state === "active" && !isLimbo && mayLead(node)) able.add(node);
+    if (state === "active" && !isLimbo && canLead(node)) eligible.add(node);
   const found: Transfer[] = [];
-  const striped = new Leaderships(able);
+  const striped = new LeaderCounts(eligible);
   for (const topic of image.topics()) {
     striped.begin(image, topic);
     for (const each of topic.slots) {
@@ -204,8 +202,8 @@ export function misled(
       const leader = image.leaderOf(slot);
       const { table } = image.placementOf(slot);
       const better =
-        table.strategy === "per_partition" ? memberAt(table, 0, 0) : striped.betterThan(leader);
-      if (better === leader || !able.has(better)) continue;
+        table.strategy === "per_partition" ? memberAt(table, 0, 0) : striped.balanceFrom(leader);
+      if (better === leader || !eligible.has(better)) continue;
       if (table.strategy === "per_partition" && !hasRecords(image, slot, better)) continue;
       found.push({ topic: topic.id, partition: image.slotPartition(slot), leader: better });
       if (found.length === countMax) return found;
@@ -214,14 +212,14 @@ export function misled(
   return found;
 }
 
-/** Whether the node was to keep all epochs from the beginning, or has gathered what it lacked. */
+/** Whether the node is a replica of every epoch or has caught up in the current reassignment. */
 function hasRecords(image: ClusterImage, slot: Slot, node: NodeId): boolean {
-  if (image.gatheringOf(slot)?.held.includes(node) === true) return true;
+  if (image.reassignmentOf(slot)?.held.includes(node) === true) return true;
   return image.epochsOf(slot).epochs.every(({ placement }) => hasMember(placement.table, node));
 }
 
-/** How many striped partitions each node leads: of the topic at hand, and of all that came before. */
-class Leaderships {
+/** Counts the striped partitions that each node leads, for the current topic and cumulatively. */
+class LeaderCounts {
   readonly #all: Map<NodeId, number>;
   #ofTopic = new Map<NodeId, number>();
 
@@ -238,30 +236,33 @@ class Leaderships {
     }
   }
 
-  /** Who takes over from `leader` so that leaderships are spread more evenly, or `leader` itself. */
-  betterThan(leader: NodeId): NodeId {
-    const more = (node: NodeId): number =>
+  /**
+   * Returns the node that should take one partition from `leader`, or `leader` if it is balanced.
+   */
+  balanceFrom(leader: NodeId): NodeId {
+    const delta = (node: NodeId): number =>
       (this.#ofTopic.get(leader) ?? 0) - (this.#ofTopic.get(node) ?? 0);
-    const moreOfAll = (node: NodeId): number =>
+    const totalDelta = (node: NodeId): number =>
       (this.#all.get(leader) ?? 0) - (this.#all.get(node) ?? 0);
-    let idlest = leader;
+    let leastLoaded = leader;
     for (const node of this.#all.keys())
       if (
-        more(node) > more(idlest) ||
-        (more(node) === more(idlest) && moreOfAll(node) > moreOfAll(idlest))
+        delta(node) > delta(leastLoaded) ||
+        (delta(node) === delta(leastLoaded) && totalDelta(node) > totalDelta(leastLoaded))
       )
-        idlest = node;
-    const isBetter = more(idlest) > 1 || (more(idlest) === 1 && moreOfAll(idlest) > 1);
+        leastLoaded = node;
+    const isBetter =
+      delta(leastLoaded) > 1 || (delta(leastLoaded) === 1 && totalDelta(leastLoaded) > 1);
     if (!this.#all.has(leader) || !isBetter) return leader;
     this.#count(leader, -1);
-    this.#count(idlest, 1);
-    return idlest;
+    this.#count(leastLoaded, 1);
+    return leastLoaded;
   }
 
-  #count(node: NodeId, more: number): void {
+  #count(node: NodeId, delta: number): void {
     for (const counts of [this.#ofTopic, this.#all]) {
       const count = counts.get(node);
-      if (count !== undefined) counts.set(node, count + more);
+      if (count !== undefined) counts.set(node, count + delta);
     }
   }
 }
@@ -271,138 +272,144 @@ export function planTransfer(
   command: CommandOf<"transfer">,
   random: Random,
 ): Plan<OutcomeOf<CommandOf<"transfer">>> {
-  const changes = new Changes();
-  const partitions = command.partitions.map((of): Verdict => {
+  const changes = new PartitionChanges();
+  const partitions = command.partitions.map((of): CommandResult => {
     const slot = image.topicById(of.topic)?.slotOf(of.partition);
     if (slot === undefined) return unknownPartition(of);
     const leader = image.leaderOf(slot);
     const placement = image.placementOf(slot);
-    // Where copies are striped every leader is as good as another.
+    // A striped partition has no preferred leader.
     const preferred =
       placement.table.strategy === "per_partition" ? nodesetOf(placement.table)[0] : leader;
     const to = of.leader ?? preferred ?? leader;
     if (to === leader && image.nodeOf(leader)?.state === "active") {
-      return refusal(ErrorCode.ELECTION_NOT_NEEDED, `node ${leader} leads the partition already`);
+      return errorResult(ErrorCode.ELECTION_NOT_NEEDED, `node ${leader} is already the leader`);
     }
-    if (!leadersOf(image, placement).includes(to)) {
-      return refusal(ErrorCode.INVALID_REQUEST, `node ${to} keeps no copy of the partition`);
+    if (!eligibleLeaders(image, placement).includes(to)) {
+      return errorResult(ErrorCode.INVALID_REQUEST, `node ${to} is not a replica of the partition`);
     }
     if (image.nodeOf(to)?.state !== "active") {
       const message = `node ${to} is ${image.nodeOf(to)?.state ?? "not registered"}`;
-      return refusal(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, message);
+      return errorResult(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, message);
     }
-    changes.assign(of, image.epochOf(slot), to, placedUnder(image, placement, to, random));
-    return done;
+    changes.assign(of, image.epochOf(slot), to, placementForLeader(image, placement, to, random));
+    return success;
   });
   return { records: changes.records(), outcome: { kind: "transfer", partitions } };
 }
 
-function unknownPartition({ partition }: PartitionName): Verdict {
-  return refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, `there is no partition ${partition}`);
+function unknownPartition({ partition }: PartitionName): CommandResult {
+  return errorResult(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, `Partition ${partition} does not exist`);
 }
 
-export function planPlace(
+export function planReassign(
   image: ClusterImage,
-  command: CommandOf<"place">,
-): Plan<OutcomeOf<CommandOf<"place">>> {
+  command: CommandOf<"reassign">,
+): Plan<OutcomeOf<CommandOf<"reassign">>> {
   const placed: PartitionName[] = [];
-  const changes = new Changes();
-  const partitions = command.partitions.map((of): Verdict => {
+  const changes = new PartitionChanges();
+  const partitions = command.partitions.map((of): CommandResult => {
     const topic = image.topicById(of.topic);
     const slot = topic?.slotOf(of.partition);
     if (topic === undefined || slot === undefined) return unknownPartition(of);
     if (of.nodes === null) {
-      if (!image.isMoving(slot)) {
-        const message = "the partition lies where it is to lie";
-        return refusal(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, message);
+      if (!image.isReassigning(slot)) {
+        const message = "No reassignment is in progress for the partition";
+        return errorResult(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, message);
       }
       changes.place(of, image.formerPlacementOf(slot));
       placed.push(of);
-      return done;
+      return success;
     }
-    const problem = assignmentProblem(image, of.nodes, -1);
-    if (problem !== null) return problem;
-    const placement = rowOn(of.nodes, topic.configs.minInsyncReplicas);
+    const error = validateReplicaList(image, of.nodes, -1);
+    if (error !== null) return error;
+    const placement = placementOn(of.nodes, topic.configs.minInsyncReplicas);
     const leader = image.leaderOf(slot);
     const next = of.nodes.find((node) => image.nodeOf(nodeId(node))?.state === "active");
     placed.push(of);
-    // A leader that is to keep no copy gives way at once.
+    // A leader that is not among the new replicas is replaced immediately.
     if (of.nodes.includes(leader) || next === undefined) changes.place(of, placement);
     else changes.assign(of, image.epochOf(slot), nodeId(next), placement);
-    return done;
+    return success;
   });
-  const records = [...changes.records(), ...gathered(placed)];
-  return { records, outcome: { kind: "place", partitions } };
+  const records = [...changes.records(), ...startReassignments(placed)];
+  return { records, outcome: { kind: "reassign", partitions } };
 }
 
-/** What these partitions have written before follows them to where they are to lie. */
-function gathered(placed: readonly PartitionName[]): readonly MetadataRecord[] {
-  const topics = grouped(placed, ({ partition }) => ({ partition }));
-  return topics.length === 0 ? [] : [{ kind: "gather", nodes: [], topics }];
+/** Starts copying the sealed epochs of these partitions to their desired placements. */
+function startReassignments(placed: readonly PartitionName[]): readonly MetadataRecord[] {
+  const topics = groupByTopic(placed, ({ partition }) => ({ partition }));
+  return topics.length === 0 ? [] : [{ kind: "start-reassignment", nodes: [], topics }];
 }
 
 /**
- * Internal topics were made with as many copies as there were nodes. Once there are enough for what the
- * settings ask for, each partition gets the others. `nodes`: all of them, as they will be.
+ * An internal topic that was created in a small cluster has too few replicas. Adds the missing ones
+ * once there are enough nodes. `nodes` is the complete node list after the change.
  */
-export function widened(
+export function expandInternalTopics(
   image: ClusterImage,
-  nodes: readonly SettledNode[],
+  nodes: readonly PlacementNode[],
 ): readonly MetadataRecord[] {
-  const copies = image.configs.brokerNumber("offsets.topic.replication.factor");
+  const replicas = image.configs.brokerNumber("offsets.topic.replication.factor");
   const active = nodes.filter(({ state }) => state === "active").map(({ node }) => node);
-  if (active.length < copies) return [];
+  if (active.length < replicas) return [];
   const placed: PartitionName[] = [];
-  const changes = new Changes();
+  const changes = new PartitionChanges();
   for (const topic of image.topics()) {
-    if (!topic.internal || topic.replicationFactor >= copies) continue;
+    if (!topic.internal || topic.replicationFactor >= replicas) continue;
     for (const [i, each] of topic.slots.entries()) {
-      const row = nodesetOf(image.placementOf(each as Slot).table); // proof: slots of the image
-      const others = active.filter((node) => !row.includes(node));
-      const turn = i % Math.max(1, others.length);
-      const next = [...row, ...others.slice(turn), ...others.slice(0, turn)].slice(0, copies);
-      // The first of a row leads it when all is well: another one in each.
-      const first = i % copies;
+      const copyset = nodesetOf(image.placementOf(each as Slot).table); // proof: slots of the image
+      const otherNodes = active.filter((node) => !copyset.includes(node));
+      const turn = i % Math.max(1, otherNodes.length);
+      const next = [...copyset, ...otherNodes.slice(turn), ...otherNodes.slice(0, turn)].slice(
+        0,
+        replicas,
+      );
+      // Rotate the members to spread the preferred leaders.
+      const first = i % replicas;
       const members = [...next.slice(first), ...next.slice(0, first)];
       const of = { topic: topic.id, partition: partitionIndex(i) };
-      changes.place(of, rowOn(members, topic.configs.minInsyncReplicas));
+      changes.place(of, placementOn(members, topic.configs.minInsyncReplicas));
       placed.push(of);
     }
   }
-  return [...changes.records(), ...gathered(placed)];
+  return [...changes.records(), ...startReassignments(placed)];
 }
 
-/** The settings of the cluster have changed, and with them what topics without their own ask for. */
-export function requorumed(image: ClusterImage, configs: Configs): readonly MetadataRecord[] {
-  const changes = new Changes();
+/** Updates the write quorums of topics that inherit min.insync.replicas from `configs`. */
+export function updateWriteQuorums(
+  image: ClusterImage,
+  configs: Configs,
+): readonly MetadataRecord[] {
+  const changes = new PartitionChanges();
   for (const topic of image.topics()) {
     const of = configs.topicConfigs(image.configs.of(ConfigResource.topic, topic.name));
-    requorum(image, topic, of, changes);
+    updateWriteQuorum(image, topic, of, changes);
   }
   return changes.records();
 }
 
-/** The settings of a topic have changed what it asks of its placements. */
-export function replaced(
+/** Updates the placements of a topic whose copyset strategy or min.insync.replicas changed. */
+export function updatePlacements(
   image: ClusterImage,
   topic: Topic,
   configs: TopicConfigs,
   random: Random,
 ): readonly MetadataRecord[] {
-  const changes = new Changes();
+  const changes = new PartitionChanges();
   const { internal, replicationFactor } = topic;
   const { strategy } = rulesOf({ configs, internal, replicationFactor });
-  if (strategy === rulesOf(topic).strategy) requorum(image, topic, configs, changes);
-  else respread(image, topic, configs, random, changes);
+  if (strategy === rulesOf(topic).strategy) updateWriteQuorum(image, topic, configs, changes);
+  else changeStrategy(image, topic, configs, random, changes);
   return changes.records();
 }
 
-/** As many nodes have to have a record as the settings ask for, or as there are copies. */
-function requorum(
+/** The write quorum is min.insync.replicas, capped at the replication factor. */
+function updateWriteQuorum(
   image: ClusterImage,
   topic: Topic,
   { minInsyncReplicas }: TopicConfigs,
-  changes: Changes,
+  changes: PartitionChanges,
 ): void {
   const placements = new Map<Placement, Placement>();
   for (const each of topic.slots) {
@@ -417,19 +424,19 @@ function requorum(
   }
 }
 
-/** Spreads the copies in another way. Each partition keeps as many as it has. */
-function respread(
+/** Generates placements for a new strategy. Each partition keeps its replication factor. */
+function changeStrategy(
   image: ClusterImage,
   topic: Topic,
   configs: TopicConfigs,
   random: Random,
-  changes: Changes,
+  changes: PartitionChanges,
 ): void {
   const placers = new Map<string, Placer>();
   for (const [i, each] of topic.slots.entries()) {
     const slot = each as Slot; // proof: slots of the image
     const { width } = image.placementOf(slot).table;
-    // With fewer nodes there is no other way to place them.
+    // Too few nodes to generate a new table.
     if (image.nodeCount < width) continue;
     const leader = image.leaderOf(slot);
     const key = `${leader} ${width}`;

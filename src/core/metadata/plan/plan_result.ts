@@ -1,17 +1,17 @@
-// What planning returns.
+// The result of planning a command.
 
-import type { Outcome, Verdict } from "../../../base/commands.ts";
+import type { Outcome, CommandResult } from "../../../base/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 
 export interface Plan<O extends Outcome = Outcome> {
-  /** To be appended together, in this order; empty when nothing changes. */
+  /** Appended atomically, in order. Empty if nothing changes. */
   readonly records: readonly MetadataRecord[];
   readonly outcome: O;
 }
 
-export const done: Verdict = { code: ErrorCode.NONE, message: null };
+export const success: CommandResult = { code: ErrorCode.NONE, message: null };
 
-export function refusal(code: number, message: string): Verdict {
+export function errorResult(code: number, message: string): CommandResult {
   return { code, message };
 }

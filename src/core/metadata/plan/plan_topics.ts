@@ -1,12 +1,12 @@
-// Topics come, grow and go. Checks stand in Kafka's order (ReplicationControlManager of Kafka 4.4),
-// so that a request with several faults gets the code that Kafka would give it.
+// Plans topic creation, deletion and partition increases. The checks run in the order of Kafka
+// 4.4's ReplicationControlManager, so a request with several errors gets the same code as in Kafka.
 
 import type {
   Command,
   CreatedTopic,
   OutcomeOf,
   TopicToCreate,
-  Verdict,
+  CommandResult,
 } from "../../../base/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { topicId, type TopicId } from "../../../base/ids.ts";
@@ -15,28 +15,28 @@ import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage } from "../image/image.ts";
 import {
-  assignmentProblem,
-  bad,
-  type Homes,
-  namedHomes,
-  spreadHomes,
-  tooFewNodes,
+  validateReplicaList,
+  invalidAssignment,
+  type Assignments,
+  assignManually,
+  assignRoundRobin,
+  validateReplicationFactor,
 } from "../placement/placement.ts";
 import {
   canCollide,
   collisionKey,
   isInternalTopic,
-  topicNameProblem,
+  validateTopicName,
 } from "../image/topic_names.ts";
 import { type PlacementRules, rulesOf } from "../image/topics.ts";
-import { done, type Plan } from "./plan_result.ts";
+import { success, type Plan } from "./plan_result.ts";
 
 type CommandOf<K extends Command["kind"]> = Extract<Command, { kind: K }>;
 
 const defaultCount = -1;
 
-/** Names that this command has taken so far. */
-class Taken {
+/** The topics that the current command has created so far. */
+class PendingNames {
   readonly #names = new Set<string>();
   readonly #keys = new Map<string, string>();
 
@@ -59,13 +59,13 @@ export function planCreateTopics(
 ): Plan<OutcomeOf<CommandOf<"create-topics">>> {
   const records: MetadataRecord[] = [];
   const topics: CreatedTopic[] = [];
-  const taken = new Taken();
-  const tooMany = tooManyPartitions(image, askedPartitions(image, command.topics));
+  const pending = new PendingNames();
+  const limitError = validatePartitionLimits(image, requestedPartitions(image, command.topics));
   for (const topic of command.topics) {
-    const verdict = tooMany ?? judgeNewTopic(image, topic, taken);
-    if (verdict !== null) {
+    const result = limitError ?? validateNewTopic(image, topic, pending);
+    if (result !== null) {
       topics.push({
-        ...verdict,
+        ...result,
         name: topic.name,
         id: null,
         partitions: -1,
@@ -73,11 +73,11 @@ export function planCreateTopics(
       });
       continue;
     }
-    taken.add(topic.name);
+    pending.add(topic.name);
     const record = topicRecord(image, topic, random);
     if (!command.validateOnly) records.push(record);
     topics.push({
-      ...done,
+      ...success,
       name: topic.name,
       id: record.topicId,
       partitions: record.partitions,
@@ -87,7 +87,7 @@ export function planCreateTopics(
   return { records, outcome: { kind: "create-topics", topics } };
 }
 
-function askedPartitions(image: ClusterImage, topics: readonly TopicToCreate[]): number {
+function requestedPartitions(image: ClusterImage, topics: readonly TopicToCreate[]): number {
   let count = 0;
   for (const topic of topics) count += partitionCountOf(image, topic);
   return count;
@@ -106,96 +106,107 @@ function replicationFactorOf(image: ClusterImage, topic: TopicToCreate): number 
   return image.configs.brokerNumber("default.replication.factor");
 }
 
-function tooManyPartitions(image: ClusterImage, added: number): Verdict | null {
+function validatePartitionLimits(image: ClusterImage, added: number): CommandResult | null {
   if (added > partitionsPerCommandMax) {
     return {
       code: ErrorCode.POLICY_VIOLATION,
-      message: `a command adds at most ${partitionsPerCommandMax} partitions`,
+      message: `One request can add at most ${partitionsPerCommandMax} partitions`,
     };
   }
   if (image.partitionCount + added > partitionsMax) {
-    const message = `the cluster has ${image.partitionCount} of ${partitionsMax} partitions`;
+    const message = `The cluster has ${image.partitionCount} partitions and is limited to ${partitionsMax}`;
     return { code: ErrorCode.POLICY_VIOLATION, message };
   }
   return null;
 }
 
-function judgeNewTopic(image: ClusterImage, topic: TopicToCreate, taken: Taken): Verdict | null {
+function validateNewTopic(
+  image: ClusterImage,
+  topic: TopicToCreate,
+  pending: PendingNames,
+): CommandResult | null {
   return (
-    judgeName(image, topic, taken) ??
-    judgeNewConfigs(image, topic) ??
-    (topic.assignments.length > 0 ? judgeAssignments(image, topic) : judgeCounts(image, topic))
+    validateName(image, topic, pending) ??
+    validateConfigs(image, topic) ??
+    (topic.assignments.length > 0
+      ? validateAssignments(image, topic)
+      : validateCounts(image, topic))
   );
 }
 
-function judgeName(image: ClusterImage, topic: TopicToCreate, taken: Taken): Verdict | null {
+function validateName(
+  image: ClusterImage,
+  topic: TopicToCreate,
+  pending: PendingNames,
+): CommandResult | null {
   const { name } = topic;
-  if (image.topicByName(name) !== undefined || taken.has(name)) {
-    return { code: ErrorCode.TOPIC_ALREADY_EXISTS, message: `topic ${name} exists` };
+  if (image.topicByName(name) !== undefined || pending.has(name)) {
+    return { code: ErrorCode.TOPIC_ALREADY_EXISTS, message: `Topic ${name} already exists` };
   }
-  const problem = topicNameProblem(name);
-  if (problem !== null) return { code: ErrorCode.INVALID_TOPIC_EXCEPTION, message: problem };
-  const other = image.collisionOf(name) ?? taken.collisionOf(name);
+  const error = validateTopicName(name);
+  if (error !== null) return { code: ErrorCode.INVALID_TOPIC_EXCEPTION, message: error };
+  const other = image.collisionOf(name) ?? pending.collisionOf(name);
   if (other !== undefined) {
-    const message = `${name} differs from topic ${other} in "." and "_" only`;
+    const message = `Topic ${name} collides with ${other}: the names differ only in "." and "_"`;
     return { code: ErrorCode.INVALID_TOPIC_EXCEPTION, message };
   }
   if (isInternalTopic(name) && !topic.internal) {
-    const message = `topic ${name} is internal: the cluster creates it when it needs it`;
+    const message = `Topic ${name} is internal and is created automatically`;
     return { code: ErrorCode.INVALID_TOPIC_EXCEPTION, message };
   }
   return null;
 }
 
-function judgeNewConfigs(image: ClusterImage, topic: TopicToCreate): Verdict | null {
-  const texts = new Map<string, string>();
+function validateConfigs(image: ClusterImage, topic: TopicToCreate): CommandResult | null {
+  const values = new Map<string, string>();
   const nulls: string[] = [];
   for (const { name, value } of topic.configs) {
     if (value === null) nulls.push(name);
-    else texts.set(name, value);
+    else values.set(name, value);
   }
   if (nulls.length > 0) {
-    const message = `a setting cannot be null: ${nulls.join(", ")}`;
+    const message = `Null value not supported for: ${nulls.join(", ")}`;
     return { code: ErrorCode.INVALID_CONFIG, message };
   }
-  const problem = image.configs.topicProblem(texts);
-  return problem === null ? null : { code: ErrorCode.INVALID_CONFIG, message: problem };
+  const error = image.configs.validateTopicConfigs(values);
+  return error === null ? null : { code: ErrorCode.INVALID_CONFIG, message: error };
 }
 
-function judgeAssignments(image: ClusterImage, topic: TopicToCreate): Verdict | null {
+function validateAssignments(image: ClusterImage, topic: TopicToCreate): CommandResult | null {
   const invalid = ErrorCode.INVALID_REQUEST;
   if (topic.replicationFactor !== defaultCount) {
-    const message = "beside an assignment the replication factor is -1";
+    const message = "With a manual assignment, the replication factor must be -1";
     return { code: invalid, message };
   }
   if (topic.partitions !== defaultCount) {
-    const message = "beside an assignment the number of partitions is -1";
+    const message = "With a manual assignment, the number of partitions must be -1";
     return { code: invalid, message };
   }
   const expected = topic.assignments[0]?.nodes.length ?? 0;
   const seen = new Set<number>();
   for (const { partition, nodes } of topic.assignments) {
-    if (seen.has(partition)) return bad(`partition ${partition} is assigned twice`);
+    if (seen.has(partition)) return invalidAssignment(`partition ${partition} is assigned twice`);
     seen.add(partition);
-    const problem = assignmentProblem(image, nodes, seen.size === 1 ? -1 : expected);
-    if (problem !== null) return problem;
+    const error = validateReplicaList(image, nodes, seen.size === 1 ? -1 : expected);
+    if (error !== null) return error;
   }
   for (let i = 0; i < topic.assignments.length; i += 1) {
-    if (!seen.has(i)) return bad("assigned partitions are numbered from 0 without a gap");
+    if (!seen.has(i))
+      return invalidAssignment("Assigned partitions must be numbered consecutively from 0");
   }
   return null;
 }
 
-function judgeCounts(image: ClusterImage, topic: TopicToCreate): Verdict | null {
+function validateCounts(image: ClusterImage, topic: TopicToCreate): CommandResult | null {
   if (topic.replicationFactor < defaultCount || topic.replicationFactor === 0) {
-    const message = "the replication factor is above 0, or -1 for the default";
+    const message = "The replication factor must be positive, or -1 for the default";
     return { code: ErrorCode.INVALID_REPLICATION_FACTOR, message };
   }
   if (topic.partitions < defaultCount || topic.partitions === 0) {
-    const message = "the number of partitions is above 0, or -1 for the default";
+    const message = "The number of partitions must be positive, or -1 for the default";
     return { code: ErrorCode.INVALID_PARTITIONS, message };
   }
-  return tooFewNodes(image, replicationFactorOf(image, topic));
+  return validateReplicationFactor(image, replicationFactorOf(image, topic));
 }
 
 function topicRecord(
@@ -205,36 +216,36 @@ function topicRecord(
 ): Extract<MetadataRecord, { kind: "topic" }> {
   const partitions = partitionCountOf(image, topic);
   const sorted = [...topic.assignments].sort((a, b) => a.partition - b.partition);
-  const texts = new Map(topic.configs.map(({ name, value }) => [name, value ?? ""]));
+  const values = new Map(topic.configs.map(({ name, value }) => [name, value ?? ""]));
   const replicationFactor = replicationFactorOf(image, topic);
-  const configs = image.configs.topicConfigs(texts);
+  const configs = image.configs.topicConfigs(values);
   const rules = rulesOf({ configs, internal: isInternalTopic(topic.name), replicationFactor });
   const assignments = sorted.length === 0 ? null : sorted.map(({ nodes }) => nodes);
   return {
     kind: "topic",
-    topicId: freshId(image, random),
+    topicId: newTopicId(image, random),
     name: topic.name,
     partitions,
     replicationFactor,
-    ...homesFor(image, rules, partitions, assignments, random),
-    configs: [...texts].map(([name, value]) => ({ name, value })),
+    ...assignPartitions(image, rules, partitions, assignments, random),
+    configs: [...values].map(([name, value]) => ({ name, value })),
   };
 }
 
-function homesFor(
+function assignPartitions(
   image: ClusterImage,
   rules: PlacementRules,
   count: number,
   assignments: readonly (readonly number[])[] | null,
   random: Random,
-): Homes {
+): Assignments {
   return assignments === null
-    ? spreadHomes(image, rules, count, random)
-    : namedHomes(assignments, rules.writeQuorum);
+    ? assignRoundRobin(image, rules, count, random)
+    : assignManually(assignments, rules.writeQuorum);
 }
 
-/** Random and unused. Ids that Kafka reserves (0 and 1) are as unlikely as any other. */
-function freshId(image: ClusterImage, random: Random): TopicId {
+/** Returns a random, unused ID, avoiding those that Kafka reserves (0 and 1). */
+function newTopicId(image: ClusterImage, random: Random): TopicId {
   let id = topicId(random.id());
   while (image.topicById(id) !== undefined || id.startsWith("AAAAAAAAAAAAAAAAAAAA"))
     id = topicId(random.id());
@@ -246,28 +257,28 @@ export function planDeleteTopics(
   command: CommandOf<"delete-topics">,
 ): Plan<OutcomeOf<CommandOf<"delete-topics">>> {
   const records: MetadataRecord[] = [];
-  const topics: Verdict[] = [];
-  const gone = new Set<TopicId>();
+  const topics: CommandResult[] = [];
+  const deleted = new Set<TopicId>();
   for (const id of command.topics) {
-    const topic = gone.has(id) ? undefined : image.topicById(id);
+    const topic = deleted.has(id) ? undefined : image.topicById(id);
     if (topic === undefined) {
       topics.push({
         code: ErrorCode.UNKNOWN_TOPIC_ID,
-        message: "there is no topic with this id",
+        message: "No topic has this ID",
       });
     } else if (topic.internal) {
-      const message = `topic ${topic.name} is internal and stays`;
+      const message = `Topic ${topic.name} is internal and cannot be deleted`;
       topics.push({ code: ErrorCode.INVALID_TOPIC_EXCEPTION, message });
     } else {
-      gone.add(id);
+      deleted.add(id);
       records.push({ kind: "delete-topic", topicId: id });
-      topics.push(done);
+      topics.push(success);
     }
   }
   return { records, outcome: { kind: "delete-topics", topics } };
 }
 
-type Growth = CommandOf<"create-partitions">["topics"][number];
+type PartitionIncrease = CommandOf<"create-partitions">["topics"][number];
 
 export function planCreatePartitions(
   image: ClusterImage,
@@ -275,54 +286,63 @@ export function planCreatePartitions(
   random: Random,
 ): Plan<OutcomeOf<CommandOf<"create-partitions">>> {
   const records: MetadataRecord[] = [];
-  const topics: Verdict[] = [];
+  const topics: CommandResult[] = [];
   let added = 0;
-  for (const growth of command.topics) {
+  for (const increase of command.topics) {
     added += Math.max(
       0,
-      growth.count - (image.topicByName(growth.name)?.slots.length ?? growth.count),
+      increase.count - (image.topicByName(increase.name)?.slots.length ?? increase.count),
     );
   }
-  const tooMany = tooManyPartitions(image, added);
-  for (const growth of command.topics) {
-    const verdict = tooMany ?? judgeGrowth(image, growth);
-    topics.push(verdict ?? done);
-    const topic = image.topicByName(growth.name);
-    if (verdict !== null || topic === undefined || command.validateOnly) continue;
-    const count = growth.count - topic.slots.length;
-    const homes = homesFor(image, rulesOf(topic), count, growth.assignments, random);
-    records.push({ kind: "partitions", topicId: topic.id, count: growth.count, ...homes });
+  const limitError = validatePartitionLimits(image, added);
+  for (const increase of command.topics) {
+    const result = limitError ?? validateIncrease(image, increase);
+    topics.push(result ?? success);
+    const topic = image.topicByName(increase.name);
+    if (result !== null || topic === undefined || command.validateOnly) continue;
+    const count = increase.count - topic.slots.length;
+    const assignments = assignPartitions(
+      image,
+      rulesOf(topic),
+      count,
+      increase.assignments,
+      random,
+    );
+    records.push({ kind: "partitions", topicId: topic.id, count: increase.count, ...assignments });
   }
   return { records, outcome: { kind: "create-partitions", topics } };
 }
 
-function judgeGrowth(image: ClusterImage, growth: Growth): Verdict | null {
-  const topic = image.topicByName(growth.name);
+function validateIncrease(image: ClusterImage, increase: PartitionIncrease): CommandResult | null {
+  const topic = image.topicByName(increase.name);
   if (topic === undefined) {
-    const message = `there is no topic ${growth.name}`;
+    const message = `Topic ${increase.name} does not exist`;
     return { code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, message };
   }
   if (topic.internal) {
-    const message = `topic ${topic.name} is internal: its partitions are fixed`;
+    const message = `Topic ${topic.name} is internal; its partition count cannot change`;
     return { code: ErrorCode.INVALID_TOPIC_EXCEPTION, message };
   }
   const count = topic.slots.length;
-  if (growth.count === count) {
-    const message = `topic ${topic.name} has ${count} partitions already`;
+  if (increase.count === count) {
+    const message = `Topic ${topic.name} already has ${count} partitions`;
     return { code: ErrorCode.INVALID_PARTITIONS, message };
   }
-  if (growth.count < count) {
-    const message = `topic ${topic.name} has ${count} partitions: ${growth.count} are no more`;
+  if (increase.count < count) {
+    const message = `Topic ${topic.name} has ${count} partitions and cannot shrink to ${increase.count}`;
     return { code: ErrorCode.INVALID_PARTITIONS, message };
   }
-  if (growth.assignments === null) return tooFewNodes(image, topic.replicationFactor);
-  if (growth.assignments.length !== growth.count - count) {
-    const assigned = growth.assignments.length;
-    return bad(`${growth.count - count} partitions are added and ${assigned} assigned`);
+  if (increase.assignments === null)
+    return validateReplicationFactor(image, topic.replicationFactor);
+  if (increase.assignments.length !== increase.count - count) {
+    const assigned = increase.assignments.length;
+    return invalidAssignment(
+      `${increase.count - count} new partitions were requested but ${assigned} assigned`,
+    );
   }
-  for (const nodes of growth.assignments) {
-    const problem = assignmentProblem(image, nodes, topic.replicationFactor);
-    if (problem !== null) return problem;
+  for (const nodes of increase.assignments) {
+    const error = validateReplicaList(image, nodes, topic.replicationFactor);
+    if (error !== null) return error;
   }
   return null;
 }

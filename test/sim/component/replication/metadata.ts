@@ -72,7 +72,7 @@ export class Metadata {
       ...{
         clusterId,
         version: "",
-        life: 1,
+        bootId: 1,
         segmentBytes: 1,
         kafka: new Map(),
         seed: [1, 2, 3, 4],
@@ -200,9 +200,9 @@ export class Metadata {
         isLossy,
         lostCache: false,
         diskId: `disk-${node}`,
-        life: starts,
-        starts,
-        ticket: starts,
+        bootId: starts,
+        bootCount: starts,
+        logPosition: starts,
         clusterId,
       },
     });
@@ -236,10 +236,10 @@ export class Metadata {
         const resign = { ...this.nameOf(proposal.slot), epoch: proposal.epoch };
         return this.run({ kind: "resigns", resigns: [resign] });
       }
-      case "gathered": {
+      case "caught-up": {
         const { node, incarnation, slot, since } = proposal;
         const partitions = [{ ...this.nameOf(slot), since }];
-        return this.run({ kind: "gathered", node, incarnation, partitions });
+        return this.run({ kind: "caught-up", node, incarnation, partitions });
       }
       case "repaired":
         return this.run(proposal);
@@ -252,7 +252,7 @@ export class Metadata {
 
   /** Reassigns the partition to these nodes. */
   place(slot: Slot, nodes: readonly NodeId[]): void {
-    this.run({ kind: "place", partitions: [{ ...this.nameOf(slot), nodes }] });
+    this.run({ kind: "reassign", partitions: [{ ...this.nameOf(slot), nodes }] });
   }
 
   transfer(slot: Slot, leader: NodeId): void {

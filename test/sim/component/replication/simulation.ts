@@ -5,7 +5,7 @@
 // Safety invariants are checked throughout. After the faults stop, every partition must accept
 // writes and become fully replicated again. Each seed draws its own fault rates.
 
-import { isAway } from "../../../../src/base/commands.ts";
+import { isOffline } from "../../../../src/base/commands.ts";
 import { type CopysetStrategy } from "../../../../src/base/copyset.ts";
 import type { Durability } from "../../../../src/base/epochs.ts";
 import { type NodeId, offset, type Slot } from "../../../../src/base/ids.ts";
@@ -392,8 +392,8 @@ export class Simulation implements Environment {
       const isUnreachable = !isUp || isPaused;
       const isGone =
         state === "fenced" && isUnreachable && this.#random.chance(this.#rates.declareLost);
-      const kind = isGone ? "give-up" : isUnreachable ? "fence" : "unfence";
-      if (!isGone && (isAway(state) === isUnreachable || !this.#random.chance(300))) continue;
+      const kind = isGone ? "declare-lost" : isUnreachable ? "fence" : "unfence";
+      if (!isGone && (isOffline(state) === isUnreachable || !this.#random.chance(300))) continue;
       this.#trace?.(`${kind} ${node}`);
       this.#metadata.run({ kind, node, incarnation });
     }
@@ -404,7 +404,7 @@ export class Simulation implements Environment {
   #fence({ node }: Host): void {
     const before = this.#metadata.log.length;
     const { incarnation = 0, state = "fenced" } = this.#metadata.image.nodeOf(node) ?? {};
-    if (!isAway(state)) this.#metadata.run({ kind: "fence", node, incarnation });
+    if (!isOffline(state)) this.#metadata.run({ kind: "fence", node, incarnation });
     this.#broadcast(before);
   }
 
@@ -559,7 +559,7 @@ export class Simulation implements Environment {
     const isLimbo = ({ isLimbo: limbo }: { readonly isLimbo: boolean }): boolean => limbo;
     this.#until("a node stays in limbo", () => !this.#metadata.nodes().some(isLimbo));
     this.#until("a reassignment never finishes", () =>
-      this.#slots.every((slot) => this.#metadata.image.gatheringOf(slot) === null),
+      this.#slots.every((slot) => this.#metadata.image.reassignmentOf(slot) === null),
     );
     const findUnderReplicated = (): string | null =>
       this.#slots.reduce<string | null>(
