@@ -45,7 +45,7 @@ async function writeEach(producer: Producer, partitions: readonly number[]): Pro
     producer.enqueue({ topic, partition, value }, (error) => {
       if (error !== null) errors.push(error);
     });
-    await producer.room();
+    await producer.waitForCapacity();
   }
   await producer.flush();
   if (errors[0] !== undefined) throw errors[0];

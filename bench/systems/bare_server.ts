@@ -4,9 +4,9 @@
 import { Elysia } from "elysia";
 import { noTopicId, offset } from "../../src/base/ids.ts";
 import type { Topic } from "../../src/core/metadata/metadata.ts";
-import type { Session, Produced } from "../../src/server/gateway/session.ts";
-import { Bodies } from "../../src/server/gateway/bodies.ts";
-import { Spread } from "../../src/server/gateway/record_batcher.ts";
+import type { Session, AppendResult } from "../../src/server/gateway/session.ts";
+import { BodyBudget } from "../../src/server/gateway/bodies.ts";
+import { RecordBatcher } from "../../src/server/gateway/record_batcher.ts";
 import { produceNdjson } from "../../src/server/http/ingest/ndjson.ts";
 import { recordSchema } from "../../src/server/http/record_json.ts";
 import { noQuery } from "../../src/server/http/schemas.ts";
@@ -21,7 +21,7 @@ const topic = {
 /** Takes every batch at once. */
 class NoLog implements Partial<Session> {
   readonly gateway = {
-    bodies: new Bodies(() => 0),
+    bodies: new BodyBudget(() => 0),
     streams: new Set(),
     now: () => performance.now(),
     wallMs: () => Date.now(),
@@ -29,11 +29,11 @@ class NoLog implements Partial<Session> {
   } as never; // proof: all that NDJSON ingest uses
   #end = 0;
 
-  produce(_id: unknown, _index: unknown, batch: Uint8Array): Promise<Produced> {
+  produce(_id: unknown, _index: unknown, batch: Uint8Array): Promise<AppendResult> {
     const baseOffset = offset(this.#end);
     this.#end += new DataView(batch.buffer, batch.byteOffset).getInt32(57);
     const produced = { errorCode: 0, baseOffset, logAppendTimeMs: -1 };
-    return Promise.resolve(produced as Partial<Produced> as Produced); // proof: what lines look at
+    return Promise.resolve(produced as Partial<AppendResult> as AppendResult); // proof: what lines look at
   }
 }
 
@@ -51,7 +51,8 @@ const app = new Elysia({ normalize: false, serve: { http2: true } })
   )
   .post(
     "/v1/topics/:topic/lines",
-    ({ request }) => produceNdjson(session.gateway, request, new Spread(session, topic, -1), null),
+    ({ request }) =>
+      produceNdjson(session.gateway, request, new RecordBatcher(session, topic, -1), null),
     { parse: "none" },
   )
   .listen({ hostname: "127.0.0.1", port: Number(process.argv[2] ?? 0), reusePort: false });

@@ -5,10 +5,10 @@ import { join } from "node:path";
 import { ranges } from "../../src/core/broker/apis.ts";
 import { brokerConfigByName, documentationOf } from "../../src/core/metadata/metadata.ts";
 import {
-  defaultWords,
-  doorLimits,
+  describeDefault,
+  listenerLimits,
   kafkaPaths,
-  ownSettings,
+  replacedKafkaConfigs,
 } from "../../src/server/config/config.ts";
 import { keyByPath } from "../../src/server/config/config_keys.ts";
 import { problemTypes } from "../../src/server/gateway/problems.ts";
@@ -55,8 +55,8 @@ function sectionTables(): string {
         const name = path.slice(section.length + 1);
         const unset = key.default === null || JSON.stringify(key.default) === "[]";
         const literal = unset ? "not set" : `\`${JSON.stringify(key.default)}\``;
-        const value = defaultWords(path) ?? literal;
-        const inert = key.inert === null ? "" : ` Has no effect: ${key.inert}.`;
+        const value = describeDefault(path) ?? literal;
+        const inert = key.noEffectReason === null ? "" : ` Has no effect: ${key.noEffectReason}.`;
         const mark = key.reloadable ? " ↻" : "";
         return `| \`${name}\`${mark} | ${value} | ${cell(key.documentation + inert)} |\n`;
       });
@@ -67,12 +67,12 @@ function sectionTables(): string {
 
 function kafkaTable(): string {
   const rows = [...kafkaPaths]
-    .filter(([, name]) => !ownSettings.has(name))
+    .filter(([, name]) => !replacedKafkaConfigs.has(name))
     .map(([path, name]) => {
       const spec = brokerConfigByName.get(name);
       const value = spec?.default ?? null;
-      const defaultText = defaultWords(path) ?? (value === null ? "not set" : `\`${value}\``);
-      const mark = doorLimits.has(name) ? " ↻" : "";
+      const defaultText = describeDefault(path) ?? (value === null ? "not set" : `\`${value}\``);
+      const mark = listenerLimits.has(name) ? " ↻" : "";
       return `| \`${path.slice("kafka.".length)}\`${mark} | ${defaultText} | ${cell(spec === undefined ? "" : documentationOf(spec))} |\n`;
     });
   return `| key | default | meaning |\n|:--|:--|:--|\n${rows.join("")}`;

@@ -108,7 +108,7 @@ async function run(client: Client, load: Load, options: BenchOptions): Promise<B
   while (performance.now() < endMs && failure === null) {
     const allowed = Math.min(1000, load.inFlight - (sent - done), recordsDue(load, startMs, sent));
     const before = sent;
-    while (sent - before < allowed && producer.hasRoom) {
+    while (sent - before < allowed && producer.hasCapacity) {
       const sentMs = performance.now();
       producer.enqueue({ topic: load.topic, value, timestamp: Date.now() }, (error) => {
         done += 1;

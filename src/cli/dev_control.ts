@@ -1,7 +1,7 @@
 // Both ends of subcommands such as `pyralog dev kill 2`, which send requests to the running
 // `pyralog dev` over a Unix socket in the cluster's directory.
 
-import { type Client, KafkaError, Unreachable } from "../client/client.ts";
+import { type Client, KafkaError, UnreachableError } from "../client/client.ts";
 import { withClient } from "./connect.ts";
 import type { DevNodes, NodeView } from "./dev_nodes.ts";
 import { sendControl, socketPath, type ControlResponse } from "./dev_socket.ts";
@@ -176,7 +176,7 @@ async function runAndAwaitFailover(
 
 /** The action goes ahead even if the cluster cannot be queried first. */
 function nullIfUnreachable(error: unknown): null {
-  if (error instanceof Unreachable || error instanceof KafkaError) return null;
+  if (error instanceof UnreachableError || error instanceof KafkaError) return null;
   throw error;
 }
 

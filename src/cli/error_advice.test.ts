@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { KafkaError, Unreachable } from "../client/client.ts";
+import { KafkaError, UnreachableError } from "../client/client.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { toCommandError } from "./error_advice.ts";
 
@@ -13,9 +13,11 @@ test("cli: an internal topic gets different advice than an invalid topic name", 
 });
 
 test("cli: a delivery timeout caused by NOT_ENOUGH_REPLICAS is a rejection, not an unreachable node", () => {
-  const late = new Unreachable("t/0", "not delivered", "NOT_ENOUGH_REPLICAS");
+  const late = new UnreachableError("t/0", "not delivered", "NOT_ENOUGH_REPLICAS");
   const refused = toCommandError(new KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS, "t/0"));
   expect(toCommandError(late)).toMatchObject({ code: 4, next: refused?.next });
   expect(refused?.next).toMatch(/pyralog health .*min\.insync\.replicas/);
-  expect(toCommandError(new Unreachable("h:1", "connection refused"))).toMatchObject({ code: 5 });
+  expect(toCommandError(new UnreachableError("h:1", "connection refused"))).toMatchObject({
+    code: 5,
+  });
 });

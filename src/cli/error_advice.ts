@@ -4,9 +4,9 @@
 import {
   CorruptBatchError,
   KafkaError,
-  TlsMismatch,
-  Unreachable,
-  WrongUse,
+  TlsMismatchError,
+  UnreachableError,
+  UsageError,
 } from "../client/client.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 
@@ -38,7 +38,7 @@ const advice: Readonly<Record<string, string>> = {
   INVALID_RECORD: "records in a compacted topic need a key: -k KEY",
 };
 
-const tlsAdvice: Readonly<Record<TlsMismatch["problem"], string>> = {
+const tlsAdvice: Readonly<Record<TlsMismatchError["problem"], string>> = {
   "only-tls": "add --tls, or --tls-ca FILE if the system does not trust the node's CA",
   "no-tls": "remove --tls and --tls-ca, which a profile may also set: pyralog profile list",
   "not-trusted": "add --tls-ca FILE with the node's certificate or its CA's",
@@ -64,16 +64,16 @@ export function toCommandError(error: unknown): CommandError | null {
     const code = notFound.has(error.codeName) ? CommandExit.notFound : CommandExit.rejected;
     return new CommandError(code, error.message, adviceFor(error));
   }
-  if (error instanceof TlsMismatch)
+  if (error instanceof TlsMismatchError)
     return new CommandError(CommandExit.unreachable, error.message, tlsAdvice[error.problem]);
-  if (error instanceof Unreachable) {
-    const suggestion = advice[error.refusal ?? ""];
+  if (error instanceof UnreachableError) {
+    const suggestion = advice[error.lastError ?? ""];
     if (suggestion !== undefined)
       return new CommandError(CommandExit.rejected, error.message, suggestion);
     const next = "check the connection: pyralog doctor · or use another address: -b HOST:PORT";
     return new CommandError(CommandExit.unreachable, error.message, next);
   }
-  if (error instanceof WrongUse) return new CommandError(CommandExit.usage, error.message);
+  if (error instanceof UsageError) return new CommandError(CommandExit.usage, error.message);
   if (error instanceof CorruptBatchError) {
     const next = "check the node's log; to skip the batch: pyralog consume TOPIC --from OFFSET";
     return new CommandError(CommandExit.failed, error.message, next);

@@ -5,7 +5,7 @@ import {
   type GroupDescription,
   type GroupLag,
   type GroupSummary,
-  IncompleteList,
+  IncompleteListError,
   type Position,
   type StartAt,
   Time,
@@ -37,7 +37,7 @@ export async function list(target: Target, format: Format): Promise<void> {
       await showGroups(format, rows);
     } catch (error) {
       // Skip the lag, which would need the unreachable nodes.
-      if (error instanceof IncompleteList)
+      if (error instanceof IncompleteListError)
         await showGroups(
           format,
           error.found.map((summary) => ({ ...summary, lag: null })),

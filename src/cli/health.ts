@@ -27,7 +27,7 @@ async function checkPartitions(
   client: Client,
   { topics }: ClusterMetadata,
 ): Promise<PartitionHealth> {
-  const belowMinIsr = await client.admin.underMinInSync(topics);
+  const belowMinIsr = await client.admin.underMinIsr(topics);
   const all = topics.flatMap(({ name, partitions }) =>
     partitions.map((each) => ({ ...each, label: `${name}/${each.partition}` })),
   );

@@ -84,8 +84,8 @@ export async function produce(
       removeHandlers();
       source.stop(new CommandError(CommandExit.failed, "interrupted"));
       if (completed === read) return;
-      const { refusal } = producer;
-      const cause = refusal === null ? "" : ` (${refusal.message})`;
+      const { lastError } = producer;
+      const cause = lastError === null ? "" : ` (${lastError.message})`;
       const waiting = `${count(read - completed)} of ${count(read)} records`;
       printMessage(`${waiting} are still in flight${cause}; press Ctrl-C to exit now`);
     };
@@ -116,7 +116,7 @@ export async function produce(
             if (delivered !== null) report.add(delivered, value, performance.now() - sentMs);
           },
         );
-        await producer.room();
+        await producer.waitForCapacity();
         await report.flush();
       }
     } catch (error) {

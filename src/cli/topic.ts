@@ -4,7 +4,7 @@ import {
   type Client,
   KafkaError,
   type PartitionId,
-  type PartitionMove,
+  type Reassignment,
   type PartitionSize,
   Time,
   type TopicMetadata,
@@ -64,7 +64,7 @@ export async function list(
     const [offsets, sizes, factors] = await Promise.all([
       fetchOffsetRanges(client, chosen),
       client.admin.sizes(),
-      client.admin.copies(chosen),
+      client.admin.replicationFactors(chosen),
     ]);
     const sizeOf = Map.groupBy(sizes, key);
     const rows = chosen.map(({ name, partitions, topicId, internal: isInternal }, i): Summary => {
@@ -181,14 +181,14 @@ export async function create(
  */
 async function describeExisting(client: Client, name: string, requested?: number) {
   // It may have just been created through another node.
-  await client.admin.seen(name);
+  await client.admin.waitForTopic(name);
   const topic = await client.admin.topic(name);
   const { topicId, partitions } = topic;
   const { length: count } = partitions;
   const isDifferent = requested !== undefined && requested !== count;
   const message = isDifferent ? ` with ${count} partitions, not ${requested}` : "";
   printMessage(`topic ${name} already exists${message}; left unchanged`);
-  const [replicas = 0] = await client.admin.copies([topic]);
+  const [replicas = 0] = await client.admin.replicationFactors([topic]);
   return { name, topicId, partitions: count, replicas, status: "exists" };
 }
 
@@ -199,7 +199,7 @@ export async function describe(target: Target, format: Format, name: string): Pr
       fetchOffsetRanges(client, [topic]),
       client.admin.sizes(name),
       client.admin.topicConfigs(name),
-      client.admin.moves(topic),
+      client.admin.reassignments(topic),
     ]);
     const sizeOf = Map.groupBy(sizes, key);
     const unknown = { start: null, end: null };
@@ -237,7 +237,7 @@ export async function describe(target: Target, format: Format, name: string): Pr
   });
 }
 
-function formatMove({ from, to }: PartitionMove): string {
+function formatMove({ from, to }: Reassignment): string {
   const left = from.length === 0 ? "" : ` from ${from.join(",")}`;
   return to.length === 0 ? left : `${left} to ${to.join(",")}`;
 }
@@ -264,7 +264,7 @@ export async function config(
     for (const each of options.unset) requireConfig(each, known);
     if (Object.keys(changes).length > 0) {
       await client.admin.configureTopic(name, changes);
-      const [factor = 0] = await client.admin.copies([await client.admin.topic(name)]);
+      const [factor = 0] = await client.admin.replicationFactors([await client.admin.topic(name)]);
       for (const [setting, value] of Object.entries(changes)) {
         printMessage(
           `${name}: ${setting} ${value === null ? "reset to its default" : `= ${value}`}`,
@@ -394,14 +394,14 @@ export async function move(
     requirePartition(topic, partitions.length, partition);
     const before = partitions[partition]?.replicas ?? [];
     // The partition's nodeset may be larger than its replication factor.
-    const [factor = before.length] = await client.admin.copies([known]);
+    const [factor = before.length] = await client.admin.replicationFactors([known]);
     if (nodes.length < factor) {
       const question = `Reduce the replication factor of ${spec} from ${factor} to ${nodes.length}?`;
       await confirm(question, yes ?? false);
     }
     // Reassign even if the nodes are unchanged, because older records may still be stored
     // elsewhere.
-    await client.admin.movePartition(topic, partition, nodes);
+    await client.admin.reassignPartition(topic, partition, nodes);
     const isUnchanged =
       nodes.length === factor && nodes.toSorted().join() === before.toSorted().join();
     printMessage(

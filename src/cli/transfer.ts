@@ -156,7 +156,7 @@ export async function importTopic(
               else failure ??= error;
             },
           );
-          await producer.room();
+          await producer.waitForCapacity();
           if (failure !== null) break;
           if (number % 1000 === 0) {
             bar.update(

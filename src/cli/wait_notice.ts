@@ -56,17 +56,17 @@ export class WaitNotice {
     if (this.#since === null || performance.now() - this.#since < noticeDelayMs) return;
     if (!this.#hasProbed) void this.#printNotice();
     this.#hasProbed = true;
-    const { refusal } = this.#client;
-    if (refusal === null) return;
+    const { lastError } = this.#client;
+    if (lastError === null) return;
     clearInterval(this.#timer);
-    printMessage(`waiting: ${refusal.message}`);
-    const next = toCommandError(refusal)?.next ?? null;
+    printMessage(`waiting: ${lastError.message}`);
+    const next = toCommandError(lastError)?.next ?? null;
     if (next !== null) printMessage(`  next: ${next}`);
   }
 
   async #printNotice(): Promise<void> {
     const { unreachable, nodes } = await this.#probeNodes();
-    const isExplained = unreachable.length === 0 && this.#client.refusal !== null;
+    const isExplained = unreachable.length === 0 && this.#client.lastError !== null;
     if (!this.#isStopped && !isExplained) printMessage(formatWaitNotice(unreachable, nodes));
   }
 

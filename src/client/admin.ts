@@ -4,11 +4,11 @@
 import { ErrorCode } from "../base/error_code.ts";
 import { none, offset as offsetId, partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
-import { check, lasting, only } from "./responses.ts";
+import { check, checkTopic, only } from "./responses.ts";
 import { tablesOf } from "./copysets.ts";
 import { KafkaError } from "./errors.ts";
 import { Groups } from "./groups.ts";
-import { underMinInSync } from "./min_isr.ts";
+import { underMinIsr } from "./min_isr.ts";
 import { backoffMs, type ClusterMetadata, type Network, type TopicMetadata } from "./network.ts";
 import {
   type FoundOffset,
@@ -38,7 +38,7 @@ export interface CreatedTopic {
   readonly replicas: number;
 }
 
-export interface Setting {
+export interface ConfigEntry {
   readonly name: string;
   /** Null if the config is sensitive or unset. */
   readonly value: string | null;
@@ -55,13 +55,13 @@ export interface PartitionSize extends PartitionId {
 }
 
 /** A reassignment in progress: older records are still being copied to the new replicas. */
-export interface PartitionMove extends PartitionId {
+export interface Reassignment extends PartitionId {
   /** Node IDs of the replicas being added (`to`) and removed (`from`). */
   readonly to: readonly number[];
   readonly from: readonly number[];
 }
 
-const sources: Readonly<Record<number, Setting["source"]>> = {
+const sources: Readonly<Record<number, ConfigEntry["source"]>> = {
   1: "topic",
   2: "node",
   3: "cluster",
@@ -90,12 +90,12 @@ export class Admin {
 
   /** @throws KafkaError UNKNOWN_TOPIC_OR_PARTITION */
   topic(name: string): Promise<TopicMetadata> {
-    this.#network.forget(name);
+    this.#network.invalidate(name);
     return this.#network.topic(name);
   }
 
   /** Returns each topic's replication factor, which can be smaller than a partition's nodeset. */
-  async copies(topics: readonly TopicMetadata[]): Promise<readonly number[]> {
+  async replicationFactors(topics: readonly TopicMetadata[]): Promise<readonly number[]> {
     const tables = await tablesOf(this.#network, topics);
     return topics.map(
       ({ name, partitions }) => tables.get(name)?.[0]?.width ?? partitions[0]?.replicas.length ?? 0,
@@ -103,14 +103,14 @@ export class Admin {
   }
 
   /** Returns the partitions whose ISR is below min.insync.replicas. They reject acks=all. */
-  underMinInSync(topics: readonly TopicMetadata[]): Promise<readonly PartitionId[]> {
-    return underMinInSync(this.#network, topics);
+  underMinIsr(topics: readonly TopicMetadata[]): Promise<readonly PartitionId[]> {
+    return underMinIsr(this.#network, topics);
   }
 
   /** @throws KafkaError TOPIC_ALREADY_EXISTS and others. */
   async createTopic(topic: NewTopic): Promise<CreatedTopic> {
     const result = await this.#create(topic);
-    if (topic.dryRun !== true) await this.seen(topic.name);
+    if (topic.dryRun !== true) await this.waitForTopic(topic.name);
     return result;
   }
 
@@ -132,7 +132,7 @@ export class Admin {
       });
       const result = only(response.topics, `topic ${topic.name}`);
       check(result.errorCode, `topic ${topic.name}`, result.errorMessage);
-      this.#network.forget(topic.name);
+      this.#network.invalidate(topic.name);
       return {
         name: result.name,
         topicId: result.topicId,
@@ -151,9 +151,9 @@ export class Admin {
         topicNames: [name],
         timeoutMs: this.#timeoutMs,
       });
-      this.#network.forget(name);
+      this.#network.invalidate(name);
       const result = only(response.responses, `topic ${name}`);
-      lasting(result.errorCode, `topic ${name}`, result.errorMessage);
+      checkTopic(result.errorCode, `topic ${name}`, result.errorMessage);
     });
   }
 
@@ -166,18 +166,18 @@ export class Admin {
         timeoutMs: this.#timeoutMs,
         validateOnly: false,
       });
-      this.#network.forget(name);
+      this.#network.invalidate(name);
       const result = only(response.results, `topic ${name}`);
-      lasting(result.errorCode, `topic ${name}`, result.errorMessage);
+      checkTopic(result.errorCode, `topic ${name}`, result.errorMessage);
     });
-    await this.seen(name, count);
+    await this.waitForTopic(name, count);
   }
 
   /**
    * Waits until the node that this client uses has the topic in its metadata, so that the next call
    * finds it. Returns after 10 s at most, because the controller has already committed the change.
    */
-  async seen(name: string, partitions = 1): Promise<void> {
+  async waitForTopic(name: string, partitions = 1): Promise<void> {
     const deadline = performance.now() + propagationMsMax;
     for (let attempts = 0; performance.now() < deadline; attempts += 1) {
       try {
@@ -191,8 +191,8 @@ export class Admin {
   }
 
   /** Returns all configs of a topic and their sources. */
-  async topicConfigs(name: string): Promise<readonly Setting[]> {
-    return this.#network.patiently(async () => {
+  async topicConfigs(name: string): Promise<readonly ConfigEntry[]> {
+    return this.#network.withRetries(async () => {
       const connection = await this.#network.any();
       const version = connection.versionOf(apis.DescribeConfigs);
       const response = await connection.request(apis.DescribeConfigs, version, {
@@ -201,7 +201,7 @@ export class Admin {
         includeDocumentation: true,
       });
       const result = only(response.results, `topic ${name}`);
-      lasting(result.errorCode, `topic ${name}`, result.errorMessage);
+      checkTopic(result.errorCode, `topic ${name}`, result.errorMessage);
       return result.configs.map(({ name: key, value, configSource, readOnly, documentation }) => ({
         name: key,
         value,
@@ -234,12 +234,16 @@ export class Admin {
         validateOnly: false,
       });
       const result = only(response.responses, `topic ${name}`);
-      lasting(result.errorCode, `topic ${name}`, result.errorMessage);
+      checkTopic(result.errorCode, `topic ${name}`, result.errorMessage);
     });
   }
 
   /** Starts a reassignment to these nodes, preferred leader first. Does not wait for completion. */
-  async movePartition(topic: string, partition: number, nodes: readonly number[]): Promise<void> {
+  async reassignPartition(
+    topic: string,
+    partition: number,
+    nodes: readonly number[],
+  ): Promise<void> {
     const id = { topic, partition };
     await this.#network.atController(async (connection) => {
       const version = connection.versionOf(apis.AlterPartitionReassignments);
@@ -254,15 +258,15 @@ export class Admin {
         ],
       });
       check(response.errorCode, keyOf(id), response.errorMessage);
-      this.#network.forget(topic);
+      this.#network.invalidate(topic);
       const result = only(only(response.responses, keyOf(id)).partitions, keyOf(id));
-      lasting(result.errorCode, keyOf(id), result.errorMessage);
+      checkTopic(result.errorCode, keyOf(id), result.errorMessage);
     });
   }
 
   /** Returns the topic's reassignments in progress. */
-  async moves({ name, partitions }: TopicMetadata): Promise<readonly PartitionMove[]> {
-    return this.#network.patiently(async () => {
+  async reassignments({ name, partitions }: TopicMetadata): Promise<readonly Reassignment[]> {
+    return this.#network.withRetries(async () => {
       const connection = await this.#network.any();
       const version = connection.versionOf(apis.ListPartitionReassignments);
       const partitionIndexes = partitions.map(({ partition }) => partitionIndex(partition));
@@ -295,7 +299,7 @@ export class Admin {
    */
   async deleteRecords(topic: string, partition: number, before: number): Promise<number> {
     const id = { topic, partition };
-    return this.#network.patiently(async () => {
+    return this.#network.withRetries(async () => {
       const connection = await this.#network.node(await leaderOf(this.#network, id));
       const version = connection.versionOf(apis.DeleteRecords);
       const offset = before < 0 ? none : offsetId(before);
@@ -306,7 +310,7 @@ export class Admin {
         timeoutMs: this.#timeoutMs,
       });
       const result = only(only(response.topics, keyOf(id)).partitions, keyOf(id));
-      if (result.errorCode === ErrorCode.NOT_LEADER_OR_FOLLOWER) this.#network.forget(topic);
+      if (result.errorCode === ErrorCode.NOT_LEADER_OR_FOLLOWER) this.#network.invalidate(topic);
       check(result.errorCode, keyOf(id));
       return result.lowWatermark;
     });

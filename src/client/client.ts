@@ -17,9 +17,9 @@ export type {
   Admin,
   CreatedTopic,
   NewTopic,
-  PartitionMove,
+  Reassignment,
   PartitionSize,
-  Setting,
+  ConfigEntry,
 } from "./admin.ts";
 export { type Compression, compressions, CorruptBatchError } from "./compression.ts";
 export type {
@@ -30,7 +30,7 @@ export type {
   Position,
   StartAt,
 } from "./consumer.ts";
-export { codeName, KafkaError, TlsMismatch, Unreachable, WrongUse } from "./errors.ts";
+export { codeName, KafkaError, TlsMismatchError, UnreachableError, UsageError } from "./errors.ts";
 export {
   type CommittedOffset,
   type GroupDescription,
@@ -38,7 +38,7 @@ export {
   type GroupMember,
   type Groups,
   type GroupSummary,
-  IncompleteList,
+  IncompleteListError,
 } from "./groups.ts";
 export type {
   ClusterMetadata,
@@ -94,8 +94,8 @@ export class Client implements AsyncDisposable {
   }
 
   /** The last broker error for a batch that is waiting for a retry, in any producer; or null. */
-  get refusal(): KafkaError | null {
-    for (const { refusal } of this.#producers) if (refusal !== null) return refusal;
+  get lastError(): KafkaError | null {
+    for (const { lastError } of this.#producers) if (lastError !== null) return lastError;
     return null;
   }
 

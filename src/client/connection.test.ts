@@ -8,7 +8,7 @@ import { apis } from "../wire/apis.ts";
 import { encodeResponseFrame } from "../wire/frame.ts";
 import { Writer } from "../wire/writer.ts";
 import { Connection, parseAddress } from "./connection.ts";
-import { TlsMismatch, Unreachable } from "./errors.ts";
+import { TlsMismatchError, UnreachableError } from "./errors.ts";
 
 const options = {
   clientId: "t",
@@ -148,10 +148,10 @@ describe("client: a connection", () => {
     const second = connection.request(apis.ListGroups, 5, listRequest);
     const errors = await Promise.all([rejectionOf(first), rejectionOf(second)]);
     for (const error of errors) {
-      expect(error).toBeInstanceOf(Unreachable);
+      expect(error).toBeInstanceOf(UnreachableError);
       expect(error.message).toContain("ListGroups request timed out");
     }
-    expect(connection.lost).toBe(true);
+    expect(connection.isClosed).toBe(true);
   });
 
   test("client: an out-of-order or malformed response closes the connection", async () => {
@@ -200,7 +200,7 @@ describe("client: a connection", () => {
     connection.close();
     for (const tls of [true, { ca: certificate().cert }]) {
       const error = await rejectionOf(Connection.open(address, { ...longTimeout, tls }));
-      expect(error).toBeInstanceOf(TlsMismatch);
+      expect(error).toBeInstanceOf(TlsMismatchError);
       expect(error).toMatchObject({ problem: "not-trusted" });
     }
     const plaintext = startServer(respond);

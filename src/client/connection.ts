@@ -15,7 +15,7 @@ import {
 } from "../wire/frame.ts";
 import { DecodeRejection } from "../wire/rejection.ts";
 import { Writer } from "../wire/writer.ts";
-import { KafkaError, TlsMismatch, Unreachable } from "./errors.ts";
+import { KafkaError, TlsMismatchError, UnreachableError } from "./errors.ts";
 
 export interface ConnectionOptions {
   /** Sent in every request header. */
@@ -76,7 +76,7 @@ export class Connection {
     return connection;
   }
 
-  get lost(): boolean {
+  get isClosed(): boolean {
     return this.#closeReason !== null;
   }
 
@@ -86,10 +86,10 @@ export class Connection {
   }
 
   close(): void {
-    this.#fail(new Unreachable(this.address, "the client closed the connection"));
+    this.#fail(new UnreachableError(this.address, "the client closed the connection"));
   }
 
-  speaks(api: AnyApi): boolean {
+  supports(api: AnyApi): boolean {
     return this.#versions.has(api.key);
   }
 
@@ -125,7 +125,7 @@ export class Connection {
   }
 
   /** For Produce with acks=0. Resolves once the socket has accepted the bytes. */
-  async tell<Q extends Fields, R extends Fields>(
+  async sendWithoutResponse<Q extends Fields, R extends Fields>(
     api: Api<Q, R>,
     version: number,
     value: Struct<Q>,
@@ -164,7 +164,7 @@ export class Connection {
       complete: (bytes, supported, bodyStart) => {
         const response = decodeResponse(api, supported, bytes, bodyStart, bytes.length);
         if (response instanceof DecodeRejection) {
-          const error = new Unreachable(this.address, `sent a malformed ${api.name} response`);
+          const error = new UnreachableError(this.address, `sent a malformed ${api.name} response`);
           reject(error);
           this.#fail(error);
         } else {
@@ -213,11 +213,12 @@ export class Connection {
     const { address } = this;
     const { connectTimeoutMs, tls } = this.#options;
     const parsed = parseAddress(address);
-    if (parsed === null) throw new Unreachable(address, "invalid address");
+    if (parsed === null) throw new UnreachableError(address, "invalid address");
     const { host, port } = parsed;
     const { promise: timeout, reject } = Promise.withResolvers<never>();
     const timer = setTimeout(
-      () => reject(new Unreachable(address, `connection timed out after ${connectTimeoutMs} ms`)),
+      () =>
+        reject(new UnreachableError(address, `connection timed out after ${connectTimeoutMs} ms`)),
       connectTimeoutMs,
     );
     const { promise: secured, resolve: secure, reject: insecure } = Promise.withResolvers<void>();
@@ -230,8 +231,8 @@ export class Connection {
         binaryType: "uint8array",
         data: (_, chunk) => this.#receive(chunk),
         drain: () => this.#flush(),
-        close: () => this.#fail(new Unreachable(address, "the node closed the connection")),
-        error: (_, error) => this.#fail(new Unreachable(address, error.message)),
+        close: () => this.#fail(new UnreachableError(address, "the node closed the connection")),
+        error: (_, error) => this.#fail(new UnreachableError(address, error.message)),
         connectError: () => {},
         handshake: (_, success, error) => {
           if (success && error === null) secure();
@@ -246,8 +247,8 @@ export class Connection {
       socket.setNoDelay(true);
     } catch (error) {
       opening.then((socket) => socket.terminate()).catch(() => {});
-      if (error instanceof Unreachable) throw error;
-      throw new Unreachable(address, reasonOf(error));
+      if (error instanceof UnreachableError) throw error;
+      throw new UnreachableError(address, reasonOf(error));
     } finally {
       clearTimeout(timer);
       timeout.catch(() => {});
@@ -285,11 +286,11 @@ export class Connection {
       const frame = this.#input.next();
       if (frame === null) return;
       if (frame === "invalid") {
-        this.#fail(new Unreachable(this.address, "does not speak the Kafka protocol"));
+        this.#fail(new UnreachableError(this.address, "does not speak the Kafka protocol"));
         return;
       }
       if (frame === "tls") {
-        this.#fail(new TlsMismatch(this.address, "only-tls"));
+        this.#fail(new TlsMismatchError(this.address, "only-tls"));
         return;
       }
       this.#handleResponse(frame);
@@ -299,7 +300,7 @@ export class Connection {
   #handleResponse(frame: Uint8Array): void {
     const pending = this.#pending.shift();
     if (pending === undefined) {
-      this.#fail(new Unreachable(this.address, "sent an unexpected response"));
+      this.#fail(new UnreachableError(this.address, "sent an unexpected response"));
       return;
     }
     this.#slotWaiters.shift()?.();
@@ -308,7 +309,7 @@ export class Connection {
     if (pending.api === apis.ApiVersions && frame[5] === ErrorCode.UNSUPPORTED_VERSION) version = 0;
     const header = decodeResponseHeader(pending.api, version, frame, 0, frame.length);
     if (header instanceof DecodeRejection || header.correlationId !== pending.correlationId) {
-      const error = new Unreachable(this.address, "sent a response out of order");
+      const error = new UnreachableError(this.address, "sent a response out of order");
       pending.fail(error);
       this.#fail(error);
       return;
@@ -319,7 +320,7 @@ export class Connection {
   #expire(): void {
     const first = this.#pending[0];
     if (first === undefined || performance.now() < first.deadline) return;
-    this.#fail(new Unreachable(this.address, `${first.api.name} request timed out`));
+    this.#fail(new UnreachableError(this.address, `${first.api.name} request timed out`));
   }
 
   #fail(error: Error): void {
@@ -394,12 +395,12 @@ const noTls = /^ECONNRESET$|WRONG_VERSION_NUMBER/;
 /** The certificate does not chain to a trusted CA. */
 const notTrusted = /SELF_SIGNED|ISSUER|VERIFY_LEAF|UNTRUSTED/;
 
-function handshakeFailure(address: string, error: Error | null): Unreachable {
+function handshakeFailure(address: string, error: Error | null): UnreachableError {
   const message = error?.message ?? "the TLS handshake failed";
   const code = error !== null && "code" in error ? String(error.code) : "";
-  if (noTls.test(code) || noTls.test(message)) return new TlsMismatch(address, "no-tls");
-  if (notTrusted.test(code)) return new TlsMismatch(address, "not-trusted", message);
-  return new Unreachable(address, message);
+  if (noTls.test(code) || noTls.test(message)) return new TlsMismatchError(address, "no-tls");
+  if (notTrusted.test(code)) return new TlsMismatchError(address, "not-trusted", message);
+  return new UnreachableError(address, message);
 }
 
 function reasonOf(error: unknown): string {

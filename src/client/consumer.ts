@@ -26,7 +26,7 @@ import { crc32c } from "../wire/crc32c.ts";
 import { readRecords } from "../wire/records.ts";
 import { DecodeRejection } from "../wire/rejection.ts";
 import { CorruptBatchError, decompressSection } from "./compression.ts";
-import { isRetriable, isStale, KafkaError, Unreachable, WrongUse } from "./errors.ts";
+import { isRetriable, isStale, KafkaError, UnreachableError, UsageError } from "./errors.ts";
 import { Copysets, type Source } from "./copysets.ts";
 import { backoffMs, type Network, type Purpose } from "./network.ts";
 import { type FoundOffset, keyOf, leaderOf, listOffsets, Time } from "./offsets.ts";
@@ -137,7 +137,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   #closed = false;
 
   constructor(network: Network, assignments: readonly Assignment[], options: ConsumerOptions) {
-    if (assignments.length === 0) throw new WrongUse("assign at least one topic or partition");
+    if (assignments.length === 0) throw new UsageError("assign at least one topic or partition");
     this.#network = network;
     this.#assignments = assignments;
     this.#options = {
@@ -334,7 +334,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
 
   /** True if the error is retriable and `retryMs` has not expired. */
   #canRetry(error: unknown, state: PartitionState): boolean {
-    if (!(error instanceof Unreachable) && !(error instanceof KafkaError && error.retriable)) {
+    if (!(error instanceof UnreachableError) && !(error instanceof KafkaError && error.retriable)) {
       return false;
     }
     const now = performance.now();
@@ -400,7 +400,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       state.highWatermark = response.highWatermark;
       if (response.records === null) return;
       const epoch = this.#read(state, response.records);
-      if (await this.#copysets.isOld(state, epoch)) this.#copysets.forget(state.topic);
+      if (await this.#copysets.isStale(state, epoch)) this.#copysets.invalidate(state.topic);
       return;
     }
     const key = keyOf(state);
@@ -492,8 +492,8 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
 
   /** Discards the topic's cached leaders and copysets. */
   #invalidate({ topic }: PartitionState): void {
-    this.#network.forget(topic);
-    this.#copysets.forget(topic);
+    this.#network.invalidate(topic);
+    this.#copysets.invalidate(topic);
   }
 
   /** Handles the failure of a whole fetch request. */

@@ -61,9 +61,9 @@ function requestTables(
   network: Network,
   topics: readonly string[],
 ): Promise<ReadonlyMap<string, readonly (Rows | undefined)[]>> {
-  return network.patiently(async () => {
+  return network.withRetries(async () => {
     const connection = await network.any();
-    if (!connection.speaks(apis.DescribeCopysets)) return new Map();
+    if (!connection.supports(apis.DescribeCopysets)) return new Map();
     const version = connection.versionOf(apis.DescribeCopysets);
     const response = await connection.request(apis.DescribeCopysets, version, { topics });
     const tables = response.tables.map(tableOf);
@@ -95,7 +95,7 @@ export class Copysets {
     this.#rack = rack;
   }
 
-  forget(topic: string): void {
+  invalidate(topic: string): void {
     this.#topics.delete(topic);
   }
 
@@ -105,7 +105,7 @@ export class Copysets {
   }
 
   /** True if the partition has reached a newer epoch than the cached one. */
-  async isOld({ topic, partition }: PartitionId, epoch: number): Promise<boolean> {
+  async isStale({ topic, partition }: PartitionId, epoch: number): Promise<boolean> {
     const cached = (await this.#load(topic))[partition];
     return cached !== undefined && cached.epoch < epoch;
   }
@@ -148,7 +148,7 @@ export class Copysets {
 
   async #describe(topic: string): Promise<readonly PartitionCopysets[]> {
     const connection = await this.#network.any();
-    if (!connection.speaks(apis.DescribeCopysets)) return [];
+    if (!connection.supports(apis.DescribeCopysets)) return [];
     const version = connection.versionOf(apis.DescribeCopysets);
     const response = await connection.request(apis.DescribeCopysets, version, { topics: [topic] });
     const [found] = response.topics;

@@ -105,17 +105,17 @@ export class KafkaError extends Error {
 }
 
 /** A connection failed or timed out. A request that was in flight may have been executed. */
-export class Unreachable extends Error {
-  override readonly name = "Unreachable";
+export class UnreachableError extends Error {
+  override readonly name = "UnreachableError";
   /** `host:port`, or the partition for a delivery timeout. */
   readonly address: string;
   /** For a delivery timeout, the last broker error, such as "NOT_ENOUGH_REPLICAS"; or null. */
-  readonly refusal: string | null;
+  readonly lastError: string | null;
 
-  constructor(address: string, message: string, refusal: string | null = null) {
+  constructor(address: string, message: string, lastError: string | null = null) {
     super(`${address}: ${message}`);
     this.address = address;
-    this.refusal = refusal;
+    this.lastError = lastError;
   }
 }
 
@@ -126,7 +126,7 @@ const tlsProblems = {
 } as const;
 
 /** The node is listening, but its TLS settings do not match the client's. */
-export class TlsMismatch extends Unreachable {
+export class TlsMismatchError extends UnreachableError {
   readonly problem: keyof typeof tlsProblems;
 
   constructor(address: string, problem: keyof typeof tlsProblems, detail: string | null = null) {
@@ -136,6 +136,6 @@ export class TlsMismatch extends Unreachable {
 }
 
 /** An invalid call, such as naming a nonexistent partition or using a closed client. */
-export class WrongUse extends Error {
-  override readonly name = "WrongUse";
+export class UsageError extends Error {
+  override readonly name = "UsageError";
 }

@@ -50,7 +50,7 @@ export interface GroupLag extends PartitionId {
 }
 
 /** Some coordinators are unavailable, so the list of groups is incomplete. */
-export class IncompleteList extends KafkaError {
+export class IncompleteListError extends KafkaError {
   /** The groups that the available coordinators returned. */
   readonly found: readonly GroupSummary[];
 
@@ -76,7 +76,7 @@ export class Groups {
    * @throws IncompleteListError if a coordinator is unavailable.
    */
   async list(): Promise<readonly GroupSummary[]> {
-    return this.#network.patiently(async () => {
+    return this.#network.withRetries(async () => {
       const responses = await this.#network.eachNode(async (connection, id) => {
         const version = connection.versionOf(apis.ListGroups);
         const request = { statesFilter: [], typesFilter: [] };
@@ -97,7 +97,8 @@ export class Groups {
       const missing = partitions.filter(
         ({ leader }) => !successful.some(({ id }) => id === leader),
       );
-      if (missing.length > 0) throw new IncompleteList(found, missing.length, partitions.length);
+      if (missing.length > 0)
+        throw new IncompleteListError(found, missing.length, partitions.length);
       return found;
     });
   }

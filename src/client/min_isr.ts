@@ -17,7 +17,7 @@ interface MinIsr {
   readonly isOverride: boolean;
 }
 
-export async function underMinInSync(
+export async function underMinIsr(
   network: Network,
   topics: readonly TopicMetadata[],
 ): Promise<readonly PartitionId[]> {
@@ -25,7 +25,7 @@ export async function underMinInSync(
   const found: PartitionId[] = [];
   for (let from = 0; from < topics.length; from += topicsPerRequest) {
     const page = topics.slice(from, from + topicsPerRequest);
-    const minIsr = await minInSyncOf(
+    const minIsr = await minIsrOf(
       network,
       page.map(({ name }) => name),
     );
@@ -44,11 +44,11 @@ export async function underMinInSync(
 }
 
 /** Deleted topics are omitted. */
-function minInSyncOf(
+function minIsrOf(
   network: Network,
   names: readonly string[],
 ): Promise<ReadonlyMap<string, MinIsr>> {
-  return network.patiently(async () => {
+  return network.withRetries(async () => {
     const connection = await network.any();
     const version = connection.versionOf(apis.DescribeConfigs);
     const response = await connection.request(apis.DescribeConfigs, version, {

@@ -7,7 +7,7 @@ import { noTopicId } from "../base/ids.ts";
 import type { RequestOf, ResponseOf } from "../../proto/schema.ts";
 import { apis } from "../wire/apis.ts";
 import { Connection, type ConnectionOptions, parseAddress } from "./connection.ts";
-import { isStale, KafkaError, Unreachable, WrongUse } from "./errors.ts";
+import { isStale, KafkaError, UnreachableError, UsageError } from "./errors.ts";
 
 export interface NetworkOptions extends ConnectionOptions {
   /** Bootstrap servers as `host:port`. */
@@ -87,10 +87,10 @@ export class Network {
 
   constructor(options: NetworkOptions) {
     if (options.bootstrap.length === 0)
-      throw new WrongUse("specify at least one bootstrap address");
+      throw new UsageError("specify at least one bootstrap address");
     for (const address of options.bootstrap) {
       if (parseAddress(address) === null) {
-        throw new WrongUse(
+        throw new UsageError(
           `"${address}" is not a valid address; use host:port, or [host]:port for IPv6`,
         );
       }
@@ -113,7 +113,7 @@ export class Network {
     }
     let lookup = this.#lookups.get(name);
     if (lookup === undefined) {
-      lookup = this.patiently(() => this.#lookUp(name)).finally(() => this.#lookups.delete(name));
+      lookup = this.withRetries(() => this.#lookUp(name)).finally(() => this.#lookups.delete(name));
       this.#lookups.set(name, lookup);
     }
     return lookup;
@@ -121,7 +121,7 @@ export class Network {
 
   /** Fetches the nodes and the named topics (null: all). */
   async cluster(names: readonly string[] | null = null): Promise<ClusterMetadata> {
-    return this.patiently(async () => {
+    return this.withRetries(async () => {
       const response = await this.#freshMetadata(names);
       return {
         clusterId: response.clusterId,
@@ -135,7 +135,7 @@ export class Network {
   }
 
   /** Marks a topic's cached metadata as stale. */
-  forget(name: string): void {
+  invalidate(name: string): void {
     const cached = this.#topics.get(name);
     if (cached !== undefined) this.#topics.set(name, { ...cached, since: -Infinity });
   }
@@ -144,14 +144,14 @@ export class Network {
    * Retries `attempt` with exponential backoff until it succeeds, throws a non-retriable error, or
    * `retryMs` expires.
    */
-  async patiently<T>(attempt: () => Promise<T>, retryMs = this.options.retryMs): Promise<T> {
+  async withRetries<T>(attempt: () => Promise<T>, retryMs = this.options.retryMs): Promise<T> {
     const deadline = performance.now() + retryMs;
     for (let attempts = 0; ; attempts += 1) {
       try {
         return await attempt();
       } catch (error) {
         const canRetry =
-          error instanceof Unreachable || (error instanceof KafkaError && error.retriable);
+          error instanceof UnreachableError || (error instanceof KafkaError && error.retriable);
         const pauseMs = backoffMs(attempts);
         if (!canRetry || this.#closed || performance.now() + pauseMs > deadline) throw error;
         await Bun.sleep(pauseMs);
@@ -172,7 +172,7 @@ export class Network {
         this.#preferredAddress = address;
         return connection;
       } catch (error) {
-        if (!(error instanceof Unreachable)) throw error;
+        if (!(error instanceof UnreachableError)) throw error;
         last = error;
       }
     }
@@ -203,13 +203,13 @@ export class Network {
     send: (connection: Connection, id: number) => Promise<T>,
   ): Promise<readonly T[]> {
     await this.cluster([]);
-    const errors: Unreachable[] = [];
+    const errors: UnreachableError[] = [];
     const requests = this.nodes.map(({ id }) =>
-      this.patiently(async () => {
+      this.withRetries(async () => {
         try {
           return [await send(await this.node(id), id)];
         } catch (error) {
-          if (!(error instanceof Unreachable)) throw error;
+          if (!(error instanceof UnreachableError)) throw error;
           errors.push(error);
           return [];
         }
@@ -232,7 +232,7 @@ export class Network {
 
   /** Runs `use` against the group's coordinator, and retries if the coordinator moves. */
   async atCoordinator<T>(group: string, use: (connection: Connection) => Promise<T>): Promise<T> {
-    return this.patiently(async () => {
+    return this.withRetries(async () => {
       try {
         return await use(await this.#coordinator(group));
       } catch (error) {
@@ -244,7 +244,7 @@ export class Network {
 
   /** Runs `use` against the controller, and retries if the controller moves. */
   async atController<T>(use: (connection: Connection) => Promise<T>): Promise<T> {
-    return this.patiently(async () => {
+    return this.withRetries(async () => {
       try {
         return await use(await this.controller());
       } catch (error) {
@@ -304,7 +304,7 @@ export class Network {
       try {
         response = await this.#metadata(names, fallbackMetadataMs);
       } catch (error) {
-        if (!(error instanceof Unreachable)) throw error;
+        if (!(error instanceof UnreachableError)) throw error;
         this.#rotateNode();
       }
     }
@@ -336,12 +336,12 @@ export class Network {
   }
 
   async #open(purpose: Purpose, address: string): Promise<Connection> {
-    if (this.#closed) throw new WrongUse("the client is closed");
+    if (this.#closed) throw new UsageError("the client is closed");
     const key = `${purpose} ${address}`;
     const cached = this.#connections.get(key);
     if (cached !== undefined) {
       const connection = await cached;
-      if (!connection.lost) return connection;
+      if (!connection.isClosed) return connection;
       if (this.#connections.get(key) === cached) this.#connections.delete(key);
       return this.#open(purpose, address);
     }
@@ -358,7 +358,7 @@ export class Network {
 
 /** True if the error invalidates the cached coordinator or controller. */
 function invalidatesCache(error: unknown): boolean {
-  return error instanceof Unreachable || (error instanceof KafkaError && isStale(error.code));
+  return error instanceof UnreachableError || (error instanceof KafkaError && isStale(error.code));
 }
 
 /** Exponential backoff up to one second, with ±17% jitter. */

@@ -3,7 +3,7 @@
 import { ErrorCode } from "../base/error_code.ts";
 import { none, partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
-import { isStale, KafkaError, WrongUse } from "./errors.ts";
+import { isStale, KafkaError, UsageError } from "./errors.ts";
 import type { Network } from "./network.ts";
 
 export interface PartitionId {
@@ -41,7 +41,7 @@ export async function listOffsets(
   queries: readonly TimeQuery[],
 ): Promise<readonly FoundOffset[]> {
   const found = new Array<FoundOffset | null>(queries.length).fill(null);
-  await network.patiently(async () => {
+  await network.withRetries(async () => {
     const pending = queries
       .map((query, index) => ({ query, index }))
       .filter(({ index }) => found[index] === null);
@@ -64,14 +64,15 @@ export async function listOffsets(
         if (response === undefined) continue;
         if (response instanceof KafkaError) failed = response;
         else found[index] = response;
-        if (response instanceof KafkaError && isStale(response.code)) network.forget(query.topic);
+        if (response instanceof KafkaError && isStale(response.code))
+          network.invalidate(query.topic);
       }
       if (failed !== null) throw failed;
     });
     const outcomes = await Promise.allSettled(requests);
     for (const outcome of outcomes) {
       if (outcome.status === "fulfilled") continue;
-      for (const { query } of pending) network.forget(query.topic);
+      for (const { query } of pending) network.invalidate(query.topic);
       throw outcome.reason;
     }
   });
@@ -84,10 +85,10 @@ export async function leaderOf(network: Network, id: PartitionId): Promise<numbe
   const partition = metadata.partitions[id.partition];
   if (partition === undefined) {
     const last = metadata.partitions.length - 1;
-    throw new WrongUse(`topic ${id.topic} has partitions 0 to ${last}, not ${id.partition}`);
+    throw new UsageError(`topic ${id.topic} has partitions 0 to ${last}, not ${id.partition}`);
   }
   if (partition.leader < 0) {
-    network.forget(id.topic);
+    network.invalidate(id.topic);
     throw new KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, keyOf(id));
   }
   return partition.leader;

@@ -25,7 +25,7 @@ function fresh(count: number): PartitionQueue {
 /** Like `fresh`, after one acknowledged batch, so the first sequence is 2. */
 function filled(count: number): PartitionQueue {
   const queue = fresh(1);
-  queue.done(take(queue));
+  queue.complete(take(queue));
   fill(queue, count);
   return queue;
 }
@@ -59,7 +59,7 @@ describe("client: a partition's queue", () => {
     expect(out.map(stamped)).toEqual([2, 4, 6, 8, 10].map((each) => [7, each] as const));
     expect(queue.take(leader, 100)).toBeNull();
     const [first] = out;
-    if (first !== undefined) queue.done(first);
+    if (first !== undefined) queue.complete(first);
     expect(stamped(take(queue))).toEqual([7, 12]);
   });
 
@@ -67,31 +67,31 @@ describe("client: a partition's queue", () => {
     const queue = fresh(3);
     const first = take(queue);
     expect(queue.take(leader, 100)).toBeNull();
-    queue.done(first);
+    queue.complete(first);
     const [second] = [take(queue), take(queue)];
     expect(queue.take(leader + 1, 100)).toBeNull();
-    queue.done(second);
+    queue.complete(second);
     expect(queue.take(leader + 1, 100)).toBeNull();
   });
 
   test("client: a new leader gets a single batch after the old leader has responded to all", () => {
     const queue = filled(3);
-    queue.done(take(queue));
+    queue.complete(take(queue));
     const moved = queue.take(leader + 1, 100);
     expect(moved?.sequence).toBe(4);
     expect(queue.take(leader + 1, 100)).toBeNull();
-    if (moved !== null) queue.done(moved);
+    if (moved !== null) queue.complete(moved);
     expect(queue.take(leader + 1, 100)?.sequence).toBe(6);
   });
 
   test("client: after a failure, in-flight batches drain before any is resent in order", () => {
     const queue = filled(4);
     const [a, b, c] = [take(queue), take(queue), take(queue)];
-    queue.again(b, false, 0);
+    queue.retry(b, false, 0);
     expect(queue.take(leader, 100)).toBeNull();
-    queue.again(c, false, 0);
+    queue.retry(c, false, 0);
     expect(queue.take(leader, 100)).toBeNull();
-    queue.again(a, false, 0);
+    queue.retry(a, false, 0);
     expect(
       [take(queue), take(queue), take(queue), take(queue)].map(({ sequence }) => sequence),
     ).toEqual([2, 4, 6, 8]);
@@ -99,18 +99,18 @@ describe("client: a partition's queue", () => {
 
   test("client: no batch overtakes one that may have been appended, even if its retry is rejected", () => {
     const queue = filled(3);
-    queue.again(take(queue), true, 0);
+    queue.retry(take(queue), true, 0);
     const again = take(queue);
     expect(queue.take(leader, 100)).toBeNull();
-    queue.again(again, false, 0);
+    queue.retry(again, false, 0);
     expect([take(queue).sequence, queue.take(leader, 100)]).toEqual([2, null]);
-    queue.done(again);
+    queue.complete(again);
     expect([take(queue), take(queue)].map(({ sequence }) => sequence)).toEqual([4, 6]);
   });
 
   test("client: a failed batch is not resent before its backoff expires", () => {
     const queue = filled(1);
-    queue.again(take(queue), false, 500);
+    queue.retry(take(queue), false, 500);
     expect(queue.take(leader, 499)).toBeNull();
     expect(take(queue, 500).attempts).toBe(2);
   });
@@ -118,9 +118,9 @@ describe("client: a partition's queue", () => {
   test("client: later batches reuse the sequences of a rejected batch", () => {
     const queue = filled(4);
     const [a, b, c] = [take(queue), take(queue), take(queue)];
-    queue.again(a, false, 0);
-    queue.refused(b);
-    queue.again(c, false, 0);
+    queue.retry(a, false, 0);
+    queue.drop(b);
+    queue.retry(c, false, 0);
     expect([take(queue), take(queue), take(queue)].map((each) => stamped(each)[1])).toEqual([
       2, 4, 6,
     ]);
@@ -134,7 +134,7 @@ describe("client: a partition's queue", () => {
     const [a, b] = [take(queue), take(queue)];
     expect(queue.isExpected(a)).toBe(true);
     expect(queue.isExpected(b)).toBe(false);
-    queue.again(a, false, 0);
+    queue.retry(a, false, 0);
     expect(queue.isExpected(b)).toBe(false);
   });
 
@@ -146,11 +146,11 @@ describe("client: a partition's queue", () => {
 
   test("client: a new producer ID restarts at sequence 0 without the in-doubt batches", () => {
     const queue = filled(3);
-    queue.again(take(queue), true, 0);
-    expect(queue.takeDoubtful().map(({ sequence }) => sequence)).toEqual([2]);
-    queue.identify({ producerId: 9, producerEpoch: 1 });
+    queue.retry(take(queue), true, 0);
+    expect(queue.takeInDoubt().map(({ sequence }) => sequence)).toEqual([2]);
+    queue.setIdentity({ producerId: 9, producerEpoch: 1 });
     const first = take(queue);
-    queue.done(first);
+    queue.complete(first);
     expect([first, take(queue)].map(stamped)).toEqual([
       [9, 0],
       [9, 2],
@@ -162,7 +162,7 @@ describe("client: a partition's queue", () => {
     const [a, b] = [take(queue), take(queue)];
     queue.split(a, "none");
     expect(queue.take(leader, 100)).toBeNull();
-    queue.again(b, false, 0);
+    queue.retry(b, false, 0);
     const out = [take(queue), take(queue), take(queue)];
     expect(out.map((each) => [stamped(each)[1], each.records.length])).toEqual([
       [2, 1],

@@ -44,7 +44,7 @@ export interface Batch {
   /** An earlier attempt may have been appended. */
   isInDoubt: boolean;
   /** Kafka error code of the last failed attempt, or 0. */
-  refusal: number;
+  lastError: number;
 }
 
 export class PartitionQueue {
@@ -92,8 +92,8 @@ export class PartitionQueue {
   }
 
   /** Last Kafka error code of the oldest batch, or 0. */
-  get refusal(): number {
-    return (this.#inFlight[0] ?? this.#ready[0])?.refusal ?? 0;
+  get lastError(): number {
+    return (this.#inFlight[0] ?? this.#ready[0])?.lastError ?? 0;
   }
 
   /** Returns when the open batch's linger time expires, or null if there is no open batch. */
@@ -154,7 +154,7 @@ export class PartitionQueue {
       bytes: compressBatch(bytes, compression),
       attempts: 0,
       isInDoubt: false,
-      refusal: 0,
+      lastError: 0,
     };
   }
 
@@ -186,7 +186,7 @@ export class PartitionQueue {
   }
 
   /** Removes an acknowledged batch. */
-  done(batch: Batch): void {
+  complete(batch: Batch): void {
     this.#isKnownToLeader = true;
     this.#removeInFlight(batch);
   }
@@ -195,7 +195,7 @@ export class PartitionQueue {
    * Requeues a batch in sequence order. Once `isInDoubt`, it stays so: a later rejection does not
    * prove that the earlier attempt was not appended.
    */
-  again(batch: Batch, isInDoubt: boolean, notBefore: number): void {
+  retry(batch: Batch, isInDoubt: boolean, notBefore: number): void {
     this.#draining = true;
     batch.isInDoubt ||= isInDoubt;
     this.notBefore = Math.max(this.notBefore, notBefore);
@@ -226,7 +226,7 @@ export class PartitionQueue {
    * Drops a batch that was not appended; later batches take over its sequences. The leader rejects
    * those that are already in flight because of the gap, so they are requeued.
    */
-  refused(batch: Batch): void {
+  drop(batch: Batch): void {
     this.#draining = true;
     this.#recordGap(batch.sequence);
     this.#removeInFlight(batch);
@@ -245,7 +245,7 @@ export class PartitionQueue {
   }
 
   /** Removes and returns the in-doubt batches, which a new producer ID could duplicate. */
-  takeDoubtful(): readonly Batch[] {
+  takeInDoubt(): readonly Batch[] {
     const inDoubt = this.#ready.filter((batch) => batch.isInDoubt);
     const rest = this.#ready.filter((batch) => !batch.isInDoubt);
     this.#ready.splice(0, this.#ready.length, ...rest);
@@ -253,7 +253,7 @@ export class PartitionQueue {
   }
 
   /** Switches to a new producer ID and restarts sequences at 0. */
-  identify(identity: Identity): void {
+  setIdentity(identity: Identity): void {
     assert(this.#inFlight.length === 0, "the producer ID changes only with no batch in flight");
     this.#identity = identity;
     this.#isKnownToLeader = false;

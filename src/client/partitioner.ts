@@ -13,7 +13,7 @@ export class StickyPartitioner {
   }
 
   /** Moves to another partition, if there is one, because the batch for `partition` is full. */
-  turn(partition: number, usable: readonly number[]): void {
+  rotate(partition: number, usable: readonly number[]): void {
     if (partition !== this.#current) return;
     const others = usable.filter((each) => each !== partition);
     this.#current = others[Math.floor(Math.random() * others.length)] ?? partition;

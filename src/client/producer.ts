@@ -16,8 +16,8 @@ import {
   isStale,
   KafkaError,
   mayBeAppended,
-  Unreachable,
-  WrongUse,
+  UnreachableError,
+  UsageError,
 } from "./errors.ts";
 import { backoffMs, type Network, type TopicMetadata } from "./network.ts";
 import {
@@ -150,13 +150,13 @@ export class Producer {
     const { promise, resolve, reject } = Promise.withResolvers<Delivered>();
     const take = (): void =>
       this.enqueue(record, (error, delivered) => {
-        if (delivered === null) reject(error ?? new WrongUse("not delivered"));
+        if (delivered === null) reject(error ?? new UsageError("not delivered"));
         else resolve(delivered);
       });
-    if (this.#capacityWaiters.length === 0 && this.hasRoom) take();
+    if (this.#capacityWaiters.length === 0 && this.hasCapacity) take();
     else if (this.#capacityWaiters.length >= waitingMax) {
       reject(
-        new WrongUse(
+        new UsageError(
           `${waitingMax} records are waiting for buffer capacity; await some sends first`,
         ),
       );
@@ -169,7 +169,7 @@ export class Producer {
    * for many records. Await `waitForCapacity()` regularly and `flush()` at the end.
    */
   enqueue(record: OutgoingRecord, onDelivery: OnDelivery | null = null): void {
-    if (this.#closed) throw new WrongUse("the producer is closed");
+    if (this.#closed) throw new UsageError("the producer is closed");
     const encoded = newRecord(record);
     const bytes = recordBytes(encoded);
     this.#reserved += bytes;
@@ -183,23 +183,23 @@ export class Producer {
   }
 
   /** False while `bufferBytes` of records are unacknowledged. */
-  get hasRoom(): boolean {
+  get hasCapacity(): boolean {
     return this.#reserved < this.#options.bufferBytes;
   }
 
   /** Resolves when the buffer has capacity for more records. */
-  room(): Promise<void> {
-    if (this.hasRoom) return Promise.resolve();
+  waitForCapacity(): Promise<void> {
+    if (this.hasCapacity) return Promise.resolve();
     const { promise, resolve } = Promise.withResolvers<void>();
     this.#capacityWaiters.push(resolve);
     return promise;
   }
 
   /** The last broker error for a batch that is waiting for a retry, or null. */
-  get refusal(): KafkaError | null {
+  get lastError(): KafkaError | null {
     for (const [name, { queues }] of this.#topics)
-      for (const { partition, refusal } of queues.values())
-        if (refusal !== 0) return new KafkaError(refusal, `${name}/${partition}`);
+      for (const { partition, lastError } of queues.values())
+        if (lastError !== 0) return new KafkaError(lastError, `${name}/${partition}`);
     return null;
   }
 
@@ -295,7 +295,7 @@ export class Producer {
     if (partition < 0 || partition >= count || !Number.isInteger(partition)) {
       this.#release(bytes);
       const message = `topic ${name} has partitions 0 to ${count - 1}, not ${partition}`;
-      acknowledge?.(new WrongUse(message), null);
+      acknowledge?.(new UsageError(message), null);
       return;
     }
     let queue = topic.queues.get(partition);
@@ -312,7 +312,7 @@ export class Producer {
               error === null ? { topic: name, partition, offset, timestamp } : null,
             );
     if (queue.add(record, bytes, callback, this.#options, now)) {
-      if (record.key === null) topic.sticky.turn(partition, topic.usable);
+      if (record.key === null) topic.sticky.rotate(partition, topic.usable);
       this.#pump();
     } else {
       this.#wake(now + this.#options.lingerMs);
@@ -354,7 +354,7 @@ export class Producer {
           else queues.push(queue);
         } else if (topic.loading) continue;
         else if (now - topic.since > 100) {
-          this.#network.forget(name);
+          this.#network.invalidate(name);
           this.#load(name, topic);
         } else next = Math.min(next, topic.since + 101);
       }
@@ -373,7 +373,7 @@ export class Producer {
       leader = { connection: null, opening: false, inFlight: 0, failures: 0, notBefore: 0 };
       this.#leaders.set(id, leader);
     }
-    if (leader.connection === null || leader.connection.lost) {
+    if (leader.connection === null || leader.connection.isClosed) {
       if (leader.opening) return Number.POSITIVE_INFINITY;
       if (leader.notBefore > now) return leader.notBefore;
       this.#open(id, leader);
@@ -409,7 +409,7 @@ export class Producer {
         leader.failures += 1;
         for (const [name, topic] of this.#topics) {
           if (!topic.metadata?.partitions.some((each) => each.leader === id)) continue;
-          this.#network.forget(name);
+          this.#network.invalidate(name);
           this.#load(name, topic);
         }
       })
@@ -465,7 +465,7 @@ export class Producer {
   ): Promise<(queue: PartitionQueue) => PartitionResponse | null> {
     const version = connection.versionOf(apis.Produce, 12);
     if (isFireAndForget) {
-      await connection.tell(apis.Produce, version, request);
+      await connection.sendWithoutResponse(apis.Produce, version, request);
       return () => null;
     }
     const response = await connection.request(
@@ -483,7 +483,10 @@ export class Producer {
     return (queue) => {
       const found = topics.get(queue.topic)?.get(queue.partition);
       if (found === undefined)
-        throw new Unreachable(connection.address, "omitted a partition from its Produce response");
+        throw new UnreachableError(
+          connection.address,
+          "omitted a partition from its Produce response",
+        );
       return found;
     };
   }
@@ -500,19 +503,19 @@ export class Producer {
       return;
     }
     const notBefore = backoff(batch);
-    batch.refusal = code;
+    batch.lastError = code;
     if (code === ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER && this.#options.acks === "all") {
       if (queue.isExpected(batch)) this.#needsIdentity = true;
-      queue.again(batch, false, notBefore);
+      queue.retry(batch, false, notBefore);
     } else if (
       code === ErrorCode.INVALID_PRODUCER_EPOCH ||
       code === ErrorCode.UNKNOWN_PRODUCER_ID
     ) {
       this.#needsIdentity = true;
-      queue.again(batch, false, notBefore);
+      queue.retry(batch, false, notBefore);
     } else if (isRetriable(code)) {
       if (isStale(code)) this.#reload(queue.topic);
-      queue.again(batch, mayBeAppended(code), notBefore);
+      queue.retry(batch, mayBeAppended(code), notBefore);
     } else if (
       code === ErrorCode.MESSAGE_TOO_LARGE &&
       batch.records.length > 1 &&
@@ -531,26 +534,26 @@ export class Producer {
   }
 
   #handleFailure(batches: readonly (readonly [PartitionQueue, Batch])[], error: unknown): void {
-    const isFatal = !(error instanceof Unreachable);
+    const isFatal = !(error instanceof UnreachableError);
     const backoff = sharedBackoff();
     for (const [queue, batch] of batches) {
       if (isFatal) {
         this.#reject(queue, batch, error instanceof Error ? error : new Error(String(error)));
       } else {
         this.#reload(queue.topic);
-        queue.again(batch, true, backoff(batch));
+        queue.retry(batch, true, backoff(batch));
       }
     }
   }
 
   #reload(name: string): void {
-    this.#network.forget(name);
+    this.#network.invalidate(name);
     const topic = this.#topics.get(name);
     if (topic !== undefined) this.#load(name, topic);
   }
 
   #deliver(queue: PartitionQueue, batch: Batch, baseOffset: number, appendTime: number): void {
-    queue.done(batch);
+    queue.complete(batch);
     this.#release(batch.reserved, batch.records.length);
     for (let i = 0; i < batch.records.length; i += 1) {
       const timestamp = appendTime >= 0 ? appendTime : (batch.records[i]?.timestamp ?? -1);
@@ -564,7 +567,7 @@ export class Producer {
   }
 
   #reject(queue: PartitionQueue, batch: Batch, error: Error): void {
-    queue.refused(batch);
+    queue.drop(batch);
     this.#abandon(batch);
     this.#fail(batch, error);
   }
@@ -585,17 +588,17 @@ export class Producer {
       const message = batch.isInDoubt
         ? "whether they were appended is unknown"
         : "they were not appended";
-      const refusal = batch.refusal === 0 ? null : codeName(batch.refusal);
-      const suffix = refusal === null ? "" : `; the last error was ${refusal}`;
+      const lastError = batch.lastError === 0 ? null : codeName(batch.lastError);
+      const suffix = lastError === null ? "" : `; the last error was ${lastError}`;
       const timeout = `${batch.records.length} records not delivered in time; ${message}${suffix}`;
-      this.#fail(batch, new Unreachable(location, timeout, refusal));
+      this.#fail(batch, new UnreachableError(location, timeout, lastError));
     }
   }
 
   #release(bytes: number, records = 1): void {
     this.#reserved -= bytes;
     this.#unacknowledged -= records;
-    while (this.#capacityWaiters.length > 0 && this.hasRoom) this.#capacityWaiters.shift()?.();
+    while (this.#capacityWaiters.length > 0 && this.hasCapacity) this.#capacityWaiters.shift()?.();
     if (this.#unacknowledged === 0) for (const callback of this.#flushWaiters.splice(0)) callback();
   }
 
@@ -613,18 +616,19 @@ export class Producer {
         this.#needsIdentity = false;
         this.#identity = identity;
         for (const queue of queues) {
-          for (const batch of queue.takeDoubtful()) {
+          for (const batch of queue.takeInDoubt()) {
             const location = `${queue.topic}/${queue.partition}`;
-            const refusal = batch.refusal === 0 ? null : codeName(batch.refusal);
-            const suffix = refusal === null ? "" : `; the last error was ${refusal}`;
+            const lastError = batch.lastError === 0 ? null : codeName(batch.lastError);
+            const suffix = lastError === null ? "" : `; the last error was ${lastError}`;
             const message = `the producer ID was reset; whether the records were appended is unknown${suffix}`;
-            this.#fail(batch, new Unreachable(location, message, refusal));
+            this.#fail(batch, new UnreachableError(location, message, lastError));
           }
-          queue.identify(identity);
+          queue.setIdentity(identity);
         }
         // Queues created while the request was in flight.
         for (const { queues: each } of this.#topics.values()) {
-          for (const queue of each.values()) if (!queues.includes(queue)) queue.identify(identity);
+          for (const queue of each.values())
+            if (!queues.includes(queue)) queue.setIdentity(identity);
         }
       })
       .catch((error: unknown) => {
@@ -643,7 +647,7 @@ export class Producer {
   }
 
   async #newIdentity(): Promise<Identity> {
-    const connection = await this.#network.patiently(() => this.#network.any());
+    const connection = await this.#network.withRetries(() => this.#network.any());
     const version = connection.versionOf(apis.InitProducerId);
     const response = await connection.request(apis.InitProducerId, version, {
       transactionalId: null,

@@ -8,7 +8,7 @@ export function check(code: number, subject: string, message: string | null = nu
 }
 
 /** Like `check`, but an unknown topic is not retriable. */
-export function lasting(code: number, subject: string, message: string | null): void {
+export function checkTopic(code: number, subject: string, message: string | null): void {
   if (code === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) {
     throw new KafkaError(code, subject, null, false);
   }

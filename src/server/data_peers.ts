@@ -2,11 +2,11 @@
 // requests.
 
 import type { NodeId } from "../base/ids.ts";
-import type { Company, Host } from "./host.ts";
+import type { PeerNetwork, Host } from "./host.ts";
 import type { Log } from "./observability/log.ts";
 import { isOffline } from "../base/commands.ts";
 import { PeerRequests } from "./requests/peer_requests.ts";
-import { Peers, type PeerSelf, type PeerSink } from "./peers/peers.ts";
+import { PeerTransport, type PeerSelf, type PeerSink } from "./peers/peers.ts";
 
 export interface DataPeersOptions {
   readonly self: PeerSelf;
@@ -17,16 +17,23 @@ export interface DataPeersOptions {
   readonly log: Log;
 }
 
-export class DataPeers implements PeerSink, Company {
+export class DataPeers implements PeerSink, PeerNetwork {
   readonly requests: PeerRequests;
-  readonly #peers: Peers;
+  readonly #peers: PeerTransport;
   readonly #host: Host;
 
   constructor({ self, hostname, port, host, log }: DataPeersOptions) {
     this.#host = host;
-    this.#peers = Peers.listen({ self, channel: "data", host: hostname, port, sink: this, log });
+    this.#peers = PeerTransport.listen({
+      self,
+      channel: "data",
+      host: hostname,
+      port,
+      sink: this,
+      log,
+    });
     this.requests = new PeerRequests(this.#peers);
-    host.company = this;
+    host.peers = this;
   }
 
   get port(): number {
@@ -39,14 +46,14 @@ export class DataPeers implements PeerSink, Company {
     if (image.clusterId !== "") this.#peers.join(image.clusterId, image.featureLevel);
     const peers = [...image.nodes()].filter(({ node }) => node !== settings.nodeId);
     // Fail over without waiting for the liveness check.
-    for (const { node, state } of peers) if (isOffline(state)) this.requests.down(node);
-    this.#peers.know(
+    for (const { node, state } of peers) if (isOffline(state)) this.requests.onDisconnect(node);
+    this.#peers.setPeers(
       peers.map(({ node, peerHost, dataPort }) => ({ node, host: peerHost, port: dataPort })),
     );
   }
 
-  cut(nodes: ReadonlySet<NodeId>): void {
-    this.#peers.cut(nodes);
+  isolate(nodes: ReadonlySet<NodeId>): void {
+    this.#peers.isolate(nodes);
   }
 
   send(to: NodeId, head: Uint8Array, payload: Uint8Array): void {
@@ -57,12 +64,12 @@ export class DataPeers implements PeerSink, Company {
     this.#peers.flush();
   }
 
-  frame(from: NodeId, message: Uint8Array): void {
+  onFrame(from: NodeId, message: Uint8Array): void {
     this.#host.input({ kind: "peer", from, message });
   }
 
-  idle(): void {
-    this.#host.work();
+  onIdle(): void {
+    this.#host.wake();
     this.#host.flush();
   }
 

@@ -20,7 +20,7 @@ const script = `
 const flushing = `
   ${preamble}
   const client = {
-    answer() { console.log("answered"); host.dirty(client); host.flush(); },
+    respond() { console.log("responded"); host.markDirty(client); host.flush(); },
     flush() { console.log("flushed"); }, resume() {}, close() {},
   };
   const connection = host.addConnection(client);
@@ -40,5 +40,5 @@ test("server: an exception in a step exits with code 127, even if the caller cat
 test("server: a flush during a step is deferred until the step ends", () => {
   const child = Bun.spawnSync([process.execPath, "-e", flushing]);
   expect(child.stderr.toString()).toBe("");
-  expect(child.stdout.toString()).toBe("answered\nstep over\nflushed\n");
+  expect(child.stdout.toString()).toBe("responded\nstep over\nflushed\n");
 });

@@ -45,14 +45,14 @@ export interface ReceivedCall extends Call {
 }
 
 /** Receives responses: a Kafka connection or the request dispatcher. */
-export interface Door {
-  answer(call: Call, response: unknown): void;
+export interface ClientConnection {
+  respond(call: Call, response: unknown): void;
   flush(): void;
   close(reason: string): void;
   /** Called after `waitForDisk` when the disk has made progress. */
   resume(): void;
   /** The response size in bytes that the client has shown it can consume. Default 0. */
-  readonly appetite?: number;
+  readonly sendBudget?: number;
 }
 
 /** Carries commands to the control thread. */
@@ -61,13 +61,13 @@ export interface ControlPort {
 }
 
 /** The data thread's connections to other nodes. */
-export interface Company {
+export interface PeerNetwork {
   /** Copies both parts. The message is dropped if the node is unreachable. */
   send(to: NodeId, head: Uint8Array, payload: Uint8Array): void;
   flush(): void;
   /** Updates the peer list after a metadata change. */
   refresh(): void;
-  cut(nodes: ReadonlySet<NodeId>): void;
+  isolate(nodes: ReadonlySet<NodeId>): void;
   close(): void;
 }
 
@@ -103,7 +103,7 @@ export class Counters {
   requests = 0;
   bytesIn = 0;
   steps = 0;
-  readonly refusals = new Map<string, number>();
+  readonly rejections = new Map<string, number>();
   /** Error codes in responses, counted per partition. */
   readonly errors = new ResponseErrors();
   /** Excludes long polls, whose duration depends on producers. */
@@ -115,26 +115,26 @@ export class Host implements Effects {
   readonly validator: ProduceValidator;
   readonly counters = new Counters();
   /** Called before an external event is processed, so that an idle node ticks first. */
-  work: () => void = () => {};
+  wake: () => void = () => {};
   /** Runs a callback on the next event loop iteration, or after `delayMs`. Tests replace it. */
-  soon: (run: () => void, delayMs: number) => void = (run, delayMs) =>
+  defer: (run: () => void, delayMs: number) => void = (run, delayMs) =>
     void (delayMs === 0 ? setImmediate(run) : setTimeout(run, delayMs));
   /** Response bytes that have not been written to their sockets. */
-  readonly owed = { bytes: 0 };
+  readonly unsent = { bytes: 0 };
   /** Null if the node has no peer listener. */
-  company: Company | null = null;
+  peers: PeerNetwork | null = null;
   readonly #disk: HostDisk;
   readonly #control: ControlPort;
   readonly #log: Log;
   readonly #onBug: (message: string) => never;
-  readonly #connections = new Map<number, Door>();
+  readonly #connections = new Map<number, ClientConnection>();
   #nextConnection = 1;
   readonly #queue: Input[] = [];
   /** Reads requested by steps and not yet started. */
   readonly #reads: QueuedRead[] = [];
   #isStepping = false;
-  #dirty: Door[] = [];
-  #waiting: Pick<Door, "resume">[] = [];
+  #dirty: ClientConnection[] = [];
+  #waiting: Pick<ClientConnection, "resume">[] = [];
 
   constructor(
     settings: Settings,
@@ -160,21 +160,21 @@ export class Host implements Effects {
     return this.node.broker.now;
   }
 
-  addConnection(client: Door): number {
-    this.work();
+  addConnection(client: ClientConnection): number {
+    this.wake();
     const id = this.#nextConnection;
     this.#nextConnection += 1;
     this.#connections.set(id, client);
     return id;
   }
 
-  removeConnection(client: Door & { readonly id: number }): void {
+  removeConnection(client: ClientConnection & { readonly id: number }): void {
     this.#connections.delete(client.id);
     this.input({ kind: "closed", connection: client.id });
   }
 
   /** True during a step, when new inputs are queued. */
-  get stepping(): boolean {
+  get isStepping(): boolean {
     return this.#isStepping;
   }
 
@@ -220,9 +220,9 @@ export class Host implements Effects {
     if (!this.#hasCredit(2 * bytes + frameOverheadBytes)) {
       return this.waitForDisk({ resume: () => this.#whenWritable(bytes, submit) });
     }
-    this.work();
+    this.wake();
     submit();
-    this.progressed();
+    this.onDiskProgress();
   }
 
   /**
@@ -237,10 +237,10 @@ export class Host implements Effects {
       this.#dirty = [];
       for (const client of clients) client.flush();
     }
-    this.company?.flush();
+    this.peers?.flush();
   }
 
-  dirty(client: Door): void {
+  markDirty(client: ClientConnection): void {
     if (this.#dirty[this.#dirty.length - 1] !== client) this.#dirty.push(client);
   }
 
@@ -248,7 +248,7 @@ export class Host implements Effects {
    * Returns false while a produce of this size must wait. A full disk returns true, so that the
    * request is rejected instead. The required credit is capped at what an idle disk can grant.
    */
-  takes(bytes: number): boolean {
+  canAppend(bytes: number): boolean {
     return !this.validator.isFull && this.#hasCredit(bytes);
   }
 
@@ -261,12 +261,12 @@ export class Host implements Effects {
     );
   }
 
-  waitForDisk(client: Pick<Door, "resume">): void {
+  waitForDisk(client: Pick<ClientConnection, "resume">): void {
     this.#waiting.push(client);
   }
 
   /** Resumes the connections that were waiting for disk credit. */
-  progressed(): void {
+  onDiskProgress(): void {
     if (this.#waiting.length > 0) {
       const clients = this.#waiting;
       this.#waiting = [];
@@ -276,8 +276,8 @@ export class Host implements Effects {
   }
 
   /** Counts a connection that a listener rejected or closed. */
-  refused(reason: string, peer: string): void {
-    this.counters.refusals.set(reason, (this.counters.refusals.get(reason) ?? 0) + 1);
+  countRejection(reason: string, peer: string): void {
+    this.counters.rejections.set(reason, (this.counters.rejections.get(reason) ?? 0) + 1);
     this.#log.debug("connection-closed", { reason, peer });
   }
 
@@ -325,7 +325,7 @@ export class Host implements Effects {
   }
 
   transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void {
-    this.company?.send(to, head, payload);
+    this.peers?.send(to, head, payload);
   }
 
   sidecar(slot: Slot, at: Offset, state: Uint8Array): void {
@@ -351,16 +351,16 @@ export class Host implements Effects {
 
   /** Unsent bytes above which a connection's next request waits; 0 under memory pressure. */
   get outputMax(): number {
-    return this.owed.bytes * 2 > outputBytesMax ? 0 : connectionOutputBytesMax;
+    return this.unsent.bytes * 2 > outputBytesMax ? 0 : connectionOutputBytesMax;
   }
 
   /**
    * Limits a read to half of the remaining output memory, so that many responses fit at once.
    * Clients that keep up retain their send budget until twice the memory limit is in use.
    */
-  #readBytesMax(client: Door | undefined): number {
-    const { bytes } = this.owed;
-    const budget = bytes < 2 * outputBytesMax ? (client?.appetite ?? 0) : 0;
+  #readBytesMax(client: ClientConnection | undefined): number {
+    const { bytes } = this.unsent;
+    const budget = bytes < 2 * outputBytesMax ? (client?.sendBudget ?? 0) : 0;
     return Math.max(readBytesMin, budget, Math.floor((outputBytesMax - bytes) / 2));
   }
 
@@ -399,12 +399,12 @@ export class Host implements Effects {
     this.#control.propose(request, command);
   }
 
-  proposed(request: number, outcome: Outcome): void {
+  completeProposal(request: number, outcome: Outcome): void {
     this.input({ kind: "proposed", request, outcome });
   }
 
   reply(call: Call, response: unknown, waited = false): void {
-    this.#connections.get(call.connection)?.answer(call, response);
+    this.#connections.get(call.connection)?.respond(call, response);
     const logger = "kafka.request.logger";
     if (this.node.broker.image.configs.loggers.isEnabled(logger, "DEBUG")) {
       const { apiKey, version, correlationId, principal, clientAddress } = call;

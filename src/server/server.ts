@@ -14,15 +14,20 @@ import {
   type ServerTls,
   tlsOptions,
 } from "./config/certificates.ts";
-import { advertisedAddress, type Config, replicationAddress, watchHost } from "./config/config.ts";
+import {
+  advertisedAddress,
+  type Config,
+  replicationAddress,
+  metricsHost,
+} from "./config/config.ts";
 import type { ControlThread } from "./control/control_thread.ts";
 import { DataPeers } from "./data_peers.ts";
 import { corruptionFields } from "./disk/corruption.ts";
-import { connectionsWithin } from "./lifecycle/fd_limit.ts";
+import { connectionLimit } from "./lifecycle/fd_limit.ts";
 import { Disk } from "./disk/disk.ts";
 import { ExitCode, FatalError } from "./lifecycle/exit.ts";
-import { obeyHolder } from "./lifecycle/supervisor.ts";
-import { FullCollection } from "./lifecycle/periodic_gc.ts";
+import { attachSupervisor } from "./lifecycle/supervisor.ts";
+import { PeriodicGc } from "./lifecycle/periodic_gc.ts";
 import type { Gateway } from "./gateway/gateway.ts";
 import { Dispatcher } from "./requests/dispatcher.ts";
 import type { PeerRequests } from "./requests/peer_requests.ts";
@@ -33,11 +38,11 @@ import type { GrpcListener } from "./rpc/grpc_listener.ts";
 import type { MetricsListener } from "./http/metrics_listener.ts";
 import type { Monitoring } from "./http/routes/monitoring.ts";
 import type { Registry } from "prom-client";
-import type { Opening } from "./startup.ts";
-import { Pace } from "./lifecycle/ticker.ts";
+import type { Startup } from "./startup.ts";
+import { Ticker } from "./lifecycle/ticker.ts";
 import { bindFailure, grpcSetting, httpSetting, metricsSetting } from "./lifecycle/ports.ts";
 import { EventLoopMonitor } from "./observability/event_loop_monitor.ts";
-import { reloaded } from "./config/reload.ts";
+import { planReload } from "./config/reload.ts";
 import { KafkaListener, type KafkaLimits } from "./kafka/listener.ts";
 
 /** Interval between checks for idle and slow connections. */
@@ -49,12 +54,12 @@ const drainMsMax = 5000;
  * Runs a node until it is stopped and returns the exit code. `started` is from `Bun.nanoseconds`.
  */
 export async function serve(
-  startup: Opening,
+  startup: Startup,
   started: number,
   stopSignal: Promise<void>,
 ): Promise<number> {
   const node = await Node.start(startup, stopSignal);
-  obeyHolder(node);
+  attachSupervisor(node);
   const onTerminal = process.stderr.isTTY;
   process.on("SIGHUP", () => {
     // Closing the terminal also sends SIGHUP, and would leave the node running unattended.
@@ -90,16 +95,16 @@ class Node {
   #grpc: GrpcListener | null = null;
   #metricsListener: MetricsListener | null = null;
   #metrics: Promise<Registry> | null = null;
-  readonly #pulse: EventLoopMonitor;
-  readonly #periodicGc = new FullCollection();
-  readonly #ticker: Pace;
+  readonly #loopMonitor: EventLoopMonitor;
+  readonly #periodicGc = new PeriodicGc();
+  readonly #ticker: Ticker;
   #stop: (code: number) => void = () => {};
   #stopping = false;
   #sweptAt = 0;
   readonly #ticks: Float64Array;
 
-  static async start(startup: Opening, stopSignal: Promise<void>): Promise<Node> {
-    const { config, directory, settings, control, beats } = startup;
+  static async start(startup: Startup, stopSignal: Promise<void>): Promise<Node> {
+    const { config, directory, settings, control, loopStats } = startup;
     const log = createLog(config.observability.log_level);
     const { opened } = directory;
     const wasClean = opened.bootKind === "first" || opened.bootKind === "clean";
@@ -124,14 +129,14 @@ class Node {
     void stopSignal.then(() => node.stop());
     // The seed reproduces the core's random choices.
     log.info("starting", { seed: settings.seed.join(","), starts: opened.starts });
-    const company = listenForPeers(config, host, opened.diskId, log);
+    const dataPeers = listenForPeers(config, host, opened.diskId, log);
     // Preload while the control thread is busy. An import error surfaces at the real import.
     if (config.server.http_addr !== null) import("./http/listener.ts").catch(() => {});
     await control.register(
       {
         node: settings.nodeId,
         ...advertisedAddress(config.server),
-        dataPort: company?.port ?? 0,
+        dataPort: dataPeers?.port ?? 0,
         rack: config.kafkaSettings.get("broker.rack") ?? null,
         // Corruption does not count: the store tracks corrupt ranges and never reports them as
         // absent.
@@ -149,9 +154,9 @@ class Node {
     const bound = { ...config.server, bind_addr: node.#listener.address };
     const dispatcher = new Dispatcher(host, advertisedAddress(bound));
     node.#dispatcher = dispatcher;
-    node.#peerRequests = company?.requests ?? null;
-    if (company !== null) company.requests.handler = dispatcher;
-    if (beats !== null) await node.#startOptionalListeners(dispatcher, beats);
+    node.#peerRequests = dataPeers?.requests ?? null;
+    if (dataPeers !== null) dataPeers.requests.handler = dispatcher;
+    if (loopStats !== null) await node.#startOptionalListeners(dispatcher, loopStats);
     if (config.certificates !== null) logCertificate(log, config.certificates);
     return node;
   }
@@ -159,11 +164,11 @@ class Node {
   /** Starts the HTTP, gRPC and metrics listeners. They are imported lazily to keep startup fast. */
   async #startOptionalListeners(
     dispatcher: Dispatcher,
-    beats: Record<"data" | "control", Float64Array>,
+    loopStats: Record<"data" | "control", Float64Array>,
   ): Promise<void> {
     const { server, observability } = this.#config;
     const monitoring: Monitoring = {
-      metrics: () => (this.#metrics ??= this.#createRegistry(beats)),
+      metrics: () => (this.#metrics ??= this.#createRegistry(loopStats)),
       notReadyReasons: () => this.#notReadyReasons(),
     };
     if (server.http_addr !== null || server.grpc_addr !== null) {
@@ -178,11 +183,11 @@ class Node {
     try {
       this.#metricsListener = startMetricsListener(
         monitoring,
-        watchHost,
+        metricsHost,
         observability.metrics_port,
       );
     } catch (error) {
-      throw bindFailure(`${watchHost}:${observability.metrics_port}`, error, metricsSetting);
+      throw bindFailure(`${metricsHost}:${observability.metrics_port}`, error, metricsSetting);
     }
   }
 
@@ -227,7 +232,7 @@ class Node {
     }
   }
 
-  async #createRegistry(beats: Record<"data" | "control", Float64Array>): Promise<Registry> {
+  async #createRegistry(loopStats: Record<"data" | "control", Float64Array>): Promise<Registry> {
     const { createRegistry } = await import("./observability/metrics.ts");
     return createRegistry({
       version: this.#version,
@@ -236,7 +241,7 @@ class Node {
       partitionBytes: (slot) => this.#host.bytesOf(slot),
       storeStats: () => this.#directory.log.stats(),
       connections: () => this.#listener?.connectionCount ?? 0,
-      loopStats: beats,
+      loopStats: loopStats,
     });
   }
 
@@ -249,10 +254,10 @@ class Node {
     return reasons;
   }
 
-  private constructor(startup: Opening, log: NodeLog, host: Host, disk: Disk) {
+  private constructor(startup: Startup, log: NodeLog, host: Host, disk: Disk) {
     const { config } = startup;
     this.#config = config;
-    this.#pulse = new EventLoopMonitor(startup.beats?.data ?? null);
+    this.#loopMonitor = new EventLoopMonitor(startup.loopStats?.data ?? null);
     this.#version = startup.settings.version;
     this.#log = log;
     this.#directory = startup.directory;
@@ -264,18 +269,18 @@ class Node {
     });
     disk.attach({
       input: (input) => host.input(input),
-      isStepping: () => host.stepping,
+      isStepping: () => host.isStepping,
       onWritableChange: (isWritable) => this.#logDiskState(isWritable),
-      onProgress: () => host.progressed(),
+      onProgress: () => host.onDiskProgress(),
       onFailure: (number) =>
         this.#fatal(new FatalError(ExitCode.diskFailed, diskFailure(config, number))),
       onCorruption: (completion, slot) => this.#reportCorruption(completion, slot),
     });
-    this.#ticker = new Pace(
+    this.#ticker = new Ticker(
       (now, intervalMs) => this.#tick(now, intervalMs),
       () => host.node.broker.partitions.hasBacklog,
     );
-    host.work = () => this.#ticker.touch();
+    host.wake = () => this.#ticker.touch();
     this.#ticker.start();
   }
 
@@ -305,15 +310,15 @@ class Node {
     this.#log.info("ready", { address, ms: Math.round(readyMs) });
   }
 
-  cut(nodes: ReadonlySet<NodeId>): void {
-    this.#control.cut(nodes);
-    this.#host.company?.cut(nodes);
+  isolate(nodes: ReadonlySet<NodeId>): void {
+    this.#control.isolate(nodes);
+    this.#host.peers?.isolate(nodes);
   }
 
   /** Applies the reloadable settings and logs the changes that need a restart. */
   reload(read: () => Config): void {
     try {
-      const { config, applied, deferred, texts } = reloaded(this.#config, read());
+      const { config, applied, deferred, texts } = planReload(this.#config, read());
       const { certificates, observability, kafka } = config;
       if (certificates !== null && applied.includes("security.tls")) {
         this.#listener?.renew(tlsOptions(certificates));
@@ -359,7 +364,7 @@ class Node {
     this.#ticker.stop();
     await this.#control.stop();
     // Close the peers first, because replication writes need the store.
-    this.#host.company?.close();
+    this.#host.peers?.close();
     this.#directory.close(true);
     await this.#log.last("stopped");
     // Startup is still waiting for the registration and would never return.
@@ -375,8 +380,8 @@ class Node {
   }
 
   #tick(now: number, intervalMs: number): void {
-    this.#pulse.recordTick(now, intervalMs);
-    this.#periodicGc.beat();
+    this.#loopMonitor.recordTick(now, intervalMs);
+    this.#periodicGc.tick();
     this.#ticks[0] = (this.#ticks[0] ?? 0) + 1;
     this.#host.input({ kind: "tick", now: Math.floor(now), wall: Date.now(), intervalMs });
     this.#host.flush();
@@ -443,7 +448,7 @@ function logCertificate(log: Log, { cert }: Certificates): void {
 function limitsOf({ kafka }: Config): KafkaLimits {
   return {
     idleMsMax: kafka.connections_max_idle_ms,
-    connectionsMax: Math.min(connectionsMax, connectionsWithin()),
+    connectionsMax: Math.min(connectionsMax, connectionLimit()),
     bytesMax: kafka.socket_request_max_bytes,
   };
 }
@@ -472,7 +477,7 @@ function listenForPeers(config: Config, host: Host, diskId: string, log: Log): D
   const { peer_addr, node_id } = config.server;
   const address = replicationAddress(config.server);
   if (peer_addr === null || address === null) return null;
-  const levels = { levelKnown: featureLevelMax, levelUsed: 0 };
+  const levels = { featureLevelMax, featureLevel: 0 };
   const self = { node: nodeId(node_id), disk: diskId, cluster: null, ...levels };
   try {
     return new DataPeers({

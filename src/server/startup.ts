@@ -8,7 +8,7 @@ import { nodeId } from "../base/ids.ts";
 import type { Settings } from "../base/settings.ts";
 import { Directory, type Opened, type OpenFailure, resolveLibrary } from "../storage/storage.ts";
 import { type Config, ConfigError, loadConfig } from "./config/config.ts";
-import type { PeersStart } from "./control/control_messages.ts";
+import type { PeerConfig } from "./control/control_messages.ts";
 import type { ControlThread } from "./control/control_thread.ts";
 import { ExitCode, FatalError } from "./lifecycle/exit.ts";
 import { probePorts } from "./lifecycle/ports.ts";
@@ -21,7 +21,7 @@ export interface StartOptions {
 }
 
 /** The result of the first phase of startup. */
-export interface Opening {
+export interface Startup {
   readonly config: Config;
   /** Reads the configuration again. */
   readonly read: () => Config;
@@ -29,12 +29,12 @@ export interface Opening {
   readonly settings: Settings;
   readonly control: ControlThread;
   /** Event loop statistics of both threads; null if the node has only a Kafka listener. */
-  readonly beats: Record<"data" | "control", Float64Array> | null;
+  readonly loopStats: Record<"data" | "control", Float64Array> | null;
   /** The data thread's tick count, shared so that the control thread can detect a stall. */
   readonly ticks: Float64Array;
 }
 
-export function open({ configFile, set, version }: StartOptions, control: ControlThread): Opening {
+export function open({ configFile, set, version }: StartOptions, control: ControlThread): Startup {
   const read = (): Config =>
     loadConfig({
       file: configFile,
@@ -51,7 +51,7 @@ export function open({ configFile, set, version }: StartOptions, control: Contro
   const hasOptionalListener =
     (config.server.http_addr ?? config.server.grpc_addr ?? config.observability.metrics_port) !==
     null;
-  const beats = hasOptionalListener
+  const loopStats = hasOptionalListener
     ? { data: createLoopStats(), control: createLoopStats() }
     : null;
   const ticks = new Float64Array(new SharedArrayBuffer(8));
@@ -61,14 +61,14 @@ export function open({ configFile, set, version }: StartOptions, control: Contro
     store: directory.meta.handle,
     diskId: directory.opened.diskId,
     settings,
-    beats: beats?.control ?? null,
+    loopStats: loopStats?.control ?? null,
     dataTicks: ticks,
     peers: peersOf(config),
     electionTimeoutMs: config.raft.election_timeout_ms,
     heartbeatMs: config.raft.heartbeat_interval_ms,
     rebuildDelayMs: config.replication.rebuild_delay_ms,
   });
-  return { config, read, directory, settings, control, beats, ticks };
+  return { config, read, directory, settings, control, loopStats, ticks };
 }
 
 function readOrExit(read: () => Config): Config {
@@ -161,7 +161,7 @@ function openFailure(config: Config, failure: OpenFailure): FatalError {
 }
 
 /** Returns null if the node has no peer listener. */
-function peersOf(config: Config): PeersStart | null {
+function peersOf(config: Config): PeerConfig | null {
   const { server, cluster, clusterSecret: secret } = config;
   if (server.peer_addr === null) return null;
   return {

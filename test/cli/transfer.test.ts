@@ -73,7 +73,7 @@ test("cli: 100,000 records are unchanged after export and import", async () => {
     producer.enqueue(recordOf(i), (error) => {
       if (error !== null) throw error;
     });
-    await producer.room();
+    await producer.waitForCapacity();
   }
   await producer.flush();
 

@@ -8,8 +8,8 @@ import {
   KafkaError,
   partitionOfKey,
   Time,
-  Unreachable,
-  WrongUse,
+  UnreachableError,
+  UsageError,
 } from "../../src/client/client.ts";
 import { kcat } from "../harness/tools/kcat.ts";
 import { Server } from "../harness/servers/server.ts";
@@ -123,7 +123,7 @@ test("client: records keep their order in a partition through many batches", asy
   const count = 5000;
   for (let i = 0; i < count; i += 1) {
     producer.enqueue({ topic: "order", partition: i % 2, value: `${i}` });
-    if (i % 100 === 0) await producer.room();
+    if (i % 100 === 0) await producer.waitForCapacity();
   }
   await producer.flush();
   const [even, odd] = await readAll("order");
@@ -356,8 +356,8 @@ test("client: a delivery timeout reports the last broker error", async () => {
   await client.admin.createTopic({ name: "wary", partitions: 1, configs });
   const producer = client.producer({ deliveryMs: 500 });
   const failure = await rejectionOf(producer.send({ topic: "wary", value: "x" }));
-  expect(failure).toBeInstanceOf(Unreachable);
-  expect(failure).toMatchObject({ refusal: "NOT_ENOUGH_REPLICAS" });
+  expect(failure).toBeInstanceOf(UnreachableError);
+  expect(failure).toMatchObject({ lastError: "NOT_ENOUGH_REPLICAS" });
 });
 
 test("client: an unknown topic, an invalid partition and an unreachable address fail promptly", async () => {
@@ -367,9 +367,9 @@ test("client: an unknown topic, an invalid partition and an unreachable address 
   );
   await client.admin.createTopic({ name: "one", partitions: 1 });
   const wrong = producer.send({ topic: "one", partition: 3, value: "x" });
-  expect(await rejectionOf(wrong)).toBeInstanceOf(WrongUse);
+  expect(await rejectionOf(wrong)).toBeInstanceOf(UsageError);
   const dead = new Client({ bootstrap: ["127.0.0.1:1"], retryMs: 0 });
-  expect(await rejectionOf(dead.admin.cluster())).toBeInstanceOf(Unreachable);
+  expect(await rejectionOf(dead.admin.cluster())).toBeInstanceOf(UnreachableError);
   await dead.close();
-  expect(() => new Client({ bootstrap: ["nonsense:port"] })).toThrow(WrongUse);
+  expect(() => new Client({ bootstrap: ["nonsense:port"] })).toThrow(UsageError);
 });

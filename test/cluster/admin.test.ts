@@ -69,7 +69,7 @@ test("cluster: a partition is reassigned to a new leader under load", async () =
         if (error !== null) failed += 1;
       });
       sent += 1;
-      await producer.room();
+      await producer.waitForCapacity();
       if (i % 50 === 0) await Bun.sleep(0);
     }
   };
@@ -202,7 +202,7 @@ test("cluster: min.insync.replicas is compared with the copyset, not the nodeset
     const created = (await client.admin.cluster()).topics.filter(({ name }) =>
       name.startsWith("short-"),
     );
-    const found = await client.admin.underMinInSync(created);
+    const found = await client.admin.underMinIsr(created);
     const names = found.map((each) => `${each.topic}/${each.partition}`);
     return created.length === topics.length && names.join() === expected.join();
   });

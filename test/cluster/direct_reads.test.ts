@@ -42,7 +42,7 @@ async function produce(topic: string, from: number, to: number): Promise<void> {
     producer.enqueue({ topic, partition: 0, value: String(i).padStart(100, "0") }, (error) => {
       if (error !== null) failed += 1;
     });
-    await producer.room();
+    await producer.waitForCapacity();
     if (i % 200 === 0) await Bun.sleep(1);
   }
   await producer.close();

@@ -54,7 +54,7 @@ async function produce(topic: string, from: number, to: number): Promise<void> {
     producer.enqueue({ topic, partition: 0, value: value(i) }, (error) => {
       if (error !== null) errors.push(error);
     });
-    await producer.room();
+    await producer.waitForCapacity();
     if (i % 50 === 0) await Bun.sleep(1);
   }
   await producer.close();

@@ -1,7 +1,7 @@
 // Every node serves HTTP for the whole cluster, regardless of leaders and coordinators.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { Client, IncompleteList, Time } from "../../src/client/client.ts";
+import { Client, IncompleteListError, Time } from "../../src/client/client.ts";
 import { cli } from "../harness/process/cli.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { rejectionOf } from "../harness/rejection.ts";
@@ -155,7 +155,7 @@ test("cluster: listing groups fails while coordinators are down", async () => {
   expect((await fetch(`${base}/v1/groups`)).status).toBe(503);
   const { address } = cluster.server(survivor);
   const alone = new Client({ bootstrap: [address], retryMs: 0 });
-  expect(await rejectionOf(alone.admin.groups.list())).toBeInstanceOf(IncompleteList);
+  expect(await rejectionOf(alone.admin.groups.list())).toBeInstanceOf(IncompleteListError);
   await alone.close();
   const { code, err } = await cli(["group", "list", "-b", address]);
   expect([code, err]).toEqual([4, expect.stringMatching(/their groups are missing.*\n {2}next: /)]);

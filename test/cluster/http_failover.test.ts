@@ -65,7 +65,7 @@ test("cluster: streams survive a failover, and no stored record is reported as f
     }
   });
   await until("records are stored", () => statuses.size > 10 * writers);
-  await client.admin.movePartition("t", 0, [next, first, entryNode]);
+  await client.admin.reassignPartition("t", 0, [next, first, entryNode]);
   const connection = await Connection.open(cluster.server(entryNode).address);
   await electPreferred(connection, "t", 0);
   connection.close();

@@ -38,7 +38,7 @@ async function exerciseEveryNode(host: string, caFile?: string): Promise<void> {
   await http(1, "POST", "/v1/topics", { name: "t", partitions: partitions.length });
   for (const id of ids) {
     await using client = new Client({ bootstrap: addresses.slice(id - 1, id), ...tls });
-    await client.admin.seen("t");
+    await client.admin.waitForTopic("t");
     const { nodes, topics } = await client.admin.cluster(["t"]);
     expect(nodes.map(({ address }) => address).sort()).toEqual(addresses.toSorted());
     expect(new Set(topics[0]?.partitions.map(({ leader }) => leader)).size).toBeGreaterThan(1);

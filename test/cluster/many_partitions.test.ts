@@ -51,7 +51,7 @@ async function writeAll(value: string): Promise<void> {
     producer.enqueue({ topic: "many", partition, value }, (error) => {
       if (error !== null) failed += 1;
     });
-    await producer.room();
+    await producer.waitForCapacity();
   }
   await producer.close();
   expect(failed).toBe(0);

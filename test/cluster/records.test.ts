@@ -50,7 +50,7 @@ test.each([...copysetStrategies])(
       producer.enqueue({ topic, partition: i % partitions, value: String(i) }, (error) => {
         if (error !== null) failed += 1;
       });
-      await producer.room();
+      await producer.waitForCapacity();
       if (i % 100 === 0) await Bun.sleep(0);
       if (i !== count / 2) continue;
       dead = await leaderOf(topic);
@@ -77,7 +77,7 @@ test("cluster: a topic changes its copyset strategy under load", async () => {
       producer.enqueue({ topic, partition: sent % partitions, value: String(sent) }, (error) => {
         if (error !== null) failed += 1;
       });
-      await producer.room();
+      await producer.waitForCapacity();
       if (sent % 100 === 0) await Bun.sleep(1);
     }
   };

@@ -211,7 +211,7 @@ export class InProcessNode implements ControlPort {
       throw new NodeCrash(message);
     });
     this.#host.validator.tryInline = (task) => executeTask(task, decompressedBatchBytesMax);
-    this.#host.soon = (run, delayMs) => {
+    this.#host.defer = (run, delayMs) => {
       this.#soon.push(run);
       this.delays.push(delayMs);
     };
@@ -240,7 +240,7 @@ export class InProcessNode implements ControlPort {
 
   /** Why connections were closed, and how often. */
   get refusals(): ReadonlyMap<string, number> {
-    return this.#host.counters.refusals;
+    return this.#host.counters.rejections;
   }
 
   connect(peer: MemorySocket): KafkaConnection {
@@ -308,7 +308,7 @@ export class InProcessNode implements ControlPort {
       }
       this.#progress();
     }
-    this.#host.progressed();
+    this.#host.onDiskProgress();
   }
 
   #progress(): void {
@@ -334,7 +334,7 @@ export class InProcessNode implements ControlPort {
     committed: (batches) =>
       this.#host.input({ kind: "metadata", batches: new Uint8Array(batches) }),
     outcome: (request, outcome) => {
-      if (request !== 0) this.#host.proposed(request, outcome);
+      if (request !== 0) this.#host.completeProposal(request, outcome);
     },
     snapshot: (index) => void this.#snapshots.push(index),
     readSnapshot: () => null,

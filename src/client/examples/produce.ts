@@ -30,7 +30,7 @@ for (let id = 2; id <= 1000; id += 1) {
   producer.enqueue({ topic: "orders", key: `customer-${id % 100}`, value }, (error) => {
     if (error !== null) failed += 1;
   });
-  await producer.room();
+  await producer.waitForCapacity();
 }
 await producer.flush();
 console.log(`999 more, ${failed} of them failed`);

@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { hostname } from "node:os";
-import { type Config, ConfigError, defaultWords, loadConfig } from "./config.ts";
+import { type Config, ConfigError, describeDefault, loadConfig } from "./config.ts";
 import { configKeys, keyByPath } from "./config_keys.ts";
 
 interface Sources {
@@ -290,7 +290,7 @@ test("server: a cluster defaults to replication factor 3 and write quorum 2", ()
   expect(warnings).toEqual([]);
   for (const name of ["replication_factor", "write_quorum"] as const) {
     const expected = `${config.replication[name]} in a cluster, ${load({}).config.replication[name]} on a single node`;
-    expect(defaultWords(`replication.${name}`)).toBe(expected);
+    expect(describeDefault(`replication.${name}`)).toBe(expected);
   }
   expect(problem({ set: ["raft.heartbeat_interval_ms=400"] }).message).toContain("at least twice");
 });

@@ -22,7 +22,7 @@ import { type Certificates, certificatesProblem } from "./certificates.ts";
 import { nearest } from "../../base/suggestion.ts";
 import { configWarning } from "../../base/ineffective_configs.ts";
 
-export const watchHost = "127.0.0.1";
+export const metricsHost = "127.0.0.1";
 
 /** The `[kafka]` settings that the server applies. The core applies the rest. */
 const serverKafkaNames = [
@@ -32,7 +32,7 @@ const serverKafkaNames = [
 ] as const;
 
 /** The listener limits, which take effect on reload. */
-export const doorLimits: ReadonlySet<string> = new Set([
+export const listenerLimits: ReadonlySet<string> = new Set([
   "connections.max.idle.ms",
   "max.connections",
   "max.connections.per.ip",
@@ -93,7 +93,7 @@ const otherVariables = new Set([
 ]);
 
 /** Kafka configs that must be set through a Pyralog setting. */
-export const ownSettings: ReadonlyMap<string, string> = new Map([
+export const replacedKafkaConfigs: ReadonlyMap<string, string> = new Map([
   ["advertised.listeners", "server.advertised_addr"],
   ["broker.id", "server.node_id"],
   ["listeners", "server.bind_addr"],
@@ -110,14 +110,14 @@ const aliases: ReadonlyMap<string, string> = new Map([
 ]);
 
 /** Kafka configs that default to the value of a Pyralog setting. */
-export const followers: ReadonlyMap<string, string> = new Map([
+export const inheritedDefaults: ReadonlyMap<string, string> = new Map([
   ...aliases,
   ["kafka.offsets_topic_replication_factor", "replication.replication_factor"],
 ]);
 
 /** Describes a default that differs between a cluster and a single node; otherwise null. */
-export function defaultWords(path: string): string | null {
-  const key = keyByPath.get(followers.get(path) ?? path);
+export function describeDefault(path: string): string | null {
+  const key = keyByPath.get(inheritedDefaults.get(path) ?? path);
   if (key === undefined || key.clusterDefault === null) return null;
   return `${key.clusterDefault} in a cluster, ${String(key.default)} on a single node`;
 }
@@ -128,7 +128,9 @@ export const kafkaPaths: ReadonlyMap<string, string> = new Map(
 );
 
 function settablePaths(): readonly string[] {
-  const kafka = [...kafkaPaths].filter(([, name]) => !ownSettings.has(name)).map(([path]) => path);
+  const kafka = [...kafkaPaths]
+    .filter(([, name]) => !replacedKafkaConfigs.has(name))
+    .map(([path]) => path);
   return [...keyByPath.keys(), ...kafka];
 }
 
@@ -147,7 +149,7 @@ const pathByVariable: ReadonlyMap<string, string> = new Map([
 /** The source of a value (a file, a variable or "--set") and the key as it was written. */
 export interface Origin {
   readonly source: string;
-  readonly given: string;
+  readonly key: string;
 }
 
 /** Collects values and their origins. A later source overrides an earlier one. */
@@ -168,19 +170,20 @@ class ConfigBuilder {
     const kafkaName = kafkaPaths.get(path);
     if (kafkaName !== undefined) {
       this.#setKafka(given, kafkaName, raw, location);
-      this.origins.set(path, { source, given });
+      this.origins.set(path, { source, key: given });
       return;
     }
     const key = keyByPath.get(path);
     if (key === undefined)
       throw new ConfigError(`unknown setting "${given}"${hint(given)}`, location);
-    const read = key.read(fromText && typeof raw === "string" ? key.ofText(raw) : raw);
+    const read = key.read(fromText && typeof raw === "string" ? key.fromText(raw) : raw);
     if (read.kind === "invalid") {
       throw new ConfigError(`${given} must be ${read.expected}, not ${formatValue(raw)}`, location);
     }
-    if (key.inert !== null) this.#warn(`${given} (${source}) has no effect: ${key.inert}`);
+    if (key.noEffectReason !== null)
+      this.#warn(`${given} (${source}) has no effect: ${key.noEffectReason}`);
     this.values.set(path, read.value);
-    this.origins.set(path, { source, given });
+    this.origins.set(path, { source, key: given });
   }
 
   /** Fills in the replication factor and write quorum if they are unset. */
@@ -202,7 +205,7 @@ class ConfigBuilder {
   }
 
   #setKafka(given: string, name: string, raw: unknown, location: Location): void {
-    const replacement = ownSettings.get(name);
+    const replacement = replacedKafkaConfigs.get(name);
     if (replacement !== undefined)
       throw new ConfigError(`${given} must be set through ${replacement}`, location);
     const text = kafkaText(raw);
@@ -459,7 +462,7 @@ function rejectPortConflicts({ server, observability }: Sections): void {
     ["server.grpc_addr", server.grpc_addr],
     ["server.peer_addr", server.peer_addr],
     ["server.replication_addr", replicationAddress(server)],
-    ["observability.metrics_port", metrics_port === null ? null : `${watchHost}:${metrics_port}`],
+    ["observability.metrics_port", metrics_port === null ? null : `${metricsHost}:${metrics_port}`],
   ] as const;
   const bound: (readonly [name: string, address: string])[] = [];
   for (const [name, address] of listeners) {

@@ -7,7 +7,7 @@ import { copysetStrategies, type CopysetStrategy } from "../../base/copyset.ts";
 import { requestBytesMax, segmentBytesMin, stagingBytes } from "../../base/limits.ts";
 
 /** The result of validating one value. */
-export type Read<T> =
+export type Parsed<T> =
   | { readonly kind: "value"; readonly value: T }
   /** `expected` completes the sentence "... must be". */
   | { readonly kind: "invalid"; readonly expected: string };
@@ -20,20 +20,20 @@ export interface Key<T> {
   /** Takes effect on SIGHUP. */
   readonly reloadable: boolean;
   /** Why the setting has no effect, or null if it has one. */
-  readonly inert: string | null;
+  readonly noEffectReason: string | null;
   /** The value is never printed. */
   readonly isSecret: boolean;
   /** JSON schema of its value in the file, for editors. */
   readonly schema: Readonly<Record<string, unknown>>;
-  read(value: unknown): Read<T>;
+  read(value: unknown): Parsed<T>;
   /** Converts text from the environment or the command line to its TOML value. */
-  ofText(text: string): unknown;
+  fromText(text: string): unknown;
 }
 
 interface KeyOptions {
   readonly clusterDefault?: number;
   readonly reloadable?: boolean;
-  readonly inert?: string;
+  readonly noEffectReason?: string;
   readonly isSecret?: boolean;
   readonly schema?: Readonly<Record<string, unknown>>;
 }
@@ -42,16 +42,21 @@ function key<T>(
   fallback: T,
   documentation: string,
   options: KeyOptions,
-  read: (value: unknown) => Read<T>,
-  ofText: (text: string) => unknown = (text) => text,
+  read: (value: unknown) => Parsed<T>,
+  fromText: (text: string) => unknown = (text) => text,
 ): Key<T> {
-  const { clusterDefault = null, reloadable = false, inert = null, isSecret = false } = options;
+  const {
+    clusterDefault = null,
+    reloadable = false,
+    noEffectReason = null,
+    isSecret = false,
+  } = options;
   const { schema = { type: "string" } } = options;
-  const flags = { reloadable, inert, isSecret };
-  return { default: fallback, clusterDefault, documentation, ...flags, schema, read, ofText };
+  const flags = { reloadable, noEffectReason, isSecret };
+  return { default: fallback, clusterDefault, documentation, ...flags, schema, read, fromText };
 }
 
-function value<T>(entry: T): Read<T> {
+function value<T>(entry: T): Parsed<T> {
   return { kind: "value", value: entry };
 }
 
@@ -66,7 +71,7 @@ interface Range {
   readonly step?: number;
 }
 
-function readInteger(range: Range, raw: unknown): Read<number> {
+function readInteger(range: Range, raw: unknown): Parsed<number> {
   const { min, max, step = 1 } = range;
   const multiple = step === 1 ? "" : `, a multiple of ${step}`;
   const expected = invalid(`a whole number from ${min} to ${max}${multiple}`);
@@ -89,7 +94,7 @@ function integer(
   documentation: string,
   options: KeyOptions = {},
 ): Key<number> {
-  const read = (raw: unknown): Read<number> => readInteger(range, raw);
+  const read = (raw: unknown): Parsed<number> => readInteger(range, raw);
   const schema = integerSchema(range);
   return key(fallback, documentation, { ...options, schema }, read, integerOfText);
 }
@@ -100,7 +105,7 @@ function optionalInteger(
   documentation: string,
   options: KeyOptions = {},
 ): Key<number | null> {
-  const read = (raw: unknown): Read<number | null> => readInteger(range, raw);
+  const read = (raw: unknown): Parsed<number | null> => readInteger(range, raw);
   const schema = integerSchema(range);
   return key<number | null>(null, documentation, { ...options, schema }, read, integerOfText);
 }
@@ -135,7 +140,7 @@ function isAddress(text: string): boolean {
   return match !== null && Number(match[2]) <= 65_535;
 }
 
-function readAddress(raw: unknown): Read<string> {
+function readAddress(raw: unknown): Parsed<string> {
   if (typeof raw === "string" && isAddress(raw)) return value(raw);
   return invalid('an address such as "127.0.0.1:9092" or "[::1]:9092"');
 }
@@ -146,7 +151,7 @@ function address(fallback: string, documentation: string, options: KeyOptions = 
 
 /** Null if the listener is disabled. */
 function addressOrOff(fallback: string, documentation: string): Key<string | null> {
-  const read = (raw: unknown): Read<string | null> => {
+  const read = (raw: unknown): Parsed<string | null> => {
     if (raw === "off") return value(null);
     const found = readAddress(raw);
     return found.kind === "value" ? found : invalid(`${found.expected}, or "off"`);
@@ -216,7 +221,7 @@ function list(
 }
 
 /** Also accepts PascalCase, such as "PerPartition". */
-function readStrategy(raw: unknown): Read<CopysetStrategy> {
+function readStrategy(raw: unknown): Parsed<CopysetStrategy> {
   const found = copysetStrategies.find(
     (each) =>
       typeof raw === "string" && each === raw.replace(/(?<!^)([A-Z])/g, "_$1").toLowerCase(),
@@ -282,7 +287,7 @@ export const configKeys = {
   },
   cluster: {
     name: optionalText("Descriptive name of the cluster.", {
-      inert: "it is not displayed anywhere",
+      noEffectReason: "it is not displayed anywhere",
     }),
     bootstrap_servers: list(
       "Peer addresses of the initial nodes, including this one; use the same list on all of them. A node that joins later can list any members. Empty for a single node.",
@@ -332,7 +337,7 @@ export const configKeys = {
         "Size in bytes of the staging ring, which buffers writes and caches the newest records.",
       ),
       max_records: optionalInteger({ min: 0, max: Number.MAX_SAFE_INTEGER }, "Ignored.", {
-        inert: "storage.cache.max_size bounds the cache",
+        noEffectReason: "storage.cache.max_size bounds the cache",
       }),
       flush_interval_ms: integer(
         1000,
@@ -388,7 +393,7 @@ export const configKeys = {
       "Loopback port for /metrics (Prometheus), /healthz and /readyz. 0 picks a free port.",
     ),
     tracing_endpoint: optionalText("Where traces are sent (OTLP over HTTP).", {
-      inert: "this version sends no traces",
+      noEffectReason: "this version sends no traces",
     }),
     log_level: choice(
       "info",

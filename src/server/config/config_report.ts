@@ -4,14 +4,14 @@
 import { readFileSync } from "node:fs";
 import { brokerConfigByName, documentationOf } from "../../core/metadata/metadata.ts";
 import {
-  defaultWords,
-  doorLimits,
+  describeDefault,
+  listenerLimits,
   explainConfig,
-  followers,
+  inheritedDefaults,
   kafkaPaths,
   locate,
   type Origin,
-  ownSettings,
+  replacedKafkaConfigs,
 } from "./config.ts";
 import { keyByPath } from "./config_keys.ts";
 
@@ -34,13 +34,13 @@ function comment(text: string): string {
 /** A default that depends on the cluster size is only described, so it cannot be uncommented. */
 function setting(path: string, value: unknown, documentation: string): string {
   const name = path.slice(path.lastIndexOf(".") + 1);
-  const unset = value === null || value === undefined || defaultWords(path) !== null;
+  const unset = value === null || value === undefined || describeDefault(path) !== null;
   const about = comment(documentation + defaultNote(path));
   return `${about}# ${name} =${unset ? "" : ` ${JSON.stringify(value)}`}\n\n`;
 }
 
 function defaultNote(path: string): string {
-  const description = defaultWords(path);
+  const description = describeDefault(path);
   return description === null ? "" : ` Default: ${description}.`;
 }
 
@@ -56,13 +56,14 @@ export function template(): string {
   const bySection = Map.groupBy(keyByPath, ([path]) => path.slice(0, path.lastIndexOf(".")));
   const sections = [...bySection].map(([section, keys]) => {
     const lines = keys.map(([path, key]) => {
-      const inert = key.inert === null ? "" : ` Has no effect: ${key.inert}.`;
-      return setting(path, key.default, key.documentation + inert);
+      const noEffectReason =
+        key.noEffectReason === null ? "" : ` Has no effect: ${key.noEffectReason}.`;
+      return setting(path, key.default, key.documentation + noEffectReason);
     });
     return `[${section}]\n${lines.join("")}`;
   });
   const kafka = [...kafkaPaths]
-    .filter(([, name]) => !ownSettings.has(name))
+    .filter(([, name]) => !replacedKafkaConfigs.has(name))
     .map(([path, name]) => {
       const spec = brokerConfigByName.get(name);
       return setting(
@@ -93,28 +94,28 @@ function objectOf(properties: Schema): Schema {
 export function schema(): object {
   const root: Schema = {};
   for (const [path, key] of keyByPath) {
-    const { default: value, documentation, inert, reloadable } = key;
+    const { default: value, documentation, noEffectReason, reloadable } = key;
     const notes = [
-      ...(inert === null ? [] : [`Has no effect: ${inert}.`]),
+      ...(noEffectReason === null ? [] : [`Has no effect: ${noEffectReason}.`]),
       ...(reloadable ? [reloadNote] : []),
     ];
     put(root, path.split("."), {
       ...key.schema,
       description: [documentation + defaultNote(path), ...notes].join(" "),
-      ...(value === null || defaultWords(path) !== null ? {} : { default: value }),
+      ...(value === null || describeDefault(path) !== null ? {} : { default: value }),
     });
   }
   for (const [path, name] of kafkaPaths) {
-    if (ownSettings.has(name)) continue;
+    if (replacedKafkaConfigs.has(name)) continue;
     const spec = brokerConfigByName.get(name);
     const value = kafkaValue(spec?.default);
     put(root, path.split("."), {
       type: ["string", "number", "boolean", "array"],
       description: [
         (spec === undefined ? name : documentationOf(spec)) + defaultNote(path),
-        ...(doorLimits.has(name) ? [reloadNote] : []),
+        ...(listenerLimits.has(name) ? [reloadNote] : []),
       ].join(" "),
-      ...(value === null || defaultWords(path) !== null ? {} : { default: value }),
+      ...(value === null || describeDefault(path) !== null ? {} : { default: value }),
     });
   }
   return {
@@ -162,10 +163,10 @@ export function origins(
     return { path, value: isSecret && value !== null ? "(secret)" : value, origin: origin(path) };
   });
   const kafka = [...kafkaPaths]
-    .filter(([, name]) => !ownSettings.has(name))
+    .filter(([, name]) => !replacedKafkaConfigs.has(name))
     .map(([path, name]) => {
       const given = config.kafkaSettings.get(name);
-      const inherited = followers.get(path);
+      const inherited = inheritedDefaults.get(path);
       if (given === undefined && inherited !== undefined)
         return { path, value: valueAt(config, inherited), origin: origin(inherited) };
       const value = kafkaValue(given ?? brokerConfigByName.get(name)?.default);
@@ -177,7 +178,7 @@ export function origins(
 function locationOf(origin: Origin | undefined, file: string | null, text: string): string {
   if (origin === undefined) return "default";
   if (origin.source !== file) return origin.source;
-  return `${file}:${locate(file, text, origin.given.split(".")).line}`;
+  return `${file}:${locate(file, text, origin.key.split(".")).line}`;
 }
 
 function valueAt(config: object, path: string): unknown {

@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
-import { type Config, doorLimits, loadConfig } from "./config.ts";
+import { type Config, listenerLimits, loadConfig } from "./config.ts";
 import { keyByPath } from "./config_keys.ts";
-import { reloaded } from "./reload.ts";
+import { planReload } from "./reload.ts";
 
 function load(...set: readonly string[]): Config {
   return loadConfig({ file: null, set, env: {}, readFile: () => "", warn: () => {} });
@@ -14,7 +14,7 @@ test("server: a reload applies reloadable settings and lists those that need a r
     ...["observability.log_level=debug", "server.node_id=2", "storage.cache.flush_interval_ms=5"],
     ...["kafka.max_connections=7", "kafka.num_partitions=3"],
   );
-  const { config, applied, deferred, texts } = reloaded(load(), after);
+  const { config, applied, deferred, texts } = planReload(load(), after);
   expect(applied).toEqual(["observability.log_level", "kafka.max_connections"]);
   expect(deferred).toEqual([
     ...["server.node_id", "storage.cache.flush_interval_ms", "kafka.num_partitions"],
@@ -23,8 +23,8 @@ test("server: a reload applies reloadable settings and lists those that need a r
   expect(config.kafkaSettings.get("max.connections")).toBe("7");
   expect(config.server.node_id).toBe(1);
   // The next reload reports the deferred changes again, but not the applied ones.
-  expect(reloaded(config, after)).toMatchObject({ applied: [], deferred });
-  const back = reloaded(config, load());
+  expect(planReload(config, after)).toMatchObject({ applied: [], deferred });
+  const back = planReload(config, load());
   expect(back.applied).toEqual(["observability.log_level", "kafka.max_connections"]);
   expect(back.texts).toEqual(new Map([["max.connections", null]]));
   expect(back.config).toEqual(load());
@@ -36,9 +36,9 @@ test("server: every reloadable key is applied", () => {
     ...["observability.log_level", "security.tls.cert", "security.tls.key"],
     "security.tls.client_ca",
   ]);
-  const limits = [...doorLimits].map((name) => `kafka.${name.replaceAll(".", "_")}=9`);
+  const limits = [...listenerLimits].map((name) => `kafka.${name.replaceAll(".", "_")}=9`);
   const after = load("observability.log_level=error", ...limits);
-  const { config, deferred } = reloaded(load(), after);
+  const { config, deferred } = planReload(load(), after);
   expect(deferred).toEqual([]);
   expect(config).toEqual(after);
 });
@@ -47,18 +47,18 @@ test("server: certificates can be reloaded, but enabling or disabling TLS needs 
   const plain = load();
   const [one, two] = [pem("1"), pem("2")].map((certificates) => ({ ...plain, certificates }));
   if (one === undefined || two === undefined) throw new Error("two configurations");
-  expect(reloaded(one, two)).toMatchObject({
+  expect(planReload(one, two)).toMatchObject({
     applied: ["security.tls"],
     deferred: [],
     config: two,
   });
-  expect(reloaded(one, one)).toMatchObject({ applied: [], deferred: [] });
-  expect(reloaded(plain, two)).toMatchObject({
+  expect(planReload(one, one)).toMatchObject({ applied: [], deferred: [] });
+  expect(planReload(plain, two)).toMatchObject({
     applied: [],
     deferred: ["security.tls"],
     config: plain,
   });
-  expect(reloaded(two, plain)).toMatchObject({
+  expect(planReload(two, plain)).toMatchObject({
     applied: [],
     deferred: ["security.tls"],
     config: two,

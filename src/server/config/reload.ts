@@ -1,10 +1,10 @@
 // Splits a reloaded configuration into changes that apply now and changes that need a restart. Both
 // are logged, so the operator knows which values are in effect.
 
-import { type Config, doorLimits, ownSettings } from "./config.ts";
+import { type Config, listenerLimits, replacedKafkaConfigs } from "./config.ts";
 import { keyByPath } from "./config_keys.ts";
 
-export interface Reloaded {
+export interface ReloadPlan {
   /** The running configuration with the reloadable changes applied. */
   readonly config: Config;
   /** Changed keys that are now in effect. */
@@ -15,7 +15,7 @@ export interface Reloaded {
   readonly texts: ReadonlyMap<string, string | null>;
 }
 
-export function reloaded(before: Config, after: Config): Reloaded {
+export function planReload(before: Config, after: Config): ReloadPlan {
   const applied: string[] = [];
   const deferred: string[] = [];
   for (const [path, { reloadable }] of keyByPath) {
@@ -31,8 +31,8 @@ export function reloaded(before: Config, after: Config): Reloaded {
   const texts = new Map<string, string | null>();
   for (const name of new Set([...before.kafkaSettings.keys(), ...after.kafkaSettings.keys()])) {
     const text = after.kafkaSettings.get(name);
-    if (ownSettings.has(name) || before.kafkaSettings.get(name) === text) continue;
-    const isLimit = doorLimits.has(name);
+    if (replacedKafkaConfigs.has(name) || before.kafkaSettings.get(name) === text) continue;
+    const isLimit = listenerLimits.has(name);
     if (isLimit) texts.set(name, text ?? null);
     (isLimit ? applied : deferred).push(`kafka.${name.replaceAll(".", "_")}`);
   }

@@ -6,7 +6,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Settings } from "../../base/settings.ts";
 
 /** The configuration of the control thread's peer transport. */
-export interface PeersStart {
+export interface PeerConfig {
   /** The address to bind. Port 0 picks a free port. */
   readonly host: string;
   readonly port: number;
@@ -25,11 +25,11 @@ export interface ControlStart {
   readonly diskId: string;
   readonly settings: Settings;
   /** Shared memory for the thread's event loop statistics; null if metrics are not served. */
-  readonly beats: Float64Array | null;
+  readonly loopStats: Float64Array | null;
   /** The data thread's tick count, which lets the control thread detect a stall. */
   readonly dataTicks: Float64Array;
   /** Null if the node has no peer listener. */
-  readonly peers: PeersStart | null;
+  readonly peers: PeerConfig | null;
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
   readonly rebuildDelayMs: number;

@@ -37,18 +37,18 @@ export class ControlThread implements ControlPort {
   ): Promise<void> {
     return new Promise((resolve) => {
       this.#onMessage = (received) => {
-        host.work();
+        host.wake();
         switch (received.kind) {
           case "ready":
             return resolve();
           case "metadata":
             host.input({ kind: "metadata", batches: received.batches });
-            host.company?.refresh();
+            host.peers?.refresh();
             return host.flush();
           case "controller-state":
             return host.input(received);
           case "outcome":
-            host.proposed(received.request, received.outcome);
+            host.completeProposal(received.request, received.outcome);
             return host.flush();
           case "log":
             return log[received.level](received.event, {
@@ -69,7 +69,7 @@ export class ControlThread implements ControlPort {
     });
   }
 
-  cut(nodes: ReadonlySet<NodeId>): void {
+  isolate(nodes: ReadonlySet<NodeId>): void {
     this.#post({ kind: "isolate", nodes });
   }
 

@@ -4,19 +4,19 @@ import { frameMsMax, httpBodiesBytesMax } from "../../base/limits.ts";
 import { busy, Problem } from "./problems.ts";
 
 /** A request body that has not fully arrived. */
-export interface Reading {
+export interface PendingBody {
   /** Monotonic ms at which the read started. */
   readonly since: number;
   /** Called when the deadline passes. */
-  late(): void;
+  expire(): void;
 }
 
 /** Tracks the memory and deadlines of all request bodies that are being read. */
-export class Bodies {
+export class BodyBudget {
   readonly #now: () => number;
   #bytes = 0;
   /** Oldest first. */
-  readonly #pending = new Set<Reading>();
+  readonly #pending = new Set<PendingBody>();
 
   constructor(now: () => number) {
     this.#now = now;
@@ -32,20 +32,20 @@ export class Bodies {
     this.#bytes -= bytes;
   }
 
-  await(pending: Reading): void {
+  track(pending: PendingBody): void {
     this.#pending.add(pending);
   }
 
-  arrived(pending: Reading): void {
+  untrack(pending: PendingBody): void {
     this.#pending.delete(pending);
   }
 
   /** Rejects with `slow-body` if the body misses its deadline. */
-  inTime<T>(body: Promise<T>): Promise<T> {
+  withDeadline<T>(body: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
-      const pending = { since: this.#now(), late: () => reject(slowBody()) };
-      this.await(pending);
-      body.then(resolve, reject).finally(() => this.arrived(pending));
+      const pending = { since: this.#now(), expire: () => reject(slowBody()) };
+      this.track(pending);
+      body.then(resolve, reject).finally(() => this.untrack(pending));
     });
   }
 
@@ -54,7 +54,7 @@ export class Bodies {
     for (const pending of this.#pending) {
       if (now - pending.since <= frameMsMax) return;
       this.#pending.delete(pending);
-      pending.late();
+      pending.expire();
     }
   }
 }

@@ -9,7 +9,7 @@
 
 import { keyedProducerIdMin, type Offset, offset } from "../../base/ids.ts";
 import { Problem } from "./problems.ts";
-import type { Conditions, Once } from "./record_batcher.ts";
+import type { Conditions, Idempotency } from "./record_batcher.ts";
 
 export const keyHeader = "idempotency-key";
 export const expectedHeader = "pyralog-expected-offset";
@@ -23,14 +23,14 @@ export function conditionsOf(
   const key = request.headers.get(keyHeader);
   const expected = request.headers.get(expectedHeader);
   const conditions: Conditions = {
-    ...(key !== null && { once: idempotencyOf(key, payload()) }),
+    ...(key !== null && { idempotency: idempotencyOf(key, payload()) }),
     ...(expected !== null && { expectedEnd: parseExpectedOffset(expected) }),
   };
   return conditions;
 }
 
 /** For NDJSON streams and raw record batches, which support neither header. */
-export function refuseConditions(request: Request, what: string): void {
+export function rejectConditions(request: Request, what: string): void {
   for (const name of [keyHeader, expectedHeader]) {
     if (!request.headers.has(name)) continue;
     const remedy = "Remove the header, or send the records as application/json.";
@@ -38,7 +38,7 @@ export function refuseConditions(request: Request, what: string): void {
   }
 }
 
-function idempotencyOf(key: string, payload: readonly (string | Uint8Array)[]): Once {
+function idempotencyOf(key: string, payload: readonly (string | Uint8Array)[]): Idempotency {
   if (key.length === 0 || key.length > keyCharsMax) {
     const remedy = "Use a UUID, for example.";
     throw new Problem(
@@ -52,7 +52,7 @@ function idempotencyOf(key: string, payload: readonly (string | Uint8Array)[]): 
   return {
     producerId: keyedProducerIdMin + high * 2 ** 32 + keyHash.getUint32(4),
     sequence: payloadHash.getUint32(0) >>> 1,
-    turn: keyHash.getUint32(8),
+    partitionSeed: keyHash.getUint32(8),
   };
 }
 

@@ -8,8 +8,8 @@ import type { Host } from "../host.ts";
 import type { Log } from "../observability/log.ts";
 import type { Dispatcher } from "../requests/dispatcher.ts";
 import type { PeerRequests } from "../requests/peer_requests.ts";
-import { Bodies } from "./bodies.ts";
-import { busy, stopped } from "./problems.ts";
+import { BodyBudget } from "./bodies.ts";
+import { busy, shuttingDown } from "./problems.ts";
 import { Router } from "./router.ts";
 
 /** A long-lived request or response: NDJSON, server-sent events, a WebSocket or an RPC stream. */
@@ -28,7 +28,7 @@ export class Gateway {
   readonly streams = new Set<Stream>();
   /** Open polls, which are aborted at shutdown. */
   readonly polls = new Set<AbortController>();
-  readonly bodies = new Bodies(() => this.now());
+  readonly bodies = new BodyBudget(() => this.now());
   readonly #host: Host;
   readonly #dispatcher: Dispatcher;
   readonly #router: Router;
@@ -60,7 +60,7 @@ export class Gateway {
 
   /** Runs a request that retains `bytes` until it completes. Rejects with `busy` over the limits. */
   async admit<T>(bytes: number, run: (router: Router) => Promise<T>): Promise<T> {
-    if (this.#isStopped) throw stopped();
+    if (this.#isStopped) throw shuttingDown();
     if (this.#requestsInFlight >= httpRequestsMax) throw busy();
     if (this.#bytesInFlight + bytes > httpProduceBytesMax) throw busy();
     this.#requestsInFlight += 1;
@@ -98,7 +98,7 @@ export class Gateway {
   }
 
   countRejection(reason: string, clientAddress: string): void {
-    this.#host.refused(reason, clientAddress);
+    this.#host.countRejection(reason, clientAddress);
   }
 
   /** Call about once a second. Expires slow request bodies and idle streams. */

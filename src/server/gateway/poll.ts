@@ -106,7 +106,7 @@ export class Poll {
       this.positions.set(partitionIndex(i), 0);
   }
 
-  get stopped(): boolean {
+  get isStopped(): boolean {
     return this.#stopped;
   }
 
@@ -233,14 +233,14 @@ function undecodable(
 }
 
 /** Formats positions as `partition:offset,...`, as used by `from` and event IDs. */
-export function textOfPositions(positions: Positions): string {
+export function formatPositions(positions: Positions): string {
   let text = "";
   for (const [partition, at] of positions) text += `${text === "" ? "" : ","}${partition}:${at}`;
   return text;
 }
 
 /** Parses `partition:offset,...`. Returns null if the text is malformed. */
-export function positionsOf(text: string): ReadonlyMap<number, number> | null {
+export function parsePositions(text: string): ReadonlyMap<number, number> | null {
   if (!/^\d{1,10}:\d{1,16}(,\d{1,10}:\d{1,16})*$/.test(text)) return null;
   const positions = new Map<number, number>();
   for (const part of text.split(",")) {

@@ -5,7 +5,7 @@ import { none, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
 import { httpPartitionsMax } from "../../base/limits.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { type Session, partitionOf } from "./session.ts";
-import { type Positions, positionsOf } from "./poll.ts";
+import { type Positions, parsePositions } from "./poll.ts";
 import { Problem, problemOf } from "./problems.ts";
 import { partitionsIn } from "./routing.ts";
 
@@ -55,7 +55,7 @@ async function startOf(
     return (partition) => found[partition] ?? 0;
   }
   if (/^-\d{1,9}$/.test(from)) {
-    const ends = await endsOf(session, topic);
+    const ends = await offsetRanges(session, topic);
     return (partition) => {
       const { start = 0, end = 0 } = ends[partition] ?? {};
       return Math.max(start, end + Number(from));
@@ -74,7 +74,7 @@ async function startOf(
   }
   const explicit = /^offset:\d{1,16}$/.test(from)
     ? new Map(partitions.map((partition) => [partition, Number(from.slice("offset:".length))]))
-    : positionsOf(from);
+    : parsePositions(from);
   const isValid = explicit !== null && [...explicit.values()].every(Number.isSafeInteger);
   if (!isValid) {
     throw new Problem(
@@ -95,7 +95,7 @@ async function startOf(
 }
 
 /** Returns the log start offset and the high watermark of every partition. */
-export async function endsOf(
+export async function offsetRanges(
   session: Session,
   topic: Topic,
 ): Promise<readonly { readonly start: number; readonly end: number }[]> {

@@ -210,7 +210,7 @@ export function problemOf(code: number, message: string, isDiskFull = false): Pr
   });
 }
 
-export function stopped(): Problem {
+export function shuttingDown(): Problem {
   return new Problem(
     "shutting-down",
     "the node is shutting down. Retry on another node, or later.",

@@ -13,7 +13,7 @@ const batchBytesTarget = 512 * 1024;
 const recordBytesExtra = 40;
 
 /** The results of records that were sent together, in request order. */
-export class Outcomes {
+export class ProduceResults {
   readonly partitions: number[] = [];
   /** -1: see `problems`. */
   readonly offsets: number[] = [];
@@ -25,12 +25,12 @@ export class Outcomes {
   }
 
   /** Adds a record that failed before it was sent. */
-  refused(problem: Problem): void {
-    this.problems.set(this.take(-1, -1), problem);
+  addFailure(problem: Problem): void {
+    this.problems.set(this.addPending(-1, -1), problem);
   }
 
   /** Adds a record without an offset yet, and returns its index. */
-  take(partition: number, timestamp: number): number {
+  addPending(partition: number, timestamp: number): number {
     this.partitions.push(partition);
     this.timestamps.push(timestamp);
     return this.offsets.push(-1) - 1;
@@ -46,19 +46,19 @@ class OpenBatch {
 /** Conditions that apply to every batch of a request. */
 export interface Conditions {
   /** Requests with the same values are stored only once. */
-  readonly once?: Once;
+  readonly idempotency?: Idempotency;
   /** Append only if this is the log end offset. */
   readonly expectedEnd?: Offset;
 }
 
-export interface Once {
+export interface Idempotency {
   readonly producerId: number;
   readonly sequence: number;
   /** Selects the partition of records that have neither a partition nor a key. */
-  readonly turn: number;
+  readonly partitionSeed: number;
 }
 
-export class Spread {
+export class RecordBatcher {
   readonly #session: Session;
   readonly #topic: Topic;
   readonly #acks: number;
@@ -79,16 +79,22 @@ export class Spread {
     this.#bytesMax = this.#isConditional
       ? topic.maxMessageBytes
       : Math.min(batchBytesTarget, topic.maxMessageBytes);
-    this.#sticky = conditions.once?.turn ?? session.gateway.nextRoundRobin();
+    this.#sticky = conditions.idempotency?.partitionSeed ?? session.gateway.nextRoundRobin();
   }
 
   /** A condition covers one batch, so the records of a partition must not be split. */
   get #isConditional(): boolean {
-    return this.#conditions.once !== undefined || this.#conditions.expectedEnd !== undefined;
+    return this.#conditions.idempotency !== undefined || this.#conditions.expectedEnd !== undefined;
   }
 
   /** Returns the record's partition. Throws `unknown-partition` if it does not exist. */
-  place({ partition, key }: { partition: number | null; key: Uint8Array | null }): PartitionIndex {
+  partitionFor({
+    partition,
+    key,
+  }: {
+    partition: number | null;
+    key: Uint8Array | null;
+  }): PartitionIndex {
     const count = this.#topic.slots.length;
     const index = partition ?? (key === null ? this.#sticky % count : partitionOfKey(key, count));
     return partitionOf(this.#topic, index);
@@ -98,7 +104,7 @@ export class Spread {
   add(
     record: NewRecord,
     partition: PartitionIndex,
-    results: Outcomes,
+    results: ProduceResults,
     appends: Promise<void>[],
   ): void {
     let open = this.#batches.get(partition);
@@ -112,11 +118,11 @@ export class Spread {
       appends.push(this.#send(partition, open, results));
     }
     open.builder.add(record);
-    open.indexes.push(results.take(partition, record.timestamp));
+    open.indexes.push(results.addPending(partition, record.timestamp));
   }
 
   /** Sends all open batches. Failures go into `results`; the promises never reject. */
-  flush(results: Outcomes, appends: Promise<void>[]): void {
+  flush(results: ProduceResults, appends: Promise<void>[]): void {
     if (this.#conditions.expectedEnd !== undefined && this.#batches.size > 1) {
       throw new Problem(
         "validation",
@@ -129,12 +135,16 @@ export class Spread {
     this.#sticky += 1;
   }
 
-  #send(partition: PartitionIndex, open: OpenBatch, results: Outcomes): Promise<void> {
-    const { once } = this.#conditions;
+  #send(partition: PartitionIndex, open: OpenBatch, results: ProduceResults): Promise<void> {
+    const { idempotency } = this.#conditions;
     const batch = open.builder.finish(
-      once === undefined
+      idempotency === undefined
         ? {}
-        : { producerId: once.producerId, producerEpoch: 0, baseSequence: once.sequence },
+        : {
+            producerId: idempotency.producerId,
+            producerEpoch: 0,
+            baseSequence: idempotency.sequence,
+          },
     );
     const indexes = open.indexes;
     open.builder.reset();
@@ -147,7 +157,7 @@ export class Spread {
     partition: PartitionIndex,
     batch: Uint8Array,
     indexes: readonly number[],
-    results: Outcomes,
+    results: ProduceResults,
   ): Promise<void> {
     const bytes = batch.byteLength;
     const { expectedEnd } = this.#conditions;
@@ -176,15 +186,18 @@ export class Spread {
 
 /** Throws synchronously, before anything is sent, if a record names a partition that does not exist. */
 export function sendRecords(
-  batcher: Spread,
+  batcher: RecordBatcher,
   records: readonly (NewRecord & { readonly partition?: number | null })[],
   defaultPartition: number | null = null,
-): Promise<Outcomes> {
+): Promise<ProduceResults> {
   const routed = records.map((record) => ({
     record,
-    partition: batcher.place({ key: record.key, partition: record.partition ?? defaultPartition }),
+    partition: batcher.partitionFor({
+      key: record.key,
+      partition: record.partition ?? defaultPartition,
+    }),
   }));
-  const results = new Outcomes();
+  const results = new ProduceResults();
   const appends: Promise<void>[] = [];
   for (const { record, partition } of routed) batcher.add(record, partition, results, appends);
   batcher.flush(results, appends);
@@ -198,7 +211,7 @@ function batchTooLarge(topic: Topic): Problem {
   );
 }
 
-function fail(indexes: readonly number[], results: Outcomes, problem: Problem): void {
+function fail(indexes: readonly number[], results: ProduceResults, problem: Problem): void {
   for (const index of indexes) results.problems.set(index, problem);
 }
 

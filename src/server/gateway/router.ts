@@ -12,7 +12,7 @@ import type {
   RequestResult,
   ResponseBody,
 } from "../requests/request.ts";
-import { busy, Problem, problemOf, stopped, unknownOutcome } from "./problems.ts";
+import { busy, Problem, problemOf, shuttingDown, unknownOutcome } from "./problems.ts";
 import { hasFetchResult, routes, type Topology } from "./routing.ts";
 
 /** Failover takes about a second. After this long, the cluster has probably lost its quorum. */
@@ -91,7 +91,7 @@ export class Router {
       const response = await this.request({ ...request, body: { ...body, maxWaitMs: 0 } });
       const maxWaitMs = Math.ceil(deadline - performance.now());
       if (hasFetchResult(response) || maxWaitMs <= 0) return response;
-      if (signal?.aborted) throw stopped();
+      if (signal?.aborted) throw shuttingDown();
       const parked = new AbortController();
       const cancel = (): void => parked.abort();
       signal?.addEventListener("abort", cancel);
@@ -146,7 +146,7 @@ function unwrap<N extends RequestName>(
 }
 
 function failureProblem(request: ApiRequest, node: NodeId, reason: FailureReason): Problem {
-  if (reason === "canceled") return stopped();
+  if (reason === "canceled") return shuttingDown();
   if (reason === "busy") return busy();
   if (reason === "too-large") {
     const detail = `the ${request.api} request or its response is too large. Use smaller requests.`;

@@ -21,7 +21,7 @@ import type { RequestBody, RequestName, ResponseBody } from "../requests/request
 import type { Gateway } from "./gateway.ts";
 import { Problem, problemOf, unknownOutcome } from "./problems.ts";
 
-export type Produced = ResponseBody<"Produce">["topics"][number]["partitions"][number];
+export type AppendResult = ResponseBody<"Produce">["topics"][number]["partitions"][number];
 
 const produceTimeoutMs = 30_000;
 
@@ -81,7 +81,7 @@ export class Session {
     batch: Uint8Array,
     acks: number,
     expectedEnd: Offset | None = none,
-  ): Promise<Produced> {
+  ): Promise<AppendResult> {
     const { topics } = await this.gateway.admit(batch.byteLength, (router) => {
       const records = new Uint8Array(batch);
       const isIdempotent =
@@ -117,7 +117,7 @@ export function partitionOf({ name, slots }: Topic, index: number): PartitionInd
   );
 }
 
-function produceProblem(topic: Topic, result: Produced, isDiskFull: boolean): Problem {
+function produceProblem(topic: Topic, result: AppendResult, isDiskFull: boolean): Problem {
   const { errorCode, errorMessage, recordErrors } = result;
   const { name, configs, replicationFactor } = topic;
   const detail = recordErrors[0]?.message ?? errorMessage ?? "";

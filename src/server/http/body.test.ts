@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { frameMsMax, httpBodiesBytesMax, jsonDepthMax } from "../../base/limits.ts";
-import { Bodies } from "../gateway/bodies.ts";
+import { BodyBudget } from "../gateway/bodies.ts";
 import { parseJson } from "./json.ts";
 import { withBody } from "./body.ts";
 import { Problem } from "../gateway/problems.ts";
@@ -17,7 +17,7 @@ async function slugOf(run: Promise<unknown>): Promise<string> {
 }
 
 test("http: a slow body times out and releases its memory", async () => {
-  const bodies = new Bodies(() => 0);
+  const bodies = new BodyBudget(() => 0);
   const stalled = post(new ReadableStream({ start: (to) => to.enqueue(new Uint8Array(10)) }), {
     "content-length": String(httpBodiesBytesMax),
   });
@@ -31,7 +31,7 @@ test("http: a slow body times out and releases its memory", async () => {
 });
 
 test("http: the size limit applies with and without Content-Length", async () => {
-  const bodies = new Bodies(() => 0);
+  const bodies = new BodyBudget(() => 0);
   for (const [length, slug] of [
     [100, "no problem"],
     [101, "body-too-large"],

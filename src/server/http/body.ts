@@ -3,7 +3,7 @@
 
 import type { Transform } from "node:stream";
 import { bodyDrainTimes } from "../../base/limits.ts";
-import type { Bodies } from "../gateway/bodies.ts";
+import type { BodyBudget } from "../gateway/bodies.ts";
 import { Problem } from "../gateway/problems.ts";
 
 type Bytes = Uint8Array<ArrayBuffer>;
@@ -40,7 +40,7 @@ function codingOf(request: Request): Coding | null {
  * read. The caller must call `close`.
  */
 export class BodyReader {
-  readonly #bodies: Bodies;
+  readonly #bodies: BodyBudget;
   readonly #coding: Coding | null;
   readonly #source: ReadableStreamDefaultReader<Bytes> | undefined;
   #decoder: Transform | undefined;
@@ -49,7 +49,7 @@ export class BodyReader {
   #reservedBytes = 0;
   #isClosed = false;
 
-  constructor(bodies: Bodies, request: Request) {
+  constructor(bodies: BodyBudget, request: Request) {
     this.#bodies = bodies;
     this.#coding = codingOf(request);
     this.#source = request.body?.getReader();
@@ -138,7 +138,7 @@ export class BodyReader {
  * arrives too slowly (408), cannot be decoded (400, 415) or does not fit the node's budget (503).
  */
 export async function withBody<T>(
-  bodies: Bodies,
+  bodies: BodyBudget,
   request: Request,
   bytesMax: number,
   use: (body: Bytes) => T | Promise<T>,
@@ -148,14 +148,14 @@ export async function withBody<T>(
   if (length <= bytesMax && !request.headers.has("content-encoding")) {
     bodies.reserve(length);
     try {
-      return await use(new Uint8Array(await bodies.inTime(request.arrayBuffer())));
+      return await use(new Uint8Array(await bodies.withDeadline(request.arrayBuffer())));
     } finally {
       bodies.release(length);
     }
   }
   const reader = new BodyReader(bodies, request);
   try {
-    return await use(await bodies.inTime(reader.readAll(bytesMax)));
+    return await use(await bodies.withDeadline(reader.readAll(bytesMax)));
   } finally {
     reader.close();
   }

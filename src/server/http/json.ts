@@ -2,7 +2,7 @@
 
 import { JsonScanner } from "../../base/json_scanner.ts";
 import { jsonBytesMax, jsonDepthMax, jsonValuesMax } from "../../base/limits.ts";
-import type { Bodies } from "../gateway/bodies.ts";
+import type { BodyBudget } from "../gateway/bodies.ts";
 import { Problem } from "../gateway/problems.ts";
 import { withBody } from "./body.ts";
 import { MediaType, requireContentType } from "./media_types.ts";
@@ -31,7 +31,7 @@ export function parseJson(bytes: Uint8Array, depth = scanner.reset(bytes).measur
 }
 
 /** The `parse` hook for routes with a JSON body. Elysia's own parser has no limits. */
-export function jsonParser(bodies: Bodies) {
+export function jsonParser(bodies: BodyBudget) {
   return async ({ request }: { readonly request: Request }): Promise<unknown> => {
     requireContentType(request, [MediaType.json]);
     const body = await withBody(bodies, request, jsonBytesMax, (bytes) => parseJson(bytes));

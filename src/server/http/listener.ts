@@ -5,7 +5,7 @@ import type { Elysia } from "elysia";
 import { formatAddress } from "../../base/address.ts";
 import type { ServerTls } from "../config/certificates.ts";
 import type { Gateway } from "../gateway/gateway.ts";
-import { stopped } from "../gateway/problems.ts";
+import { shuttingDown } from "../gateway/problems.ts";
 import { createApi } from "./api.ts";
 import { OriginCheck } from "./origin_check.ts";
 import type { Monitoring } from "./routes/monitoring.ts";
@@ -49,7 +49,7 @@ export class HttpListener {
     const { gateway, monitoring, hostname, http2, allowedHosts } = this.#options;
     const origins = new OriginCheck(allowedHosts);
     const { server } = createApi(gateway, monitoring, (request) => {
-      if (this.#isDraining) throw stopped();
+      if (this.#isDraining) throw shuttingDown();
       origins.check(request);
     }).listen({
       hostname,

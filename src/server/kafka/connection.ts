@@ -27,7 +27,7 @@ import { decodeRequest } from "../../wire/codec.ts";
 import { decodeRequestHeader, encodeResponseFrame } from "../../wire/frame.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { Writer } from "../../wire/writer.ts";
-import type { Host } from "../host.ts";
+import type { ClientConnection, Host } from "../host.ts";
 import { receiveFrom } from "../../storage/storage.ts";
 import { descriptorOf } from "./descriptor.ts";
 import { type AssemblyPool, FrameCutter, type FrameSink } from "./frame_decoder.ts";
@@ -42,7 +42,7 @@ const fetchKey = 1;
 const apiVersionsKey = 18;
 const turnsWindowMs = 1000;
 
-export class KafkaConnection implements FrameSink {
+export class KafkaConnection implements FrameSink, ClientConnection {
   readonly id: number;
   readonly #host: Host;
   readonly #socket: KafkaSocket;
@@ -96,7 +96,7 @@ export class KafkaConnection implements FrameSink {
     this.#budget = budget;
     this.#plain = plain && descriptorOf(socket) >= 0;
     this.#cutter = new FrameCutter(this, pool, bytesMax);
-    this.#output = new Output(socket, host.owed, this.#plain);
+    this.#output = new Output(socket, host.unsent, this.#plain);
     this.#advertised = advertised ?? {
       host: unmapAddress(socket.localAddress),
       port: socket.localPort,
@@ -117,7 +117,7 @@ export class KafkaConnection implements FrameSink {
     return this.#closed;
   }
 
-  get appetite(): number {
+  get sendBudget(): number {
     return this.#output.appetite;
   }
 
@@ -142,7 +142,7 @@ export class KafkaConnection implements FrameSink {
   }
 
   received(chunk: Uint8Array): void {
-    this.#host.work();
+    this.#host.wake();
     this.lastActive = this.#host.now();
     this.#host.counters.bytesIn += chunk.byteLength;
     this.#served = this.#yields;
@@ -177,7 +177,7 @@ export class KafkaConnection implements FrameSink {
     }
     this.#turns += 1;
     const delayMs = this.#turns > connectionTurnsMax ? 1 : 0;
-    this.#host.soon(() => {
+    this.#host.defer(() => {
       this.#served = false;
       this.#yields = false;
       this.resume();
@@ -198,7 +198,7 @@ export class KafkaConnection implements FrameSink {
   /** Closes the connection. `reason` is logged and used as a metric label. */
   close(reason: string): void {
     if (this.#closed) return;
-    this.#host.refused(reason, this.peer);
+    this.#host.countRejection(reason, this.peer);
     this.#output.flush();
     this.#socket.end();
     this.ended();
@@ -218,7 +218,7 @@ export class KafkaConnection implements FrameSink {
       return false;
     if (this.#output.pending > this.#host.outputMax) return false;
     // For the smallest batches, frame headers double the space needed in the log.
-    if (isProduce && !this.#host.takes(2 * (end - start) + frameOverheadBytes)) {
+    if (isProduce && !this.#host.canAppend(2 * (end - start) + frameOverheadBytes)) {
       if (this.#heldMs === 0) this.#heldMs = performance.now();
       this.#host.waitForDisk(this);
       return false;
@@ -279,7 +279,7 @@ export class KafkaConnection implements FrameSink {
   }
 
   /** Encodes a response. A null response (acks=0) sends nothing but still completes the request. */
-  answer(call: Call, response: unknown): void {
+  respond(call: Call, response: unknown): void {
     if (this.#closed) return;
     const api = apiOf(call.apiKey);
     assert(api !== undefined, "an answered API has a table");
@@ -295,7 +295,7 @@ export class KafkaConnection implements FrameSink {
     } else {
       this.#early.set(call.order, writer.written());
     }
-    this.#host.dirty(this);
+    this.#host.markDirty(this);
   }
 
   /** Writes the encoded responses to the socket. Called once at the end of each event. */

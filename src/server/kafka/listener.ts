@@ -82,7 +82,7 @@ export class KafkaListener {
           const { bytesMax } = this.limits;
           if (!this.#canAccept(unmapAddress(socket.remoteAddress))) {
             this.#refused += 1;
-            host.refused("too many connections", socket.remoteAddress);
+            host.countRejection("too many connections", socket.remoteAddress);
             socket.end();
             return;
           }
@@ -124,7 +124,7 @@ export class KafkaListener {
         error: (socket, error) => {
           // The reason is a metric label, so use the error code rather than the message.
           const code = "code" in error ? String(error.code) : error.name;
-          host.refused(`socket error: ${code}`, socket.remoteAddress);
+          host.countRejection(`socket error: ${code}`, socket.remoteAddress);
           socket.end();
           this.#ended(socket.data);
         },
@@ -175,7 +175,10 @@ export class KafkaListener {
         connection.close("request memory exhausted");
       else if (now - lastActive > this.limits.idleMsMax) connection.close("idle");
       // Slow consumers are tolerated as long as there is memory for their responses.
-      else if (connection.stalledMs(now) > outputStallMs && this.#host.owed.bytes > outputBytesMax)
+      else if (
+        connection.stalledMs(now) > outputStallMs &&
+        this.#host.unsent.bytes > outputBytesMax
+      )
         connection.close("answer not taken in time");
       if (connection.closed) this.#connections.delete(connection);
     }

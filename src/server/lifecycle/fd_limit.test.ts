@@ -1,9 +1,11 @@
 import { expect, test } from "bun:test";
-import { connectionsOf } from "./fd_limit.ts";
+import { parseConnectionLimit } from "./fd_limit.ts";
 
 test("server: the connection limit reserves file descriptors for the log", () => {
   const line = "Max open files            1024                 524288               files     \n";
-  expect(connectionsOf(`Limit  Soft Limit  Hard Limit  Units\n${line}`)).toBe(768);
-  expect(connectionsOf(line.replace("1024", "64"))).toBe(1);
-  expect(connectionsOf("Max open files            unlimited            unlimited")).toBe(Infinity);
+  expect(parseConnectionLimit(`Limit  Soft Limit  Hard Limit  Units\n${line}`)).toBe(768);
+  expect(parseConnectionLimit(line.replace("1024", "64"))).toBe(1);
+  expect(parseConnectionLimit("Max open files            unlimited            unlimited")).toBe(
+    Infinity,
+  );
 });

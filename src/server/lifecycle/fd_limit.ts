@@ -7,15 +7,15 @@ import { readFileSync } from "node:fs";
 const reservedDescriptors = 256;
 
 /** Parses /proc/self/limits. Returns at least 1, so that an operator can still connect. */
-export function connectionsOf(limits: string): number {
+export function parseConnectionLimit(limits: string): number {
   const [, soft = ""] = /^Max open files\s+(\d+)/m.exec(limits) ?? [];
   return soft === "" ? Number.POSITIVE_INFINITY : Math.max(1, Number(soft) - reservedDescriptors);
 }
 
 /** Returns infinity if /proc is unavailable. */
-export function connectionsWithin(): number {
+export function connectionLimit(): number {
   try {
-    return connectionsOf(readFileSync("/proc/self/limits", "utf8"));
+    return parseConnectionLimit(readFileSync("/proc/self/limits", "utf8"));
   } catch {
     return Number.POSITIVE_INFINITY;
   }

@@ -1,18 +1,18 @@
 import { expect, test } from "bun:test";
-import { FullCollection } from "./periodic_gc.ts";
+import { PeriodicGc } from "./periodic_gc.ts";
 
 test("server: a small heap is collected once a minute, a large one more often and concurrently", () => {
   let now = 0;
   let heapBytes = 10e6;
   const collections: string[] = [];
-  const collection = new FullCollection(
+  const collection = new PeriodicGc(
     (isSync) => void collections.push(`${now / 1000} s, ${isSync ? "sync" : "concurrent"}`),
     () => heapBytes,
     () => now,
   );
   for (; now < 120_000; now += 1000) {
     if (now === 100_000) heapBytes = 80e6;
-    collection.beat();
+    collection.tick();
   }
   expect(collections).toEqual(["60 s, sync", "100 s, concurrent", "110 s, concurrent"]);
 });

@@ -11,7 +11,7 @@ const largeIntervalMs = 10_000;
  */
 const heapBytesMax = 32 * 1024 * 1024;
 
-export class FullCollection {
+export class PeriodicGc {
   readonly #collect: (isSync: boolean) => void;
   readonly #heapBytes: () => number;
   readonly #clock: () => number;
@@ -32,7 +32,7 @@ export class FullCollection {
   }
 
   /** Call on every tick of the thread. */
-  beat(): void {
+  tick(): void {
     const now = this.#clock();
     if (now < this.#dueAt) return;
     this.#dueAt = now + largeIntervalMs;

@@ -1,7 +1,7 @@
 // Checks that the node's ports are free, and explains bind errors.
 
 import { parseAddress } from "../../base/address.ts";
-import { type Config, watchHost } from "../config/config.ts";
+import { type Config, metricsHost } from "../config/config.ts";
 import { ExitCode, FatalError } from "./exit.ts";
 
 export const httpSetting = "server.http_addr=127.0.0.1:PORT";
@@ -21,7 +21,7 @@ export function probePorts(config: Config): void {
     listeners.push([http_addr, `${httpSetting}, or none: server.http_addr=off`]);
   if (grpc_addr !== null) listeners.push([grpc_addr, grpcSetting]);
   if (peer_addr !== null) listeners.push([peer_addr, "server.peer_addr=127.0.0.1:PORT"]);
-  if (metrics_port !== null) listeners.push([`${watchHost}:${metrics_port}`, metricsSetting]);
+  if (metrics_port !== null) listeners.push([`${metricsHost}:${metrics_port}`, metricsSetting]);
   const sockets: { stop(closeAll: boolean): void }[] = [];
   try {
     // Hold all ports at once, to detect two listeners configured with the same one.

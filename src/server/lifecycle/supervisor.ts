@@ -3,19 +3,19 @@
 
 import { nodeId, type NodeId } from "../../base/ids.ts";
 
-export interface Held {
+export interface Supervised {
   /** Simulates a network partition from exactly these nodes. */
-  cut(nodes: ReadonlySet<NodeId>): void;
+  isolate(nodes: ReadonlySet<NodeId>): void;
   stop(): Promise<void>;
 }
 
 /** Does nothing if the process has no IPC channel. */
-export function obeyHolder(node: Held): void {
+export function attachSupervisor(node: Supervised): void {
   if (process.send === undefined) return;
   process.on("message", (message: unknown) => {
     if (typeof message !== "object" || message === null || !("cut" in message)) return;
     const { cut } = message;
-    if (Array.isArray(cut)) node.cut(new Set(cut.map((each) => nodeId(Number(each)))));
+    if (Array.isArray(cut)) node.isolate(new Set(cut.map((each) => nodeId(Number(each)))));
   });
   process.on("disconnect", () => void node.stop());
 }

@@ -1,12 +1,12 @@
 import { expect, test } from "bun:test";
-import { Pace, tickMs } from "./ticker.ts";
+import { Ticker, tickMs } from "./ticker.ts";
 
 /** Creates a ticker that records the scheduled interval of each tick. */
 function recordingTicker(busy: () => boolean) {
   const intervals: number[] = [];
   let isDone: () => boolean = () => false;
   let done: () => void = () => {};
-  const ticker = new Pace((_now, intervalMs) => {
+  const ticker = new Ticker((_now, intervalMs) => {
     intervals.push(intervalMs);
     if (isDone()) done();
   }, busy);

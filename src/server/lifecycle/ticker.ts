@@ -7,7 +7,7 @@ const idleTickMs = 100;
 /** Fast ticks without work before the ticker slows down. */
 const idleTicksMin = 100;
 
-export class Pace {
+export class Ticker {
   readonly #tick: (now: number, intervalMs: number) => void;
   readonly #isBusy: () => boolean;
   #timer: ReturnType<typeof setInterval> | null = null;

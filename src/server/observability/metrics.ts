@@ -16,7 +16,7 @@ export interface MetricSources {
     readonly requests: number;
     readonly bytesIn: number;
     readonly steps: number;
-    readonly refusals: ReadonlyMap<string, number>;
+    readonly rejections: ReadonlyMap<string, number>;
     readonly errors: ResponseErrors;
     readonly requestDuration: Histogram<"api">;
   };
@@ -76,7 +76,7 @@ function requestMetrics({ broker, counters, connections }: MetricSources): Metri
     counter(
       "rejections_total",
       "Connections and requests rejected by a listener.",
-      () => counters.refusals,
+      () => counters.rejections,
       "reason",
     ),
     counter(

@@ -19,22 +19,22 @@ export interface PeerSelf extends Identity {
 }
 
 /** Why a peer is unreachable: its connection was reset, refused or closed cleanly. */
-export type Loss = "reset" | "refused" | "closed";
+export type DisconnectReason = "reset" | "refused" | "closed";
 
 export interface PeerSink {
   /** `frame` is a view that is valid only during the call. */
-  frame(from: NodeId, frame: Uint8Array): void;
+  onFrame(from: NodeId, onFrame: Uint8Array): void;
   /** Called after all frames of one read event have been delivered. */
-  idle?(): void;
+  onIdle?(): void;
   /** The outbound connection to the node is authenticated. */
-  up?(node: NodeId): void;
+  onConnect?(node: NodeId): void;
   /**
    * The outbound connection to the node has ended. Called again with "refused" once every known
    * address of the node refuses connections, which detects a dead process immediately.
    */
-  down?(node: NodeId, reason: Loss): void;
+  onDisconnect?(node: NodeId, reason: DisconnectReason): void;
   /** The connection from the peer has closed. */
-  inboundClosed?(node: NodeId): void;
+  onInboundClosed?(node: NodeId): void;
 }
 
 export interface PeerOptions {
@@ -48,7 +48,7 @@ export interface PeerOptions {
 }
 
 /** The parts of the transport that every connection uses. */
-export interface Company {
+export interface TransportShared {
   readonly self: PeerSelf;
   readonly channel: Channel;
   readonly pool: AssemblyPool;
@@ -59,6 +59,6 @@ export interface Company {
 }
 
 /** Without a cluster secret, only loopback peers are trusted. */
-export function trusted({ secret }: PeerSelf, address: string): boolean {
+export function isTrusted({ secret }: PeerSelf, address: string): boolean {
   return secret !== null || isLoopback(address);
 }

@@ -28,11 +28,11 @@ export interface Identity {
   /** 22 characters; null while the node belongs to no cluster. */
   readonly cluster: string | null;
   /** The highest feature level that this executable supports, and the level its cluster uses. */
-  readonly levelKnown: number;
-  readonly levelUsed: number;
+  readonly featureLevelMax: number;
+  readonly featureLevel: number;
 }
 
-export const refusals = [
+export const rejectionReasons = [
   "version",
   "channel",
   "secret",
@@ -41,10 +41,10 @@ export const refusals = [
   "cluster",
   "feature-level",
 ] as const;
-export type Refused = (typeof refusals)[number];
+export type RejectionReason = (typeof rejectionReasons)[number];
 
 /** The advice that is logged with each rejection. */
-export const remedies: Readonly<Record<Refused, string>> = {
+export const remedies: Readonly<Record<RejectionReason, string>> = {
   version: "run compatible Pyralog versions on both nodes",
   channel: "the peer port and the replication port are mixed up; check server.peer_addr",
   secret: "set the same cluster.secret on both nodes",
@@ -69,8 +69,8 @@ type Bytes = Uint8Array<ArrayBuffer>;
 
 function putIdentity(view: DataView, at: number, of: Identity): void {
   view.setUint32(at, of.node);
-  view.setUint16(at + 4, of.levelKnown);
-  view.setUint16(at + 6, of.levelUsed);
+  view.setUint16(at + 4, of.featureLevelMax);
+  view.setUint16(at + 6, of.featureLevel);
   putId(view, at + 8, of.disk);
   putId(view, at + 8 + idBytes, of.cluster ?? "");
 }
@@ -89,8 +89,8 @@ function identityAt(view: DataView, at: number): Identity | null {
     node: nodeId(node),
     disk,
     cluster: cluster === "" ? null : cluster,
-    levelKnown: view.getUint16(at + 4),
-    levelUsed: view.getUint16(at + 6),
+    featureLevelMax: view.getUint16(at + 4),
+    featureLevel: view.getUint16(at + 6),
   };
 }
 
@@ -124,36 +124,41 @@ function nonce(): Bytes {
 }
 
 /** Returns the reason why the two nodes must not connect, or null. */
-function incompatibility(self: Identity, other: Identity): Refused | null {
+function incompatibility(self: Identity, other: Identity): RejectionReason | null {
   if (self.disk === other.disk) return "self";
   if (self.node === other.node) return "node-id-in-use";
   const isForeign =
     self.cluster !== null && other.cluster !== null && self.cluster !== other.cluster;
   if (isForeign) return "cluster";
-  const isOutdated = other.levelKnown < self.levelUsed || self.levelKnown < other.levelUsed;
+  const isOutdated =
+    other.featureLevelMax < self.featureLevel || self.featureLevelMax < other.featureLevel;
   return isOutdated ? "feature-level" : null;
 }
 
 /** The result of processing one handshake message. */
-export type Step =
+export type HandshakeStep =
   | { readonly kind: "send"; readonly bytes: Uint8Array }
   /** The peer is authenticated. `bytes` is the final message to send, if any. */
   | { readonly kind: "authenticated"; readonly peer: Identity; readonly bytes: Uint8Array | null }
   /** Rejected by this side, which must send `bytes`, or by the peer. */
-  | { readonly kind: "rejected"; readonly reason: Refused; readonly bytes: Uint8Array | null }
+  | {
+      readonly kind: "rejected";
+      readonly reason: RejectionReason;
+      readonly bytes: Uint8Array | null;
+    }
   /** Not a message of this protocol. */
   | { readonly kind: "malformed" };
 
-export function refuse(reason: Refused): Step {
+export function reject(reason: RejectionReason): HandshakeStep {
   return {
     kind: "rejected",
     reason,
-    bytes: new Uint8Array([Kind.rejected, refusals.indexOf(reason)]),
+    bytes: new Uint8Array([Kind.rejected, rejectionReasons.indexOf(reason)]),
   };
 }
 
 /** The connecting side. */
-export class Dialling {
+export class ClientHandshake {
   readonly #self: Identity;
   readonly #secret: string;
   readonly #hello: Bytes;
@@ -176,9 +181,9 @@ export class Dialling {
     return this.#hello;
   }
 
-  take(message: Uint8Array): Step {
+  receive(message: Uint8Array): HandshakeStep {
     if (message[0] === Kind.rejected && message.byteLength === 2) {
-      const reason = refusals[message[1] ?? -1];
+      const reason = rejectionReasons[message[1] ?? -1];
       return reason === undefined
         ? { kind: "malformed" }
         : { kind: "rejected", reason, bytes: null };
@@ -207,7 +212,7 @@ export class Dialling {
 }
 
 /** The listening side. */
-export class Accepting {
+export class ServerHandshake {
   readonly #self: Identity;
   readonly #secret: string;
   readonly #channel: Channel;
@@ -220,19 +225,19 @@ export class Accepting {
     this.#channel = channel;
   }
 
-  take(message: Uint8Array): Step {
+  receive(message: Uint8Array): HandshakeStep {
     return this.#hello === null || this.#challenge === null
       ? this.#receiveHello(message)
       : this.#receiveProof(message, this.#hello, this.#challenge);
   }
 
-  #receiveHello(message: Uint8Array): Step {
+  #receiveHello(message: Uint8Array): HandshakeStep {
     const view = viewOf(message);
     if (message.byteLength < 7 || view.getUint32(0) !== magic || message[4] !== Kind.hello)
       return { kind: "malformed" };
-    if (message[5] !== protocolVersion) return refuse("version");
+    if (message[5] !== protocolVersion) return reject("version");
     if (message.byteLength !== helloBytes) return { kind: "malformed" };
-    if (channelOf(message) !== this.#channel) return refuse("channel");
+    if (channelOf(message) !== this.#channel) return reject("channel");
     this.#hello = new Uint8Array(message);
     this.#challenge = new Uint8Array(1 + nonceBytes);
     this.#challenge[0] = Kind.challenge;
@@ -240,15 +245,15 @@ export class Accepting {
     return { kind: "send", bytes: this.#challenge };
   }
 
-  #receiveProof(message: Uint8Array, hello: Bytes, challenge: Bytes): Step {
+  #receiveProof(message: Uint8Array, hello: Bytes, challenge: Bytes): HandshakeStep {
     if (message[0] !== Kind.proof || message.byteLength !== 1 + macBytes)
       return { kind: "malformed" };
     const mac = macOf(this.#secret, "client", [hello, challenge]);
-    if (!macEquals(message.subarray(1), mac)) return refuse("secret");
+    if (!macEquals(message.subarray(1), mac)) return reject("secret");
     const peer = identityAt(viewOf(hello), 7);
     if (peer === null) return { kind: "malformed" };
     const reason = incompatibility(this.#self, peer);
-    if (reason !== null) return refuse(reason);
+    if (reason !== null) return reject(reason);
     const bytes = new Uint8Array(welcomeBytes);
     bytes[0] = Kind.welcome;
     putIdentity(viewOf(bytes), 1, this.#self);

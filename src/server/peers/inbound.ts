@@ -7,43 +7,43 @@ import { peerFrameBytesMax, peerHandshakeMs, peerHelloBytesMax } from "../../bas
 import { receiveFrom } from "../../storage/storage.ts";
 import { descriptorOf } from "../kafka/descriptor.ts";
 import { FrameCutter, type FrameSink } from "../kafka/frame_decoder.ts";
-import { type Company, trusted } from "./contract.ts";
+import { type TransportShared, isTrusted } from "./contract.ts";
 import {
-  Accepting,
+  ServerHandshake,
   type Channel,
   channelOf,
   type Identity,
-  refuse,
-  type Refused,
+  reject,
+  type RejectionReason,
   remedies,
-  type Step,
+  type HandshakeStep,
 } from "./handshake.ts";
 import { keepAlive } from "./keep_alive.ts";
 import { Outbox } from "./outbox.ts";
 
-export type GuestSocket = Socket<Guest | undefined>;
+export type InboundSocket = Socket<InboundConnection | undefined>;
 
-export interface GuestOwner extends Company {
+export interface InboundOwner extends TransportShared {
   /** The transport that serves a channel on this listener; itself if there is none. */
-  ownerOf(channel: Channel | undefined): GuestOwner;
+  ownerOf(channel: Channel | undefined): InboundOwner;
   /** True if a connected peer with a different disk ID has this node ID. */
-  isTaken(peer: Identity): boolean;
+  isNodeIdInUse(peer: Identity): boolean;
   /** Registers an authenticated connection. */
-  met(connection: Guest, node: NodeId): void;
-  left(connection: Guest): void;
+  addInbound(connection: InboundConnection, node: NodeId): void;
+  removeInbound(connection: InboundConnection): void;
 }
 
-export class Guest implements FrameSink {
-  #transport: GuestOwner;
-  readonly #socket: GuestSocket;
-  #handshake: Accepting | null = null;
+export class InboundConnection implements FrameSink {
+  #transport: InboundOwner;
+  readonly #socket: InboundSocket;
+  #handshake: ServerHandshake | null = null;
   readonly #outbox = new Outbox();
   #decoder: FrameCutter;
   #deadline: Timer | null;
   #closed = false;
   peer: Identity | null = null;
 
-  constructor(transport: GuestOwner, socket: GuestSocket) {
+  constructor(transport: InboundOwner, socket: InboundSocket) {
     this.#transport = transport;
     this.#socket = socket;
     this.#decoder = new FrameCutter(this, transport.pool, peerHelloBytesMax);
@@ -51,13 +51,13 @@ export class Guest implements FrameSink {
     socket.setNoDelay(true);
   }
 
-  received(chunk: Uint8Array): void {
+  receive(chunk: Uint8Array): void {
     if (this.#closed) return;
     // Convert the Buffer, whose `slice` does not copy.
     this.#decoder.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength));
     if (this.peer === null) return;
     if (this.#decoder.partial) this.#decoder.pull(this.#read);
-    this.#transport.sink.idle?.();
+    this.#transport.sink.onIdle?.();
   }
 
   /** Reads from the socket directly into the decoder's buffer. */
@@ -82,16 +82,16 @@ export class Guest implements FrameSink {
     if (step.kind === "authenticated") this.#activate(step.peer);
   }
 
-  #authenticate(frame: Uint8Array): Step {
-    if (!trusted(this.#transport.self, this.#socket.remoteAddress)) return refuse("secret");
+  #authenticate(frame: Uint8Array): HandshakeStep {
+    if (!isTrusted(this.#transport.self, this.#socket.remoteAddress)) return reject("secret");
     if (this.#handshake === null) {
       this.#transport = this.#transport.ownerOf(channelOf(frame));
       const { self, channel } = this.#transport;
-      this.#handshake = new Accepting(self, self.secret ?? "", channel);
+      this.#handshake = new ServerHandshake(self, self.secret ?? "", channel);
     }
-    const step = this.#handshake.take(frame);
-    const isTaken = step.kind === "authenticated" && this.#transport.isTaken(step.peer);
-    return isTaken ? refuse("node-id-in-use") : step;
+    const step = this.#handshake.receive(frame);
+    const isTaken = step.kind === "authenticated" && this.#transport.isNodeIdInUse(step.peer);
+    return isTaken ? reject("node-id-in-use") : step;
   }
 
   #activate(peer: Identity): void {
@@ -101,10 +101,10 @@ export class Guest implements FrameSink {
     // The peer sends nothing until it has the welcome, so the old decoder holds no bytes.
     this.#decoder = new FrameCutter(this, this.#transport.pool, peerFrameBytesMax);
     keepAlive(this.#socket);
-    this.#transport.met(this, peer.node);
+    this.#transport.addInbound(this, peer.node);
   }
 
-  #reject(reason: Refused): void {
+  #reject(reason: RejectionReason): void {
     // A node normally finds its own address among the bootstrap servers.
     const level = reason === "self" ? "debug" : "warn";
     const from = this.#socket.remoteAddress;
@@ -126,14 +126,14 @@ export class Guest implements FrameSink {
   close(): void {
     if (this.#closed) return;
     this.#socket.end();
-    this.ended();
+    this.onClosed();
   }
 
-  ended(): void {
+  onClosed(): void {
     if (this.#closed) return;
     this.#closed = true;
     if (this.#deadline !== null) clearTimeout(this.#deadline);
     this.#decoder.release();
-    this.#transport.left(this);
+    this.#transport.removeInbound(this);
   }
 }

@@ -14,8 +14,13 @@ import {
   peerRedialMsMin,
 } from "../../base/limits.ts";
 import { FrameCutter, type FrameSink } from "../kafka/frame_decoder.ts";
-import { type Company, type Loss, type PeerAddress, trusted } from "./contract.ts";
-import { Dialling, type Identity, type Refused, remedies } from "./handshake.ts";
+import {
+  type TransportShared,
+  type DisconnectReason,
+  type PeerAddress,
+  isTrusted,
+} from "./contract.ts";
+import { ClientHandshake, type Identity, type RejectionReason, remedies } from "./handshake.ts";
 import { keepAlive } from "./keep_alive.ts";
 import { Outbox } from "./outbox.ts";
 
@@ -23,22 +28,22 @@ type OutboundSocket = Socket<Attempt>;
 
 /** One connection attempt. Socket events from an earlier attempt are ignored. */
 interface Attempt {
-  readonly handshake: Dialling;
+  readonly handshake: ClientHandshake;
   decoder: FrameCutter;
 }
 
-export interface LinkOwner extends Company {
+export interface OutboundOwner extends TransportShared {
   /** Registers an authenticated connection. Returns false if the node already has one. */
-  linked(connection: Link, node: NodeId): boolean;
-  unlinked(connection: Link, node: NodeId, reason: Loss): void;
+  addOutbound(connection: OutboundConnection, node: NodeId): boolean;
+  removeOutbound(connection: OutboundConnection, node: NodeId, reason: DisconnectReason): void;
   /** An address of the node refused the connection. */
-  refused(node: NodeId): void;
+  reportRefused(node: NodeId): void;
   /** The address turned out to be this node's own. */
-  answersItself(address: PeerAddress): void;
+  setOwnAddress(address: PeerAddress): void;
 }
 
-export class Link implements FrameSink {
-  readonly #transport: LinkOwner;
+export class OutboundConnection implements FrameSink {
+  readonly #transport: OutboundOwner;
   #address: PeerAddress;
   #state: "waiting" | "connecting" | "handshaking" | "up" | "removed" = "waiting";
   #attempt: Attempt | null = null;
@@ -54,11 +59,11 @@ export class Link implements FrameSink {
   /** Errors already logged since the connection was last up. */
   readonly #loggedErrors = new Set<string>();
   outbox = new Outbox();
-  dirty = false;
+  isDirty = false;
   /** The peer's identity while the connection is up. */
   peer: Identity | null = null;
 
-  constructor(transport: LinkOwner, address: PeerAddress) {
+  constructor(transport: OutboundOwner, address: PeerAddress) {
     this.#transport = transport;
     this.#address = address;
   }
@@ -67,7 +72,7 @@ export class Link implements FrameSink {
     this.#address = { ...this.#address, node };
   }
 
-  leadsTo(node: NodeId): boolean {
+  isFor(node: NodeId): boolean {
     return this.#node === node;
   }
 
@@ -81,16 +86,16 @@ export class Link implements FrameSink {
    * connect may use a stale DNS result. So may the new one, because results are cached for at least
    * a second, and it therefore gets a short timeout.
    */
-  hurry(): void {
-    if (this.#state === "waiting" || this.#state === "connecting") this.dial(peerRedialMsMax);
+  connectNow(): void {
+    if (this.#state === "waiting" || this.#state === "connecting") this.connect(peerRedialMsMax);
   }
 
-  dial(limitMs = peerHandshakeMs): void {
+  connect(limitMs = peerHandshakeMs): void {
     this.#setTimer(limitMs, () => this.#fail("closed"));
     this.#state = "connecting";
     const { self, channel, pool } = this.#transport;
     const attempt: Attempt = {
-      handshake: new Dialling(self, self.secret ?? "", channel),
+      handshake: new ClientHandshake(self, self.secret ?? "", channel),
       decoder: new FrameCutter(this, pool, peerHelloBytesMax),
     };
     this.#attempt = attempt;
@@ -122,7 +127,7 @@ export class Link implements FrameSink {
 
   #startHandshake(socket: OutboundSocket, { handshake }: Attempt): void {
     this.#socket = socket;
-    if (!trusted(this.#transport.self, socket.remoteAddress))
+    if (!isTrusted(this.#transport.self, socket.remoteAddress))
       return this.#handleRejection("secret");
     this.#state = "handshaking";
     socket.setNoDelay(true);
@@ -146,7 +151,7 @@ export class Link implements FrameSink {
     if (this.#attempt === null) return;
     if (this.peer !== null)
       return this.#transport.deliver(this.peer.node, bytes.subarray(start, end));
-    const step = this.#attempt.handshake.take(bytes.subarray(start, end));
+    const step = this.#attempt.handshake.receive(bytes.subarray(start, end));
     switch (step.kind) {
       case "send":
         return this.#sendHandshake(step.bytes);
@@ -174,17 +179,17 @@ export class Link implements FrameSink {
     this.#backoffMs = peerRedialMsMin;
     if (this.#socket !== null) keepAlive(this.#socket);
     this.#loggedErrors.clear();
-    if (this.#transport.linked(this, peer.node)) return;
+    if (this.#transport.addOutbound(this, peer.node)) return;
     // Stay idle until the connection to the node's other address fails.
     this.#end();
     this.#state = "waiting";
   }
 
-  #handleRejection(reason: Refused): void {
+  #handleRejection(reason: RejectionReason): void {
     if (reason === "self") {
       this.lastNode = this.#transport.self.node;
-      this.#transport.answersItself(this.#address);
-      return this.forget();
+      this.#transport.setOwnAddress(this.#address);
+      return this.remove();
     }
     this.#logOnce("rejected-by-peer", reason, remedies[reason]);
     this.#backoffMs = peerRedialMsMax;
@@ -197,38 +202,38 @@ export class Link implements FrameSink {
     const node = this.#node;
     if (code === "ECONNREFUSED" && node !== null && !this.isRejected) {
       this.isRejected = true;
-      this.#transport.refused(node);
+      this.#transport.reportRefused(node);
     }
     if (this.#state === "connecting") this.#fail("refused");
   }
 
   /** Tears down the attempt or connection and schedules the next attempt. */
-  #fail(reason: Loss): void {
+  #fail(reason: DisconnectReason): void {
     const wasUp = this.#state === "up";
     const node = this.peer?.node;
     this.#end();
     this.#state = "waiting";
-    if (wasUp && node !== undefined) this.#transport.unlinked(this, node, reason);
+    if (wasUp && node !== undefined) this.#transport.removeOutbound(this, node, reason);
     // The sink may have removed or reconnected this peer.
     if (this.#state !== "waiting") return;
     // Back off after a short-lived connection, or two nodes with one ID would evict each other
     // forever.
-    if (wasUp && performance.now() - this.#upSince > peerRedialMsMax) return this.dial();
-    this.#setTimer(this.#backoffMs * (0.5 + Math.random()), () => this.dial());
+    if (wasUp && performance.now() - this.#upSince > peerRedialMsMax) return this.connect();
+    this.#setTimer(this.#backoffMs * (0.5 + Math.random()), () => this.connect());
     this.#backoffMs = Math.min(this.#backoffMs * 2, peerRedialMsMax);
   }
 
   /** Closes the connection and connects again. */
-  renew(): void {
+  reconnect(): void {
     this.#fail("closed");
   }
 
-  forget(): void {
+  remove(): void {
     const node = this.peer?.node;
     this.#end();
     this.#state = "removed";
     this.#setTimer(0, null);
-    if (node !== undefined) this.#transport.unlinked(this, node, "closed");
+    if (node !== undefined) this.#transport.removeOutbound(this, node, "closed");
   }
 
   #end(): void {
@@ -247,7 +252,7 @@ export class Link implements FrameSink {
   }
 
   flush(): void {
-    this.dirty = false;
+    this.isDirty = false;
     if (this.#socket !== null) this.outbox.flush(this.#socket);
   }
 

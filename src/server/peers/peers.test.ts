@@ -5,8 +5,8 @@ import { nodeId, type NodeId } from "../../base/ids.ts";
 import { peerFrameBytesMax, peerHandshakeMs, peerStrangersMax } from "../../base/limits.ts";
 import { resolveLibrary, Store } from "../../storage/storage.ts";
 import type { Log } from "../observability/log.ts";
-import { Accepting, type Channel } from "./handshake.ts";
-import { type PeerAddress, Peers, type PeerSelf, type PeerSink } from "./peers.ts";
+import { ServerHandshake, type Channel } from "./handshake.ts";
+import { type PeerAddress, PeerTransport, type PeerSelf, type PeerSink } from "./peers.ts";
 
 const library = resolveLibrary(".");
 if (library.kind !== "found") throw new Error(library.tried.join("\n"));
@@ -19,7 +19,7 @@ class TestNode implements PeerSink {
   readonly lines: string[] = [];
   bytes = 0;
   idles = 0;
-  readonly peers: Peers;
+  readonly peers: PeerTransport;
 
   constructor(self: Partial<PeerSelf> & { node: NodeId }, channel: Channel = "data", port = 0) {
     const line = (event: string, fields: object): void => {
@@ -27,9 +27,9 @@ class TestNode implements PeerSink {
     };
     const log: Log = { debug: line, info: line, warn: line, error: line };
     const disk = `disk-${self.node}`.padEnd(22, "x");
-    const defaults = { disk, cluster, levelKnown: 1, levelUsed: 1, secret: "s" };
+    const defaults = { disk, cluster, featureLevelMax: 1, featureLevel: 1, secret: "s" };
     const host = "127.0.0.1";
-    this.peers = Peers.listen({
+    this.peers = PeerTransport.listen({
       self: { ...defaults, ...self },
       channel,
       host,
@@ -44,17 +44,17 @@ class TestNode implements PeerSink {
     return { node: this.peers.self.node, host: "127.0.0.1", port: this.peers.port };
   }
 
-  frame(from: NodeId, frame: Uint8Array): void {
+  onFrame(from: NodeId, frame: Uint8Array): void {
     this.bytes += frame.byteLength;
     if (frame.byteLength < 100) this.frames.push(`${from} ${Buffer.from(frame).toString()}`);
   }
-  idle(): void {
+  onIdle(): void {
     this.idles += 1;
   }
-  up(node: NodeId): void {
+  onConnect(node: NodeId): void {
     this.events.push(`up ${node}`);
   }
-  down(node: NodeId, reason: string): void {
+  onDisconnect(node: NodeId, reason: string): void {
     this.events.push(`${reason} ${node}`);
   }
 }
@@ -73,7 +73,7 @@ function text(content: string): Uint8Array {
 
 test("server: all nodes connect to each other, and frames arrive intact and in order", async () => {
   const nodes = [one, two, three].map((node) => new TestNode({ node }));
-  for (const { peers } of nodes) peers.know(nodes.map((each) => each.address));
+  for (const { peers } of nodes) peers.setPeers(nodes.map((each) => each.address));
   await until("all are connected", () => nodes.every((each) => each.events.length === 2));
   for (const { peers } of nodes)
     for (const { self } of nodes.map((each) => each.peers))
@@ -97,7 +97,7 @@ test("server: all nodes connect to each other, and frames arrive intact and in o
 test("server: a closed peer is reported immediately and reconnected when it returns", async () => {
   const [local, remote] = [new TestNode({ node: one }), new TestNode({ node: two })];
   const { address } = remote;
-  local.peers.know([address]);
+  local.peers.setPeers([address]);
   await until("up", () => local.events.length === 1);
   remote.peers.close();
   await until("refused", () => local.events.at(-1) === "refused 2");
@@ -112,9 +112,9 @@ test("server: a peer that moved is reported as refused only when all its address
   const old = new TestNode({ node: two });
   old.peers.close();
   const [local, remote] = [new TestNode({ node: one }), new TestNode({ node: two })];
-  local.peers.know([{ ...remote.address, node: null }]);
+  local.peers.setPeers([{ ...remote.address, node: null }]);
   await until("up", () => local.events.length === 1);
-  local.peers.know([old.address, { ...remote.address, node: null }]);
+  local.peers.setPeers([old.address, { ...remote.address, node: null }]);
   await until("refused", () => local.lines.some((line) => line.includes("ECONNREFUSED")));
   expect(local.events).toEqual(["up 2"]);
   remote.peers.close();
@@ -153,10 +153,10 @@ test("server: an inbound connection from a peer replaces a hanging connect to it
     const { value } = await host.stdout.getReader().read();
     const port = Number(new TextDecoder().decode(value));
     const local = new TestNode({ node: one });
-    local.peers.know([{ node: two, host: "127.0.0.1", port }]);
+    local.peers.setPeers([{ node: two, host: "127.0.0.1", port }]);
     await until("the connect hangs", () => pendingConnects(port) === 1);
     const remote = new TestNode({ node: two });
-    remote.peers.know([local.address]);
+    remote.peers.setPeers([local.address]);
     await until("a second connect starts", () => pendingConnects(port) > 1);
   } finally {
     timer.mockRestore();
@@ -168,13 +168,13 @@ test("server: a simulated network partition drops frames both ways and keeps con
   const all = [one, two, three].map((node) => new TestNode({ node }));
   const [local, remote, other] = all;
   if (local === undefined || remote === undefined || other === undefined) throw new Error("three");
-  for (const { peers } of all) peers.know(all.map((each) => each.address));
+  for (const { peers } of all) peers.setPeers(all.map((each) => each.address));
   await until("all are connected", () => all.every((each) => each.events.length === 2));
   const sendText = (from: TestNode, to: NodeId, content: string): void => {
     expect(from.peers.send(to, [text(content)])).toBe(true);
     from.peers.flush();
   };
-  local.peers.cut(new Set([two]));
+  local.peers.isolate(new Set([two]));
   sendText(local, two, "lost");
   sendText(remote, one, "lost");
   sendText(local, three, "heard");
@@ -182,7 +182,7 @@ test("server: a simulated network partition drops frames both ways and keeps con
   // These frames were sent after the dropped ones.
   await until("the other frames arrive", () => other.frames.length + local.frames.length === 2);
   expect([local.events.length, remote.events.length]).toEqual([2, 2]);
-  local.peers.cut(new Set());
+  local.peers.isolate(new Set());
   const isBack = ({ events }: TestNode, node: number) =>
     events.filter((each) => each === `up ${node}`).length === 2;
   await until("both have reconnected", () => isBack(local, 2) && isBack(remote, 1));
@@ -196,18 +196,18 @@ test("server: a peer that never connected is reported as refused once", async ()
   const gone = new TestNode({ node: two });
   gone.peers.close();
   const local = new TestNode({ node: one });
-  local.peers.know([gone.address]);
+  local.peers.setPeers([gone.address]);
   await until("reported", () => local.events.length > 0);
-  local.peers.know([]);
+  local.peers.setPeers([]);
   expect(local.events).toEqual(["refused 2"]);
 });
 
 test("server: a duplicate node ID is rejected until the original disconnects", async () => {
   const [local, first] = [new TestNode({ node: one }), new TestNode({ node: two })];
-  first.peers.know([local.address]);
+  first.peers.setPeers([local.address]);
   await until("the first is up", () => first.events.length === 1);
   const second = new TestNode({ node: two, disk: "another-disk-xxxxxxxxx" });
-  second.peers.know([local.address]);
+  second.peers.setPeers([local.address]);
   await until("the duplicate is rejected", () =>
     second.lines.some((line) => line.includes("two nodes have the same server.node_id")),
   );
@@ -222,13 +222,13 @@ test("server: a duplicate node ID is rejected until the original disconnects", a
 test("server: a bootstrap address resolves to the node listening there, including this one", async () => {
   const [local, remote] = [new TestNode({ node: one, cluster: null }), new TestNode({ node: two })];
   const bootstrap = [local, remote].map((each) => ({ ...each.address, node: null }));
-  local.peers.know(bootstrap);
+  local.peers.setPeers(bootstrap);
   await until("found", () => local.peers.ownAddress !== null && local.events.length === 1);
   expect(local.peers.ownAddress?.port).toBe(local.peers.port);
   expect(local.peers.identityOf(two)).toMatchObject({ node: 2, cluster });
-  local.peers.know([remote.address]);
+  local.peers.setPeers([remote.address]);
   expect(local.events).toEqual(["up 2"]);
-  local.peers.know([]);
+  local.peers.setPeers([]);
   expect(local.events).toEqual(["up 2", "closed 2"]);
 });
 
@@ -243,15 +243,15 @@ const mismatches: readonly (readonly [string, Partial<PeerSelf>, Channel, string
     "same server.node_id",
   ],
   ["the wrong channel", {}, "control", "are mixed up"],
-  ["an older version", { levelKnown: 0, levelUsed: 0 }, "data", "upgrade it"],
+  ["an older version", { featureLevelMax: 0, featureLevel: 0 }, "data", "upgrade it"],
 ];
 
 for (const [what, self, channel, remedy] of mismatches) {
   test(`server: a peer with ${what} is rejected, and the remedy is logged`, async () => {
     const local = new TestNode({ node: one });
     const remote = new TestNode({ node: two, ...self }, channel);
-    local.peers.know([{ ...remote.address, node: null }]);
-    remote.peers.know([{ ...local.address, node: null }]);
+    local.peers.setPeers([{ ...remote.address, node: null }]);
+    remote.peers.setPeers([{ ...local.address, node: null }]);
     await until("both log it", () =>
       [local, remote].every(({ lines }) => lines.some((line) => line.includes(remedy))),
     );
@@ -264,7 +264,7 @@ for (const [what, self, channel, remedy] of mismatches) {
 
 test("server: an unexpected node at an address connects but gets no frames for the expected one", async () => {
   const [local, remote] = [new TestNode({ node: one }), new TestNode({ node: two })];
-  local.peers.know([{ ...remote.address, node: three }]);
+  local.peers.setPeers([{ ...remote.address, node: three }]);
   await until("found out", () => local.lines.some((line) => line.includes("peer-id-mismatch")));
   await until("up", () => local.events.length === 1);
   expect(local.events).toEqual(["up 2"]);
@@ -293,14 +293,20 @@ test("server: unauthenticated connections are limited in number and closed on in
 
 /** Starts a peer that completes the handshake and then stops reading. */
 function stalledPeer(): PeerAddress {
-  const self = { node: two, disk: "disk-2".padEnd(22, "x"), cluster, levelKnown: 1, levelUsed: 1 };
-  const listener = Bun.listen<Accepting>({
+  const self = {
+    node: two,
+    disk: "disk-2".padEnd(22, "x"),
+    cluster,
+    featureLevelMax: 1,
+    featureLevel: 1,
+  };
+  const listener = Bun.listen<ServerHandshake>({
     hostname: "127.0.0.1",
     port: 0,
     socket: {
-      open: (socket) => void (socket.data = new Accepting(self, "s", "data")),
+      open: (socket) => void (socket.data = new ServerHandshake(self, "s", "data")),
       data: (socket, chunk) => {
-        const step = socket.data.take(new Uint8Array(chunk).subarray(4));
+        const step = socket.data.receive(new Uint8Array(chunk).subarray(4));
         if (!("bytes" in step) || step.bytes === null) return;
         socket.write(new Uint8Array([0, 0, 0, step.bytes.byteLength, ...step.bytes]));
         if (step.kind === "authenticated") socket.pause();
@@ -313,7 +319,7 @@ function stalledPeer(): PeerAddress {
 
 test("server: the send buffer for a peer that does not read is bounded", async () => {
   const local = new TestNode({ node: one });
-  local.peers.know([stalledPeer()]);
+  local.peers.setPeers([stalledPeer()]);
   await until("up", () => local.events.length === 1);
   const part = new Uint8Array(peerFrameBytesMax / 2);
   let queued = 0;
@@ -328,7 +334,7 @@ test("server: the send buffer for a peer that does not read is bounded", async (
 
 test("server: maximum-size frames survive partial writes", async () => {
   const [local, remote] = [new TestNode({ node: one }), new TestNode({ node: two })];
-  local.peers.know([remote.address]);
+  local.peers.setPeers([remote.address]);
   await until("up", () => local.events.length === 1);
   const frame = new Uint8Array(peerFrameBytesMax);
   for (let sent = 0; sent < 8; ) {

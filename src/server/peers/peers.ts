@@ -10,14 +10,14 @@ import type { NodeId } from "../../base/ids.ts";
 import { peerStrangersMax } from "../../base/limits.ts";
 import type { Log } from "../observability/log.ts";
 import { AssemblyPool } from "../kafka/frame_decoder.ts";
-import type { Loss, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
-import { Guest, type GuestOwner, type GuestSocket } from "./inbound.ts";
+import type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
+import { InboundConnection, type InboundOwner, type InboundSocket } from "./inbound.ts";
 import type { Channel, Identity } from "./handshake.ts";
-import { Link, type LinkOwner } from "./outbound.ts";
+import { OutboundConnection, type OutboundOwner } from "./outbound.ts";
 
-export type { Loss, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
+export type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
 
-export class Peers implements LinkOwner, GuestOwner {
+export class PeerTransport implements OutboundOwner, InboundOwner {
   readonly channel: Channel;
   readonly sink: PeerSink;
   readonly log: Log;
@@ -26,25 +26,28 @@ export class Peers implements LinkOwner, GuestOwner {
   /** The configured address that turned out to be this node's own. */
   ownAddress: PeerAddress | null = null;
   /** By `host:port`. */
-  readonly #outbound = new Map<string, Link>();
+  readonly #outbound = new Map<string, OutboundConnection>();
   /** Authenticated outbound connections. */
-  readonly #up = new Map<NodeId, Link>();
-  readonly #unauthenticated: Set<Guest>;
+  readonly #up = new Map<NodeId, OutboundConnection>();
+  readonly #unauthenticated: Set<InboundConnection>;
   /** Further channels on the same listener. They follow this transport's peer list. */
-  readonly #channels: Peers[] = [];
-  readonly #inbound = new Map<NodeId, Guest>();
+  readonly #channels: PeerTransport[] = [];
+  readonly #inbound = new Map<NodeId, InboundConnection>();
   /** Nodes whose frames are dropped in both directions. */
   #blocked: ReadonlySet<NodeId> = new Set();
-  #dirty: Link[] = [];
+  #dirty: OutboundConnection[] = [];
   #isClosed = false;
-  readonly #listener: TCPSocketListener<Guest | undefined>;
+  readonly #listener: TCPSocketListener<InboundConnection | undefined>;
 
   /** Throws the error from `Bun.listen` if the address cannot be bound. */
-  static listen(options: PeerOptions): Peers {
-    return new Peers(options, null);
+  static listen(options: PeerOptions): PeerTransport {
+    return new PeerTransport(options, null);
   }
 
-  private constructor({ self, channel, host, port, sink, log }: PeerOptions, parent: Peers | null) {
+  private constructor(
+    { self, channel, host, port, sink, log }: PeerOptions,
+    parent: PeerTransport | null,
+  ) {
     this.self = self;
     this.channel = channel;
     this.sink = sink;
@@ -53,24 +56,24 @@ export class Peers implements LinkOwner, GuestOwner {
     this.#listener = parent === null ? this.#listen(host, port) : parent.#listener;
   }
 
-  #listen(host: string, port: number): TCPSocketListener<Guest | undefined> {
-    return Bun.listen<Guest | undefined>({
+  #listen(host: string, port: number): TCPSocketListener<InboundConnection | undefined> {
+    return Bun.listen<InboundConnection | undefined>({
       hostname: host,
       port,
       socket: {
         open: (socket) => this.#accept(socket),
-        data: (socket, chunk) => socket.data?.received(chunk),
+        data: (socket, chunk) => socket.data?.receive(chunk),
         drain: (socket) => socket.data?.flush(),
-        close: (socket) => socket.data?.ended(),
+        close: (socket) => socket.data?.onClosed(),
         error: (socket) => socket.data?.close(),
       },
     });
   }
 
   /** Returns a transport with its own connections to the same peers, on the same port. */
-  addChannel(channel: Channel, sink: PeerSink): Peers {
+  addChannel(channel: Channel, sink: PeerSink): PeerTransport {
     const { self, port, log } = this;
-    const transport = new Peers(
+    const transport = new PeerTransport(
       { self, channel, host: this.#listener.hostname, port, sink, log },
       this,
     );
@@ -78,7 +81,7 @@ export class Peers implements LinkOwner, GuestOwner {
     return transport;
   }
 
-  ownerOf(channel: Channel | undefined): Peers {
+  ownerOf(channel: Channel | undefined): PeerTransport {
     return this.#channels.find((each) => each.channel === channel) ?? this;
   }
 
@@ -87,15 +90,15 @@ export class Peers implements LinkOwner, GuestOwner {
   }
 
   /** Sets the cluster ID and feature level for future handshakes. */
-  join(cluster: string, levelUsed: number): void {
-    this.self = { ...this.self, cluster, levelUsed };
-    for (const channel of this.#channels) channel.join(cluster, levelUsed);
+  join(cluster: string, featureLevel: number): void {
+    this.self = { ...this.self, cluster, featureLevel };
+    for (const channel of this.#channels) channel.join(cluster, featureLevel);
   }
 
   /** Connects to new addresses and disconnects from those that are no longer listed. */
-  know(addresses: readonly PeerAddress[]): void {
+  setPeers(addresses: readonly PeerAddress[]): void {
     if (this.#isClosed) return;
-    for (const channel of this.#channels) channel.know(addresses);
+    for (const channel of this.#channels) channel.setPeers(addresses);
     const targets = new Map<string, PeerAddress>();
     for (const each of addresses) {
       const key = `${each.host}:${each.port}`;
@@ -104,21 +107,21 @@ export class Peers implements LinkOwner, GuestOwner {
     for (const [key, outbound] of this.#outbound) {
       if (targets.has(key)) continue;
       this.#outbound.delete(key);
-      outbound.forget();
+      outbound.remove();
     }
     for (const [key, address] of targets) {
       const outbound = this.#outbound.get(key);
       if (outbound !== undefined) outbound.expect(address.node);
       else {
-        const created = new Link(this, address);
+        const created = new OutboundConnection(this, address);
         this.#outbound.set(key, created);
-        created.dial();
+        created.connect();
       }
     }
   }
 
   /** Returns the nodes at these addresses, or null until every address has been reached. */
-  answering(addresses: readonly Pick<PeerAddress, "host" | "port">[]): readonly NodeId[] | null {
+  nodesAt(addresses: readonly Pick<PeerAddress, "host" | "port">[]): readonly NodeId[] | null {
     const nodes = new Set<NodeId>();
     for (const { host, port } of addresses) {
       const node = this.#outbound.get(`${host}:${port}`)?.lastNode ?? null;
@@ -137,21 +140,21 @@ export class Peers implements LinkOwner, GuestOwner {
    * Simulates a network partition from exactly these nodes, for `pyralog dev`. Connections stay
    * open and are reestablished on healing, because TCP never loses frames within a connection.
    */
-  cut(nodes: ReadonlySet<NodeId>): void {
+  isolate(nodes: ReadonlySet<NodeId>): void {
     const healed = [...this.#blocked].filter((node) => !nodes.has(node));
     this.#blocked = nodes;
-    for (const channel of this.#channels) channel.cut(nodes);
+    for (const channel of this.#channels) channel.isolate(nodes);
     for (const node of healed) this.reconnect(node);
   }
 
   /** Closes both connections with the peer. Each side then connects again. */
   reconnect(node: NodeId): void {
     this.#inbound.get(node)?.close();
-    this.#up.get(node)?.renew();
+    this.#up.get(node)?.reconnect();
   }
 
   deliver(from: NodeId, frame: Uint8Array): void {
-    if (!this.#blocked.has(from)) this.sink.frame(from, frame);
+    if (!this.#blocked.has(from)) this.sink.onFrame(from, frame);
   }
 
   /** Like `send` followed by `flush`, but on the connection that the peer opened. */
@@ -164,8 +167,8 @@ export class Peers implements LinkOwner, GuestOwner {
     if (this.#blocked.has(to)) return true;
     const outbound = this.#up.get(to);
     if (outbound === undefined || !outbound.send(parts)) return false;
-    if (!outbound.dirty) {
-      outbound.dirty = true;
+    if (!outbound.isDirty) {
+      outbound.isDirty = true;
       this.#dirty.push(outbound);
     }
     return true;
@@ -183,46 +186,46 @@ export class Peers implements LinkOwner, GuestOwner {
     this.#isClosed = true;
     for (const channel of this.#channels) channel.close();
     this.#listener.stop(true);
-    for (const outbound of this.#outbound.values()) outbound.forget();
+    for (const outbound of this.#outbound.values()) outbound.remove();
     for (const inbound of [...this.#unauthenticated, ...this.#inbound.values()]) inbound.close();
     this.#outbound.clear();
   }
 
-  #accept(socket: GuestSocket): void {
+  #accept(socket: InboundSocket): void {
     const oldest = this.#unauthenticated.values().next();
     if (this.#unauthenticated.size >= peerStrangersMax && !oldest.done) oldest.value.close();
-    const inbound = new Guest(this, socket);
+    const inbound = new InboundConnection(this, socket);
     socket.data = inbound;
     this.#unauthenticated.add(inbound);
   }
 
-  linked(outbound: Link, node: NodeId): boolean {
+  addOutbound(outbound: OutboundConnection, node: NodeId): boolean {
     if (this.#up.has(node)) return false;
     this.#up.set(node, outbound);
-    this.sink.up?.(node);
+    this.sink.onConnect?.(node);
     return true;
   }
 
-  unlinked(outbound: Link, node: NodeId, reason: Loss): void {
+  removeOutbound(outbound: OutboundConnection, node: NodeId, reason: DisconnectReason): void {
     if (this.#up.get(node) !== outbound) return;
     this.#up.delete(node);
-    this.sink.down?.(node, reason);
+    this.sink.onDisconnect?.(node, reason);
     // Another address that leads to the same node may still be good.
     for (const each of this.#outbound.values())
-      if (each !== outbound && each.leadsTo(node)) each.hurry();
+      if (each !== outbound && each.isFor(node)) each.connectNow();
   }
 
   /**
    * Reports the node only when all its addresses refuse: a node that moved refuses at its old
    * address while it is alive at the new one.
    */
-  refused(node: NodeId): void {
+  reportRefused(node: NodeId): void {
     for (const outbound of this.#outbound.values())
-      if (outbound.leadsTo(node) && !outbound.isRejected) return;
-    this.sink.down?.(node, "refused");
+      if (outbound.isFor(node) && !outbound.isRejected) return;
+    this.sink.onDisconnect?.(node, "refused");
   }
 
-  answersItself(address: PeerAddress): void {
+  setOwnAddress(address: PeerAddress): void {
     this.ownAddress = address;
   }
 
@@ -230,25 +233,25 @@ export class Peers implements LinkOwner, GuestOwner {
    * The connected node wins, or two nodes with one ID would keep evicting each other. A replacement
    * is accepted once the old connection has timed out.
    */
-  isTaken({ node, disk }: Identity): boolean {
+  isNodeIdInUse({ node, disk }: Identity): boolean {
     const identities = [this.#inbound.get(node)?.peer, this.#up.get(node)?.peer];
     return identities.some((peer) => (peer?.disk ?? disk) !== disk);
   }
 
   /** Replaces any older connection from the same node, which must be stale. */
-  met(inbound: Guest, node: NodeId): void {
+  addInbound(inbound: InboundConnection, node: NodeId): void {
     this.#unauthenticated.delete(inbound);
     this.#inbound.get(node)?.close();
     this.#inbound.set(node, inbound);
     // The node is alive, so skip the reconnect backoff.
-    for (const outbound of this.#outbound.values()) if (outbound.leadsTo(node)) outbound.hurry();
+    for (const outbound of this.#outbound.values()) if (outbound.isFor(node)) outbound.connectNow();
   }
 
-  left(inbound: Guest): void {
+  removeInbound(inbound: InboundConnection): void {
     this.#unauthenticated.delete(inbound);
     const node = inbound.peer?.node;
     if (node === undefined || this.#inbound.get(node) !== inbound) return;
     this.#inbound.delete(node);
-    this.sink.inboundClosed?.(node);
+    this.sink.onInboundClosed?.(node);
   }
 }

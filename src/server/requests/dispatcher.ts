@@ -7,7 +7,7 @@ import { frameOverheadBytes, httpRequestsMax, httpWaitingBytesMax } from "../../
 import type { Call } from "../../base/node_contract.ts";
 import { gatewayApiKeys } from "../../core/node/node.ts";
 import { apis } from "../../wire/apis.ts";
-import type { Door, Host } from "../host.ts";
+import type { ClientConnection, Host } from "../host.ts";
 import {
   type ApiRequest,
   type FailureReason,
@@ -20,7 +20,7 @@ import {
 
 type Complete = (result: RequestResult) => void;
 
-export class Dispatcher implements Door, RequestHandler {
+export class Dispatcher implements ClientConnection, RequestHandler {
   /** Produce requests that have been accepted and have no response yet. */
   producesInFlight = 0;
   readonly #host: Host;
@@ -75,7 +75,7 @@ export class Dispatcher implements Door, RequestHandler {
 
   resume(): void {
     for (let next = this.#queue[0]; next !== undefined; next = this.#queue[0]) {
-      if (!this.#host.takes(next.bytes)) return this.#host.waitForDisk(this);
+      if (!this.#host.canAppend(next.bytes)) return this.#host.waitForDisk(this);
       this.#queue.shift();
       this.#queuedBytes -= next.bytes;
       next.run();
@@ -87,8 +87,8 @@ export class Dispatcher implements Door, RequestHandler {
     const order = this.#nextOrder;
     const fail = (kind: FailureReason): void => this.#complete(order, { kind });
     const cancel = (): void => fail("canceled");
-    const connection: Door = {
-      answer: (call, response) => this.answer(call, response),
+    const connection: ClientConnection = {
+      respond: (call, response) => this.respond(call, response),
       close: () => fail("too-large"),
       flush() {},
       resume() {},
@@ -110,7 +110,7 @@ export class Dispatcher implements Door, RequestHandler {
     const order = this.#nextOrder;
     this.#nextOrder += 1;
     this.#pending.set(order, complete);
-    this.#host.work();
+    this.#host.wake();
     this.#host.request({
       connection,
       order,
@@ -130,7 +130,7 @@ export class Dispatcher implements Door, RequestHandler {
     this.#host.flush();
   }
 
-  answer(call: Call, response: unknown): void {
+  respond(call: Call, response: unknown): void {
     const body =
       call.apiKey === apis.Fetch.key
         ? copyRecords(response as ResponseBody<"Fetch">) // proof: the response of that API

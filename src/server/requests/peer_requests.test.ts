@@ -5,7 +5,7 @@ import { until } from "../../../test/harness/until.ts";
 import { type NodeId, nodeId, noTopicId, offset, partitionIndex } from "../../base/ids.ts";
 import { peerBacklogBytesMax, peerPingsMissedMax, peerRequestsMax } from "../../base/limits.ts";
 import { resolveLibrary, Store } from "../../storage/storage.ts";
-import { Peers } from "../peers/peers.ts";
+import { PeerTransport } from "../peers/peers.ts";
 import { PeerRequests } from "./peer_requests.ts";
 import type { ApiRequest, RequestName, RequestResult } from "./request.ts";
 
@@ -14,7 +14,7 @@ if (library.kind !== "found") throw new Error(library.tried.join("\n"));
 Store.of(library.path, 0); // Loads the native socket calls.
 
 class TestNode {
-  readonly data: Peers;
+  readonly data: PeerTransport;
   readonly requests: PeerRequests;
   readonly received: { request: ApiRequest; complete(result: unknown): void }[] = [];
   /** For each replication frame, the number of requests that arrived before it. */
@@ -22,12 +22,12 @@ class TestNode {
 
   constructor(node: NodeId) {
     const disk = `disk-${node}`.padEnd(22, "x");
-    this.data = Peers.listen({
-      self: { node, disk, cluster: null, levelKnown: 1, levelUsed: 1, secret: "s" },
+    this.data = PeerTransport.listen({
+      self: { node, disk, cluster: null, featureLevelMax: 1, featureLevel: 1, secret: "s" },
       channel: "data",
       host: "127.0.0.1",
       port: 0,
-      sink: { frame: () => void this.replicationFrames.push(this.received.length) },
+      sink: { onFrame: () => void this.replicationFrames.push(this.received.length) },
       log: { debug() {}, info() {}, warn() {}, error() {} },
     });
     this.requests = new PeerRequests(this.data);
@@ -46,7 +46,7 @@ let server: TestNode;
 
 beforeEach(async () => {
   [client, server] = [new TestNode(nodeId(1)), new TestNode(target)];
-  client.data.know([{ node: target, host: "127.0.0.1", port: server.data.port }]);
+  client.data.setPeers([{ node: target, host: "127.0.0.1", port: server.data.port }]);
   const channels = [client.data, client.data.ownerOf("request")];
   await until("connected", () => channels.every((each) => each.identityOf(target) !== null));
 });

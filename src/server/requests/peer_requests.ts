@@ -15,7 +15,7 @@ import { decodeMessage, encodeMessage } from "../../wire/codec.ts";
 import { type AnyMessage, hasVersion } from "../../wire/layout.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { Writer } from "../../wire/writer.ts";
-import type { Peers, PeerSink } from "../peers/peers.ts";
+import type { PeerTransport, PeerSink } from "../peers/peers.ts";
 import {
   type ApiRequest,
   type FailureReason,
@@ -48,12 +48,12 @@ class PeerState {
 export class PeerRequests implements PeerSink {
   /** Executes incoming requests. While it is null, they fail as `unreachable`. */
   handler: RequestHandler | null = null;
-  readonly #transport: Peers;
+  readonly #transport: PeerTransport;
   readonly #peers = new Map<NodeId, PeerState>();
   #nextId = 1;
 
   /** Adds the `request` channel to `listener`. */
-  constructor(listener: Peers) {
+  constructor(listener: PeerTransport) {
     this.#transport = listener.addChannel("request", this);
   }
 
@@ -100,19 +100,19 @@ export class PeerRequests implements PeerSink {
   }
 
   /** Fails every pending request to the node as `lost`. */
-  down(node: NodeId): void {
+  onDisconnect(node: NodeId): void {
     const state = this.#stateOf(node);
     state.missedPings = 0;
     for (const id of state.pending.keys()) this.#cancel(node, id, "lost");
   }
 
-  inboundClosed(node: NodeId): void {
+  onInboundClosed(node: NodeId): void {
     const { serving } = this.#stateOf(node);
     for (const controller of serving.values()) controller.abort();
     serving.clear();
   }
 
-  frame(from: NodeId, frame: Uint8Array): void {
+  onFrame(from: NodeId, frame: Uint8Array): void {
     // Decoded messages hold views into the frame and outlive this call.
     const envelope = decodeMessage(PeerRequest, 0, new Uint8Array(frame));
     if (isRejected(envelope)) return this.#transport.reconnect(from);

@@ -11,7 +11,7 @@ import {
   universalServerResponseToFetch,
 } from "@connectrpc/connect/protocol";
 import { frameMsMax, jsonDepthMax, rpcBytesMax, rpcElementsMax } from "../../base/limits.ts";
-import type { Bodies } from "../gateway/bodies.ts";
+import type { BodyBudget } from "../gateway/bodies.ts";
 import type { Session } from "../gateway/session.ts";
 import type { Gateway } from "../gateway/gateway.ts";
 import { JsonScanner } from "../../base/json_scanner.ts";
@@ -20,7 +20,7 @@ import { PyralogService } from "./pyralog.gen.ts";
 import { clientKey, type RpcClient, service } from "./service.ts";
 
 export class Rpc {
-  readonly #bodies: Bodies;
+  readonly #bodies: BodyBudget;
   readonly #handlers: ReadonlyMap<string, UniversalHandler>;
 
   /** Enable `grpc` only on a server that can send trailers. */

@@ -9,10 +9,10 @@ import { eventPingMs, httpRecordsMax, httpStreamsMax } from "../../base/limits.t
 import type { NewRecord, StoredRecord } from "../../wire/records.ts";
 import type { Session } from "../gateway/session.ts";
 import { conditionsOf } from "../gateway/conditions.ts";
-import { Poll, textOfPositions } from "../gateway/poll.ts";
+import { Poll, formatPositions } from "../gateway/poll.ts";
 import { positionsFrom } from "../gateway/positions.ts";
 import { busy, Problem, problemOf } from "../gateway/problems.ts";
-import { type Outcomes, sendRecords, Spread } from "../gateway/record_batcher.ts";
+import { type ProduceResults, sendRecords, RecordBatcher } from "../gateway/record_batcher.ts";
 import { errorOf, messageOf } from "./errors.ts";
 import {
   Acks,
@@ -77,14 +77,14 @@ async function produce(
   const isAcksAll = request.acks === Acks.ALL || request.acks === Acks.UNSPECIFIED;
   const payload = (): readonly Uint8Array[] => [toBinary(ProduceRequestSchema, request)];
   const conditions = conditionsOf({ headers: context.requestHeader }, payload);
-  const batcher = new Spread(session, topic, isAcksAll ? -1 : 1, conditions);
+  const batcher = new RecordBatcher(session, topic, isAcksAll ? -1 : 1, conditions);
   const records = request.records.map((each) => recordOf(each, session.gateway.wallMs()));
   const results = sendRecords(batcher, records, request.partition ?? null);
   // The records were copied into batches. Release them while waiting for the acknowledgment.
   request.records.length = 0;
   records.length = 0;
   if (request.acks === Acks.NONE) return create(ProduceResponseSchema);
-  return responseOf(await results, conditions.once !== undefined);
+  return responseOf(await results, conditions.idempotency !== undefined);
 }
 
 function recordOf({ key, value, headers, timestamp }: Record, wall: number): NewRecord {
@@ -103,7 +103,7 @@ function msOf(timestamp: Timestamp): number {
 }
 
 /** With an Idempotency-Key, timestamps are omitted: a retry does not know the original ones. */
-function responseOf(results: Outcomes, isKeyed: boolean): ProduceResponse {
+function responseOf(results: ProduceResults, isKeyed: boolean): ProduceResponse {
   const { problems } = results;
   const first = problems.values().next().value;
   if (first !== undefined && problems.size === results.count) throw first;
@@ -150,7 +150,7 @@ async function* consume(
       const count = await poll.next(Math.min(remaining, httpRecordsMax), waitMs, (at, record) =>
         response.records.push(viewOf(at, record)),
       );
-      response.next = textOfPositions(positions);
+      response.next = formatPositions(positions);
       if (request.untilEnd && response.next === next) return;
       next = response.next;
       remaining -= count;

@@ -32,15 +32,20 @@ import {
 import type {
   ControlStart,
   FromControl,
-  PeersStart,
+  PeerConfig,
   Registration,
   ToControl,
 } from "../control/control_messages.ts";
 import { corruptionFields } from "../disk/corruption.ts";
-import { FullCollection } from "../lifecycle/periodic_gc.ts";
+import { PeriodicGc } from "../lifecycle/periodic_gc.ts";
 import type { Log } from "../observability/log.ts";
-import { Pace } from "../lifecycle/ticker.ts";
-import { type Loss, type PeerAddress, Peers, type PeerSink } from "../peers/peers.ts";
+import { Ticker } from "../lifecycle/ticker.ts";
+import {
+  type DisconnectReason,
+  type PeerAddress,
+  PeerTransport,
+  type PeerSink,
+} from "../peers/peers.ts";
 import { EventLoopMonitor } from "../observability/event_loop_monitor.ts";
 
 declare const self: Worker;
@@ -70,9 +75,9 @@ class ControlServer implements ControlEffects, PeerSink {
   readonly #start: ControlStart;
   readonly #store: Store;
   readonly #node: ControlNode;
-  readonly #peers: Peers | null;
-  readonly #pulse: EventLoopMonitor;
-  readonly #periodicGc = new FullCollection();
+  readonly #peers: PeerTransport | null;
+  readonly #loopMonitor: EventLoopMonitor;
+  readonly #periodicGc = new PeriodicGc();
   #stream = 0;
   #end = 0;
   #next = 0;
@@ -91,7 +96,7 @@ class ControlServer implements ControlEffects, PeerSink {
   #nextRequest = 1;
   /** Metadata index of each snapshot being written, by request ID. */
   readonly #snapshots = new Map<number, number>();
-  readonly #ticker: Pace;
+  readonly #ticker: Ticker;
   #dataTicks = -1;
   #dataTickedAt = 0;
   #tail: Ticket = ticket(0);
@@ -114,8 +119,8 @@ class ControlServer implements ControlEffects, PeerSink {
       rebuildDelayMs,
       limits: controlLimits,
     });
-    this.#pulse = new EventLoopMonitor(start.beats);
-    this.#ticker = new Pace(
+    this.#loopMonitor = new EventLoopMonitor(start.loopStats);
+    this.#ticker = new Ticker(
       (now, intervalMs) => this.#tick(now, intervalMs),
       () => this.#node.hasPeers || !this.#node.isIdle,
     );
@@ -132,9 +137,9 @@ class ControlServer implements ControlEffects, PeerSink {
     return now - this.#dataTickedAt;
   }
 
-  #listen({ host, port, secret }: PeersStart): Peers {
+  #listen({ host, port, secret }: PeerConfig): PeerTransport {
     const { settings, diskId } = this.#start;
-    const levels = { levelKnown: featureLevelMax, levelUsed: 0 };
+    const levels = { featureLevelMax, featureLevel: 0 };
     const self = { node: settings.nodeId, disk: diskId, cluster: null, secret, ...levels };
     const logAt =
       (level: Level): Log[Level] =>
@@ -146,7 +151,7 @@ class ControlServer implements ControlEffects, PeerSink {
       warn: logAt("warn"),
       error: logAt("error"),
     };
-    return Peers.listen({ self, channel: "control", host, port, sink: this, log });
+    return PeerTransport.listen({ self, channel: "control", host, port, sink: this, log });
   }
 
   begin(): void {
@@ -194,8 +199,8 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#node.step({ kind: "propose", request: registerRequest, command }, this);
   }
 
-  cut(nodes: ReadonlySet<NodeId>): void {
-    this.#peers?.cut(nodes);
+  isolate(nodes: ReadonlySet<NodeId>): void {
+    this.#peers?.isolate(nodes);
   }
 
   propose(message: Extract<ToControl, { kind: "propose" }>): void {
@@ -248,10 +253,10 @@ class ControlServer implements ControlEffects, PeerSink {
   #tick(now: number, intervalMs: number): void {
     if (this.#hasFailed) return;
     this.#warnIfUnregistered(now);
-    this.#pulse.recordTick(now, intervalMs);
-    this.#periodicGc.beat();
+    this.#loopMonitor.recordTick(now, intervalMs);
+    this.#periodicGc.tick();
     if (this.#cluster === null && this.#peers !== null) {
-      const nodes = this.#peers.answering(this.#start.peers?.servers ?? []);
+      const nodes = this.#peers.nodesAt(this.#start.peers?.servers ?? []);
       if (nodes !== null) this.#step({ kind: "servers-discovered", nodes });
     }
     this.#step({ kind: "tick", now: Math.floor(now), wall: Date.now() });
@@ -392,19 +397,19 @@ class ControlServer implements ControlEffects, PeerSink {
   setPeers(nodes: readonly PeerAddress[]): void {
     const bootstrap = this.#start.peers?.servers.map((each) => ({ ...each, node: null })) ?? [];
     // Deferred, because closing a connection is an input and steps must not nest.
-    queueMicrotask(() => this.#peers?.know([...nodes, ...bootstrap]));
+    queueMicrotask(() => this.#peers?.setPeers([...nodes, ...bootstrap]));
   }
 
-  frame(from: NodeId, frame: Uint8Array): void {
+  onFrame(from: NodeId, frame: Uint8Array): void {
     this.#step({ kind: "frame", from, bytes: new Uint8Array(frame) });
   }
 
-  up(node: NodeId): void {
+  onConnect(node: NodeId): void {
     const disk = this.#peers?.identityOf(node)?.disk;
     if (disk !== undefined) this.#step({ kind: "peer-up", node, member: memberId(disk) });
   }
 
-  down(node: NodeId, reason: Loss): void {
+  onDisconnect(node: NodeId, reason: DisconnectReason): void {
     this.#step({ kind: "peer-down", node, isRejected: reason === "refused" });
   }
 
@@ -428,10 +433,10 @@ class ControlServer implements ControlEffects, PeerSink {
 
 /** The peer address that this node advertises. */
 class AdvertisedPeerAddress {
-  readonly #peers: Peers;
+  readonly #peers: PeerTransport;
   readonly #host: string;
 
-  constructor(peers: Peers, host: string) {
+  constructor(peers: PeerTransport, host: string) {
     this.#peers = peers;
     this.#host = host;
   }
@@ -459,7 +464,7 @@ self.onmessage = (event: MessageEvent<ToControl>) => {
     case "propose":
       return server?.propose(message);
     case "isolate":
-      return server?.cut(message.nodes);
+      return server?.isolate(message.nodes);
     case "stop":
       return server?.stop();
   }

@@ -73,7 +73,7 @@ export class ClusterLoad {
     while (!this.#isStopping) {
       for (const state of this.#partitions)
         for (; state.inFlight < inFlightMax; state.next += 1) this.#send(state, state.next);
-      await this.#producer.room();
+      await this.#producer.waitForCapacity();
       await Bun.sleep(1);
     }
   }

@@ -101,7 +101,7 @@ export class ClusterFixture {
               if (error !== null) failures += 1;
             },
           );
-        await producer.room();
+        await producer.waitForCapacity();
         await Bun.sleep(1);
       }
     };

@@ -2,13 +2,13 @@
 // share one batch per partition, and so one append.
 
 import type { Topic } from "../../../core/metadata/metadata.ts";
-import { Outcomes, Spread } from "../../gateway/record_batcher.ts";
+import { ProduceResults, RecordBatcher } from "../../gateway/record_batcher.ts";
 import type { Session } from "../../gateway/session.ts";
 import type { IncomingRecord } from "../record_json.ts";
 
 interface Group {
-  readonly batcher: Spread;
-  readonly results: Outcomes;
+  readonly batcher: RecordBatcher;
+  readonly results: ProduceResults;
   readonly appends: Promise<void>[];
   readonly done: Promise<unknown>;
 }
@@ -26,15 +26,15 @@ export class Coalescer {
     const { batcher, results, appends, done } =
       this.#groups.get(key) ?? this.#startGroup(key, session, topic);
     const index = results.count;
-    batcher.add(record, batcher.place(record), results, appends);
+    batcher.add(record, batcher.partitionFor(record), results, appends);
     return { results, index, done };
   }
 
   #startGroup(key: string, session: Session, topic: Topic): Group {
     const { promise: done, resolve } = Promise.withResolvers();
     const group: Group = {
-      batcher: new Spread(session, topic, -1),
-      results: new Outcomes(),
+      batcher: new RecordBatcher(session, topic, -1),
+      results: new ProduceResults(),
       appends: [],
       done,
     };

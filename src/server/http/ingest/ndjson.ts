@@ -10,8 +10,8 @@ import {
   streamLinesInFlightMax,
 } from "../../../base/limits.ts";
 import type { Gateway, Stream } from "../../gateway/gateway.ts";
-import { busy, Problem, stopped } from "../../gateway/problems.ts";
-import { Outcomes, type Spread } from "../../gateway/record_batcher.ts";
+import { busy, Problem, shuttingDown } from "../../gateway/problems.ts";
+import { ProduceResults, type RecordBatcher } from "../../gateway/record_batcher.ts";
 import { BodyReader } from "../body.ts";
 import { toProblem } from "../errors.ts";
 import { MediaType, negotiate } from "../media_types.ts";
@@ -27,7 +27,7 @@ const linesPerTurnMax = 2048;
 class LineGroup {
   /** The 1-based number of each non-blank line. */
   readonly lines: number[] = [];
-  readonly results = new Outcomes();
+  readonly results = new ProduceResults();
   readonly appends: Promise<void>[] = [];
 }
 
@@ -70,7 +70,7 @@ class LineSplitter {
 
 class ProduceStream implements Stream {
   readonly #gateway: Gateway;
-  readonly #batcher: Spread;
+  readonly #batcher: RecordBatcher;
   readonly #body: BodyReader;
   readonly #defaultPartition: number | null;
   #group = new LineGroup();
@@ -90,7 +90,7 @@ class ProduceStream implements Stream {
   constructor(
     gateway: Gateway,
     request: Request,
-    batcher: Spread,
+    batcher: RecordBatcher,
     defaultPartition: number | null,
   ) {
     this.#gateway = gateway;
@@ -106,7 +106,7 @@ class ProduceStream implements Stream {
   }
 
   /** Stops reading. Lines already sent to the broker are still acknowledged. */
-  end(outcome: Problem | "complete" = stopped()): void {
+  end(outcome: Problem | "complete" = shuttingDown()): void {
     this.#outcome ??= outcome;
     this.#body.close();
     this.#wakeReader();
@@ -197,13 +197,13 @@ class ProduceStream implements Stream {
         throw new Problem("body-too-large", detail, { bytesMax: jsonBytesMax });
       }
       const record = parseJsonRecord(line, this.#gateway.wallMs());
-      const partition = this.#batcher.place({
+      const partition = this.#batcher.partitionFor({
         key: record.key,
         partition: record.partition ?? this.#defaultPartition,
       });
       this.#batcher.add(record, partition, results, appends);
     } catch (error) {
-      results.refused(toProblem(error, this.#gateway.log));
+      results.addFailure(toProblem(error, this.#gateway.log));
     }
   }
 
@@ -259,7 +259,7 @@ function renderAcks({ lines, results: { offsets, partitions, problems } }: LineG
 export async function produceNdjson(
   gateway: Gateway,
   request: Request,
-  batcher: Spread,
+  batcher: RecordBatcher,
   defaultPartition: number | null,
 ): Promise<Response> {
   const mediaType = negotiate(request, [MediaType.json, MediaType.ndjson]);

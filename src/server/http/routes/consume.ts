@@ -4,8 +4,8 @@ import { type Static, Type } from "@sinclair/typebox";
 import { batchBytesMax, httpRecordsMax, httpWaitMsMax } from "../../../base/limits.ts";
 import type { StoredRecord } from "../../../wire/records.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { Poll, textOfPositions } from "../../gateway/poll.ts";
-import { endsOf, partitionsOf, positionsFrom } from "../../gateway/positions.ts";
+import { Poll, formatPositions } from "../../gateway/poll.ts";
+import { offsetRanges, partitionsOf, positionsFrom } from "../../gateway/positions.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../gateway/session.ts";
 import { MediaType, negotiate } from "../media_types.ts";
@@ -164,7 +164,7 @@ export function consumeRoutes(gateway: Gateway) {
         if (isStream || waitMs > 0) disableTimeout();
         if (isStream) return streamEvents(gateway, poll, query, query.partition === undefined);
         const page = await fetchPage(poll, request, limit, waitMs);
-        const next = textOfPositions(positions);
+        const next = formatPositions(positions);
         return new Response(renderPage(page, next, mediaType, query), {
           headers: { "pyralog-next": next, "content-type": mediaType, vary: "accept" },
         });
@@ -190,7 +190,7 @@ export function consumeRoutes(gateway: Gateway) {
       async ({ session, params, query }) => {
         const topic = session.topic(params.topic);
         const partitions = partitionsOf(topic, query.partition);
-        const offsets = await endsOf(session, topic);
+        const offsets = await offsetRanges(session, topic);
         const ranges = partitions.map(
           (index) => `${index}:${offsets[index]?.start}-${offsets[index]?.end}`,
         );

@@ -3,7 +3,7 @@
 
 import { eventPingMs, httpRecordsMax, httpStreamsMax } from "../../../base/limits.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { type Poll, textOfPositions } from "../../gateway/poll.ts";
+import { type Poll, formatPositions } from "../../gateway/poll.ts";
 import { busy } from "../../gateway/problems.ts";
 import { toProblem } from "../errors.ts";
 import { MediaType } from "../media_types.ts";
@@ -30,7 +30,7 @@ export function streamEvents(
   }
   gateway.streams.add(stream);
   const event = (name: string, data: string) =>
-    `event: ${name}\nid: ${textOfPositions(poll.positions)}\ndata: ${data}\n\n`;
+    `event: ${name}\nid: ${formatPositions(poll.positions)}\ndata: ${data}\n\n`;
   const body = new ReadableStream({
     // Lets a client resume even if it disconnects before the first record.
     start: (controller) => controller.enqueue(encoder.encode(event("position", "{}"))),

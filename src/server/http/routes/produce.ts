@@ -9,12 +9,12 @@ import {
   conditionsOf,
   expectedHeader,
   keyHeader,
-  refuseConditions,
+  rejectConditions,
 } from "../../gateway/conditions.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { timeOf } from "../../gateway/positions.ts";
 import { Problem } from "../../gateway/problems.ts";
-import { Outcomes, sendRecords, Spread } from "../../gateway/record_batcher.ts";
+import { ProduceResults, sendRecords, RecordBatcher } from "../../gateway/record_batcher.ts";
 import { partitionOf, type Session } from "../../gateway/session.ts";
 import { withBody } from "../body.ts";
 import { Coalescer } from "../ingest/coalescer.ts";
@@ -125,7 +125,7 @@ export function produceRoutes(gateway: Gateway) {
         return withBody(gateway.bodies, request, jsonBytesMax, (bytes) =>
           produceDocument(produce, bytes, coalescer),
         );
-      refuseConditions(request, `${mediaType} bodies`);
+      rejectConditions(request, `${mediaType} bodies`);
       if (mediaType === batch)
         return withBody(gateway.bodies, request, topic.maxMessageBytes, (bytes) =>
           produceBatch(produce, bytes),
@@ -134,7 +134,7 @@ export function produceRoutes(gateway: Gateway) {
       return produceNdjson(
         gateway,
         request,
-        new Spread(session, topic, acks),
+        new RecordBatcher(session, topic, acks),
         query.partition ?? null,
       );
     },
@@ -238,7 +238,7 @@ async function produceRecords(
   );
   const conditions = conditionsOf(request, () => [...parameters, ...payload]);
   const pending = sendRecords(
-    new Spread(session, topic, acks, conditions),
+    new RecordBatcher(session, topic, acks, conditions),
     records,
     query.partition,
   );
@@ -257,7 +257,7 @@ async function produceRecords(
   return offsetsResponse(offsets, firstProblem === undefined ? 200 : 207);
 }
 
-function metadataAt({ partitions, offsets, timestamps }: Outcomes, i: number) {
+function metadataAt({ partitions, offsets, timestamps }: ProduceResults, i: number) {
   return { partition: partitions[i], offset: offsets[i], timestamp: isoTime(timestamps[i] ?? -1) };
 }
 

@@ -9,9 +9,9 @@ import { JsonScanner } from "../../../base/json_scanner.ts";
 import { httpRecordsMax, jsonBytesMax } from "../../../base/limits.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Poll } from "../../gateway/poll.ts";
-import { endsOf } from "../../gateway/positions.ts";
+import { offsetRanges } from "../../gateway/positions.ts";
 import type { Problem } from "../../gateway/problems.ts";
-import { sendRecords, Spread } from "../../gateway/record_batcher.ts";
+import { sendRecords, RecordBatcher } from "../../gateway/record_batcher.ts";
 import { partitionOf, type Session } from "../../gateway/session.ts";
 import { withBody } from "../body.ts";
 import { toProblem, validator } from "../errors.ts";
@@ -125,7 +125,7 @@ function produce(session: Session, request: Request, name: string, partition?: n
         timestamp: session.gateway.wallMs(),
       };
     });
-    const results = await sendRecords(new Spread(session, topic, -1), records);
+    const results = await sendRecords(new RecordBatcher(session, topic, -1), records);
     const offsets = results.offsets.map((offset, i) => {
       const problem = results.problems.get(i);
       const code = problem?.extra["retryable"] === true ? codes.retriable : codes.kafkaError;
@@ -213,7 +213,7 @@ export function restProxyRoutes(gateway: Gateway) {
     })
     .get("/topics/:topic/partitions/:partition/offsets", async ({ session, params }) => {
       const { topic, partition } = resolvePartition(session, params);
-      const { start = 0, end = 0 } = (await endsOf(session, topic))[partition] ?? {};
+      const { start = 0, end = 0 } = (await offsetRanges(session, topic))[partition] ?? {};
       return { beginning_offset: start, end_offset: end };
     })
     .post(

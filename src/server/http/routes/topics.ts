@@ -6,7 +6,7 @@ import { none, noTopicId, offset } from "../../../base/ids.ts";
 import { configTextMax, partitionsPerCommandMax } from "../../../base/limits.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { endsOf } from "../../gateway/positions.ts";
+import { offsetRanges } from "../../gateway/positions.ts";
 import { Problem, problemOf } from "../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../gateway/session.ts";
 import { jsonParser } from "../json.ts";
@@ -197,7 +197,7 @@ async function describePartitions(session: Session, name: string) {
   const topic = session.topic(name);
   const [metadata, offsets] = await Promise.all([
     fetchMetadata(session, name),
-    endsOf(session, topic),
+    offsetRanges(session, topic),
   ]);
   const items = metadata.partitions.map((partition) => ({
     partition: partition.partitionIndex,

@@ -22,10 +22,10 @@ import {
   socketSubscriptionsMax,
 } from "../../../base/limits.ts";
 import type { Gateway, Stream } from "../../gateway/gateway.ts";
-import { Poll, textOfPositions } from "../../gateway/poll.ts";
+import { Poll, formatPositions } from "../../gateway/poll.ts";
 import { positionsFrom } from "../../gateway/positions.ts";
-import { busy, Problem, stopped } from "../../gateway/problems.ts";
-import { type Outcomes, sendRecords, Spread } from "../../gateway/record_batcher.ts";
+import { busy, Problem, shuttingDown } from "../../gateway/problems.ts";
+import { type ProduceResults, sendRecords, RecordBatcher } from "../../gateway/record_batcher.ts";
 import type { Session } from "../../gateway/session.ts";
 import { toProblem, validator } from "../errors.ts";
 import { parseJson } from "../json.ts";
@@ -107,7 +107,7 @@ class Connection implements Stream {
         );
       const message = validateEnvelope(parseJson(bytes), "the message");
       id = message.id;
-      if (this.#isEnding) throw stopped();
+      if (this.#isEnding) throw shuttingDown();
       if (message.op === "produce")
         this.#produce(id, validateProduce(message, "the message").topic, bytes);
       else if (message.op === "consume") this.#subscribe(validateConsume(message, "the message"));
@@ -155,14 +155,14 @@ class Connection implements Stream {
 
   #produce(id: number, topic: string, message: Uint8Array): void {
     if (this.#producesInFlight >= socketProducesMax) throw busy();
-    const batcher = new Spread(this.#session, this.#session.topic(topic), -1);
+    const batcher = new RecordBatcher(this.#session, this.#session.topic(topic), -1);
     const [source = message] = scanner.reset(message).readFields() ?? [];
     const record = parseJsonRecord(source, this.#session.gateway.wallMs());
     void sendRecords(batcher, [record]).then((results) => this.#acknowledge(id, results));
     this.#producesInFlight += 1;
   }
 
-  #acknowledge(id: number, results: Outcomes): void {
+  #acknowledge(id: number, results: ProduceResults): void {
     this.#producesInFlight -= 1;
     if (results.problems.has(0)) this.#sendError(id, results.problems.get(0));
     else
@@ -199,7 +199,7 @@ class Connection implements Stream {
         await subscription.poll.next(httpRecordsMax, httpWaitMsMax, (partition, record) => {
           if (isActive())
             this.#send(
-              `{"id":${id},"next":"${textOfPositions(positions)}","record":${renderRecord(partition, record, {})}}`,
+              `{"id":${id},"next":"${formatPositions(positions)}","record":${renderRecord(partition, record, {})}}`,
             );
         });
         await this.#drained?.promise;
