@@ -128,7 +128,7 @@ export async function hostile(options: HostileOptions): Promise<HostileReport> {
     let peak = before;
     const attack: Throughput[] = [];
     for (let round = 0; round < options.rounds; round += 1) {
-      const topic = `beside-${round}`;
+      const topic = `attack-${round}`;
       const busy = (): Promise<Throughput> => {
         peak = Math.max(peak, socketCount(system.pid));
         return work(system, topic, count);
@@ -139,7 +139,7 @@ export async function hostile(options: HostileOptions): Promise<HostileReport> {
         return socketCount(system.pid) <= before + socketsSlack;
       });
       sampler.phase = "baseline";
-      baseline.push(await work(system, `alone-${round}`, count));
+      baseline.push(await work(system, `baseline-${round}`, count));
     }
     sampler.sample();
     const { rss } = sampler;

@@ -185,7 +185,7 @@ async function observe(system: System, options: Options, load: readonly Child[])
     await Bun.sleep(sampleSeconds * 1000);
     const exited = load.find((child) => !child.running);
     if (exited !== undefined)
-      throw new Error(`the load ended early:\n${exited.log().slice(-2000)}`);
+      throw new Error(`the load exited early:\n${exited.log().slice(-2000)}`);
     const { bytes, inodes } = diskUse(system.dataDir);
     const { live, produced } = await recordsOf(system.address);
     const seconds = elapsedSeconds();

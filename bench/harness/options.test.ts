@@ -84,7 +84,7 @@ describe("options", () => {
     [["produce", "--vs", "redis"], "--vs is one of"],
     [["produce", "--shape", "B1,B9"], "--shape is one of"],
     [["produce", "--durability", "none"], "--durability is one of"],
-    [["produce", "--colour", "blue"], "--colour is unknown"],
+    [["produce", "--color", "blue"], "--color is unknown"],
   ])("options: %p is a usage error", (args, message) => {
     expect(() => optionsOf(args)).toThrow(UsageError);
     expect(() => optionsOf(args)).toThrow(message);

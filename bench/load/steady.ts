@@ -53,7 +53,7 @@ export async function steadyProducer(
   const waitForOutput = (pattern: RegExp, msMax: number) =>
     waitUntil(`the producer prints ${pattern.source}`, undefined, msMax, () => {
       const found = pattern.exec(child.log());
-      if (found === null && !child.running) throw new Error(`the producer ended:\n${child.log()}`);
+      if (found === null && !child.running) throw new Error(`the producer exited:\n${child.log()}`);
       return found ?? undefined;
     });
   await waitForOutput(/running/, runningMsMax);

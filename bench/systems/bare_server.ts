@@ -1,5 +1,5 @@
-// The HTTP routes without a log: what Elysia and the machine allow. A record is validated by the same
-// schema, lines go through the same code, and nobody keeps them.
+// The HTTP produce routes without a log, as a control. They use the real record schema and NDJSON
+// parser, but store nothing.
 
 import { Elysia } from "elysia";
 import { noTopicId, offset } from "../../src/base/ids.ts";
@@ -16,9 +16,9 @@ const topic = {
   name: "bare",
   slots: new Int32Array(1),
   maxMessageBytes: 1024 * 1024,
-} as Partial<Topic> as Topic; // proof: what lines look at
+} as Partial<Topic> as Topic; // proof: all that NDJSON ingest uses
 
-/** Takes every batch at once. */
+/** Acknowledges every batch immediately. */
 class NoLog implements Partial<Session> {
   readonly gateway = {
     bodies: new BodyBudget(() => 0),
@@ -33,11 +33,11 @@ class NoLog implements Partial<Session> {
     const baseOffset = offset(this.#end);
     this.#end += new DataView(batch.buffer, batch.byteOffset).getInt32(57);
     const produced = { errorCode: 0, baseOffset, logAppendTimeMs: -1 };
-    return Promise.resolve(produced as Partial<AppendResult> as AppendResult); // proof: what lines look at
+    return Promise.resolve(produced as Partial<AppendResult> as AppendResult); // proof: all that NDJSON ingest uses
   }
 }
 
-const session = new NoLog() as unknown as Session; // proof: what lines look at
+const session = new NoLog() as unknown as Session; // proof: all that NDJSON ingest uses
 let next = 0;
 
 const app = new Elysia({ normalize: false, serve: { http2: true } })

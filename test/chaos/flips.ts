@@ -162,16 +162,16 @@ export async function flips(
   let whileOpen = 0;
   try {
     const fixture = new StoreFixture();
-    const originals = await fixture.make(join(folder, "made"), seed);
+    const originals = await fixture.build(join(folder, "original"), seed);
     const subjects = [
       subjectOf("clean", originals.clean),
       subjectOf("killed", originals.killed),
       subjectOf("cut", originals.killed.withoutLastMark().afterReboot()),
     ];
     for (const { name, image } of subjects) {
-      image.write(join(folder, "whole"));
+      image.write(join(folder, "intact"));
       const { openError, wrong, missing, corrupt, reports } = await fixture.read(
-        join(folder, "whole"),
+        join(folder, "intact"),
       );
       const isIntact = openError === null && wrong === null && missing === 0;
       if (!isIntact || corrupt.length > 0 || reports.length > 0)

@@ -41,7 +41,7 @@ async function runLinter(command: readonly string[]): Promise<string> {
     new Response(child.stderr).text(),
     child.exited,
   ]);
-  return code === 0 ? err : `ended with ${code}\n${out}${err}`;
+  return code === 0 ? err : `exited with ${code}\n${out}${err}`;
 }
 
 const sbomValidator = `

@@ -69,7 +69,7 @@ async function roundTrip(command: readonly string[], folder: string): Promise<vo
     if (read !== `${record}\n`)
       throw new Error(`unexpected records after the ${start} start: "${read}"`);
     const exitCode = await child.stop();
-    if (exitCode !== 0) throw new Error(`the node ended with ${exitCode}`);
+    if (exitCode !== 0) throw new Error(`the node exited with ${exitCode}`);
   }
 }
 
@@ -84,7 +84,7 @@ async function smoke(target: Target): Promise<string> {
     if (command === null) return "format is correct; cannot run on this machine";
     const versionText = await output([...command, "version"]);
     if (versionText !== `unexpected version: "${versionText}"`)
-      throw new Error(`it says "${versionText}"`);
+      throw new Error(`unexpected version: "${versionText}"`);
     await roundTrip(command, folder);
     return "produced, restarted and consumed";
   } finally {

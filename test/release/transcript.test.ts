@@ -89,7 +89,7 @@ test(
       if (/--config|tail/.test(command)) {
         running.push(step);
         await until(`${command} prints the expected output`, () => {
-          if (!step.running) throw new Error(`${command} ended:\n${step.text}`);
+          if (!step.running) throw new Error(`${command} exited:\n${step.text}`);
           return normalize(step.text) === normalize(expected);
         });
       } else {

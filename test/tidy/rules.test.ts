@@ -232,7 +232,7 @@ test("tidy: each trap must cite an existing planted bug or test", () => {
     return checkTraps(tree, new Set(["planted"])).join();
   };
   expect(check('`planted`; [a](../test/a.test.ts) "a: sentence"')).toBe("");
-  expect(check("somebody")).toContain("Neither a bug nor a test");
+  expect(check("nothing")).toContain("Neither a bug nor a test");
   expect(check("`seeded`")).toContain("No bug is named seeded");
   expect(check('[a](../test/a.test.ts) "a: comment"')).toContain('no test "a: comment"');
   expect(check('[b](../test/b.test.ts) "a: sentence"')).toContain("test/b.test.ts has no test");

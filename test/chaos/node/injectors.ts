@@ -124,7 +124,7 @@ export class FullDisks implements FaultInjector {
       throw new Error(`CreateTopics: ${creation.error} ${creation.message}`);
     await this.#waitForWrite(connection, this.#victim);
     await until("every writer is rejected", () => {
-      if (!server.running) throw new Error(`the server ended\n${server.logTail()}`);
+      if (!server.running) throw new Error(`the server exited\n${server.logTail()}`);
       load.check();
       this.#volume.fill();
       return load.writers === 0;

@@ -249,7 +249,7 @@ async function runRound(setup: Setup, random: Random, tally: Tally): Promise<voi
   await until(
     "enough records are acknowledged",
     () => {
-      if (!server.running) throw new Error(`the server ended under load\n${server.logTail()}`);
+      if (!server.running) throw new Error(`the server exited under load\n${server.logTail()}`);
       load.check();
       // Wait for a commit too, or the round would verify no group.
       return load.ackedBytes >= target && commitsOf(workload) > 0;

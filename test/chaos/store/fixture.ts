@@ -105,7 +105,7 @@ export class StoreFixture {
   /**
    * Builds a directory with sealed segments and a checkpoint. Captures it before and after closing.
    */
-  async make(folder: string, seed: number): Promise<{ clean: Image; killed: Image }> {
+  async build(folder: string, seed: number): Promise<{ clean: Image; killed: Image }> {
     const random = new Random(seed, -1);
     this.#written = Array.from({ length: streams }, () => []);
     // The checkpoint dates from the first boot, so recovery has to replay the second boot's frames.

@@ -103,7 +103,7 @@ export async function output(
   running.delete(child);
   if ((options.codes ?? [0]).includes(code)) return text;
   const tail = `${text}${log}`.slice(-4000);
-  throw new Error(`${command.join(" ")}\nended with ${code}:\n${tail}`);
+  throw new Error(`${command.join(" ")}\nexited with ${code}:\n${tail}`);
 }
 
 process.on("exit", () => {
