@@ -8,12 +8,13 @@ import type { DescribeLogDirsResponse } from "../../proto/kafka/35_describe_log_
 import type { FindCoordinatorResponse } from "../../proto/kafka/10_find_coordinator.ts";
 import type { MetadataResponse } from "../../proto/kafka/03_metadata.ts";
 import type { OffsetFetchResponse } from "../../proto/kafka/09_offset_fetch.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId } from "../../src/base/ids.ts";
 import { responseBytesMax, responseRowsMax } from "../../src/base/limits.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { encodeResponseFrame } from "../../src/wire/frame.ts";
 import { Writer } from "../../src/wire/writer.ts";
-import { ask, commit, idOf, joined, started } from "./group_asks.ts";
+import { ask, commit, commitRequest, committed, shardSlot, idOf, joined, started } from "./group_asks.ts";
 
 const times = 1000;
 const many = <T>(it: T): T[] => new Array<T>(times).fill(it);
@@ -160,5 +161,40 @@ describe("broker: limits of an answer", () => {
     const writer = new Writer();
     expect(encodeResponseFrame(apis.Metadata, 12, 1, writer, answer, responseBytesMax)).toBe(true);
     expect(writer.position).toBeGreaterThan(100_000 * 20);
+  });
+});
+
+describe("amplification: work and internal records", () => {
+  const groupId = "g".repeat(32_000);
+
+  test("OffsetCommit rejects a request whose records would be too large", () => {
+    const node = started();
+    const partition = { partitionIndex: 0, committedOffset: 1, committedLeaderEpoch: -1, committedMetadata: "" };
+    const topics = [{ name: "t", topicId: noTopicId, partitions: many(partition) }];
+    expect(ask<object>(node, "OffsetCommit", 9, commitRequest(node, 9, 0, { groupId, topics }))).toMatchObject({
+      topics: [{ partitions: many({ errorCode: ErrorCode.INVALID_COMMIT_OFFSET_SIZE }) }],
+    });
+    expect(committed(node, groupId)).toBe(-1);
+  });
+
+  test("OffsetDelete writes one tombstone for a repeated partition", () => {
+    const node = started();
+    commit(node, 9, 1, { groupId });
+    const topics = many({ name: "t", partitions: [{ partitionIndex: 0 }] });
+    ask(node, "OffsetDelete", 0, { groupId, topics });
+    expect<number>(node.node.broker.partitions.endOf(shardSlot(node, groupId))).toBe(2);
+  });
+
+  test("DeleteRecords handles a repeated partition once", () => {
+    const topics = [{ name: "t", partitions: many({ partitionIndex: 0, offset: 0 }) }];
+    expect(ask<object>(started(), "DeleteRecords", 2, { topics, timeoutMs: 1 })).toMatchObject({
+      topics: [{ partitions: [{ errorCode: ErrorCode.NONE }] }],
+    });
+  });
+
+  test("ElectLeaders does not repeat a long topic name for each partition", () => {
+    const topicPartitions = [{ topic: groupId, partitions: many(0) }];
+    const response = ask(started(), "ElectLeaders", 2, { electionType: 0, topicPartitions, timeoutMs: 1 });
+    expect(JSON.stringify(response).length).toBeLessThan(groupId.length + 100 * times);
   });
 });

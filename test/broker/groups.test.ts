@@ -576,3 +576,13 @@ describe("broker: groups as administrators see them", () => {
     expect([missing.errorCode, missing.topics]).toEqual([ErrorCode.GROUP_ID_NOT_FOUND, []]);
   });
 });
+
+test("negative offsets and extreme retention times are stored, and saturated offsets are rejected", () => {
+  const max = Number.MAX_SAFE_INTEGER;
+  for (const [offset, retentionTimeMs] of [[-2, -1], [-1001, max], [max - 1, -max]] as const) {
+    const node = started();
+    expect(commit(node, 2, offset, { retentionTimeMs })).toBe(ErrorCode.NONE);
+    expect(commit(node, 2, max)).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);
+    expect(committed(node.powerCut())).toBe(offset);
+  }
+});

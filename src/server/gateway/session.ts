@@ -3,7 +3,7 @@
 // Failures are thrown as a `Problem`.
 
 import { unmapAddress } from "../../base/address.ts";
-import { assert } from "../../base/assert.ts";
+import { assert, AssertionError } from "../../base/assert.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import {
   type NodeId,
@@ -15,9 +15,11 @@ import {
 } from "../../base/ids.ts";
 import { anonymous, type Caller } from "../../base/node_contract.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
-import type { ApiName } from "../../wire/apis.ts";
+import { type AnyApi, type ApiName, apis } from "../../wire/apis.ts";
 import { batchHeaderBytes, batchProducerId } from "../../wire/batch.ts";
-import type { RequestBody, RequestName, ResponseBody } from "../requests/request.ts";
+import { encodeRequest } from "../../wire/codec.ts";
+import { Writer } from "../../wire/writer.ts";
+import { type ApiRequest, isKafkaApi, type RequestBody, type RequestName, type ResponseBody } from "../requests/request.ts";
 import type { Gateway } from "./gateway.ts";
 import { Problem, problemOf, unknownOutcome } from "./problems.ts";
 
@@ -53,7 +55,7 @@ export class Session {
   ): Promise<ResponseBody<N>> {
     // A repeated DeleteGroups would report that the group does not exist.
     const request = { api, body, caller: this.caller, atMostOnce: api === "DeleteGroups" };
-    return this.gateway.admit(0, (router) => router.request(request));
+    return this.gateway.admit(0, (router) => router.request(validate(request)));
   }
 
   requestAt<N extends ApiName>(
@@ -62,13 +64,13 @@ export class Session {
     body: RequestBody<N>,
   ): Promise<ResponseBody<N>> {
     const request = { api, body, caller: this.caller };
-    return this.gateway.admit(0, (router) => router.requestAt(node, request));
+    return this.gateway.admit(0, (router) => router.requestAt(node, validate(request)));
   }
 
   /** The response may omit partitions. Rejects with `shutting-down` when the signal fires. */
   fetch(body: RequestBody<"Fetch">, signal: AbortSignal): Promise<ResponseBody<"Fetch">> {
     const request = { api: "Fetch", body, caller: this.caller, signal } as const;
-    return this.gateway.admit(0, (router) => router.longPoll(request));
+    return this.gateway.admit(0, (router) => router.longPoll(validate(request)));
   }
 
   /**
@@ -140,4 +142,20 @@ function produceProblem(topic: Topic, result: AppendResult, isDiskFull: boolean)
       );
   }
   return problemOf(errorCode, detail, isDiskFull);
+}
+
+/**
+ * Handlers assume what the Kafka decoder guarantees: integers in range and strings of limited length.
+ * A request built from JSON or protobuf gets the same guarantee by being encoded once.
+ */
+function validate<R extends ApiRequest>(request: R): R {
+  if (!isKafkaApi(request.api)) return request;
+  const api: AnyApi = apis[request.api];
+  try {
+    encodeRequest(api, api.versions[1], new Writer(), request.body as never); // proof: this API's body
+  } catch (error) {
+    if (!(error instanceof AssertionError)) throw error;
+    throw new Problem("validation", `a value exceeds the limits of Kafka's protocol. Failed check: ${error.message}.`);
+  }
+  return request;
 }

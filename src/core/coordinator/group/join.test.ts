@@ -428,3 +428,22 @@ test("coordinator: if only static members remain and none rejoins, the group wai
   trial.pass(40_000);
   expect(trial.state()).toBe("Empty");
 });
+
+test("coordinator: a join whose metadata cannot be stored leaves the group unchanged", () => {
+  const trial = new Trial({ recordBytesMax: 2_000 });
+  const { ids } = trial.stable(1);
+  const protocols = [{ name: "range", metadata: new Uint8Array(2_001) }];
+  for (const member of [{}, { instanceId: "static" }, { memberId: ids[0] ?? "" }])
+    expect(codeOf(trial, { ...member, protocols })).toBe(ErrorCode.UNKNOWN_SERVER_ERROR);
+  expect([trial.state(), trial.members()]).toEqual(["Stable", ids]);
+});
+
+test("coordinator: a static rejoin that makes the group too large rebalances instead of storing it", () => {
+  const trial = new Trial({ recordBytesMax: 2_000, initialRebalanceDelayMs: 0 });
+  const id = trial.join({ instanceId: "one" }).answer?.memberId ?? "";
+  trial.sync(id, 1, { [id]: "x".repeat(1_000) });
+  const protocols = [{ name: "range", metadata: new Uint8Array(1_000) }];
+  const rejoin = trial.join({ instanceId: "one", protocols }).answer;
+  expect([rejoin?.generation, trial.log.length]).toEqual([2, 1]);
+  expect(trial.sync(rejoin?.memberId ?? "", 2).answer?.code).toBe(ErrorCode.NONE);
+});
