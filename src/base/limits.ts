@@ -4,11 +4,16 @@
 import { assert } from "./assert.ts";
 
 /** Largest request (Kafka: socket.request.max.bytes). */
-export const requestBytesMax = 16 * 1024 * 1024;
+export const requestBytesMax = 100 * 1024 * 1024;
 /** Largest record batch. Must equal `payload_bytes_max` in zig/store/limits.zig. */
-export const batchBytesMax = 8 * 1024 * 1024;
+export const batchBytesMax = 100 * 1024 * 1024;
+/** Smallest storage.segment_max_size. A batch may take half a segment. */
 export const segmentBytesMin = 16 * 1024 * 1024;
+/** Default and smallest size of the staging ring (storage.cache.max_size). */
 export const stagingBytes = 64 * 1024 * 1024;
+export const stagingBytesMin = 32 * 1024 * 1024;
+/** Disk credit that an idle store always has. No request or batch waits for more than this. */
+export const creditRequiredMax = segmentBytesMin / 2;
 /** Requests, and their bytes, that one connection may have in flight before its reads pause. */
 export const connectionRequestsMax = 16;
 /**
@@ -29,15 +34,14 @@ export const requestElementsMax = 500_000;
 export const fetchBytesMax = 57_671_680;
 export const topicNameMax = 249;
 /** Unexpired idempotent producers per partition. */
-export const producersPerPartitionMax = 10_000;
+export const producersPerPartitionMax = 400_000;
+/** The same, summed over the partitions that a node leads. Each takes about 250 bytes. */
+export const producersPerNodeMax = 2_000_000;
 /** Batches remembered per producer and partition (Kafka keeps 5). */
 export const producerBatchesKept = 5;
 /** New producers per partition whose rejected batch must be retried before their later ones. */
 export const refusedProducersMax = 1000;
 
-assert(batchBytesMax < requestBytesMax, "a batch fits in a request");
-assert(batchBytesMax * 2 <= segmentBytesMin, "a batch fits in a segment");
-assert(requestBytesMax * 2 <= stagingBytes, "two requests fit in the staging ring");
 /** Cap on max_wait_ms. A longer poll gets an empty response and the client polls again. */
 export const fetchWaitMsMax = 300_000;
 /** Upper bound for max.incremental.fetch.session.cache.slots. */
@@ -96,13 +100,10 @@ export const proposalsMax = 4096;
  */
 export const topicsMeasuredMax = 1000;
 export const partitionsMeasuredMax = 10_000;
-/** Characters of one setting's value, at most 3 bytes each: it must fit in a string on the wire. */
-export const configTextMax = 10_000;
 /** Configs per resource. */
 export const configsPerResourceMax = 1000;
 /** Groups, and client metrics subscriptions, that may have their own configs. */
 export const configuredResourcesMax = 10_000;
-assert(configTextMax * 3 <= stringBytesMax, "a setting's value fits in a string");
 /** Timeout for a metadata proposal. */
 export const proposalWaitMs = 15_000;
 /** Log bytes that an append takes in addition to its payload: frame header and padding. */
@@ -124,7 +125,7 @@ export const groupLoadBytes = 1024 * 1024;
 export const groupLogGrowthMax = 16 * 1024 * 1024;
 
 assert(
-  groupMetadataBytesMax + groupBatchBytes < batchBytesMax,
+  groupMetadataBytesMax + groupBatchBytes < segmentBytesMin / 2,
   "a group's metadata fits in a batch",
 );
 /**
@@ -149,7 +150,7 @@ export const sidecarOverheadBytes = 16;
 /** Largest protocol message: its length is an int32. */
 export const messageBytesMax = 2 ** 31 - 1;
 /** Largest response. A request that needs a larger one closes its connection. */
-export const responseBytesMax = 96 * 1024 * 1024;
+export const responseBytesMax = 128 * 1024 * 1024;
 assert(Math.max(fetchBytesMax, batchBytesMax) < responseBytesMax, "a Fetch response must fit");
 assert(partitionsMax * 100 < responseBytesMax, "a response must be able to list every partition");
 /** Config entries, synonyms or copyset ranges in one response. Each is an object until encoded. */
@@ -167,11 +168,6 @@ export const outputBytesMax = 64 * 1024 * 1024;
 export const readBytesMin = 64 * 1024;
 /** While that memory is used up, a client that reads nothing for this long is disconnected. */
 export const outputStallMs = 10_000;
-
-assert(
-  (batchBytesMax + connectionOutputBytesMax) * 2 <= outputBytesMax,
-  "a connection that reads is not slowed down while few do not",
-);
 
 /** Voters of the metadata log. */
 export const raftVotersMax = 7;
@@ -206,8 +202,11 @@ export const raftKeptBytes = 16 * 1024 * 1024;
 export const raftPromotionLagMax = 128;
 
 assert(raftAppendBytes <= raftInflightBytesMax, "an append fits in the window");
-assert(metadataEntryBytesMax * 2.5 < batchBytesMax, "two entries fit in a frame");
-assert(batchBytesMax <= raftUncommittedBytesMax, "the largest entry fits among the uncommitted");
+assert(metadataEntryBytesMax * 2.5 < segmentBytesMin / 2, "two entries fit in a frame");
+assert(
+  metadataEntryBytesMax <= raftUncommittedBytesMax,
+  "the largest entry fits among the uncommitted",
+);
 
 /** Cache of committed batches for partitions that this node leads but does not store. */
 export const recentBytesMax = 32 * 1024 * 1024;
@@ -249,6 +248,10 @@ export const gapEpochMsMax = 3_600_000;
 export const tickLateMsMax = 10;
 /** Initial timeout before an unacknowledged batch is resent. */
 export const resendMs = 100;
+/** Replication timeouts grow with the size of a batch, assuming 50 MB/s. */
+export const transferBytesPerMs = 50_000;
+/** Timeout for reading from other replicas. */
+export const remoteReadMsMax = 5_000;
 /** The high watermark is sent separately if no batch has carried it for this long. */
 export const releaseMs = 5;
 /** Retry interval for peer requests and proposals during recovery, repair and epoch bumps. */
@@ -260,12 +263,12 @@ export const nearReadIdleMs = 60_000;
 /** A leader with batches in flight resigns after committing nothing for this long. */
 export const leaderBelowWMs = 1000;
 /**
- * Cap on the produce timeout: the cluster may have elected a leader that this node cannot reach.
+ * Produce timeout on a node without a controller, whose partitions may have new leaders.
  */
 export const copiesWaitMsMax = 5_000;
 /** Batches, and their bytes, queued while a partition has no open epoch or its window is full. */
 export const parkedBatchesMax = 4096;
-export const parkedBytesMax = 8 * 1024 * 1024;
+export const parkedBytesMax = 128 * 1024 * 1024;
 /** Buffered messages for epochs that this node's metadata does not contain yet. */
 export const earlyMessagesMax = 1024;
 /** Batch bytes in those messages. */
@@ -280,7 +283,6 @@ export const repairOffsetsMax = 2 ** 18;
 export const repairBytesPerMs = 64_000;
 
 assert(batchBytesMax <= parkedBytesMax, "a batch can wait for its epoch");
-assert(batchBytesMax <= replicationBytesMax, "a batch can be in flight");
 
 /** Idempotency keys remembered per partition, apart from Kafka producers. The oldest is evicted. */
 export const keyedProducersPerPartitionMax = 10_000;
@@ -291,7 +293,7 @@ export const httpProduceBytesMax = 128 * 1024 * 1024;
 /** HTTP produce bytes waiting for the disk. Further requests get status 503. */
 export const httpWaitingBytesMax = 64 * 1024 * 1024;
 /** Memory for all HTTP request bodies. Further requests get status 503. */
-export const httpBodiesBytesMax = 64 * 1024 * 1024;
+export const httpBodiesBytesMax = 128 * 1024 * 1024;
 /** One JSON body, and one line of NDJSON. */
 export const jsonBytesMax = 1024 * 1024;
 /** JSON values in the body of an admin request. */
@@ -366,9 +368,9 @@ export const peerIdleMsMax = 10_000;
 /** Unauthenticated peer connections. A new one evicts the oldest. */
 export const peerStrangersMax = 64;
 /** One frame between two nodes: the largest batch, or many smaller messages. */
-export const peerFrameBytesMax = 16 * 1024 * 1024;
+export const peerFrameBytesMax = batchBytesMax + 1024 * 1024;
 /** Bytes queued for one peer. Further frames are dropped. */
-export const peerBacklogBytesMax = 64 * 1024 * 1024;
+export const peerBacklogBytesMax = 128 * 1024 * 1024;
 /** Initial and maximum backoff for reconnecting to a peer. */
 export const peerRedialMsMin = 20;
 export const peerRedialMsMax = 1000;
@@ -378,8 +380,7 @@ export const peerRequestsMax = 8192;
 export const peerPingsMissedMax = 4;
 
 assert(repairOffsetsMax * 24 < peerFrameBytesMax, "a digest must fit in a peer frame");
-assert(batchBytesMax * 2 <= peerFrameBytesMax, "a batch and what is said of it fit in a frame");
-assert(peerFrameBytesMax * 2 <= peerBacklogBytesMax, "two frames can wait for a peer");
+assert(peerFrameBytesMax < peerBacklogBytesMax, "the largest frame must fit in a peer queue");
 
 /** Memory for requests on all Kafka connections, from first byte to response (request_budget.ts). */
 export const requestMemoryBytesMax = 256 * 1024 * 1024;

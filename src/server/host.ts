@@ -20,7 +20,7 @@ import {
   frameOverheadBytes,
   outputBytesMax,
   readBytesMin,
-  requestBytesMax,
+  creditRequiredMax,
 } from "../base/limits.ts";
 import type { Call, Effects, Input, ReadPart } from "../base/node_contract.ts";
 import { DataNode } from "../core/node/node.ts";
@@ -253,12 +253,8 @@ export class Host implements Effects {
   }
 
   #hasCredit(bytes: number): boolean {
-    const { broker } = this.node;
-    const creditMax = Math.min(requestBytesMax, broker.settings.segmentBytes / 2);
-    return (
-      !broker.partitions.disk.isWritable ||
-      broker.partitions.disk.credit >= Math.min(bytes, creditMax)
-    );
+    const { disk } = this.node.broker.partitions;
+    return !disk.isWritable || disk.credit >= Math.min(bytes, creditRequiredMax);
   }
 
   waitForDisk(client: Pick<ClientConnection, "resume">): void {

@@ -14,7 +14,16 @@ import { responseBytesMax, responseRowsMax } from "../../src/base/limits.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { encodeResponseFrame } from "../../src/wire/frame.ts";
 import { Writer } from "../../src/wire/writer.ts";
-import { ask, commit, commitRequest, committed, shardSlot, idOf, joined, started } from "./group_asks.ts";
+import {
+  ask,
+  commit,
+  commitRequest,
+  committed,
+  shardSlot,
+  idOf,
+  joined,
+  started,
+} from "./group_asks.ts";
 
 const times = 1000;
 const many = <T>(it: T): T[] => new Array<T>(times).fill(it);
@@ -169,9 +178,16 @@ describe("amplification: work and internal records", () => {
 
   test("OffsetCommit rejects a request whose records would be too large", () => {
     const node = started();
-    const partition = { partitionIndex: 0, committedOffset: 1, committedLeaderEpoch: -1, committedMetadata: "" };
+    const partition = {
+      partitionIndex: 0,
+      committedOffset: 1,
+      committedLeaderEpoch: -1,
+      committedMetadata: "",
+    };
     const topics = [{ name: "t", topicId: noTopicId, partitions: many(partition) }];
-    expect(ask<object>(node, "OffsetCommit", 9, commitRequest(node, 9, 0, { groupId, topics }))).toMatchObject({
+    expect(
+      ask<object>(node, "OffsetCommit", 9, commitRequest(node, 9, 0, { groupId, topics })),
+    ).toMatchObject({
       topics: [{ partitions: many({ errorCode: ErrorCode.INVALID_COMMIT_OFFSET_SIZE }) }],
     });
     expect(committed(node, groupId)).toBe(-1);
@@ -194,7 +210,11 @@ describe("amplification: work and internal records", () => {
 
   test("ElectLeaders does not repeat a long topic name for each partition", () => {
     const topicPartitions = [{ topic: groupId, partitions: many(0) }];
-    const response = ask(started(), "ElectLeaders", 2, { electionType: 0, topicPartitions, timeoutMs: 1 });
+    const response = ask(started(), "ElectLeaders", 2, {
+      electionType: 0,
+      topicPartitions,
+      timeoutMs: 1,
+    });
     expect(JSON.stringify(response).length).toBeLessThan(groupId.length + 100 * times);
   });
 });

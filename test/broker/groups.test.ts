@@ -579,7 +579,11 @@ describe("broker: groups as administrators see them", () => {
 
 test("negative offsets and extreme retention times are stored, and saturated offsets are rejected", () => {
   const max = Number.MAX_SAFE_INTEGER;
-  for (const [offset, retentionTimeMs] of [[-2, -1], [-1001, max], [max - 1, -max]] as const) {
+  for (const [offset, retentionTimeMs] of [
+    [-2, -1],
+    [-1001, max],
+    [max - 1, -max],
+  ] as const) {
     const node = started();
     expect(commit(node, 2, offset, { retentionTimeMs })).toBe(ErrorCode.NONE);
     expect(commit(node, 2, max)).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);

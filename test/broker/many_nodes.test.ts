@@ -424,3 +424,37 @@ describe("broker: many nodes", () => {
     }
   });
 });
+
+test("a produce waits for its own timeout, unless the node loses the controller", () => {
+  const cluster = withTopic(3);
+  const leader = leaderOf(cluster);
+  for (const { settings } of others(cluster, leader)) cluster.kill(settings.nodeId);
+  // Keep the leader from resigning.
+  leader.propose = () => {};
+  const call = leader.send("Produce", 9, { ...produceRequest(batchOf(["a"])), timeoutMs: 30_000 });
+  cluster.tick(10_000);
+  expect(leader.answerTo(call)).toBeUndefined();
+  leader.receive({ kind: "controller-state", hasController: false });
+  cluster.tick(100);
+  const partitions = [{ errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER }];
+  expect(leader.answerTo(call)).toMatchObject({ topics: [{ partitions }] });
+});
+
+test("a read from slow replicas succeeds when a response finally arrives", () => {
+  const cluster = withTopic(3);
+  const leader = leaderOf(cluster);
+  produced(leader, batchOf(["a"]));
+  leader.disk.lose(slotOf(cluster), 1);
+  const delayed: (() => void)[] = [];
+  for (const replica of others(cluster, leader)) {
+    const readRun = replica.readRun.bind(replica);
+    replica.readRun = (...request) => void delayed.push(() => readRun(...request));
+  }
+  const call = leader.send("Fetch", 12, fetchRequest(0));
+  cluster.tick(2_000);
+  delayed[0]?.();
+  cluster.tick(20);
+  expect(bases(leader.answerTo<FetchResponse>(call)?.responses[0]?.partitions[0]?.records)).toEqual(
+    [0],
+  );
+});

@@ -315,3 +315,24 @@ describe("broker: batches that meet no room", () => {
     expect(produce(node, batchOf(7, 1))).toBe(1);
   });
 });
+
+test("at a producer limit, new producers are rejected and existing ones are still deduplicated", () => {
+  const limits = { partition: 3, node: 4 };
+  const rejected = -ErrorCode.POLICY_VIOLATION;
+  let node = withTopic({ "producer.id.expiration.ms": "60000" }, 2);
+  for (let restarts = 0; restarts < 2; restarts += 1) {
+    node = node.powerCut();
+    node.node.broker.partitions.producers.limits = limits;
+    expect([1, 2, 3, 4, 1].map((id) => produce(node, batchOf(id, 0)))).toEqual([
+      0,
+      1,
+      2,
+      rejected,
+      0,
+    ]);
+    expect([5, 6, 5].map((id) => produce(node, batchOf(id, 0), 1))).toEqual([0, rejected, 0]);
+  }
+  expect(produce(node, batchOf(-1, -1))).toBe(3);
+  node.tick(700_000);
+  expect(produce(node, batchOf(4, 0))).toBe(4);
+});

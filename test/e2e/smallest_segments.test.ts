@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
-import { batchBytesMax, requestBytesMax, segmentBytesMin } from "../../src/base/limits.ts";
+import { stagingBytesMin, segmentBytesMin } from "../../src/base/limits.ts";
 import { Server } from "../harness/servers/server.ts";
 
 let server: Server;
@@ -10,7 +10,7 @@ let server: Server;
 beforeAll(async () => {
   const sizes = {
     "storage.segment_max_size": segmentBytesMin,
-    "storage.cache.max_size": 2 * requestBytesMax,
+    "storage.cache.max_size": stagingBytesMin,
   };
   server = await Server.start({ node: sizes });
 });
@@ -21,10 +21,10 @@ afterAll(async () => {
 
 test("door: the largest records are stored in the smallest segments", async () => {
   const client = new Client({ bootstrap: [server.address] });
-  const configs = { "max.message.bytes": String(batchBytesMax) };
+  const configs = { "max.message.bytes": String(segmentBytesMin / 2) };
   await client.admin.createTopic({ name: "large", partitions: 2, configs });
   const producer = client.producer();
-  const value = new Uint8Array(batchBytesMax - 200).fill(7);
+  const value = new Uint8Array(segmentBytesMin / 2 - 200).fill(7);
   // One request carries both partitions.
   const sent = [0, 1, 0, 1, 0, 1].map((partition) =>
     producer.send({ topic: "large", partition, value }),

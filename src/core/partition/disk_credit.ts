@@ -7,6 +7,8 @@ export class DiskCredit {
   isWritable = true;
   /** Bytes available now. Reset by each disk progress report. */
   credit = 0;
+  /** The log position that was written at the last progress report. */
+  written = 0;
   /** Bytes staged since this process started, including frame overhead. */
   appendedBytes = 0;
 
@@ -14,9 +16,9 @@ export class DiskCredit {
     return this.isWritable && this.credit >= bytes + frameOverheadBytes;
   }
 
-  /** Takes credit for one frame. Returns false, taking nothing, if there is not enough. */
-  take(bytes: number): boolean {
-    if (!this.canStage(bytes)) return false;
+  /** Takes credit for one frame. Returns false, taking nothing, if less than `required` is left. */
+  take(bytes: number, required = bytes): boolean {
+    if (!this.canStage(required)) return false;
     this.credit -= bytes + frameOverheadBytes;
     this.appendedBytes += bytes + frameOverheadBytes;
     return true;

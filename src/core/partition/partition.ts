@@ -178,9 +178,10 @@ export class Partitions {
    * Returns NONE if `append` would accept a batch of `bytes` now. Otherwise NOT_LEADER_OR_FOLLOWER,
    * KAFKA_STORAGE_ERROR (the only replica has no space) or NOT_ENOUGH_REPLICAS (replication backlog).
    */
-  checkAppend(slot: Slot, bytes: number): number {
+  checkAppend(slot: Slot, bytes: number, canWaitForCredit = false): number {
     if (!this.isOpen(slot)) return ErrorCode.NOT_LEADER_OR_FOLLOWER;
-    if (!this.disk.canStage(bytes) && (this.#leaders.get(slot)?.isSoleReplica ?? true))
+    const hasSpace = canWaitForCredit ? this.disk.isWritable : this.disk.canStage(bytes);
+    if (!hasSpace && (this.#leaders.get(slot)?.isSoleReplica ?? true))
       return ErrorCode.KAFKA_STORAGE_ERROR;
     return this.#started.isFull(slot, bytes) ? ErrorCode.NOT_ENOUGH_REPLICAS : ErrorCode.NONE;
   }
@@ -274,6 +275,7 @@ export class Partitions {
     switch (input.kind) {
       case "appended":
         this.disk.credit = input.credit;
+        this.disk.written = input.written;
         this.#progress = input;
         return this.#replicator?.appended(input.written, input.durable, this.#host);
       case "disk-state":

@@ -11,6 +11,8 @@ import type { LeaderEpoch, Offset, Slot } from "../../base/ids.ts";
 import {
   producerLoadRetryMs,
   producerLoadsMax,
+  producersPerNodeMax,
+  producersPerPartitionMax,
   sidecarEveryBytes,
   sidecarEveryTimes,
 } from "../../base/limits.ts";
@@ -36,6 +38,10 @@ const expiryIntervalMs = 600_000;
 export class ProducerStates {
   /** A snapshot is due after `bytes` of appends, and `times` its own size. Simulations lower both. */
   pace = { bytes: sidecarEveryBytes, times: sidecarEveryTimes };
+  /** Unexpired producers. Tests lower both. */
+  limits = { partition: producersPerPartitionMax, node: producersPerNodeMax };
+  /** Rows in all tables. */
+  #count = 0;
   readonly #env: Environment;
   readonly #logs: PartitionLogs;
   readonly #loader: ProducerLoader;
@@ -98,6 +104,20 @@ export class ProducerStates {
     return table;
   }
 
+  /**
+   * Reserves state for the producer of a batch that is about to be appended, or returns an error
+   * message. Evicting another producer instead would let its retries be stored twice.
+   */
+  admit(slot: Slot, producerId: number): string | null {
+    const table = this.tableOf(slot);
+    if (!table.isGrownBy(producerId)) return null;
+    const scope = table.count >= this.limits.partition ? "partition" : "node";
+    if (scope === "partition" || this.#count >= this.limits.node)
+      return `the ${scope} has reached its limit of ${this.limits[scope]} idempotent producers; reuse producers or lower producer.id.expiration.ms`;
+    this.#count += 1;
+    return null;
+  }
+
   /** Records a retriable rejection, so that the producer's later batches cannot overtake the retry. */
   onRejected(slot: Slot, producerId: number, epoch: number, sequence: number): void {
     this.#tableOf(slot).refuse(producerId, epoch, sequence, this.#env.wall);
@@ -136,14 +156,17 @@ export class ProducerStates {
   }
 
   remove(slot: Slot): void {
+    this.#count -= this.#tables.get(slot)?.count ?? 0;
     this.#tables.delete(slot);
   }
 
   tick(): void {
     if (this.#env.now < this.#expireAt) return;
     this.#expireAt = this.#env.now + expiryIntervalMs;
+    this.#count = 0;
     for (const [slot, table] of this.#tables) {
       this.#expire(table);
+      this.#count += table.count;
       if (table.isEmpty) this.#tables.delete(slot);
     }
   }
@@ -156,6 +179,7 @@ export class ProducerStates {
   /** Rejected batches exist only in memory, so they carry over. */
   #replaceTable(slot: Slot, table: ProducerTable): void {
     const previous = this.#tables.get(slot);
+    this.#count += table.count - (previous?.count ?? 0);
     if (previous !== undefined) table.refuseAll(previous);
     if (table.isEmpty) this.#tables.delete(slot);
     else this.#tables.set(slot, table);

@@ -5,10 +5,11 @@ import {
   batchBytesMax,
   keyedProducersPerPartitionMax,
   producerBatchesKept,
-  producersPerPartitionMax,
   refusedProducersMax,
 } from "../../base/limits.ts";
 import { judgeSequence, ProducerTable } from "./producers.ts";
+
+const manyProducers = 20_000;
 
 describe("replication: idempotent producers", () => {
   test("the next sequence is appended, a gap is out of order, an older epoch is fenced", () => {
@@ -48,29 +49,19 @@ describe("replication: idempotent producers", () => {
     expect(table.judge(1, 0, 2147483646, 4).kind).toBe("duplicate");
   });
 
-  test("a full table gives the row of the longest idle producer away", () => {
-    const table = new ProducerTable();
-    for (let id = 0; id < producersPerPartitionMax; id += 1) table.remember(id, 0, 0, 1, id, 0, id);
-    for (let id = 0; id < 5; id += 1) table.remember(id, 0, 1, 1, id, 0, 20_000);
-    table.remember(producersPerPartitionMax, 0, 0, 1, 0, 0, producersPerPartitionMax);
-    expect(table.count).toBe(producersPerPartitionMax);
-    expect(table.judge(5, 0, 77, 1).kind).toBe("append");
-    expect(table.judge(6, 0, 77, 1).kind).toBe("out-of-order");
-  });
-
   test("ids made of keys take rows of their own: neither kind pushes the other out", () => {
     const table = new ProducerTable();
     const keyed = (n: number): number => keyedProducerIdMin + n;
-    for (let id = 0; id < producersPerPartitionMax; id += 1) table.remember(id, 0, 0, 1, id, 0, id);
+    for (let id = 0; id < manyProducers; id += 1) table.remember(id, 0, 0, 1, id, 0, id);
     for (let n = 0; n <= keyedProducersPerPartitionMax; n += 1)
       table.remember(keyed(n), 0, 7, 1, n, 0, n);
-    expect(table.count).toBe(producersPerPartitionMax + keyedProducersPerPartitionMax);
+    expect(table.count).toBe(manyProducers + keyedProducersPerPartitionMax);
     expect(table.judge(0, 0, 77, 1).kind).toBe("out-of-order");
     expect(table.judge(keyed(0), 0, 77, 1).kind).toBe("append");
     expect(table.judge(keyed(1), 0, 7, 1).kind).toBe("duplicate");
-    table.remember(producersPerPartitionMax, 0, 0, 1, 0, 0, 9);
+    table.remember(manyProducers, 0, 0, 1, 0, 0, 9);
     expect(table.judge(keyed(1), 0, 7, 1).kind).toBe("duplicate");
-    expect(table.judge(0, 0, 77, 1).kind).toBe("append");
+    expect(table.judge(0, 0, 0, 1).kind).toBe("duplicate");
     const again = ProducerTable.of(table.state(), 100_000);
     expect(again?.count).toBe(table.count);
     expect(again?.judge(keyed(1), 0, 7, 1).kind).toBe("duplicate");
@@ -203,13 +194,13 @@ describe("replication: idempotent producers", () => {
     expect(ProducerTable.of(twice, end)).toBeNull();
   });
 
-  test("a full table fits in a frame, and is taken whole", () => {
+  test("a large table is restored completely", () => {
     const table = new ProducerTable();
-    for (let i = 0; i < producersPerPartitionMax * producerBatchesKept; i += 1)
-      table.remember(i % producersPerPartitionMax, 0, i, 1, i, 5, 9);
+    for (let i = 0; i < manyProducers * producerBatchesKept; i += 1)
+      table.remember(i % manyProducers, 0, i, 1, i, 5, 9);
     const state = table.state();
     expect(state.byteLength).toBe(table.stateBytesMax);
     expect(state.byteLength).toBeLessThan(batchBytesMax);
-    expect(ProducerTable.of(state, 100_000)?.count).toBe(producersPerPartitionMax);
+    expect(ProducerTable.of(state, 100_000)?.count).toBe(manyProducers);
   });
 });

@@ -1,8 +1,8 @@
 // Idempotent producers of one partition: the epoch and the last five batches of each, which is what
 // Kafka remembers, so that a retry gets its first offset and a gap is refused.
 //
-// State lives in typed arrays indexed by a row per producer. When the table is full the producer
-// that was idle longest gives up its row: a producer without state may start at any sequence.
+// State lives in typed arrays indexed by a row per producer. A producer keeps its row until it
+// expires; only idempotency keys are evicted. A producer without state may start at any sequence.
 //
 // But not behind a batch of its own that was refused for no fault of its own, for want of room or
 // because this node did not lead the partition yet: the ones in flight behind it would take its place,
@@ -24,7 +24,7 @@
 import { assert } from "../../base/assert.ts";
 import { keyedProducerIdMin } from "../../base/ids.ts";
 import {
-  batchBytesMax,
+  stagingBytes,
   keyedProducersPerPartitionMax,
   producerBatchesKept,
   producersPerPartitionMax,
@@ -69,8 +69,7 @@ function stateBytesMax(producers: number): number {
   return stateHeadBytes + producers * (stateProducerBytes + producerBatchesKept * stateBatchBytes);
 }
 
-const rowsMax = producersPerPartitionMax + keyedProducersPerPartitionMax;
-assert(stateBytesMax(rowsMax) < batchBytesMax, "a table fits in a frame");
+assert(stateBytesMax(producersPerPartitionMax) < stagingBytes, "a snapshot must fit in the ring");
 
 /** Sequences wrap from 2^31 - 1 to 0. */
 function sequenceAdd(sequence: number, count: number): number {
@@ -104,6 +103,12 @@ export class ProducerTable {
   /** Producers that have written. */
   get count(): number {
     return this.#rows.size;
+  }
+
+  /** Whether appending a batch of this producer adds a row. */
+  isGrownBy(producerId: number): boolean {
+    if (this.#rows.has(producerId)) return false;
+    return producerId < keyedProducerIdMin || this.#keyed.size < keyedProducersPerPartitionMax;
   }
 
   /** True when nothing is remembered, also of batches that were refused. */
@@ -217,9 +222,7 @@ export class ProducerTable {
   readonly #free: number[] = [];
 
   #newRow(keyed: boolean): number {
-    const others = this.#rows.size - this.#keyed.size;
-    if (keyed && this.#keyed.size >= keyedProducersPerPartitionMax) this.#forgetOldest(this.#keyed);
-    if (!keyed && others >= producersPerPartitionMax) this.#forgetOldest(this.#rows.keys());
+    if (keyed && this.#keyed.size >= keyedProducersPerPartitionMax) this.#evictOldestKey();
     const reused = this.#free.pop();
     const row = reused ?? this.#rows.size;
     if (row >= this.#capacity) this.#grow();
@@ -228,11 +231,8 @@ export class ProducerTable {
     return row;
   }
 
-  /** The first of `ids`, which is as keyed as the set that it comes from. */
-  #forgetOldest(ids: Iterable<number>): void {
-    const ofKeys = ids === this.#keyed;
-    for (const id of ids) {
-      if (this.#keyed.has(id) !== ofKeys) continue;
+  #evictOldestKey(): void {
+    for (const id of this.#keyed) {
       this.#free.push(this.#rows.get(id) ?? 0);
       this.#rows.delete(id);
       this.#keyed.delete(id);
@@ -277,7 +277,6 @@ export class ProducerTable {
     const view = new DataView(state.buffer, state.byteOffset, state.byteLength);
     if (state.byteLength < stateHeadBytes || view.getUint16(0, true) !== stateVersion) return null;
     const count = view.getUint32(4, true);
-    if (count > rowsMax) return null;
     const table = new ProducerTable();
     let at = stateHeadBytes;
     for (let i = 0; i < count; i += 1) {
@@ -311,7 +310,7 @@ export class ProducerTable {
   }
 
   #grow(): void {
-    this.#capacity = Math.min(this.#capacity * 2, rowsMax);
+    this.#capacity *= 2;
     const wide = this.#capacity * producerBatchesKept;
     this.#epochs = copied(this.#epochs, new Int32Array(this.#capacity));
     this.#lastSeen = copied(this.#lastSeen, new Float64Array(this.#capacity));

@@ -10,7 +10,7 @@ import { Callbacks } from "../../base/callbacks.ts";
 import { copysetAt, nodesetOf } from "../../base/copyset.ts";
 import { ownerOf } from "../../base/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
-import { askAgainMs, recentBytesMax } from "../../base/limits.ts";
+import { askAgainMs, recentBytesMax, remoteReadMsMax } from "../../base/limits.ts";
 import type { ReadOutcome, ReadPart, ReadStatus } from "../../base/node_contract.ts";
 import { batchBaseOffset } from "../../wire/batch.ts";
 import type { MessageOf } from "../replication/replication.ts";
@@ -30,6 +30,8 @@ interface RemoteRead {
   readonly done: OnPart;
   /** The replica being read, followed by those not tried yet. */
   readonly replicas: NodeId[];
+  /** Replicas that were passed over as slow. A large batch may still arrive from one. */
+  readonly slow: Set<NodeId>;
   sentAt: number;
   /** The result if no remaining replica has the batch. */
   status: ReadStatus;
@@ -129,7 +131,16 @@ export class Reads {
       ...nodesetOf(placement.table),
     ]);
     this.#lastId += 1;
-    const read = { id: this.#lastId, part, epoch, done, replicas: [...order], sentAt: 0, status };
+    const read = {
+      id: this.#lastId,
+      part,
+      epoch,
+      done,
+      replicas: [...order],
+      slow: new Set<NodeId>(),
+      sentAt: 0,
+      status,
+    };
     this.#remote.set(read.id, read);
     this.#tryNextReplica(read);
   }
@@ -137,6 +148,7 @@ export class Reads {
   #tryNextReplica(read: RemoteRead): void {
     read.replicas.shift();
     const [to] = read.replicas;
+    if (to === undefined && read.slow.size > 0) return;
     if (to === undefined) return this.#finish(read, empty(read.status, read.part));
     const { slot, offset: at, limit, bytesMax } = read.part;
     read.sentAt = this.#env.now;
@@ -153,7 +165,9 @@ export class Reads {
 
   onResponse(from: NodeId, { slot, request, answer }: MessageOf<"read-answer">): void {
     const read = this.#remote.get(request);
-    if (read?.replicas[0] !== from || read.part.slot !== slot) return;
+    if (read?.part.slot !== slot) return;
+    const wasSlow = read.slow.delete(from);
+    if (!wasSlow && read.replicas[0] !== from) return;
     const { part } = read;
     if (answer.kind === "trimmed") return this.#finish(read, empty("out-of-range", part));
     if (answer.kind === "present") {
@@ -168,12 +182,16 @@ export class Reads {
       }
     }
     if (answer.kind !== "absent" && answer.kind !== "elsewhere") read.status = "failed";
-    this.#tryNextReplica(read);
+    if (!wasSlow || read.replicas.length === 0) this.#tryNextReplica(read);
   }
 
   tick(): void {
     for (const read of this.#remote.values()) {
-      if (this.#env.now - read.sentAt < askAgainMs) continue;
+      const [current] = read.replicas;
+      if (this.#env.now - read.sentAt < (current === undefined ? remoteReadMsMax : askAgainMs))
+        continue;
+      if (current === undefined) read.slow.clear();
+      else if (this.#env.image.nodeOf(current)?.state !== "fenced") read.slow.add(current);
       read.status = "failed";
       this.#tryNextReplica(read);
     }

@@ -1,6 +1,7 @@
 // Performs the replicator's effects: storage calls, peer messages and metadata proposals.
 
 import type { LeaderEpoch, NodeId, Offset, Slot, Ticket } from "../../base/ids.ts";
+import { creditRequiredMax } from "../../base/limits.ts";
 import { sealsPerCommandMax } from "../../base/limits.ts";
 import type { Command } from "../../base/commands.ts";
 import type { BatchCopy } from "../../base/replica_batch.ts";
@@ -35,10 +36,14 @@ export class ReplicationHost implements ReplicationEffects {
 
   append(slot: Slot, epoch: LeaderEpoch, highWatermark: Offset, replica: BatchCopy): Ticket | null {
     const { base, count, batch } = replica;
-    if (!this.#disk.take(batch.byteLength)) return null;
+    // A large batch can exceed any credit. The store itself decides whether it fits now.
+    if (!this.#disk.canStage(Math.min(batch.byteLength, creditRequiredMax))) return null;
     if (hasProducer(batch)) this.idempotent.add(slot);
     const sync = isSynced(this.#env, slot);
-    return this.#env.effects.append(slot, epoch, base, count, highWatermark, sync, batch);
+    const position = this.#env.effects.append(slot, epoch, base, count, highWatermark, sync, batch);
+    // No progress report follows a rejected or already written batch to give its credit back.
+    if (position !== null && position > this.#disk.written) this.#disk.take(batch.byteLength, 0);
+    return position;
   }
 
   fence(slot: Slot, epoch: LeaderEpoch): Ticket | null {

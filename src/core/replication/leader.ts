@@ -26,6 +26,7 @@ import {
 } from "../../base/copyset.ts";
 import { type EpochRecord, epochRecord, type PartitionEpochs } from "../../base/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
+import { transferBytesPerMs } from "../../base/limits.ts";
 import type { Producing, ReplicationEffects } from "./effects.ts";
 import type { MessageOf } from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";
@@ -133,7 +134,7 @@ export class Leader {
       this.isOpen &&
       blocks <= blocksInFlightMax &&
       this.window.length - this.committedCount < batchesInFlightMax &&
-      this.bytesInFlight + bytes <= bytesInFlightMax
+      (this.bytesInFlight === 0 || this.bytesInFlight + bytes <= bytesInFlightMax)
     );
   }
 
@@ -273,7 +274,10 @@ export class Leader {
     this.evict(now);
     for (const entry of this.window) {
       // Back off exponentially: the member may only be slow.
-      const backoffMs = Math.max(this.limits.resendMs, entry.sentAt - entry.firstSentAt);
+      const backoffMs = Math.max(
+        this.limits.resendMs + this.transferMs(entry),
+        entry.sentAt - entry.firstSentAt,
+      );
       if (now - entry.sentAt >= backoffMs) this.transmit(entry, now, effects);
     }
     this.release(now, effects);
@@ -288,7 +292,13 @@ export class Leader {
   /** Whether commits have stalled for so long that another replica should try to lead. */
   isBelowQuorum(now: number): boolean {
     if (this.next === this.highWatermark || !this.isOpen || this.isSoleReplica) return false;
-    return now - this.committedAt >= this.limits.leaderBelowWMs;
+    // Allow for sending the batch, the resend timeout, and sending it again.
+    const transfersMs = 3 * this.transferMs(elementAt(this.window, this.committedCount));
+    return now - this.committedAt >= this.limits.leaderBelowWMs + transfersMs;
+  }
+
+  private transferMs({ bytes }: InFlight): number {
+    return this.isSoleReplica ? 0 : Math.floor(bytes / transferBytesPerMs);
   }
 
   /** Whether an online member has missed batches. It can repair them only once the epoch is sealed. */

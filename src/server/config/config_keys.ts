@@ -4,7 +4,7 @@
 
 import { isWildcard, parseAddress } from "../../base/address.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../base/copyset.ts";
-import { requestBytesMax, segmentBytesMin, stagingBytes } from "../../base/limits.ts";
+import { stagingBytesMin, segmentBytesMin, stagingBytes } from "../../base/limits.ts";
 
 /** The result of validating one value. */
 export type Parsed<T> =
@@ -333,7 +333,7 @@ export const configKeys = {
     cache: {
       max_size: integer(
         stagingBytes,
-        { min: 2 * requestBytesMax, max: 4_294_967_296, step: 4096 },
+        { min: stagingBytesMin, max: 4_294_967_296, step: 4096 },
         "Size in bytes of the staging ring, which buffers writes and caches the newest records.",
       ),
       max_records: optionalInteger({ min: 0, max: Number.MAX_SAFE_INTEGER }, "Ignored.", {

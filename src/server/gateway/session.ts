@@ -19,7 +19,13 @@ import { type AnyApi, type ApiName, apis } from "../../wire/apis.ts";
 import { batchHeaderBytes, batchProducerId } from "../../wire/batch.ts";
 import { encodeRequest } from "../../wire/codec.ts";
 import { Writer } from "../../wire/writer.ts";
-import { type ApiRequest, isKafkaApi, type RequestBody, type RequestName, type ResponseBody } from "../requests/request.ts";
+import {
+  type ApiRequest,
+  isKafkaApi,
+  type RequestBody,
+  type RequestName,
+  type ResponseBody,
+} from "../requests/request.ts";
 import type { Gateway } from "./gateway.ts";
 import { Problem, problemOf, unknownOutcome } from "./problems.ts";
 
@@ -155,7 +161,10 @@ function validate<R extends ApiRequest>(request: R): R {
     encodeRequest(api, api.versions[1], new Writer(), request.body as never); // proof: this API's body
   } catch (error) {
     if (!(error instanceof AssertionError)) throw error;
-    throw new Problem("validation", `a value exceeds the limits of Kafka's protocol. Failed check: ${error.message}.`);
+    throw new Problem(
+      "validation",
+      `a value exceeds the limits of Kafka's protocol. Failed check: ${error.message}.`,
+    );
   }
   return request;
 }

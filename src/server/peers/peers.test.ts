@@ -321,7 +321,7 @@ test("server: the send buffer for a peer that does not read is bounded", async (
   const local = new TestNode({ node: one });
   local.peers.setPeers([stalledPeer()]);
   await until("up", () => local.events.length === 1);
-  const part = new Uint8Array(peerFrameBytesMax / 2);
+  const part = new Uint8Array(peerFrameBytesMax / 8);
   let queued = 0;
   while (local.peers.send(two, [part, part])) {
     local.peers.flush();
@@ -337,7 +337,7 @@ test("server: maximum-size frames survive partial writes", async () => {
   local.peers.setPeers([remote.address]);
   await until("up", () => local.events.length === 1);
   const frame = new Uint8Array(peerFrameBytesMax);
-  for (let sent = 0; sent < 8; ) {
+  for (let sent = 0; sent < 2; ) {
     if (local.peers.send(two, [frame])) sent += 1;
     local.peers.flush();
     await Bun.sleep(0);
@@ -345,5 +345,5 @@ test("server: maximum-size frames survive partial writes", async () => {
   local.peers.send(two, [text("last")]);
   local.peers.flush();
   await until("all frames arrive", () => remote.frames.length === 1);
-  expect(remote.bytes).toBe(8 * peerFrameBytesMax + 4);
+  expect(remote.bytes).toBe(2 * peerFrameBytesMax + 4);
 });

@@ -24,7 +24,7 @@ import {
 import type { Call } from "../../../base/node_contract.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { CommitWaiter } from "../../partition/partition.ts";
-import { copiesWaitMsMax } from "../../../base/limits.ts";
+import { copiesWaitMsMax, creditRequiredMax, frameOverheadBytes } from "../../../base/limits.ts";
 import { validateRecords } from "../../../wire/record_validation.ts";
 import { type Broker, entry, type Expiring } from "../broker.ts";
 import { endpointsOf, hintOf, noHint } from "./leader_hints.ts";
@@ -48,7 +48,9 @@ const noRecordErrors: PartitionResult["recordErrors"] = [];
  */
 class PendingProduce implements Expiring {
   readonly topics: TopicResult[] = [];
-  readonly deadline: number;
+  readonly #receivedAt: number;
+  /** Log space for the batches seen so far. */
+  bytes = 0;
   /** Some result names another leader. */
   hinted = false;
   /** Whether any batch depends on another node. */
@@ -62,8 +64,20 @@ class PendingProduce implements Expiring {
   constructor(broker: Broker, call: Call<ProduceRequest, ProduceResponse>) {
     this.#broker = broker;
     this.#call = call;
-    const waitMs = Math.min(Math.max(0, call.request.timeoutMs), copiesWaitMsMax);
-    this.deadline = broker.now + waitMs;
+    this.#receivedAt = broker.now;
+  }
+
+  get deadline(): number {
+    const { timeoutMs } = this.request;
+    return (
+      this.#receivedAt +
+      (this.#broker.hasController ? timeoutMs : Math.min(timeoutMs, copiesWaitMsMax))
+    );
+  }
+
+  /** The listener waits for disk credit before it submits a request, but not for this much. */
+  get isLarge(): boolean {
+    return this.bytes > creditRequiredMax;
   }
 
   get request(): ProduceRequest {
@@ -94,13 +108,13 @@ class PendingProduce implements Expiring {
 
   /** What is not committed has the error of a timeout until it is. */
   expire(): void {
-    const isPatient = this.request.timeoutMs > copiesWaitMsMax;
+    const isPatient = this.#broker.now < this.#receivedAt + this.request.timeoutMs;
     for (const { partitions } of this.topics)
       for (const result of partitions) {
         if (result.errorCode !== ErrorCode.REQUEST_TIMED_OUT) continue;
         unplace(result);
         // Clients look for the leader again after this one.
-        if (isPatient) refuse(result, this.unknownOutcomeCode, tooFewCopies);
+        refuse(result, isPatient ? this.unknownOutcomeCode : result.errorCode, tooFewCopies);
       }
     this.#answer();
   }
@@ -230,7 +244,8 @@ function plan(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): void
   }
   pending.committed();
   // As in Kafka, the timeout bounds the wait for other nodes, not for the local disk.
-  if (!pending.isAnswered && pending.isReplicated) broker.expiring.add(pending);
+  if (!pending.isAnswered && (pending.isReplicated || pending.isLarge))
+    broker.expiring.add(pending);
 }
 
 function newResult(index: PartitionIndex): PartitionResult {
@@ -266,6 +281,7 @@ function planPartition(
     refuseLeader(broker, pending, known, result);
     return keepPlaceOf(broker, known, summaries, at);
   }
+  pending.bytes += records.byteLength + frameOverheadBytes;
   pending.isReplicated ||= !broker.partitions.isLocal(known);
   const idempotent = (summaries[at + BatchSummary.producerId] ?? -1) >= 0;
   if (broker.partitions.isOpen(known) && broker.partitions.producers.isReady(known, idempotent)) {
@@ -393,7 +409,7 @@ function judgeBatch(
     return refused(
       result,
       ErrorCode.MESSAGE_TOO_LARGE,
-      `the record batch is larger than max.message.bytes (${topic.maxMessageBytes})`,
+      `the record batch is larger than max.message.bytes (${topic.maxMessageBytes}, at most half of storage.segment_max_size)`,
     );
   }
   if ((errors & BatchError.crc) !== 0) {
@@ -494,7 +510,10 @@ function appendBatch(
     const words = `the partition ends at ${broker.partitions.endOf(slot)}, not at ${expectedEnd}`;
     return refuseAsLeader(broker, pending, slot, result, ErrorCode.OFFSET_OUT_OF_RANGE, words);
   }
-  if (!hasRoom(broker, slot, result, batch, count)) return keepPlaceOf(broker, slot, summaries, at);
+  if (!hasRoom(broker, pending, slot, result, batch, count))
+    return keepPlaceOf(broker, slot, summaries, at);
+  const overLimit = producerId < 0 ? null : broker.partitions.producers.admit(slot, producerId);
+  if (overLimit !== null) return refuse(result, ErrorCode.POLICY_VIOLATION, overLimit);
   const logAppendTime = topic.logAppendTime ? broker.wall : -1;
   const timestamp = topic.logAppendTime
     ? broker.wall
@@ -569,6 +588,7 @@ function keepPlaceOf(broker: Broker, slot: Slot, summaries: Float64Array, at: nu
 /** Offsets and bytes for one more batch; the "no" is in the result. */
 function hasRoom(
   broker: Broker,
+  pending: PendingProduce,
   slot: Slot,
   result: PartitionResult,
   batch: Uint8Array,
@@ -576,7 +596,7 @@ function hasRoom(
 ): boolean {
   if (broker.partitions.endOf(slot) + count > Number.MAX_SAFE_INTEGER)
     return refused(result, ErrorCode.INVALID_RECORD, "the partition has no offsets left");
-  const code = broker.partitions.checkAppend(slot, batch.byteLength);
+  const code = broker.partitions.checkAppend(slot, batch.byteLength, pending.isLarge);
   if (code === ErrorCode.NONE) return true;
   const isDisk = code === ErrorCode.KAFKA_STORAGE_ERROR;
   const message = isDisk ? "the disk takes no more bytes now" : tooFewCopies;

@@ -3,7 +3,6 @@
 // updated here too, except for listener and security configs.
 
 import {
-  batchBytesMax,
   connectionsMax,
   fetchBytesMax,
   fetchSessionsMax,
@@ -269,7 +268,6 @@ const unsetByDefault = new Set([
 ]);
 
 const brokerRules: ReadonlyMap<string, ValueRule> = new Map([
-  ["message.max.bytes", between(0, batchBytesMax)],
   ["log.retention.ms", any],
   ["log.roll.ms", any],
   ["log.roll.jitter.ms", any],

@@ -3,7 +3,7 @@
 // and clamped to a safe integer, only where they are used.
 
 import { ignoredReason } from "../../../base/ineffective_configs.ts";
-import { configTextMax } from "../../../base/limits.ts";
+import { fitsInString, stringBytesMax } from "../../../base/limits.ts";
 
 export type ConfigType =
   | "boolean"
@@ -136,12 +136,12 @@ export function documentationOf({ name, documentation }: ConfigSpec): string {
 }
 
 export function valueTooLong(name: string): string {
-  return `the value of ${name} is longer than ${configTextMax} characters`;
+  return `the value of ${name} is longer than ${stringBytesMax} bytes`;
 }
 
 /** Returns an error message if `text` is not a valid value of the config, otherwise null. */
 export function validateValue(spec: ConfigSpec, text: string): string | null {
-  if (text.length > configTextMax) return valueTooLong(spec.name);
+  if (!fitsInString(text)) return valueTooLong(spec.name);
   const reason = validateType(spec, text) ?? validateRule(spec, text);
   return reason === null
     ? null

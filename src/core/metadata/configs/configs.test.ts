@@ -1,5 +1,5 @@
 import { describe, expect, test } from "bun:test";
-import { configTextMax } from "../../../base/limits.ts";
+import { stringBytesMax } from "../../../base/limits.ts";
 import type { Settings } from "../../../base/settings.ts";
 import { brokerConfigByName, brokerConfigs } from "./broker_configs.ts";
 import { documentationOf, formatValue, validateValue } from "./config_spec.ts";
@@ -58,7 +58,6 @@ describe("configs: value validation", () => {
     ["leader.replication.throttled.replicas", "x", "list of partition:broker"],
     ["max.message.bytes", "", "of type int"],
     ["max.message.bytes", "2147483648", "of type int"],
-    ["max.message.bytes", "8388609", "at most 8388608"],
     ["message.timestamp.type", "logappendtime", "must be one of"],
     ["min.cleanable.dirty.ratio", "1.5", "at most 1"],
     ["min.cleanable.dirty.ratio", "half", "of type double"],
@@ -69,7 +68,7 @@ describe("configs: value validation", () => {
     ["retention.ms", "1.5", "of type long"],
     ["retention.ms", "9223372036854775808", "of type long"],
     ["segment.bytes", "1000", "at least 1048576"],
-    ["compression.type", "g".repeat(configTextMax + 1), "longer than"],
+    ["compression.type", "g".repeat(stringBytesMax + 1), "longer than"],
   ];
   for (const [name, text, message] of invalid) {
     test(`rejects ${name}=${text.slice(0, 20)}`, () => {

@@ -7,7 +7,7 @@
 
 import { Codec } from "../../../base/batch_summary.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../../base/copyset.ts";
-import { configTextMax } from "../../../base/limits.ts";
+import { batchBytesMax, fitsInString } from "../../../base/limits.ts";
 import { Loggers } from "../../../base/loggers.ts";
 import type { Settings } from "../../../base/settings.ts";
 import { brokerConfigByName, brokerConfigs } from "./broker_configs.ts";
@@ -199,7 +199,16 @@ export class Configs {
   topicConfigs(overrides: ReadonlyMap<string, string>): TopicConfigs {
     if (overrides.size === 0) return this.#topicDefaults;
     const overridesMinInsyncReplicas = overrides.has("min.insync.replicas");
-    return { ...parseOnto(this.#topicDefaults, overrides), overridesMinInsyncReplicas };
+    return {
+      ...this.#capBatchSize(parseOnto(this.#topicDefaults, overrides)),
+      overridesMinInsyncReplicas,
+    };
+  }
+
+  /** As in Kafka, max.message.bytes may be set higher than the broker can accept. */
+  #capBatchSize(configs: TopicConfigs): TopicConfigs {
+    const storable = Math.min(batchBytesMax, this.#settings.segmentBytes / 2);
+    return { ...configs, maxMessageBytes: Math.min(configs.maxMessageBytes, storable) };
   }
 
   /** Returns a copy of the broker configs with `changes` applied to the broker resource `name`. */
@@ -327,7 +336,7 @@ export class Configs {
       const text = this.topicValue(noValues, spec);
       if (text !== null) values.push([spec.name, text]);
     }
-    this.#topicDefaults = parseOnto(blank, values);
+    this.#topicDefaults = this.#capBatchSize(parseOnto(blank, values));
   }
 
   #brokerValues(names: readonly Synonym[]): SourcedValue[] {
@@ -408,7 +417,7 @@ export function validateDynamicBrokerConfig(
   if (/^(listeners?|ssl|sasl|principal)\b/.test(name))
     return `Cannot update ${name} dynamically; configure listeners and security in node.toml`;
   const spec = brokerConfigByName.get(name);
-  if (spec === undefined) return text.length > configTextMax ? valueTooLong(name) : null;
+  if (spec === undefined) return fitsInString(text) ? null : valueTooLong(name);
   if (spec.update === "read-only")
     return `Cannot update ${name} dynamically; set it in node.toml and restart the node`;
   if (spec.update === "per-broker" && !perNode)

@@ -3,7 +3,6 @@
 // topic and write them back.
 
 import { copysetStrategies } from "../../../base/copyset.ts";
-import { batchBytesMax } from "../../../base/limits.ts";
 import {
   any,
   atLeast,
@@ -194,7 +193,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "max.message.bytes",
     "int",
     "1048588",
-    between(0, batchBytesMax),
+    atLeast(0),
     ["message.max.bytes"],
     "Largest record batch, as it comes over the wire.",
   ),

@@ -3,7 +3,7 @@
 import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, noTopicId, offset } from "../../../base/ids.ts";
-import { configTextMax, partitionsPerCommandMax } from "../../../base/limits.ts";
+import { stringBytesMax, partitionsPerCommandMax } from "../../../base/limits.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { offsetRanges } from "../../gateway/positions.ts";
@@ -39,7 +39,7 @@ const dryRunQuery = strictObject({
   dryRun: Type.Optional(Type.Boolean({ description: "Validate the request without applying it." })),
 });
 const configValue = Type.Union([
-  Type.String({ maxLength: configTextMax }),
+  Type.String({ maxLength: stringBytesMax }),
   Type.Number(),
   Type.Boolean(),
 ]);
