@@ -203,7 +203,6 @@ export class Partitions {
     const bytes = batch.byteLength;
     this.#listener.onAppend(slot, count, bytes);
     let copy = logAppendTime === -1 ? null : this.#withAppendTime(batch, logAppendTime);
-    const checksum = batchCrc(viewOf(copy ?? batch), 0);
     const outcome: Producing = {
       committed: (_, base, end) => {
         assert(base === assigned, "the replicator assigns the same offsets");
@@ -211,8 +210,9 @@ export class Partitions {
       },
       failed: () => waiter.failed(slot),
     };
-    if (!replicator.produceInPlace(slot, count, checksum, copy ?? batch, outcome, this.#host)) {
+    if (!replicator.produceInPlace(slot, count, copy ?? batch, outcome, this.#host)) {
       copy ??= new Uint8Array(batch);
+      const checksum = batchCrc(viewOf(copy), 0);
       const result = replicator.produce(slot, count, checksum, copy, outcome, this.#host);
       assert(result === "taken", "a checked append is accepted");
     }

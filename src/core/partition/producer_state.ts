@@ -130,7 +130,7 @@ export class ProducerStates {
     table.bytesSince += bytes;
     if (table.bytesSince < Math.max(this.pace.bytes, this.pace.times * table.stateBytesMax)) return;
     table.bytesSince = 0;
-    const [at, state] = [this.#logs.endOf(slot), table.state()];
+    const [at, state] = [this.#logs.endOf(slot), table.snapshot()];
     this.#logs.whenCommitted(slot, at, {
       committed: () => this.#loader.writeSnapshot(slot, this.#logs.epochOf(slot), at, state),
       failed: () => {},

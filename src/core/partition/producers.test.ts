@@ -11,7 +11,7 @@ import { judgeSequence, ProducerTable } from "./producers.ts";
 
 const manyProducers = 20_000;
 
-describe("replication: idempotent producers", () => {
+describe("partition: idempotent producers", () => {
   test("the next sequence is appended, a gap is out of order, an older epoch is fenced", () => {
     const table = new ProducerTable();
     expect(table.judge(7, 0, 12, 3).kind).toBe("append");
@@ -24,7 +24,7 @@ describe("replication: idempotent producers", () => {
     expect(table.judge(7, 0, 15, 1).kind).toBe("fenced");
   });
 
-  test(`a retry of any of the last ${producerBatchesKept} batches gets its first offset (C1, C2)`, () => {
+  test(`a retry of any of the last ${producerBatchesKept} batches gets its original offset`, () => {
     const table = new ProducerTable();
     for (let i = 0; i < 8; i += 1) table.remember(9, 2, i * 10, 10, 1000 + i * 10, i, i);
     for (let i = 8 - producerBatchesKept; i < 8; i += 1) {
@@ -49,7 +49,7 @@ describe("replication: idempotent producers", () => {
     expect(table.judge(1, 0, 2147483646, 4).kind).toBe("duplicate");
   });
 
-  test("ids made of keys take rows of their own: neither kind pushes the other out", () => {
+  test("idempotency keys and ordinary producers do not evict each other", () => {
     const table = new ProducerTable();
     const keyed = (n: number): number => keyedProducerIdMin + n;
     for (let id = 0; id < manyProducers; id += 1) table.remember(id, 0, 0, 1, id, 0, id);
@@ -62,12 +62,12 @@ describe("replication: idempotent producers", () => {
     table.remember(manyProducers, 0, 0, 1, 0, 0, 9);
     expect(table.judge(keyed(1), 0, 7, 1).kind).toBe("duplicate");
     expect(table.judge(0, 0, 0, 1).kind).toBe("duplicate");
-    const again = ProducerTable.of(table.state(), 100_000);
+    const again = ProducerTable.of(table.snapshot(), 100_000);
     expect(again?.count).toBe(table.count);
     expect(again?.judge(keyed(1), 0, 7, 1).kind).toBe("duplicate");
   });
 
-  test("producers that were idle too long are forgotten", () => {
+  test("idle producers expire", () => {
     const table = new ProducerTable();
     table.remember(1, 0, 0, 1, 0, 0, 100);
     table.remember(2, 0, 0, 1, 1, 0, 200);
@@ -78,23 +78,23 @@ describe("replication: idempotent producers", () => {
     expect(table.judge(3, 0, 0, 1).kind).toBe("duplicate");
   });
 
-  test("nothing of an unknown producer overtakes its batch that was refused", () => {
+  test("an unknown producer's later batches cannot overtake its rejected one", () => {
     const table = new ProducerTable();
     table.refuse(7, 3, 0, 100);
     expect(table.judge(7, 3, 1, 1).kind).toBe("behind-refused");
     table.refuse(7, 3, 0, 110);
     expect(table.judge(8, 3, 1, 1).kind).toBe("append");
     expect(table.judge(7, 3, 0, 1).kind).toBe("append");
-    expect(table.state()).toEqual(new ProducerTable().state());
+    expect(table.snapshot()).toEqual(new ProducerTable().snapshot());
     table.remember(7, 3, 0, 1, 0, 0, 120);
     expect(table.judge(7, 3, 1, 1).kind).toBe("append");
-    // A known producer is held to its sequence, whatever is refused.
+    // A known producer is validated by its sequence, regardless of rejections.
     table.refuse(7, 3, 1, 130);
     expect(table.judge(7, 3, 2, 1).kind).toBe("out-of-order");
     expect(table.judge(7, 3, 1, 1).kind).toBe("append");
   });
 
-  test("of the refused batches of a producer the earliest comes first, however they were refused", () => {
+  test("the earliest rejected batch must be retried first, whatever the order of rejection", () => {
     const table = new ProducerTable();
     const last = 2147483647;
     for (const sequence of [3, last, 1]) table.refuse(7, 0, sequence, 100);
@@ -108,7 +108,7 @@ describe("replication: idempotent producers", () => {
     ]);
   });
 
-  test("a refused batch is forgotten with its epoch, and when it was refused too long ago", () => {
+  test("a rejection ends with its producer epoch or when it expires", () => {
     const table = new ProducerTable();
     table.refuse(7, 0, 0, 100);
     expect(table.judge(7, 1, 5, 1).kind).toBe("append");
@@ -122,7 +122,7 @@ describe("replication: idempotent producers", () => {
     expect(table.judge(7, 1, 6, 1).kind).toBe("append");
   });
 
-  test(`of more than ${refusedProducersMax} refused batches the oldest is forgotten`, () => {
+  test(`beyond ${refusedProducersMax} rejections, the oldest is evicted`, () => {
     const table = new ProducerTable();
     for (let id = 0; id < refusedProducersMax; id += 1) table.refuse(id, 0, 0, id);
     table.refuse(0, 0, 0, refusedProducersMax);
@@ -131,7 +131,7 @@ describe("replication: idempotent producers", () => {
     expect(kinds).toEqual(["behind-refused", "append", "behind-refused", "behind-refused"]);
   });
 
-  test("a table is the same after it was written and read (random producers)", () => {
+  test("a random table survives a snapshot and restore", () => {
     const batch = fc.record({
       id: fc.integer({ min: 0, max: 6 }),
       epoch: fc.integer({ min: 0, max: 2 }),
@@ -146,23 +146,23 @@ describe("replication: idempotent producers", () => {
         table.remember(id, epoch, first, count, end, timestamp, wall);
         end += count;
       }
-      const state = table.state();
+      const state = table.snapshot();
       const again = ProducerTable.of(state, end);
-      expect(again?.state()).toEqual(state);
+      expect(again?.snapshot()).toEqual(state);
       expect(state.byteLength).toBeLessThanOrEqual(table.stateBytesMax);
       for (const { id, epoch, first, count } of batches)
         expect(again?.judge(id, epoch, first, count)).toEqual(table.judge(id, epoch, first, count));
       again?.expire(batches.length - 3);
       table.expire(batches.length - 3);
-      expect(again?.state()).toEqual(table.state());
+      expect(again?.snapshot()).toEqual(table.snapshot());
     };
     fc.assert(fc.property(fc.array(batch, { maxLength: 60 }), run));
   });
 
-  test("what is no state, or not all of one, is no table", () => {
+  test("a malformed or truncated snapshot is rejected", () => {
     const table = new ProducerTable();
     for (let i = 0; i < 20; i += 1) table.remember(i % 3, 0, i, 1, i, 5, 9);
-    const state = table.state();
+    const state = table.snapshot();
     const end = 20;
     expect(ProducerTable.of(state, end)).not.toBeNull();
     for (let size = 0; size < state.byteLength; size += 1)
@@ -177,19 +177,19 @@ describe("replication: idempotent producers", () => {
       [0, 2], // version
       [4, 2], // producers
       [7, 255],
-      [15, 255], // last seen is no number
+      [15, 255], // last seen is not a safe integer
       [26, 0], // batches kept
       [26, 6],
       [47, 255], // first sequence below 0
       [48, 0], // records
     ] as const)
       expect(ProducerTable.of(changed(at, value), end)).toBeNull();
-    // Batches at or above the offset that the state is of.
+    // The snapshot contains a batch at or above its own offset.
     expect(ProducerTable.of(state, end - 1)).toBeNull();
     // The same producer twice.
     const one = new ProducerTable();
     one.remember(1, 0, 0, 1, 0, 5, 9);
-    const twice = new Uint8Array([...one.state(), ...one.state().subarray(8)]);
+    const twice = new Uint8Array([...one.snapshot(), ...one.snapshot().subarray(8)]);
     twice[4] = 2;
     expect(ProducerTable.of(twice, end)).toBeNull();
   });
@@ -198,7 +198,7 @@ describe("replication: idempotent producers", () => {
     const table = new ProducerTable();
     for (let i = 0; i < manyProducers * producerBatchesKept; i += 1)
       table.remember(i % manyProducers, 0, i, 1, i, 5, 9);
-    const state = table.state();
+    const state = table.snapshot();
     expect(state.byteLength).toBe(table.stateBytesMax);
     expect(state.byteLength).toBeLessThan(batchBytesMax);
     expect(ProducerTable.of(state, 100_000)?.count).toBe(manyProducers);

@@ -1,16 +1,13 @@
-// Idempotent producers of one partition: the epoch and the last five batches of each, which is what
-// Kafka remembers, so that a retry gets its first offset and a gap is refused.
+// The idempotent producers of one partition (KIP-98). Like Kafka, it keeps each producer's epoch
+// and last five batches, so a retry gets its original offset and a sequence gap is rejected. Each
+// producer has a row in typed arrays until it expires; only idempotency keys are evicted earlier.
 //
-// State lives in typed arrays indexed by a row per producer. A producer keeps its row until it
-// expires; only idempotency keys are evicted. A producer without state may start at any sequence.
+// An unknown producer may start at any sequence, with one exception. If its first batch got a
+// retriable error, a later in-flight batch must not be appended first, or the retry would be out of
+// order forever. So rejections are tracked too, in memory only: after a restart, clients resend in
+// order.
 //
-// But not behind a batch of its own that was refused for no fault of its own, for want of room or
-// because this node did not lead the partition yet: the ones in flight behind it would take its place,
-// and it could never be appended. So the refused batch is remembered, and the others of that producer
-// and epoch wait for it. Memory only: whoever talks to a node that has started again sends what is not
-// acknowledged anew, in order.
-//
-// A table is written as the state of a sidecar, little-endian, 64-bit numbers as float64:
+// Snapshot format, little-endian:
 //
 //    0 version uint16 (1)     then per producer, idle longest first:
 //    2 zero uint16             0 producer id float64     20 per batch kept, oldest first:
@@ -19,8 +16,9 @@
 //                             18 batches kept uint16       16 first sequence int32
 //                                                          20 records uint32
 //
-// Whatever else stands there, or another version, is no state: then the batches say it all.
+// Any other version or a malformed snapshot is ignored, and state is rebuilt from batch headers.
 
+import { f64At, grown, i32At, u8At } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { keyedProducerIdMin } from "../../base/ids.ts";
 import {
@@ -33,7 +31,7 @@ import {
 
 export type SequenceVerdict =
   | { readonly kind: "append" }
-  /** Already appended: the offsets of the first time. */
+  /** A retry, with the offsets of the original append. */
   | {
       readonly kind: "duplicate";
       readonly baseOffset: number;
@@ -41,7 +39,7 @@ export type SequenceVerdict =
       readonly timestamp: number;
     }
   | { readonly kind: "out-of-order" }
-  /** An earlier batch of this producer was refused and has to come first: retriable. */
+  /** An earlier batch of this producer was rejected and must be retried first. Retriable. */
   | { readonly kind: "behind-refused" }
   | { readonly kind: "fenced" };
 
@@ -50,7 +48,7 @@ const outOfOrder: SequenceVerdict = { kind: "out-of-order" };
 const behindRefused: SequenceVerdict = { kind: "behind-refused" };
 const fenced: SequenceVerdict = { kind: "fenced" };
 
-/** The earliest batch of a producer that was refused and did not come again. */
+/** A producer's earliest rejected batch that has not been retried successfully. */
 interface RefusedBatch {
   readonly epoch: number;
   readonly firstSequence: number;
@@ -64,7 +62,7 @@ const stateHeadBytes = 8;
 const stateProducerBytes = 20;
 const stateBatchBytes = 24;
 
-/** Bytes that the state of so many producers takes at most. */
+/** Upper bound on the size of a snapshot. */
 function stateBytesMax(producers: number): number {
   return stateHeadBytes + producers * (stateProducerBytes + producerBatchesKept * stateBatchBytes);
 }
@@ -77,15 +75,15 @@ function sequenceAdd(sequence: number, count: number): number {
 }
 
 export class ProducerTable {
-  /** Row by producer id, in the order in which they wrote last. */
+  /** Producer id -> row, least recently active first. */
   readonly #rows = new Map<number, number>();
-  /** Of these, the ids that are made of a key. */
+  /** The producer ids that are derived from an idempotency key. */
   readonly #keyed = new Set<number>();
   #newestId = -1;
   #capacity = 4;
   #epochs = new Int32Array(4);
   #lastSeen = new Float64Array(4);
-  /** Batches kept of a row (0..5) and where the next one goes. */
+  /** Each row is a ring of up to five batches: its length, and the next index to write. */
   #kept = new Uint8Array(4);
   #next = new Uint8Array(4);
   #firstSequence = new Int32Array(4 * producerBatchesKept);
@@ -94,13 +92,12 @@ export class ProducerTable {
   #lastOffset = new Float64Array(4 * producerBatchesKept);
   #timestamp = new Float64Array(4 * producerBatchesKept);
 
-  /** By producer id, the longest remembered first. Where a producer has a row, that one judges. */
+  /** By producer id, oldest first. Consulted only for producers without a row. */
   readonly #refused = new Map<number, RefusedBatch>();
 
-  /** Bytes appended to the partition that no sidecar speaks of, or a guess above that. */
+  /** Bytes appended to the partition since the last snapshot. May be an overestimate. */
   bytesSince = 0;
 
-  /** Producers that have written. */
   get count(): number {
     return this.#rows.size;
   }
@@ -111,35 +108,38 @@ export class ProducerTable {
     return producerId < keyedProducerIdMin || this.#keyed.size < keyedProducersPerPartitionMax;
   }
 
-  /** True when nothing is remembered, also of batches that were refused. */
+  /** Whether there are no producers and no rejected batches. */
   get isEmpty(): boolean {
     return this.#rows.size === 0 && this.#refused.size === 0;
   }
 
-  /** Judges a batch of `count` records by Kafka's rules (ProducerAppendInfo, ProducerStateEntry). */
+  /**
+   * Checks the epoch and sequence of a batch of `count` records. Source: Kafka's
+   * ProducerAppendInfo.
+   */
   judge(producerId: number, epoch: number, firstSequence: number, count: number): SequenceVerdict {
     const row = this.#rows.get(producerId);
     if (row === undefined) return this.#judgeUnknown(producerId, epoch, firstSequence);
-    const known = this.#epochs[row] ?? 0;
+    const known = i32At(this.#epochs, row);
     if (epoch < known) return fenced;
     if (epoch > known) return firstSequence === 0 ? append : outOfOrder;
     const lastSequence = sequenceAdd(firstSequence, count - 1);
-    const kept = this.#kept[row] ?? 0;
+    const kept = u8At(this.#kept, row);
     const start = row * producerBatchesKept;
     for (let i = 0; i < kept; i += 1) {
       if (this.#firstSequence[start + i] !== firstSequence) continue;
       if (this.#lastSequence[start + i] !== lastSequence) continue;
       return {
         kind: "duplicate",
-        baseOffset: this.#baseOffset[start + i] ?? 0,
-        lastOffset: this.#lastOffset[start + i] ?? 0,
-        timestamp: this.#timestamp[start + i] ?? -1,
+        baseOffset: f64At(this.#baseOffset, start + i),
+        lastOffset: f64At(this.#lastOffset, start + i),
+        timestamp: f64At(this.#timestamp, start + i),
       };
     }
     if (kept === 0) return append;
     const newest =
-      start + (((this.#next[row] ?? 0) + producerBatchesKept - 1) % producerBatchesKept);
-    return judgeSequence(this.#lastSequence[newest] ?? 0, firstSequence) ? append : outOfOrder;
+      start + ((u8At(this.#next, row) + producerBatchesKept - 1) % producerBatchesKept);
+    return judgeSequence(i32At(this.#lastSequence, newest), firstSequence) ? append : outOfOrder;
   }
 
   #judgeUnknown(producerId: number, epoch: number, firstSequence: number): SequenceVerdict {
@@ -148,10 +148,10 @@ export class ProducerTable {
     return isBehind(refused.firstSequence, firstSequence) ? behindRefused : append;
   }
 
-  /** A batch that may be good is refused: it is remembered which one of its producer comes first. */
+  /** Records a retriable rejection, keeping the producer's earliest sequence. */
   refuse(producerId: number, epoch: number, firstSequence: number, wall: number): void {
     const known = this.#refused.get(producerId);
-    // They may be refused in any order: each waited for something else.
+    // Rejections can happen in any order.
     const isLater = known?.epoch === epoch && isBehind(known.firstSequence, firstSequence);
     const first = isLater ? known.firstSequence : firstSequence;
     this.#refused.delete(producerId);
@@ -163,13 +163,16 @@ export class ProducerTable {
     }
   }
 
-  /** Takes over what `before` remembers of refused batches, in its order, of producers without a row. */
+  /** Copies the rejections in `before` of producers that this table does not know. */
   refuseAll(before: ProducerTable): void {
     for (const [id, { epoch, firstSequence, wall }] of before.#refused)
       if (!this.#rows.has(id)) this.refuse(id, epoch, firstSequence, wall);
   }
 
-  /** Remembers a batch that was given offsets. `wall` orders the producers for expiry. */
+  /**
+   * Records an appended batch. `wall` is the Unix time in ms from which the producer's expiry
+   * counts.
+   */
   remember(
     producerId: number,
     epoch: number,
@@ -191,12 +194,12 @@ export class ProducerTable {
     }
     this.#newestId = producerId;
     if (this.#refused.size > 0) this.#refused.delete(producerId);
-    if ((this.#epochs[row] ?? 0) !== epoch) {
+    if (i32At(this.#epochs, row) !== epoch) {
       this.#epochs[row] = epoch;
       this.#kept[row] = 0;
       this.#next[row] = 0;
     }
-    const next = this.#next[row] ?? 0;
+    const next = u8At(this.#next, row);
     const at = row * producerBatchesKept + next;
     this.#firstSequence[at] = firstSequence;
     this.#lastSequence[at] = sequenceAdd(firstSequence, count - 1);
@@ -204,14 +207,14 @@ export class ProducerTable {
     this.#lastOffset[at] = baseOffset + count - 1;
     this.#timestamp[at] = timestamp;
     this.#next[row] = (next + 1) % producerBatchesKept;
-    if ((this.#kept[row] ?? 0) < producerBatchesKept) this.#kept[row] = (this.#kept[row] ?? 0) + 1;
+    if (u8At(this.#kept, row) < producerBatchesKept) this.#kept[row] = u8At(this.#kept, row) + 1;
     this.#lastSeen[row] = wall;
   }
 
-  /** Forgets producers that were last seen before `wall` (producer.id.expiration.ms). */
+  /** Removes producers that were last active before `wall` (producer.id.expiration.ms). */
   expire(wall: number): void {
     for (const [id, row] of this.#rows) {
-      if ((this.#lastSeen[row] ?? 0) >= wall) continue;
+      if (f64At(this.#lastSeen, row) >= wall) continue;
       this.#rows.delete(id);
       this.#keyed.delete(id);
       this.#free.push(row);
@@ -233,46 +236,49 @@ export class ProducerTable {
 
   #evictOldestKey(): void {
     for (const id of this.#keyed) {
-      this.#free.push(this.#rows.get(id) ?? 0);
+      const row = this.#rows.get(id);
+      assert(row !== undefined, "a keyed producer has a row");
+      this.#free.push(row);
       this.#rows.delete(id);
       this.#keyed.delete(id);
       return;
     }
   }
 
-  /** Bytes of `state` at most. */
   get stateBytesMax(): number {
     return stateBytesMax(this.#rows.size);
   }
 
-  /** The table as a sidecar keeps it. */
-  state(): Uint8Array {
+  snapshot(): Uint8Array {
     const bytes = new Uint8Array(this.stateBytesMax);
     const view = new DataView(bytes.buffer);
     view.setUint16(0, stateVersion, true);
     view.setUint32(4, this.#rows.size, true);
     let at = stateHeadBytes;
     for (const [id, row] of this.#rows) {
-      const kept = this.#kept[row] ?? 0;
+      const kept = u8At(this.#kept, row);
       view.setFloat64(at, id, true);
-      view.setFloat64(at + 8, this.#lastSeen[row] ?? 0, true);
-      view.setInt16(at + 16, this.#epochs[row] ?? 0, true);
+      view.setFloat64(at + 8, f64At(this.#lastSeen, row), true);
+      view.setInt16(at + 16, i32At(this.#epochs, row), true);
       view.setUint16(at + 18, kept, true);
       at += stateProducerBytes;
-      const oldest = (this.#next[row] ?? 0) + producerBatchesKept - kept;
+      const oldest = u8At(this.#next, row) + producerBatchesKept - kept;
       for (let i = 0; i < kept; i += 1, at += stateBatchBytes) {
         const batch = row * producerBatchesKept + ((oldest + i) % producerBatchesKept);
-        const base = this.#baseOffset[batch] ?? 0;
+        const base = f64At(this.#baseOffset, batch);
         view.setFloat64(at, base, true);
-        view.setFloat64(at + 8, this.#timestamp[batch] ?? -1, true);
-        view.setInt32(at + 16, this.#firstSequence[batch] ?? 0, true);
-        view.setUint32(at + 20, (this.#lastOffset[batch] ?? 0) - base + 1, true);
+        view.setFloat64(at + 8, f64At(this.#timestamp, batch), true);
+        view.setInt32(at + 16, i32At(this.#firstSequence, batch), true);
+        view.setUint32(at + 20, f64At(this.#lastOffset, batch) - base + 1, true);
       }
     }
     return bytes.subarray(0, at);
   }
 
-  /** The table whose state this is at the offset `end`; null when it is none that we know. */
+  /**
+   * Decodes a snapshot taken at offset `end`. Returns null if it is malformed or of another
+   * version.
+   */
   static of(state: Uint8Array, end: number): ProducerTable | null {
     const view = new DataView(state.buffer, state.byteOffset, state.byteLength);
     if (state.byteLength < stateHeadBytes || view.getUint16(0, true) !== stateVersion) return null;
@@ -286,7 +292,7 @@ export class ProducerTable {
     return at === state.byteLength && table.count === count ? table : null;
   }
 
-  /** Where the next producer stands; -1 when none stands here. */
+  /** Returns the position after the producer, or -1 if it is malformed. */
   #readProducer(view: DataView, start: number, end: number): number {
     let at = start + stateProducerBytes;
     if (at > view.byteLength) return -1;
@@ -312,24 +318,19 @@ export class ProducerTable {
   #grow(): void {
     this.#capacity *= 2;
     const wide = this.#capacity * producerBatchesKept;
-    this.#epochs = copied(this.#epochs, new Int32Array(this.#capacity));
-    this.#lastSeen = copied(this.#lastSeen, new Float64Array(this.#capacity));
-    this.#kept = copied(this.#kept, new Uint8Array(this.#capacity));
-    this.#next = copied(this.#next, new Uint8Array(this.#capacity));
-    this.#firstSequence = copied(this.#firstSequence, new Int32Array(wide));
-    this.#lastSequence = copied(this.#lastSequence, new Int32Array(wide));
-    this.#baseOffset = copied(this.#baseOffset, new Float64Array(wide));
-    this.#lastOffset = copied(this.#lastOffset, new Float64Array(wide));
-    this.#timestamp = copied(this.#timestamp, new Float64Array(wide));
+    this.#epochs = grown(this.#epochs, this.#capacity);
+    this.#lastSeen = grown(this.#lastSeen, this.#capacity);
+    this.#kept = grown(this.#kept, this.#capacity);
+    this.#next = grown(this.#next, this.#capacity);
+    this.#firstSequence = grown(this.#firstSequence, wide);
+    this.#lastSequence = grown(this.#lastSequence, wide);
+    this.#baseOffset = grown(this.#baseOffset, wide);
+    this.#lastOffset = grown(this.#lastOffset, wide);
+    this.#timestamp = grown(this.#timestamp, wide);
   }
 }
 
-function copied<T extends Uint8Array | Int32Array | Float64Array>(from: T, to: T): T {
-  to.set(from);
-  return to;
-}
-
-/** Sequences wrap: one that is less than half the way round ahead of `first` comes after it. */
+/** Whether `sequence` is less than half the sequence space ahead of `first`. */
 function isBehind(first: number, sequence: number): boolean {
   const distance = sequenceAdd(sequence, sequenceModulus - first);
   return distance > 0 && distance < sequenceModulus / 2;

@@ -227,6 +227,8 @@ export class Leader {
       this.committedCount += 1;
       this.bytesInFlight -= bytes;
       this.bytesHeld += bytes;
+      // No other member needs the high watermark, so batches staged in place cause no work in ticks.
+      if (entry.batch === null) this.releasedHighWatermark = end;
       entry.producing = null;
       producing?.committed(this.slot, base, end);
     }

@@ -376,7 +376,6 @@ export class Replicator {
   produceInPlace(
     slot: Slot,
     count: number,
-    checksum: number,
     batch: Uint8Array,
     producing: Producing,
     effects: ReplicationEffects,
@@ -384,6 +383,7 @@ export class Replicator {
     const leader = this.leaders.get(slot);
     if (leader?.isOpen !== true || !leader.isSoleReplica || this.parked.has(slot)) return false;
     const { currentEpoch: epoch, committedTo: highWatermark, end: base } = leader;
+    const checksum = 0; // Needed only on the wire.
     const store = {
       kind: "store",
       slot,
@@ -395,7 +395,6 @@ export class Replicator {
       batch,
     } as const;
     if (!this.member.store(this.node, store, effects)) return false;
-    this.busy.add(slot);
     leader.append(count, checksum, null, producing, this.now, effects);
     return true;
   }
