@@ -13,10 +13,10 @@ import {
 import { buildBatch } from "../../src/wire/records.ts";
 import { isRejected } from "../../src/wire/rejection.ts";
 import { Writer } from "../../src/wire/writer.ts";
-import { OneNode } from "../sim/one_node.ts";
+import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 
 /** Asks through the codec of the version, both ways. */
-export function ask<R>(node: OneNode, name: ApiName, version: number, request: object): R {
+export function ask<R>(node: ScriptedNode, name: ApiName, version: number, request: object): R {
   const api: AnyApi = apis[name];
   const writer = new Writer();
   encodeRequest(api, version, writer, request as never); // proof: the compiler of the codec checks the fields
@@ -52,7 +52,7 @@ export interface Wanted {
 }
 
 export function create(
-  node: OneNode,
+  node: ScriptedNode,
   topics: readonly Wanted[],
   version = 7,
   validateOnly = false,
@@ -72,17 +72,17 @@ export function create(
   }).topics;
 }
 
-export function withTopics(kafka: Record<string, string> = {}): OneNode {
-  const node = new OneNode(kafka);
+export function withTopics(kafka: Record<string, string> = {}): ScriptedNode {
+  const node = startNode(kafka);
   create(node, [{ name: "t", numPartitions: 3 }, { name: "other" }]);
   return node;
 }
 
-export function idOf(node: OneNode, name: string): TopicId {
+export function idOf(node: ScriptedNode, name: string): TopicId {
   return node.node.broker.image.topicByName(name)?.id ?? noTopicId;
 }
 
-export function produce(node: OneNode, name: string, index: number, count: number): void {
+export function produce(node: ScriptedNode, name: string, index: number, count: number): void {
   const records = buildBatch(
     Array.from({ length: count }, () => ({
       key: null,
@@ -106,7 +106,7 @@ export interface MetadataOver {
 }
 
 export function metadata(
-  node: OneNode,
+  node: ScriptedNode,
   version: number,
   over: MetadataOver = {},
 ): MetadataResponse {

@@ -6,8 +6,7 @@ import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import { noTopicId } from "../../src/base/ids.ts";
 import { batchBaseOffset, batchBytes } from "../../src/wire/batch.ts";
 import { type BatchOptions, buildBatch, type NewRecord } from "../../src/wire/records.ts";
-import type { DataSide } from "../sim/data_side.ts";
-import { OneNode } from "../sim/one_node.ts";
+import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 
 export const text = (value: string): Uint8Array => new TextEncoder().encode(value);
 
@@ -35,14 +34,14 @@ export function batchOf(
 export function withTopic(
   kafka: Record<string, string> = {},
   configs: readonly { name: string; value: string }[] = [],
-): OneNode {
-  const node = new OneNode(kafka);
+): ScriptedNode {
+  const node = startNode(kafka);
   createTopic(node, "t", 2, configs);
   return node;
 }
 
 export function createTopic(
-  node: DataSide,
+  node: ScriptedNode,
   name: string,
   partitions: number,
   configs: readonly { name: string; value: string }[] = [],
@@ -69,7 +68,7 @@ export function produceRequest(
 }
 
 export function produced(
-  node: DataSide,
+  node: ScriptedNode,
   records: Uint8Array | null,
   over: Parameters<typeof produceRequest>[1] & { version?: number } = {},
 ) {
@@ -121,7 +120,7 @@ export function fetchRequest(
 }
 
 export function fetched(
-  node: DataSide,
+  node: ScriptedNode,
   offset: number,
   over: Parameters<typeof fetchRequest>[1] = {},
 ) {
@@ -139,7 +138,7 @@ export function bases(records: Uint8Array | null | undefined): number[] {
 }
 
 /** ListOffsets of one partition of "t". */
-export function listed(node: DataSide, timestamp: number, version = 9) {
+export function listed(node: ScriptedNode, timestamp: number, version = 9) {
   return node.ask<ListOffsetsResponse>("ListOffsets", version, {
     replicaId: -1,
     isolationLevel: 0,

@@ -7,13 +7,13 @@ import type { OffsetForLeaderEpochResponse } from "../../proto/kafka/23_offset_f
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { offset } from "../../src/base/ids.ts";
 import { askAgainMs, proposalWaitMs } from "../../src/base/limits.ts";
-import { OneNode } from "../sim/one_node.ts";
+import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { ask, versionsOf, create, withTopics, produce } from "./admin_asks.ts";
 import { batchOf, produceRequest } from "./data_asks.ts";
 
 describe("broker: producer ids, epochs and deleted records", () => {
   function init(
-    node: OneNode,
+    node: ScriptedNode,
     version: number,
     over: Record<string, unknown> = {},
   ): InitProducerIdResponse {
@@ -28,7 +28,7 @@ describe("broker: producer ids, epochs and deleted records", () => {
 
   for (const version of versionsOf("InitProducerId")) {
     test(`every producer gets an id of its own at epoch 0 (v${version})`, () => {
-      const node = new OneNode();
+      const node = startNode();
       const ids = [0, 1, 2].map(() => init(node, version));
       expect(ids.map((each) => [each.errorCode, each.producerId, each.producerEpoch])).toEqual([
         [0, 0, 0],
@@ -39,7 +39,7 @@ describe("broker: producer ids, epochs and deleted records", () => {
   }
 
   test("ids come in blocks of 1000 and are not given again after a power cut", () => {
-    const node = new OneNode();
+    const node = startNode();
     const seen = new Set<number>();
     for (let i = 0; i < 1500; i += 1) seen.add(Number(init(node, 4).producerId));
     expect(seen.size).toBe(1500);
@@ -47,7 +47,7 @@ describe("broker: producer ids, epochs and deleted records", () => {
   });
 
   test("many at once share one block, each with its own id", () => {
-    const node = new OneNode();
+    const node = startNode();
     node.autoSync = false;
     const request = {
       transactionalId: null,
@@ -74,12 +74,12 @@ describe("broker: producer ids, epochs and deleted records", () => {
   ];
   for (const [why, over, code] of refused) {
     test(`no id is given (${why})`, () => {
-      expect(init(new OneNode(), 4, over)).toMatchObject({ errorCode: code, producerId: -1 });
+      expect(init(startNode(), 4, over)).toMatchObject({ errorCode: code, producerId: -1 });
     });
   }
 
   test("an id with its epoch gets a new id, as in Kafka", () => {
-    expect(init(new OneNode(), 3, { producerId: 5, producerEpoch: 2 })).toMatchObject({
+    expect(init(startNode(), 3, { producerId: 5, producerEpoch: 2 })).toMatchObject({
       errorCode: 0,
       producerId: 0,
       producerEpoch: 0,
@@ -87,7 +87,7 @@ describe("broker: producer ids, epochs and deleted records", () => {
   });
 
   function epochEnd(
-    node: OneNode,
+    node: ScriptedNode,
     epoch: number,
     version = 4,
     current = -1,
@@ -142,14 +142,14 @@ describe("broker: producer ids, epochs and deleted records", () => {
     const before = withTopics();
     produce(before, "t", 0, 5);
     const node = before.powerCut();
-    Object.defineProperty(node.meta, "credit", { value: 0, configurable: true });
+    Object.defineProperty(node.machine.drive.metadata, "credit", { value: 0, configurable: true });
     node.tick(1);
     const call = node.send("Produce", 9, produceRequest(batchOf(["a"])));
     node.settle();
     node.tick(proposalWaitMs);
     const retriable = [{ errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER }];
     expect(node.answerTo(call)).toMatchObject({ topics: [{ partitions: retriable }] });
-    Reflect.deleteProperty(node.meta, "credit");
+    Reflect.deleteProperty(node.machine.drive.metadata, "credit");
     for (let i = 0; i < 3; i += 1) node.tick(askAgainMs);
     const taken = [{ errorCode: 0, baseOffset: 5 }];
     expect(node.ask("Produce", 9, produceRequest(batchOf(["a"])))).toMatchObject({
@@ -183,7 +183,7 @@ describe("broker: producer ids, epochs and deleted records", () => {
   });
 
   function deleteRecords(
-    node: OneNode,
+    node: ScriptedNode,
     topic: string,
     offsets: Record<number, number>,
     version = 2,

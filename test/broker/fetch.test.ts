@@ -11,7 +11,7 @@ import {
   fetchWaitMsMax,
   topicNameMax,
 } from "../../src/base/limits.ts";
-import type { OneNode } from "../sim/one_node.ts";
+import type { ScriptedNode } from "../sim/scripted.ts";
 import {
   bases,
   batchOf,
@@ -180,10 +180,10 @@ describe("broker: what one fetch brings", () => {
     for (const value of ["a", "b", "c"]) produced(node, batchOf([value]));
     const slot = node.node.broker.image.topicByName("t")?.slotOf(0);
     if (slot === undefined) throw new Error("the topic has a partition");
-    node.disk.lose(slot, 1);
+    node.store.lose(slot, 1);
     expect(fetched(node, 0)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
     expect(bases(fetched(node, 1)?.records)).toEqual([1, 2]);
-    node.disk.lose(slot, 3);
+    node.store.lose(slot, 3);
     for (const offset of [0, 2])
       expect(fetched(node, offset)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
     expect(node.logs.filter((line) => line.event === "records-missing")).toHaveLength(1);
@@ -199,10 +199,11 @@ describe("broker: what one fetch brings", () => {
     const partitions = [{ partitionIndex: 0, offset: 2 }];
     node.send("DeleteRecords", 2, { topics: [{ name: "t", partitions }], timeoutMs: 1000 });
     node.settle();
-    node.disk.lose(slot, 2);
+    node.store.lose(slot, 2);
+    node.held = [];
     const fetch = node.send("Fetch", 12, fetchRequest(0));
     node.sync();
-    node.settle();
+    node.release();
     expect(node.answerTo<FetchResponse>(fetch)?.responses[0]?.partitions[0]?.errorCode).toBe(
       ErrorCode.OFFSET_OUT_OF_RANGE,
     );
@@ -219,7 +220,7 @@ describe("broker: limits of fetch sessions", () => {
     const partitions = Array.from({ length: count }, (_, i) => ({ ...first, partition: from + i }));
     return { ...base, topics: [{ topic: name, topicId: noTopicId, partitions }] };
   }
-  const opened = (node: OneNode, request: ReturnType<typeof wide>) =>
+  const opened = (node: ScriptedNode, request: ReturnType<typeof wide>) =>
     node.ask<FetchResponse>("Fetch", 12, request)?.sessionId ?? -1;
 
   test("max.incremental.fetch.session.cache.slots holds, and an idle session makes room", () => {
@@ -326,7 +327,7 @@ describe("fetch: min_bytes", () => {
   const batch = batchOf(["x".repeat(1000)]);
   const size = batch.byteLength;
 
-  function poll(node: OneNode, minBytes: number, partitionMaxBytes: number) {
+  function poll(node: ScriptedNode, minBytes: number, partitionMaxBytes: number) {
     const request = fetchRequest(0, { minBytes, maxWaitMs: 60_000 });
     for (const { partitions } of request.topics)
       for (const partition of partitions) Object.assign(partition, { partitionMaxBytes });

@@ -18,8 +18,7 @@ import {
 } from "../../src/wire/codec.ts";
 import { isRejected } from "../../src/wire/rejection.ts";
 import { Writer } from "../../src/wire/writer.ts";
-import { MemoryDisk } from "../sim/memory_disk.ts";
-import { OneNode } from "../sim/one_node.ts";
+import { type ScriptedNode, type ScriptedOptions, startNode } from "../sim/scripted.ts";
 
 /** Beside busy neighbours; timing decides nothing here. */
 export const longMs = 120_000;
@@ -45,25 +44,30 @@ export function backOverTheWire<R>(name: ApiName, version: number, response: unk
   return decodeResponse(api, version, bytes, 0, bytes.length) as R; // proof: what was encoded above
 }
 
-export function send(node: OneNode, name: ApiName, version: number, request: unknown): Call {
+export function send(node: ScriptedNode, name: ApiName, version: number, request: unknown): Call {
   const call = node.send(name, version, overTheWire(name, version, request));
   node.settle();
   return call;
 }
 
 /** Undefined: not answered yet. */
-export function answer<R>(node: OneNode, name: ApiName, call: Call): R | undefined {
+export function answer<R>(node: ScriptedNode, name: ApiName, call: Call): R | undefined {
   const response = node.answerTo(call);
   return response === undefined ? undefined : backOverTheWire<R>(name, call.version, response);
 }
 
-export function ask<R>(node: OneNode, name: ApiName, version: number, request: unknown): R {
+export function ask<R>(node: ScriptedNode, name: ApiName, version: number, request: unknown): R {
   const response = answer<R>(node, name, send(node, name, version, request));
   if (response === undefined) throw new Error(`${name} v${version} has no answer`);
   return response;
 }
 
-export function find(node: OneNode, version = 4, keyType = 0, key = "g"): FindCoordinatorResponse {
+export function find(
+  node: ScriptedNode,
+  version = 4,
+  keyType = 0,
+  key = "g",
+): FindCoordinatorResponse {
   return ask(node, "FindCoordinator", version, {
     key: version < 4 ? key : "",
     keyType,
@@ -74,9 +78,9 @@ export function find(node: OneNode, version = 4, keyType = 0, key = "g"): FindCo
 export function started(
   kafka: Record<string, string> = quick,
   topics: readonly string[] = ["t"],
-  disk = new MemoryDisk(),
-): OneNode {
-  const node = new OneNode(kafka, { disk });
+  options: ScriptedOptions = {},
+): ScriptedNode {
+  const node = startNode(kafka, options);
   for (const name of topics) {
     const topic = {
       name,
@@ -86,14 +90,14 @@ export function started(
       configs: [],
       internal: false,
     };
-    node.propose(0, { kind: "create-topics", topics: [topic], validateOnly: false });
+    node.cluster.decide({ kind: "create-topics", topics: [topic], validateOnly: false });
   }
   node.settle();
   find(node);
   return node;
 }
 
-export function idOf(node: OneNode, topic: string): TopicId {
+export function idOf(node: ScriptedNode, topic: string): TopicId {
   return node.node.broker.image.topicByName(topic)?.id ?? noTopicId;
 }
 
@@ -117,7 +121,7 @@ export function joinRequest(over: object = {}): object {
 
 /** Makes the asker the only member of a stable group. */
 export function joined(
-  node: OneNode,
+  node: ScriptedNode,
   over: object = {},
 ): { memberId: string; generationId: number } {
   const first = ask<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest(over));
@@ -146,7 +150,7 @@ export function syncRequest(
 }
 
 export function sync(
-  node: OneNode,
+  node: ScriptedNode,
   memberId: string,
   generationId: number,
   assignments: object[],
@@ -157,7 +161,7 @@ export function sync(
 }
 
 export function commitRequest(
-  node: OneNode,
+  node: ScriptedNode,
   version: number,
   offset: number,
   over: object = {},
@@ -194,7 +198,7 @@ export function commitRequest(
 }
 
 export function commit(
-  node: OneNode,
+  node: ScriptedNode,
   version: number,
   offset: number,
   over: object = {},
@@ -214,7 +218,7 @@ export function codeOf(response: OffsetCommitResponse | undefined): number | und
 }
 
 export function committed(
-  node: OneNode,
+  node: ScriptedNode,
   groupId = "g",
   topic = "t",
   partition = 0,
@@ -228,14 +232,14 @@ export function committed(
   return response.topics[0]?.partitions[0]?.committedOffset;
 }
 
-export function shardSlot(node: OneNode, groupId = "g"): Slot {
+export function shardSlot(node: ScriptedNode, groupId = "g"): Slot {
   const slot = node.node.broker.groups.slotOf(groupId);
   if (slot === undefined) throw new Error("the topic of the groups is not there");
   return slot;
 }
 
 export function describeGroup(
-  node: OneNode,
+  node: ScriptedNode,
   version = 6,
   groupId = "g",
 ): DescribeGroupsResponse["groups"][number] {
@@ -248,7 +252,7 @@ export function describeGroup(
 }
 
 /** A node whose group "g" has committed 1, 2, ... up to `commits`, each with 4 KiB of metadata. */
-export function startedWith(commits: number): OneNode {
+export function startedWith(commits: number): ScriptedNode {
   const node = started();
   for (let i = 1; i <= commits; i += 1) commit(node, 9, i, { metadata: "m".repeat(4_096) });
   return node;

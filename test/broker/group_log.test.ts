@@ -18,8 +18,7 @@ import {
 } from "../../src/base/limits.ts";
 import type { Call } from "../../src/base/node_contract.ts";
 import { shardOf } from "../../src/core/coordinator/coordinator.ts";
-import { MemoryDisk } from "../sim/memory_disk.ts";
-import { OneNode } from "../sim/one_node.ts";
+import { startNode } from "../sim/scripted.ts";
 import {
   longMs,
   quick,
@@ -84,8 +83,8 @@ describe("broker: the log of a shard", () => {
     for (const groupId of [bad, good]) joined(node, { groupId });
     const slot = shardSlot(node, bad);
     const again = node.powerCut();
-    const read = again.disk.read.bind(again.disk);
-    again.disk.read = (part, ...rest) => {
+    const read = again.store.read.bind(again.store);
+    again.store.read = (part, ...rest) => {
       const found = read(part, ...rest);
       return part.slot === slot ? { ...found, status: "damaged" } : found;
     };
@@ -131,7 +130,7 @@ describe("broker: the log of a shard", () => {
   test(
     "broker: a commit waits while the ring is full, and gives up after five seconds",
     () => {
-      const node = started(quick, ["t"], new MemoryDisk(64 * 1024));
+      const node = started(quick, ["t"], { ringBytes: 64 * 1024 });
       commit(node, 9, 1);
       node.autoSync = false;
       const waiting: Call[] = [];
@@ -184,10 +183,10 @@ describe("broker: the log of a shard", () => {
     const node = started();
     commit(node, 9, 5);
     const again = node.powerCut();
-    const { disk } = again;
-    const read = disk.read.bind(disk);
+    const { store } = again;
+    const read = store.read.bind(store);
     for (const status of ["failed", "damaged"] as const) {
-      disk.read = (part) => ({ status, records: noBytes, nextOffset: part.offset });
+      store.read = (part) => ({ status, records: noBytes, nextOffset: part.offset });
       find(again);
       const response = ask<OffsetFetchResponse>(again, "OffsetFetch", 7, {
         groupId: "g",
@@ -197,12 +196,12 @@ describe("broker: the log of a shard", () => {
       });
       expect([status, response.errorCode]).toEqual([status, ErrorCode.NOT_COORDINATOR]);
     }
-    disk.read = (part, bytesMax, first) => ({
+    store.read = (part, bytesMax, first) => ({
       ...read(part, bytesMax, first),
       records: new Uint8Array(80),
     });
     expect(commit(again, 9, 6)).toBe(ErrorCode.NOT_COORDINATOR);
-    disk.read = read;
+    store.read = read;
     expect(committed(again)).toBe(5);
   });
 
@@ -257,7 +256,7 @@ describe("broker: the log of a shard", () => {
   });
 
   test("broker: the topic of the groups cannot be created: the coordinator is not available, and is looked for anew", () => {
-    const node = new OneNode({ "offsets.topic.replication.factor": "3" });
+    const node = startNode({ "offsets.topic.replication.factor": "3" });
     for (let i = 0; i < 2; i += 1) {
       expect(find(node, 0)).toMatchObject({
         errorCode: ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -327,10 +326,10 @@ describe("broker: the log of a shard", () => {
         groupId,
         topics: [{ name: "t", topicId: noTopicId, partitions }],
       };
-      const before = node.disk.tail as number;
+      const before = node.store.staged;
       node.autoSync = false;
       const waiting = send(node, "OffsetCommit", 9, request);
-      expect((node.disk.tail as number) - before).toBeGreaterThan(groupBatchBytes);
+      expect(node.store.staged - before).toBeGreaterThan(groupBatchBytes);
       expect(node.answerTo(waiting)).toBeUndefined();
       node.sync();
       node.settle();
@@ -370,8 +369,8 @@ describe("broker: the log of a shard", () => {
     () => {
       const again = startedWith(Math.ceil((2.5 * groupLoadBytes) / 4_096)).powerCut();
       let reads = 0;
-      const read = again.disk.read.bind(again.disk);
-      again.disk.read = (...of) => {
+      const read = again.store.read.bind(again.store);
+      again.store.read = (...of) => {
         reads += 1;
         return read(...of);
       };

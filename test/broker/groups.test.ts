@@ -13,7 +13,7 @@ import type { OffsetFetchResponse } from "../../proto/kafka/09_offset_fetch.ts";
 import type { SyncGroupResponse } from "../../proto/kafka/14_sync_group.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId } from "../../src/base/ids.ts";
-import { OneNode } from "../sim/one_node.ts";
+import { startNode } from "../sim/scripted.ts";
 import {
   longMs,
   offsetsTopic,
@@ -41,7 +41,7 @@ import {
 describe("broker: finding the coordinator", () => {
   test("broker: the first FindCoordinator creates the topic of the groups and waits for it (v0-6)", () => {
     for (let version = 0; version <= 6; version += 1) {
-      const node = new OneNode({ "offsets.topic.num.partitions": "7" });
+      const node = startNode({ "offsets.topic.num.partitions": "7" });
       expect(node.node.broker.image.topicByName(offsetsTopic)).toBeUndefined();
       const found = find(node, version);
       const one = version < 4 ? found : found.coordinators[0];
@@ -73,7 +73,7 @@ describe("broker: finding the coordinator", () => {
   });
 
   test("broker: key types of features that are off answer 53 or 35, unknown ones 42 (one row per case)", () => {
-    const node = new OneNode();
+    const node = startNode();
     const table: [number, number, number][] = [
       [1, 1, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED],
       [6, 1, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED],
@@ -95,7 +95,7 @@ describe("broker: finding the coordinator", () => {
   });
 
   test("broker: without the topic a join creates it, other requests send the client to look for the coordinator", () => {
-    const node = new OneNode(quick);
+    const node = startNode(quick);
     expect(
       ask<{ errorCode: number }>(node, "Heartbeat", 4, {
         groupId: "g",
@@ -396,7 +396,7 @@ describe("broker: committed offsets", () => {
   });
 
   test("broker: codes of a group that cannot be found (OffsetFetch v1, v2, v8; OffsetCommit v8, v9)", () => {
-    const node = new OneNode(quick);
+    const node = startNode(quick);
     const old = (version: number) =>
       ask<OffsetFetchResponse>(node, "OffsetFetch", version, {
         groupId: "g",
@@ -421,26 +421,27 @@ describe("broker: committed offsets", () => {
   });
 
   test("broker: a commit is answered when it is durable, and only then survives a power cut", () => {
-    const node = started();
-    commit(node, 9, 1);
-    node.autoSync = false;
-    const waiting = send(node, "OffsetCommit", 9, commitRequest(node, 9, 2));
-    const shown = send(node, "OffsetFetch", 7, {
-      groupId: "g",
-      topics: [{ name: "t", partitionIndexes: [0] }],
-      groups: [],
-      requireStable: false,
-    });
-    expect([node.answerTo(waiting), node.answerTo(shown)]).toEqual([undefined, undefined]);
-    const cut = node.powerCut();
-    find(cut);
-    expect(committed(cut)).toBe(1);
-    node.sync();
-    node.settle();
-    expect(codeOf(answer<OffsetCommitResponse>(node, "OffsetCommit", waiting))).toBe(0);
-    const later = node.powerCut();
-    find(later);
-    expect(committed(later)).toBe(2);
+    for (const isSynced of [false, true]) {
+      const node = started();
+      commit(node, 9, 1);
+      node.autoSync = false;
+      const waiting = send(node, "OffsetCommit", 9, commitRequest(node, 9, 2));
+      const shown = send(node, "OffsetFetch", 7, {
+        groupId: "g",
+        topics: [{ name: "t", partitionIndexes: [0] }],
+        groups: [],
+        requireStable: false,
+      });
+      expect([node.answerTo(waiting), node.answerTo(shown)]).toEqual([undefined, undefined]);
+      if (isSynced) {
+        node.sync();
+        node.settle();
+        expect(codeOf(answer<OffsetCommitResponse>(node, "OffsetCommit", waiting))).toBe(0);
+      }
+      const restarted = node.powerCut();
+      find(restarted);
+      expect(committed(restarted)).toBe(isSynced ? 2 : 1);
+    }
   });
 
   test("broker: offsets of a topic that is deleted are forgotten", () => {

@@ -10,7 +10,7 @@ import { type AnyApi, type ApiName, apis } from "../../src/wire/apis.ts";
 import { decodeRequest, encodeRequest, encodeResponse } from "../../src/wire/codec.ts";
 import { isRejected } from "../../src/wire/rejection.ts";
 import { Writer } from "../../src/wire/writer.ts";
-import { OneNode } from "../sim/one_node.ts";
+import { startNode } from "../sim/scripted.ts";
 
 /** Beside busy neighbours; timing decides nothing here. */
 const longMs = 240_000;
@@ -203,7 +203,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 );
 
 class World {
-  node = new OneNode({
+  node = startNode({
     "group.initial.rebalance.delay.ms": "100",
     "offsets.topic.num.partitions": "3",
     "group.max.size": "4",
@@ -220,7 +220,7 @@ class World {
       configs: [],
       internal: false,
     };
-    this.node.propose(0, { kind: "create-topics", topics: [topic], validateOnly: false });
+    this.node.cluster.decide({ kind: "create-topics", topics: [topic], validateOnly: false });
     this.node.settle();
   }
 

@@ -8,16 +8,16 @@ import { nodeId, noTopicId, offset, partitionIndex, type Slot } from "../../src/
 import { snapshotRecords } from "../../src/core/metadata/image/snapshot.ts";
 import { encodeMetadata } from "../../src/wire/metadata_records.ts";
 import type { MetadataRecord } from "../../proto/records/metadata.ts";
-import { ManyNodes, type ManyNodesOptions, type OneOfMany } from "../sim/many_nodes.ts";
+import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
 import { batchOf, createTopic, fetchRequest, produced, produceRequest } from "./data_asks.ts";
 
-type MetadataInput = Parameters<OneOfMany["receive"]>[0];
+type MetadataInput = Parameters<ScriptedNode["step"]>[0];
 
 class Trio {
-  readonly cluster: ManyNodes;
+  readonly cluster: ScriptedCluster;
 
-  constructor(options: ManyNodesOptions = {}) {
-    this.cluster = new ManyNodes(3, options);
+  constructor(options: ScriptedOptions = {}) {
+    this.cluster = new ScriptedCluster(3, options);
     createTopic(this.cluster.node(1), "t", 1);
   }
 
@@ -27,11 +27,11 @@ class Trio {
     return slot;
   }
 
-  get leader(): OneOfMany {
+  get leader(): ScriptedNode {
     return this.cluster.node(this.cluster.image.leaderOf(this.slot));
   }
 
-  others(node: OneOfMany): readonly [OneOfMany, OneOfMany] {
+  others(node: ScriptedNode): readonly [ScriptedNode, ScriptedNode] {
     const [one, two] = [...this.cluster.nodes.values()].filter((each) => each !== node);
     if (one === undefined || two === undefined) throw new Error("there are three");
     return [one, two];
@@ -42,7 +42,7 @@ class Trio {
     return { topic, partition: partitionIndex(0) };
   }
 
-  lead({ settings }: OneOfMany): void {
+  lead({ settings }: ScriptedNode): void {
     const leader = settings.nodeId;
     if (this.cluster.image.leaderOf(this.slot) !== leader)
       this.cluster.decide({
@@ -53,13 +53,13 @@ class Trio {
     this.cluster.tick(300);
   }
 
-  isolate(node: OneOfMany): void {
+  isolate(node: ScriptedNode): void {
     for (const { settings } of this.others(node))
       this.cluster.cut(node.settings.nodeId, settings.nodeId);
   }
 }
 
-function answerOf(node: OneOfMany, call: ReturnType<OneOfMany["send"]>) {
+function answerOf(node: ScriptedNode, call: ReturnType<ScriptedNode["send"]>) {
   const part = node.answerTo<ProduceResponse>(call)?.topics[0]?.partitions[0];
   return part === undefined ? null : [part.errorCode, part.baseOffset];
 }
@@ -67,15 +67,15 @@ function answerOf(node: OneOfMany, call: ReturnType<OneOfMany["send"]>) {
 const first = { producerId: 7, producerEpoch: 0, baseSequence: 0 };
 
 /** From now on metadata waits; the answer lets it in. */
-function deafToMetadata(node: OneOfMany): () => void {
+function deafToMetadata(node: ScriptedNode): () => void {
   const late: MetadataInput[] = [];
-  const receive = node.receive.bind(node);
-  node.receive = (input) => {
+  const receive = node.step.bind(node);
+  node.step = (input) => {
     if (input.kind === "metadata") late.push(input);
     else receive(input);
   };
   return () => {
-    node.receive = receive;
+    node.step = receive;
     for (const input of late) receive(input);
   };
 }
@@ -89,12 +89,9 @@ test("broker: the header of a batch that nobody kept is no answer to its retry",
   cluster.cut(id, next.settings.nodeId);
   const batch = batchOf(["x"], first);
   old.send("Produce", 9, produceRequest(batch));
-  for (let worked = true; worked; ) {
-    worked = false;
-    for (const node of cluster.nodes.values()) while (node.step()) worked = true;
-  }
+  cluster.deliver();
   // Only one member has it when the leader dies, and that one hears of nothing for a while.
-  away.disk.sync();
+  away.store.syncAll();
   cluster.kill(id);
   const hear = deafToMetadata(away);
   trio.isolate(away);
@@ -174,16 +171,14 @@ test("broker: a leader that learns at once that it was replaced and leads again 
   cluster.settle();
   cluster.fence(id);
   cluster.tick(100);
-  const { incarnation } = cluster.image.nodeOf(nodeId(id)) ?? { incarnation: 0 };
-  cluster.decide({ kind: "unfence", node: id, incarnation });
-  cluster.settle();
+  cluster.unfence(id);
   cluster.decide({ kind: "transfer", partitions: [{ ...trio.partition, leader: id }] });
   cluster.settle();
   const records: MetadataRecord[] = [];
   snapshotRecords(cluster.image, (record) => void records.push(record));
   const batches = encodeMetadata(records, cluster.image.index, cluster.wall);
-  Reflect.deleteProperty(old, "receive");
-  old.receive({ kind: "metadata", batches });
+  Reflect.deleteProperty(old, "step");
+  old.post({ kind: "metadata", batches });
   cluster.heal();
   cluster.tick(2000);
   const answers = new Set(calls.map((call) => answerOf(old, call)?.join()));
@@ -196,7 +191,7 @@ test("broker: a topic that is deleted while its sidecar is asked for is not read
   produced(old, batchOf(["a"]));
   const [next, asked] = trio.others(old);
   asked.held = [];
-  const send = (node: OneOfMany, baseSequence: number): void => {
+  const send = (node: ScriptedNode, baseSequence: number): void => {
     trio.lead(node);
     node.send("Produce", 9, produceRequest(batchOf(["i"], { ...first, baseSequence })));
     cluster.settle();
@@ -217,9 +212,10 @@ test("broker: a topic that is deleted while its sidecar is asked for is not read
 test("broker: a topic that is deleted while a fetch reads it fails that fetch, and not the node", () => {
   const { cluster, leader, partition } = new Trio();
   produced(leader, batchOf(["a"]));
+  leader.held = [];
   const call = leader.send("Fetch", 12, fetchRequest(0));
   cluster.decide({ kind: "delete-topics", topics: [partition.topic] });
-  cluster.settle();
+  leader.release();
   const failed = [{ errorCode: ErrorCode.KAFKA_STORAGE_ERROR }];
   expect(leader.answerTo(call)).toMatchObject({ responses: [{ partitions: failed }] });
 });
@@ -233,7 +229,7 @@ test("broker: a topic that is deleted while a follower looks behind lost records
   cluster.settle();
   for (const each of ["a", "b"]) produced(leader, batchOf([each]));
   cluster.tick(100);
-  for (const { disk } of cluster.nodes.values()) disk.lose(slot, 1);
+  for (const { store } of cluster.nodes.values()) store.lose(slot, 1);
   const [follower] = trio.others(leader);
   const rackId = `r${follower.settings.nodeId}`;
   const call = follower.send("Fetch", 12, fetchRequest(0, { rackId }));
@@ -256,7 +252,7 @@ for (const [replicationFactor, writeQuorum] of [
     cluster.kill(old.settings.nodeId);
     cluster.restart(old.settings.nodeId);
     cluster.tick(3000);
-    for (const { disk } of cluster.nodes.values()) disk.headersStatus = "damaged";
+    for (const { store } of cluster.nodes.values()) store.headersStatus = "damaged";
     const { leader } = trio;
     const call = leader.send("Produce", 9, produceRequest(batchOf(["x"], first)));
     cluster.tick(3000);
@@ -278,14 +274,14 @@ test("broker: a node that learns from a snapshot what it missed tells its store 
   away.retain = (of: Slot, retentionMs: number) => {
     if (of === slot) told.add(retentionMs);
   };
-  Reflect.deleteProperty(away, "receive");
-  away.receive({ kind: "metadata", batches });
+  Reflect.deleteProperty(away, "step");
+  away.post({ kind: "metadata", batches });
   cluster.settle();
   expect([...told]).toEqual([-1]);
 });
 
 test("broker: a partition whose copies come and go while the store opens it is not kept", () => {
-  const cluster = new ManyNodes(4);
+  const cluster = new ScriptedCluster(4);
   createTopic(cluster.node(1), "t", 1);
   const slot = cluster.image.topicByName("t")?.slotOf(0) as Slot; // proof: just made
   const topic = cluster.image.topicByName("t")?.id ?? noTopicId;
@@ -311,7 +307,7 @@ test("broker: a partition whose copies come and go while the store opens it is n
 });
 
 test("broker: producers are known as soon as what nobody could tell is trimmed", () => {
-  const cluster = new ManyNodes(5);
+  const cluster = new ScriptedCluster(5);
   const old = cluster.node(1);
   createTopic(old, "t", 1);
   const id = cluster.image.topicByName("t")?.id ?? noTopicId;

@@ -4,7 +4,7 @@ import { describe, expect, test } from "bun:test";
 import type { ListOffsetsResponse } from "../../proto/kafka/02_list_offsets.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { buildBatch } from "../../src/wire/records.ts";
-import type { OneNode } from "../sim/one_node.ts";
+import type { ScriptedNode } from "../sim/scripted.ts";
 import { listed, produced, record, withTopic } from "./data_asks.ts";
 
 describe("broker: list offsets", () => {
@@ -27,11 +27,11 @@ describe("broker: list offsets", () => {
     expect(at(6000)).toMatchObject({ errorCode: 0, offset: -1, timestamp: -1 });
   });
 
-  const deleteBelow = (node: OneNode, offset: number): void => {
+  const deleteBelow = (node: ScriptedNode, offset: number): void => {
     const partitions = [{ partitionIndex: 0, offset }];
     node.ask("DeleteRecords", 2, { topics: [{ name: "t", partitions }], timeoutMs: 1000 });
   };
-  const append = (node: OneNode, ...times: readonly number[]): void => {
+  const append = (node: ScriptedNode, ...times: readonly number[]): void => {
     const records = times.map((time) => record("v", time));
     produced(node, new Uint8Array(buildBatch(records)));
   };

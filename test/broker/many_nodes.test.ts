@@ -7,8 +7,7 @@ import { ErrorCode } from "../../src/base/error_code.ts";
 import { type CopysetStrategy, copysetStrategies } from "../../src/base/copyset.ts";
 import { nodeId, noTopicId, offset, partitionIndex, type Slot } from "../../src/base/ids.ts";
 import { lookupWaitMsMax } from "../../src/base/limits.ts";
-import { ManyNodes, type OneOfMany } from "../sim/many_nodes.ts";
-import { MemoryDisk } from "../sim/memory_disk.ts";
+import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
 import {
   bases,
   batchOf,
@@ -20,31 +19,31 @@ import {
   produceRequest,
 } from "./data_asks.ts";
 
-function leaderOf(cluster: ManyNodes, name = "t", index = 0): OneOfMany {
+function leaderOf(cluster: ScriptedCluster, name = "t", index = 0): ScriptedNode {
   const slot = cluster.image.topicByName(name)?.slotOf(index);
   return cluster.node(cluster.image.leaderOf(slot ?? (-1 as Slot))); // proof: an unknown topic throws
 }
 
 const times = 1_700_000_000_000;
 
-function slotOf(cluster: ManyNodes): Slot {
+function slotOf(cluster: ScriptedCluster): Slot {
   const slot = cluster.image.topicByName("t")?.slotOf(0);
   if (slot === undefined) throw new Error("the topic has a partition");
   return slot;
 }
 
-function withTopic(count: number, strategy: CopysetStrategy = "per_partition"): ManyNodes {
-  const cluster = new ManyNodes(count, { strategy });
+function withTopic(count: number, strategy: CopysetStrategy = "per_partition"): ScriptedCluster {
+  const cluster = new ScriptedCluster(count, { strategy });
   createTopic(cluster.node(1), "t", 1);
   return cluster;
 }
 
-function others(cluster: ManyNodes, node: OneOfMany): OneOfMany[] {
+function others(cluster: ScriptedCluster, node: ScriptedNode): ScriptedNode[] {
   return [...cluster.nodes.values()].filter((each) => each !== node);
 }
 
 /** Everything that a consumer reads from the start, as base offsets. */
-function readAll(cluster: ManyNodes): number[] {
+function readAll(cluster: ScriptedCluster): number[] {
   const found: number[] = [];
   for (let at = 0; ; ) {
     const answer = fetched(leaderOf(cluster), at, { maxWaitMs: 0 });
@@ -64,7 +63,7 @@ describe("broker: many nodes", () => {
     const leader = leaderOf(cluster);
     expect(produced(leader, batchOf(["a"]))).toMatchObject({ errorCode: 0, baseOffset: 0 });
     expect(produced(leader, batchOf(["b"]))).toMatchObject({ errorCode: 0, baseOffset: 1 });
-    for (const node of cluster.nodes.values()) expect(node.disk.keys.length).toBe(1);
+    for (const node of cluster.nodes.values()) expect(node.store.keys.length).toBe(1);
     expect(bases(fetched(leader, 0)?.records)).toEqual([0, 1]);
   });
 
@@ -76,7 +75,7 @@ describe("broker: many nodes", () => {
     expect(produced(leader, from(5))?.errorCode).toBe(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER);
     const result = { code: ErrorCode.REQUEST_TIMED_OUT, message: null };
     leader.propose = (request) =>
-      leader.receive({ kind: "proposed", request, outcome: { kind: "rejected", result: result } });
+      leader.post({ kind: "proposed", request, outcome: { kind: "rejected", result: result } });
     expect(produced(leader, from(5))?.errorCode).toBe(ErrorCode.NOT_LEADER_OR_FOLLOWER);
   });
 
@@ -161,7 +160,7 @@ describe("broker: many nodes", () => {
       batchOf(["x"], { producerId, producerEpoch: 0, baseSequence });
     expect(produced(first, batch(0))?.errorCode).toBe(ErrorCode.NONE);
     // No store can tell of its producers, so the load of the next leader goes on and on.
-    for (const { disk } of cluster.nodes.values()) disk.sidecarStatus = "failed";
+    for (const { store } of cluster.nodes.values()) store.producerSnapshotStatus = "failed";
     cluster.kill(first.settings.nodeId);
     cluster.fence(first.settings.nodeId);
     cluster.tick(300);
@@ -172,7 +171,7 @@ describe("broker: many nodes", () => {
     cluster.tick(300);
     const refused = { errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER };
     expect(second.answerTo(call)).toMatchObject({ topics: [{ partitions: [refused] }] });
-    for (const { disk } of cluster.nodes.values()) disk.sidecarStatus = "ok";
+    for (const { store } of cluster.nodes.values()) store.producerSnapshotStatus = "ok";
     const { nodeId: node } = second.settings;
     cluster.restart(first.settings.nodeId);
     cluster.decide({
@@ -310,7 +309,7 @@ describe("broker: many nodes", () => {
   });
 
   test("a partition that waits for its nodes keeps no reader from the others", () => {
-    const cluster = new ManyNodes(5);
+    const cluster = new ScriptedCluster(5);
     const create = (name: string, brokerIds: readonly number[]): void => {
       const copies = { assignments: [{ partitionIndex: 0, brokerIds }], configs: [] };
       const topic = { name, numPartitions: -1, replicationFactor: -1, ...copies };
@@ -358,9 +357,8 @@ describe("broker: many nodes", () => {
     const id = other.settings.nodeId;
     for (const isDamaged of [false, true]) {
       cluster.kill(id);
-      const disk = cluster.node(id).disk.afterPowerCut();
-      disk.isDamaged = isDamaged;
-      cluster.start(id, disk, 2 + Number(isDamaged));
+      cluster.node(id).store.isCorrupt = isDamaged;
+      cluster.restart(id);
       expect(produced(leader, batchOf(["b"]))?.errorCode).toBe(0);
       cluster.tick(300);
       expect(cluster.image.epochOf(slotOf(cluster)) > epoch).toBe(isDamaged);
@@ -375,7 +373,7 @@ describe("broker: many nodes", () => {
     if (other === undefined) throw new Error("there are three nodes");
     const id = other.settings.nodeId;
     cluster.kill(id);
-    cluster.start(id, new MemoryDisk(), 1);
+    cluster.restart(id, { losesDisk: true });
     expect(cluster.image.nodeOf(id)?.isLimbo).toBe(true);
     for (let i = 0; i < 9; i += 1) {
       expect(produced(leader, batchOf([`b${i}`]))?.errorCode).toBe(0);
@@ -397,7 +395,7 @@ describe("broker: many nodes", () => {
     const slot = slotOf(cluster);
     const { table } = cluster.image.placementOf(slot);
     const member = cluster.node(table.members.find((node) => node !== leader.settings.nodeId) ?? 0);
-    member.receive({ kind: "trim-due", slot, offset: offset(5) });
+    member.post({ kind: "trim-due", slot, offset: offset(5) });
     cluster.tick(100);
     expect(fetched(leader, 4)?.errorCode).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);
     expect(fetched(leader, 5)).toMatchObject({ errorCode: 0, logStartOffset: 5 });
@@ -434,7 +432,7 @@ test("a produce waits for its own timeout, unless the node loses the controller"
   const call = leader.send("Produce", 9, { ...produceRequest(batchOf(["a"])), timeoutMs: 30_000 });
   cluster.tick(10_000);
   expect(leader.answerTo(call)).toBeUndefined();
-  leader.receive({ kind: "controller-state", hasController: false });
+  leader.post({ kind: "controller-state", hasController: false });
   cluster.tick(100);
   const partitions = [{ errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER }];
   expect(leader.answerTo(call)).toMatchObject({ topics: [{ partitions }] });
@@ -444,7 +442,7 @@ test("a read from slow replicas succeeds when a response finally arrives", () =>
   const cluster = withTopic(3);
   const leader = leaderOf(cluster);
   produced(leader, batchOf(["a"]));
-  leader.disk.lose(slotOf(cluster), 1);
+  leader.store.lose(slotOf(cluster), 1);
   const delayed: (() => void)[] = [];
   for (const replica of others(cluster, leader)) {
     const readRun = replica.readRun.bind(replica);

@@ -7,7 +7,7 @@ import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId, partitionIndex } from "../../src/base/ids.ts";
 import { openWaitMsMax } from "../../src/base/limits.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
-import { ManyNodes, type OneOfMany } from "../sim/many_nodes.ts";
+import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
 import { createTopic } from "./data_asks.ts";
 import { backOverTheWire, offsetsTopic, overTheWire, quick } from "./group_asks.ts";
 
@@ -18,7 +18,7 @@ const answerTicksMax = (2 * openWaitMsMax) / tickMs;
 
 const versions: Partial<Record<ApiName, number>> = { FindCoordinator: 4, ListGroups: 5 };
 
-function ask<R>(cluster: ManyNodes, node: OneOfMany, name: ApiName, request: object): R {
+function ask<R>(cluster: ScriptedCluster, node: ScriptedNode, name: ApiName, request: object): R {
   const version = versions[name] ?? 7;
   const call = node.send(name, version, overTheWire(name, version, request));
   cluster.settle();
@@ -27,21 +27,23 @@ function ask<R>(cluster: ManyNodes, node: OneOfMany, name: ApiName, request: obj
   return backOverTheWire(name, version, node.answerTo(call));
 }
 
-function started(): ManyNodes {
-  const cluster = new ManyNodes(3, { kafka: { ...quick, "offsets.topic.num.partitions": "1" } });
+function started(): ScriptedCluster {
+  const cluster = new ScriptedCluster(3, {
+    kafka: { ...quick, "offsets.topic.num.partitions": "1" },
+  });
   createTopic(cluster.node(1), "t", 1);
   ask(cluster, cluster.node(1), "FindCoordinator", { key: "", keyType: 0, coordinatorKeys: ["g"] });
   return cluster;
 }
 
-function coordinatorOf({ image, nodes }: ManyNodes): OneOfMany {
+function coordinatorOf({ image, nodes }: ScriptedCluster): ScriptedNode {
   const slot = image.topicByName(offsetsTopic)?.slotOf(partition);
   const node = slot === undefined ? undefined : nodes.get(image.leaderOf(slot));
   if (node === undefined) throw new Error("the groups have a coordinator");
   return node;
 }
 
-function commit(cluster: ManyNodes, committedOffset: number): void {
+function commit(cluster: ScriptedCluster, committedOffset: number): void {
   const of = { partitionIndex: partition, committedOffset, committedLeaderEpoch: -1 };
   ask(cluster, coordinatorOf(cluster), "OffsetCommit", {
     groupId: "g",
@@ -54,7 +56,7 @@ function commit(cluster: ManyNodes, committedOffset: number): void {
 }
 
 /** Committed offsets of all topics, as an administrator asks for them. */
-function committed(cluster: ManyNodes): readonly number[] {
+function committed(cluster: ScriptedCluster): readonly number[] {
   const request = { groupId: "g", topics: null, groups: [], requireStable: false };
   const node = coordinatorOf(cluster);
   const { topics } = ask<OffsetFetchResponse>(cluster, node, "OffsetFetch", request);

@@ -6,19 +6,19 @@ import { type CopysetStrategy, copysetStrategies } from "../../src/base/copyset.
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { leaderSilentMsMax } from "../../src/base/limits.ts";
 import type { Slot } from "../../src/base/ids.ts";
-import { ManyNodes, type OneOfMany } from "../sim/many_nodes.ts";
+import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
 import { bases, batchOf, createTopic, fetched, fetchRequest, produced } from "./data_asks.ts";
 
 interface Trial {
-  readonly cluster: ManyNodes;
-  readonly leader: OneOfMany;
+  readonly cluster: ScriptedCluster;
+  readonly leader: ScriptedNode;
   /** Keeps copies, and stands in this rack. */
-  readonly follower: OneOfMany;
+  readonly follower: ScriptedNode;
   readonly rackId: string;
 }
 
 function trial(strategy: CopysetStrategy = "per_partition"): Trial {
-  const cluster = new ManyNodes(5, { strategy, hasRacks: true });
+  const cluster = new ScriptedCluster(5, { strategy, hasRacks: true });
   createTopic(cluster.node(1), "t", 1);
   const slot = cluster.image.topicByName("t")?.slotOf(0);
   if (slot === undefined) throw new Error("the topic has a partition");
@@ -29,7 +29,7 @@ function trial(strategy: CopysetStrategy = "per_partition"): Trial {
 }
 
 /** Begins a fetch and lets so much time pass. */
-function polled({ cluster }: Trial, node: OneOfMany, at: number, rackId: string, ms: number) {
+function polled({ cluster }: Trial, node: ScriptedNode, at: number, rackId: string, ms: number) {
   const call = node.send("Fetch", 12, fetchRequest(at, { rackId, maxWaitMs: 400 }));
   cluster.settle();
   cluster.tick(ms);
@@ -159,7 +159,7 @@ describe("broker: reading from a near copy", () => {
   });
 
   test("max_bytes holds for what other nodes have as well", () => {
-    const cluster = new ManyNodes(5, { strategy: "per_record_coordinator" });
+    const cluster = new ScriptedCluster(5, { strategy: "per_record_coordinator" });
     const count = 12;
     createTopic(cluster.node(1), "t", count);
     const slots = [...(cluster.image.topicByName("t")?.slots ?? [])];

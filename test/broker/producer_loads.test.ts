@@ -6,7 +6,7 @@ import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { nodeId, partitionIndex } from "../../src/base/ids.ts";
 import { producerLoadsMax } from "../../src/base/limits.ts";
-import { ManyNodes } from "../sim/many_nodes.ts";
+import { ScriptedCluster } from "../sim/scripted.ts";
 import { batchOf, createTopic, produceRequest } from "./data_asks.ts";
 
 /** More than each of the two nodes that take over may load at a time. */
@@ -14,7 +14,7 @@ const partitions = 2 * producerLoadsMax + 40;
 const before = [1, 2, 3].map(nodeId);
 const after = [4, 5, 6].map(nodeId);
 
-let cluster: ManyNodes;
+let cluster: ScriptedCluster;
 
 function indexes(count: number): number[] {
   return Array.from({ length: count }, (_, index) => index);
@@ -62,7 +62,7 @@ function moveAll(name: string, nodes: typeof before, leader: number): void {
 }
 
 beforeEach(() => {
-  cluster = new ManyNodes(6);
+  cluster = new ScriptedCluster(6);
   createTopic(cluster.node(1), "t", partitions);
   moveAll("t", before, 1);
   expect(new Set(produceAll("t", partitions, fromProducer(0))())).toEqual(new Set([0]));

@@ -7,12 +7,12 @@ import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId } from "../../src/base/ids.ts";
 import { producerLoadRetryMs, producerLoadsMax } from "../../src/base/limits.ts";
 import { buildBatch } from "../../src/wire/records.ts";
-import { OneNode } from "../sim/one_node.ts";
+import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 
 const mebibyte = 1 << 20;
 
-function withTopic(kafka: Record<string, string> = {}, partitions = 1): OneNode {
-  const node = new OneNode(kafka);
+function withTopic(kafka: Record<string, string> = {}, partitions = 1): ScriptedNode {
+  const node = startNode(kafka);
   const topic = { name: "t", numPartitions: partitions, replicationFactor: -1 };
   node.ask("CreateTopics", 7, {
     topics: [{ ...topic, assignments: [], configs: [] }],
@@ -29,18 +29,22 @@ function batchOf(producer: number, sequence: number, bytes = 10, epoch = 0): Uin
   return new Uint8Array(buildBatch([record], producer < 0 ? {} : from));
 }
 
-function send(node: OneNode, records: Uint8Array, over: { index?: number; connection?: number }) {
+function send(
+  node: ScriptedNode,
+  records: Uint8Array,
+  over: { index?: number; connection?: number },
+) {
   const { index = 0, connection = 1 } = over;
   const topic = { name: "t", topicId: noTopicId, partitions: [{ index, records }] };
   const request = { transactionalId: null, acks: -1, timeoutMs: 1000, topics: [topic] };
   return node.send("Produce", 9, request, connection);
 }
 
-function answerTo(node: OneNode, call: ReturnType<typeof send>) {
+function answerTo(node: ScriptedNode, call: ReturnType<typeof send>) {
   return node.answerTo<ProduceResponse>(call)?.topics[0]?.partitions[0];
 }
 
-function produce(node: OneNode, records: Uint8Array, index = 0) {
+function produce(node: ScriptedNode, records: Uint8Array, index = 0) {
   const call = send(node, records, { index });
   node.settle();
   const result = answerTo(node, call);
@@ -48,7 +52,7 @@ function produce(node: OneNode, records: Uint8Array, index = 0) {
 }
 
 /** Nine batches of a mebibyte by producer 7, and what they make the node write. */
-function withSidecar(kafka: Record<string, string> = {}): OneNode {
+function withSidecar(kafka: Record<string, string> = {}): ScriptedNode {
   const node = withTopic(kafka);
   for (let i = 0; i < 9; i += 1) expect(produce(node, batchOf(7, i, mebibyte - 200))).toBe(i);
   return node;
@@ -63,7 +67,7 @@ describe("broker: producers over a restart", () => {
     for (let i = 0; i < 10; i += 1) node.tick(10);
     expect(produce(node, batchOf(-1, -1))).toBe(7);
     expect(node.held).toEqual([]);
-    expect(node.disk.headersRead).toEqual([]);
+    expect(node.store.headersRead).toEqual([]);
   });
 
   test("a partition that never had a batch has no producers to load", () => {
@@ -81,7 +85,7 @@ describe("broker: producers over a restart", () => {
     expect(produce(node, batchOf(7, 6))).toBe(6);
     expect(produce(node, batchOf(7, 9))).toBe(-ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER);
     expect(produce(node, batchOf(7, 7))).toBe(8);
-    expect(node.disk.headersRead).toEqual([0, 1, 2, 3, 4, 5, 6]);
+    expect(node.store.headersRead).toEqual([0, 1, 2, 3, 4, 5, 6]);
   });
 
   test("a sidecar says it all of the batches before it, and no header is read", () => {
@@ -92,7 +96,7 @@ describe("broker: producers over a restart", () => {
       -ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
     );
     expect(produce(node, batchOf(7, 9))).toBe(9);
-    expect(node.disk.headersRead).toEqual([]);
+    expect(node.store.headersRead).toEqual([]);
   });
 
   test("a sidecar and the headers behind it are one state", () => {
@@ -105,17 +109,22 @@ describe("broker: producers over a restart", () => {
     expect(produce(node, batchOf(8, 0))).toBe(10);
     expect(produce(node, batchOf(7, 0, 10, 1))).toBe(12);
     expect(produce(node, batchOf(7, 10))).toBe(-ErrorCode.INVALID_PRODUCER_EPOCH);
-    expect(node.disk.headersRead).toEqual([10, 11, 12]);
+    expect(node.store.headersRead).toEqual([10, 11, 12]);
   });
 
   for (const harm of ["newer", "gone", "damaged", "failed"] as const) {
     test(`without a sidecar that can be read all headers are (${harm})`, () => {
       let node = withSidecar();
       node = node.powerCut();
-      if (harm === "damaged" || harm === "failed") node.disk.sidecarStatus = harm;
-      else node.disk.harmSidecars(harm);
+      if (harm === "damaged" || harm === "failed") node.store.producerSnapshotStatus = harm;
+      else
+        for (const stream of node.store.streams.values()) {
+          if (harm === "gone") stream.producerSnapshot = null;
+          // The format version follows the four-byte leader epoch.
+          else stream.producerSnapshot?.state.set([2], 4);
+        }
       expect(produce(node, batchOf(7, 8, mebibyte - 200))).toBe(8);
-      expect(node.disk.headersRead).toEqual([0, 1, 2, 3, 4, 5, 6, 7, 8]);
+      expect(node.store.headersRead).toEqual([0, 1, 2, 3, 4, 5, 6, 7, 8]);
     });
   }
 
@@ -135,7 +144,7 @@ describe("broker: producers over a restart", () => {
 });
 
 describe("broker: batches that wait for producers", () => {
-  function restarted(partitions = 1): OneNode {
+  function restarted(partitions = 1): ScriptedNode {
     let node = withTopic({}, partitions);
     for (let index = 0; index < partitions; index += 1) {
       for (let i = 0; i < 4; i += 1) produce(node, batchOf(7, i), index);
@@ -183,14 +192,14 @@ describe("broker: batches that wait for producers", () => {
 
   test("are refused when the load fails, but for those without a producer id", () => {
     const node = restarted();
-    node.disk.headersStatus = "failed";
+    node.store.headersStatus = "failed";
     const first = send(node, batchOf(7, 3), {});
     const plain = send(node, batchOf(-1, -1), {});
     node.settle();
     node.release();
     expect(answerTo(node, first)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
     expect(Number(answerTo(node, plain)?.baseOffset)).toBe(4);
-    node.disk.headersStatus = "ok";
+    node.store.headersStatus = "ok";
     expect(produce(node, batchOf(7, 3))).toBe(-ErrorCode.KAFKA_STORAGE_ERROR);
     node.tick(producerLoadRetryMs);
     expect(produce(node, batchOf(7, 3))).toBe(3);
@@ -198,7 +207,7 @@ describe("broker: batches that wait for producers", () => {
 
   test("keep their place when the load fails: none of a new producer overtakes its first", () => {
     const node = restarted();
-    node.disk.headersStatus = "failed";
+    node.store.headersStatus = "failed";
     const refused = [send(node, batchOf(9, 0), {}), send(node, batchOf(9, 1), {})];
     node.settle();
     node.release();
@@ -206,7 +215,7 @@ describe("broker: batches that wait for producers", () => {
       ErrorCode.KAFKA_STORAGE_ERROR,
       ErrorCode.KAFKA_STORAGE_ERROR,
     ]);
-    node.disk.headersStatus = "ok";
+    node.store.headersStatus = "ok";
     node.tick(producerLoadRetryMs);
     // Was on its way when the first one was refused.
     expect(produce(node, batchOf(9, 2))).toBe(-ErrorCode.KAFKA_STORAGE_ERROR);
@@ -216,29 +225,29 @@ describe("broker: batches that wait for producers", () => {
   test("are written down only where they are loaded: others would forget them", () => {
     const node = restarted();
     node.node.broker.partitions.producers.pace = { bytes: 1, times: 0 };
-    node.disk.headersStatus = "failed";
+    node.store.headersStatus = "failed";
     send(node, batchOf(9, 0), {});
     node.settle();
     node.release();
     // Knows of a refused batch and of no producer.
     for (let i = 0; i < 3; i += 1) expect(produce(node, batchOf(-1, 0))).toBe(4 + i);
-    node.disk.headersStatus = "ok";
+    node.store.headersStatus = "ok";
     const next = node.powerCut();
     expect(produce(next, batchOf(7, 3))).toBe(3);
   });
 
   test("keep their place when the partition does not open", () => {
     const node = withTopic();
-    node.opens = false;
+    node.store.failsOpens = true;
     expect(produce(node, batchOf(9, 0))).toBe(-ErrorCode.KAFKA_STORAGE_ERROR);
-    node.opens = true;
+    node.store.failsOpens = false;
     expect(produce(node, batchOf(9, 1))).toBe(-ErrorCode.KAFKA_STORAGE_ERROR);
     expect([0, 1].map((sequence) => produce(node, batchOf(9, sequence)))).toEqual([0, 1]);
   });
 
   test("go on where a batch is damaged: what lay there is nobody's any more", () => {
     const node = restarted();
-    node.disk.headersStatus = "damaged";
+    node.store.headersStatus = "damaged";
     const call = send(node, batchOf(7, 9), {});
     node.settle();
     node.release();
@@ -256,7 +265,7 @@ describe("broker: batches that wait for producers", () => {
       ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ]);
     node.release();
-    expect(node.disk.headersRead).toEqual([]);
+    expect(node.store.headersRead).toEqual([]);
   });
 });
 
@@ -264,10 +273,10 @@ describe("broker: batches that meet no room", () => {
   const large = 4 * mebibyte;
 
   /** The ring takes what is small and not what is large, until it is synced. */
-  function crowded(): OneNode {
+  function crowded(): ScriptedNode {
     const node = withTopic({ "message.max.bytes": String(8 * mebibyte) });
     node.autoSync = false;
-    while (node.disk.credit > large) {
+    while (node.store.credit > large) {
       send(node, batchOf(-1, -1, large - mebibyte), {});
       node.settle();
     }

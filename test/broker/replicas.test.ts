@@ -12,11 +12,12 @@ import type { UnregisterBrokerResponse } from "../../proto/kafka/64_unregister_b
 import type { DescribeTopicPartitionsResponse } from "../../proto/kafka/75_describe_topic_partitions.ts";
 import type { Command } from "../../src/base/commands.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { nodeId, noTopicId } from "../../src/base/ids.ts";
-import { OneNode } from "../sim/one_node.ts";
+import { nodeId, noTopicId, type Slot } from "../../src/base/ids.ts";
+import { decodeMessage } from "../../src/core/replication/replication.ts";
+import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { ask, create, metadata, versionsOf } from "./admin_asks.ts";
 
-function command(node: OneNode, of: Command): void {
+function command(node: ScriptedNode, of: Command): void {
   const { broker } = node.node;
   broker.begin(node);
   broker.propose(of, () => {});
@@ -25,8 +26,14 @@ function command(node: OneNode, of: Command): void {
 }
 
 /** Nodes 1 to 4, and a topic with a partition for each of them, on three of them each. */
-function cluster(): OneNode {
-  const node = new OneNode();
+function cluster(): ScriptedNode {
+  const node = startNode();
+  // The other nodes are registered but never started. Reflecting pings makes them look reachable.
+  node.transmit = (from, header) => {
+    const kind = decodeMessage(header, 0 as Slot)?.kind;
+    if (kind === "word-ask" || kind === "word")
+      node.post({ kind: "peer", from, message: header.slice() });
+  };
   for (const other of [2, 3, 4])
     command(node, {
       kind: "register",
@@ -50,18 +57,18 @@ function cluster(): OneNode {
   return node;
 }
 
-function fence(node: OneNode, of: number, kind: "fence" | "unfence" = "fence"): void {
+function fence(node: ScriptedNode, of: number, kind: "fence" | "unfence" = "fence"): void {
   const incarnation = node.node.broker.image.nodeOf(nodeId(of))?.incarnation ?? 0;
   command(node, { kind, node: nodeId(of), incarnation });
 }
 
 type Partition = MetadataResponse["topics"][number]["partitions"][number];
 
-function partitions(node: OneNode): readonly Partition[] {
+function partitions(node: ScriptedNode): readonly Partition[] {
   return metadata(node, 12, { topics: null }).topics[0]?.partitions ?? [];
 }
 
-function place(node: OneNode, replicas: readonly number[] | null, partitionIndex = 0) {
+function place(node: ScriptedNode, replicas: readonly number[] | null, partitionIndex = 0) {
   return ask<AlterPartitionReassignmentsResponse>(node, "AlterPartitionReassignments", 1, {
     timeoutMs: 1000,
     allowReplicationFactorChange: false,

@@ -6,14 +6,14 @@ import type { IncrementalAlterConfigsResponse } from "../../proto/kafka/44_incre
 import type { ListConfigResourcesResponse } from "../../proto/kafka/74_list_config_resources.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { brokerConfigs, ConfigSource, topicConfigs } from "../../src/core/metadata/metadata.ts";
-import type { OneNode } from "../sim/one_node.ts";
+import type { ScriptedNode } from "../sim/scripted.ts";
 import { ask, versionsOf, withTopics } from "./admin_asks.ts";
 import { fetchRequest } from "./data_asks.ts";
 
 type Entries = DescribeConfigsResponse["results"][number]["configs"];
 
 function describeConfigs(
-  node: OneNode,
+  node: ScriptedNode,
   resourceType: number,
   resourceName: string,
   version = 4,
@@ -130,7 +130,7 @@ describe("broker: configs", () => {
   }
 
   function alter(
-    node: OneNode,
+    node: ScriptedNode,
     changes: readonly Change[],
     version = 1,
     validateOnly = false,

@@ -4,8 +4,7 @@ import { expect, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { nodeId, noTopicId, offset, partitionIndex, slot } from "../../src/base/ids.ts";
-import { ManyNodes } from "../sim/many_nodes.ts";
-import { MemoryDisk } from "../sim/memory_disk.ts";
+import { ScriptedCluster } from "../sim/scripted.ts";
 import {
   bases,
   batchOf,
@@ -23,7 +22,7 @@ function idempotent(baseSequence: number): Uint8Array {
 }
 
 function singleNode() {
-  const cluster = new ManyNodes(1, { replicationFactor: 1, writeQuorum: 1 });
+  const cluster = new ScriptedCluster(1, { replicationFactor: 1, writeQuorum: 1 });
   const node = cluster.node(1);
   createTopic(node, "t", 1);
   const topic = cluster.image.topicByName("t")?.id ?? noTopicId;
@@ -41,9 +40,10 @@ test("partition: idempotent producers continue after one node grows to three", (
   for (const sequence of [0, 1]) produced(node, idempotent(sequence));
   cluster.kill(1);
   const restarted = cluster.restart(1);
-  for (const id of [2, 3]) cluster.start(id, new MemoryDisk(), 1);
+  cluster.addNode();
+  cluster.addNode();
   expect(produced(restarted, idempotent(1))).toMatchObject({ errorCode: 0, baseOffset: 1 });
-  expect(restarted.disk.headersRead).toEqual([]);
+  expect(restarted.store.headersRead).toEqual([]);
   reassign([2, 3]);
   cluster.tick(2000);
   cluster.kill(1);
@@ -56,11 +56,12 @@ test("partition: idempotent producers continue after one node grows to three", (
 
 test("partition: batches in flight survive a reassignment, although request buffers are reused", () => {
   const { cluster, node, reassign } = singleNode();
-  for (const id of [2, 3]) cluster.start(id, new MemoryDisk(), 1);
+  cluster.addNode();
+  cluster.addNode();
   const send = (sequence: number) => {
     const batch = idempotent(sequence);
     const call = node.send("Produce", 9, produceRequest(batch));
-    while (node.step());
+    node.cluster.deliver();
     batch.fill(0xdb);
     return call;
   };
@@ -73,8 +74,8 @@ test("partition: batches in flight survive a reassignment, although request buff
   );
   expect(results).toMatchObject([0, 1].map((baseOffset) => ({ errorCode: 0, baseOffset })));
   const part = { slot: first, offset: offset(0), limit: offset(2), bytesMax: 1000 };
-  for (const { disk } of cluster.nodes.values())
-    expect(bases(disk.read(part, 1000, true).records)).toEqual([0, 1]);
+  for (const { store } of cluster.nodes.values())
+    expect(bases(store.read(part, 1000, true).records)).toEqual([0, 1]);
 });
 
 test("partition: a sole replica stages the client's own bytes, once, however slow the disk is", () => {
@@ -112,28 +113,28 @@ test("partition: a restarted single node opens partitions lazily, without writin
   let node = withTopic();
   produced(node, batchOf(["a"]));
   node = node.powerCut();
-  node.disk.isDamaged = true;
-  const { tail } = node.disk;
+  node.store.isCorrupt = true;
+  const { staged: tail } = node.store;
   expect(node.node.broker.partitions.isStored(first)).toBe(false);
   expect(bases(fetched(node, 0)?.records)).toEqual([0]);
-  expect(node.disk.tail).toBe(tail);
+  expect(node.store.staged).toBe(tail);
 });
 
 test("partition: a follower takes nothing from a message with any corrupt byte", () => {
-  const cluster = new ManyNodes(3);
+  const cluster = new ScriptedCluster(3);
   createTopic(cluster.node(1), "t", 1);
   const from = cluster.image.leaderOf(first);
   const follower = cluster.node(nodeId((from % 3) + 1));
   let message: Uint8Array = new Uint8Array(0);
-  follower.receive = (input) => {
-    if (input.kind === "peer") message = input.message;
+  follower.step = (input) => {
+    if (input.kind === "peer") message = input.message.slice();
   };
   for (const value of ["a", "b"]) produced(cluster.node(from), batchOf([value]));
-  const { tail } = follower.disk;
+  const { staged: tail } = follower.store;
   const deliver = (bytes: Uint8Array) => {
     follower.node.step({ kind: "peer", from, message: bytes }, follower);
     const highWatermark: number = follower.node.broker.partitions.highWatermarkOf(first);
-    return { highWatermark, isStored: follower.disk.tail > tail };
+    return { highWatermark, isStored: follower.store.staged > tail };
   };
   for (const [at, byte] of message.entries())
     expect(deliver(message.with(at, byte ^ 1))).toEqual({ highWatermark: 0, isStored: false });
@@ -145,7 +146,7 @@ test("partition: a follower takes nothing from a message with any corrupt byte",
 test("partition: a time lookup fails at once when the only replica cannot be read", () => {
   const node = withTopic();
   produced(node, batchOf(["a"]));
-  node.disk.lookup = () => ({
+  node.store.lookup = () => ({
     status: "failed",
     records: new Uint8Array(0),
     nextOffset: offset(0),

@@ -2,17 +2,17 @@
 
 import { describe, expect, test } from "bun:test";
 import { partitionsMeasuredMax, topicsMeasuredMax } from "../../src/base/limits.ts";
-import type { OneNode } from "../sim/one_node.ts";
+import type { ScriptedNode } from "../sim/scripted.ts";
 import { batchOf, createTopic, fetched, produced, withTopic } from "./data_asks.ts";
 
 const batch = batchOf(["a", "b"]);
 const bytes = batch.byteLength;
 
-function used(node: OneNode) {
+function used(node: ScriptedNode) {
   return Object.fromEntries(node.node.broker.topicCounts.used());
 }
 
-function diskBytes(node: OneNode) {
+function diskBytes(node: ScriptedNode) {
   const { topicCounts } = node.node.broker;
   return Object.fromEntries(topicCounts.diskBytes((slot) => node.bytesOf(slot)));
 }

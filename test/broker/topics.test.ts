@@ -6,7 +6,7 @@ import type { DeleteTopicsResponse } from "../../proto/kafka/20_delete_topics.ts
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId } from "../../src/base/ids.ts";
 import { ConfigSource, topicConfigs } from "../../src/core/metadata/metadata.ts";
-import { OneNode } from "../sim/one_node.ts";
+import { startNode } from "../sim/scripted.ts";
 import {
   ask,
   versionsOf,
@@ -24,7 +24,7 @@ describe("broker: create and delete topics", () => {
   for (const version of versionsOf("CreateTopics")) {
     test(`counts and settings come back where the version has them (v${version})`, () => {
       const [topic] = create(
-        new OneNode(),
+        startNode(),
         [{ numPartitions: 2, configs: [{ name: "retention.ms", value: "5" }] }],
         version,
       );
@@ -69,29 +69,32 @@ describe("broker: create and delete topics", () => {
 
   test("a name as long as a string can be does not end the node", () => {
     const name = "x".repeat(32_000);
-    expect(create(new OneNode(), [{ name }])[0]?.errorCode).toBe(ErrorCode.INVALID_TOPIC_EXCEPTION);
+    expect(create(startNode(), [{ name }])[0]?.errorCode).toBe(ErrorCode.INVALID_TOPIC_EXCEPTION);
     const configs = Array.from({ length: 50 }, (_, i) => ({
       name: `${i}${"y".repeat(30_000)}`,
       value: i % 2 === 0 ? null : "v".repeat(30_000),
     }));
-    expect(create(new OneNode(), [{ configs }])[0]?.errorCode).toBe(ErrorCode.INVALID_CONFIG);
+    expect(create(startNode(), [{ configs }])[0]?.errorCode).toBe(ErrorCode.INVALID_CONFIG);
   });
 
   test("the answer comes when the topic is durable, and it is there after a power cut", () => {
-    const node = new OneNode();
-    node.autoSync = false;
-    const call = node.send("CreateTopics", 7, {
-      topics: [{ name: "t", numPartitions: 1, replicationFactor: 1, assignments: [], configs: [] }],
-      timeoutMs: 1,
-      validateOnly: false,
-    });
-    node.settle();
-    expect(node.answerTo(call)).toBeUndefined();
-    expect(node.powerCut().node.broker.image.topicByName("t")).toBeUndefined();
-    node.sync();
-    node.settle();
-    expect(node.answerTo(call)).toBeDefined();
-    expect(node.powerCut().node.broker.image.topicByName("t")).toBeDefined();
+    for (const isSynced of [false, true]) {
+      const node = startNode();
+      node.autoSync = false;
+      const call = node.send("CreateTopics", 7, {
+        topics: [
+          { name: "t", numPartitions: 1, replicationFactor: 1, assignments: [], configs: [] },
+        ],
+        timeoutMs: 1,
+        validateOnly: false,
+      });
+      node.settle();
+      expect(node.answerTo(call)).toBeUndefined();
+      if (isSynced) node.sync();
+      node.settle();
+      expect(node.answerTo(call) !== undefined).toBe(isSynced);
+      expect(node.powerCut().image.topicByName("t") !== undefined).toBe(isSynced);
+    }
   });
 
   for (const version of versionsOf("DeleteTopics")) {

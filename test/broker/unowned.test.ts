@@ -5,12 +5,12 @@ import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import type { Effects } from "../../src/base/node_contract.ts";
 import { DataNode } from "../../src/core/node/node.ts";
 import { buildBatch } from "../../src/wire/records.ts";
-import { OneNode } from "../sim/one_node.ts";
+import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 
 const tickMs = 10;
 
-function withTopics(): OneNode {
-  const node = new OneNode();
+function withTopics(): ScriptedNode {
+  const node = startNode();
   const topics = ["kept", "gone"].map((name) => ({
     name,
     numPartitions: 3,
@@ -31,18 +31,18 @@ function withTopics(): OneNode {
       topics: [{ name, partitions }],
     });
   }
-  expect(node.disk.keys).toHaveLength(6);
+  expect(node.store.keys).toHaveLength(6);
   return node;
 }
 
-function remove(node: OneNode): void {
+function remove(node: ScriptedNode): void {
   node.ask("DeleteTopics", 5, { topicNames: ["gone"], topics: [], timeoutMs: 1000 });
   expect(node.node.broker.image.topicByName("gone")).toBeUndefined();
 }
 
-function expectKept(node: OneNode): void {
+function expectKept(node: ScriptedNode): void {
   const id = node.node.broker.image.topicByName("kept")?.id ?? "";
-  expect(node.disk.keys.toSorted()).toEqual([0, 1, 2].map((partition) => `${id}/${partition}`));
+  expect(node.store.keys.toSorted()).toEqual([0, 1, 2].map((partition) => `${id}/${partition}`));
   const partition = { partition: 0, fetchOffset: 0, partitionMaxBytes: 1000, logStartOffset: -1 };
   const fetched = node.ask<FetchResponse>("Fetch", 11, {
     replicaId: -1,
@@ -61,27 +61,28 @@ function expectKept(node: OneNode): void {
 
 test("broker: a deletion that found a full disk is done when there is room", () => {
   const node = withTopics();
-  node.disk.full = true;
+  node.store.failsDeletes = true;
   remove(node);
   node.tick(tickMs);
-  expect(node.disk.keys).toHaveLength(6);
-  node.disk.full = false;
+  expect(node.store.keys).toHaveLength(6);
+  node.store.failsDeletes = false;
   node.tick(tickMs);
   expectKept(node);
 });
 
 test("broker: a deletion that the process did not live to do is done after the next start", () => {
   let node = withTopics();
-  node.disk.full = true;
+  node.store.failsDeletes = true;
   remove(node);
   node = node.powerCut();
-  expect(node.disk.keys).toHaveLength(6);
+  node.store.failsDeletes = false;
+  expect(node.store.keys).toHaveLength(6);
   node.tick(tickMs);
   expectKept(node);
 });
 
 test("broker: nothing is deleted before the metadata of this life is there", () => {
-  const { settings } = new OneNode();
+  const { settings } = startNode();
   const node = new DataNode(settings);
   let sweeps = 0;
   const effects = { sweep: () => (sweeps += 1) } as unknown as Effects; // proof: a tick without metadata asks for nothing else

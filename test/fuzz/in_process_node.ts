@@ -2,25 +2,17 @@
 // validation, host, data node and control node over in-memory disks and sockets. Everything runs
 // synchronously, so a run is reproducible.
 
-import type { Command } from "../../src/base/commands.ts";
-import type { LeaderEpoch, PartitionIndex, Slot, TopicId } from "../../src/base/ids.ts";
 import { requestBytesMax } from "../../src/base/limits.ts";
-import { memberId, nodeId, noTopicId, offset, type Offset, ticket } from "../../src/base/ids.ts";
-import type { ReadPart } from "../../src/base/node_contract.ts";
-import type { Settings } from "../../src/base/settings.ts";
-import { type ControlEffects, controlLimits, ControlNode } from "../../src/core/node/node.ts";
+import type { Input } from "../../src/base/node_contract.ts";
 import { decompressedBatchBytesMax } from "../../src/base/limits.ts";
 import { executeTask } from "../../src/server/validation/batch_tasks.ts";
-import { type ControlPort, Host, type HostDisk } from "../../src/server/host.ts";
+import { Host, type HostDisk } from "../../src/server/host.ts";
 import { KafkaConnection, type KafkaSocket } from "../../src/server/kafka/connection.ts";
 import { AssemblyPool } from "../../src/server/kafka/frame_decoder.ts";
 import { RequestBudget } from "../../src/server/kafka/request_budget.ts";
 import { library } from "../../src/storage/library.ts";
 import { resolveLibrary } from "../../src/storage/storage.ts";
-import { MemoryDisk } from "../sim/memory_disk.ts";
-
-const metadataSlot = 0 as Slot; // proof: the metadata disk has one stream
-const firstTerm = 1 as LeaderEpoch; // proof: the one term
+import { ScriptedNode, startNode } from "../sim/scripted.ts";
 
 function nativeLibrary(): ReturnType<typeof library> {
   const resolved = resolveLibrary(".");
@@ -85,157 +77,55 @@ export class MemorySocket {
   }
 }
 
-/** Adapts a `MemoryDisk` to the host's disk interface. */
-class InMemoryHostDisk implements HostDisk {
-  readonly memory = new MemoryDisk();
-  readonly #host: () => Host;
+/** A simulated node whose data thread is the production `Host`, on the simulated disk. */
+class HostedNode extends ScriptedNode implements HostDisk {
+  readonly replicas = this;
+  readonly host: Host = new Host(this.settings, this, this, silent, (message) => {
+    throw new NodeCrash(message);
+  });
 
-  constructor(host: () => Host) {
-    this.#host = host;
+  override get image(): ScriptedNode["image"] {
+    return this.host.node.broker.image;
   }
 
-  readonly replicas: HostDisk["replicas"] = {
-    append: (slot, epoch, base, count, highWatermark, _sync, batch) =>
-      this.memory.appendCopy(slot, epoch, base, count, highWatermark, batch),
-    drop: (...args) => this.memory.drop(...args),
-    fence: (...args) => this.memory.fence(...args),
-    survey: (request, slot, epoch, from, to) =>
-      this.#host().input({
-        kind: "surveyed",
-        request,
-        outcome: this.memory.survey(slot, epoch, from, to),
-      }),
-    readCopy: (request, ...args) =>
-      this.#host().input({ kind: "copy-read", request, outcome: this.memory.readCopy(...args) }),
-    readRun: (request, ...args) =>
-      this.#host().input({ kind: "copy-read", request, outcome: this.memory.readRun(...args) }),
-  };
-  open(slot: Slot, topic: TopicId, partition: PartitionIndex): void {
-    const found = this.memory.open(slot, `${topic}/${partition}`);
-    this.#host().input({ kind: "opened", slot, partition: found });
+  override step(input: Input): void {
+    this.host.input(input);
+    this.store.poisonReadBuffers();
   }
-  sidecar(slot: Slot, at: Offset, state: Uint8Array): void {
-    this.memory.sidecar(slot, at, state);
-  }
-  readSidecar(slot: Slot): void {
-    const outcome = this.memory.readSidecar(slot);
-    this.#host().input({ kind: "sidecar-read", slot, outcome });
-  }
-  readHeaders(slot: Slot, from: Offset, limit: Offset): void {
-    const outcome = this.memory.readHeaders(slot, from, limit);
-    this.#host().input({ kind: "headers-read", slot, outcome });
-  }
-  read(request: number, parts: readonly ReadPart[], bytesMax: number): void {
-    let left = bytesMax;
-    const outcomes = parts.map((part, i) => {
-      const outcome = this.memory.read(part, Math.min(part.bytesMax, left), i === 0);
-      left -= outcome.records.byteLength;
-      return outcome;
-    });
-    this.#host().input({ kind: "read-done", request, parts: outcomes });
-  }
-  lookup(
-    request: number,
-    slot: Slot,
-    by: "timestamp" | "max-timestamp",
-    value: number,
-    from: Offset,
-    limit: Offset,
+
+  override lookup(
+    ...[request, slot, by, value, from, limit]: Parameters<HostDisk["lookup"]>
   ): void {
-    const found = this.memory.lookup(slot, by, value, from, limit);
+    const found = this.store.lookup(slot, by, value, from, limit);
     const task = { kind: "lookup", batch: found.records, by, value, from } as const;
     const result = task.batch.length === 0 ? task : executeTask(task, decompressedBatchBytesMax);
     if (typeof result === "string") throw new Error(`an accepted batch is ${result}`);
     const outcome = { ...found, records: result.batch };
-    this.#host().input({ kind: "looked-up", request, outcome });
-  }
-  trim(slot: Slot, at: Offset): void {
-    this.memory.trim(slot, at);
-  }
-  retain(): void {
-    // An in-memory disk has no segments to expire.
-  }
-  remove(slot: Slot): void {
-    this.memory.remove(slot);
-  }
-  sweep(): void {
-    // `remove` always succeeds in memory, so there is nothing to sweep.
-  }
-  bytesOf(slot: Slot): number {
-    return this.memory.bytesOf(slot);
+    this.post({ kind: "looked-up", request, outcome });
   }
 }
 
 const silent = { debug() {}, info() {}, warn() {}, error() {} };
 
-export class InProcessNode implements ControlPort {
+export class InProcessNode {
   readonly pool = new CountingPool();
   readonly #host: Host;
-  readonly #disk: InMemoryHostDisk;
-  readonly #meta = new MemoryDisk();
-  readonly #control: ControlNode;
+  readonly #node: ScriptedNode;
   /** Callbacks for the next event loop turn. */
   #soon: (() => void)[] = [];
   /** The delay that each callback requested, in ms. */
   readonly delays: number[] = [];
-  #snapshots: Parameters<ControlEffects["snapshot"]>[0][] = [];
-  #now = 1000;
-  #wall = 1_700_000_100_000;
 
   constructor(kafka: Readonly<Record<string, string>>) {
-    const settings: Settings = {
-      nodeId: nodeId(1),
-      clusterId: "AAAAAAAAAAAAAAAAAAAAAQ",
-      version: "0.0.0-test",
-      bootId: 1,
-      segmentBytes: 64 * 1024 * 1024,
-      durability: "fsync",
-      replicationFactor: 1,
-      writeQuorum: 1,
-      copysetStrategy: "per_partition",
-      kafka: new Map(Object.entries(kafka)),
-      seed: [1, 2, 3, 4],
-    };
-    this.#disk = new InMemoryHostDisk(() => this.#host);
-    this.#control = new ControlNode(settings, {
-      member: memberId(noTopicId),
-      hasPeers: false,
-      address: () => ({ host: "", port: 0 }),
-      dataAgeMs: () => 0,
-      electionTimeoutMs: 500,
-      heartbeatMs: 50,
-      rebuildDelayMs: 600_000,
-      limits: controlLimits,
-    });
-    this.#host = new Host(settings, this.#disk, this, silent, (message) => {
-      throw new NodeCrash(message);
-    });
+    this.#node = startNode(kafka, { createNode: (...args) => new HostedNode(...args) });
+    this.#host = (this.#node as HostedNode).host;
     this.#host.validator.tryInline = (task) => executeTask(task, decompressedBatchBytesMax);
     this.#host.defer = (run, delayMs) => {
       this.#soon.push(run);
       this.delays.push(delayMs);
     };
-    this.#meta.open(metadataSlot, "metadata");
-    this.tick(0);
-    this.#control.step({ kind: "start" }, this.#effects);
-    this.propose(0, {
-      kind: "register",
-      node: nodeId(1),
-      host: "127.0.0.1",
-      port: 9092,
-      peerHost: "127.0.0.1",
-      peerPort: 0,
-      dataPort: 0,
-      rack: null,
-      isLossy: false,
-      lostCache: false,
-      bootId: 1,
-      diskId: noTopicId,
-      bootCount: 1,
-      logPosition: 0,
-      clusterId: settings.clusterId,
-    });
-    this.runUntilIdle();
+    // Puts the generated record timestamps in the past.
+    this.tick(100_000);
   }
 
   /** Why connections were closed, and how often. */
@@ -273,77 +163,17 @@ export class InProcessNode implements ControlPort {
   }
 
   tick(ms: number): void {
-    this.#now += ms;
-    this.#wall += ms;
-    const tick = { kind: "tick", now: this.#now, wall: this.#wall } as const;
-    this.#control.step(tick, this.#effects);
-    this.#progress();
-    this.#host.input(tick);
+    this.#node.tick(ms);
     this.runUntilIdle();
   }
 
   /** Syncs both disks and runs callbacks until the node is idle. */
   runUntilIdle(): void {
-    do {
-      this.#sync();
+    for (let steps = -1; steps !== this.#host.counters.steps || this.#soon.length > 0; ) {
+      steps = this.#host.counters.steps;
+      this.#node.settle();
+      this.#host.onDiskProgress();
       for (const run of this.#soon.splice(0)) run();
-    } while (this.#soon.length > 0 || this.#unsynced);
-    this.#disk.memory.forgetViews();
-  }
-
-  get #unsynced(): boolean {
-    const { memory } = this.#disk;
-    const meta = this.#meta;
-    return memory.durable < memory.tail || meta.durable < meta.tail || this.#snapshots.length > 0;
-  }
-
-  #sync(): void {
-    const { memory } = this.#disk;
-    const meta = this.#meta;
-    while (this.#unsynced) {
-      memory.sync();
-      meta.sync();
-      for (const index of this.#snapshots.splice(0)) {
-        this.#control.step({ kind: "snapshot-done", index }, this.#effects);
-      }
-      this.#progress();
     }
-    this.#host.onDiskProgress();
   }
-
-  #progress(): void {
-    const { memory } = this.#disk;
-    const meta = this.#meta;
-    const written = meta.tail;
-    const durable = ticket(meta.durable);
-    this.#control.step({ kind: "appended", written, durable, credit: meta.credit }, this.#effects);
-    this.#host.input({
-      kind: "appended",
-      written: memory.tail,
-      durable: ticket(memory.durable),
-      credit: memory.credit,
-    });
-  }
-
-  propose(request: number, command: Command): void {
-    this.#control.step({ kind: "propose", request, command }, this.#effects);
-  }
-
-  readonly #effects: ControlEffects = {
-    append: (at, batch) => this.#meta.append(metadataSlot, firstTerm, offset(at), 1, -1, batch),
-    committed: (batches) =>
-      this.#host.input({ kind: "metadata", batches: new Uint8Array(batches) }),
-    outcome: (request, outcome) => {
-      if (request !== 0) this.#host.completeProposal(request, outcome);
-    },
-    snapshot: (index) => void this.#snapshots.push(index),
-    readSnapshot: () => null,
-    trim: () => {},
-    send: () => {},
-    setPeers: () => {},
-    log: () => {},
-    fatal: (event) => {
-      throw new NodeCrash(`fatal error in the control node: ${event}`);
-    },
-  };
 }

@@ -146,7 +146,7 @@ class Connection implements ClientConnection {
   readonly #pending: Exchange[] = [];
 
   constructor(server: DataThread) {
-    const { cluster, id } = server.node;
+    const { cluster, id } = server.machine;
     this.#server = server;
     this.#id = server.connections.push(this);
     this.#toServer = cluster.network.openPipe(clientAddress, id);
@@ -166,7 +166,7 @@ class Connection implements ClientConnection {
     this.#pending.push({ api, call, done, response: null });
     this.#toServer.send(() =>
       server.loop.run(() => {
-        server.node.countReceived("client", bytes);
+        server.machine.countReceived("client", bytes);
         server.step({ kind: "request", call });
         // Production reuses its receive buffer.
         bytes.fill(0xdb);
@@ -187,7 +187,7 @@ class Connection implements ClientConnection {
         call: { version },
       } = next;
       this.#pending.shift();
-      this.#server.node.countSent("client", bytes);
+      this.#server.machine.countSent("client", bytes);
       this.#toClient.send(() => done(decodeMessage(api.response, version, bytes)));
     }
   }

@@ -45,11 +45,11 @@ export function checkMetadata(scenario: Scenario): Checker {
       else fail(`metadata diverged: node ${node.id} committed different records at index ${index}`);
     },
 
-    onOutcome({ node, image }, outcome) {
+    onOutcome({ machine, image }, outcome) {
       if (outcome.kind === "create-topics")
         for (const { name, code } of outcome.topics)
           if (code === 0 && image.topicByName(name) === undefined)
-            fail(`node ${node.id} acknowledged topic ${name} before applying it`);
+            fail(`node ${machine.id} acknowledged topic ${name} before applying it`);
       if (outcome.kind !== "allocate-producer-ids") return;
       const { first, count } = outcome;
       if (

@@ -23,7 +23,7 @@ export class ControlThread implements ControlEffects {
   readonly transport: Transport;
   readonly #node: SimNode;
   readonly #data: DataThread;
-  readonly #disk: Disk;
+  readonly disk: Disk;
   readonly #proposals = new Map<number, (outcome: Outcome) => void>();
   #nextRequest = 0;
   #needsRegistration = false;
@@ -36,7 +36,7 @@ export class ControlThread implements ControlEffects {
     this.#data = data;
     this.loop = new EventLoop(clock);
     this.transport = new Transport(node, "control", this);
-    this.#disk = new Disk(node.drive.metadata, {
+    this.disk = new Disk(node.drive.metadata, {
       latency: () => node.diskLatency(),
       schedule: this.loop.schedule,
       onProgress: () => this.#step(node.drive.metadata.progress),
@@ -138,13 +138,13 @@ export class ControlThread implements ControlEffects {
   // Effects.
 
   append(offset: number, batch: Uint8Array): Ticket {
-    this.#disk.flush();
+    this.disk.flush();
     return this.#node.drive.metadata.append(offset, batch);
   }
 
   trim(offset: number): void {
     this.#node.drive.metadata.trim(offset);
-    this.#disk.flush();
+    this.disk.flush();
   }
 
   committed(batches: Uint8Array): void {

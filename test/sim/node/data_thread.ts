@@ -43,8 +43,8 @@ export interface ClientConnection {
 }
 
 export class DataThread implements Effects {
-  readonly core: DataNode;
-  readonly node: SimNode;
+  readonly node: DataNode;
+  readonly machine: SimNode;
   readonly settings: Settings;
   readonly store: LogStore;
   readonly loop: EventLoop;
@@ -57,29 +57,34 @@ export class DataThread implements Effects {
   #lastTickMs = 0;
   #requestCount = 0;
 
-  constructor(node: SimNode, settings: Settings) {
-    this.node = node;
+  constructor(machine: SimNode, settings: Settings) {
+    this.machine = machine;
     this.settings = settings;
-    this.store = node.drive.log;
-    this.core = new DataNode(settings);
-    this.loop = new EventLoop(node.cluster.clock);
-    this.transport = new Transport(node, "data", this);
+    this.store = machine.drive.log;
+    this.node = new DataNode(settings);
+    this.loop = new EventLoop(machine.cluster.clock);
+    this.transport = new Transport(machine, "data", this);
     this.#disk = new Disk(this.store, {
-      latency: () => node.diskLatency(),
+      latency: () => machine.diskLatency(),
       schedule: this.loop.schedule,
       onProgress: () => this.step(this.store.progress),
     });
   }
 
   get image(): ClusterImage {
-    return this.core.broker.image;
+    return this.node.broker.image;
   }
 
   start(): void {
     this.step(this.store.progress);
     this.loop.repeat(tickMs, () => {
-      this.#lastTickMs = this.node.nowMs;
-      this.step({ kind: "tick", now: this.node.nowMs, wall: this.node.wallMs, intervalMs: tickMs });
+      this.#lastTickMs = this.machine.nowMs;
+      this.step({
+        kind: "tick",
+        now: this.machine.nowMs,
+        wall: this.machine.wallMs,
+        intervalMs: tickMs,
+      });
     });
     this.loop.repeat(backgroundSyncMs, () => {
       this.store.requestSync();
@@ -88,11 +93,11 @@ export class DataThread implements Effects {
   }
 
   msSinceTick(): number {
-    return this.node.nowMs - this.#lastTickMs;
+    return this.machine.nowMs - this.#lastTickMs;
   }
 
   step(input: Input): void {
-    this.core.step(input, this);
+    this.node.step(input, this);
     this.store.poisonReadBuffers();
     if (this.store.staged > this.store.written) this.flush();
     if (input.kind === "metadata")
@@ -110,8 +115,8 @@ export class DataThread implements Effects {
 
   /** Reads complete in any order, and see the store as it is at completion. */
   protected readLater(read: () => Input): void {
-    const { latency } = this.node.cluster.options;
-    this.loop.schedule(latency.read() + this.node.diskDelayMs, () => this.step(read()));
+    const { latency } = this.machine.cluster.options;
+    this.loop.schedule(latency.read() + this.machine.diskDelayMs, () => this.step(read()));
   }
 
   createCall(name: ApiName, version: number, request: unknown, connection: number): Call {
@@ -123,7 +128,7 @@ export class DataThread implements Effects {
       correlationId: this.#requestCount,
       clientId: "test",
       host: "127.0.0.1",
-      port: this.node.port,
+      port: this.machine.port,
       clientAddress: "127.0.0.1",
       principal: anonymous,
       request,
@@ -140,7 +145,7 @@ export class DataThread implements Effects {
   // Effects.
 
   append(...args: Parameters<LogStore["append"]>): Ticket | null {
-    if (this.node.cluster.random.chance(this.node.failedAppendsPerMille)) return null;
+    if (this.machine.cluster.random.chance(this.machine.failedAppendsPerMille)) return null;
     const position = this.store.append(...args);
     this.flush();
     return position;
@@ -234,8 +239,8 @@ export class DataThread implements Effects {
     const message = new Uint8Array(head.byteLength + payload.byteLength);
     message.set(head);
     message.set(payload, head.byteLength);
-    const { random } = this.node.cluster;
-    if (random.chance(this.node.bitFlipsPerMille)) {
+    const { random } = this.machine.cluster;
+    if (random.chance(this.machine.bitFlipsPerMille)) {
       const index = random.below(message.byteLength);
       message[index] = (message[index] ?? 0) ^ (1 << random.below(8));
     }
@@ -243,7 +248,7 @@ export class DataThread implements Effects {
   }
 
   propose(request: number, command: Command): void {
-    this.node.process?.control.propose(command, (outcome) =>
+    this.machine.process?.control.propose(command, (outcome) =>
       this.step({ kind: "proposed", request, outcome }),
     );
   }
@@ -253,11 +258,11 @@ export class DataThread implements Effects {
   }
 
   close(connection: number, reason: string): void {
-    fail(`node ${this.node.id} closed connection ${connection}: ${reason}`);
+    fail(`node ${this.machine.id} closed connection ${connection}: ${reason}`);
   }
 
   log(level: string, event: string, fields: object): void {
-    this.node.log(level, event, fields);
+    this.machine.log(level, event, fields);
   }
 }
 

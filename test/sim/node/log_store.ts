@@ -77,6 +77,7 @@ export class LogStore extends Store {
   override recover(position: number): void {
     super.recover(position);
     this.#open.clear();
+    this.headersRead.length = 0;
   }
 
   streamOf(slot: Slot): Stream {
@@ -177,6 +178,12 @@ export class LogStore extends Store {
     const stream = this.streamOf(slot);
     if (logStart <= stream.logStart) return;
     this.#update(stream, { logStart, batches: stream.batches.filter(({ end }) => end > logStart) });
+  }
+
+  /** A fault: silently loses the batches that end at or before `end`. */
+  lose(slot: Slot, end: number): void {
+    const stream = this.streamOf(slot);
+    stream.batches = stream.batches.filter((batch) => batch.end > end);
   }
 
   remove(slot: Slot): void {

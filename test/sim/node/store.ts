@@ -14,6 +14,8 @@ export class Store implements DiskContents {
   staged = 0;
   written = 0;
   durable = 0;
+  /** While set, nothing becomes durable. */
+  isSyncHeld = false;
   /** Syncs are skipped unless they cover data below this position. */
   #syncRequestedTo = 0;
 
@@ -52,7 +54,7 @@ export class Store implements DiskContents {
   }
 
   sync(upTo: number): void {
-    if (this.#syncRequestedTo <= this.durable || upTo <= this.durable) return;
+    if (this.isSyncHeld || this.#syncRequestedTo <= this.durable || upTo <= this.durable) return;
     this.durable = upTo;
     this.#unsynced = this.#unsynced.filter(({ position }) => position > upTo);
   }
@@ -68,6 +70,7 @@ export class Store implements DiskContents {
     assert(position >= this.durable, "synced data survives");
     while ((this.#unsynced.at(-1)?.position ?? 0) > position) this.#unsynced.pop()?.undo();
     this.staged = this.#unsynced.at(-1)?.position ?? this.durable;
+    this.isSyncHeld = false;
     this.syncAll();
   }
 }

@@ -48,7 +48,7 @@ export class Transport {
     const [local, remote] = [addressOf(id, this.#channel), addressOf(peer, this.#channel)];
     const isBlocked =
       cluster.network.isBlocked(local, remote) || cluster.network.isBlocked(remote, local);
-    return !isBlocked && cluster.node(peer).hasPower;
+    return !isBlocked && cluster.nodes[peer - 1]?.hasPower === true;
   }
 
   #dial(peer: NodeId, backoffMs: number, wasRefused: boolean): void {

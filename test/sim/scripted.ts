@@ -1,0 +1,354 @@
+// The simulated cluster for tests that script an exact sequence of events. The nodes are complete
+// and use Raft, but there is no latency, data threads see time pass only in `tick`, and the test
+// decides when the failure detector notices a node.
+
+import { type Command, isOffline, type Outcome } from "../../src/base/commands.ts";
+import { type NodeId, nodeId } from "../../src/base/ids.ts";
+import type { Call, Input } from "../../src/base/node_contract.ts";
+import type { Settings } from "../../src/base/settings.ts";
+import type { ClusterImage } from "../../src/core/metadata/metadata.ts";
+import type { ApiName } from "../../src/wire/apis.ts";
+import { Cluster } from "./cluster.ts";
+import { DataThread } from "./node/data_thread.ts";
+import { tickMs } from "./node/event_loop.ts";
+import { type SimNode, wallClockStartMs } from "./node/node.ts";
+import { addressOf } from "./node/transport.ts";
+import { SimRandom } from "./random.ts";
+
+export interface ScriptedOptions {
+  /** Static broker configs. */
+  readonly kafka?: Readonly<Record<string, string>>;
+  readonly replicationFactor?: number;
+  readonly writeQuorum?: number;
+  readonly strategy?: Settings["copysetStrategy"];
+  /** Puts each node in its own rack: "r1", "r2" and so on. */
+  readonly hasRacks?: boolean;
+  readonly ringBytes?: number;
+  readonly createNode?: (...args: ConstructorParameters<typeof ScriptedNode>) => ScriptedNode;
+}
+
+/** Starts a cluster of one node. */
+export function startNode(
+  kafka: ScriptedOptions["kafka"] = {},
+  options: ScriptedOptions = {},
+): ScriptedNode {
+  return new ScriptedCluster(1, { kafka, ...options }).node(1);
+}
+
+/** One process of a node. Requests skip the wire, and responses are recorded. */
+export class ScriptedNode extends DataThread {
+  readonly cluster: ScriptedCluster;
+  /** The response is null for a request that has none (acks=0). */
+  readonly answers: { readonly call: Call; readonly response: unknown }[] = [];
+  readonly logs: { readonly level: string; readonly event: string }[] = [];
+  readonly closed: { readonly connection: number; readonly reason: string }[] = [];
+  /** Set this to an array to hold back disk reads until `release`. */
+  held: (() => Input)[] | null = null;
+  /** Makes the control thread report this thread as hung. */
+  appearsHung = false;
+
+  constructor(cluster: ScriptedCluster, machine: SimNode, settings: Settings) {
+    super(machine, settings);
+    this.cluster = cluster;
+  }
+
+  get wall(): number {
+    return this.cluster.wall;
+  }
+
+  /** While false, records and metadata commit only in `sync`. */
+  get autoSync(): boolean {
+    return !this.machine.drive.metadata.isSyncHeld;
+  }
+
+  set autoSync(isEnabled: boolean) {
+    this.machine.drive.metadata.isSyncHeld = !isEnabled;
+    this.machine.process?.control.disk.flush();
+  }
+
+  sync(): void {
+    this.store.syncAll();
+    this.loop.schedule(0, () => this.step(this.store.progress));
+    if (this.autoSync) return;
+    this.autoSync = true;
+    this.cluster.deliver();
+    this.autoSync = false;
+  }
+
+  /** Queues a request. */
+  send(name: ApiName, version: number, request: unknown, connection = 1): Call {
+    const call = this.createCall(name, version, request, connection);
+    this.post({ kind: "request", call });
+    return call;
+  }
+
+  /** Sends a request and settles. Returns undefined if the response is still pending. */
+  ask<R = unknown>(
+    name: ApiName,
+    version: number,
+    request: unknown,
+    connection = 1,
+  ): R | undefined {
+    const call = this.send(name, version, request, connection);
+    this.settle();
+    return this.answerTo<R>(call);
+  }
+
+  answerTo<R = unknown>(call: Call): R | undefined {
+    return this.answers.findLast((each) => each.call === call)?.response as R | undefined;
+  }
+
+  disconnect(connection: number): void {
+    this.post({ kind: "closed", connection });
+    this.settle();
+  }
+
+  settle(): void {
+    this.cluster.settle();
+  }
+
+  /** Advances both threads of a single node by `ms` in one tick. */
+  tick(ms: number): void {
+    const { clock } = this.machine.cluster;
+    this.machine.process?.control.disk.flush();
+    this.machine.monotonicSkewMs += Math.max(0, ms - tickMs);
+    clock.runTo(clock.now + Math.min(ms, tickMs));
+    this.cluster.tick(ms, ms);
+  }
+
+  /** Loses all unsynced data and returns the restarted node. */
+  powerCut(): ScriptedNode {
+    return this.cluster.restart(this.machine.id);
+  }
+
+  release(): void {
+    const held = this.held ?? [];
+    this.held = null;
+    for (const read of held) this.readLater(read);
+    this.settle();
+  }
+
+  override start(): void {
+    this.step(this.cluster.currentTick);
+    this.step(this.store.progress);
+  }
+
+  override msSinceTick(): number {
+    return this.appearsHung ? 60_000 : 0;
+  }
+
+  protected override flush(): void {
+    // `settle` and `sync` do the writing.
+  }
+
+  protected override readLater(read: () => Input): void {
+    if (this.held === null) super.readLater(read);
+    else this.held.push(read);
+  }
+
+  override transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void {
+    const { id, cluster } = this.machine;
+    if (!cluster.network.isBlocked(addressOf(id, "data"), addressOf(to, "data")))
+      super.transmit(to, head, payload);
+  }
+
+  override reply(call: Call, response: unknown): void {
+    this.answers.push({ call, response: structuredClone(response) });
+  }
+
+  override close(connection: number, reason: string): void {
+    this.closed.push({ connection, reason });
+  }
+
+  override log(level: string, event: string): void {
+    this.logs.push({ level, event });
+  }
+}
+
+export class ScriptedCluster {
+  /** The latest process of each node. */
+  readonly nodes = new Map<NodeId, ScriptedNode>();
+  readonly #cluster: Cluster;
+  #elapsedMs = 0;
+
+  constructor(count: number, options: ScriptedOptions = {}) {
+    const {
+      kafka = {},
+      strategy = "per_partition",
+      hasRacks,
+      ringBytes,
+      createNode,
+      ...quorum
+    } = options;
+    this.#cluster = new Cluster(count, new SimRandom(1), {
+      settings: {
+        clusterId: "AAAAAAAAAAAAAAAAAAAAAQ",
+        kafka: new Map(Object.entries(kafka)),
+        copysetStrategy: strategy,
+        ...quorum,
+      },
+      ...(ringBytes !== undefined && { ringBytes }),
+      rackOf: (id) => (hasRacks ? `r${id}` : null),
+      createDataThread: (machine, settings) => {
+        const node =
+          createNode?.(this, machine, settings) ?? new ScriptedNode(this, machine, settings);
+        this.nodes.set(machine.id, node);
+        return node;
+      },
+    });
+    for (const machine of this.#cluster.nodes) machine.start();
+    this.#awaitReady();
+  }
+
+  /** The latest committed metadata. */
+  get image(): ClusterImage {
+    return this.#cluster.image;
+  }
+
+  get wall(): number {
+    return wallClockStartMs + this.#elapsedMs;
+  }
+
+  get currentTick(): Input {
+    return { kind: "tick", now: 1000 + this.#elapsedMs, wall: this.wall };
+  }
+
+  get #running(): ScriptedNode[] {
+    return [...this.nodes.values()].filter(({ loop }) => !loop.isStopped);
+  }
+
+  node(id: number): ScriptedNode {
+    const node = this.nodes.get(nodeId(id));
+    if (node === undefined) throw new Error(`there is no node ${id}`);
+    return node;
+  }
+
+  /** Drops replication messages between two nodes until `heal`. Metadata still flows. */
+  cut(a: number, b: number): void {
+    this.#cluster.network.partition([addressOf(a, "data")], [addressOf(b, "data")], "both");
+  }
+
+  heal(): void {
+    this.#cluster.network.heal();
+    this.#awaitReady();
+  }
+
+  /** Stops the node's data thread. Its control thread keeps voting, and hides this until `fence`. */
+  kill(id: number): void {
+    this.node(id).loop.isStopped = true;
+  }
+
+  /** Has the failure detector fence the node, which moves its leaderships. */
+  fence(id: number): void {
+    this.#setFenced(id, true);
+  }
+
+  unfence(id: number): void {
+    this.#setFenced(id, false);
+  }
+
+  #setFenced(id: number, isFenced: boolean): void {
+    this.node(id).appearsHung = isFenced;
+    this.#runUntil(() => isOffline(this.image.nodeOf(nodeId(id))?.state ?? "fenced") === isFenced);
+    this.settle();
+  }
+
+  /** Restarts the node after a power cut, or on an empty disk. */
+  restart(id: number, { losesDisk = false } = {}): ScriptedNode {
+    const machine = this.#cluster.node(id);
+    machine.cutPower(0);
+    if (losesDisk) machine.drive = machine.createDrive();
+    return this.#start(machine);
+  }
+
+  /** Adds a node with the next id. */
+  addNode(): ScriptedNode {
+    return this.#start(this.#cluster.addNode());
+  }
+
+  #start(machine: SimNode): ScriptedNode {
+    machine.start();
+    this.#awaitReady();
+    return this.node(machine.id);
+  }
+
+  #awaitReady(): void {
+    const { network } = this.#cluster;
+    const isLinked = ({ machine, transport }: ScriptedNode, peer: NodeId): boolean =>
+      peer === machine.id ||
+      transport.isConnected(peer) ||
+      network.isBlocked(addressOf(machine.id, "data"), addressOf(peer, "data"));
+    const peers = [...this.nodes.keys()];
+    this.#runUntil(() =>
+      this.#running.every(
+        (node) =>
+          node.isReady &&
+          node.machine.process?.control.core.leader !== null &&
+          peers.every((peer) => isLinked(node, peer)),
+      ),
+    );
+    this.settle();
+  }
+
+  /** Commits a metadata command and delivers it to the nodes. */
+  decide(command: Command): Outcome | undefined {
+    let result: Outcome | undefined;
+    this.#running[0]?.machine.process?.control.propose(command, (outcome) => {
+      result = outcome;
+    });
+    this.#runUntil(() => result !== undefined);
+    return result;
+  }
+
+  createTopic(name: string, partitions: number): void {
+    const topic = {
+      name,
+      partitions,
+      replicationFactor: -1,
+      assignments: [],
+      configs: [],
+      internal: false,
+    };
+    this.decide({ kind: "create-topics", topics: [topic], validateOnly: false });
+  }
+
+  /** Lets time pass for the control threads only, for elections and failure detection. */
+  #runUntil(isDone: () => boolean): void {
+    const { clock } = this.#cluster;
+    const deadline = clock.now + 30_000;
+    for (this.deliver(); !isDone(); clock.runTo(clock.now + tickMs))
+      if (clock.now > deadline)
+        throw new Error("the cluster made no progress for 30 virtual seconds");
+  }
+
+  /** Delivers all queued requests, messages and reads without syncing records. */
+  deliver(): void {
+    this.#cluster.clock.runTo(this.#cluster.clock.now);
+  }
+
+  /** Delivers and syncs until the cluster is idle. */
+  settle(): void {
+    for (;;) {
+      this.deliver();
+      const unsynced = this.#running.filter(
+        ({ autoSync, store }) => autoSync && store.durable < store.staged,
+      );
+      if (unsynced.length === 0) return;
+      for (const node of unsynced) node.sync();
+    }
+  }
+
+  /** Advances the data threads' clocks, and settles after each tick. */
+  tick(ms: number, stepMs = tickMs): void {
+    const endMs = this.#elapsedMs + ms;
+    do {
+      this.#elapsedMs = Math.min(endMs, this.#elapsedMs + stepMs);
+      for (const node of this.#running) {
+        node.store.write();
+        node.post(this.currentTick);
+        node.loop.schedule(0, () => node.step(node.store.progress));
+      }
+      this.settle();
+    } while (this.#elapsedMs < endMs);
+  }
+}
