@@ -46,7 +46,7 @@ function isAlive(pid: number): boolean {
 test("[system] cli: a dev node keeps its records across kill, start and pause", async () => {
   const dir = join(folder, "pyralog-dev");
   const screen = open("first", ["dev", "--dir", dir]);
-  const banner = await screen.waitFor("Ctrl-C stops it");
+  const banner = await screen.waitFor("press Ctrl-C to stop");
   expect(banner).toMatch(/dev · 1 node · data in \S+ \(kept; --fresh to clear\)/);
   expect(banner).toMatch(/API docs {2}http:\/\/127\.0\.0\.1:\d+\/docs/);
 
@@ -84,14 +84,14 @@ test("[system] cli: a dev node keeps its records across kill, start and pause", 
   expect([gone.code, gone.err.includes("next: start one: pyralog dev")]).toEqual([3, true]);
 
   const again = open("again", ["dev", "--dir", dir]);
-  await again.waitFor("Ctrl-C stops it");
+  await again.waitFor("press Ctrl-C to stop");
   const { kafka: address } = await onlyNode();
   expect((await run(["consume", "t", "--raw", "-b", address])).out).toBe("kept\n");
   expect((await dev("stop")).code).toBe(0);
   await again.waitFor("ended with 0");
 
   const grown = open("grown", ["dev", "--nodes", "2", "--dir", dir]);
-  await grown.waitFor("Ctrl-C stops it");
+  await grown.waitFor("press Ctrl-C to stop");
   const two: Row[] = JSON.parse((await dev("status", "-o", "json")).out);
   expect(two.map(({ state }) => state)).toEqual(["running", "running"]);
   expect((await run(["consume", "t", "--raw", "-b", two[1]?.kafka ?? ""])).out).toBe("kept\n");
@@ -134,7 +134,7 @@ test("cli: dev reports an unusable directory and suggests a fix", async () => {
 test("[system] cli: a three-node dev cluster stays available when one node is isolated", async () => {
   const dir = join(folder, "three");
   const screen = open("three-screen", ["dev", "--nodes", "3", "--dir", dir]);
-  await screen.waitFor("Ctrl-C stops it");
+  await screen.waitFor("press Ctrl-C to stop");
   const three = (...args: readonly string[]) => dev(...args, "--dir", dir);
   const nodes: Row[] = JSON.parse((await three("status", "-o", "json")).out);
   const all = ["-b", nodes.map(({ kafka }) => kafka).join(",")];
@@ -229,7 +229,7 @@ test("[system] cli: a three-node dev cluster stays available when one node is is
 
 test("[system] cli: a node exits when its terminal closes, with and without dev", async () => {
   const held = open("held", ["dev", "--dir", join(folder, "pyralog-dev")]);
-  await held.waitFor("Ctrl-C stops it");
+  await held.waitFor("press Ctrl-C to stop");
   const { pid } = await onlyNode();
   held.close();
   await until("its node ends", () => !isAlive(pid));
@@ -249,7 +249,7 @@ test("[system] cli: dev starts without a removed node and reports it", async () 
   const dir = join(folder, "four");
   const begin = ["dev", "--nodes", "4", "--dir", dir];
   const first = open("four-first", begin);
-  await first.waitFor("Ctrl-C stops it");
+  await first.waitFor("press Ctrl-C to stop");
   const nodes: Row[] = JSON.parse((await dev("status", "-o", "json", "--dir", dir)).out);
   const cluster = (...args: readonly string[]) =>
     run(["cluster", ...args, "--http", nodes[0]?.http ?? ""]);

@@ -78,7 +78,7 @@ const cases: readonly FailureCase[] = [
     name: "an address beyond loopback without TLS",
     args: () => ["serve", "--config", file("open.toml")],
     code: 2,
-    messages: ["lets everybody on the network in", "insecure_listeners"],
+    messages: ["is open to anyone on the network", "insecure_listeners"],
   },
   {
     name: "producing to an unknown topic",
@@ -138,7 +138,7 @@ const cases: readonly FailureCase[] = [
     name: "TLS to a node without it",
     args: () => ["topic", "list", "--tls", ...bootstrap()],
     code: 5,
-    messages: ["it may speak without TLS", "remove --tls and --tls-ca"],
+    messages: ["it may not use TLS", "remove --tls and --tls-ca"],
   },
   {
     name: "a missing CA file",

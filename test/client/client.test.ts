@@ -303,24 +303,26 @@ test("client: an offset below the log start throws or resets, as configured", as
 
 test("client: topics are created, expanded, configured, described and deleted", async () => {
   const { admin } = client;
-  const created = await admin.createTopic({ name: "life", partitions: 2, replicas: 1 });
-  expect(created).toMatchObject({ name: "life", partitions: 2, replicas: 1 });
-  expect((await rejectionOf(admin.createTopic({ name: "life" }))).message).toContain(
+  const created = await admin.createTopic({ name: "managed", partitions: 2, replicas: 1 });
+  expect(created).toMatchObject({ name: "managed", partitions: 2, replicas: 1 });
+  expect((await rejectionOf(admin.createTopic({ name: "managed" }))).message).toContain(
     "TOPIC_ALREADY_EXISTS",
   );
-  await admin.addPartitions("life", 5);
-  expect((await admin.topic("life")).partitions).toHaveLength(5);
-  await admin.configureTopic("life", { "retention.ms": "12345" });
+  await admin.addPartitions("managed", 5);
+  expect((await admin.topic("managed")).partitions).toHaveLength(5);
+  await admin.configureTopic("managed", { "retention.ms": "12345" });
   const setting = async (): Promise<unknown> =>
-    (await admin.topicConfigs("life")).find(({ name }) => name === "retention.ms");
+    (await admin.topicConfigs("managed")).find(({ name }) => name === "retention.ms");
   expect(await setting()).toMatchObject({ value: "12345", source: "topic" });
-  await admin.configureTopic("life", { "retention.ms": null });
+  await admin.configureTopic("managed", { "retention.ms": null });
   expect(await setting()).toMatchObject({ value: "604800000", source: "default" });
-  const sizes = await admin.sizes("life");
+  const sizes = await admin.sizes("managed");
   expect(sizes.map(({ partition }) => partition).sort()).toEqual([0, 1, 2, 3, 4]);
-  await admin.deleteTopic("life");
-  expect((await rejectionOf(admin.topic("life"))).message).toContain("UNKNOWN_TOPIC_OR_PARTITION");
-  expect((await rejectionOf(admin.deleteTopic("life"))).message).toContain(
+  await admin.deleteTopic("managed");
+  expect((await rejectionOf(admin.topic("managed"))).message).toContain(
+    "UNKNOWN_TOPIC_OR_PARTITION",
+  );
+  expect((await rejectionOf(admin.deleteTopic("managed"))).message).toContain(
     "UNKNOWN_TOPIC_OR_PARTITION",
   );
 });

@@ -132,7 +132,7 @@ describe("client: an idempotent producer", () => {
       const producer = client.producer({ lingerMs: 0, deliveryMs: 300 });
       await producer.send({ topic: "t", value: "first" });
       cluster.faults = { ...noFaults, loseLeadership: 1 };
-      const expired = producer.send({ topic: "t", value: "given up" });
+      const expired = producer.send({ topic: "t", value: "expired" });
       expect(expired).rejects.toThrow("whether they were appended is unknown");
       await expired.catch(() => {});
       cluster.faults = noFaults;

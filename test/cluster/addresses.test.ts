@@ -10,6 +10,7 @@ let cluster: Cluster;
 
 beforeEach(async () => {
   cluster = await Cluster.start(3);
+  await until("the election is logged", () => cluster.controller > 0);
 });
 afterEach(() => cluster?.dispose());
 

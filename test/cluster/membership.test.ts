@@ -10,6 +10,7 @@ let cluster: Cluster;
 
 beforeAll(async () => {
   cluster = await Cluster.start(3);
+  await until("the election is logged", () => cluster.controller > 0);
   const connection = await Connection.open(cluster.server(1).address);
   const created = await createTopic(connection, "t", { partitions: 6, replicationFactor: 3 });
   expect(created).toMatchObject({ error: 0 });

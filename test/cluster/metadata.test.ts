@@ -10,6 +10,7 @@ let cluster: Cluster;
 
 beforeAll(async () => {
   cluster = await Cluster.start(3);
+  await until("the election is logged", () => cluster.controller > 0);
 });
 afterAll(() => cluster?.dispose());
 

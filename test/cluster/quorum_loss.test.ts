@@ -11,6 +11,7 @@ let survivor = 0;
 
 beforeAll(async () => {
   cluster = await Cluster.start(3, { node: { "server.http_addr": "127.0.0.1:0" } });
+  await until("the election is logged", () => cluster.controller > 0);
   survivor = cluster.controller;
 }, 60_000);
 afterAll(() => cluster?.dispose());

@@ -10,31 +10,31 @@ import { until } from "../harness/until.ts";
 import { valueOf, ClusterFixture } from "../harness/servers/cluster_fixture.ts";
 
 const ids = [1, 2, 3, 4, 5];
-const copies = 3;
+const replicationFactor = 3;
 const partitions = 4;
 const testMsMax = 120_000;
 
-let watched: ClusterFixture;
+let fixture: ClusterFixture;
 
 beforeAll(async () => {
-  watched = await ClusterFixture.start(ids.length, partitions);
+  fixture = await ClusterFixture.start(ids.length, partitions);
 });
-afterAll(() => watched?.dispose());
+afterAll(() => fixture?.dispose());
 
 test(
   "cluster: a partition is reassigned to other nodes, and its old records follow",
   async () => {
-    await watched.create("reassigned", "per_partition", copies);
-    const writing = watched.load("reassigned");
+    await fixture.create("reassigned", "per_partition", replicationFactor);
+    const writing = fixture.load("reassigned");
     await until(
       "there are records",
-      () => watched.nodesStoring(valueOf("reassigned", 400)).length >= 2,
+      () => fixture.nodesStoring(valueOf("reassigned", 400)).length >= 2,
     );
-    const before = await watched.reportedReplicas("reassigned", 0);
+    const before = await fixture.reportedReplicas("reassigned", 0);
     const others = ids.filter((id) => !before.includes(id));
     const replicas = [...others, before[0] ?? 0];
     const options = { clientId: "test", connectTimeoutMs: 10_000, requestTimeoutMs: 30_000 };
-    const connection = await Connection.open(watched.cluster.server(1).address, {
+    const connection = await Connection.open(fixture.cluster.server(1).address, {
       ...options,
       tls: false,
     });
@@ -51,9 +51,9 @@ test(
       );
     });
     connection.close();
-    expect(await watched.reportedReplicas("reassigned", 0)).toEqual(replicas.toSorted());
-    for (const id of replicas) expect(watched.nodesStoring(valueOf("reassigned", 0))).toContain(id);
-    await watched.expectRecordCount("reassigned", await writing.end());
+    expect(await fixture.reportedReplicas("reassigned", 0)).toEqual(replicas.toSorted());
+    for (const id of replicas) expect(fixture.nodesStoring(valueOf("reassigned", 0))).toContain(id);
+    await fixture.expectRecordCount("reassigned", await writing.end());
   },
   testMsMax,
 );
@@ -63,29 +63,31 @@ test(
   async () => {
     const topics = copysetStrategies.map((strategy) => `lost-${strategy}`);
     for (const [i, topic] of topics.entries())
-      await watched.create(topic, copysetStrategies[i] ?? "", copies);
-    const writing = topics.map((topic) => watched.load(topic));
+      await fixture.create(topic, copysetStrategies[i] ?? "", replicationFactor);
+    const writing = topics.map((topic) => fixture.load(topic));
     for (const topic of topics)
-      await until("there are records", () => watched.nodesStoring(valueOf(topic, 400)).length >= 2);
+      await until("there are records", () => fixture.nodesStoring(valueOf(topic, 400)).length >= 2);
     const counts = await Promise.all(writing.map((each) => each.end()));
-    const [lost = 0] = await watched.reportedReplicas(topics[0] ?? "", 0);
-    await watched.cluster.server(lost).kill9();
+    const [lost = 0] = await fixture.reportedReplicas(topics[0] ?? "", 0);
+    await fixture.cluster.server(lost).kill9();
     await until(
       "its replicas are rebuilt",
-      async () => (await watched.statusOf(lost))?.replicaCount === 0,
+      async () => (await fixture.statusOf(lost))?.replicaCount === 0,
     );
-    expect((await watched.statusOf(lost))?.state).toBe("lost");
+    expect((await fixture.statusOf(lost))?.state).toBe("lost");
     for (const [i, topic] of topics.entries()) {
       for (const at of [0, 1, 2, 3, 401])
-        expect(watched.nodesStoring(valueOf(topic, at)).length).toBeGreaterThanOrEqual(copies);
-      expect(await watched.reportedReplicas(topic, 0)).not.toContain(lost);
-      await watched.expectRecordCount(topic, counts[i] ?? 0);
+        expect(fixture.nodesStoring(valueOf(topic, at)).length).toBeGreaterThanOrEqual(
+          replicationFactor,
+        );
+      expect(await fixture.reportedReplicas(topic, 0)).not.toContain(lost);
+      await fixture.expectRecordCount(topic, counts[i] ?? 0);
     }
-    await watched.cluster.server(lost).launch();
-    await watched.cluster.server(lost).whenReady();
+    await fixture.cluster.server(lost).launch();
+    await fixture.cluster.server(lost).whenReady();
     await until(
       "it is active again",
-      async () => (await watched.statusOf(lost))?.state === "active",
+      async () => (await fixture.statusOf(lost))?.state === "active",
     );
   },
   testMsMax,
@@ -99,42 +101,46 @@ test(
       "drained-single",
     ];
     for (const [i, topic] of topics.entries())
-      await watched.create(topic, copysetStrategies[i] ?? "per_partition", i < 3 ? copies : 1);
-    const writing = topics.map((topic) => watched.load(topic));
+      await fixture.create(
+        topic,
+        copysetStrategies[i] ?? "per_partition",
+        i < 3 ? replicationFactor : 1,
+      );
+    const writing = topics.map((topic) => fixture.load(topic));
     for (const topic of topics)
-      await until("there are records", () => watched.nodesStoring(valueOf(topic, 400)).length >= 1);
-    const [drained = 0] = await watched.reportedReplicas("drained-single", 0);
-    expect((await watched.runCli("cluster", "remove", String(drained))).err).toContain(
+      await until("there are records", () => fixture.nodesStoring(valueOf(topic, 400)).length >= 1);
+    const [drained = 0] = await fixture.reportedReplicas("drained-single", 0);
+    expect((await fixture.runCli("cluster", "remove", String(drained))).err).toContain(
       "is running",
     );
-    expect((await watched.runCli("cluster", "drain", String(drained))).code).toBe(0);
+    expect((await fixture.runCli("cluster", "drain", String(drained))).code).toBe(0);
     await until(
       "the node has no replicas",
-      async () => (await watched.statusOf(drained))?.replicaCount === 0,
+      async () => (await fixture.statusOf(drained))?.replicaCount === 0,
     );
     // The drain persists across a restart.
-    await watched.cluster.server(drained).kill9();
-    await watched.cluster.server(drained).launch();
-    await watched.cluster.server(drained).whenReady();
+    await fixture.cluster.server(drained).kill9();
+    await fixture.cluster.server(drained).launch();
+    await fixture.cluster.server(drained).whenReady();
     await until("the node is still draining", async () => {
-      const row = await watched.statusOf(drained);
+      const row = await fixture.statusOf(drained);
       return row?.state === "draining" && row.replicaCount === 0;
     });
-    await watched.cluster.server(drained).kill9();
+    await fixture.cluster.server(drained).kill9();
     await until(
       "the node is removed",
-      async () => (await watched.runCli("cluster", "remove", String(drained))).code === 0,
+      async () => (await fixture.runCli("cluster", "remove", String(drained))).code === 0,
     );
-    await watched.cluster.server(drained).dispose();
-    watched.cluster.servers.delete(drained);
-    expect(await watched.statusOf(drained)).toBeUndefined();
+    await fixture.cluster.server(drained).dispose();
+    fixture.cluster.servers.delete(drained);
+    expect(await fixture.statusOf(drained)).toBeUndefined();
     const counts = await Promise.all(writing.map((each) => each.end()));
     for (const [i, topic] of topics.entries()) {
       for (const at of [0, 1, 2, 3, 401])
-        expect(watched.nodesStoring(valueOf(topic, at)).length).toBeGreaterThanOrEqual(
-          i < 3 ? copies : 1,
+        expect(fixture.nodesStoring(valueOf(topic, at)).length).toBeGreaterThanOrEqual(
+          i < 3 ? replicationFactor : 1,
         );
-      await watched.expectRecordCount(topic, counts[i] ?? 0);
+      await fixture.expectRecordCount(topic, counts[i] ?? 0);
     }
   },
   testMsMax,

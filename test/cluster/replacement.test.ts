@@ -6,21 +6,21 @@ import { copysetStrategies } from "../../src/base/copyset.ts";
 import { until } from "../harness/until.ts";
 import { valueOf, ClusterFixture } from "../harness/servers/cluster_fixture.ts";
 
-const copies = 3;
+const replicationFactor = 3;
 const partitions = 4;
 const testMsMax = 120_000;
 /** The first record of each partition, and one later record. */
 const samples = [0, 1, 2, 3, 401];
 
-let watched: ClusterFixture;
+let fixture: ClusterFixture;
 
 beforeEach(async () => {
-  watched = await ClusterFixture.start(copies, partitions);
+  fixture = await ClusterFixture.start(replicationFactor, partitions);
 });
-afterEach(() => watched?.dispose());
+afterEach(() => fixture?.dispose());
 
 async function leaderOf(topic: string): Promise<number> {
-  const { topics } = await watched.client.admin.cluster();
+  const { topics } = await fixture.client.admin.cluster();
   const found = topics.find(({ name }) => name === topic);
   return found?.partitions[0]?.leader ?? -1;
 }
@@ -29,12 +29,12 @@ test.each([...copysetStrategies])(
   "cluster: a topic stays available after losing its leader and is rebuilt on the replacement (%s)",
   async (strategy) => {
     const topic = `replaced-${strategy}`;
-    const { cluster } = watched;
-    await watched.create(topic, strategy, copies);
-    const writing = watched.load(topic);
+    const { cluster } = fixture;
+    await fixture.create(topic, strategy, replicationFactor);
+    const writing = fixture.load(topic);
     const isFullyReplicated = (): boolean =>
-      samples.every((at) => watched.nodesStoring(valueOf(topic, at)).length >= copies);
-    await until("there are records", () => watched.nodesStoring(valueOf(topic, 401)).length >= 2);
+      samples.every((at) => fixture.nodesStoring(valueOf(topic, at)).length >= replicationFactor);
+    await until("there are records", () => fixture.nodesStoring(valueOf(topic, 401)).length >= 2);
 
     const wiped = await leaderOf(topic);
     await cluster.wipe(wiped);
@@ -42,7 +42,7 @@ test.each([...copysetStrategies])(
     await until("the wiped node's replicas are rebuilt", isFullyReplicated);
     await until(
       "the node is out of limbo",
-      async () => (await watched.statusOf(wiped))?.recovering === false,
+      async () => (await fixture.statusOf(wiped))?.recovering === false,
     );
 
     const lost = await leaderOf(topic);
@@ -56,9 +56,9 @@ test.each([...copysetStrategies])(
     const nodes = [...cluster.servers.keys()].toSorted().join();
     await until(
       "the copyset includes the new node",
-      async () => (await watched.reportedReplicas(topic, 0)).join() === nodes,
+      async () => (await fixture.reportedReplicas(topic, 0)).join() === nodes,
     );
-    await watched.expectRecordCount(topic, await writing.end());
+    await fixture.expectRecordCount(topic, await writing.end());
   },
   testMsMax,
 );

@@ -70,7 +70,7 @@ test("e2e: the scrub finds a flipped byte that nobody reads, and only its batch 
   expect(await metric("scrub_corruptions_total")).toBe(0);
 
   const { file, at } = rot(markOf(struck));
-  const line = (): string | undefined => /^.*"damaged".*$/m.exec(server.log())?.[0];
+  const line = (): string | undefined => /^.*"corruption".*$/m.exec(server.log())?.[0];
   await until("the damage is told", () => line() !== undefined);
   const told = JSON.parse(line() ?? "") as { fileOffset: number };
   expect(told).toMatchObject({

@@ -192,7 +192,7 @@ test("release: the pods of share/k8s/pyralog.yaml form a cluster", async () => {
   needTool("curl", "curl");
   const probe = `curl --silent --show-error --fail http://pyralog-1.pyralog:${number}${path}`;
   expect(await sandbox.run(probe)).toEqual({ code: 0, text: '{"status":"ready"}' });
-  for (const node of nodes) expect(node.text).not.toContain("is no setting");
+  for (const node of nodes) expect(node.text).not.toContain("is not a known setting");
   await stop(nodes.splice(1, 1));
 
   // Restart the pod with a new IP address, as Kubernetes does.

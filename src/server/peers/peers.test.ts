@@ -253,7 +253,9 @@ for (const [what, self, channel, remedy] of mismatches) {
     local.peers.setPeers([{ ...remote.address, node: null }]);
     remote.peers.setPeers([{ ...local.address, node: null }]);
     await until("both log it", () =>
-      [local, remote].every(({ lines }) => lines.some((line) => line.includes(remedy))),
+      [local, remote].every(({ lines }) =>
+        lines.some((line) => line.startsWith("rejected-by-peer") && line.includes(remedy)),
+      ),
     );
     expect(local.events).toEqual([]);
     expect(remote.events).toEqual([]);
@@ -276,16 +278,16 @@ test("server: unauthenticated connections are limited in number and closed on in
   const { port } = local.peers;
   let closed = 0;
   const socket = { data: () => {}, close: () => void (closed += 1) };
-  const dial = (): ReturnType<typeof Bun.connect> =>
+  const connect = (): ReturnType<typeof Bun.connect> =>
     Bun.connect({ hostname: "127.0.0.1", port, socket });
-  const idle = await dial();
-  for (let i = 0; i < peerStrangersMax; i += 1) await dial();
+  const idle = await connect();
+  for (let i = 0; i < peerStrangersMax; i += 1) await connect();
   await until("the oldest connection is evicted", () => closed === 1);
   expect(idle.readyState).toBeLessThan(1);
-  const long = await dial();
+  const long = await connect();
   long.write(new Uint8Array([0, 0, 1, 1]));
   await until("an oversized hello is rejected", () => closed === 3);
-  const malformed = await dial();
+  const malformed = await connect();
   malformed.write(new Uint8Array([0, 0, 0, 2, 1, 2]));
   await until("a malformed hello is rejected", () => closed === 4);
   expect(local.frames).toEqual([]);

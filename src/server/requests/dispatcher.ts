@@ -60,7 +60,7 @@ export class Dispatcher implements ClientConnection, RequestHandler {
   }
 
   #enqueue(request: ApiRequest<"Produce">, complete: Complete): void {
-    const bytes = 2 * batchOf(request).byteLength + frameOverheadBytes;
+    const bytes = 2 * recordBytesOf(request) + frameOverheadBytes;
     if (this.#queue.length > 0 && this.#queuedBytes + bytes > httpWaitingBytesMax)
       return complete({ kind: "busy" });
     this.producesInFlight += 1;
@@ -155,10 +155,9 @@ function isProduce(request: ApiRequest): request is ApiRequest<"Produce"> {
   return request.api === "Produce";
 }
 
-function batchOf({ body: { topics } }: ApiRequest<"Produce">): Uint8Array {
-  const [first, second] = topics.flatMap(({ partitions }) => partitions);
-  assert(first?.records != null && second === undefined, "a submitted Produce has one batch");
-  return first.records;
+function recordBytesOf({ body }: ApiRequest<"Produce">): number {
+  const partitions = body.topics.flatMap((topic) => topic.partitions);
+  return partitions.reduce((sum, { records }) => sum + (records?.byteLength ?? 0), 0);
 }
 
 /** Fetched records are views into a buffer that the next read overwrites. */

@@ -1,6 +1,6 @@
 // Two nodes' request channels over real sockets. The test plays the API handlers.
 
-import { afterEach, beforeEach, expect, test } from "bun:test";
+import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import { until } from "../../../test/harness/until.ts";
 import { type NodeId, nodeId, noTopicId, offset, partitionIndex } from "../../base/ids.ts";
 import { peerBacklogBytesMax, peerPingsMissedMax, peerRequestsMax } from "../../base/limits.ts";
@@ -104,6 +104,16 @@ test("server: a request is lost if it may have run, and unreachable if it cannot
   server.data.close();
   expect(await inFlight).toEqual({ kind: "lost" });
   expect(await send()).toEqual({ kind: "unreachable" });
+});
+
+test("server: a request stays pending as long as the peer responds to pings", async () => {
+  const result = send();
+  const onFrame = spyOn(client.requests, "onFrame");
+  for (let pings = 1; pings <= 2 * peerPingsMissedMax; pings += 1) {
+    client.requests.checkLiveness();
+    await until("the pong arrives", () => onFrame.mock.calls.length === pings);
+  }
+  expect(Bun.peek.status(result)).toBe("pending");
 });
 
 test("server: an unresponsive peer is disconnected, which cancels its side of the requests", async () => {
