@@ -69,6 +69,11 @@ const edits = {
   leaderEpochSet: (batch) => batch.writeInt32BE(7, 12),
   baseOffsetSet: (batch) => batch.writeBigInt64BE(5n, 0),
   logAppendTimeFlag: (batch) => batch.writeInt16BE(8, 21),
+  firstOffsetDeltaWrong: (batch) => {
+    // The record's length, attributes and zero timestamp delta come first.
+    const lengthBytes = 1 + batch.subarray(headerBytes).findIndex((byte) => byte < 0x80);
+    batch.writeUInt8(2, headerBytes + lengthBytes + 2);
+  },
   controlFlag: (batch) => batch.writeInt16BE(32, 21),
   lastOffsetDeltaTooHigh: (batch) => add(batch, 23, 1),
   countTooHigh: (batch) => [23, 57].map((position) => add(batch, position, 1)),
@@ -78,7 +83,7 @@ const editNames = Object.keys(edits) as (keyof typeof edits)[]; // proof: a lite
 
 export const batchSpecs = fc.record({
   codec: fc.constantFrom(...codecs),
-  edit: weighted([4, fc.constant("none" as const)], [1, fc.constantFrom(...editNames)]),
+  edit: weighted([5, fc.constant("none" as const)], [1, fc.constantFrom(...editNames)]),
   framing: weighted(
     [2, fc.constant("valid" as const)],
     [1, mostly("valid", "bad-crc", "garbage", "two-batches")],

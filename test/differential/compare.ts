@@ -10,7 +10,7 @@ interface FieldDifference {
   /** Undefined if the field or element is missing. */
   readonly kafka: unknown;
   readonly pyralog: unknown;
-  /** The error code that Kafka returned next to the field, if any. */
+  /** Kafka's error code in the closest structure around the field. */
   readonly errorCode: unknown;
 }
 
@@ -105,6 +105,6 @@ export function diff(
       ? Object.keys({ ...kafka, ...pyralog })
       : ["errorCode"];
   return names.flatMap((name) =>
-    diff(kafka[name], pyralog[name], `${path}/${name}`, kafka["errorCode"]),
+    diff(kafka[name], pyralog[name], `${path}/${name}`, kafka["errorCode"] ?? errorCode),
   );
 }

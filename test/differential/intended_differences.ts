@@ -41,6 +41,36 @@ export const intendedDifferences: readonly IntendedDifference[] = [
       d.history.includes('"min.insync.replicas":"2"'),
   },
   {
+    title: "Batches that contradict themselves",
+    behavior:
+      "A produced batch with the LogAppendTime flag fails with INVALID_TIMESTAMP, and one whose offset deltas are not consecutive fails with INVALID_RECORD. Kafka usually accepts both.",
+    reason:
+      "Kafka can serve such a batch with duplicate offsets, or with timestamps that it has not validated.",
+    endsSequence: true,
+    matches: (d) => {
+      const batches = d.command.startsWith("RetryProduce") ? d.history : d.command;
+      const code = d.path.endsWith("/errorCode")
+        ? d.pyralog
+        : d.path.includes("/recordErrors/") && d.errorCode;
+      return (
+        (code === ErrorCode.INVALID_TIMESTAMP && batches.includes("logAppendTimeFlag")) ||
+        (code === ErrorCode.INVALID_RECORD && batches.includes("firstOffsetDeltaWrong"))
+      );
+    },
+  },
+  {
+    title: "MAX_TIMESTAMP ignores deleted records",
+    behavior:
+      "After DeleteRecords, ListOffsets returns the highest timestamp among the remaining records. Kafka can return a deleted record until its segment is removed.",
+    reason: "The offset of a deleted record cannot be fetched.",
+    matches: (d) =>
+      d.command.includes('"special":-3') &&
+      d.history.includes("DeleteRecords") &&
+      (d.pyralog === -1 ||
+        (d.path.endsWith("/offset") && Number(d.kafka) < Number(d.pyralog)) ||
+        (d.path.endsWith("/timestamp") && Number(d.kafka) > Number(d.pyralog))),
+  },
+  {
     title: "Leader epochs start at 1",
     behavior: "A new partition has leader epoch 1. In Kafka it has 0.",
     reason:
@@ -79,27 +109,35 @@ export const intendedDifferences: readonly IntendedDifference[] = [
       "A group that never had a member and has no offsets does not exist, for example after its first JoinGroup was rejected or its last offset was deleted. Kafka shows it as Empty until the next offset retention check.",
     reason: "Such a group holds no state, and rejected requests should not consume memory.",
     endsSequence: true,
-    matches: (d) => d.path === "/unusedGroupState" && d.kafka === "Empty" && d.pyralog === "Dead",
+    matches: (d) =>
+      d.path === "/unusedGroup" &&
+      d.kafka === ErrorCode.NONE &&
+      d.pyralog === ErrorCode.GROUP_ID_NOT_FOUND,
   },
   {
     title: "Specific errors",
     behavior:
-      "Where Kafka fails with UNKNOWN_SERVER_ERROR on an invalid request, such as a batch that cannot be decompressed, Pyralog returns a specific error code for the invalid part.",
+      "Where Kafka fails with UNKNOWN_SERVER_ERROR on an invalid request, such as a batch that cannot be decompressed, Pyralog returns a specific error code for the invalid part. It also reports the index of a malformed record.",
     reason:
       "Kafka's code comes from an unhandled exception and does not tell the user what is wrong.",
     matches: (d) =>
-      d.path.endsWith("/errorCode") &&
-      d.kafka === ErrorCode.UNKNOWN_SERVER_ERROR &&
-      (d.pyralog !== ErrorCode.NONE || d.api === "DescribeTopicPartitions"),
+      (d.path === "/nextCursor" && d.command.includes('""')) ||
+      (d.path.endsWith("/recordErrors/0") &&
+        d.kafka === undefined &&
+        d.errorCode === ErrorCode.INVALID_RECORD) ||
+      (d.path.endsWith("/errorCode") &&
+        d.kafka === ErrorCode.UNKNOWN_SERVER_ERROR &&
+        (d.pyralog !== ErrorCode.NONE || d.api === "DescribeTopicPartitions")),
   },
   {
     title: "Duplicate entries in a request",
     behavior:
-      "OffsetFetch, FindCoordinator and DeleteTopics return one result for an entry that is listed twice, and ListOffsets returns its error twice. Kafka does the opposite.",
+      "OffsetFetch, FindCoordinator, DescribeTopicPartitions and DeleteTopics return one result for an entry that is listed twice, and ListOffsets returns its error twice. Kafka does the opposite.",
     reason:
       "Clients look results up by name. Repeating large results would let a small request cause a huge response.",
     matches: (d) =>
-      d.path.endsWith("'") && /OffsetFetch|FindCoordinator|DeleteTopics|ListOffsets/.test(d.api),
+      d.path.endsWith("'") &&
+      /OffsetFetch|FindCoordinator|DeleteTopics|DescribeTopicP|ListOffsets/.test(d.api),
   },
   {
     title: "Incidental response fields",

@@ -46,7 +46,8 @@ function brokerValuesOf(spec: ConfigSpec): readonly string[] {
   return [
     near,
     near,
-    ` ${usual} `,
+    // Kafka 4.4.0 accepts a padded group.* value and then fails to apply any further change.
+    spec.name.startsWith("group.") ? usual : ` ${usual} `,
     "x",
     ...("min" in spec.rule ? [String(spec.rule.min - 1)] : []),
   ];

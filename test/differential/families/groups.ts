@@ -77,8 +77,9 @@ async function compareUnusedGroup(session: Session): Promise<void> {
     topics: null,
   });
   if (topics.length > 0) return;
-  const response = { unusedGroupState: await stateOf(session) };
-  session.exchanges.push({ api: "DescribeGroups", version: 5, response });
+  // This deletes nothing. Unlike DescribeGroups, it also sees a group that Kafka has only in memory.
+  const { errorCode } = await session.query("OffsetDelete", 0, { groupId: session.prefix });
+  session.exchanges.push({ api: "OffsetDelete", version: 0, response: { unusedGroup: errorCode } });
 }
 
 async function sendJoin(
@@ -235,7 +236,7 @@ const commit = command(
         partitionIndex,
         committedOffset: weighted<number>(
           [3, fc.nat(100)],
-          [1, fc.constantFrom(-1, -2, -1001, 2 ** 53 - 1)],
+          [1, fc.constantFrom(-1, -2, -1001, 2 ** 53 - 2)],
         ),
         committedLeaderEpoch: mostly(-1, 0, 7, -5),
         metadataLength: mostly(1, null, 0, 4096, 4097),

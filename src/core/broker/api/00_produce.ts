@@ -343,18 +343,18 @@ function judgeRequest(
   if ((errors & BatchError.magic) !== 0) {
     return refused(result, ErrorCode.INVALID_RECORD, "only record batches of magic 2 are accepted");
   }
-  if ((errors & BatchError.severalBatches) !== 0) {
-    return refused(
-      result,
-      ErrorCode.INVALID_RECORD,
-      "a produce request needs exactly one record batch per partition",
-    );
-  }
   if ((attributes & Attribute.codecMask) === Codec.zstd && version < zstdSince) {
     return refused(
       result,
       ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
       "zstd needs Produce v7 or newer",
+    );
+  }
+  if ((errors & BatchError.severalBatches) !== 0) {
+    return refused(
+      result,
+      ErrorCode.INVALID_RECORD,
+      "a produce request needs exactly one record batch per partition",
     );
   }
   if ((attributes & Attribute.transactional) !== 0) {
@@ -402,7 +402,7 @@ function judgeBatch(
   if ((errors & BatchError.size) !== 0) {
     return refused(result, ErrorCode.CORRUPT_MESSAGE, "the length of the record batch is wrong");
   }
-  if ((summaries[at + BatchSummary.baseOffset] ?? 0) !== 0 && (errors & BatchError.crc) === 0) {
+  if ((summaries[at + BatchSummary.baseOffset] ?? 0) !== 0) {
     return refused(result, invalid, "the base offset of a produced batch is 0");
   }
   if (bytes > topic.maxMessageBytes) {

@@ -37,7 +37,7 @@ function plan(broker: Broker, call: FetchCall): void {
     return reject(broker, call, ErrorCode.FETCH_SESSION_ID_NOT_FOUND);
   if (session.parts.size === 0) {
     sessions.close(sessionId);
-    return fetches.start(call, [], null, false);
+    return fetches.start(call, partsOf(call), null, false);
   }
   fetches.start(call, [...session.parts.values()], session, true);
 }

@@ -96,7 +96,7 @@ export function brokerEntries(
     if (!isRequested(options, spec.name)) continue;
     const texts = brokerSynonyms(configs, spec.name);
     // Kafka lists its replication quotas only while they are set.
-    if (/throttled\.rate$|^replica\.alter/.test(spec.name) && texts.length === 1) continue;
+    if (/throttled\.rate$|^replica\.alter/.test(spec.name) && texts.length === 0) continue;
     entries.push(
       entryOf(spec, configs.brokerValue(spec.name), spec.update === "read-only", texts, options),
     );

@@ -175,7 +175,7 @@ const staticConfigs: readonly ConfigSpec[] = [
 function dynamic(
   name: string,
   type: ConfigType,
-  value: string,
+  value: string | null,
   rule = any,
   documentation = "",
 ): ConfigSpec {
@@ -233,9 +233,9 @@ const dynamicConfigs: readonly ConfigSpec[] = [
   dynamic("remote.log.reader.threads", "int", "10", atLeast(1)),
   dynamic("share.coordinator.cached.buffer.max.bytes", "int", "1048588", atLeast(524288)),
   dynamic("transaction.partition.verification.enable", "boolean", "true"),
-  dynamic("follower.replication.throttled.rate", "long", longMax, atLeast(0)),
-  dynamic("leader.replication.throttled.rate", "long", longMax, atLeast(0)),
-  dynamic("replica.alter.log.dirs.io.max.bytes.per.second", "long", longMax, atLeast(0)),
+  dynamic("follower.replication.throttled.rate", "long", null, atLeast(0)),
+  dynamic("leader.replication.throttled.rate", "long", null, atLeast(0)),
+  dynamic("replica.alter.log.dirs.io.max.bytes.per.second", "long", null, atLeast(0)),
 ];
 
 /** Fallbacks that apply only when the corresponding millisecond config is not set. */

@@ -6,7 +6,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { configsPerResourceMax, configuredResourcesMax } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
-import { listOf, numberOf, validateValue, validateType } from "../configs/config_spec.ts";
+import { numberOf, validateValue, validateType } from "../configs/config_spec.ts";
 import {
   validateDynamicBrokerConfig,
   validateClientMetricsConfigs,
@@ -79,6 +79,9 @@ function planChange(image: ClusterImage, change: ConfigChange, added: number): C
   const resource = resources[change.resource];
   const malformed = validateOperations(change);
   if (malformed !== null) return reject(ErrorCode.INVALID_REQUEST, malformed);
+  const unknownBroker =
+    change.resource === "broker" ? validateResource(image, change, added) : null;
+  if (unknownBroker !== null) return { kind: "rejected", result: unknownBroker };
   const before = image.configs.of(resource, change.name);
   const after = new Map(change.replace ? [] : before);
   for (const operation of change.operations) {
@@ -86,7 +89,7 @@ function planChange(image: ClusterImage, change: ConfigChange, added: number): C
       const key = operation.name;
       return reject(
         ErrorCode.INVALID_CONFIG,
-        `Cannot ${operation.operation} ${key}: it is not a list`,
+        `Cannot ${operation.operation} ${key}: it is not a list config of a topic or broker`,
       );
     }
   }
@@ -127,10 +130,13 @@ function applyOperation(resource: number, values: Map<string, string>, of: Opera
     return true;
   }
   const spec = specOf(resource, name);
-  if (spec?.type !== "list") return false;
-  // Like Kafka, start from the built-in default rather than from an inherited value.
-  const elements = listOf(values.get(name) ?? spec.default ?? "");
-  const operands = [...new Set(listOf(value))];
+  const supportsLists = resource === ConfigResource.topic || resource === ConfigResource.broker;
+  if (spec?.type !== "list" || !supportsLists) return false;
+  // Like Kafka, start from the built-in default rather than an inherited value, and do not trim.
+  const elements = (values.get(name) ?? spec.default ?? "")
+    .split(",")
+    .filter((each) => each !== "");
+  const operands = [...new Set(value.replace(/,$/, "").split(","))];
   const excluded = new Set(operation === "append" ? elements : operands);
   const next =
     operation === "append"
@@ -208,7 +214,7 @@ function invalid(code: number, message: string | null): CommandResult | null {
   return message === null ? null : { code, message };
 }
 
-/** Kafka checks that the resource exists last. A group can be configured before it exists. */
+/** A group can be configured before it exists. */
 function validateResource(
   image: ClusterImage,
   change: ConfigChange,
