@@ -1,4 +1,4 @@
-// Requests of metadata and administration to a node in memory, each through the codec of its version.
+// Metadata and admin requests for an in-memory node, encoded and decoded as on the wire.
 
 import type { CreateTopicsResponse } from "../../proto/kafka/19_create_topics.ts";
 import type { MetadataResponse } from "../../proto/kafka/03_metadata.ts";
@@ -15,7 +15,7 @@ import { isRejected } from "../../src/wire/rejection.ts";
 import { Writer } from "../../src/wire/writer.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 
-/** Asks through the codec of the version, both ways. */
+/** Sends a request and returns its response, passing both through the codec for `version`. */
 export function ask<R>(node: ScriptedNode, name: ApiName, version: number, request: object): R {
   const api: AnyApi = apis[name];
   const writer = new Writer();

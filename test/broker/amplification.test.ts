@@ -1,5 +1,4 @@
-// Small requests whose answers could be large: what is named twice is told once, and what would be
-// more than an answer may have is not gathered.
+// Small requests that could cause large responses or a lot of work.
 
 import { describe, expect, test } from "bun:test";
 import type { DescribeConfigsResponse } from "../../proto/kafka/32_describe_configs.ts";
@@ -26,7 +25,7 @@ import {
 } from "./group_asks.ts";
 
 const times = 1000;
-const many = <T>(it: T): T[] => new Array<T>(times).fill(it);
+const repeated = <T>(it: T): T[] => new Array<T>(times).fill(it);
 
 function metadata(topics: readonly object[] | null): object {
   return {
@@ -37,7 +36,7 @@ function metadata(topics: readonly object[] | null): object {
   };
 }
 
-describe("broker: what a request names twice is told once", () => {
+describe("amplification: repeated entries get one response", () => {
   test("topics, by name, by id, by both, and those that do not exist (Metadata)", () => {
     const node = started();
     const topicId = idOf(node, "t");
@@ -47,27 +46,27 @@ describe("broker: what a request names twice is told once", () => {
       node,
       "Metadata",
       12,
-      metadata([...many(byName), ...many({ topicId, name: null }), ...many(none), byName]),
+      metadata([...repeated(byName), ...repeated({ topicId, name: null }), ...repeated(none), byName]),
     );
     expect(answer.topics.map((topic) => [topic.name, topic.partitions.length])).toEqual([
       ["t", 3],
       ["none", 0],
     ]);
-    expect(ask<MetadataResponse>(node, "Metadata", 4, metadata(many(byName))).topics).toHaveLength(
+    expect(ask<MetadataResponse>(node, "Metadata", 4, metadata(repeated(byName))).topics).toHaveLength(
       1,
     );
   });
 
   test("partitions of topics (DescribeLogDirs)", () => {
     const node = started();
-    const topics = many({ topic: "t", partitions: [0, 0, 1] });
+    const topics = repeated({ topic: "t", partitions: [0, 0, 1] });
     const [directory] = ask<DescribeLogDirsResponse>(node, "DescribeLogDirs", 4, {
       topics,
     }).results;
-    const told = directory?.topics.flatMap((topic) =>
+    const indexes = directory?.topics.flatMap((topic) =>
       topic.partitions.map((each) => each.partitionIndex as number),
     );
-    expect(told).toEqual([0, 1]);
+    expect(indexes).toEqual([0, 1]);
   });
 
   test("groups, and partitions of groups (OffsetFetch)", () => {
@@ -79,7 +78,7 @@ describe("broker: what a request names twice is told once", () => {
     const offsets = (of: readonly Pick<OffsetFetchResponse["topics"][number], "partitions">[]) =>
       of.flatMap((topic) => topic.partitions.map((each) => each.committedOffset as number));
     const topics = [
-      { name: "t", partitionIndexes: many(0) },
+      { name: "t", partitionIndexes: repeated(0) },
       { name: "t", partitionIndexes: [0, 1] },
     ];
     const one = ask<OffsetFetchResponse>(node, "OffsetFetch", 7, {
@@ -108,14 +107,14 @@ describe("broker: what a request names twice is told once", () => {
     const node = started();
     joined(node);
     const described = ask<DescribeGroupsResponse>(node, "DescribeGroups", 5, {
-      groups: [...many("g"), ...many("none")],
+      groups: [...repeated("g"), ...repeated("none")],
       includeAuthorizedOperations: false,
     });
     expect(described.groups.map((each) => each.groupId)).toEqual(["g", "none"]);
     const found = ask<FindCoordinatorResponse>(node, "FindCoordinator", 4, {
       key: "",
       keyType: 0,
-      coordinatorKeys: many("g"),
+      coordinatorKeys: repeated("g"),
     });
     expect(found.coordinators.map((each) => each.key)).toEqual(["g"]);
   });
@@ -123,7 +122,7 @@ describe("broker: what a request names twice is told once", () => {
   test("resources (DescribeConfigs)", () => {
     const resource = { resourceType: 4, resourceName: "1", configurationKeys: null };
     const answer = ask<DescribeConfigsResponse>(started(), "DescribeConfigs", 4, {
-      resources: [...many(resource), ...many({ ...resource, resourceName: "" })],
+      resources: [...repeated(resource), ...repeated({ ...resource, resourceName: "" })],
       includeSynonyms: true,
       includeDocumentation: true,
     });
@@ -131,8 +130,8 @@ describe("broker: what a request names twice is told once", () => {
   });
 });
 
-describe("broker: limits of an answer", () => {
-  test("settings beyond the limit are not gathered, and their connection is closed", () => {
+describe("amplification: response limits", () => {
+  test("DescribeConfigs closes the connection instead of building an oversized response", () => {
     const node = started();
     const resources = Array.from({ length: responseRowsMax / 4 }, (_, i) => ({
       resourceType: 32,
@@ -166,7 +165,7 @@ describe("broker: limits of an answer", () => {
       });
     }
     const answer = node.ask<MetadataResponse>("Metadata", 12, metadata(null));
-    if (answer === undefined) throw new Error("Metadata is answered");
+    if (answer === undefined) throw new Error("Metadata got no response");
     const writer = new Writer();
     expect(encodeResponseFrame(apis.Metadata, 12, 1, writer, answer, responseBytesMax)).toBe(true);
     expect(writer.position).toBeGreaterThan(100_000 * 20);
@@ -184,11 +183,11 @@ describe("amplification: work and internal records", () => {
       committedLeaderEpoch: -1,
       committedMetadata: "",
     };
-    const topics = [{ name: "t", topicId: noTopicId, partitions: many(partition) }];
+    const topics = [{ name: "t", topicId: noTopicId, partitions: repeated(partition) }];
     expect(
       ask<object>(node, "OffsetCommit", 9, commitRequest(node, 9, 0, { groupId, topics })),
     ).toMatchObject({
-      topics: [{ partitions: many({ errorCode: ErrorCode.INVALID_COMMIT_OFFSET_SIZE }) }],
+      topics: [{ partitions: repeated({ errorCode: ErrorCode.INVALID_COMMIT_OFFSET_SIZE }) }],
     });
     expect(committed(node, groupId)).toBe(-1);
   });
@@ -196,20 +195,20 @@ describe("amplification: work and internal records", () => {
   test("OffsetDelete writes one tombstone for a repeated partition", () => {
     const node = started();
     commit(node, 9, 1, { groupId });
-    const topics = many({ name: "t", partitions: [{ partitionIndex: 0 }] });
+    const topics = repeated({ name: "t", partitions: [{ partitionIndex: 0 }] });
     ask(node, "OffsetDelete", 0, { groupId, topics });
     expect<number>(node.node.broker.partitions.endOf(shardSlot(node, groupId))).toBe(2);
   });
 
   test("DeleteRecords handles a repeated partition once", () => {
-    const topics = [{ name: "t", partitions: many({ partitionIndex: 0, offset: 0 }) }];
+    const topics = [{ name: "t", partitions: repeated({ partitionIndex: 0, offset: 0 }) }];
     expect(ask<object>(started(), "DeleteRecords", 2, { topics, timeoutMs: 1 })).toMatchObject({
       topics: [{ partitions: [{ errorCode: ErrorCode.NONE }] }],
     });
   });
 
   test("ElectLeaders does not repeat a long topic name for each partition", () => {
-    const topicPartitions = [{ topic: groupId, partitions: many(0) }];
+    const topicPartitions = [{ topic: groupId, partitions: repeated(0) }];
     const response = ask(started(), "ElectLeaders", 2, {
       electionType: 0,
       topicPartitions,

@@ -1,4 +1,4 @@
-// The cluster, pages of topic partitions, and directories, on disks in memory.
+// DescribeCluster, DescribeTopicPartitions and DescribeLogDirs on an in-memory node.
 
 import { describe, expect, test } from "bun:test";
 import type { DescribeClusterResponse } from "../../proto/kafka/60_describe_cluster.ts";
@@ -29,7 +29,7 @@ describe("broker: the cluster, topic partitions and directories", () => {
     });
   }
 
-  test("controllers are asked for elsewhere, other endpoints nowhere", () => {
+  test("controller and unknown endpoint types are rejected", () => {
     const of = (endpointType: number) =>
       ask<DescribeClusterResponse>(withTopics(), "DescribeCluster", 1, {
         includeClusterAuthorizedOperations: false,
@@ -65,7 +65,7 @@ describe("broker: the cluster, topic partitions and directories", () => {
   }
 
   for (const limit of [1, 2, 3, 4, 100]) {
-    test(`pages hold every partition once, in the order of names (limit ${limit})`, () => {
+    test(`pages list every partition once, sorted by topic (limit ${limit})`, () => {
       const node = withTopics();
       create(node, [{ name: "z", numPartitions: 2 }]);
       const seen: string[] = [];
@@ -83,13 +83,13 @@ describe("broker: the cluster, topic partitions and directories", () => {
     });
   }
 
-  test("the node lowers the limit of a page, and a limit below 1 is 1", () => {
+  test("the broker caps the page size, and the minimum is 1", () => {
     const node = withTopics({ "max.request.partition.size.limit": "2" });
     expect(shape(page(node, ["t"], 100, null))).toEqual([["t", [0, 1]]]);
     expect(shape(page(node, ["t"], -5, null))).toEqual([["t", [0]]]);
   });
 
-  test("unknown topics are told, deleted ones skipped, a cursor below 0 refused", () => {
+  test("unknown topics are reported, deleted ones skipped, and invalid cursors rejected", () => {
     const node = withTopics();
     expect(
       page(node, ["t", "none", "a/b"], 9, null).topics.map((topic) => [

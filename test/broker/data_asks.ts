@@ -1,4 +1,4 @@
-// Produce, fetch and list-offsets requests as the tests of the broker send them.
+// Produce, Fetch and ListOffsets requests for broker tests.
 
 import type { FetchRequest, FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import type { ListOffsetsResponse } from "../../proto/kafka/02_list_offsets.ts";

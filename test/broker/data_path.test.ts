@@ -1,5 +1,4 @@
-// Produce of the shipping broker, on disks in memory: every check of a batch and what it answers,
-// idempotence over restarts.
+// Produce on an in-memory node: batch validation, error codes and idempotence across restarts.
 
 import { offset } from "../../src/base/ids.ts";
 import { describe, expect, test } from "bun:test";
@@ -19,7 +18,7 @@ import {
 } from "./data_asks.ts";
 
 describe("broker: produce", () => {
-  test("batches get dense offsets per partition and are answered when durable", () => {
+  test("batches get consecutive offsets and are acknowledged once durable", () => {
     const node = withTopic();
     node.autoSync = false;
     const call = node.send("Produce", 9, produceRequest(batchOf(["a", "b"])));
@@ -88,8 +87,8 @@ describe("broker: produce", () => {
     ],
     ["base offset 5", () => batchOf(["a"], { baseOffset: 5 }), {}, ErrorCode.INVALID_RECORD],
     ["a wrong CRC", () => flip(batchOf(["aaaa"]), 70, 0x55, false), {}, ErrorCode.CORRUPT_MESSAGE],
-    ["a length that lies", () => flip(batchOf(["a"]), 11, 200), {}, ErrorCode.CORRUPT_MESSAGE],
-    ["gzip that is none", () => flip(batchOf(["a"]), 22, 1), {}, ErrorCode.INVALID_RECORD],
+    ["a wrong batch length", () => flip(batchOf(["a"]), 11, 200), {}, ErrorCode.CORRUPT_MESSAGE],
+    ["invalid gzip data", () => flip(batchOf(["a"]), 22, 1), {}, ErrorCode.INVALID_RECORD],
     ["codec 7", () => flip(batchOf(["a"]), 22, 7), {}, ErrorCode.INVALID_RECORD],
     ["a control batch", () => batchOf(["a"], { attributes: 32 }), {}, ErrorCode.INVALID_RECORD],
     [
@@ -98,7 +97,7 @@ describe("broker: produce", () => {
       {},
       ErrorCode.INVALID_RECORD,
     ],
-    ["a count that lies", () => flip(batchOf(["a", "b"]), 60, 3), {}, ErrorCode.INVALID_RECORD],
+    ["a wrong record count", () => flip(batchOf(["a", "b"]), 60, 3), {}, ErrorCode.INVALID_RECORD],
     [
       "timestamp type LogAppendTime",
       () => batchOf(["a"], { attributes: 8 }),
@@ -113,21 +112,21 @@ describe("broker: produce", () => {
     ],
   ];
   for (const [what, batch, over, code] of cases) {
-    test(`is refused with Kafka's code, and nothing is appended (${what} -> ${code})`, () => {
+    test(`is rejected with Kafka's error code and not appended (${what} -> ${code})`, () => {
       const node = withTopic();
       expect(produced(node, batch(), over)?.errorCode).toBe(code);
       expect(produced(node, batchOf(["good"]))).toMatchObject({ errorCode: 0, baseOffset: 0 });
     });
   }
 
-  test("a partition without offsets left refuses, and does not assert", () => {
+  test("a partition that has run out of offsets returns an error", () => {
     const node = withTopic();
     produced(node, batchOf(["a"]));
     node.node.broker.partitions.endOf = () => offset(Number.MAX_SAFE_INTEGER);
     expect(produced(node, batchOf(["b"]))?.errorCode).toBe(ErrorCode.INVALID_RECORD);
   });
 
-  test("limits of the topic hold (max.message.bytes, segment.bytes, min.insync.replicas)", () => {
+  test("topic limits are enforced (max.message.bytes, min.insync.replicas)", () => {
     const node = withTopic({}, [{ name: "max.message.bytes", value: "100" }]);
     expect(produced(node, batchOf(["x".repeat(200)]))?.errorCode).toBe(ErrorCode.MESSAGE_TOO_LARGE);
     createTopic(node, "insync", 1, [{ name: "min.insync.replicas", value: "2" }]);
@@ -137,7 +136,7 @@ describe("broker: produce", () => {
     expect(produced(node, batchOf(["x"]), { name: "insync", acks: 1 })?.errorCode).toBe(0);
   });
 
-  test("a topic that asks for more copies than it has is told of, and counted", () => {
+  test("min.insync.replicas above the replication factor is logged and counted", () => {
     const node = withTopic();
     const counted = () => node.node.broker.partitionCounts().under_min_isr;
     expect(counted()).toBe(0);
@@ -146,7 +145,7 @@ describe("broker: produce", () => {
     expect(node.logs.filter(({ event }) => event === "config-warning")).toHaveLength(1);
   });
 
-  test("a record without key on a compacted topic refuses the batch and names each such record", () => {
+  test("a compacted topic rejects a batch with null keys and lists those records", () => {
     const node = withTopic({}, [{ name: "cleanup.policy", value: "compact" }]);
     const batch = new Uint8Array(
       buildBatch([record("a"), record("b", 1, null), record("c"), record("d", 1, null)]),
@@ -157,14 +156,14 @@ describe("broker: produce", () => {
     expect(result?.errorMessage).not.toBeNull();
   });
 
-  test("LogAppendTime stamps the stored batch and the answer", () => {
+  test("LogAppendTime is set in the stored batch and the response", () => {
     const node = withTopic({}, [{ name: "message.timestamp.type", value: "LogAppendTime" }]);
     expect(produced(node, batchOf(["a"], {}, 5))?.logAppendTimeMs).toBe(node.wall);
     const stored = fetched(node, 0)?.records;
     expect(stored?.byteLength).toBeGreaterThan(0);
   });
 
-  test("acks=0 has no answer, and an error closes the connection", () => {
+  test("acks=0 gets no response, and an error closes the connection", () => {
     const node = withTopic();
     const call = node.send("Produce", 9, produceRequest(batchOf(["a"]), { acks: 0 }));
     node.settle();
@@ -174,7 +173,7 @@ describe("broker: produce", () => {
     expect(node.closed.map((each) => each.connection)).toEqual([77]);
   });
 
-  test("an idempotent retry gets its first offset, a gap is refused, also after a restart", () => {
+  test("an idempotent retry gets its original offset and a gap is rejected, also after a restart", () => {
     let node = withTopic();
     const send = (sequence: number, epoch = 0) =>
       produced(
@@ -192,7 +191,7 @@ describe("broker: produce", () => {
     expect(send(6, 0)?.errorCode).toBe(ErrorCode.INVALID_PRODUCER_EPOCH);
   });
 
-  test("a duplicate of a batch that is still on its way waits for it", () => {
+  test("a duplicate of an in-flight batch waits for the original to commit", () => {
     const node = withTopic();
     produced(node, batchOf(["open"]));
     node.autoSync = false;
@@ -212,7 +211,7 @@ describe("broker: produce", () => {
     );
   });
 
-  test("what was acknowledged is there after a power cut, what was not may be gone", () => {
+  test("a power failure keeps acknowledged batches and may lose the others", () => {
     let node = withTopic();
     produced(node, batchOf(["kept"]));
     node.autoSync = false;

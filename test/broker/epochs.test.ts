@@ -1,4 +1,4 @@
-// Producer ids, leader epochs and deleted records, on disks in memory.
+// InitProducerId, OffsetForLeaderEpoch and DeleteRecords on an in-memory node.
 
 import { describe, expect, test } from "bun:test";
 import type { DeleteRecordsResponse } from "../../proto/kafka/21_delete_records.ts";
@@ -27,7 +27,7 @@ describe("broker: producer ids, epochs and deleted records", () => {
   }
 
   for (const version of versionsOf("InitProducerId")) {
-    test(`every producer gets an id of its own at epoch 0 (v${version})`, () => {
+    test(`each producer gets a new id with epoch 0 (v${version})`, () => {
       const node = startNode();
       const ids = [0, 1, 2].map(() => init(node, version));
       expect(ids.map((each) => [each.errorCode, each.producerId, each.producerEpoch])).toEqual([
@@ -38,7 +38,7 @@ describe("broker: producer ids, epochs and deleted records", () => {
     });
   }
 
-  test("ids come in blocks of 1000 and are not given again after a power cut", () => {
+  test("ids are allocated in blocks of 1000 and not reused after a power failure", () => {
     const node = startNode();
     const seen = new Set<number>();
     for (let i = 0; i < 1500; i += 1) seen.add(Number(init(node, 4).producerId));
@@ -46,7 +46,7 @@ describe("broker: producer ids, epochs and deleted records", () => {
     expect(init(node.powerCut(), 4).producerId).toBe(2000 as never);
   });
 
-  test("many at once share one block, each with its own id", () => {
+  test("concurrent requests share blocks and get distinct ids", () => {
     const node = startNode();
     node.autoSync = false;
     const request = {
@@ -73,7 +73,7 @@ describe("broker: producer ids, epochs and deleted records", () => {
     ["an epoch without id", { producerEpoch: 5 }, ErrorCode.INVALID_REQUEST],
   ];
   for (const [why, over, code] of refused) {
-    test(`no id is given (${why})`, () => {
+    test(`InitProducerId fails (${why})`, () => {
       expect(init(startNode(), 4, over)).toMatchObject({ errorCode: code, producerId: -1 });
     });
   }
@@ -121,7 +121,7 @@ describe("broker: producer ids, epochs and deleted records", () => {
     });
   }
 
-  test("an older and a newer leader than ours, and a partition that is none", () => {
+  test("stale and future leader epochs and unknown partitions are rejected", () => {
     const node = withTopics().powerCut();
     expect(epochEnd(node, 1, 4, 1)).toEqual([ErrorCode.FENCED_LEADER_EPOCH, -1, -1] as never);
     expect(epochEnd(node, 1, 4, 3)).toEqual([ErrorCode.UNKNOWN_LEADER_EPOCH, -1, -1] as never);
@@ -138,7 +138,7 @@ describe("broker: producer ids, epochs and deleted records", () => {
     ] as never);
   });
 
-  test("a partition opens although the log of the metadata took nothing at first", () => {
+  test("a partition opens after the metadata log was temporarily full", () => {
     const before = withTopics();
     produce(before, "t", 0, 5);
     const node = before.powerCut();
@@ -157,7 +157,7 @@ describe("broker: producer ids, epochs and deleted records", () => {
     });
   });
 
-  test("a trim that comes before the epoch opens is made", () => {
+  test("a trim that arrives before the epoch opens is applied", () => {
     const before = withTopics();
     produce(before, "t", 0, 5);
     const node = before.powerCut();
@@ -200,7 +200,7 @@ describe("broker: producer ids, epochs and deleted records", () => {
   }
 
   for (const version of versionsOf("DeleteRecords")) {
-    test(`the log start rises to the offset, or to the high watermark by -1 (v${version})`, () => {
+    test(`the log start advances to the offset, or to the high watermark for -1 (v${version})`, () => {
       const node = withTopics();
       for (const index of [0, 1]) produce(node, "t", index, 5);
       expect(deleteRecords(node, "t", { 0: 3, 1: -1, 2: -1 }, version)).toEqual([
@@ -217,7 +217,7 @@ describe("broker: producer ids, epochs and deleted records", () => {
     });
   }
 
-  test("offsets out of range, partitions and topics that are none or delete nothing", () => {
+  test("DeleteRecords rejects bad offsets, unknown partitions and compacted topics", () => {
     const node = withTopics();
     create(node, [{ name: "keys", configs: [{ name: "cleanup.policy", value: "compact" }] }]);
     produce(node, "t", 0, 5);

@@ -1,4 +1,4 @@
-// Fetch of the shipping broker, on disks in memory: what comes, long polls, sessions and their limits.
+// Fetch on an in-memory node: returned records, long polls, sessions and their limits.
 
 import { describe, expect, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
@@ -23,7 +23,7 @@ import {
 } from "./data_asks.ts";
 
 describe("broker: fetch", () => {
-  test("an offset inside a batch brings the whole batch", () => {
+  test("an offset inside a batch returns the whole batch", () => {
     const node = withTopic();
     produced(node, batchOf(["a", "b", "c"]));
     produced(node, batchOf(["d"]));
@@ -31,7 +31,7 @@ describe("broker: fetch", () => {
     expect(bases(fetched(node, 3)?.records)).toEqual([3]);
   });
 
-  test("the first batch comes even above max_bytes", () => {
+  test("the first batch is returned even if it exceeds max_bytes", () => {
     const node = withTopic();
     produced(node, batchOf(["x".repeat(500)]));
     produced(node, batchOf(["y"]));
@@ -64,7 +64,7 @@ describe("broker: fetch", () => {
     );
   });
 
-  test("a long poll ends at max_wait with every partition it named", () => {
+  test("a long poll completes at max_wait_ms with all its partitions", () => {
     const node = withTopic();
     produced(node, batchOf(["a"]));
     const poll = node.send("Fetch", 12, fetchRequest(1, { maxWaitMs: 100 }));
@@ -75,16 +75,16 @@ describe("broker: fetch", () => {
     expect(node.answerTo<FetchResponse>(poll)?.responses[0]?.partitions).toHaveLength(1);
   });
 
-  test("a long poll leaves nothing behind when its connection goes, and is bounded", () => {
+  test("a long poll is released on disconnect, and its wait is capped", () => {
     const node = withTopic();
     produced(node, batchOf(["a"]));
-    const gone = node.send("Fetch", 12, fetchRequest(1, { maxWaitMs: 0x7fffffff }), 41);
+    const abandoned = node.send("Fetch", 12, fetchRequest(1, { maxWaitMs: 0x7fffffff }), 41);
     node.settle();
     expect(node.node.broker.fetches.busyConnections).toBe(1);
     node.disconnect(41);
     expect(node.node.broker.fetches.busyConnections).toBe(0);
     produced(node, batchOf(["b"]));
-    expect(node.answers.some((answer) => answer.call === gone)).toBe(false);
+    expect(node.answers.some((answer) => answer.call === abandoned)).toBe(false);
     const long = node.send("Fetch", 12, fetchRequest(2, { maxWaitMs: 0x7fffffff }));
     node.settle();
     node.tick(fetchWaitMsMax - 100);
@@ -106,7 +106,7 @@ describe("broker: fetch", () => {
     );
   });
 
-  test("a session tells only what changed (KIP-227)", () => {
+  test("an incremental response lists only changes (KIP-227)", () => {
     const node = withTopic();
     produced(node, batchOf(["a"]));
     const full = node.ask<FetchResponse>("Fetch", 12, fetchRequest(0, { sessionEpoch: 0 }));
@@ -136,7 +136,7 @@ describe("broker: fetch", () => {
     expect(fetched(node, 0, { epoch: 2 })?.errorCode).toBe(0);
   });
 
-  test("a long poll on a deleted topic is answered", () => {
+  test("a long poll completes when its topic is deleted", () => {
     const node = withTopic();
     produced(node, batchOf(["a"]));
     const poll = node.send("Fetch", 12, fetchRequest(1, { maxWaitMs: 60_000 }));
@@ -148,8 +148,8 @@ describe("broker: fetch", () => {
   });
 });
 
-describe("broker: what one fetch brings", () => {
-  test("min_bytes above max_bytes waits for no more than fits", () => {
+describe("fetch: response contents", () => {
+  test("min_bytes is capped at max_bytes", () => {
     const node = withTopic();
     produced(node, batchOf(["a"]));
     const poll = fetchRequest(0, { minBytes: 1 << 20, maxBytes: 50, maxWaitMs: 60_000 });
@@ -157,13 +157,13 @@ describe("broker: what one fetch brings", () => {
     expect(bases(answer?.responses[0]?.partitions[0]?.records)).toEqual([0]);
   });
 
-  test("fetch.max.bytes bounds the answer, whatever the client asks for", () => {
+  test("fetch.max.bytes overrides a larger max_bytes", () => {
     const node = withTopic({ "fetch.max.bytes": "1024" });
     for (const value of ["a", "b", "c"]) produced(node, batchOf([value.repeat(400)]));
     expect(bases(fetched(node, 0)?.records)).toEqual([0, 1]);
   });
 
-  test("a partition that is named twice is one, and the last mention holds", () => {
+  test("for a repeated partition, the last entry wins", () => {
     const node = withTopic();
     produced(node, batchOf(["a"]));
     produced(node, batchOf(["b"]));
@@ -175,7 +175,7 @@ describe("broker: what one fetch brings", () => {
     expect(bases(answer?.responses[0]?.partitions[0]?.records)).toEqual([1]);
   });
 
-  test("records missing below the high watermark are an error, told once, and no empty answer", () => {
+  test("records missing below the high watermark return an error and are logged once", () => {
     const node = withTopic();
     for (const value of ["a", "b", "c"]) produced(node, batchOf([value]));
     const slot = node.node.broker.image.topicByName("t")?.slotOf(0);
@@ -190,7 +190,7 @@ describe("broker: what one fetch brings", () => {
     expect(fetched(node, 3)?.errorCode).toBe(0);
   });
 
-  test("a trim that comes between plan and read is out of range, and no fault", () => {
+  test("a trim during the read returns OFFSET_OUT_OF_RANGE and logs no error", () => {
     const node = withTopic();
     for (const value of ["a", "b"]) produced(node, batchOf([value]));
     const slot = node.node.broker.image.topicByName("t")?.slotOf(0);
@@ -212,7 +212,7 @@ describe("broker: what one fetch brings", () => {
 });
 
 describe("broker: limits of fetch sessions", () => {
-  /** A request for partitions `from` .. `from + count - 1` of a topic that nobody has created. */
+  /** A request for `count` partitions of an unknown topic, starting at `from`. */
   function wide(count: number, sessionId: number, sessionEpoch: number, from = 0, name = "none") {
     const base = fetchRequest(0, { sessionId, sessionEpoch, name });
     const [first] = base.topics[0]?.partitions ?? [];
@@ -220,28 +220,28 @@ describe("broker: limits of fetch sessions", () => {
     const partitions = Array.from({ length: count }, (_, i) => ({ ...first, partition: from + i }));
     return { ...base, topics: [{ topic: name, topicId: noTopicId, partitions }] };
   }
-  const opened = (node: ScriptedNode, request: ReturnType<typeof wide>) =>
+  const openSession = (node: ScriptedNode, request: ReturnType<typeof wide>) =>
     node.ask<FetchResponse>("Fetch", 12, request)?.sessionId ?? -1;
 
-  test("max.incremental.fetch.session.cache.slots holds, and an idle session makes room", () => {
+  test("max.incremental.fetch.session.cache.slots is enforced, and idle sessions are evicted", () => {
     const node = withTopic({ "max.incremental.fetch.session.cache.slots": "1" });
-    const first = opened(node, wide(1, 0, 0));
+    const first = openSession(node, wide(1, 0, 0));
     expect(first).toBeGreaterThan(0);
-    expect(opened(node, wide(1, 0, 0))).toBe(0);
+    expect(openSession(node, wide(1, 0, 0))).toBe(0);
     node.tick(fetchSessionIdleMs);
-    expect(opened(node, wide(1, 0, 0))).toBeGreaterThan(0);
+    expect(openSession(node, wide(1, 0, 0))).toBeGreaterThan(0);
     expect(node.ask<FetchResponse>("Fetch", 12, wide(0, first, 1))?.errorCode).toBe(
       ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
     );
     const none = withTopic({ "max.incremental.fetch.session.cache.slots": "0" });
-    expect(opened(none, wide(1, 0, 0))).toBe(0);
+    expect(openSession(none, wide(1, 0, 0))).toBe(0);
   });
 
-  test("a session that would have too many partitions is none, one that grows so is gone", () => {
+  test("a session with too many partitions is not created, or dropped when it grows", () => {
     const node = withTopic();
     const { sessions } = node.node.broker.fetches;
-    expect(opened(node, wide(fetchSessionPartitionsMax + 1, 0, 0))).toBe(0);
-    const id = opened(node, wide(fetchSessionPartitionsMax, 0, 0));
+    expect(openSession(node, wide(fetchSessionPartitionsMax + 1, 0, 0))).toBe(0);
+    const id = openSession(node, wide(fetchSessionPartitionsMax, 0, 0));
     expect(id).toBeGreaterThan(0);
     expect(sessions.partitions).toBe(fetchSessionPartitionsMax);
     const grown = node.ask<FetchResponse>("Fetch", 12, wide(1, id, 1, fetchSessionPartitionsMax));
@@ -251,37 +251,37 @@ describe("broker: limits of fetch sessions", () => {
     expect(sessions.get(id)).toBeUndefined();
   });
 
-  test("all sessions together have a bound, and what is forgotten or closed counts no more", () => {
+  test("total cached partitions are limited, and forgetting or closing frees them", () => {
     const node = withTopic();
     const { sessions } = node.node.broker.fetches;
     const large = fetchSessionPartitionsMax;
     const left = fetchSessionsPartitionsMax - 2 * large;
-    const ids = [large, large, left].map((count) => opened(node, wide(count, 0, 0)));
+    const ids = [large, large, left].map((count) => openSession(node, wide(count, 0, 0)));
     expect(ids.every((id) => id > 0)).toBe(true);
-    expect(opened(node, wide(1, 0, 0))).toBe(0);
+    expect(openSession(node, wide(1, 0, 0))).toBe(0);
     const forget = {
       ...wide(0, ids[2] ?? 0, 1),
       forgottenTopicsData: [{ topic: "none", topicId: noTopicId, partitions: [0] }],
     };
     node.ask("Fetch", 12, forget);
     expect(sessions.partitions).toBe(fetchSessionsPartitionsMax - 1);
-    expect(opened(node, wide(1, 0, 0))).toBeGreaterThan(0);
-    expect(opened(node, wide(large, ids[0] ?? 0, -1))).toBe(0);
+    expect(openSession(node, wide(1, 0, 0))).toBeGreaterThan(0);
+    expect(openSession(node, wide(large, ids[0] ?? 0, -1))).toBe(0);
     expect(sessions.partitions).toBe(fetchSessionsPartitionsMax - large);
   });
 
-  test("a name that no topic can have is not remembered", () => {
+  test("an overlong topic name is not cached", () => {
     const node = withTopic();
     const long = "n".repeat(topicNameMax + 1);
-    expect(opened(node, wide(1, 0, 0, 0, long))).toBe(0);
-    const id = opened(node, wide(1, 0, 0));
+    expect(openSession(node, wide(1, 0, 0, 0, long))).toBe(0);
+    const id = openSession(node, wide(1, 0, 0));
     expect(node.ask<FetchResponse>("Fetch", 12, wide(1, id, 1, 0, long))?.errorCode).toBe(
       ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
     );
     expect(node.node.broker.fetches.sessions.partitions).toBe(0);
   });
 
-  test("a second fetch of a session waits for nobody: it is refused until the first is answered", () => {
+  test("a session rejects a second fetch while the first is in flight", () => {
     const node = withTopic();
     produced(node, batchOf(["a"]));
     const sessionId =
@@ -295,7 +295,7 @@ describe("broker: limits of fetch sessions", () => {
     produced(node, batchOf(["b"]));
     const found = node.answerTo<FetchResponse>(first)?.responses[0]?.partitions[0];
     expect(bases(found?.records)).toEqual([1]);
-    // A connection that is gone holds nothing up.
+    // Closing the connection releases the session.
     node.send("Fetch", 12, at(2, 2), 1);
     node.settle();
     node.disconnect(1);

@@ -1,4 +1,4 @@
-// Requests of the group APIs to a node in memory, each carried over the wire in its version.
+// Group API requests for an in-memory node, encoded and decoded as on the wire.
 
 import { expect } from "bun:test";
 import type { DescribeGroupsResponse } from "../../proto/kafka/15_describe_groups.ts";
@@ -20,12 +20,12 @@ import { isRejected } from "../../src/wire/rejection.ts";
 import { Writer } from "../../src/wire/writer.ts";
 import { type ScriptedNode, type ScriptedOptions, startNode } from "../sim/scripted.ts";
 
-/** Beside busy neighbours; timing decides nothing here. */
+/** A generous test timeout for busy machines. */
 export const longMs = 120_000;
 export const offsetsTopic = "__consumer_offsets";
 export const quick = { "group.initial.rebalance.delay.ms": "0" };
 
-/** The request as the wire carries it in this version. */
+/** Encodes and decodes a request in this version. */
 export function overTheWire(name: ApiName, version: number, request: unknown): unknown {
   const api: AnyApi = apis[name];
   const writer = new Writer();
@@ -50,7 +50,7 @@ export function send(node: ScriptedNode, name: ApiName, version: number, request
   return call;
 }
 
-/** Undefined: not answered yet. */
+/** Returns undefined if there is no response yet. */
 export function answer<R>(node: ScriptedNode, name: ApiName, call: Call): R | undefined {
   const response = node.answerTo(call);
   return response === undefined ? undefined : backOverTheWire<R>(name, call.version, response);
@@ -119,7 +119,7 @@ export function joinRequest(over: object = {}): object {
   };
 }
 
-/** Makes the asker the only member of a stable group. */
+/** Creates a stable group with one member. */
 export function joined(
   node: ScriptedNode,
   over: object = {},
@@ -234,7 +234,7 @@ export function committed(
 
 export function shardSlot(node: ScriptedNode, groupId = "g"): Slot {
   const slot = node.node.broker.groups.slotOf(groupId);
-  if (slot === undefined) throw new Error("the topic of the groups is not there");
+  if (slot === undefined) throw new Error("__consumer_offsets does not exist");
   return slot;
 }
 

@@ -1,5 +1,5 @@
-// The log of a shard of groups, on disks in memory: what a power cut may take, and how the log is
-// loaded, starved, bounded and rewritten.
+// A group shard's log on an in-memory node: loading, power failures, a full disk, limits and
+// rewrites.
 
 import { describe, expect, test } from "bun:test";
 import type { JoinGroupResponse } from "../../proto/kafka/11_join_group.ts";
@@ -41,14 +41,14 @@ import {
   startedWith,
 } from "./group_asks.ts";
 
-describe("broker: the log of a shard", () => {
-  test("broker: after a power cut the group goes on with its members and offsets", () => {
+describe("group log", () => {
+  test("a group keeps its members and offsets across a power failure", () => {
     const node = started();
     const { memberId, generationId } = joined(node);
     commit(node, 9, 33, { memberId, generationIdOrMemberEpoch: generationId });
     const again = node.powerCut();
     find(again);
-    // Asked before the shard is loaded: the answer waits for it.
+    // The shard is not loaded yet, so this request waits for it.
     const beat = send(again, "Heartbeat", 4, {
       groupId: "g",
       generationId,
@@ -61,7 +61,7 @@ describe("broker: the log of a shard", () => {
   });
 
   test(
-    "broker: shards are loaded in the background, so that silent members expire unasked",
+    "shards load in the background, so members expire without any request",
     () => {
       const node = started();
       const { memberId } = joined(node);
@@ -75,7 +75,7 @@ describe("broker: the log of a shard", () => {
     longMs,
   );
 
-  test("broker: a shard that cannot be read keeps no other from being loaded in the background", () => {
+  test("an unreadable shard does not block the background load of other shards", () => {
     const node = started({ ...quick, "offsets.topic.num.partitions": "2" });
     const [bad = "", good = ""] = [0, 1].map((shard) =>
       ["a", "b"].find((groupId) => shardOf(groupId, 2) === shard),
@@ -94,7 +94,7 @@ describe("broker: the log of a shard", () => {
     expect(events).toContain("group-loaded");
   });
 
-  test("broker: while the disk is full commits are refused and the group lives; its members sync again later", () => {
+  test("on a full disk, commits fail but the group survives", () => {
     const node = started();
     const { memberId, generationId } = joined(node);
     commit(node, 9, 1, { memberId, generationIdOrMemberEpoch: generationId });
@@ -117,7 +117,7 @@ describe("broker: the log of a shard", () => {
     ).toBe(0);
     const rejoined = ask<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest({ memberId }));
     expect(rejoined.generationId).toBe(generationId + 1);
-    // The new generation cannot be kept: the shard falls back to what its log says.
+    // The new generation cannot be stored, so the shard reloads the previous one.
     expect(sync(node, memberId, rejoined.generationId, []).errorCode).toBe(
       ErrorCode.NOT_COORDINATOR,
     );
@@ -128,7 +128,7 @@ describe("broker: the log of a shard", () => {
   });
 
   test(
-    "broker: a commit waits while the ring is full, and gives up after five seconds",
+    "a commit waits while the ring is full and times out after five seconds",
     () => {
       const node = started(quick, ["t"], { ringBytes: 64 * 1024 });
       commit(node, 9, 1);
@@ -172,14 +172,14 @@ describe("broker: the log of a shard", () => {
       node.autoSync = true;
       node.tick(10);
       node.tick(10);
-      // What had reached the log counts, although nobody was told so.
+      // Commits that reached the log take effect even though they timed out.
       expect(committed(node)).toBeGreaterThanOrEqual(200);
       expect(commit(node, 9, 300)).toBe(0);
     },
     longMs,
   );
 
-  test("broker: a shard that cannot be read answers retriably, and loads again when it can", () => {
+  test("an unreadable shard returns a retriable error and loads once it is readable", () => {
     const node = started();
     commit(node, 9, 5);
     const again = node.powerCut();
@@ -206,7 +206,7 @@ describe("broker: the log of a shard", () => {
   });
 
   test(
-    "broker: a log that has grown is rewritten and trimmed, and says the same",
+    "a large log is rewritten and trimmed without changing the state",
     () => {
       const node = started();
       const { memberId, generationId } = joined(node);
@@ -234,14 +234,14 @@ describe("broker: the log of a shard", () => {
     longMs,
   );
 
-  test("broker: live records are appended again when the node's log has left them far behind", () => {
+  test("live records are rewritten when they pin old segments", () => {
     const node = started();
     const { memberId, generationId } = joined(node);
     commit(node, 9, 33, { memberId, generationIdOrMemberEpoch: generationId });
     const slot = shardSlot(node);
     const { broker } = node.node;
     const before = broker.partitions.endOf(slot) as number;
-    // What other partitions would have written: the counter is all that the shard looks at.
+    // Simulate writes to other partitions. The shard reads only this counter.
     broker.partitions.disk.appendedBytes +=
       (groupLogSegmentsMax - 1) * broker.settings.segmentBytes;
     for (let i = 0; i < 5; i += 1) node.tick(10);
@@ -255,7 +255,7 @@ describe("broker: the log of a shard", () => {
     expect(describeGroup(again)).toMatchObject({ groupState: "Stable", members: [{ memberId }] });
   });
 
-  test("broker: the topic of the groups cannot be created: the coordinator is not available, and is looked for anew", () => {
+  test("COORDINATOR_NOT_AVAILABLE is returned while __consumer_offsets cannot be created", () => {
     const node = startNode({ "offsets.topic.replication.factor": "3" });
     for (let i = 0; i < 2; i += 1) {
       expect(find(node, 0)).toMatchObject({
@@ -269,7 +269,7 @@ describe("broker: the log of a shard", () => {
   });
 
   test(
-    "broker: requests that come during a load are bounded, and the rest is answered by it",
+    "a limited number of requests wait for a load, and the rest get a retriable error",
     () => {
       const again = startedWith(1).powerCut();
       const beat = { groupId: "g", generationId: 1, memberId: "m", groupInstanceId: null };
@@ -292,7 +292,7 @@ describe("broker: the log of a shard", () => {
   );
 
   test(
-    "broker: batches that wait for their commit are bounded",
+    "the number of uncommitted batches is limited",
     () => {
       const node = started();
       node.autoSync = false;
@@ -310,7 +310,7 @@ describe("broker: the log of a shard", () => {
   );
 
   test(
-    "broker: many records become several batches, one answer when the last is committed",
+    "a large commit is split into batches and acknowledged after the last one",
     () => {
       const node = started();
       const groupId = "long".repeat(8_000);
@@ -345,7 +345,7 @@ describe("broker: the log of a shard", () => {
   );
 
   test(
-    "broker: a group whose metadata fits in no record gets 10 and may try again",
+    "SyncGroup fails for oversized group metadata, and the group can retry",
     () => {
       const node = started();
       const id = ask<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest()).memberId;
@@ -365,7 +365,7 @@ describe("broker: the log of a shard", () => {
   );
 
   test(
-    "broker: a shard is loaded by several reads",
+    "a large shard loads in several reads",
     () => {
       const again = startedWith(Math.ceil((2.5 * groupLoadBytes) / 4_096)).powerCut();
       let reads = 0;
@@ -381,7 +381,7 @@ describe("broker: the log of a shard", () => {
     longMs,
   );
 
-  test("broker: offsets of a group without members expire, but not while the disk is full", () => {
+  test("offsets of an empty group expire, except while the disk is full", () => {
     const retention = {
       "offsets.retention.minutes": "1",
       "offsets.retention.check.interval.ms": "1000",

@@ -1,5 +1,4 @@
-// The group APIs of the shipping broker, on disks in memory: each in each version through its own
-// codec, refusals and answers.
+// The group APIs on an in-memory node, in every version and through the real codecs.
 
 import { describe, expect, test } from "bun:test";
 import type { DescribeGroupsResponse } from "../../proto/kafka/15_describe_groups.ts";
@@ -39,7 +38,7 @@ import {
 } from "./group_asks.ts";
 
 describe("broker: finding the coordinator", () => {
-  test("broker: the first FindCoordinator creates the topic of the groups and waits for it (v0-6)", () => {
+  test("the first FindCoordinator creates __consumer_offsets and waits for it (v0-6)", () => {
     for (let version = 0; version <= 6; version += 1) {
       const node = startNode({ "offsets.topic.num.partitions": "7" });
       expect(node.node.broker.image.topicByName(offsetsTopic)).toBeUndefined();
@@ -57,7 +56,7 @@ describe("broker: finding the coordinator", () => {
     }
   });
 
-  test("broker: many keys are found at once (v4)", () => {
+  test("several keys are resolved in one request (v4)", () => {
     const found = ask<FindCoordinatorResponse>(started(), "FindCoordinator", 4, {
       key: "",
       keyType: 0,
@@ -72,7 +71,7 @@ describe("broker: finding the coordinator", () => {
     );
   });
 
-  test("broker: key types of features that are off answer 53 or 35, unknown ones 42 (one row per case)", () => {
+  test("unsupported and unknown key types are rejected", () => {
     const node = startNode();
     const table: [number, number, number][] = [
       [1, 1, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED],
@@ -94,7 +93,7 @@ describe("broker: finding the coordinator", () => {
     expect(node.node.broker.image.topicByName(offsetsTopic)).toBeUndefined();
   });
 
-  test("broker: without the topic a join creates it, other requests send the client to look for the coordinator", () => {
+  test("JoinGroup creates __consumer_offsets, while other requests get NOT_COORDINATOR", () => {
     const node = startNode(quick);
     expect(
       ask<{ errorCode: number }>(node, "Heartbeat", 4, {
@@ -115,7 +114,7 @@ describe("broker: finding the coordinator", () => {
 });
 
 describe("broker: members", () => {
-  test("broker: a member joins, syncs, beats and leaves in every version of the APIs", () => {
+  test("a member joins, syncs, heartbeats and leaves in every API version", () => {
     for (let version = 0; version <= 9; version += 1) {
       const node = started();
       const v = (newest: number): number => Math.min(version, newest);
@@ -142,30 +141,30 @@ describe("broker: members", () => {
         syncRequest(memberId, generationId, [{ memberId, assignment }]),
       );
       expect([version, synced.errorCode, synced.assignment]).toEqual([version, 0, assignment]);
-      const beat = () =>
+      const heartbeat = () =>
         ask<{ errorCode: number }>(node, "Heartbeat", v(4), {
           groupId: "g",
           generationId,
           memberId,
           groupInstanceId: null,
         }).errorCode;
-      expect(beat()).toBe(0);
-      const many = v(5) >= 3;
+      expect(heartbeat()).toBe(0);
+      const batched = v(5) >= 3;
       const leaving = {
         groupId: "g",
-        memberId: many ? "" : memberId,
-        members: many ? [{ memberId, groupInstanceId: null, reason: null }] : [],
+        memberId: batched ? "" : memberId,
+        members: batched ? [{ memberId, groupInstanceId: null, reason: null }] : [],
       };
       const left = ask<LeaveGroupResponse>(node, "LeaveGroup", v(5), leaving);
       expect([version, left.errorCode, left.members.map((each) => each.errorCode)]).toEqual([
         version,
         0,
-        many ? [0] : [],
+        batched ? [0] : [],
       ]);
-      expect(beat()).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
+      expect(heartbeat()).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
       const again = ask<LeaveGroupResponse>(node, "LeaveGroup", v(5), leaving);
       expect([version, again.errorCode, again.members.map((each) => each.errorCode)]).toEqual(
-        many
+        batched
           ? [version, 0, [ErrorCode.UNKNOWN_MEMBER_ID]]
           : [version, ErrorCode.UNKNOWN_MEMBER_ID, []],
       );
@@ -182,15 +181,15 @@ describe("broker: members", () => {
     );
     sync(node, first.memberId, first.generationId, []);
     const second = send(node, "JoinGroup", 0, joinRequest({ sessionTimeoutMs: 6_000 }));
-    const beat = {
+    const heartbeat = {
       groupId: "g",
       generationId: first.generationId,
       memberId: first.memberId,
       groupInstanceId: null,
     };
-    // The first beats and does not join again.
+    // The first member sends heartbeats but does not rejoin.
     for (let waited = 0; waited < 5_900; waited += 100) {
-      ask(node, "Heartbeat", 0, beat);
+      ask(node, "Heartbeat", 0, heartbeat);
       node.tick(100);
     }
     expect(node.answerTo(second)).toBeUndefined();
@@ -198,7 +197,7 @@ describe("broker: members", () => {
     expect(answer<JoinGroupResponse>(node, "JoinGroup", second)?.errorCode).toBe(0);
   });
 
-  test("broker: SyncGroup from v5 on must name protocol type and protocol", () => {
+  test("SyncGroup v5 requires the protocol type and name", () => {
     const node = started();
     const { memberId, generationId } = joined(node);
     const code = (version: number, over: object): number =>
@@ -216,7 +215,7 @@ describe("broker: members", () => {
     expect(code(4, {})).toBe(0);
   });
 
-  test("broker: a protocol that is named twice counts once", () => {
+  test("a repeated protocol counts once", () => {
     const node = started();
     const twice = [
       { name: "range", metadata: subscription },
@@ -229,7 +228,7 @@ describe("broker: members", () => {
     ).toBe(0);
   });
 
-  test("broker: what a member handed in does not lie in the bytes of its request", () => {
+  test("member metadata is copied out of the request buffer", () => {
     const node = started();
     const metadata = new Uint8Array(subscription);
     const { memberId } = ask<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest());
@@ -244,7 +243,7 @@ describe("broker: members", () => {
     expect(node.answerTo<JoinGroupResponse>(call)?.members[0]?.metadata).toEqual(subscription);
   });
 
-  test("broker: time alone expels a silent member and answers who waits", () => {
+  test("ticks alone complete a waiting join and expire a member", () => {
     const node = started({});
     const id = ask<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest()).memberId;
     const waiting = send(node, "JoinGroup", 9, joinRequest({ memberId: id }));
@@ -306,7 +305,7 @@ describe("broker: committed offsets", () => {
     longMs,
   );
 
-  test("broker: null topics fetch all that a group has (v2, v8, v10)", () => {
+  test("null topics returns all of a group's offsets (v2, v8, v10)", () => {
     const node = started(quick, ["t", "u"]);
     commit(node, 9, 1);
     commit(node, 9, 2, { topic: "u", partition: 2 });
@@ -341,7 +340,7 @@ describe("broker: committed offsets", () => {
     expect(names(fetchGroups(10)[0]?.topics)).toEqual([idOf(node, "t"), idOf(node, "u")]);
   });
 
-  test("broker: a commit to what does not exist is refused, beside one that is taken", () => {
+  test("unknown partitions fail without affecting the rest of a commit", () => {
     const node = started();
     const partitions = [0, 99].map((partitionIndex) => ({
       partitionIndex,
@@ -380,7 +379,7 @@ describe("broker: committed offsets", () => {
     expect(committed(node)).toBe(5);
   });
 
-  test("broker: fetching by an unknown topic id answers 100 (v10)", () => {
+  test("OffsetFetch returns UNKNOWN_TOPIC_ID (v10)", () => {
     const node = started();
     const topics = [{ name: "", topicId: "AAAAAAAAAAAAAAAAAAAAAg", partitionIndexes: [0] }];
     const response = ask<OffsetFetchResponse>(node, "OffsetFetch", 10, {
@@ -395,7 +394,7 @@ describe("broker: committed offsets", () => {
     });
   });
 
-  test("broker: codes of a group that cannot be found (OffsetFetch v1, v2, v8; OffsetCommit v8, v9)", () => {
+  test("error codes for an unknown group (OffsetFetch v1, v2, v8; OffsetCommit v8, v9)", () => {
     const node = startNode(quick);
     const old = (version: number) =>
       ask<OffsetFetchResponse>(node, "OffsetFetch", version, {
@@ -407,32 +406,32 @@ describe("broker: committed offsets", () => {
     expect(old(1).topics[0]?.partitions[0]?.errorCode).toBe(ErrorCode.NOT_COORDINATOR);
     expect([old(2).errorCode, old(2).topics]).toEqual([ErrorCode.NOT_COORDINATOR, []]);
     const groups = [{ groupId: "g", memberId: null, memberEpoch: -1, topics: null }];
-    const many = ask<OffsetFetchResponse>(node, "OffsetFetch", 8, {
+    const batched = ask<OffsetFetchResponse>(node, "OffsetFetch", 8, {
       groupId: "",
       topics: [],
       groups,
       requireStable: false,
     });
-    expect(many.groups).toMatchObject([{ errorCode: ErrorCode.NOT_COORDINATOR, topics: [] }]);
-    const there = started();
-    const stranger = { generationIdOrMemberEpoch: 3, memberId: "m" };
-    expect(commit(there, 8, 1, stranger)).toBe(ErrorCode.ILLEGAL_GENERATION);
-    expect(commit(there, 9, 1, stranger)).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
+    expect(batched.groups).toMatchObject([{ errorCode: ErrorCode.NOT_COORDINATOR, topics: [] }]);
+    const withTopic = started();
+    const unknownMember = { generationIdOrMemberEpoch: 3, memberId: "m" };
+    expect(commit(withTopic, 8, 1, unknownMember)).toBe(ErrorCode.ILLEGAL_GENERATION);
+    expect(commit(withTopic, 9, 1, unknownMember)).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
   });
 
-  test("broker: a commit is answered when it is durable, and only then survives a power cut", () => {
+  test("a commit is acknowledged only once it would survive a power failure", () => {
     for (const isSynced of [false, true]) {
       const node = started();
       commit(node, 9, 1);
       node.autoSync = false;
       const waiting = send(node, "OffsetCommit", 9, commitRequest(node, 9, 2));
-      const shown = send(node, "OffsetFetch", 7, {
+      const offsetFetch = send(node, "OffsetFetch", 7, {
         groupId: "g",
         topics: [{ name: "t", partitionIndexes: [0] }],
         groups: [],
         requireStable: false,
       });
-      expect([node.answerTo(waiting), node.answerTo(shown)]).toEqual([undefined, undefined]);
+      expect([node.answerTo(waiting), node.answerTo(offsetFetch)]).toEqual([undefined, undefined]);
       if (isSynced) {
         node.sync();
         node.settle();
@@ -444,7 +443,7 @@ describe("broker: committed offsets", () => {
     }
   });
 
-  test("broker: offsets of a topic that is deleted are forgotten", () => {
+  test("deleting a topic deletes its offsets", () => {
     const node = started(quick, ["t", "u"]);
     commit(node, 9, 1);
     commit(node, 9, 2, { topic: "u" });
@@ -462,7 +461,7 @@ describe("broker: committed offsets", () => {
   });
 });
 
-describe("broker: groups as administrators see them", () => {
+describe("broker: group administration", () => {
   test("broker: groups of all shards are listed, by state and by type (v0-5)", () => {
     const node = started();
     joined(node);
@@ -484,7 +483,7 @@ describe("broker: groups as administrators see them", () => {
     expect(list(5, { typesFilter: ["consumer", "nonsense"] })).toEqual([]);
   });
 
-  test("broker: groups are described in every version, and found or not as the version says", () => {
+  test("DescribeGroups reports existing and unknown groups in every version", () => {
     const node = started();
     const { memberId } = joined(node);
     for (let version = 0; version <= 6; version += 1) {
@@ -536,19 +535,19 @@ describe("broker: groups as administrators see them", () => {
       const response = ask<{
         results: { groupId: string; errorCode: number; errorMessage: string | null }[];
       }>(node, "DeleteGroups", version, { groupsNames: ["g", "offsets", "nobody", "offsets"] });
-      const words = version >= 3;
+      const hasMessages = version >= 3;
       expect(
         response.results.map((each) => [each.groupId, each.errorCode, each.errorMessage]),
       ).toEqual([
-        ["g", ErrorCode.NON_EMPTY_GROUP, words ? "Group g has members." : null],
+        ["g", ErrorCode.NON_EMPTY_GROUP, hasMessages ? "Group g has members." : null],
         ["offsets", 0, null],
-        ["nobody", ErrorCode.GROUP_ID_NOT_FOUND, words ? "Group nobody not found." : null],
+        ["nobody", ErrorCode.GROUP_ID_NOT_FOUND, hasMessages ? "Group nobody not found." : null],
       ]);
       expect(committed(node, "offsets")).toBe(-1);
     }
   });
 
-  test("broker: offsets are deleted, but not of topics that members read", () => {
+  test("OffsetDelete skips topics that the group subscribes to", () => {
     const node = started(quick, ["t", "u"]);
     const { memberId, generationId } = joined(node);
     for (const topic of ["t", "u"])

@@ -1,6 +1,6 @@
-// Hostile clients of the group APIs: requests made from the tables themselves, with ids that half fit
-// together and values at their limits, time that jumps and power cuts. Whatever comes, the node
-// answers in the client's version or lets it wait; it never stops.
+// Fuzzes the group APIs with requests generated from their schemas, using partly valid ids and
+// boundary values, mixed with clock jumps and power failures. The node must never fail an
+// assertion, and every response must be encodable in the request's version.
 
 import { expect, test } from "bun:test";
 import fc from "fast-check";
@@ -12,7 +12,7 @@ import { isRejected } from "../../src/wire/rejection.ts";
 import { Writer } from "../../src/wire/writer.ts";
 import { startNode } from "../sim/scripted.ts";
 
-/** Beside busy neighbours; timing decides nothing here. */
+/** A generous test timeout for busy machines. */
 const longMs = 240_000;
 
 const groupApis = [
@@ -33,19 +33,19 @@ const longText = "x".repeat(32_767);
 const wide = "\u{1F600}".repeat(8_191);
 const int32Max = 2 ** 31 - 1;
 
-/** Ids that the node has given out, so that later requests may use them. */
-interface Known {
+/** Member ids from earlier responses, for use in later requests. */
+interface KnownIds {
   readonly members: string[];
 }
 
 /** Draws values for one message from a stream of random numbers. */
-class Draw {
+class RequestGenerator {
   readonly #numbers: readonly number[];
   #at = 0;
-  readonly #known: Known;
+  readonly #known: KnownIds;
   readonly #topicId: string;
 
-  constructor(numbers: readonly number[], known: Known, topicId: string) {
+  constructor(numbers: readonly number[], known: KnownIds, topicId: string) {
     this.#numbers = numbers;
     this.#known = known;
     this.#topicId = topicId;
@@ -61,7 +61,7 @@ class Draw {
     return of[this.below(of.length)];
   }
 
-  /** `of`: the field that the message lies in. */
+  /** `of` is the name of the enclosing field. */
   message(
     of: string,
     fields: Readonly<Record<string, FieldSpec>>,
@@ -69,7 +69,7 @@ class Draw {
   ): Record<string, unknown> {
     const entries = Object.entries(fields).map(([name, spec]) => [
       name,
-      // What a name means depends on what it names.
+      // The meaning of a `name` field depends on the enclosing field.
       this.field(name === "name" ? of : name, spec, version),
     ]);
     return Object.fromEntries(entries) as Record<string, unknown>; // proof: pairs of name and value
@@ -124,10 +124,10 @@ class Draw {
   }
 
   text(name: string): string | undefined {
-    return this.below(12) === 0 ? this.pick("", longText, wide, "other") : this.sensible(name);
+    return this.below(12) === 0 ? this.pick("", longText, wide, "other") : this.plausibleText(name);
   }
 
-  sensible(name: string): string | undefined {
+  plausibleText(name: string): string | undefined {
     const { members } = this.#known;
     switch (name) {
       case "memberId":
@@ -167,21 +167,21 @@ function absent(spec: FieldSpec): unknown {
   }
 }
 
-interface Ask {
+interface RequestSeed {
   readonly api: (typeof groupApis)[number];
   readonly version: number;
   readonly numbers: readonly number[];
 }
 
 type Step =
-  | { readonly kind: "ask"; readonly ask: Ask }
+  | { readonly kind: "ask"; readonly ask: RequestSeed }
   | { readonly kind: "tick"; readonly ms: number }
   | { readonly kind: "full"; readonly takesWrites: boolean }
   | { readonly kind: "power-cut" }
-  /** A member that knows the protocol joins, and hands in an assignment if it leads. */
+  /** A well-behaved member joins, and submits an assignment if it is the leader. */
   | { readonly kind: "member" };
 
-const ask: fc.Arbitrary<Ask> = fc.record({
+const ask: fc.Arbitrary<RequestSeed> = fc.record({
   api: fc.constantFrom(...groupApis, "JoinGroup", "JoinGroup", "SyncGroup", "OffsetCommit"),
   version: fc.nat(10),
   numbers: fc.array(fc.nat(1_000_000), { minLength: 1, maxLength: 40 }),
@@ -208,8 +208,8 @@ class World {
     "offsets.topic.num.partitions": "3",
     "group.max.size": "4",
   });
-  readonly known: Known = { members: [] };
-  answered = 0;
+  readonly known: KnownIds = { members: [] };
+  responseCount = 0;
 
   constructor() {
     const topic = {
@@ -243,15 +243,15 @@ class World {
         this.member();
         break;
     }
-    this.hear();
+    this.collectResponses();
   }
 
-  ask({ api: name, version: wanted, numbers }: Ask): void {
+  ask({ api: name, version: versionSeed, numbers }: RequestSeed): void {
     const api: AnyApi = apis[name];
     const [first, last] = api.versions;
-    const version = first + (wanted % (last - first + 1));
+    const version = first + (versionSeed % (last - first + 1));
     const topicId = this.node.node.broker.image.topicByName("t")?.id ?? noTopicId;
-    const value = new Draw(numbers, this.known, topicId).message(
+    const value = new RequestGenerator(numbers, this.known, topicId).message(
       "",
       api.request.root.spec.fields ?? {},
       version,
@@ -281,7 +281,7 @@ class World {
       });
     const { memberId = "" } = join("") ?? {};
     join(memberId);
-    // The initial delay, or the others' time to join again; less than its own to sync.
+    // Long enough to end the join phase, but shorter than the sync timeout.
     node.tick(100);
     node.tick(1_900);
     const joined = node.answers.map(
@@ -299,12 +299,12 @@ class World {
     });
   }
 
-  hear(): void {
+  collectResponses(): void {
     for (const { call, response } of this.node.answers.splice(0)) {
       const api = Object.values(apis).find((each) => each.key === call.apiKey) as AnyApi; // proof: it was asked
       const writer = new Writer();
       encodeResponse(api, call.version, writer, response as never); // proof: the API's own file made it
-      this.answered += 1;
+      this.responseCount += 1;
       const { memberId } = response as { memberId?: string }; // proof: only looked at
       if (memberId !== undefined && memberId !== "" && this.known.members.length < 50)
         this.known.members.push(memberId);
@@ -313,20 +313,20 @@ class World {
 }
 
 test(
-  "broker: whatever clients of groups send, the node answers and goes on (random requests of every version)",
+  "groups: random requests in every version never crash the node",
   () => {
-    let answered = 0;
+    let responseCount = 0;
     let members = 0;
     fc.assert(
       fc.property(fc.array(step, { minLength: 30, maxLength: 150, size: "max" }), (steps) => {
         const world = new World();
         for (const each of steps) world.run(each);
-        answered += world.answered;
+        responseCount += world.responseCount;
         members += world.known.members.length;
       }),
       { numRuns: 60 },
     );
-    expect(answered).toBeGreaterThan(1_000);
+    expect(responseCount).toBeGreaterThan(1_000);
     expect(members).toBeGreaterThan(100);
   },
   longMs,

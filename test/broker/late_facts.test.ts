@@ -1,5 +1,5 @@
-// What a node says late, or again, is of another moment: batches that nobody kept, partitions that are
-// gone, leaders that have been replaced. None of it may answer a producer or end a process.
+// Delayed and repeated messages can describe truncated batches, deleted partitions or deposed
+// leaders. They must never cause a wrong produce response or a crash.
 
 import { expect, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
@@ -13,7 +13,7 @@ import { batchOf, createTopic, fetchRequest, produced, produceRequest } from "./
 
 type MetadataInput = Parameters<ScriptedNode["step"]>[0];
 
-class Trio {
+class ThreeNodes {
   readonly cluster: ScriptedCluster;
 
   constructor(options: ScriptedOptions = {}) {
@@ -42,7 +42,7 @@ class Trio {
     return { topic, partition: partitionIndex(0) };
   }
 
-  lead({ settings }: ScriptedNode): void {
+  transferLeadership({ settings }: ScriptedNode): void {
     const leader = settings.nodeId;
     if (this.cluster.image.leaderOf(this.slot) !== leader)
       this.cluster.decide({
@@ -66,8 +66,8 @@ function answerOf(node: ScriptedNode, call: ReturnType<ScriptedNode["send"]>) {
 
 const first = { producerId: 7, producerEpoch: 0, baseSequence: 0 };
 
-/** From now on metadata waits; the answer lets it in. */
-function deafToMetadata(node: ScriptedNode): () => void {
+/** Holds back the node's metadata updates until the returned function is called. */
+function delayMetadata(node: ScriptedNode): () => void {
   const late: MetadataInput[] = [];
   const receive = node.step.bind(node);
   node.step = (input) => {
@@ -80,25 +80,25 @@ function deafToMetadata(node: ScriptedNode): () => void {
   };
 }
 
-test("broker: the header of a batch that nobody kept is no answer to its retry", () => {
-  const trio = new Trio();
-  const { cluster, leader: old } = trio;
+test("a retry is not deduplicated against a truncated batch", () => {
+  const fixture = new ThreeNodes();
+  const { cluster, leader: old } = fixture;
   const id = old.settings.nodeId;
   produced(old, batchOf(["a"]));
-  const [next, away] = trio.others(old);
+  const [next, lagging] = fixture.others(old);
   cluster.cut(id, next.settings.nodeId);
   const batch = batchOf(["x"], first);
   old.send("Produce", 9, produceRequest(batch));
   cluster.deliver();
-  // Only one member has it when the leader dies, and that one hears of nothing for a while.
-  away.store.syncAll();
+  // When the leader dies only one follower has the batch, and that follower is then isolated.
+  lagging.store.syncAll();
   cluster.kill(id);
-  const hear = deafToMetadata(away);
-  trio.isolate(away);
+  const deliverMetadata = delayMetadata(lagging);
+  fixture.isolate(lagging);
   cluster.fence(id);
-  trio.lead(next);
+  fixture.transferLeadership(next);
   cluster.heal();
-  trio.isolate(away);
+  fixture.isolate(lagging);
   cluster.restart(id);
   cluster.tick(500);
   expect(produced(next, batchOf(["other"]))).toMatchObject({ errorCode: 0, baseOffset: 1 });
@@ -107,62 +107,62 @@ test("broker: the header of a batch that nobody kept is no answer to its retry",
   const call = next.send("Produce", 9, produceRequest(batch));
   cluster.settle();
   cluster.tick(500);
-  hear();
+  deliverMetadata();
   cluster.restart(id);
   cluster.tick(2000);
   expect(answerOf(next, call)).toEqual([ErrorCode.NONE, 2]);
 });
 
-test("broker: no batch goes before one that was refused while another node led", () => {
-  const trio = new Trio();
-  const [next] = trio.others(trio.leader);
+test("a batch cannot overtake one that was rejected before this node became the leader", () => {
+  const fixture = new ThreeNodes();
+  const [next] = fixture.others(fixture.leader);
   const send = (baseSequence: number): number | undefined =>
     produced(next, batchOf(["x"], { ...first, baseSequence }))?.errorCode;
   expect(send(0)).toBe(ErrorCode.NOT_LEADER_OR_FOLLOWER);
-  trio.lead(next);
+  fixture.transferLeadership(next);
   expect(send(1)).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
   expect(send(0)).toBe(ErrorCode.NONE);
   expect(send(1)).toBe(ErrorCode.NONE);
 });
 
-test("broker: a sidecar says nothing of batches that were never committed", () => {
-  const trio = new Trio();
-  const { cluster, leader: old } = trio;
+test("a producer snapshot does not include uncommitted batches", () => {
+  const fixture = new ThreeNodes();
+  const { cluster, leader: old } = fixture;
   for (const { node } of cluster.nodes.values())
     node.broker.partitions.producers.pace = { bytes: 1, times: 0 };
   const id = old.settings.nodeId;
   const batch = batchOf(["x"], first);
   produced(old, batchOf(["a"]));
-  trio.isolate(old);
+  fixture.isolate(old);
   old.send("Produce", 9, produceRequest(batch));
   cluster.settle();
   cluster.kill(id);
   cluster.fence(id);
   cluster.heal();
   cluster.tick(300);
-  for (let at = 1; at < 6; at += 1) produced(trio.leader, batchOf([`b${at}`]));
-  const [one, two] = trio.others(old);
-  trio.lead(trio.leader === one ? two : one);
-  // The epoch in which it was written leaves the chain.
-  cluster.decide({ kind: "trim", trims: [{ ...trio.partition, offset: offset(6), intoBatch: 0 }] });
+  for (let at = 1; at < 6; at += 1) produced(fixture.leader, batchOf([`b${at}`]));
+  const [one, two] = fixture.others(old);
+  fixture.transferLeadership(fixture.leader === one ? two : one);
+  // The trim removes the snapshot's epoch from the epoch chain.
+  cluster.decide({ kind: "trim", trims: [{ ...fixture.partition, offset: offset(6), intoBatch: 0 }] });
   cluster.settle();
-  produced(trio.leader, batchOf(["c"]));
+  produced(fixture.leader, batchOf(["c"]));
   const again = cluster.restart(id);
   cluster.tick(3000);
-  trio.lead(again);
+  fixture.transferLeadership(again);
   const call = again.send("Produce", 9, produceRequest(batch));
   cluster.settle();
   cluster.tick(500);
   expect(answerOf(again, call)).toEqual([ErrorCode.NONE, 7]);
 });
 
-test("broker: a leader that learns at once that it was replaced and leads again keeps no batch that waited", () => {
-  const trio = new Trio();
-  const { cluster, leader: old } = trio;
+test("a leader that is deposed and reelected within one metadata snapshot fails its queued batches", () => {
+  const fixture = new ThreeNodes();
+  const { cluster, leader: old } = fixture;
   const id = old.settings.nodeId;
   produced(old, batchOf(["a"]));
-  trio.isolate(old);
-  deafToMetadata(old);
+  fixture.isolate(old);
+  delayMetadata(old);
   // More than may be in flight at once.
   const calls = Array.from({ length: 3000 }, (_, baseSequence) => {
     const batch = batchOf([`v${baseSequence}`], { ...first, baseSequence });
@@ -172,7 +172,7 @@ test("broker: a leader that learns at once that it was replaced and leads again 
   cluster.fence(id);
   cluster.tick(100);
   cluster.unfence(id);
-  cluster.decide({ kind: "transfer", partitions: [{ ...trio.partition, leader: id }] });
+  cluster.decide({ kind: "transfer", partitions: [{ ...fixture.partition, leader: id }] });
   cluster.settle();
   const records: MetadataRecord[] = [];
   snapshotRecords(cluster.image, (record) => void records.push(record));
@@ -185,32 +185,32 @@ test("broker: a leader that learns at once that it was replaced and leads again 
   expect([...answers]).toEqual([`${ErrorCode.NOT_LEADER_OR_FOLLOWER},-1`]);
 });
 
-test("broker: a topic that is deleted while its sidecar is asked for is not read any more", () => {
-  const trio = new Trio();
-  const { cluster, leader: old } = trio;
+test("a queued producer snapshot read is dropped when its topic is deleted", () => {
+  const fixture = new ThreeNodes();
+  const { cluster, leader: old } = fixture;
   produced(old, batchOf(["a"]));
-  const [next, asked] = trio.others(old);
-  asked.held = [];
+  const [next, replica] = fixture.others(old);
+  replica.held = [];
   const send = (node: ScriptedNode, baseSequence: number): void => {
-    trio.lead(node);
+    fixture.transferLeadership(node);
     node.send("Produce", 9, produceRequest(batchOf(["i"], { ...first, baseSequence })));
     cluster.settle();
   };
   send(next, 0);
   send(old, 1);
   let reads = 0;
-  asked.readSidecar = () => {
+  replica.readSidecar = () => {
     reads += 1;
   };
-  cluster.decide({ kind: "delete-topics", topics: [trio.partition.topic] });
+  cluster.decide({ kind: "delete-topics", topics: [fixture.partition.topic] });
   cluster.settle();
-  asked.release();
+  replica.release();
   cluster.settle();
   expect(reads).toBe(0);
 });
 
-test("broker: a topic that is deleted while a fetch reads it fails that fetch, and not the node", () => {
-  const { cluster, leader, partition } = new Trio();
+test("deleting a topic during a read fails only the fetch", () => {
+  const { cluster, leader, partition } = new ThreeNodes();
   produced(leader, batchOf(["a"]));
   leader.held = [];
   const call = leader.send("Fetch", 12, fetchRequest(0));
@@ -220,9 +220,9 @@ test("broker: a topic that is deleted while a fetch reads it fails that fetch, a
   expect(leader.answerTo(call)).toMatchObject({ responses: [{ partitions: failed }] });
 });
 
-test("broker: a topic that is deleted while a follower looks behind lost records ends no node", () => {
-  const trio = new Trio({ hasRacks: true });
-  const { cluster, leader, partition, slot } = trio;
+test("deleting a topic while a follower skips lost records fails only the fetch", () => {
+  const fixture = new ThreeNodes({ hasRacks: true });
+  const { cluster, leader, partition, slot } = fixture;
   const value = { name: "pyralog.durability", operation: "set", value: "os" } as const;
   const change = { resource: "topic", name: "t", replace: false, operations: [value] } as const;
   cluster.decide({ kind: "alter-configs", changes: [change], validateOnly: false });
@@ -230,7 +230,7 @@ test("broker: a topic that is deleted while a follower looks behind lost records
   for (const each of ["a", "b"]) produced(leader, batchOf([each]));
   cluster.tick(100);
   for (const { store } of cluster.nodes.values()) store.lose(slot, 1);
-  const [follower] = trio.others(leader);
+  const [follower] = fixture.others(leader);
   const rackId = `r${follower.settings.nodeId}`;
   const call = follower.send("Fetch", 12, fetchRequest(0, { rackId }));
   for (const each of cluster.nodes.values()) each.lookup = () => {};
@@ -245,54 +245,54 @@ for (const [replicationFactor, writeQuorum] of [
   [1, 1],
   [3, 2],
 ] as const)
-  test(`broker: damage on every copy keeps no producer away for ever (${replicationFactor} copies)`, () => {
-    const trio = new Trio({ replicationFactor, writeQuorum });
-    const { cluster, leader: old } = trio;
+  test(`corruption on every replica does not block producers forever (RF ${replicationFactor})`, () => {
+    const fixture = new ThreeNodes({ replicationFactor, writeQuorum });
+    const { cluster, leader: old } = fixture;
     produced(old, batchOf(["a"]));
     cluster.kill(old.settings.nodeId);
     cluster.restart(old.settings.nodeId);
     cluster.tick(3000);
     for (const { store } of cluster.nodes.values()) store.headersStatus = "damaged";
-    const { leader } = trio;
+    const { leader } = fixture;
     const call = leader.send("Produce", 9, produceRequest(batchOf(["x"], first)));
     cluster.tick(3000);
     expect(answerOf(leader, call)).toEqual([ErrorCode.NONE, 1]);
     expect(leader.logs.map(({ event }) => event)).toContain("producers-incomplete");
   });
 
-test("broker: a node that learns from a snapshot what it missed tells its store no retention that nobody has set", () => {
-  const { cluster } = new Trio();
+test("applying a metadata snapshot never passes a default retention to the store", () => {
+  const { cluster } = new ThreeNodes();
   createTopic(cluster.node(1), "kept", 1, [{ name: "retention.ms", value: "-1" }]);
   const slot = cluster.image.topicByName("kept")?.slotOf(0);
-  const away = cluster.node(3);
-  deafToMetadata(away);
+  const lagging = cluster.node(3);
+  delayMetadata(lagging);
   createTopic(cluster.node(1), "missed", 1);
   const records: MetadataRecord[] = [];
   snapshotRecords(cluster.image, (record) => void records.push(record));
   const batches = encodeMetadata(records, cluster.image.index, cluster.wall);
-  const told = new Set<number>();
-  away.retain = (of: Slot, retentionMs: number) => {
-    if (of === slot) told.add(retentionMs);
+  const retentions = new Set<number>();
+  lagging.retain = (of: Slot, retentionMs: number) => {
+    if (of === slot) retentions.add(retentionMs);
   };
-  Reflect.deleteProperty(away, "step");
-  away.post({ kind: "metadata", batches });
+  Reflect.deleteProperty(lagging, "step");
+  lagging.post({ kind: "metadata", batches });
   cluster.settle();
-  expect([...told]).toEqual([-1]);
+  expect([...retentions]).toEqual([-1]);
 });
 
-test("broker: a partition whose copies come and go while the store opens it is not kept", () => {
+test("a partition that is assigned and unassigned while it opens is removed", () => {
   const cluster = new ScriptedCluster(4);
   createTopic(cluster.node(1), "t", 1);
   const slot = cluster.image.topicByName("t")?.slotOf(0) as Slot; // proof: just made
   const topic = cluster.image.topicByName("t")?.id ?? noTopicId;
   const members = [...cluster.image.placementOf(slot).table.members];
-  const away = [...cluster.nodes.values()].find(
+  const lagging = [...cluster.nodes.values()].find(
     ({ settings }) => !members.includes(settings.nodeId),
   );
-  if (away === undefined) throw new Error("one of four has no copy");
+  if (lagging === undefined) throw new Error("one of four has no copy");
   produced(cluster.node(cluster.image.leaderOf(slot)), batchOf(["a"]));
-  const hear = deafToMetadata(away);
-  const id = away.settings.nodeId;
+  const deliverMetadata = delayMetadata(lagging);
+  const id = lagging.settings.nodeId;
   for (const nodes of [[...members.slice(0, 2), id], members]) {
     cluster.decide({
       kind: "reassign",
@@ -300,13 +300,13 @@ test("broker: a partition whose copies come and go while the store opens it is n
     });
     cluster.tick(3000);
   }
-  hear();
+  deliverMetadata();
   cluster.tick(100);
   expect(cluster.image.placementOf(slot).table.members).toEqual(Int32Array.from(members));
-  expect(away.node.broker.partitions.isStored(slot)).toBe(false);
+  expect(lagging.node.broker.partitions.isStored(slot)).toBe(false);
 });
 
-test("broker: producers are known as soon as what nobody could tell is trimmed", () => {
+test("a producer state load completes once the unreachable range is trimmed", () => {
   const cluster = new ScriptedCluster(5);
   const old = cluster.node(1);
   createTopic(old, "t", 1);
@@ -316,21 +316,21 @@ test("broker: producers are known as soon as what nobody could tell is trimmed",
     cluster.decide({ kind: "reassign", partitions: [{ ...partition, nodes }] });
     cluster.settle();
   };
-  const lead = (leader: number): void => {
+  const transferLeadership = (leader: number): void => {
     cluster.decide({ kind: "transfer", partitions: [{ ...partition, leader: nodeId(leader) }] });
     cluster.settle();
     cluster.tick(300);
   };
   place([1, 2, 3]);
   cluster.tick(3000);
-  lead(1);
+  transferLeadership(1);
   produced(old, batchOf(["a"], first));
-  for (const gone of [2, 3]) for (const to of [4, 5]) cluster.cut(gone, to);
+  for (const lost of [2, 3]) for (const to of [4, 5]) cluster.cut(lost, to);
   place([1, 4, 5]);
   cluster.tick(50);
   produced(old, batchOf(["b"], { ...first, baseSequence: 1 }));
-  for (const gone of [2, 3]) cluster.kill(gone);
-  lead(4);
+  for (const lost of [2, 3]) cluster.kill(lost);
+  transferLeadership(4);
   const next = cluster.node(4);
   const call = next.send("Produce", 9, {
     ...produceRequest(batchOf(["c"], { ...first, baseSequence: 2 })),

@@ -1,4 +1,4 @@
-// ListOffsets of the shipping broker, on disks in memory.
+// ListOffsets on an in-memory node.
 
 import { describe, expect, test } from "bun:test";
 import type { ListOffsetsResponse } from "../../proto/kafka/02_list_offsets.ts";
@@ -8,7 +8,7 @@ import type { ScriptedNode } from "../sim/scripted.ts";
 import { listed, produced, record, withTopic } from "./data_asks.ts";
 
 describe("broker: list offsets", () => {
-  test("special times and times of records", () => {
+  test("special timestamps and record timestamps", () => {
     const node = withTopic();
     produced(node, new Uint8Array(buildBatch([record("a", 1000), record("b", 3000)])));
     produced(
@@ -36,21 +36,21 @@ describe("broker: list offsets", () => {
     produced(node, new Uint8Array(buildBatch(records)));
   };
 
-  test("a record that was deleted out of its batch is not answered for its time", () => {
+  test("a record below the log start is not returned, although its batch is stored", () => {
     const node = withTopic();
     append(node, 1000, 5000, 2000);
     append(node, 3000, 3500);
     append(node, 6000);
     deleteBelow(node, 2);
     expect(listed(node, -2)).toMatchObject({ errorCode: 0, offset: 2 });
-    // In the rest of the batch, in the next one, in one behind it, nowhere.
+    // Matches in the same batch, the next batch, a later batch, and none.
     expect(listed(node, 500)).toMatchObject({ errorCode: 0, offset: 2, timestamp: 2000 });
     expect(listed(node, 2500)).toMatchObject({ errorCode: 0, offset: 3, timestamp: 3000 });
     expect(listed(node, 4000)).toMatchObject({ errorCode: 0, offset: 5, timestamp: 6000 });
     expect(listed(node, 7000)).toMatchObject({ errorCode: 0, offset: -1, timestamp: -1 });
   });
 
-  test("the highest timestamp is that of a record which is there", () => {
+  test("the max timestamp ignores deleted records", () => {
     const node = withTopic();
     append(node, 1000, 5000, 4000);
     append(node, 3000, 3500);
@@ -64,10 +64,10 @@ describe("broker: list offsets", () => {
     expect(listed(node, -3)).toMatchObject({ errorCode: 0, offset: -1, timestamp: -1 });
   });
 
-  test("a partition that is named twice is refused, the others are answered", () => {
+  test("a repeated partition is rejected without affecting the others", () => {
     const node = withTopic();
     append(node, 1000);
-    const asked = (...indexes: readonly number[]) => ({
+    const requestTopic = (...indexes: readonly number[]) => ({
       name: "t",
       partitions: indexes.map((partitionIndex) => ({
         partitionIndex,
@@ -78,7 +78,7 @@ describe("broker: list offsets", () => {
     const answer = node.ask<ListOffsetsResponse>("ListOffsets", 9, {
       replicaId: -1,
       isolationLevel: 0,
-      topics: [asked(0, 1), asked(1)],
+      topics: [requestTopic(0, 1), requestTopic(1)],
       timeoutMs: 0,
     });
     expect(answer?.topics.map((topic) => topic.partitions.map((each) => each.errorCode))).toEqual([

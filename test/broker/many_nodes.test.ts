@@ -1,4 +1,4 @@
-// The data nodes of a cluster through Kafka's requests: copies, failover, what clients are told.
+// An in-memory cluster, driven by Kafka requests: replication, failover and client-visible errors.
 
 import { describe, expect, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
@@ -24,7 +24,7 @@ function leaderOf(cluster: ScriptedCluster, name = "t", index = 0): ScriptedNode
   return cluster.node(cluster.image.leaderOf(slot ?? (-1 as Slot))); // proof: an unknown topic throws
 }
 
-const times = 1_700_000_000_000;
+const baseTimestamp = 1_700_000_000_000;
 
 function slotOf(cluster: ScriptedCluster): Slot {
   const slot = cluster.image.topicByName("t")?.slotOf(0);
@@ -57,8 +57,8 @@ function readAll(cluster: ScriptedCluster): number[] {
   }
 }
 
-describe("broker: many nodes", () => {
-  test("a batch is answered when two nodes have it, and comes to the third", () => {
+describe("broker: replication", () => {
+  test("a batch is acknowledged by two replicas and reaches the third", () => {
     const cluster = withTopic(3);
     const leader = leaderOf(cluster);
     expect(produced(leader, batchOf(["a"]))).toMatchObject({ errorCode: 0, baseOffset: 0 });
@@ -67,7 +67,7 @@ describe("broker: many nodes", () => {
     expect(bases(fetched(leader, 0)?.records)).toEqual([0, 1]);
   });
 
-  test("a leader that nobody confirms calls no batch out of order", () => {
+  test("a leader that cannot confirm its leadership does not report an out-of-order sequence", () => {
     const leader = leaderOf(withTopic(3));
     const from = (baseSequence: number) =>
       batchOf(["a"], { producerId: 7, producerEpoch: 0, baseSequence });
@@ -79,7 +79,7 @@ describe("broker: many nodes", () => {
     expect(produced(leader, from(5))?.errorCode).toBe(ErrorCode.NOT_LEADER_OR_FOLLOWER);
   });
 
-  test("whoever asks another node is told where the leader is", () => {
+  test("a follower's error includes the current leader", () => {
     const cluster = withTopic(3);
     const leader = leaderOf(cluster);
     const [other] = others(cluster, leader);
@@ -90,7 +90,7 @@ describe("broker: many nodes", () => {
     expect(fetched(other, 0)).toMatchObject(refused);
   });
 
-  test("without its second copy a batch waits, and is answered when a node comes back", () => {
+  test("a batch without a write quorum is acknowledged when a replica returns", () => {
     const cluster = withTopic(3);
     const leader = leaderOf(cluster);
     const [one, two] = others(cluster, leader).map(({ settings }) => settings.nodeId);
@@ -104,7 +104,7 @@ describe("broker: many nodes", () => {
     });
   });
 
-  test("without its second copy a batch is answered when its request has waited long enough", () => {
+  test("a batch without a write quorum times out", () => {
     const cluster = withTopic(3);
     const leader = leaderOf(cluster);
     const ids = others(cluster, leader).map(({ settings }) => settings.nodeId);
@@ -122,7 +122,7 @@ describe("broker: many nodes", () => {
     expect(produced(leader, batchOf(["b"]))).toMatchObject({ errorCode: 0, baseOffset: 1 });
   });
 
-  test.each([...copysetStrategies])("%s: what was acknowledged outlives its leader", (strategy) => {
+  test.each([...copysetStrategies])("%s: acknowledged records survive a failover", (strategy) => {
     const cluster = withTopic(5, strategy);
     const first = leaderOf(cluster);
     for (let i = 0; i < 20; i += 1)
@@ -140,7 +140,7 @@ describe("broker: many nodes", () => {
     expect(readAll(cluster)).toEqual(Array.from({ length: 30 }, (_, i) => i));
   });
 
-  test("a leader that takes over knows the producers before their first batch comes", () => {
+  test("a new leader loads producer state before the first batch arrives", () => {
     const cluster = withTopic(3);
     const first = leaderOf(cluster);
     const batch = (baseSequence: number) =>
@@ -153,13 +153,13 @@ describe("broker: many nodes", () => {
     expect(producers.isReady(slotOf(cluster), true)).toBe(true);
   });
 
-  test("who waits for the producers of a leader that goes is told who leads, and keeps his place", () => {
+  test("a batch waiting for producer state keeps its order when leadership is lost", () => {
     const cluster = withTopic(3);
     const first = leaderOf(cluster);
     const batch = (baseSequence: number, producerId = 7) =>
       batchOf(["x"], { producerId, producerEpoch: 0, baseSequence });
     expect(produced(first, batch(0))?.errorCode).toBe(ErrorCode.NONE);
-    // No store can tell of its producers, so the load of the next leader goes on and on.
+    // Snapshot reads fail on every node, so the next leader's load never completes.
     for (const { store } of cluster.nodes.values()) store.producerSnapshotStatus = "failed";
     cluster.kill(first.settings.nodeId);
     cluster.fence(first.settings.nodeId);
@@ -190,7 +190,7 @@ describe("broker: many nodes", () => {
   });
 
   test.each([...copysetStrategies])(
-    "%s: a batch that is sent again keeps its offset",
+    "%s: a batch retried after a failover keeps its offset",
     (strategy) => {
       const cluster = withTopic(5, strategy);
       const first = leaderOf(cluster);
@@ -211,7 +211,7 @@ describe("broker: many nodes", () => {
     },
   );
 
-  test("a reader that waits at a leader is answered when another one leads", () => {
+  test("a long poll completes when its node loses leadership", () => {
     const cluster = withTopic(3);
     const leader = leaderOf(cluster);
     const call = leader.send("Fetch", 12, fetchRequest(0, { maxWaitMs: 60_000 }));
@@ -222,7 +222,7 @@ describe("broker: many nodes", () => {
     expect(leader.answerTo(call)).toMatchObject({ responses: [{ partitions }] });
   });
 
-  test("another placement fences no consumer, another leader does", () => {
+  test("a leader change fences consumers, but a placement change does not", () => {
     const cluster = withTopic(4);
     const first = leaderOf(cluster);
     produced(first, batchOf(["a"]));
@@ -256,28 +256,28 @@ describe("broker: many nodes", () => {
     expect(fetched(leaderOf(cluster), 0, { epoch })).toMatchObject(fenced);
   });
 
-  for (const moves of [false, true])
-    test(`a batch that a client has cut in two outlives its leader${moves ? " where its copies have moved" : ""}`, () => {
+  for (const isReassigned of [false, true])
+test(`a batch that contains the log start survives a failover (reassigned: ${isReassigned})`, () => {
       const cluster = withTopic(6);
       const first = leaderOf(cluster);
       for (const letter of "abc")
         produced(first, batchOf([`${letter}0`, `${letter}1`, `${letter}2`]));
       const partition = { partitionIndex: 0, offset: 7 };
       const request = { topics: [{ name: "t", partitions: [partition] }], timeoutMs: 1000 };
-      const cut = first.ask<DeleteRecordsResponse>("DeleteRecords", 1, request);
-      expect(cut?.topics[0]?.partitions[0]).toMatchObject({ errorCode: 0, lowWatermark: 7 });
+      const deletion = first.ask<DeleteRecordsResponse>("DeleteRecords", 1, request);
+      expect(deletion?.topics[0]?.partitions[0]).toMatchObject({ errorCode: 0, lowWatermark: 7 });
       const topic = cluster.image.topicByName("t")?.id ?? noTopicId;
       const nodes = others(cluster, first)
         .filter(({ node }) => node.broker.partitions.isStored(slotOf(cluster)) === false)
         .map(({ settings }) => settings.nodeId);
       expect(nodes.length).toBe(3);
-      if (moves)
+      if (isReassigned)
         cluster.decide({
           kind: "reassign",
           partitions: [{ topic, partition: partitionIndex(0), nodes }],
         });
       cluster.settle();
-      if (moves) cluster.tick(5000);
+      if (isReassigned) cluster.tick(5000);
       cluster.kill(first.settings.nodeId);
       cluster.fence(first.settings.nodeId);
       cluster.tick(300);
@@ -286,7 +286,7 @@ describe("broker: many nodes", () => {
       expect(`${produced(leaderOf(cluster), batchOf(["d"]))?.baseOffset}`).toBe("9");
     });
 
-  test("while the end of a partition is looked for nobody is told that it has read too far", () => {
+  test("a recovering partition never returns OFFSET_OUT_OF_RANGE", () => {
     const cluster = withTopic(3);
     const first = leaderOf(cluster);
     for (let i = 0; i < 5; i += 1) produced(first, batchOf([`a${i}`]));
@@ -308,11 +308,11 @@ describe("broker: many nodes", () => {
     expect(codeOf(long)).toBe(ErrorCode.NONE);
   });
 
-  test("a partition that waits for its nodes keeps no reader from the others", () => {
+  test("a recovering partition does not block the other partitions of a fetch", () => {
     const cluster = new ScriptedCluster(5);
     const create = (name: string, brokerIds: readonly number[]): void => {
-      const copies = { assignments: [{ partitionIndex: 0, brokerIds }], configs: [] };
-      const topic = { name, numPartitions: -1, replicationFactor: -1, ...copies };
+      const assignment = { assignments: [{ partitionIndex: 0, brokerIds }], configs: [] };
+      const topic = { name, numPartitions: -1, replicationFactor: -1, ...assignment };
       const request = { topics: [topic], timeoutMs: 1_000, validateOnly: false };
       cluster.node(5).ask("CreateTopics", 7, request);
     };
@@ -332,22 +332,22 @@ describe("broker: many nodes", () => {
     expect(bases(parts?.[1]?.records)).toEqual([0]);
   });
 
-  test("a time is answered when no silent node can know an earlier record", () => {
+  test("a timestamp lookup succeeds only if unreachable nodes cannot hide an earlier record", () => {
     const cluster = withTopic(6, "per_record_coordinator");
     const leader = leaderOf(cluster);
-    for (let i = 0; i < 9; i += 1) produced(leader, batchOf([`a${i}`], {}, times + i));
-    expect(listed(leader, times + 4)).toMatchObject({ errorCode: 0, offset: 4 });
+    for (let i = 0; i < 9; i += 1) produced(leader, batchOf([`a${i}`], {}, baseTimestamp + i));
+    expect(listed(leader, baseTimestamp + 4)).toMatchObject({ errorCode: 0, offset: 4 });
     const [one, two] = others(cluster, leader).map(({ settings }) => settings.nodeId);
     cluster.kill(one ?? 0);
-    expect(listed(leader, times + 5)).toMatchObject({ errorCode: 0, offset: 5 });
+    expect(listed(leader, baseTimestamp + 5)).toMatchObject({ errorCode: 0, offset: 5 });
     cluster.kill(two ?? 0);
-    expect(listed(leader, times + 6)).toBeUndefined();
+    expect(listed(leader, baseTimestamp + 6)).toBeUndefined();
     cluster.tick(lookupWaitMsMax);
     const partitions = [{ errorCode: ErrorCode.KAFKA_STORAGE_ERROR, offset: -1 }];
     expect(leader.answers.at(-1)?.response).toMatchObject({ topics: [{ partitions }] });
   });
 
-  test("a node that may have lost a fence gives no vote before the next epoch", () => {
+  test("a node that may have lost its fence forces a new epoch", () => {
     const cluster = withTopic(3);
     const leader = leaderOf(cluster);
     produced(leader, batchOf(["a"]));
@@ -365,7 +365,7 @@ describe("broker: many nodes", () => {
     }
   });
 
-  test.each([...copysetStrategies])("%s: an emptied disk gets what it had", (strategy) => {
+  test.each([...copysetStrategies])("%s: a wiped disk is repaired", (strategy) => {
     const cluster = withTopic(3, strategy);
     const leader = leaderOf(cluster);
     for (let i = 0; i < 9; i += 1) produced(leader, batchOf([`a${i}`]));
@@ -380,14 +380,14 @@ describe("broker: many nodes", () => {
       cluster.tick(1000);
     }
     expect(cluster.image.nodeOf(id)?.isLimbo).toBe(false);
-    // Of the two that are left one has only what the emptied one was given back.
+    // Only the leader and the repaired node remain.
     cluster.kill(
       others(cluster, leader).find((each) => each.settings.nodeId !== id)?.settings.nodeId ?? 0,
     );
     expect(readAll(cluster).length).toBe(18);
   });
 
-  test.each([...copysetStrategies])("%s: retention trims where a copy is old", (strategy) => {
+  test.each([...copysetStrategies])("%s: retention on any replica trims the partition", (strategy) => {
     const cluster = withTopic(5, strategy);
     const leader = leaderOf(cluster);
     for (let i = 0; i < 9; i += 1) produced(leader, batchOf([`a${i}`]));
@@ -401,13 +401,13 @@ describe("broker: many nodes", () => {
     expect(fetched(leader, 5)).toMatchObject({ errorCode: 0, logStartOffset: 5 });
   });
 
-  test("a reader may begin in a batch that reaches into the next block", () => {
+  test("a fetch can start in a batch that extends into the next block", () => {
     const cluster = withTopic(7, "per_record_coordinator");
     const old = leaderOf(cluster).settings.nodeId;
     const batch = batchOf(Array.from({ length: 3000 }, () => "x"));
     for (let i = 0; i < 6; i += 1) produced(leaderOf(cluster), batch);
     cluster.tick(100);
-    // The next leader has none of them in its memory.
+    // The next leader has none of these batches cached.
     cluster.kill(old);
     cluster.fence(old);
     cluster.tick(500);

@@ -1,4 +1,4 @@
-// Metadata through the shipping broker and control node, on disks in memory.
+// The Metadata API on an in-memory node.
 
 import { describe, expect, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
@@ -37,11 +37,11 @@ describe("broker: metadata", () => {
     });
   }
 
-  test("an empty list is no topic from v1 on", () => {
+  test("an empty topic list returns no topics in v1+", () => {
     expect(metadata(withTopics(), 1, { topics: [] }).topics).toEqual([]);
   });
 
-  test("an unknown topic is created with the defaults, and the answer has it", () => {
+  test("an unknown topic is auto-created with the defaults and included in the response", () => {
     const node = withTopics({ "num.partitions": "4" });
     const answer = metadata(node, 4, { topics: named("new", "new", "t") });
     expect(
@@ -63,10 +63,10 @@ describe("broker: metadata", () => {
       ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ],
     ["bad name", {}, true, "a/b", ErrorCode.INVALID_TOPIC_EXCEPTION],
-    ["bad name, nobody creates", {}, false, "a/b", ErrorCode.INVALID_TOPIC_EXCEPTION],
+    ["bad name without auto-creation", {}, false, "a/b", ErrorCode.INVALID_TOPIC_EXCEPTION],
     ["internal name", {}, true, "__transaction_state", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION],
     [
-      "more copies than nodes",
+      "more replicas than nodes",
       { "default.replication.factor": "3" },
       true,
       "new",
@@ -96,7 +96,7 @@ describe("broker: metadata", () => {
     ]);
   });
 
-  test("authorised operations only where they are asked for", () => {
+  test("authorized operations are returned only on request", () => {
     const node = withTopics();
     const with_ = metadata(node, 10, {
       includeClusterAuthorizedOperations: true,
@@ -112,7 +112,7 @@ describe("broker: metadata", () => {
     ]).toEqual([-2147483648, -2147483648]);
   });
 
-  test("a restart shows in the leader epoch", () => {
+  test("a restart bumps the leader epoch", () => {
     const node = withTopics().powerCut();
     expect(metadata(node, 9).topics[0]?.partitions[0]).toMatchObject({
       errorCode: 0,

@@ -1,4 +1,4 @@
-// Groups whose coordinator is another node than before.
+// Groups after their coordinator has failed over.
 
 import { expect, test } from "bun:test";
 import type { OffsetFetchResponse } from "../../proto/kafka/09_offset_fetch.ts";
@@ -13,7 +13,7 @@ import { backOverTheWire, offsetsTopic, overTheWire, quick } from "./group_asks.
 
 const partition = partitionIndex(0);
 const tickMs = 50;
-/** More than a request waits for a leader to begin. */
+/** Longer than a request waits for a recovering partition. */
 const answerTicksMax = (2 * openWaitMsMax) / tickMs;
 
 const versions: Partial<Record<ApiName, number>> = { FindCoordinator: 4, ListGroups: 5 };
@@ -55,7 +55,7 @@ function commit(cluster: ScriptedCluster, committedOffset: number): void {
   });
 }
 
-/** Committed offsets of all topics, as an administrator asks for them. */
+/** The group's committed offsets for all topics. */
 function committed(cluster: ScriptedCluster): readonly number[] {
   const request = { groupId: "g", topics: null, groups: [], requireStable: false };
   const node = coordinatorOf(cluster);
@@ -63,7 +63,7 @@ function committed(cluster: ScriptedCluster): readonly number[] {
   return topics.flatMap(({ partitions }) => partitions.map((each) => each.committedOffset));
 }
 
-test("broker: offsets that were committed outlive their coordinator", () => {
+test("committed offsets survive a coordinator failover", () => {
   const cluster = started();
   commit(cluster, 5);
   const { nodeId: dead } = coordinatorOf(cluster).settings;
@@ -73,7 +73,7 @@ test("broker: offsets that were committed outlive their coordinator", () => {
   expect(committed(cluster)).toEqual([5]);
 });
 
-test("broker: offsets of a topic that was deleted while nobody coordinated are not those of the next one of that name", () => {
+test("a topic recreated during a coordinator failover does not inherit offsets", () => {
   const cluster = started();
   commit(cluster, 5);
   const { nodeId: dead } = coordinatorOf(cluster).settings;
@@ -87,14 +87,14 @@ test("broker: offsets of a topic that was deleted while nobody coordinated are n
   expect(committed(cluster)).toEqual([1]);
 });
 
-test("broker: a coordinator that cannot begin says that its groups are missing in the list", () => {
+test("ListGroups returns an error while the coordinator cannot load", () => {
   const cluster = started();
   commit(cluster, 5);
   const filters = { statesFilter: [], typesFilter: [] };
   const list = (): ListGroupsResponse =>
     ask(cluster, coordinatorOf(cluster), "ListGroups", filters);
   expect(list()).toMatchObject({ errorCode: ErrorCode.NONE, groups: [{ groupId: "g" }] });
-  // Two of three copies are away: nobody knows what the last leader has acknowledged.
+  // With two of three replicas offline, the acknowledged end of the log is unknown.
   const { nodeId: leader } = coordinatorOf(cluster).settings;
   const other = [...cluster.nodes.keys()].find((node) => node !== leader) ?? leader;
   for (const node of [leader, other]) cluster.kill(node);

@@ -1,4 +1,4 @@
-// Reading from another copy than the leader's (KIP-392), in all copyset strategies.
+// Fetching from followers (KIP-392), with every copyset strategy.
 
 import { describe, expect, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
@@ -9,65 +9,65 @@ import type { Slot } from "../../src/base/ids.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
 import { bases, batchOf, createTopic, fetched, fetchRequest, produced } from "./data_asks.ts";
 
-interface Trial {
+interface Fixture {
   readonly cluster: ScriptedCluster;
   readonly leader: ScriptedNode;
-  /** Keeps copies, and stands in this rack. */
+  /** A replica in rack `rackId`. */
   readonly follower: ScriptedNode;
   readonly rackId: string;
 }
 
-function trial(strategy: CopysetStrategy = "per_partition"): Trial {
+function setUp(strategy: CopysetStrategy = "per_partition"): Fixture {
   const cluster = new ScriptedCluster(5, { strategy, hasRacks: true });
   createTopic(cluster.node(1), "t", 1);
   const slot = cluster.image.topicByName("t")?.slotOf(0);
   if (slot === undefined) throw new Error("the topic has a partition");
   const leader = cluster.node(cluster.image.leaderOf(slot));
   const { members } = cluster.image.placementOf(slot).table;
-  const near = members.find((node) => node !== leader.settings.nodeId) ?? 0;
-  return { cluster, leader, follower: cluster.node(near), rackId: `r${near}` };
+  const followerId = members.find((node) => node !== leader.settings.nodeId) ?? 0;
+  return { cluster, leader, follower: cluster.node(followerId), rackId: `r${followerId}` };
 }
 
-/** Begins a fetch and lets so much time pass. */
-function polled({ cluster }: Trial, node: ScriptedNode, at: number, rackId: string, ms: number) {
+/** Starts a fetch, advances the clock by `ms`, and returns the response if there is one. */
+function poll({ cluster }: Fixture, node: ScriptedNode, at: number, rackId: string, ms: number) {
   const call = node.send("Fetch", 12, fetchRequest(at, { rackId, maxWaitMs: 400 }));
   cluster.settle();
   cluster.tick(ms);
   return node.answerTo<FetchResponse>(call)?.responses[0]?.partitions[0];
 }
 
-describe("broker: reading from a near copy", () => {
-  test("the leader names the node in the reader's rack, and none where it stands there itself", () => {
-    const { leader, follower, rackId } = trial();
+describe("follower fetch", () => {
+  test("the leader redirects to a replica in the client's rack, unless it is in that rack itself", () => {
+    const { leader, follower, rackId } = setUp();
     produced(leader, batchOf(["a"]));
     const sent = fetched(leader, 0, { rackId, maxWaitMs: 60_000 });
     expect(sent).toMatchObject({ errorCode: 0, preferredReadReplica: follower.settings.nodeId });
     expect(sent?.records?.byteLength).toBe(0);
-    for (const stays of ["", "elsewhere", `r${leader.settings.nodeId}`]) {
-      const here = fetched(leader, 0, { rackId: stays });
+    for (const rack of ["", "elsewhere", `r${leader.settings.nodeId}`]) {
+      const here = fetched(leader, 0, { rackId: rack });
       expect([here?.preferredReadReplica, bases(here?.records)]).toEqual([-1, [0]] as never);
     }
   });
 
-  test("a node that is away is not named", () => {
-    const { cluster, leader, follower, rackId } = trial();
+  test("an offline replica is never preferred", () => {
+    const { cluster, leader, follower, rackId } = setUp();
     produced(leader, batchOf(["a"]));
     cluster.kill(follower.settings.nodeId);
     cluster.fence(follower.settings.nodeId);
     expect(bases(fetched(leader, 0, { rackId })?.records)).toEqual([0]);
   });
 
-  test.each([...copysetStrategies])("%s: a follower has every record, once", (strategy) => {
-    const { cluster, leader, follower, rackId } = trial(strategy);
+  test.each([...copysetStrategies])("%s: a follower serves every record exactly once", (strategy) => {
+    const { cluster, leader, follower, rackId } = setUp(strategy);
     for (let i = 0; i < 20; i += 1) {
-      // A block each: where copies change along the log, every batch lies on another row.
+      // One block per batch, so striped strategies use a different copyset for each.
       produced(leader, batchOf(Array.from({ length: 4096 }, () => "x")));
     }
     cluster.tick(50);
     const found: number[] = [];
     for (let at = 0; at < 20 * 4096; ) {
       const some = bases(
-        polled({ cluster, leader, follower, rackId }, follower, at, rackId, 50)?.records,
+        poll({ cluster, leader, follower, rackId }, follower, at, rackId, 50)?.records,
       );
       expect(some.length).toBeGreaterThan(0);
       found.push(...some);
@@ -78,7 +78,7 @@ describe("broker: reading from a near copy", () => {
   });
 
   test("a long poll at a follower is woken by what the leader commits", () => {
-    const { cluster, leader, follower, rackId } = trial();
+    const { cluster, leader, follower, rackId } = setUp();
     produced(leader, batchOf(["a"]));
     cluster.tick(20);
     const call = follower.send("Fetch", 12, fetchRequest(1, { rackId, maxWaitMs: 60_000 }));
@@ -90,50 +90,50 @@ describe("broker: reading from a near copy", () => {
     expect(bases(answer?.records)).toEqual([1]);
   });
 
-  test("an offset that a follower does not know of is waited for, and never out of range", () => {
-    const all = trial();
-    const { cluster, leader, follower, rackId } = all;
+  test("an offset above a follower's high watermark waits and is never out of range", () => {
+    const fixture = setUp();
+    const { cluster, leader, follower, rackId } = fixture;
     produced(leader, batchOf(["a"]));
     cluster.tick(20);
-    const ahead = polled(all, follower, 2, rackId, 300);
+    const ahead = poll(fixture, follower, 2, rackId, 300);
     expect(ahead).toBeUndefined();
-    expect(polled(all, follower, 2, rackId, 450)).toMatchObject({
+    expect(poll(fixture, follower, 2, rackId, 450)).toMatchObject({
       errorCode: ErrorCode.OFFSET_NOT_AVAILABLE,
     });
   });
 
-  test("below the log start it is out of range at a follower as well", () => {
-    const all = trial();
-    const { cluster, leader, follower, rackId } = all;
+  test("an offset below the log start is out of range at a follower too", () => {
+    const fixture = setUp();
+    const { cluster, leader, follower, rackId } = fixture;
     for (const value of ["a", "b"]) produced(leader, batchOf([value]));
     const partitions = [{ partitionIndex: 0, offset: 1 }];
     leader.ask("DeleteRecords", 2, { topics: [{ name: "t", partitions }], timeoutMs: 1000 });
     cluster.tick(20);
-    expect(polled(all, follower, 0, rackId, 0)?.errorCode).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);
-    expect(bases(polled(all, follower, 1, rackId, 0)?.records)).toEqual([1]);
+    expect(poll(fixture, follower, 0, rackId, 0)?.errorCode).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);
+    expect(bases(poll(fixture, follower, 1, rackId, 0)?.records)).toEqual([1]);
   });
 
-  test("a follower that the leader is cut off from sends its readers away, and serves again", () => {
-    const all = trial();
-    const { cluster, leader, follower, rackId } = all;
+  test("a follower that cannot reach the leader returns an error until the network heals", () => {
+    const fixture = setUp();
+    const { cluster, leader, follower, rackId } = fixture;
     produced(leader, batchOf(["a"]));
     cluster.tick(20);
     cluster.cut(leader.settings.nodeId, follower.settings.nodeId);
     expect(produced(leader, batchOf(["b"]))).toMatchObject({ baseOffset: 1 });
-    // What it knows to be committed it goes on to serve.
-    expect(bases(polled(all, follower, 0, rackId, 0)?.records)).toEqual([0]);
+    // It keeps serving the records that it knows are committed.
+    expect(bases(poll(fixture, follower, 0, rackId, 0)?.records)).toEqual([0]);
     const call = follower.send("Fetch", 12, fetchRequest(1, { rackId, maxWaitMs: 60_000 }));
     cluster.tick(leaderSilentMsMax + 50);
     const answer = follower.answerTo<FetchResponse>(call)?.responses[0]?.partitions[0];
     expect(answer?.errorCode).toBe(ErrorCode.OFFSET_NOT_AVAILABLE);
     cluster.heal();
     cluster.tick(1_000);
-    polled(all, follower, 1, rackId, 200);
-    expect(bases(polled(all, follower, 1, rackId, 200)?.records)).toEqual([1]);
+    poll(fixture, follower, 1, rackId, 200);
+    expect(bases(poll(fixture, follower, 1, rackId, 200)?.records)).toEqual([1]);
   });
 
-  test("a long poll is answered when its follower comes to lead", () => {
-    const { cluster, leader, follower, rackId } = trial();
+  test("a long poll at a follower continues across a failover", () => {
+    const { cluster, leader, follower, rackId } = setUp();
     produced(leader, batchOf(["a"]));
     cluster.tick(20);
     const call = follower.send("Fetch", 12, fetchRequest(1, { rackId, maxWaitMs: 60_000 }));
@@ -149,8 +149,8 @@ describe("broker: reading from a near copy", () => {
     expect(bases(answer?.records)).toEqual([1]);
   });
 
-  test("whoever names the leader's epoch may read at a follower, whoever names an old one may not", () => {
-    const { cluster, leader, follower } = trial();
+  test("a follower serves a client that sends the current leader epoch", () => {
+    const { cluster, leader, follower } = setUp();
     produced(leader, batchOf(["a"]));
     cluster.tick(20);
     expect(bases(fetched(follower, 0, { epoch: 1 })?.records)).toEqual([0]);
@@ -158,7 +158,7 @@ describe("broker: reading from a near copy", () => {
     expect(fetched(follower, 0, { epoch: 2 })?.errorCode).toBe(ErrorCode.UNKNOWN_LEADER_EPOCH);
   });
 
-  test("max_bytes holds for what other nodes have as well", () => {
+  test("max_bytes also applies to records read from other nodes", () => {
     const cluster = new ScriptedCluster(5, { strategy: "per_record_coordinator" });
     const count = 12;
     createTopic(cluster.node(1), "t", count);

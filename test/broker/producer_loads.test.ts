@@ -1,5 +1,5 @@
-// Leaders that took over and cannot find out about the producers of their partitions, because the nodes
-// that hold the older records are gone: what goes on all the same.
+// What keeps working when new leaders cannot load producer state because the nodes with the older
+// records are offline.
 
 import { beforeEach, describe, expect, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
@@ -9,7 +9,7 @@ import { producerLoadsMax } from "../../src/base/limits.ts";
 import { ScriptedCluster } from "../sim/scripted.ts";
 import { batchOf, createTopic, produceRequest } from "./data_asks.ts";
 
-/** More than each of the two nodes that take over may load at a time. */
+/** More than the two new leaders can load concurrently. */
 const partitions = 2 * producerLoadsMax + 40;
 const before = [1, 2, 3].map(nodeId);
 const after = [4, 5, 6].map(nodeId);
@@ -26,7 +26,7 @@ function leaderOf(name: string, index: number): number {
   return cluster.image.leaderOf(slot);
 }
 
-/** The codes of one batch to each partition; undefined: no answer yet. */
+/** Produces to each partition. The result returns the error codes, undefined while pending. */
 function produceAll(name: string, count: number, batch: Uint8Array): () => (number | undefined)[] {
   const calls = indexes(count).map((index) => {
     const node = cluster.node(leaderOf(name, index));
@@ -44,7 +44,7 @@ function fromProducer(baseSequence: number, producerId = 7): Uint8Array {
   return batchOf(["x"], { producerId, producerEpoch: 0, baseSequence });
 }
 
-/** Leads all partitions of the topic to `leader`, and what is new to `nodes`. */
+/** Reassigns all partitions of the topic to `nodes` and makes `leader` their leader. */
 function moveAll(name: string, nodes: typeof before, leader: number): void {
   const topic = cluster.image.topicByName(name);
   if (topic === undefined) throw new Error(`there is no ${name}`);
@@ -66,7 +66,7 @@ beforeEach(() => {
   createTopic(cluster.node(1), "t", partitions);
   moveAll("t", before, 1);
   expect(new Set(produceAll("t", partitions, fromProducer(0))())).toEqual(new Set([0]));
-  // The older records stay where they are: two of the new nodes do not reach those that hold them.
+  // Two of the new replicas cannot reach the old ones, so the older records are not copied.
   for (const node of [5, 6]) for (const old of before) cluster.cut(node, old);
   moveAll("t", after, 4);
   expect(new Set(produceAll("t", partitions, fromProducer(1))())).toEqual(new Set([0]));
@@ -82,7 +82,7 @@ beforeEach(() => {
 });
 
 describe("broker: producers that cannot be loaded", () => {
-  test("batches without a producer are taken", () => {
+  test("non-idempotent batches are accepted", () => {
     const codes = produceAll("t", partitions, batchOf(["plain"]));
     expect(new Set(codes())).toEqual(new Set([ErrorCode.NONE]));
   });
@@ -92,7 +92,7 @@ describe("broker: producers that cannot be loaded", () => {
     expect(new Set(produceAll("u", 6, batchOf(["plain"]))())).toEqual(new Set([ErrorCode.NONE]));
     const topic = cluster.image.topicByName("u")?.id;
     if (topic === undefined) throw new Error("the topic was created");
-    // Who leads from now on has to load its producers.
+    // The new leaders must load producer state.
     const partitionsOf = indexes(6).map((index) => ({
       topic,
       partition: partitionIndex(index),
@@ -105,7 +105,7 @@ describe("broker: producers that cannot be loaded", () => {
     expect(codes()).toEqual(indexes(6).map(() => ErrorCode.NONE));
   });
 
-  test("a topic is deleted while more of its partitions wait than are loaded at a time", () => {
+  test("deleting the topic fails both loading and queued partitions", () => {
     const codes = produceAll("t", partitions, fromProducer(2));
     const topic = cluster.image.topicByName("t")?.id;
     if (topic === undefined) throw new Error("the topic exists");

@@ -1,5 +1,5 @@
-// Idempotent producers over restarts of the shipping broker, on disks in memory: what a load reads,
-// who waits for it and in what order, and what happens when it fails.
+// Idempotent producers across restarts of an in-memory node: what a load reads, the order of the
+// batches that wait for it, and load failures.
 
 import { describe, expect, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
@@ -51,7 +51,7 @@ function produce(node: ScriptedNode, records: Uint8Array, index = 0) {
   return result?.errorCode === 0 ? Number(result.baseOffset) : -(result?.errorCode ?? 0);
 }
 
-/** Nine batches of a mebibyte by producer 7, and what they make the node write. */
+/** Producer 7 writes nine 1 MiB batches, which triggers a producer snapshot. */
 function withSidecar(kafka: Record<string, string> = {}): ScriptedNode {
   const node = withTopic(kafka);
   for (let i = 0; i < 9; i += 1) expect(produce(node, batchOf(7, i, mebibyte - 200))).toBe(i);
@@ -59,7 +59,7 @@ function withSidecar(kafka: Record<string, string> = {}): ScriptedNode {
 }
 
 describe("broker: producers over a restart", () => {
-  test("a partition that is opened reads nothing, nor does a batch without a producer id", () => {
+  test("opening a partition and non-idempotent batches do not load producer state", () => {
     let node = withTopic();
     for (let i = 0; i < 7; i += 1) produce(node, batchOf(7, i));
     node = node.powerCut();
@@ -77,7 +77,7 @@ describe("broker: producers over a restart", () => {
     expect(node.held).toEqual([]);
   });
 
-  test("headers say it all where no sidecar was written", () => {
+  test("without a snapshot, state is rebuilt from batch headers", () => {
     let node = withTopic();
     for (let i = 0; i < 7; i += 1) produce(node, batchOf(7, i));
     produce(node, batchOf(-1, -1));
@@ -88,7 +88,7 @@ describe("broker: producers over a restart", () => {
     expect(node.store.headersRead).toEqual([0, 1, 2, 3, 4, 5, 6]);
   });
 
-  test("a sidecar says it all of the batches before it, and no header is read", () => {
+  test("batches covered by a snapshot are not read", () => {
     let node = withSidecar();
     node = node.powerCut();
     expect(produce(node, batchOf(7, 8, mebibyte - 200))).toBe(8);
@@ -99,7 +99,7 @@ describe("broker: producers over a restart", () => {
     expect(node.store.headersRead).toEqual([]);
   });
 
-  test("a sidecar and the headers behind it are one state", () => {
+  test("state combines the snapshot with the batch headers after it", () => {
     let node = withSidecar();
     produce(node, batchOf(-1, -1));
     produce(node, batchOf(8, 0));
@@ -113,7 +113,7 @@ describe("broker: producers over a restart", () => {
   });
 
   for (const harm of ["newer", "gone", "damaged", "failed"] as const) {
-    test(`without a sidecar that can be read all headers are (${harm})`, () => {
+    test(`an unusable snapshot falls back to all batch headers (${harm})`, () => {
       let node = withSidecar();
       node = node.powerCut();
       if (harm === "damaged" || harm === "failed") node.store.producerSnapshotStatus = harm;
@@ -128,7 +128,7 @@ describe("broker: producers over a restart", () => {
     });
   }
 
-  test("a producer is forgotten by when it was last seen, also over a restart", () => {
+  test("a producer expires by its last activity, also across a restart", () => {
     const kafka = { "producer.id.expiration.ms": "60000" };
     let node = withSidecar(kafka);
     node = node.powerCut();
@@ -138,7 +138,7 @@ describe("broker: producers over a restart", () => {
     produce(node, batchOf(7, 0));
     node = node.powerCut();
     node.tick(61_000);
-    // Nobody knows when it was seen: its own timestamp is no proof that it is gone.
+    // Without a snapshot the last activity is unknown. Record timestamps come from the client.
     expect(produce(node, batchOf(7, 0))).toBe(0);
   });
 });
@@ -154,7 +154,7 @@ describe("broker: batches that wait for producers", () => {
     return node;
   }
 
-  test("go in the order in which they came, whoever sent them", () => {
+  test("are appended in arrival order across connections", () => {
     const node = restarted();
     const calls = [
       send(node, batchOf(7, 4), {}),
@@ -175,7 +175,7 @@ describe("broker: batches that wait for producers", () => {
     expect(offsets).toEqual([4, 5, 6, 7, 8, 4, 9]);
   });
 
-  test("hold up no other partition, and few load at a time", () => {
+  test("do not block other partitions, and concurrent loads are limited", () => {
     const partitions = producerLoadsMax + 4;
     const node = restarted(partitions);
     const calls = Array.from({ length: partitions }, (_, index) =>
@@ -190,7 +190,7 @@ describe("broker: batches that wait for producers", () => {
     );
   });
 
-  test("are refused when the load fails, but for those without a producer id", () => {
+  test("are rejected when the load fails, unless they are non-idempotent", () => {
     const node = restarted();
     node.store.headersStatus = "failed";
     const first = send(node, batchOf(7, 3), {});
@@ -205,7 +205,7 @@ describe("broker: batches that wait for producers", () => {
     expect(produce(node, batchOf(7, 3))).toBe(3);
   });
 
-  test("keep their place when the load fails: none of a new producer overtakes its first", () => {
+  test("keep their order when the load fails", () => {
     const node = restarted();
     node.store.headersStatus = "failed";
     const refused = [send(node, batchOf(9, 0), {}), send(node, batchOf(9, 1), {})];
@@ -217,26 +217,26 @@ describe("broker: batches that wait for producers", () => {
     ]);
     node.store.headersStatus = "ok";
     node.tick(producerLoadRetryMs);
-    // Was on its way when the first one was refused.
+    // This batch was in flight when the first was rejected.
     expect(produce(node, batchOf(9, 2))).toBe(-ErrorCode.KAFKA_STORAGE_ERROR);
     expect([0, 1, 2].map((sequence) => produce(node, batchOf(9, sequence)))).toEqual([4, 5, 6]);
   });
 
-  test("are written down only where they are loaded: others would forget them", () => {
+  test("do not trigger a snapshot of unloaded state", () => {
     const node = restarted();
     node.node.broker.partitions.producers.pace = { bytes: 1, times: 0 };
     node.store.headersStatus = "failed";
     send(node, batchOf(9, 0), {});
     node.settle();
     node.release();
-    // Knows of a refused batch and of no producer.
+    // The table has a rejected batch but none of the stored producers.
     for (let i = 0; i < 3; i += 1) expect(produce(node, batchOf(-1, 0))).toBe(4 + i);
     node.store.headersStatus = "ok";
     const next = node.powerCut();
     expect(produce(next, batchOf(7, 3))).toBe(3);
   });
 
-  test("keep their place when the partition does not open", () => {
+  test("keep their order when the partition fails to open", () => {
     const node = withTopic();
     node.store.failsOpens = true;
     expect(produce(node, batchOf(9, 0))).toBe(-ErrorCode.KAFKA_STORAGE_ERROR);
@@ -245,7 +245,7 @@ describe("broker: batches that wait for producers", () => {
     expect([0, 1].map((sequence) => produce(node, batchOf(9, sequence)))).toEqual([0, 1]);
   });
 
-  test("go on where a batch is damaged: what lay there is nobody's any more", () => {
+  test("proceed when the stored batch headers are corrupt", () => {
     const node = restarted();
     node.store.headersStatus = "damaged";
     const call = send(node, batchOf(7, 9), {});
@@ -255,7 +255,7 @@ describe("broker: batches that wait for producers", () => {
     expect(Number(answerTo(node, call)?.baseOffset)).toBe(4);
   });
 
-  test("are refused when their topic goes, and what was read of it counts for nothing", () => {
+  test("are rejected when their topic is deleted, and the load is abandoned", () => {
     const node = restarted();
     const calls = [0, 1].map((index) => send(node, batchOf(7, 4), { index }));
     node.settle();
@@ -269,7 +269,7 @@ describe("broker: batches that wait for producers", () => {
   });
 });
 
-describe("broker: batches that meet no room", () => {
+describe("broker: batches rejected for lack of space", () => {
   const large = 4 * mebibyte;
 
   /** The ring takes what is small and not what is large, until it is synced. */
@@ -283,7 +283,7 @@ describe("broker: batches that meet no room", () => {
     return node;
   }
 
-  test("keep their place: what is behind the first batch of a producer waits for it", () => {
+  test("must be retried before their producer's later batches", () => {
     const node = crowded();
     const first = send(node, batchOf(7, 0, large), {});
     const second = send(node, batchOf(7, 1), {});
@@ -301,7 +301,7 @@ describe("broker: batches that meet no room", () => {
     expect(produce(node, batchOf(7, 0, large))).toBe(at + 1);
   });
 
-  test("give their place up when the producer begins again with another epoch", () => {
+  test("stop blocking when the producer bumps its epoch", () => {
     const node = crowded();
     const first = send(node, batchOf(7, 0, large), {});
     node.settle();
@@ -313,7 +313,7 @@ describe("broker: batches that meet no room", () => {
     expect(produce(node, batchOf(7, 0, large))).toBe(-ErrorCode.INVALID_PRODUCER_EPOCH);
   });
 
-  test("keep their place on a full disk, and longer than producers are looked through", () => {
+  test("keep their order on a full disk, across an expiration scan", () => {
     const node = withTopic();
     node.node.step({ kind: "disk-state", takesWrites: false }, node);
     expect(produce(node, batchOf(7, 0))).toBe(-ErrorCode.KAFKA_STORAGE_ERROR);

@@ -1,5 +1,4 @@
-// What clients and tools are told of many nodes, and what they may ask of them: one broker on a disk in
-// memory, and others that are known by their registration.
+// The admin APIs for replicas, on one in-memory broker with three more that are only registered.
 
 import { describe, expect, test } from "bun:test";
 import type { MetadataResponse } from "../../proto/kafka/03_metadata.ts";
@@ -25,7 +24,7 @@ function command(node: ScriptedNode, of: Command): void {
   node.settle();
 }
 
-/** Nodes 1 to 4, and a topic with a partition for each of them, on three of them each. */
+/** Nodes 1 to 4, and a topic with four partitions and replication factor 3. */
 function cluster(): ScriptedNode {
   const node = startNode();
   // The other nodes are registered but never started. Reflecting pings makes them look reachable.
@@ -77,14 +76,14 @@ function place(node: ScriptedNode, replicas: readonly number[] | null, partition
 }
 
 describe("broker: replicas", () => {
-  test("a partition has its leader, its nodes, and those that are away", () => {
+  test("Metadata lists the leader, replicas, ISR and offline replicas", () => {
     const node = cluster();
     for (const { leaderId, replicaNodes, isrNodes, offlineReplicas } of partitions(node)) {
       expect([replicaNodes.length, replicaNodes[0]]).toEqual([3, leaderId]);
       expect([isrNodes, offlineReplicas]).toEqual([replicaNodes, []]);
     }
-    for (const away of [4, 3]) fence(node, away);
-    // Clients are leaving them, and lose their partitions when the nodes are not named meanwhile.
+    for (const offline of [4, 3]) fence(node, offline);
+    // Recently fenced brokers stay listed while clients move away from them.
     expect(metadata(node, 12, { topics: null }).brokers.map((each) => each.nodeId)).toEqual([
       1, 2, 3, 4,
     ] as never);
@@ -104,7 +103,7 @@ describe("broker: replicas", () => {
     });
   });
 
-  test("a partition whose only copy is away has no leader", () => {
+  test("a partition whose only replica is offline has no leader", () => {
     const node = cluster();
     create(node, [{ name: "one", numPartitions: 4, replicationFactor: 1 }]);
     fence(node, 2);
@@ -113,7 +112,7 @@ describe("broker: replicas", () => {
     expect(codes.filter(([code]) => code !== 0)).toEqual([[ErrorCode.LEADER_NOT_AVAILABLE, -1]]);
   });
 
-  test("fenced nodes are told to those who ask for them", () => {
+  test("DescribeCluster includes fenced brokers on request", () => {
     const node = cluster();
     fence(node, 3);
     const of = (includeFencedBrokers: boolean) =>
@@ -139,13 +138,13 @@ describe("broker: replicas", () => {
         ask<ElectLeadersResponse>(node, "ElectLeaders", version, {
           ...{ electionType: 0, topicPartitions, timeoutMs: 1000 },
         }).replicaElectionResults.flatMap(({ partitionResult }) => partitionResult);
-      const away = preferred.flatMap((id, i) => (id === 2 ? [i] : []));
-      expect(away.length).toBeGreaterThan(0);
+      const offline = preferred.flatMap((id, i) => (id === 2 ? [i] : []));
+      expect(offline.length).toBeGreaterThan(0);
       expect(elect(null).map(({ partitionId, errorCode }) => [partitionId, errorCode])).toEqual(
-        away.map((i) => [i, ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE]),
+        offline.map((i) => [i, ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE]),
       );
       fence(node, 2, "unfence");
-      expect(elect(null).map(({ errorCode }) => errorCode)).toEqual(away.map(() => 0));
+      expect(elect(null).map(({ errorCode }) => errorCode)).toEqual(offline.map(() => 0));
       expect(partitions(node).map(({ leaderId }) => leaderId)).toEqual(preferred as never);
       expect(elect([{ topic: "t", partitions: [0, 9] }])).toMatchObject([
         { partitionId: 0, errorCode: ErrorCode.ELECTION_NOT_NEEDED },
@@ -154,7 +153,7 @@ describe("broker: replicas", () => {
       expect(elect([])).toEqual([]);
     });
 
-  test("copies move to the nodes that are named, and the list shows it until they do", () => {
+  test("a reassignment is listed while it is in progress and can be canceled", () => {
     const node = cluster();
     // An empty partition would finish moving at once, so the leader's epoch bump is held back.
     const propose = node.propose.bind(node);
@@ -189,7 +188,7 @@ describe("broker: replicas", () => {
     expect(list()).toEqual([]);
   });
 
-  test("a node that is gone is forgotten, one that runs or that nobody knows is not", () => {
+  test("only a fenced broker without needed replicas can be unregistered", () => {
     const node = cluster();
     const unregister = (brokerId: number) =>
       ask<UnregisterBrokerResponse>(node, "UnregisterBroker", 0, { brokerId }).errorCode;
@@ -197,7 +196,7 @@ describe("broker: replicas", () => {
     expect(unregister(7)).toBe(ErrorCode.BROKER_ID_NOT_REGISTERED);
     expect(unregister(-1)).toBe(ErrorCode.BROKER_ID_NOT_REGISTERED);
     fence(node, 3);
-    // Others have not taken yet what it had.
+    // Its replicas have not been rebuilt elsewhere yet.
     expect(unregister(3)).toBe(ErrorCode.INVALID_REQUEST);
     ask(node, "DeleteTopics", 6, { topics: [{ name: "t", topicId: noTopicId }], timeoutMs: 1000 });
     expect(unregister(3)).toBe(0);
@@ -205,7 +204,7 @@ describe("broker: replicas", () => {
   });
 
   for (const version of versionsOf("DescribeQuorum"))
-    test(`the quorum of the metadata is described, and no other (v${version})`, () => {
+    test(`DescribeQuorum describes only the metadata partition (v${version})`, () => {
       const node = cluster();
       const answer = ask<DescribeQuorumResponse>(node, "DescribeQuorum", version, {
         topics: [

@@ -1,4 +1,4 @@
-// What the metrics tell of single topics: which of them are named, and when their counts begin anew.
+// Per-topic metrics: which topics are reported, and when their counters reset.
 
 import { describe, expect, test } from "bun:test";
 import { partitionsMeasuredMax, topicsMeasuredMax } from "../../src/base/limits.ts";
@@ -17,7 +17,7 @@ function diskBytes(node: ScriptedNode) {
   return Object.fromEntries(topicCounts.diskBytes((slot) => node.bytesOf(slot)));
 }
 
-describe("broker: counts of topics", () => {
+describe("broker: topic metrics", () => {
   test("records and bytes count for their topic, over all its partitions", () => {
     const node = withTopic();
     createTopic(node, "other", 1);
@@ -31,7 +31,7 @@ describe("broker: counts of topics", () => {
     expect(diskBytes(node)).toEqual({ t: 3 * bytes, other: bytes });
   });
 
-  test("a batch that is refused or sent twice does not count again", () => {
+  test("rejected and duplicate batches are not counted", () => {
     const node = withTopic();
     const once = batchOf(["a"], { producerId: 7, producerEpoch: 0, baseSequence: 0 });
     for (let i = 0; i < 2; i += 1) expect(produced(node, once)?.errorCode).toBe(0);
@@ -39,7 +39,7 @@ describe("broker: counts of topics", () => {
     expect(used(node)["t"]?.producedRecords).toBe(1);
   });
 
-  test("another setting changes nothing, a topic that is made again begins anew", () => {
+  test("counters survive a config change and reset when the topic is recreated", () => {
     const node = withTopic();
     produced(node, batch);
     const configs = [{ name: "retention.ms", configOperation: 0, value: "1000" }];
@@ -54,7 +54,7 @@ describe("broker: counts of topics", () => {
     expect(used(node)["t"]?.producedRecords).toBe(2);
   });
 
-  test("as many topics are named as the limit says, and what came later not", () => {
+  test("topics beyond the limit are not reported", () => {
     const node = withTopic();
     const names = Array.from({ length: topicsMeasuredMax }, (_, i) => `t${i}`);
     const one = { numPartitions: 1, replicationFactor: -1, assignments: [], configs: [] };
@@ -68,7 +68,7 @@ describe("broker: counts of topics", () => {
     expect(diskBytes(node)["t"]).toBe(bytes);
   });
 
-  test("the disk is asked for no more partitions than the limit says", () => {
+  test("disk usage is measured for a limited number of partitions", () => {
     const node = withTopic();
     createTopic(node, "wide", partitionsMeasuredMax - 2);
     createTopic(node, "late", 1);

@@ -1,4 +1,4 @@
-// Topics and their partitions are created and deleted, on disks in memory, power cuts included.
+// CreateTopics, DeleteTopics and CreatePartitions on an in-memory node.
 
 import { describe, expect, test } from "bun:test";
 import type { CreatePartitionsResponse } from "../../proto/kafka/37_create_partitions.ts";
@@ -22,7 +22,7 @@ import {
 
 describe("broker: create and delete topics", () => {
   for (const version of versionsOf("CreateTopics")) {
-    test(`counts and settings come back where the version has them (v${version})`, () => {
+    test(`the response includes counts and configs in v5+ (v${version})`, () => {
       const [topic] = create(
         startNode(),
         [{ numPartitions: 2, configs: [{ name: "retention.ms", value: "5" }] }],
@@ -45,7 +45,7 @@ describe("broker: create and delete topics", () => {
     });
   }
 
-  test("every topic has its own verdict, with words", () => {
+  test("each topic gets its own error code and message", () => {
     const node = withTopics();
     const topics = create(node, [
       { name: "t" },
@@ -67,7 +67,7 @@ describe("broker: create and delete topics", () => {
     expect(node.node.broker.image.topicByName("twice")).toBeUndefined();
   });
 
-  test("a name as long as a string can be does not end the node", () => {
+  test("very long names and configs are rejected", () => {
     const name = "x".repeat(32_000);
     expect(create(startNode(), [{ name }])[0]?.errorCode).toBe(ErrorCode.INVALID_TOPIC_EXCEPTION);
     const configs = Array.from({ length: 50 }, (_, i) => ({
@@ -77,7 +77,7 @@ describe("broker: create and delete topics", () => {
     expect(create(startNode(), [{ configs }])[0]?.errorCode).toBe(ErrorCode.INVALID_CONFIG);
   });
 
-  test("the answer comes when the topic is durable, and it is there after a power cut", () => {
+  test("creation is acknowledged only once it would survive a power failure", () => {
     for (const isSynced of [false, true]) {
       const node = startNode();
       node.autoSync = false;
@@ -98,7 +98,7 @@ describe("broker: create and delete topics", () => {
   });
 
   for (const version of versionsOf("DeleteTopics")) {
-    test(`topics go by name (v${version})`, () => {
+    test(`topics are deleted by name (v${version})`, () => {
       const node = withTopics();
       const request =
         version >= 6
@@ -114,7 +114,7 @@ describe("broker: create and delete topics", () => {
     });
   }
 
-  test("topics go by id; what is named in two ways or twice does not", () => {
+  test("topics are deleted by id, and ambiguous or duplicate entries are rejected", () => {
     const node = withTopics();
     const topics = [
       ...withId(idOf(node, "other"), unknownId),
@@ -141,7 +141,7 @@ describe("broker: create and delete topics", () => {
   });
 
   for (const version of [2, 3]) {
-    test(`delete.topic.enable=false keeps them (v${version})`, () => {
+    test(`delete.topic.enable=false prevents deletion (v${version})`, () => {
       const node = withTopics({ "delete.topic.enable": "false" });
       const { responses } = ask<DeleteTopicsResponse>(node, "DeleteTopics", version, {
         topics: [],
@@ -155,7 +155,7 @@ describe("broker: create and delete topics", () => {
   }
 
   for (const version of versionsOf("CreatePartitions")) {
-    test(`every topic asked for has its result (v${version})`, () => {
+    test(`CreatePartitions returns a result for every topic (v${version})`, () => {
       const node = withTopics();
       const topics = [
         { name: "t", count: 5, assignments: null },

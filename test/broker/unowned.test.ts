@@ -1,4 +1,4 @@
-// What the disk holds of topics that are gone: deleted when there is room, or after the next start.
+// Data of deleted topics is removed once the disk has space, or after the next restart.
 
 import { expect, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
@@ -59,7 +59,7 @@ function expectKept(node: ScriptedNode): void {
   expect(fetched?.responses[0]?.partitions[0]?.records?.byteLength).toBeGreaterThan(0);
 }
 
-test("broker: a deletion that found a full disk is done when there is room", () => {
+test("a deletion that hit a full disk completes when space is freed", () => {
   const node = withTopics();
   node.store.failsDeletes = true;
   remove(node);
@@ -70,7 +70,7 @@ test("broker: a deletion that found a full disk is done when there is room", () 
   expectKept(node);
 });
 
-test("broker: a deletion that the process did not live to do is done after the next start", () => {
+test("a deletion interrupted by a crash completes after the restart", () => {
   let node = withTopics();
   node.store.failsDeletes = true;
   remove(node);
@@ -81,7 +81,7 @@ test("broker: a deletion that the process did not live to do is done after the n
   expectKept(node);
 });
 
-test("broker: nothing is deleted before the metadata of this life is there", () => {
+test("nothing is deleted before the node has registered and has current metadata", () => {
   const { settings } = startNode();
   const node = new DataNode(settings);
   let sweeps = 0;

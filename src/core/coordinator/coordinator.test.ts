@@ -6,10 +6,10 @@ import { ErrorCode } from "../../base/error_code.ts";
 import { type GroupRecord, Shard, shardOf } from "./coordinator.ts";
 import { textOf, Trial, trialSettings } from "./group/fixture.ts";
 
-/** Beside busy neighbours; timing decides nothing here. */
+/** A generous test timeout for busy machines. */
 const longMs = 120_000;
 
-test("coordinator: a group lies in the partition that Java's hash says (values of Kafka 4.4.0)", () => {
+test("coordinator: groups map to the same partitions as in Kafka 4.4.0", () => {
   const table: [string, number][] = [
     ["", 0],
     ["g", 3],
@@ -43,7 +43,7 @@ test("coordinator: after a restart members have their assignment, their generati
   });
 });
 
-test("coordinator: after a restart silent members are expelled and the group becomes empty", () => {
+test("coordinator: after a restart, members without heartbeats expire", () => {
   const trial = new Trial();
   trial.stable(2);
   trial.reload();
@@ -53,7 +53,7 @@ test("coordinator: after a restart silent members are expelled and the group bec
   expect(trial.state()).toBe("Empty");
 });
 
-test("coordinator: a restart forgets a rebalance under way, and the generation before it goes on", () => {
+test("coordinator: a restart during a rebalance restores the previous generation", () => {
   const trial = new Trial();
   const { ids, generation } = trial.stable(1);
   const newcomer = trial.member();
@@ -65,7 +65,7 @@ test("coordinator: a restart forgets a rebalance under way, and the generation b
   expect(trial.heartbeat(ids[0] ?? "", generation)).toBe(0);
 });
 
-test("coordinator: static members are known after a restart", () => {
+test("coordinator: static members survive a restart", () => {
   const trial = new Trial();
   const asked = trial.join({ instanceId: "one" });
   trial.pass(3_000);
@@ -96,7 +96,7 @@ function commitRecord(group: string, value: number): GroupRecord {
   };
 }
 
-test("coordinator: records about what is not there change nothing", () => {
+test("coordinator: tombstones for unknown keys are ignored", () => {
   const trial = new Trial();
   trial.log.push(
     { kind: "group-tombstone", group: "g" },
@@ -106,7 +106,7 @@ test("coordinator: records about what is not there change nothing", () => {
   expect(trial.shard.list(new Set())).toEqual([]);
 });
 
-test("coordinator: a group whose metadata is forgotten keeps its offsets", () => {
+test("coordinator: a group tombstone keeps the group's offsets", () => {
   const trial = new Trial();
   trial.leave({ memberId: trial.stable(1).ids[0] ?? "" });
   trial.log.push(commitRecord("g", 3), { kind: "group-tombstone", group: "g" });
@@ -115,26 +115,26 @@ test("coordinator: a group whose metadata is forgotten keeps its offsets", () =>
   expect(trial.committed()).toBe(3);
 });
 
-test("coordinator: live records build the same shard while others are applied in between", () => {
+test("coordinator: live records reproduce the shard despite concurrent changes", () => {
   const trial = new Trial();
   for (let i = 0; i < 10; i += 1) trial.log.push(commitRecord(`g${i}`, i));
   trial.reload();
   const rewritten: GroupRecord[] = [];
-  let taken = 0;
+  let yielded = 0;
   for (const record of trial.shard.liveRecords()) {
     rewritten.push(record);
-    taken += 1;
-    // Others come and go while the rewrite is under way; the log has them behind what was taken.
-    const meanwhile: GroupRecord[] = [
-      commitRecord(`g${taken}`, 100 + taken),
+    yielded += 1;
+    // Concurrent commits and deletions are appended after the records yielded so far.
+    const concurrent: GroupRecord[] = [
+      commitRecord(`g${yielded}`, 100 + yielded),
       {
         kind: "offset-tombstone",
-        group: `g${9 - taken}`,
+        group: `g${9 - yielded}`,
         topic: "t",
         partition: partitionIndex(0),
       },
     ];
-    for (const each of taken <= 4 ? meanwhile : []) {
+    for (const each of yielded <= 4 ? concurrent : []) {
       trial.shard.apply(each);
       rewritten.push(each);
     }
@@ -148,7 +148,7 @@ test("coordinator: live records build the same shard while others are applied in
 });
 
 test(
-  "coordinator: member ids that nobody uses are bounded per group",
+  "coordinator: pending members are limited per group",
   () => {
     const trial = new Trial();
     const codes = new Set<number | undefined>();
@@ -162,7 +162,7 @@ test(
 );
 
 test(
-  "coordinator: the groups of a shard are bounded, those that exist go on",
+  "coordinator: a full shard rejects new groups and serves existing ones",
   () => {
     const trial = new Trial();
     for (let i = 0; i < groupsPerShardMax; i += 1) trial.log.push(commitRecord(`group-${i}`, i));
