@@ -136,7 +136,7 @@ export const groupLogSegmentsMax = 4;
 export const recordErrorsMax = 10_000;
 /** Partitions that load producer state concurrently. Batches for further partitions wait. */
 export const producerLoadsMax = 256;
-/** A partition whose load has failed refuses idempotent batches for so long before it is tried again. */
+/** Backoff after producer state fails to load. Idempotent batches are rejected meanwhile. */
 export const producerLoadRetryMs = 1000;
 /**
  * A producer snapshot is written once the partition has grown by this many bytes, and by this
@@ -144,7 +144,7 @@ export const producerLoadRetryMs = 1000;
  */
 export const sidecarEveryBytes = 8 * 1024 * 1024;
 export const sidecarEveryTimes = 50;
-/** What a sidecar costs in the log beside its bytes and the frame: the head of its payload. */
+/** Size of the header that precedes a producer snapshot in its frame. */
 export const sidecarOverheadBytes = 16;
 
 /** Largest protocol message: its length is an int32. */

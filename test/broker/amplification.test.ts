@@ -46,15 +46,20 @@ describe("amplification: repeated entries get one response", () => {
       node,
       "Metadata",
       12,
-      metadata([...repeated(byName), ...repeated({ topicId, name: null }), ...repeated(none), byName]),
+      metadata([
+        ...repeated(byName),
+        ...repeated({ topicId, name: null }),
+        ...repeated(none),
+        byName,
+      ]),
     );
     expect(answer.topics.map((topic) => [topic.name, topic.partitions.length])).toEqual([
       ["t", 3],
       ["none", 0],
     ]);
-    expect(ask<MetadataResponse>(node, "Metadata", 4, metadata(repeated(byName))).topics).toHaveLength(
-      1,
-    );
+    expect(
+      ask<MetadataResponse>(node, "Metadata", 4, metadata(repeated(byName))).topics,
+    ).toHaveLength(1);
   });
 
   test("partitions of topics (DescribeLogDirs)", () => {

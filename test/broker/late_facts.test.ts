@@ -144,7 +144,10 @@ test("a producer snapshot does not include uncommitted batches", () => {
   const [one, two] = fixture.others(old);
   fixture.transferLeadership(fixture.leader === one ? two : one);
   // The trim removes the snapshot's epoch from the epoch chain.
-  cluster.decide({ kind: "trim", trims: [{ ...fixture.partition, offset: offset(6), intoBatch: 0 }] });
+  cluster.decide({
+    kind: "trim",
+    trims: [{ ...fixture.partition, offset: offset(6), intoBatch: 0 }],
+  });
   cluster.settle();
   produced(fixture.leader, batchOf(["c"]));
   const again = cluster.restart(id);

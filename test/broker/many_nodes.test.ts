@@ -257,7 +257,7 @@ describe("broker: replication", () => {
   });
 
   for (const isReassigned of [false, true])
-test(`a batch that contains the log start survives a failover (reassigned: ${isReassigned})`, () => {
+    test(`a batch that contains the log start survives a failover (reassigned: ${isReassigned})`, () => {
       const cluster = withTopic(6);
       const first = leaderOf(cluster);
       for (const letter of "abc")
@@ -387,19 +387,24 @@ test(`a batch that contains the log start survives a failover (reassigned: ${isR
     expect(readAll(cluster).length).toBe(18);
   });
 
-  test.each([...copysetStrategies])("%s: retention on any replica trims the partition", (strategy) => {
-    const cluster = withTopic(5, strategy);
-    const leader = leaderOf(cluster);
-    for (let i = 0; i < 9; i += 1) produced(leader, batchOf([`a${i}`]));
-    cluster.tick(100);
-    const slot = slotOf(cluster);
-    const { table } = cluster.image.placementOf(slot);
-    const member = cluster.node(table.members.find((node) => node !== leader.settings.nodeId) ?? 0);
-    member.post({ kind: "trim-due", slot, offset: offset(5) });
-    cluster.tick(100);
-    expect(fetched(leader, 4)?.errorCode).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);
-    expect(fetched(leader, 5)).toMatchObject({ errorCode: 0, logStartOffset: 5 });
-  });
+  test.each([...copysetStrategies])(
+    "%s: retention on any replica trims the partition",
+    (strategy) => {
+      const cluster = withTopic(5, strategy);
+      const leader = leaderOf(cluster);
+      for (let i = 0; i < 9; i += 1) produced(leader, batchOf([`a${i}`]));
+      cluster.tick(100);
+      const slot = slotOf(cluster);
+      const { table } = cluster.image.placementOf(slot);
+      const member = cluster.node(
+        table.members.find((node) => node !== leader.settings.nodeId) ?? 0,
+      );
+      member.post({ kind: "trim-due", slot, offset: offset(5) });
+      cluster.tick(100);
+      expect(fetched(leader, 4)?.errorCode).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);
+      expect(fetched(leader, 5)).toMatchObject({ errorCode: 0, logStartOffset: 5 });
+    },
+  );
 
   test("a fetch can start in a batch that extends into the next block", () => {
     const cluster = withTopic(7, "per_record_coordinator");

@@ -57,25 +57,28 @@ describe("follower fetch", () => {
     expect(bases(fetched(leader, 0, { rackId })?.records)).toEqual([0]);
   });
 
-  test.each([...copysetStrategies])("%s: a follower serves every record exactly once", (strategy) => {
-    const { cluster, leader, follower, rackId } = setUp(strategy);
-    for (let i = 0; i < 20; i += 1) {
-      // One block per batch, so striped strategies use a different copyset for each.
-      produced(leader, batchOf(Array.from({ length: 4096 }, () => "x")));
-    }
-    cluster.tick(50);
-    const found: number[] = [];
-    for (let at = 0; at < 20 * 4096; ) {
-      const some = bases(
-        poll({ cluster, leader, follower, rackId }, follower, at, rackId, 50)?.records,
-      );
-      expect(some.length).toBeGreaterThan(0);
-      found.push(...some);
-      at = (some.at(-1) ?? 0) + 4096;
-    }
-    expect(found).toEqual(Array.from({ length: 20 }, (_, i) => i * 4096));
-    expect(leader.node.broker.fetches.ledBytes).toBe(0);
-  });
+  test.each([...copysetStrategies])(
+    "%s: a follower serves every record exactly once",
+    (strategy) => {
+      const { cluster, leader, follower, rackId } = setUp(strategy);
+      for (let i = 0; i < 20; i += 1) {
+        // One block per batch, so striped strategies use a different copyset for each.
+        produced(leader, batchOf(Array.from({ length: 4096 }, () => "x")));
+      }
+      cluster.tick(50);
+      const found: number[] = [];
+      for (let at = 0; at < 20 * 4096; ) {
+        const some = bases(
+          poll({ cluster, leader, follower, rackId }, follower, at, rackId, 50)?.records,
+        );
+        expect(some.length).toBeGreaterThan(0);
+        found.push(...some);
+        at = (some.at(-1) ?? 0) + 4096;
+      }
+      expect(found).toEqual(Array.from({ length: 20 }, (_, i) => i * 4096));
+      expect(leader.node.broker.fetches.leaderBytes).toBe(0);
+    },
+  );
 
   test("a long poll at a follower is woken by what the leader commits", () => {
     const { cluster, leader, follower, rackId } = setUp();

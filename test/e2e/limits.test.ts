@@ -35,7 +35,7 @@ test("door: max.connections holds, in words, until somebody leaves", async () =>
   const refused = await open();
   await refused.whenClosed();
   for (const each of taken) expect((await apiVersions(each)).size).toBeGreaterThan(20);
-  await until("the refusal is in the log", () => server.logTail().includes("connections-refused"));
+  await until("the refusal is in the log", () => server.logTail().includes("connections-rejected"));
   taken[0]?.close();
   await until("there is room for another one", async () => {
     const next = await open();

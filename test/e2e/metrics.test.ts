@@ -59,7 +59,7 @@ test("[system] e2e: counters move with what they count, and the node is not stop
 
 test.each([
   ["request length below 1", "ffffffff"],
-  ["TLS where none is spoken", "16030100c8010000c40303"],
+  ["TLS handshake on a plaintext listener", "16030100c8010000c40303"],
 ])("e2e: a refusal is counted under its reason (%s)", async (reason, bytes) => {
   const [host = "", port = "0"] = server.address.split(":");
   const socket = await Bun.connect({ hostname: host, port: Number(port), socket: { data() {} } });

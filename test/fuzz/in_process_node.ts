@@ -32,8 +32,8 @@ class CountingPool extends AssemblyPool {
   readonly #known = new WeakSet<Uint8Array>();
   reserved = 0;
 
-  override take(atLeast: number): Uint8Array {
-    const buffer = super.take(atLeast);
+  override acquire(atLeast: number): Uint8Array {
+    const buffer = super.acquire(atLeast);
     if (!this.#known.has(buffer)) this.reserved += buffer.byteLength;
     this.#known.add(buffer);
     return buffer;
@@ -148,17 +148,17 @@ export class InProcessNode {
 
   /** Delivers a copy of `chunk`, because the connection takes ownership of it. */
   receive(connection: KafkaConnection, chunk: Uint8Array): void {
-    connection.received(new Uint8Array(chunk));
+    connection.onData(new Uint8Array(chunk));
     this.#host.flush();
   }
 
   drain(connection: KafkaConnection): void {
-    connection.drained();
+    connection.onDrain();
     this.#host.flush();
   }
 
   disconnect(connection: KafkaConnection): void {
-    connection.ended();
+    connection.onClose();
     this.#host.flush();
   }
 

@@ -101,7 +101,7 @@ export class Broker implements Environment, PartitionListener {
       case "tick":
         return this.#tick(input.now, input.wall, input.intervalMs);
       case "closed":
-        return this.fetches.closed(input.connection);
+        return this.fetches.onConnectionClosed(input.connection);
       case "controller-state":
         this.hasController = input.hasController;
         return;

@@ -20,7 +20,7 @@ import type { PartitionIndex, TopicId } from "../../base/ids.ts";
 import { retentionOffsetsPerTick } from "../../base/limits.ts";
 import type { Random } from "../../base/random.ts";
 import { Deadlines } from "../../base/deadlines.ts";
-import { type AlarmOwner, Group, type JoinAnswer, Member, type SyncAnswer } from "./group/group.ts";
+import { type GroupTimer, Group, type JoinResult, Member, type SyncResult } from "./group/group.ts";
 import {
   type DescribedGroup,
   describeGroup,
@@ -28,11 +28,11 @@ import {
   listGroups,
   planDelete,
   removeGroup,
-} from "./group/inspection.ts";
+} from "./group/admin.ts";
 import { type JoinRequest, planJoin } from "./group/join.ts";
 import {
   type HeartbeatRequest,
-  type LeaveAnswer,
+  type LeaveResult,
   type LeaveRequest,
   planHeartbeat,
   planLeave,
@@ -43,29 +43,34 @@ import {
   type CommitRequest,
   committedOf,
   expireOffsets,
-  forgetTopic,
-  type OffsetDeleteAnswer,
+  removeTopicOffsets,
+  type OffsetDeleteResult,
   type OffsetDeleteRequest,
   planCommit,
   planOffsetDelete,
 } from "./group/offsets.ts";
-import { alarmRang, startRebalance, subscribedTopicsOf, touch } from "./group/rebalance.ts";
+import {
+  onTimer,
+  startRebalance,
+  subscribedTopicsOf,
+  resetSessionTimer,
+} from "./group/rebalance.ts";
 import type { CommittedOffset, GroupMetadata, GroupRecord } from "./group/records.ts";
 import {
-  forgetVoid,
+  removeIfUnused,
   type GroupSettings,
-  note,
+  logEvent,
   type ShardState,
   type SubscribedTopics,
 } from "./group/state.ts";
-import type { Turn, Waiter } from "./group/turn.ts";
+import type { Operation, Waiter } from "./group/operation.ts";
 
-export type { GroupState, JoinAnswer, JoinedMember, Protocol, SyncAnswer } from "./group/group.ts";
-export type { DescribedGroup, DescribedMember, ListedGroup } from "./group/inspection.ts";
+export type { GroupState, JoinResult, JoinedMember, Protocol, SyncResult } from "./group/group.ts";
+export type { DescribedGroup, DescribedMember, ListedGroup } from "./group/admin.ts";
 export type { JoinRequest } from "./group/join.ts";
 export type {
   HeartbeatRequest,
-  LeaveAnswer,
+  LeaveResult,
   LeaveRequest,
   LeavingMember,
   SyncRequest,
@@ -74,7 +79,7 @@ export type {
   CommitPartition,
   CommitRequest,
   CommitTopic,
-  OffsetDeleteAnswer,
+  OffsetDeleteResult,
   OffsetDeleteRequest,
 } from "./group/offsets.ts";
 export type {
@@ -84,7 +89,7 @@ export type {
   MemberMetadata,
 } from "./group/records.ts";
 export type { GroupSettings, SubscribedTopics } from "./group/state.ts";
-export { type Note, type Settled, Turn, Waiter } from "./group/turn.ts";
+export { type GroupEvent, type Reply, Operation, Waiter } from "./group/operation.ts";
 
 /**
  * The group's `__consumer_offsets` partition, from the absolute value of Java's String.hashCode.
@@ -111,7 +116,7 @@ export class Shard {
       settings,
       random,
       subscribedTopics,
-      alarms: new Deadlines<AlarmOwner>(),
+      timers: new Deadlines<GroupTimer>(),
       groups: new Map(),
     };
   }
@@ -133,7 +138,7 @@ export class Shard {
         const group = this.#state.groups.get(record.group);
         if (group === undefined) return;
         group.stored = null;
-        forgetVoid(this.#state, group);
+        removeIfUnused(this.#state, group);
         return;
       }
       default:
@@ -142,37 +147,37 @@ export class Shard {
   }
 
   /** Restores the groups' members after the whole log has been applied. */
-  loaded(turn: Turn): void {
+  finishLoading(operation: Operation): void {
     assert(!this.#isLoaded, "a shard is loaded once");
     this.#isLoaded = true;
-    this.#nextSweep = turn.now + this.#state.settings.retentionCheckMs;
+    this.#nextSweep = operation.now + this.#state.settings.retentionCheckMs;
     for (const group of this.#state.groups.values()) {
-      if (group.stored !== null) this.#restore(turn, group, group.stored);
+      if (group.stored !== null) this.#restore(operation, group, group.stored);
     }
   }
 
-  join(turn: Turn, waiter: Waiter<JoinAnswer>, request: JoinRequest): void {
+  join(operation: Operation, waiter: Waiter<JoinResult>, request: JoinRequest): void {
     assert(this.#isLoaded, "shard must be loaded");
-    planJoin(this.#state, turn, waiter, request);
+    planJoin(this.#state, operation, waiter, request);
   }
 
-  sync(turn: Turn, waiter: Waiter<SyncAnswer>, request: SyncRequest): void {
+  sync(operation: Operation, waiter: Waiter<SyncResult>, request: SyncRequest): void {
     assert(this.#isLoaded, "shard must be loaded");
-    planSync(this.#state, turn, waiter, request);
+    planSync(this.#state, operation, waiter, request);
   }
 
-  heartbeat(turn: Turn, request: HeartbeatRequest): number {
-    return planHeartbeat(this.#state, turn, request);
+  heartbeat(operation: Operation, request: HeartbeatRequest): number {
+    return planHeartbeat(this.#state, operation, request);
   }
 
-  leave(turn: Turn, request: LeaveRequest): LeaveAnswer {
-    return planLeave(this.#state, turn, request);
+  leave(operation: Operation, request: LeaveRequest): LeaveResult {
+    return planLeave(this.#state, operation, request);
   }
 
   /** Returns error codes by topic and partition, in request order. */
-  commit(turn: Turn, request: CommitRequest): readonly (readonly number[])[] {
+  commit(operation: Operation, request: CommitRequest): readonly (readonly number[])[] {
     assert(this.#isLoaded, "shard must be loaded");
-    return planCommit(this.#state, turn, request);
+    return planCommit(this.#state, operation, request);
   }
 
   /** Returns the committed offset for a partition of the topic with this id, or null. */
@@ -190,8 +195,8 @@ export class Shard {
     return this.#state.groups.get(groupId)?.offsets ?? new Map();
   }
 
-  deleteOffsets(turn: Turn, request: OffsetDeleteRequest): OffsetDeleteAnswer {
-    return planOffsetDelete(this.#state, turn, request);
+  deleteOffsets(operation: Operation, request: OffsetDeleteRequest): OffsetDeleteResult {
+    return planOffsetDelete(this.#state, operation, request);
   }
 
   list(states: ReadonlySet<string>): readonly ListedGroup[] {
@@ -203,19 +208,19 @@ export class Shard {
   }
 
   /** Deletes an empty group. Returns an error code. */
-  delete(turn: Turn, groupId: string): number {
+  delete(operation: Operation, groupId: string): number {
     assert(this.#isLoaded, "shard must be loaded");
-    return planDelete(this.#state, turn, groupId);
+    return planDelete(this.#state, operation, groupId);
   }
 
-  topicDeleted(turn: Turn, topic: string, topicId: TopicId): void {
-    forgetTopic(this.#state, turn, topic, topicId);
+  onTopicDeleted(operation: Operation, topic: string, topicId: TopicId): void {
+    removeTopicOffsets(this.#state, operation, topic, topicId);
   }
 
   /** Fires the timers that are due. */
-  tick(turn: Turn): void {
+  tick(operation: Operation): void {
     assert(this.#isLoaded, "shard must be loaded");
-    this.#state.alarms.advance(turn.now, (timer) => alarmRang(this.#state, turn, timer));
+    this.#state.timers.advance(operation.now, (timer) => onTimer(this.#state, operation, timer));
   }
 
   /** Whether `sweep` has work to do. */
@@ -224,12 +229,12 @@ export class Shard {
   }
 
   /** Expires offsets in a bounded number of groups. The next call continues the scan. */
-  sweep(turn: Turn): void {
+  sweep(operation: Operation): void {
     if (this.#sweep === null) {
       this.#sweep = this.#state.groups.values();
-      this.#nextSweep = turn.now + this.#state.settings.retentionCheckMs;
+      this.#nextSweep = operation.now + this.#state.settings.retentionCheckMs;
     }
-    this.#continueSweep(turn, this.#sweep);
+    this.#continueSweep(operation, this.#sweep);
   }
 
   /**
@@ -251,7 +256,7 @@ export class Shard {
   invariants(): void {
     for (const group of this.#state.groups.values()) {
       group.invariants();
-      assert(!group.isVoid() || group.state !== "Empty", "an unused group must be removed");
+      assert(!group.isUnused() || group.state !== "Empty", "an unused group must be removed");
     }
   }
 
@@ -282,11 +287,11 @@ export class Shard {
     if (group === undefined || partitions === undefined) return;
     partitions.delete(partition);
     if (partitions.size === 0) group.offsets.delete(topic);
-    forgetVoid(this.#state, group);
+    removeIfUnused(this.#state, group);
   }
 
   /** Restores a group's members from its metadata record and starts their session timers. */
-  #restore(turn: Turn, group: Group, stored: GroupMetadata): void {
+  #restore(operation: Operation, group: Group, stored: GroupMetadata): void {
     group.generation = stored.generation;
     group.protocolType = stored.protocolType;
     group.protocol = stored.protocol;
@@ -304,7 +309,7 @@ export class Shard {
         assignment: each.assignment,
       });
       group.add(member, null);
-      touch(this.#state, turn, member);
+      resetSessionTimer(this.#state, operation, member);
     }
     if (group.members.size > 0) {
       group.state = "Stable";
@@ -312,14 +317,14 @@ export class Shard {
     }
     if (stored.leader !== null && group.members.has(stored.leader)) group.leader = stored.leader;
     group.subscribed = subscribedTopicsOf(this.#state, group);
-    note(turn, "group-loaded", group, "");
+    logEvent(operation, "group-loaded", group, "");
     if (group.members.size > this.#state.settings.groupMembersMax) {
       // group.max.size was lowered. Rebalancing lets members commit before some are removed.
-      startRebalance(this.#state, turn, group, "the group exceeds group.max.size");
+      startRebalance(this.#state, operation, group, "the group exceeds group.max.size");
     }
   }
 
-  #continueSweep(turn: Turn, groups: Iterator<Group>): void {
+  #continueSweep(operation: Operation, groups: Iterator<Group>): void {
     let visited = 0;
     while (visited < retentionOffsetsPerTick) {
       const next = groups.next();
@@ -330,9 +335,9 @@ export class Shard {
       const group = next.value;
       for (const partitions of group.offsets.values()) visited += partitions.size;
       visited += 1;
-      const hasNoOffsets = expireOffsets(this.#state, turn, group);
+      const hasNoOffsets = expireOffsets(this.#state, operation, group);
       if (hasNoOffsets && group.state === "Empty" && group.pending.size === 0)
-        removeGroup(this.#state, turn, group);
+        removeGroup(this.#state, operation, group);
     }
   }
 }

@@ -22,7 +22,13 @@ import {
 } from "../../base/limits.ts";
 import type { ReadOutcome } from "../../base/node_contract.ts";
 import type { Random } from "../../base/random.ts";
-import { type GroupRecord, type GroupSettings, type Settled, Shard, Turn } from "./coordinator.ts";
+import {
+  type GroupRecord,
+  type GroupSettings,
+  type Reply,
+  Shard,
+  Operation,
+} from "./coordinator.ts";
 import type { Environment, Partitions } from "../partition/partition.ts";
 import { recordBytes } from "./group/records.ts";
 import { decodeGroupRecord, encodeGroupRecord, subscribedTopics } from "./group_records.ts";
@@ -48,7 +54,7 @@ export interface CoordinatorHost extends Environment {
 interface Append {
   readonly batch: Uint8Array;
   readonly count: number;
-  readonly replies: Settled[];
+  readonly replies: Reply[];
 }
 
 /** A rewrite of the live records. Once it is committed, the log below `from` can be trimmed. */
@@ -61,8 +67,8 @@ interface Rewrite {
 }
 
 interface Parked {
-  readonly waiter: Settled;
-  readonly plan: (shard: Shard, turn: Turn) => void;
+  readonly waiter: Reply;
+  readonly plan: (shard: Shard, turn: Operation) => void;
 }
 
 /** How long a batch may wait to be appended (Kafka: offsets.commit.timeout.ms). */
@@ -99,7 +105,7 @@ export class GroupLog {
   /** Requests that arrived during the load. */
   #parked: Parked[] = [];
   /** Every request that has no response yet. */
-  readonly #waiting = new Set<Settled>();
+  readonly #waiting = new Set<Reply>();
   /** In log order. The first `#staged` have been appended to the partition. */
   #appends: Append[] = [];
   #staged = 0;
@@ -145,19 +151,19 @@ export class GroupLog {
   }
 
   /** Runs `plan` once the shard is loaded. The waiter always completes exactly once. */
-  run(waiter: Settled, plan: (shard: Shard, turn: Turn) => void): void {
+  run(waiter: Reply, plan: (shard: Shard, turn: Operation) => void): void {
     if (this.#shard !== null && this.#state === "loaded") {
       this.#waiting.add(waiter);
       return this.#admit(this.#shard, waiter, plan);
     }
     if (this.#parked.length >= groupRequestsParkedMax)
-      return waiter.settle(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+      return waiter.deliver(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
     this.#waiting.add(waiter);
     this.#parked.push({ waiter, plan });
     if (this.#state === "closed") this.#load();
   }
 
-  #admit(shard: Shard, waiter: Settled, plan: (shard: Shard, turn: Turn) => void): void {
+  #admit(shard: Shard, waiter: Reply, plan: (shard: Shard, turn: Operation) => void): void {
     if (this.#appends.length < groupAppendsMax) return this.#take(shard, plan);
     this.#settle(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
   }
@@ -184,14 +190,14 @@ export class GroupLog {
   }
 
   /** Runs an operation that has no response. Does nothing unless the shard is loaded. */
-  tell(plan: (shard: Shard, turn: Turn) => void): void {
+  tell(plan: (shard: Shard, turn: Operation) => void): void {
     if (this.#shard !== null && this.#state === "loaded") this.#take(this.#shard, plan);
   }
 
-  #take(shard: Shard, plan: (shard: Shard, turn: Turn) => void): void {
-    const turn = new Turn(this.#host.now, this.#host.wall);
+  #take(shard: Shard, plan: (shard: Shard, turn: Operation) => void): void {
+    const turn = new Operation(this.#host.now, this.#host.wall);
     plan(shard, turn);
-    for (const note of turn.notes) {
+    for (const note of turn.events) {
       const { event, group, generation, members, reason } = note;
       this.#host.effects.log("info", event, { group, generation, members, reason });
     }
@@ -212,16 +218,16 @@ export class GroupLog {
   }
 
   /** Completes the waiter once everything appended so far is committed. */
-  #settleWhenCommitted(waiter: Settled): void {
+  #settleWhenCommitted(waiter: Reply): void {
     const last = this.#appends.at(-1);
     if (last === undefined) this.#settle(waiter, ErrorCode.NONE);
     else last.replies.push(waiter);
   }
 
-  #settle(waiter: Settled, code: number): void {
+  #settle(waiter: Reply, code: number): void {
     // A member can be both responded to and removed in one operation.
     if (!this.#waiting.delete(waiter)) return;
-    waiter.settle(code);
+    waiter.deliver(code);
   }
 
   /** Splits the records into batches and queues them. Returns their size in bytes. */
@@ -299,7 +305,7 @@ export class GroupLog {
     this.#retryAt = this.#host.now + loadRetryMs;
     const waiting = [...this.#waiting];
     this.#waiting.clear();
-    for (const waiter of waiting) waiter.settle(coordinatorCode(code));
+    for (const waiter of waiting) waiter.deliver(coordinatorCode(code));
   }
 
   #load(): void {
@@ -393,7 +399,7 @@ export class GroupLog {
     this.#shard = shard;
     this.#state = "loaded";
     this.#starvedSince = this.#host.now;
-    this.#take(shard, (_, turn) => shard.loaded(turn));
+    this.#take(shard, (_, turn) => shard.finishLoading(turn));
     const parked = this.#parked;
     this.#parked = [];
     for (const each of parked) {
@@ -439,8 +445,8 @@ export class GroupLog {
       return;
     }
     rewrite.complete = true;
-    const committed: Settled = {
-      settle: (code) => (code === ErrorCode.NONE ? this.#rewritten(rewrite) : undefined),
+    const committed: Reply = {
+      deliver: (code) => (code === ErrorCode.NONE ? this.#rewritten(rewrite) : undefined),
     };
     this.#waiting.add(committed);
     this.#settleWhenCommitted(committed);

@@ -13,17 +13,17 @@ import { Random } from "../../base/random.ts";
 import type { Topic } from "../metadata/metadata.ts";
 import {
   type GroupSettings,
-  type Settled,
+  type Reply,
   type Shard,
   shardOf,
-  type Turn,
+  type Operation,
   Waiter,
 } from "./coordinator.ts";
 import { type CoordinatorHost, GroupLog } from "./group_log.ts";
 
 export const groupsTopic = "__consumer_offsets";
 
-type Plan = (shard: Shard, turn: Turn) => void;
+type Plan = (shard: Shard, turn: Operation) => void;
 
 const shownTextMax = 255;
 /** The random stream for member ids. */
@@ -87,16 +87,16 @@ export class Groups {
   }
 
   /** Runs `plan` on the group's shard. The waiter always completes exactly once. */
-  run(groupId: string, waiter: Settled, plan: Plan): void {
+  run(groupId: string, waiter: Reply, plan: Plan): void {
     const log = this.#logOf(groupId);
-    if (log === undefined || !log.isOurs) return waiter.settle(ErrorCode.NOT_COORDINATOR);
+    if (log === undefined || !log.isOurs) return waiter.deliver(ErrorCode.NOT_COORDINATOR);
     log.run(waiter, plan);
   }
 
   /** Like `run`, for a plan that returns its result directly. The result is null on an error. */
   ask<R>(
     groupId: string,
-    plan: (shard: Shard, turn: Turn) => R,
+    plan: (shard: Shard, turn: Operation) => R,
     done: (code: number, answer: R | null) => void,
   ): void {
     const waiter = new Waiter<R>(done);
@@ -143,7 +143,7 @@ export class Groups {
   /** Deletes the committed offsets of the topic. */
   topicDeleted(topic: Topic): void {
     for (const log of this.#logs)
-      log.tell((shard, turn) => shard.topicDeleted(turn, topic.name, topic.id));
+      log.tell((shard, turn) => shard.onTopicDeleted(turn, topic.name, topic.id));
   }
 
   #logOf(groupId: string): GroupLog | undefined {

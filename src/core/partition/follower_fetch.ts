@@ -21,7 +21,7 @@ import type { PeerChannel } from "./peer_channel.ts";
 
 /** Long-polling fetches. */
 export interface FetchWaiters {
-  isAwaited(slot: Slot): boolean;
+  hasWaiters(slot: Slot): boolean;
   /** Reports newly committed bytes. `Number.MAX_SAFE_INTEGER` makes every waiting fetch run again. */
   wake(slot: Slot, bytes: number): void;
 }
@@ -144,7 +144,7 @@ export class FollowerFetch {
     const { now } = this.#env;
     const { fetches } = this.#listener;
     for (const [slot, followed] of this.#followed) {
-      if (fetches.isAwaited(slot)) {
+      if (fetches.hasWaiters(slot)) {
         this.#probe(slot, followed);
         if (now >= followed.deadline) fetches.wake(slot, Number.MAX_SAFE_INTEGER);
       } else if (now - followed.readAt >= nearReadIdleMs) this.#followed.delete(slot);

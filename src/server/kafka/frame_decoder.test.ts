@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { AssemblyPool, FrameCutter, type FrameSink } from "./frame_decoder.ts";
+import { AssemblyPool, FrameDecoder, type FrameSink } from "./frame_decoder.ts";
 
 function framed(bodies: readonly Uint8Array[]): Uint8Array {
   const parts = bodies.map((body) => {
@@ -17,14 +17,14 @@ class Collector implements FrameSink {
   bad: number | null = null;
   deferEvery = 0;
   attempts = 0;
-  accepts(): boolean {
+  admit(): boolean {
     this.attempts += 1;
     return this.deferEvery === 0 || this.attempts % this.deferEvery !== 0;
   }
-  frame(bytes: Uint8Array, start: number, end: number): void {
+  onFrame(bytes: Uint8Array, start: number, end: number): void {
     this.frames.push(bytes.slice(start, end));
   }
-  badLength(length: number): void {
+  onInvalidLength(length: number): void {
     this.bad = length;
   }
 }
@@ -38,17 +38,17 @@ test("frame decoder: frames are complete and in order, for any chunking and back
       (bodies, chunkSizes, deferEvery) => {
         const sink = new Collector();
         sink.deferEvery = deferEvery === 1 ? 0 : deferEvery;
-        const cutter = new FrameCutter(sink, new AssemblyPool());
+        const decoder = new FrameDecoder(sink, new AssemblyPool());
         const stream = framed(bodies);
         let at = 0;
         for (let i = 0; at < stream.byteLength; i += 1) {
           const size = chunkSizes[i % chunkSizes.length] ?? 1;
-          cutter.push(stream.slice(at, at + size));
+          decoder.push(stream.slice(at, at + size));
           at += size;
         }
-        for (let i = 0; i < bodies.length * 4 && cutter.stopped; i += 1) cutter.resume();
+        for (let i = 0; i < bodies.length * 4 && decoder.isPaused; i += 1) decoder.resume();
         expect(sink.frames.map((frame) => [...frame])).toEqual(bodies.map((body) => [...body]));
-        expect(cutter.partial).toBe(false);
+        expect(decoder.hasPartialFrame).toBe(false);
       },
     ),
   );
@@ -64,10 +64,10 @@ test("frame decoder: a length below 1 or above the limit is rejected, even acros
       [prefix.subarray(0, 3), prefix.subarray(3)],
     ]) {
       const sink = new Collector();
-      const cutter = new FrameCutter(sink, new AssemblyPool(), 100);
-      for (const piece of pieces) cutter.push(piece);
+      const decoder = new FrameDecoder(sink, new AssemblyPool(), 100);
+      for (const piece of pieces) decoder.push(piece);
       expect(sink.bad).toBe(length);
-      expect(cutter.stopped).toBe(true);
+      expect(decoder.isPaused).toBe(true);
       expect(sink.frames).toEqual([]);
     }
   }
@@ -76,38 +76,38 @@ test("frame decoder: a length below 1 or above the limit is rejected, even acros
 test("frame decoder: memory grows with the bytes received, not with the declared length", () => {
   const pool = new AssemblyPool();
   const allocations: number[] = [];
-  const take = pool.take.bind(pool);
-  pool.take = (atLeast: number) => {
+  const take = pool.acquire.bind(pool);
+  pool.acquire = (atLeast: number) => {
     allocations.push(atLeast);
     return take(atLeast);
   };
-  const cutter = new FrameCutter(new Collector(), pool, 16 * 1024 * 1024);
+  const decoder = new FrameDecoder(new Collector(), pool, 16 * 1024 * 1024);
   const prefix = new Uint8Array(5);
   new DataView(prefix.buffer).setInt32(0, 16 * 1024 * 1024);
-  cutter.push(prefix);
+  decoder.push(prefix);
   expect(Math.max(...allocations)).toBeLessThanOrEqual(64);
-  cutter.push(new Uint8Array(1000));
+  decoder.push(new Uint8Array(1000));
   expect(Math.max(...allocations)).toBeLessThanOrEqual(4 * 1005);
 });
 
 test("frame decoder: a chunk is freed after its last frame and retained under backpressure", () => {
   const sink = new Collector();
-  const cutter = new FrameCutter(sink, new AssemblyPool());
+  const decoder = new FrameDecoder(sink, new AssemblyPool());
   const bodies = [1, 2, 3].map((fill) => new Uint8Array(20_000).fill(fill));
   const chunkOf = (from: number, to: number) => new Uint8Array(framed(bodies).subarray(from, to));
   const whole = chunkOf(0, 60_012);
-  cutter.push(whole);
+  decoder.push(whole);
   expect(whole.byteLength).toBe(0);
   const partial = chunkOf(0, 30_000);
-  cutter.push(partial);
+  decoder.push(partial);
   expect(partial.byteLength).toBe(0);
   sink.deferEvery = 1;
   const retained = chunkOf(30_000, 60_012);
-  cutter.push(retained);
-  expect(cutter.stopped).toBe(true);
+  decoder.push(retained);
+  expect(decoder.isPaused).toBe(true);
   expect(retained.byteLength).toBe(30_012);
   sink.deferEvery = 0;
-  cutter.resume();
+  decoder.resume();
   expect(retained.byteLength).toBe(0);
   expect(sink.frames).toEqual([...bodies, ...bodies]);
 });
@@ -136,20 +136,20 @@ test("frame decoder: the rest of a large frame, and later frames, are read direc
   for (const first of [4, 5, 70_000, 399_999]) {
     for (const readBytesMax of [65_536, 1_000_000]) {
       const sink = new Collector();
-      const cutter = new FrameCutter(sink, new AssemblyPool());
-      cutter.push(new Uint8Array(stream.subarray(0, first)));
+      const decoder = new FrameDecoder(sink, new AssemblyPool());
+      decoder.push(new Uint8Array(stream.subarray(0, first)));
       // The last frame is incomplete.
       const socket = socketOf(stream.subarray(first, -3), readBytesMax);
-      cutter.pull(socket.read);
+      decoder.pull(socket.read);
       expect(socket.left).toBe(0);
       expect(sink.frames.map((frame) => frame.byteLength)).toEqual(sizes.slice(0, -1));
-      expect(cutter.partial).toBe(true);
-      cutter.push(new Uint8Array(stream.subarray(-3)));
+      expect(decoder.hasPartialFrame).toBe(true);
+      decoder.push(new Uint8Array(stream.subarray(-3)));
       expect(sink.frames.every((frame, i) => Buffer.compare(frame, bodies[i] ?? frame) === 0)).toBe(
         true,
       );
       expect(sink.frames.length).toBe(sizes.length);
-      expect(cutter.partial).toBe(false);
+      expect(decoder.hasPartialFrame).toBe(false);
     }
   }
 });
@@ -158,23 +158,23 @@ test("frame decoder: direct reads stop at backpressure or a bad length, and skip
   const large = framed([new Uint8Array(200_000), new Uint8Array(200_000)]);
   const sink = new Collector();
   sink.deferEvery = 1;
-  const cutter = new FrameCutter(sink, new AssemblyPool());
-  cutter.push(new Uint8Array(large.subarray(0, 100)));
+  const decoder = new FrameDecoder(sink, new AssemblyPool());
+  decoder.push(new Uint8Array(large.subarray(0, 100)));
   const socket = socketOf(large.subarray(100), 1_000_000);
-  cutter.pull(socket.read);
-  expect(cutter.stopped).toBe(true);
+  decoder.pull(socket.read);
+  expect(decoder.isPaused).toBe(true);
   expect(socket.left).toBe(200_004);
   sink.deferEvery = 0;
-  cutter.resume();
+  decoder.resume();
   expect(sink.frames.length).toBe(1);
 
-  const bad = new FrameCutter(sink, new AssemblyPool(), 300_000);
+  const bad = new FrameDecoder(sink, new AssemblyPool(), 300_000);
   bad.push(new Uint8Array(large.subarray(0, 100)));
   const rest = Buffer.concat([large.subarray(100, 200_004), Buffer.alloc(8, 0xff)]);
   bad.pull(socketOf(rest, 1_000_000).read);
   expect(sink.bad).toBe(-1);
 
-  const small = new FrameCutter(sink, new AssemblyPool());
+  const small = new FrameDecoder(sink, new AssemblyPool());
   small.push(new Uint8Array(framed([new Uint8Array(1000)]).subarray(0, 100)));
   const untouched = socketOf(new Uint8Array(904), 1_000_000);
   small.pull(untouched.read);

@@ -11,7 +11,7 @@ export class AssemblyPool {
   #bytes = 0;
 
   /** Returns a buffer of at least `atLeast` bytes. Small buffers are allocated to size. */
-  take(atLeast: number): Uint8Array {
+  acquire(atLeast: number): Uint8Array {
     if (atLeast < pooledBytesMin) return new Uint8Array(atLeast);
     for (let i = this.#free.length - 1; i >= 0; i -= 1) {
       const buffer = this.#free[i];
@@ -24,7 +24,7 @@ export class AssemblyPool {
     return new Uint8Array(Buffer.allocUnsafeSlow(roundUp(atLeast)).buffer);
   }
 
-  give(buffer: Uint8Array): void {
+  release(buffer: Uint8Array): void {
     if (buffer.byteLength < pooledBytesMin) return;
     if (this.#bytes + buffer.byteLength > pooledBytesMax || this.#free.length >= pooledBuffersMax)
       return;
@@ -52,14 +52,14 @@ function roundUp(bytes: number): number {
 
 export interface FrameSink {
   /** Returning false keeps the frame buffered and pauses the decoder until `resume`. */
-  accepts(bytes: Uint8Array, start: number, end: number): boolean;
+  admit(bytes: Uint8Array, start: number, end: number): boolean;
   /** One frame without its length prefix. The bytes are valid during the call only. */
-  frame(bytes: Uint8Array, start: number, end: number): void;
+  onFrame(bytes: Uint8Array, start: number, end: number): void;
   /** The length prefix is invalid. The sink must close the connection. */
-  badLength(length: number): void;
+  onInvalidLength(length: number): void;
 }
 
-export class FrameCutter {
+export class FrameDecoder {
   readonly #sink: FrameSink;
   readonly #pool: AssemblyPool;
   readonly #bytesMax: number;
@@ -78,11 +78,11 @@ export class FrameCutter {
     this.#bytesMax = bytesMax;
   }
 
-  get stopped(): boolean {
+  get isPaused(): boolean {
     return this.#isPaused;
   }
   /** Whether a frame is being assembled. */
-  get partial(): boolean {
+  get hasPartialFrame(): boolean {
     return this.#assembly !== null;
   }
 
@@ -118,7 +118,7 @@ export class FrameCutter {
     if (this.#frameBytes < pulledFrameBytesMin) return;
     let left = pulledBytesMax;
     while (!this.#isPaused && left > 0) {
-      const buffer = this.#assembly ?? this.#pool.take(pooledBytesMin);
+      const buffer = this.#assembly ?? this.#pool.acquire(pooledBytesMin);
       this.#assembly = buffer;
       const frameBytes = this.#frameBytes === 0 ? 4 : this.#frameBytes;
       if (this.#filled === buffer.byteLength) this.#grow(this.#filled + 1);
@@ -148,11 +148,11 @@ export class FrameCutter {
     if (buffer === null || this.#filled >= pulledFrameBytesMin || this.#isPaused) return;
     this.#assembly = null;
     if (this.#filled > 0) this.#begin(buffer.subarray(0, this.#filled), 0, this.#frameBytes);
-    this.#pool.give(buffer);
+    this.#pool.release(buffer);
   }
 
   release(): void {
-    if (this.#assembly !== null) this.#pool.give(this.#assembly);
+    if (this.#assembly !== null) this.#pool.release(this.#assembly);
     this.#assembly = null;
     this.#backlog = [];
   }
@@ -177,24 +177,24 @@ export class FrameCutter {
       this.#begin(chunk, at, left < 4 ? 0 : 4 + length);
       return chunk.byteLength;
     }
-    if (!this.#sink.accepts(chunk, at + 4, end)) {
+    if (!this.#sink.admit(chunk, at + 4, end)) {
       this.#isPaused = true;
       return at;
     }
-    this.#sink.frame(chunk, at + 4, end);
+    this.#sink.onFrame(chunk, at + 4, end);
     return end;
   }
 
   #reject(length: number): void {
     this.#isPaused = true;
-    this.#sink.badLength(length);
+    this.#sink.onInvalidLength(length);
   }
 
   /** Buffers the start of a frame that continues in the next chunk. */
   #begin(chunk: Uint8Array, at: number, frameBytes: number): void {
     const available = chunk.byteLength - at;
     // A client may declare a large frame and send nothing, so the buffer grows as data arrives.
-    const buffer = this.#pool.take(
+    const buffer = this.#pool.acquire(
       Math.min(Math.max(frameBytes, 4), Math.max(available * 2, assemblyBytesMin)),
     );
     buffer.set(chunk.subarray(at), 0);
@@ -230,15 +230,15 @@ export class FrameCutter {
     const frame = this.#assembly;
     const end = this.#frameBytes;
     if (frame === null) return;
-    if (!this.#sink.accepts(frame, 4, end)) {
+    if (!this.#sink.admit(frame, 4, end)) {
       this.#isPaused = true;
       return;
     }
     this.#assembly = null;
     this.#filled = 0;
     this.#frameBytes = 0;
-    this.#sink.frame(frame, 4, end);
-    this.#pool.give(frame);
+    this.#sink.onFrame(frame, 4, end);
+    this.#pool.release(frame);
   }
 
   /** Grows the assembly buffer to twice `atLeast`, up to the frame's size. */
@@ -246,9 +246,11 @@ export class FrameCutter {
     const buffer = this.#assembly;
     if (buffer === null) return;
     const frameBytes = Math.max(this.#frameBytes, 4);
-    const larger = this.#pool.take(Math.min(frameBytes, Math.max(atLeast * 2, assemblyBytesMin)));
+    const larger = this.#pool.acquire(
+      Math.min(frameBytes, Math.max(atLeast * 2, assemblyBytesMin)),
+    );
     larger.set(buffer.subarray(0, this.#filled), 0);
-    this.#pool.give(buffer);
+    this.#pool.release(buffer);
     this.#assembly = larger;
   }
 

@@ -9,11 +9,11 @@ import { KafkaConnection, type KafkaSocket } from "./connection.ts";
 import { AssemblyPool } from "./frame_decoder.ts";
 import { RequestBudget } from "./request_budget.ts";
 
-/** They may change while the node runs; the last two hold for newcomers. */
+/** Dynamic configs. Changes to the last two affect only new connections. */
 export interface KafkaLimits {
   readonly idleMsMax: number;
   readonly connectionsMax: number;
-  /** Of one request. */
+  /** Largest request. */
   readonly bytesMax: number;
 }
 
@@ -35,7 +35,7 @@ export class KafkaListener {
   readonly #connections = new Set<KafkaConnection>();
   limits: KafkaLimits;
   /** Connections rejected since the last sweep, which logs them in one line. */
-  #refused = 0;
+  #rejectedCount = 0;
   /** One per address family when listening on loopback. */
   readonly #listeners: TCPSocketListener<KafkaConnection | undefined>[];
 
@@ -81,7 +81,7 @@ export class KafkaListener {
         open: (socket) => {
           const { bytesMax } = this.limits;
           if (!this.#canAccept(unmapAddress(socket.remoteAddress))) {
-            this.#refused += 1;
+            this.#rejectedCount += 1;
             host.countRejection("too many connections", socket.remoteAddress);
             socket.end();
             return;
@@ -105,28 +105,28 @@ export class KafkaListener {
         ...(tls !== null && {
           handshake: (socket: KafkaSocket, success: boolean, problem: Error | null) => {
             // `problem` is about the client certificate, which matters only if one is required.
-            const isIn = success && (problem === null || tls.requestCert !== true);
-            if (!isIn) socket.data?.close("TLS handshake failed");
+            const isTrusted = success && (problem === null || tls.requestCert !== true);
+            if (!isTrusted) socket.data?.close("TLS handshake failed");
             else if (socket.data !== undefined) socket.data.isHandshaking = false;
           },
         }),
         data: (socket, chunk) => {
           const connection = socket.data;
           if (connection === undefined) return;
-          connection.received(chunk);
+          connection.onData(chunk);
           host.flush();
         },
         drain: (socket) => {
-          socket.data?.drained();
+          socket.data?.onDrain();
           host.flush();
         },
-        close: (socket) => this.#ended(socket.data),
+        close: (socket) => this.#onClose(socket.data),
         error: (socket, error) => {
           // The reason is a metric label, so use the error code rather than the message.
           const code = "code" in error ? String(error.code) : error.name;
           host.countRejection(`socket error: ${code}`, socket.remoteAddress);
           socket.end();
-          this.#ended(socket.data);
+          this.#onClose(socket.data);
         },
       },
     });
@@ -159,12 +159,12 @@ export class KafkaListener {
 
   /** Called about once a second. */
   sweep(now: number): void {
-    if (this.#refused > 0) {
-      this.#host.log("warn", "connections-refused", {
-        count: this.#refused,
+    if (this.#rejectedCount > 0) {
+      this.#host.log("warn", "connections-rejected", {
+        count: this.#rejectedCount,
         max: this.#connectionsMax,
       });
-      this.#refused = 0;
+      this.#rejectedCount = 0;
     }
     for (const connection of this.#connections) {
       const { isHandshaking, holdingSince, lastActive } = connection;
@@ -179,7 +179,7 @@ export class KafkaListener {
         connection.stalledMs(now) > outputStallMs &&
         this.#host.unsent.bytes > outputBytesMax
       )
-        connection.close("answer not taken in time");
+        connection.close("response not read in time");
       if (connection.closed) this.#connections.delete(connection);
     }
   }
@@ -194,19 +194,19 @@ export class KafkaListener {
     let owes = false;
     for (const connection of this.#connections) {
       connection.finish();
-      owes ||= connection.owes;
+      owes ||= connection.hasPendingWork;
     }
     return !owes;
   }
 
   closeAll(): void {
-    for (const connection of this.#connections) connection.close("node stops");
+    for (const connection of this.#connections) connection.close("shutting down");
     this.#connections.clear();
   }
 
-  #ended(connection: KafkaConnection | undefined): void {
+  #onClose(connection: KafkaConnection | undefined): void {
     if (connection === undefined) return;
-    connection.ended();
+    connection.onClose();
     this.#connections.delete(connection);
     this.#host.flush();
   }

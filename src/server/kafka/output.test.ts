@@ -40,7 +40,7 @@ async function isDeliveredIntact(sizes: readonly number[], plain: boolean): Prom
             records.slice(),
             Uint8Array.of(0, 0, 0, 1, i),
           );
-          output.fill();
+          output.fillHoles();
           // The caller may reuse this memory now.
           records.fill(0xee);
         }
@@ -66,8 +66,8 @@ async function isDeliveredIntact(sizes: readonly number[], plain: boolean): Prom
   await promise;
   client.end();
   listener.stop(true);
-  expect(output?.pending).toBe(0);
-  expect(output?.taken).toBe(total);
+  expect(output?.pendingBytes).toBe(0);
+  expect(output?.sentBytes).toBe(total);
   return Buffer.concat(chunks).equals(Buffer.concat(expected));
 }
 

@@ -12,35 +12,35 @@ const writerBytesMin = 16 * 1024;
 const pooledBytesMax = 2 * 1024 * 1024;
 const poolMax = 64;
 const pool: Writer[] = [];
-const nothing = new Uint8Array(0);
+const noBytes = new Uint8Array(0);
 
 /** Memory held by the unsent responses of all connections. */
-export interface Owed {
+export interface OutputMemory {
   bytes: number;
 }
 
 export class Output {
   readonly #socket: Socket<unknown>;
-  readonly #owed: Owed;
-  readonly #plain: boolean;
+  readonly #memory: OutputMemory;
+  readonly #isPlaintext: boolean;
   #writer: Writer | null = null;
   /** Bytes of the current writer that have been sent. */
   #sent = 0;
   /** This connection's part of the total. */
-  #held = 0;
+  #heldBytes = 0;
   /** Bytes sent since the connection opened. */
-  taken = 0;
+  sentBytes = 0;
   /** Response size that this client is expected to drain: twice its largest so far, up to a cap. */
-  appetite = 0;
+  sendBudget = 0;
 
-  constructor(socket: Socket<unknown>, owed: Owed, plain: boolean) {
-    this.#plain = plain;
+  constructor(socket: Socket<unknown>, memory: OutputMemory, isPlaintext: boolean) {
+    this.#isPlaintext = isPlaintext;
     this.#socket = socket;
-    this.#owed = owed;
+    this.#memory = memory;
   }
 
   /** Unsent bytes. */
-  get pending(): number {
+  get pendingBytes(): number {
     return this.#writer === null ? 0 : this.#writer.position - this.#sent;
   }
 
@@ -59,23 +59,23 @@ export class Output {
    * only during this call, so they are sent directly, and whatever the socket does not accept is
    * copied into the holes.
    */
-  fill(): void {
+  fillHoles(): void {
     const writer = this.writer();
     const { holes } = writer;
     if (holes === null) return;
     writer.holes = null;
-    let takes = this.#plain;
+    let isWritable = this.#isPlaintext;
     for (const [i, { position, source }] of holes.entries()) {
       const end = position + source.byteLength;
-      if (takes) {
+      if (isWritable) {
         const before = writer.bytes.subarray(this.#sent, position);
         const isLast = i === holes.length - 1;
-        const behind = isLast ? writer.bytes.subarray(end, writer.position) : nothing;
-        const taken = sendTo(descriptorOf(this.#socket), before, source, behind);
-        this.#sent += taken;
-        this.taken += taken;
-        takes = this.#sent >= end;
-        if (takes) continue;
+        const after = isLast ? writer.bytes.subarray(end, writer.position) : noBytes;
+        const count = sendTo(descriptorOf(this.#socket), before, source, after);
+        this.#sent += count;
+        this.sentBytes += count;
+        isWritable = this.#sent >= end;
+        if (isWritable) continue;
       }
       const done = Math.max(0, this.#sent - position);
       writer.bytes.set(done === 0 ? source : source.subarray(done), position + done);
@@ -94,28 +94,28 @@ export class Output {
     if (writer === null) return;
     const left = writer.position - this.#sent;
     if (left > 0) {
-      const taken = this.#socket.write(writer.bytes, this.#sent, left);
-      if (taken > 0) {
-        this.#sent += taken;
-        this.taken += taken;
+      const count = this.#socket.write(writer.bytes, this.#sent, left);
+      if (count > 0) {
+        this.#sent += count;
+        this.sentBytes += count;
       }
     }
-    if (this.#sent < writer.position) return this.#hold(writer.bytes.byteLength);
-    if (this.#sent * 2 > this.appetite)
-      this.appetite = Math.min(this.#sent * 2, connectionOutputBytesMax);
-    this.#hold(0);
+    if (this.#sent < writer.position) return this.#setHeldBytes(writer.bytes.byteLength);
+    if (this.#sent * 2 > this.sendBudget)
+      this.sendBudget = Math.min(this.#sent * 2, connectionOutputBytesMax);
+    this.#setHeldBytes(0);
     this.#writer = null;
     if (writer.bytes.byteLength <= pooledBytesMax && pool.length < poolMax) pool.push(writer);
   }
 
   /** Discards unsent output after the connection has closed. */
   release(): void {
-    this.#hold(0);
+    this.#setHeldBytes(0);
     this.#writer = null;
   }
 
-  #hold(bytes: number): void {
-    this.#owed.bytes += bytes - this.#held;
-    this.#held = bytes;
+  #setHeldBytes(bytes: number): void {
+    this.#memory.bytes += bytes - this.#heldBytes;
+    this.#heldBytes = bytes;
   }
 }

@@ -68,7 +68,7 @@ function requestMetrics({ broker, counters, connections }: MetricSources): Metri
   const perTopic = (name: "producedRecords" | "producedBytes" | "fetchedBytes") => () =>
     Array.from(broker.topicCounts.used(), ([topic, counts]): Sample => [topic, counts[name]]);
   const perRole = () =>
-    Object.entries({ leader: broker.fetches.ledBytes, follower: broker.fetches.followedBytes });
+    Object.entries({ leader: broker.fetches.leaderBytes, follower: broker.fetches.followerBytes });
   return [
     gauge("connections", "Open Kafka client connections.", connections),
     counter("requests_total", "Kafka requests.", () => counters.requests),

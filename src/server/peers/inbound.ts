@@ -6,7 +6,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { peerFrameBytesMax, peerHandshakeMs, peerHelloBytesMax } from "../../base/limits.ts";
 import { receiveFrom } from "../../storage/storage.ts";
 import { descriptorOf } from "../kafka/descriptor.ts";
-import { FrameCutter, type FrameSink } from "../kafka/frame_decoder.ts";
+import { FrameDecoder, type FrameSink } from "../kafka/frame_decoder.ts";
 import { type TransportShared, isTrusted } from "./contract.ts";
 import {
   ServerHandshake,
@@ -38,7 +38,7 @@ export class InboundConnection implements FrameSink {
   readonly #socket: InboundSocket;
   #handshake: ServerHandshake | null = null;
   readonly #outbox = new Outbox();
-  #decoder: FrameCutter;
+  #decoder: FrameDecoder;
   #deadline: Timer | null;
   #closed = false;
   peer: Identity | null = null;
@@ -46,7 +46,7 @@ export class InboundConnection implements FrameSink {
   constructor(transport: InboundOwner, socket: InboundSocket) {
     this.#transport = transport;
     this.#socket = socket;
-    this.#decoder = new FrameCutter(this, transport.pool, peerHelloBytesMax);
+    this.#decoder = new FrameDecoder(this, transport.pool, peerHelloBytesMax);
     this.#deadline = setTimeout(() => this.close(), peerHandshakeMs);
     socket.setNoDelay(true);
   }
@@ -56,7 +56,7 @@ export class InboundConnection implements FrameSink {
     // Convert the Buffer, whose `slice` does not copy.
     this.#decoder.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength));
     if (this.peer === null) return;
-    if (this.#decoder.partial) this.#decoder.pull(this.#read);
+    if (this.#decoder.hasPartialFrame) this.#decoder.pull(this.#read);
     this.#transport.sink.onIdle?.();
   }
 
@@ -64,15 +64,15 @@ export class InboundConnection implements FrameSink {
   readonly #read = (target: Uint8Array, start: number, end: number): number =>
     this.#closed ? 0 : receiveFrom(descriptorOf(this.#socket), target.subarray(start, end));
 
-  accepts(): boolean {
+  admit(): boolean {
     return !this.#closed;
   }
 
-  badLength(): void {
+  onInvalidLength(): void {
     this.close();
   }
 
-  frame(bytes: Uint8Array, start: number, end: number): void {
+  onFrame(bytes: Uint8Array, start: number, end: number): void {
     const frame = bytes.subarray(start, end);
     if (this.peer !== null) return this.#transport.deliver(this.peer.node, frame);
     const step = this.#authenticate(frame);
@@ -99,7 +99,7 @@ export class InboundConnection implements FrameSink {
     if (this.#deadline !== null) clearTimeout(this.#deadline);
     this.#deadline = null;
     // The peer sends nothing until it has the welcome, so the old decoder holds no bytes.
-    this.#decoder = new FrameCutter(this, this.#transport.pool, peerFrameBytesMax);
+    this.#decoder = new FrameDecoder(this, this.#transport.pool, peerFrameBytesMax);
     keepAlive(this.#socket);
     this.#transport.addInbound(this, peer.node);
   }

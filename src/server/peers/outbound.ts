@@ -13,7 +13,7 @@ import {
   peerRedialMsMax,
   peerRedialMsMin,
 } from "../../base/limits.ts";
-import { FrameCutter, type FrameSink } from "../kafka/frame_decoder.ts";
+import { FrameDecoder, type FrameSink } from "../kafka/frame_decoder.ts";
 import {
   type TransportShared,
   type DisconnectReason,
@@ -29,7 +29,7 @@ type OutboundSocket = Socket<Attempt>;
 /** One connection attempt. Socket events from an earlier attempt are ignored. */
 interface Attempt {
   readonly handshake: ClientHandshake;
-  decoder: FrameCutter;
+  decoder: FrameDecoder;
 }
 
 export interface OutboundOwner extends TransportShared {
@@ -96,7 +96,7 @@ export class OutboundConnection implements FrameSink {
     const { self, channel, pool } = this.#transport;
     const attempt: Attempt = {
       handshake: new ClientHandshake(self, self.secret ?? "", channel),
-      decoder: new FrameCutter(this, pool, peerHelloBytesMax),
+      decoder: new FrameDecoder(this, pool, peerHelloBytesMax),
     };
     this.#attempt = attempt;
     const isCurrent = (): boolean => this.#attempt === attempt;
@@ -138,16 +138,16 @@ export class OutboundConnection implements FrameSink {
     decoder.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength));
   }
 
-  accepts(): boolean {
+  admit(): boolean {
     return this.#state === "handshaking" || this.#state === "up";
   }
 
-  badLength(): void {
+  onInvalidLength(): void {
     this.#logOnce("peer-protocol-mismatch", "the address is not a Pyralog peer listener");
     this.#fail("closed");
   }
 
-  frame(bytes: Uint8Array, start: number, end: number): void {
+  onFrame(bytes: Uint8Array, start: number, end: number): void {
     if (this.#attempt === null) return;
     if (this.peer !== null)
       return this.#transport.deliver(this.peer.node, bytes.subarray(start, end));
@@ -156,12 +156,12 @@ export class OutboundConnection implements FrameSink {
       case "send":
         return this.#sendHandshake(step.bytes);
       case "authenticated":
-        this.#attempt.decoder = new FrameCutter(this, this.#transport.pool, peerFrameBytesMax);
+        this.#attempt.decoder = new FrameDecoder(this, this.#transport.pool, peerFrameBytesMax);
         return this.#activate(step.peer);
       case "rejected":
         return this.#handleRejection(step.reason);
       case "malformed":
-        return this.badLength();
+        return this.onInvalidLength();
     }
   }
 

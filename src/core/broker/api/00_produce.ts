@@ -1,10 +1,11 @@
-// Produce (0), v3-13: judge each batch by its facts, hand out offsets, stage it, and answer when it
-// is committed. v0-2 are advertised (old clients look there for compression) and refused.
+// Produce (0), v3-13: validates each batch, appends it, and responds once all have committed.
+// Versions 0-2 are rejected, but advertised because old clients use them to detect compression.
 //
-// The order of the checks and their codes are Kafka's (ProduceRequest, ReplicaManager, LogValidator,
-// ProducerAppendInfo). A batch is never opened here: what a check needs is in the facts.
+// The order of the checks and their error codes follow Kafka (ProduceRequest, ReplicaManager,
+// LogValidator, ProducerAppendInfo).
 
 import type { ProduceRequest, ProduceResponse } from "../../../../proto/kafka/00_produce.ts";
+import { f64At } from "../../../base/arrays.ts";
 import {
   Attribute,
   Codec,
@@ -38,28 +39,24 @@ type PartitionResult = Mutable<ProduceResponse["topics"][number]["partitions"][n
 type TopicResult = ProduceResponse["topics"][number];
 type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 
-const tooFewCopies = "too few copies are written in time";
-const leaderLost = "its leader was lost before it was done";
+const replicationTimeoutMessage = "not enough replicas acknowledged in time";
+const leadershipLostMessage = "leadership changed before the batch committed";
 const noRecordErrors: PartitionResult["recordErrors"] = [];
 
-/**
- * One request on its way to the disk: answered when its last batch is committed. Where other nodes
- * have a say it is answered after its own timeout at the latest.
- */
+/** A request that completes when its last batch commits or its deadline passes. */
 class PendingProduce implements Expiring {
   readonly topics: TopicResult[] = [];
   readonly #receivedAt: number;
   /** Log space for the batches seen so far. */
   bytes = 0;
-  /** Some result names another leader. */
-  hinted = false;
+  hasLeaderHint = false;
   /** Whether any batch depends on another node. */
   isReplicated = false;
   #broker: Broker;
   #call: Call<ProduceRequest, ProduceResponse>;
-  /** Batches that are not committed yet, and one for the planning itself. */
-  #open = 1;
-  #isAnswered = false;
+  /** Uncommitted batches, plus one until all batches have been submitted. */
+  #remaining = 1;
+  #isComplete = false;
 
   constructor(broker: Broker, call: Call<ProduceRequest, ProduceResponse>) {
     this.#broker = broker;
@@ -98,50 +95,54 @@ class PendingProduce implements Expiring {
     return this.#call.atMostOnce ? ErrorCode.REQUEST_TIMED_OUT : ErrorCode.NOT_LEADER_OR_FOLLOWER;
   }
 
-  get isAnswered(): boolean {
-    return this.#isAnswered;
+  get isComplete(): boolean {
+    return this.#isComplete;
   }
 
-  waits(): void {
-    this.#open += 1;
+  addBatch(): void {
+    this.#remaining += 1;
   }
 
-  /** What is not committed has the error of a timeout until it is. */
+  /** Fails the uncommitted batches, whose results are preset to REQUEST_TIMED_OUT. */
   expire(): void {
-    const isPatient = this.#broker.now < this.#receivedAt + this.request.timeoutMs;
+    const isEarly = this.#broker.now < this.#receivedAt + this.request.timeoutMs;
     for (const { partitions } of this.topics)
       for (const result of partitions) {
         if (result.errorCode !== ErrorCode.REQUEST_TIMED_OUT) continue;
-        unplace(result);
-        // Clients look for the leader again after this one.
-        refuse(result, isPatient ? this.unknownOutcomeCode : result.errorCode, tooFewCopies);
+        clearOffsets(result);
+        // NOT_LEADER_OR_FOLLOWER makes the client refresh its metadata.
+        reject(
+          result,
+          isEarly ? this.unknownOutcomeCode : result.errorCode,
+          replicationTimeoutMessage,
+        );
       }
-    this.#answer();
+    this.#respond();
   }
 
-  committed(): void {
-    this.#open -= 1;
-    if (this.#open === 0 && !this.#isAnswered) this.#answer();
+  completeBatch(): void {
+    this.#remaining -= 1;
+    if (this.#remaining === 0 && !this.#isComplete) this.#respond();
   }
 
-  #answer(): void {
-    this.#isAnswered = true;
+  #respond(): void {
+    this.#isComplete = true;
     this.#broker.expiring.delete(this);
     if (this.request.acks !== 0) {
       const { topics } = this;
-      const nodeEndpoints = this.hinted
+      const nodeEndpoints = this.hasLeaderHint
         ? endpointsOf(this.#broker, this.#call, hintsOf(topics))
         : [];
       this.#broker.reply(this.#call, { topics, throttleTimeMs: 0, nodeEndpoints });
       return;
     }
-    // acks=0 has no answer; the only way to tell of an error is to close the connection.
-    if (this.#failed())
+    // acks=0 has no response, so closing the connection is the only way to report an error.
+    if (this.#hasError())
       this.#broker.effects.close(this.#call.connection, "produce with acks=0 failed");
     else this.#broker.effects.reply(this.#call, null);
   }
 
-  #failed(): boolean {
+  #hasError(): boolean {
     return this.topics.some((topic) => topic.partitions.some((p) => p.errorCode !== 0));
   }
 }
@@ -151,7 +152,7 @@ function* hintsOf(topics: readonly TopicResult[]): Iterable<PartitionResult["cur
     for (const { currentLeader } of partitions) yield currentLeader;
 }
 
-/** One batch on its way to its copies: this node may give the partition up before it knows. */
+/** An appended batch that waits to commit. It fails if this node loses leadership first. */
 class PendingBatch implements CommitWaiter {
   readonly #broker: Broker;
   readonly #pending: PendingProduce;
@@ -170,49 +171,48 @@ class PendingBatch implements CommitWaiter {
     this.#broker = broker;
     this.#pending = pending;
     this.#result = result;
-    this.#producerId = summaries[at + BatchSummary.producerId] ?? -1;
-    this.#producerEpoch = summaries[at + BatchSummary.producerEpoch] ?? 0;
-    this.#baseSequence = summaries[at + BatchSummary.baseSequence] ?? 0;
+    this.#producerId = f64At(summaries, at + BatchSummary.producerId);
+    this.#producerEpoch = f64At(summaries, at + BatchSummary.producerEpoch);
+    this.#baseSequence = f64At(summaries, at + BatchSummary.baseSequence);
   }
 
-  waits(): void {
+  markPending(): void {
     this.#result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
-    this.#pending.waits();
+    this.#pending.addBatch();
   }
 
   committed(): void {
-    if (this.#pending.isAnswered) return;
+    if (this.#pending.isComplete) return;
     this.#result.errorCode = ErrorCode.NONE;
-    this.#pending.committed();
+    this.#pending.completeBatch();
   }
 
   failed(slot: Slot): void {
-    keepPlace(this.#broker, slot, this.#producerId, this.#producerEpoch, this.#baseSequence);
-    if (this.#pending.isAnswered) return;
-    unplace(this.#result);
-    refuseLeader(this.#broker, this.#pending, slot, this.#result);
-    refuse(this.#result, this.#pending.unknownOutcomeCode, leaderLost);
-    this.#pending.committed();
+    reserveSequence(this.#broker, slot, this.#producerId, this.#producerEpoch, this.#baseSequence);
+    if (this.#pending.isComplete) return;
+    clearOffsets(this.#result);
+    rejectNotLeader(this.#broker, this.#pending, slot, this.#result);
+    reject(this.#result, this.#pending.unknownOutcomeCode, leadershipLostMessage);
+    this.#pending.completeBatch();
   }
 }
 
-/** An error names no offset. */
-function unplace(result: PartitionResult): void {
+function clearOffsets(result: PartitionResult): void {
   result.baseOffset = none;
   result.logAppendTimeMs = -1;
   result.logStartOffset = none;
 }
 
-/** Another node leads the partition: the client is told which. */
-function refuseLeader(
+/** Rejects with NOT_LEADER_OR_FOLLOWER and names the current leader (KIP-951). */
+function rejectNotLeader(
   broker: Broker,
   pending: PendingProduce,
   slot: Slot,
   result: PartitionResult,
 ): void {
-  refuse(result, ErrorCode.NOT_LEADER_OR_FOLLOWER, null);
+  reject(result, ErrorCode.NOT_LEADER_OR_FOLLOWER, null);
   result.currentLeader = hintOf(broker, slot);
-  pending.hinted = true;
+  pending.hasLeaderHint = true;
 }
 
 function plan(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): void {
@@ -220,12 +220,12 @@ function plan(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): void
   const byId = call.version >= topicIdsSince;
   const pending = new PendingProduce(broker, call);
   let at = 0;
-  for (const named of request.topics) {
+  for (const requestTopic of request.topics) {
     const topic = byId
-      ? broker.image.topicById(named.topicId)
-      : broker.image.topicByName(named.name);
+      ? broker.image.topicById(requestTopic.topicId)
+      : broker.image.topicByName(requestTopic.name);
     const partitions: PartitionResult[] = [];
-    for (const { index, records } of named.partitions) {
+    for (const { index, records } of requestTopic.partitions) {
       const result = newResult(index);
       partitions.push(result);
       const summaryAt = at;
@@ -237,14 +237,14 @@ function plan(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): void
       planPartition(broker, pending, topic, result, records, call.summaries, summaryAt);
     }
     pending.topics.push({
-      name: named.name,
-      topicId: byId ? named.topicId : noTopicId,
+      name: requestTopic.name,
+      topicId: byId ? requestTopic.topicId : noTopicId,
       partitions,
     });
   }
-  pending.committed();
+  pending.completeBatch();
   // As in Kafka, the timeout bounds the wait for other nodes, not for the local disk.
-  if (!pending.isAnswered && (pending.isReplicated || pending.isLarge))
+  if (!pending.isComplete && (pending.isReplicated || pending.isLarge))
     broker.expiring.add(pending);
 }
 
@@ -270,61 +270,60 @@ function planPartition(
   summaries: Float64Array,
   at: number,
 ): void {
-  const slot = topic.slots[result.index];
-  if (slot === undefined) return refuse(result, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, null);
-  const known = slot as Slot; // proof: slots of the image
-  const copies = broker.image.placementOf(known).table.width;
-  if (!judgeRequest(pending, topic, copies, result, records, summaries, at)) return;
+  const slot = topic.slots[result.index] as Slot | undefined; // proof: a slot of the image
+  if (slot === undefined) return reject(result, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, null);
+  const replicationFactor = broker.image.placementOf(slot).table.width;
+  if (!validateRequest(pending, topic, replicationFactor, result, records, summaries, at)) return;
   if (records === null) return;
-  if (!judgeBatch(broker, pending, topic, result, records, summaries, at)) return;
-  if (!broker.partitions.isLeader(known)) {
-    refuseLeader(broker, pending, known, result);
-    return keepPlaceOf(broker, known, summaries, at);
+  if (!validateBatch(broker, pending, topic, result, records, summaries, at)) return;
+  if (!broker.partitions.isLeader(slot)) {
+    rejectNotLeader(broker, pending, slot, result);
+    return reserveSequenceOf(broker, slot, summaries, at);
   }
   pending.bytes += records.byteLength + frameOverheadBytes;
-  pending.isReplicated ||= !broker.partitions.isLocal(known);
-  const idempotent = (summaries[at + BatchSummary.producerId] ?? -1) >= 0;
-  if (broker.partitions.isOpen(known) && broker.partitions.producers.isReady(known, idempotent)) {
-    return appendBatch(broker, pending, topic, known, result, records, summaries, at);
+  pending.isReplicated ||= !broker.partitions.isLocal(slot);
+  const idempotent = f64At(summaries, at + BatchSummary.producerId) >= 0;
+  if (broker.partitions.isOpen(slot) && broker.partitions.producers.isReady(slot, idempotent)) {
+    return appendBatch(broker, pending, topic, slot, result, records, summaries, at);
   }
-  // First touch: the batch outlives the step, so it and its facts are copied. Later requests for
-  // the partition queue behind it and keep their order.
+  // The partition is not ready. The batch outlives this step, so copy it and its summary. Later
+  // batches for the partition queue behind it.
   const batch = new Uint8Array(records); // a copy; `slice` of a Buffer would not be one
-  const kept = summaries.slice(at, at + summaryStride);
-  pending.waits();
+  const summary = summaries.slice(at, at + summaryStride);
+  pending.addBatch();
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
-  broker.partitions.producers.whenReady(known, idempotent, (code) => {
-    if (pending.isAnswered) return keepPlaceOf(broker, known, kept, 0);
+  broker.partitions.producers.whenReady(slot, idempotent, (code) => {
+    if (pending.isComplete) return reserveSequenceOf(broker, slot, summary, 0);
     result.errorCode = ErrorCode.NONE;
     if (code === ErrorCode.NONE) {
-      appendBatch(broker, pending, topic, known, result, batch, kept, 0);
+      appendBatch(broker, pending, topic, slot, result, batch, summary, 0);
     } else if (code === ErrorCode.NOT_LEADER_OR_FOLLOWER) {
-      refuseLeader(broker, pending, known, result);
-      keepPlaceOf(broker, known, kept, 0);
+      rejectNotLeader(broker, pending, slot, result);
+      reserveSequenceOf(broker, slot, summary, 0);
     } else {
-      refuse(result, code, "the partition could not be loaded");
-      if (code === ErrorCode.KAFKA_STORAGE_ERROR) keepPlaceOf(broker, known, kept, 0);
+      reject(result, code, "the partition could not be loaded");
+      if (code === ErrorCode.KAFKA_STORAGE_ERROR) reserveSequenceOf(broker, slot, summary, 0);
     }
-    pending.committed();
+    pending.completeBatch();
   });
 }
 
-function refuse(result: PartitionResult, code: number, message: string | null): void {
+function reject(result: PartitionResult, code: number, message: string | null): void {
   result.errorCode = code;
   result.errorMessage = message;
 }
 
-/** The "no" of a check. */
-function refused(result: PartitionResult, code: number, message: string | null): false {
-  refuse(result, code, message);
+/** Rejects and returns false, for use in the validators. */
+function fail(result: PartitionResult, code: number, message: string | null): false {
+  reject(result, code, message);
   return false;
 }
 
-/** Checks that come before the log: presence, magic, codec by version, acks, internal topics. */
-function judgeRequest(
+/** Request-level checks. On failure, sets the error in `result` and returns false. */
+function validateRequest(
   pending: PendingProduce,
   topic: Topic,
-  copies: number,
+  replicationFactor: number,
   result: PartitionResult,
   records: Uint8Array | null,
   summaries: Float64Array,
@@ -332,26 +331,22 @@ function judgeRequest(
 ): boolean {
   const { request, version } = pending;
   if (records === null || records.byteLength === 0) {
-    return refused(
+    return fail(
       result,
       ErrorCode.INVALID_RECORD,
       "a produce request needs exactly one record batch per partition",
     );
   }
-  const errors = summaries[at + BatchSummary.errors] ?? 0;
-  const attributes = summaries[at + BatchSummary.attributes] ?? 0;
+  const errors = f64At(summaries, at + BatchSummary.errors);
+  const attributes = f64At(summaries, at + BatchSummary.attributes);
   if ((errors & BatchError.magic) !== 0) {
-    return refused(result, ErrorCode.INVALID_RECORD, "only record batches of magic 2 are accepted");
+    return fail(result, ErrorCode.INVALID_RECORD, "only record batches of magic 2 are accepted");
   }
   if ((attributes & Attribute.codecMask) === Codec.zstd && version < zstdSince) {
-    return refused(
-      result,
-      ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
-      "zstd needs Produce v7 or newer",
-    );
+    return fail(result, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, "zstd needs Produce v7 or newer");
   }
   if ((errors & BatchError.severalBatches) !== 0) {
-    return refused(
+    return fail(
       result,
       ErrorCode.INVALID_RECORD,
       "a produce request needs exactly one record batch per partition",
@@ -362,30 +357,26 @@ function judgeRequest(
       request.transactionalId === null
         ? ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
         : ErrorCode.INVALID_TXN_STATE;
-    return refused(result, code, "the partition is not part of a transaction");
+    return fail(result, code, "the partition is not part of a transaction");
   }
   if (request.acks !== -1 && request.acks !== 0 && request.acks !== 1) {
-    return refused(result, ErrorCode.INVALID_REQUIRED_ACKS, null);
+    return fail(result, ErrorCode.INVALID_REQUIRED_ACKS, null);
   }
   if (topic.internal) {
-    return refused(
-      result,
-      ErrorCode.INVALID_TOPIC_EXCEPTION,
-      "internal topics are written by the node itself",
-    );
+    return fail(result, ErrorCode.INVALID_TOPIC_EXCEPTION, "cannot produce to an internal topic");
   }
-  if (request.acks === -1 && topic.minInsyncReplicas(copies) > copies) {
-    return refused(
+  if (request.acks === -1 && topic.minInsyncReplicas(replicationFactor) > replicationFactor) {
+    return fail(
       result,
       ErrorCode.NOT_ENOUGH_REPLICAS,
-      "min.insync.replicas asks for more copies than the partition has",
+      "min.insync.replicas exceeds the replication factor",
     );
   }
   return true;
 }
 
-/** Checks of the batch itself, against its facts and the configuration of its topic. */
-function judgeBatch(
+/** Checks the batch's format, and the batch against the topic's configs. */
+function validateBatch(
   broker: Broker,
   pending: PendingProduce,
   topic: Topic,
@@ -394,41 +385,41 @@ function judgeBatch(
   summaries: Float64Array,
   at: number,
 ): boolean {
-  const errors = summaries[at + BatchSummary.errors] ?? 0;
-  const bytes = summaries[at + BatchSummary.bytes] ?? 0;
-  const attributes = summaries[at + BatchSummary.attributes] ?? 0;
-  const count = summaries[at + BatchSummary.recordsCount] ?? 0;
+  const errors = f64At(summaries, at + BatchSummary.errors);
+  const bytes = f64At(summaries, at + BatchSummary.bytes);
+  const attributes = f64At(summaries, at + BatchSummary.attributes);
+  const count = f64At(summaries, at + BatchSummary.recordsCount);
   const invalid = ErrorCode.INVALID_RECORD;
   if ((errors & BatchError.size) !== 0) {
-    return refused(result, ErrorCode.CORRUPT_MESSAGE, "the length of the record batch is wrong");
+    return fail(result, ErrorCode.CORRUPT_MESSAGE, "the length of the record batch is wrong");
   }
-  if ((summaries[at + BatchSummary.baseOffset] ?? 0) !== 0) {
-    return refused(result, invalid, "the base offset of a produced batch is 0");
+  if (f64At(summaries, at + BatchSummary.baseOffset) !== 0) {
+    return fail(result, invalid, "the base offset of a produced batch must be 0");
   }
   if (bytes > topic.maxMessageBytes) {
-    return refused(
+    return fail(
       result,
       ErrorCode.MESSAGE_TOO_LARGE,
       `the record batch is larger than max.message.bytes (${topic.maxMessageBytes}, at most half of storage.segment_max_size)`,
     );
   }
   if ((errors & BatchError.crc) !== 0) {
-    return refused(result, ErrorCode.CORRUPT_MESSAGE, "the CRC-32C of the record batch is wrong");
+    return fail(result, ErrorCode.CORRUPT_MESSAGE, "the CRC-32C of the record batch is wrong");
   }
   if ((attributes & Attribute.codecMask) > Codec.zstd) {
-    return refused(result, invalid, "unknown compression codec");
+    return fail(result, invalid, "unknown compression codec");
   }
-  if (count <= 0 || (summaries[at + BatchSummary.lastOffsetDelta] ?? 0) !== count - 1) {
-    return refused(result, invalid, "record count and last offset delta disagree");
+  if (count <= 0 || f64At(summaries, at + BatchSummary.lastOffsetDelta) !== count - 1) {
+    return fail(result, invalid, "record count and last offset delta disagree");
   }
   if ((attributes & Attribute.control) !== 0) {
-    return refused(result, invalid, "clients may not write control batches");
+    return fail(result, invalid, "clients may not write control batches");
   }
   if (
-    (summaries[at + BatchSummary.producerId] ?? -1) >= 0 &&
-    (summaries[at + BatchSummary.baseSequence] ?? -1) < 0
+    f64At(summaries, at + BatchSummary.producerId) >= 0 &&
+    f64At(summaries, at + BatchSummary.baseSequence) < 0
   ) {
-    return refused(result, invalid, "a batch with a producer id needs a base sequence");
+    return fail(result, invalid, "a batch with a producer id needs a base sequence");
   }
   const verdict = pending.verdicts?.get(at);
   const rejection =
@@ -437,10 +428,10 @@ function judgeBatch(
       : verdict;
   if (rejection !== null) {
     result.recordErrors = rejection.recordErrors ?? noRecordErrors;
-    return refused(result, rejection.code, rejection.message);
+    return fail(result, rejection.code, rejection.message);
   }
   if (bytes > topic.segmentBytes) {
-    return refused(
+    return fail(
       result,
       ErrorCode.RECORD_LIST_TOO_LARGE,
       "the record batch is larger than segment.bytes",
@@ -449,7 +440,7 @@ function judgeBatch(
   return true;
 }
 
-/** The last two checks (producer state, room) and the append. The partition is open. */
+/** Checks the producer sequence and capacity, then appends. The partition must be open. */
 function appendBatch(
   broker: Broker,
   pending: PendingProduce,
@@ -460,46 +451,46 @@ function appendBatch(
   summaries: Float64Array,
   at: number,
 ): void {
-  const count = summaries[at + BatchSummary.recordsCount] ?? 0;
-  const producerId = summaries[at + BatchSummary.producerId] ?? -1;
-  const waiting = new PendingBatch(broker, pending, result, summaries, at);
+  const count = f64At(summaries, at + BatchSummary.recordsCount);
+  const producerId = f64At(summaries, at + BatchSummary.producerId);
+  const waiter = new PendingBatch(broker, pending, result, summaries, at);
   if (producerId >= 0) {
     const verdict = broker.partitions.producers
       .tableOf(slot)
       .judge(
         producerId,
-        summaries[at + BatchSummary.producerEpoch] ?? 0,
-        summaries[at + BatchSummary.baseSequence] ?? 0,
+        f64At(summaries, at + BatchSummary.producerEpoch),
+        f64At(summaries, at + BatchSummary.baseSequence),
         count,
       );
     switch (verdict.kind) {
       case "append":
         break;
       case "fenced":
-        return refuse(
+        return reject(
           result,
           ErrorCode.INVALID_PRODUCER_EPOCH,
-          "a newer epoch of this producer has written",
+          "the producer was fenced by a newer epoch",
         );
       case "out-of-order": {
-        const words = "the sequence does not follow the last one";
+        const message = "the sequence number is out of order";
         const code = ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER;
-        return refuseAsLeader(broker, pending, slot, result, code, words);
+        return rejectIfStillLeader(broker, pending, slot, result, code, message);
       }
       case "behind-refused":
-        return refuse(
+        return reject(
           result,
           ErrorCode.KAFKA_STORAGE_ERROR,
-          "an earlier batch of this producer was refused and comes first",
+          "an earlier batch of this producer must be retried first",
         );
       case "duplicate": {
-        result.baseOffset = verdict.baseOffset as Offset; // proof: an offset that was handed out
+        result.baseOffset = verdict.baseOffset as Offset; // proof: an assigned offset
         result.logAppendTimeMs = topic.logAppendTime ? verdict.timestamp : -1;
         result.logStartOffset = broker.partitions.logStartOf(slot);
-        const end = (verdict.lastOffset + 1) as Offset; // proof: one behind an offset that was handed out
+        const end = (verdict.lastOffset + 1) as Offset; // proof: follows an assigned offset
         if (end > broker.partitions.highWatermarkOf(slot)) {
-          waiting.waits();
-          broker.partitions.whenCommitted(slot, end, waiting);
+          waiter.markPending();
+          broker.partitions.whenCommitted(slot, end, waiter);
         }
         return;
       }
@@ -507,26 +498,33 @@ function appendBatch(
   }
   const { expectedEnd } = pending;
   if (expectedEnd !== none && expectedEnd !== broker.partitions.endOf(slot)) {
-    const words = `the partition ends at ${broker.partitions.endOf(slot)}, not at ${expectedEnd}`;
-    return refuseAsLeader(broker, pending, slot, result, ErrorCode.OFFSET_OUT_OF_RANGE, words);
+    const message = `the partition ends at ${broker.partitions.endOf(slot)}, not at ${expectedEnd}`;
+    return rejectIfStillLeader(
+      broker,
+      pending,
+      slot,
+      result,
+      ErrorCode.OFFSET_OUT_OF_RANGE,
+      message,
+    );
   }
-  if (!hasRoom(broker, pending, slot, result, batch, count))
-    return keepPlaceOf(broker, slot, summaries, at);
+  if (!validateCapacity(broker, pending, slot, result, batch, count))
+    return reserveSequenceOf(broker, slot, summaries, at);
   const overLimit = producerId < 0 ? null : broker.partitions.producers.admit(slot, producerId);
-  if (overLimit !== null) return refuse(result, ErrorCode.POLICY_VIOLATION, overLimit);
+  if (overLimit !== null) return reject(result, ErrorCode.POLICY_VIOLATION, overLimit);
   const logAppendTime = topic.logAppendTime ? broker.wall : -1;
   const timestamp = topic.logAppendTime
     ? broker.wall
-    : (summaries[at + BatchSummary.highestTimestamp] ?? -1);
-  waiting.waits();
-  const base = broker.partitions.append(slot, batch, count, logAppendTime, waiting);
+    : f64At(summaries, at + BatchSummary.highestTimestamp);
+  waiter.markPending();
+  const base = broker.partitions.append(slot, batch, count, logAppendTime, waiter);
   if (producerId >= 0) {
     broker.partitions.producers
       .tableOf(slot)
       .remember(
         producerId,
-        summaries[at + BatchSummary.producerEpoch] ?? 0,
-        summaries[at + BatchSummary.baseSequence] ?? 0,
+        f64At(summaries, at + BatchSummary.producerEpoch),
+        f64At(summaries, at + BatchSummary.baseSequence),
         count,
         base,
         timestamp,
@@ -540,35 +538,35 @@ function appendBatch(
 }
 
 /**
- * Refuses a batch for what came before it. The client takes that for final, so it has to be true: who was
- * replaced as the leader and has not heard of it does not know what the next one took.
+ * Rejects a batch because of the log's contents. Clients treat such errors as final, so leadership
+ * is confirmed first: a deposed leader does not know what its successor has appended.
  */
-function refuseAsLeader(
+function rejectIfStillLeader(
   broker: Broker,
   pending: PendingProduce,
   slot: Slot,
   result: PartitionResult,
   code: number,
-  words: string,
+  message: string,
 ): void {
   const epoch = broker.partitions.epochOf(slot);
-  pending.waits();
+  pending.addBatch();
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
-  broker.metadataBarrier.wait((isCertain) => {
-    if (pending.isAnswered) return;
+  broker.metadataBarrier.wait((isCurrent) => {
+    if (pending.isComplete) return;
     const { partitions } = broker;
-    const isLeader = isCertain && partitions.isOpen(slot) && partitions.epochOf(slot) === epoch;
-    if (isLeader) refuse(result, code, words);
-    else refuseLeader(broker, pending, slot, result);
-    pending.committed();
+    const isLeader = isCurrent && partitions.isOpen(slot) && partitions.epochOf(slot) === epoch;
+    if (isLeader) reject(result, code, message);
+    else rejectNotLeader(broker, pending, slot, result);
+    pending.completeBatch();
   });
 }
 
 /**
- * The batch is refused and may come again: no later one of its producer goes before it, also where this
- * node leads the partition only when that one arrives.
+ * Records a retriable rejection so that the producer's later batches cannot overtake the retry, even
+ * if this node becomes the leader in between.
  */
-function keepPlace(
+function reserveSequence(
   broker: Broker,
   slot: Slot,
   producerId: number,
@@ -579,14 +577,20 @@ function keepPlace(
   broker.partitions.producers.onRejected(slot, producerId, epoch, sequence);
 }
 
-function keepPlaceOf(broker: Broker, slot: Slot, summaries: Float64Array, at: number): void {
-  const producerId = summaries[at + BatchSummary.producerId] ?? -1;
-  const epoch = summaries[at + BatchSummary.producerEpoch] ?? 0;
-  keepPlace(broker, slot, producerId, epoch, summaries[at + BatchSummary.baseSequence] ?? 0);
+function reserveSequenceOf(broker: Broker, slot: Slot, summaries: Float64Array, at: number): void {
+  const producerId = f64At(summaries, at + BatchSummary.producerId);
+  const epoch = f64At(summaries, at + BatchSummary.producerEpoch);
+  reserveSequence(
+    broker,
+    slot,
+    producerId,
+    epoch,
+    f64At(summaries, at + BatchSummary.baseSequence),
+  );
 }
 
-/** Offsets and bytes for one more batch; the "no" is in the result. */
-function hasRoom(
+/** Checks that there are offsets and log space for the batch. */
+function validateCapacity(
   broker: Broker,
   pending: PendingProduce,
   slot: Slot,
@@ -595,12 +599,12 @@ function hasRoom(
   count: number,
 ): boolean {
   if (broker.partitions.endOf(slot) + count > Number.MAX_SAFE_INTEGER)
-    return refused(result, ErrorCode.INVALID_RECORD, "the partition has no offsets left");
+    return fail(result, ErrorCode.INVALID_RECORD, "the partition has no offsets left");
   const code = broker.partitions.checkAppend(slot, batch.byteLength, pending.isLarge);
   if (code === ErrorCode.NONE) return true;
   const isDisk = code === ErrorCode.KAFKA_STORAGE_ERROR;
-  const message = isDisk ? "the disk takes no more bytes now" : tooFewCopies;
-  return refused(result, code, message);
+  const message = isDisk ? "the disk is full or overloaded" : replicationTimeoutMessage;
+  return fail(result, code, message);
 }
 
 export const produce = entry<ProduceRequest, ProduceResponse>("Produce", plan);

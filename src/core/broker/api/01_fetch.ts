@@ -10,7 +10,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
 import { topicNameMax } from "../../../base/limits.ts";
 import { type Broker, entry } from "../broker.ts";
-import { FetchPart, type FetchSession, partKey } from "../fetch/fetch_sessions.ts";
+import { FetchPartition, type FetchSession, partKey } from "../fetch/fetch_sessions.ts";
 import type { FetchCall } from "../fetch/fetches.ts";
 
 const topicIdsSince = 13;
@@ -31,7 +31,7 @@ function plan(broker: Broker, call: FetchCall): void {
   const session = sessions.get(sessionId);
   if (session === undefined) return reject(broker, call, ErrorCode.FETCH_SESSION_ID_NOT_FOUND);
   // A client has one fetch in flight per session, and creates a new session after an error.
-  if (session.epoch !== sessionEpoch || session.busy)
+  if (session.epoch !== sessionEpoch || session.isBusy)
     return reject(broker, call, ErrorCode.INVALID_FETCH_SESSION_EPOCH);
   if (!sessions.advance(session, now, (current) => update(current, call)))
     return reject(broker, call, ErrorCode.FETCH_SESSION_ID_NOT_FOUND);
@@ -43,18 +43,18 @@ function plan(broker: Broker, call: FetchCall): void {
 }
 
 /** The request's partitions, without duplicates. */
-function partsOf(call: FetchCall): FetchPart[] {
+function partsOf(call: FetchCall): FetchPartition[] {
   const byId = call.version >= topicIdsSince;
-  const parts: FetchPart[] = [];
-  const topics = new Map<string, Map<number, FetchPart>>();
+  const parts: FetchPartition[] = [];
+  const topics = new Map<string, Map<number, FetchPartition>>();
   for (const topic of call.request.topics) {
     const key = byId ? topic.topicId : topic.topic;
-    const byIndex = topics.get(key) ?? new Map<number, FetchPart>();
+    const byIndex = topics.get(key) ?? new Map<number, FetchPartition>();
     topics.set(key, byIndex);
     for (const source of topic.partitions) {
       let part = byIndex.get(source.partition);
       if (part === undefined) {
-        part = new FetchPart(topic.topic, byId ? topic.topicId : noTopicId, source.partition);
+        part = new FetchPartition(topic.topic, byId ? topic.topicId : noTopicId, source.partition);
         byIndex.set(source.partition, part);
         parts.push(part);
       }
@@ -66,7 +66,7 @@ function partsOf(call: FetchCall): FetchPart[] {
 
 type RequestPartition = FetchRequest["topics"][number]["partitions"][number];
 
-function updatePart(part: FetchPart, source: RequestPartition): void {
+function updatePart(part: FetchPartition, source: RequestPartition): void {
   part.fetchOffset = source.fetchOffset;
   part.bytesMax = Math.max(0, source.partitionMaxBytes);
   part.currentLeaderEpoch = source.currentLeaderEpoch;
@@ -85,7 +85,7 @@ function update(session: FetchSession, call: FetchCall): boolean {
       const key = partKey(topic.topic, id, source.partition);
       let part = session.parts.get(key);
       if (part === undefined) {
-        part = new FetchPart(topic.topic, id, source.partition);
+        part = new FetchPartition(topic.topic, id, source.partition);
         session.parts.set(key, part);
       }
       updatePart(part, source);

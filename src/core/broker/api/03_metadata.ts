@@ -22,10 +22,10 @@ import {
 import {
   addressOf,
   clusterOperations,
-  operationsUnknown,
-  Rows,
+  operationsNotRequested,
+  ReplicaStates,
   topicOperations,
-  upNodes,
+  liveNodes,
 } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 
@@ -126,8 +126,10 @@ function requestedTopics({ image }: Broker, { request }: MetadataCall): readonly
 function respond(broker: Broker, call: MetadataCall, failed: ReadonlyMap<string, number>): void {
   const { image } = broker;
   const { request } = call;
-  const replicaStates = new Rows(broker);
-  const operations = request.includeTopicAuthorizedOperations ? topicOperations : operationsUnknown;
+  const replicaStates = new ReplicaStates(broker);
+  const operations = request.includeTopicAuthorizedOperations
+    ? topicOperations
+    : operationsNotRequested;
   const topics: TopicResponse[] = [];
   if (isForAllTopics(call)) {
     for (const topic of image.topics())
@@ -147,14 +149,14 @@ function respond(broker: Broker, call: MetadataCall, failed: ReadonlyMap<string,
     topics,
     clusterAuthorizedOperations: request.includeClusterAuthorizedOperations
       ? clusterOperations
-      : operationsUnknown,
+      : operationsNotRequested,
     errorCode: ErrorCode.NONE,
   });
 }
 
 /** Live brokers, and those fenced only recently. */
 function advertisedNodes(broker: Broker): readonly Node[] {
-  const up = new Set(upNodes(broker));
+  const up = new Set(liveNodes(broker));
   return [...broker.image.nodes()].filter(
     (each) => up.has(each) || broker.lostLeaders.isNamed(each.node, broker.now),
   );
@@ -185,7 +187,7 @@ function topicResponse(
   broker: Broker,
   call: MetadataCall,
   requested: RequestTopic,
-  replicaStates: Rows,
+  replicaStates: ReplicaStates,
   operations: number,
   failed: ReadonlyMap<string, number>,
 ): TopicResponse {
@@ -216,14 +218,14 @@ function errorResponse(errorCode: number, name: string | null, topicId: TopicId)
     topicId,
     isInternal: name !== null && isInternalTopic(name),
     partitions: [],
-    topicAuthorizedOperations: operationsUnknown,
+    topicAuthorizedOperations: operationsNotRequested,
   };
 }
 
 function describe(
   broker: Broker,
   topic: Topic,
-  replicaStates: Rows,
+  replicaStates: ReplicaStates,
   operations: number,
 ): TopicResponse {
   const { image } = broker;

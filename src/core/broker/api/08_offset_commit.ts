@@ -48,7 +48,7 @@ function plan(broker: Broker, call: CommitCall): void {
     memberId: request.memberId,
     instanceId: request.groupInstanceId,
     retentionMs: request.retentionTimeMs,
-    knowsGroupIdNotFound: call.version >= groupIdNotFoundSince,
+    supportsGroupIdNotFound: call.version >= groupIdNotFoundSince,
     topics: existing,
   };
   broker.groups.ask(

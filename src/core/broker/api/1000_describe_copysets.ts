@@ -38,7 +38,7 @@ function plan(broker: Broker, call: Call<DescribeCopysetsRequest, DescribeCopyse
       const ranges = rangesOf(epochs, numberOf);
       rows += 1 + ranges.length;
       if (rows > responseRowsMax)
-        return broker.effects.close(call.connection, "answer larger than the limit");
+        return broker.effects.close(call.connection, "response larger than the limit");
       partitions.push({ leaderEpoch: epochs.current, ranges });
     }
     const errorCode = topic === undefined ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION : ErrorCode.NONE;

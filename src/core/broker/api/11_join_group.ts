@@ -11,7 +11,7 @@ import type { JoinGroupRequest, JoinGroupResponse } from "../../../../proto/kafk
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import {
-  type JoinAnswer,
+  type JoinResult,
   type JoinRequest,
   type Protocol,
   Waiter,
@@ -29,11 +29,11 @@ type JoinCall = Call<JoinGroupRequest, JoinGroupResponse>;
 
 function plan(broker: Broker, call: JoinCall): void {
   const request = joinRequest(call);
-  const waiter = new Waiter<JoinAnswer>((code, result) => {
+  const waiter = new Waiter<JoinResult>((code, result) => {
     broker.reply(call, result === null ? errorResponse(call, code) : response(call, result));
   });
   broker.groups.whenTopicExists((code) => {
-    if (code !== ErrorCode.NONE) return waiter.settle(code);
+    if (code !== ErrorCode.NONE) return waiter.deliver(code);
     broker.groups.run(request.groupId, waiter, (shard, turn) => shard.join(turn, waiter, request));
   });
 }
@@ -57,12 +57,12 @@ function joinRequest(call: JoinCall): JoinRequest {
     protocolType: request.protocolType,
     protocols: [...protocols.values()],
     reason: shownReason(request.reason),
-    takesMemberId: version >= memberIdRequiredSince,
-    skipsAssignment: version >= skipAssignmentSince,
+    requiresMemberId: version >= memberIdRequiredSince,
+    canSkipAssignment: version >= skipAssignmentSince,
   };
 }
 
-function response(call: JoinCall, result: JoinAnswer): JoinGroupResponse {
+function response(call: JoinCall, result: JoinResult): JoinGroupResponse {
   return {
     throttleTimeMs: 0,
     errorCode: result.code,

@@ -8,7 +8,7 @@
 import type { SyncGroupRequest, SyncGroupResponse } from "../../../../proto/kafka/14_sync_group.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { type SyncAnswer, type SyncRequest, Waiter } from "../../coordinator/coordinator.ts";
+import { type SyncResult, type SyncRequest, Waiter } from "../../coordinator/coordinator.ts";
 import { type Broker, entry } from "../broker.ts";
 
 const protocolSince = 5;
@@ -18,7 +18,7 @@ type SyncCall = Call<SyncGroupRequest, SyncGroupResponse>;
 
 function plan(broker: Broker, call: SyncCall): void {
   const request = syncRequest(call);
-  const waiter = new Waiter<SyncAnswer>((code, result) => {
+  const waiter = new Waiter<SyncResult>((code, result) => {
     broker.reply(
       call,
       response(result ?? { code, protocolType: null, protocol: null, assignment: noBytes }),
@@ -28,7 +28,7 @@ function plan(broker: Broker, call: SyncCall): void {
     call.version >= protocolSince &&
     (request.protocolType === null || request.protocol === null)
   ) {
-    return waiter.settle(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
+    return waiter.deliver(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
   }
   broker.groups.run(request.groupId, waiter, (shard, turn) => shard.sync(turn, waiter, request));
 }
@@ -49,7 +49,7 @@ function syncRequest({ request }: SyncCall): SyncRequest {
   };
 }
 
-function response({ code, protocolType, protocol, assignment }: SyncAnswer): SyncGroupResponse {
+function response({ code, protocolType, protocol, assignment }: SyncResult): SyncGroupResponse {
   return { throttleTimeMs: 0, errorCode: code, protocolType, protocolName: protocol, assignment };
 }
 

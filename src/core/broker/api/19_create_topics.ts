@@ -14,7 +14,7 @@ import type { CreatedTopic, TopicToCreate, CommandResult } from "../../../base/c
 import { clipped, ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { duplicatesOf, tellOfSetting } from "./admin.ts";
+import { duplicatesOf, warnAboutConfig } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 import { allEntries, topicEntries } from "./config_entries.ts";
 
@@ -97,7 +97,7 @@ function topicResponse(
     (requested?.configs ?? []).map(({ name, value }) => [name, value ?? ""]),
   );
   for (const [name, value] of overrides)
-    tellOfSetting(broker, created.name, created.replicationFactor, name, value);
+    warnAboutConfig(broker, created.name, created.replicationFactor, name, value);
   const entries = topicEntries(broker.image.configs, overrides, allEntries);
   return {
     name: created.name,

@@ -13,7 +13,7 @@ import type { CommandResult } from "../../../base/commands.ts";
 import { clipped, ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, type TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { duplicatesOf, merged } from "./admin.ts";
+import { duplicatesOf, mergeResults } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 
 type TopicResponse = DeleteTopicsResponse["responses"][number];
@@ -46,10 +46,10 @@ function plan(broker: Broker, call: Call<DeleteTopicsRequest, DeleteTopicsRespon
   }
   const errors = resolved.map((topic) => topic.verdict);
   const topics = resolved.filter((topic) => topic.verdict === null).map((topic) => topic.id);
-  if (topics.length === 0) return reply(merged(errors, []));
+  if (topics.length === 0) return reply(mergeResults(errors, []));
   broker.propose({ kind: "delete-topics", topics }, (outcome) => {
     const results = outcome.kind === "rejected" ? topics.map(() => outcome.result) : outcome.topics;
-    reply(merged(errors, results));
+    reply(mergeResults(errors, results));
   });
 }
 

@@ -32,7 +32,7 @@ type Result = DescribeConfigsResponse["results"][number];
 
 type Description =
   | { readonly kind: "entries"; readonly entries: readonly ConfigEntry[] }
-  | { readonly kind: "refused"; readonly verdict: CommandResult };
+  | { readonly kind: "rejected"; readonly verdict: CommandResult };
 
 const documentationSince = 3;
 
@@ -46,11 +46,11 @@ function plan(broker: Broker, call: Call<DescribeConfigsRequest, DescribeConfigs
       synonyms: includeSynonyms,
       documentation: includeDocumentation && call.version >= documentationSince,
     });
-    const verdict = description.kind === "refused" ? description.verdict : null;
+    const verdict = description.kind === "rejected" ? description.verdict : null;
     const configs = description.kind === "entries" ? description.entries : [];
     for (const each of configs) rows += 1 + each.synonyms.length;
     if (rows > responseRowsMax)
-      return broker.effects.close(call.connection, "answer larger than the limit");
+      return broker.effects.close(call.connection, "response larger than the limit");
     results.push({
       errorCode: verdict?.code ?? ErrorCode.NONE,
       errorMessage: clipped(verdict?.message ?? null),
@@ -72,7 +72,7 @@ function distinct(resources: readonly Resource[]): Iterable<Resource> {
 }
 
 function reject(code: number, message: string): Description {
-  return { kind: "refused", verdict: { code, message } };
+  return { kind: "rejected", verdict: { code, message } };
 }
 
 function entries(of: readonly ConfigEntry[]): Description {

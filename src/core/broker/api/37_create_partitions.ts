@@ -12,7 +12,7 @@ import type {
 import type { CommandResult } from "../../../base/commands.ts";
 import { clipped, ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { duplicatesOf, merged } from "./admin.ts";
+import { duplicatesOf, mergeResults } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 
 const duplicateError: CommandResult = {
@@ -41,10 +41,10 @@ function plan(broker: Broker, call: Call<CreatePartitionsRequest, CreatePartitio
       count,
       assignments: assignments === null ? null : assignments.map((each) => each.brokerIds),
     }));
-  if (topics.length === 0) return reply(merged(errors, []));
+  if (topics.length === 0) return reply(mergeResults(errors, []));
   broker.propose({ kind: "create-partitions", topics, validateOnly }, (outcome) => {
     const results = outcome.kind === "rejected" ? topics.map(() => outcome.result) : outcome.topics;
-    reply(merged(errors, results));
+    reply(mergeResults(errors, results));
   });
 }
 

@@ -14,7 +14,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, entry } from "../broker.ts";
-import { type AskedPartition, byTopic, proposeFor } from "./partition_commands.ts";
+import { type RequestedPartition, byTopic, proposeFor } from "./partition_commands.ts";
 
 function plan(broker: Broker, call: Call<ElectLeadersRequest, ElectLeadersResponse>): void {
   const { topicPartitions } = call.request;
@@ -53,8 +53,8 @@ function plan(broker: Broker, call: Call<ElectLeadersRequest, ElectLeadersRespon
   );
 }
 
-function allPartitions({ image }: Broker): readonly AskedPartition[] {
-  const requested: AskedPartition[] = [];
+function allPartitions({ image }: Broker): readonly RequestedPartition[] {
+  const requested: RequestedPartition[] = [];
   for (const topic of image.topics())
     for (const each of topic.slots) {
       const slot = each as Slot; // proof: slots of the image

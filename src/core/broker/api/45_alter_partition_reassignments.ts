@@ -12,11 +12,11 @@ import type {
 import { clipped, ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, entry } from "../broker.ts";
-import { type AskedPartition, byTopic, proposeFor } from "./partition_commands.ts";
+import { type RequestedPartition, byTopic, proposeFor } from "./partition_commands.ts";
 
 type AlterCall = Call<AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse>;
 
-interface Reassignment extends AskedPartition {
+interface Reassignment extends RequestedPartition {
   readonly nodes: readonly number[] | null;
 }
 

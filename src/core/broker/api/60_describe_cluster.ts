@@ -10,7 +10,7 @@ import { isOffline } from "../../../base/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { addressOf, clusterOperations, operationsUnknown, upNodes } from "./admin.ts";
+import { addressOf, clusterOperations, operationsNotRequested, liveNodes } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 
 const EndpointType = { brokers: 1, controllers: 2 } as const;
@@ -26,14 +26,14 @@ function plan(broker: Broker, call: Call<DescribeClusterRequest, DescribeCluster
     endpointType,
     clusterId: image.clusterId,
     controllerId: broker.controller,
-    brokers: (includeFencedBrokers ? [...image.nodes()] : upNodes(broker)).map((node) => ({
+    brokers: (includeFencedBrokers ? [...image.nodes()] : liveNodes(broker)).map((node) => ({
       brokerId: node.node,
       ...addressOf(broker, call, node),
       isFenced: isOffline(node.state),
     })),
     clusterAuthorizedOperations: includeClusterAuthorizedOperations
       ? clusterOperations
-      : operationsUnknown,
+      : operationsNotRequested,
   });
 }
 
@@ -55,7 +55,7 @@ function reject(
     clusterId: "",
     controllerId: none,
     brokers: [],
-    clusterAuthorizedOperations: operationsUnknown,
+    clusterAuthorizedOperations: operationsNotRequested,
   });
 }
 

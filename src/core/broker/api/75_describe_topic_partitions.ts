@@ -13,7 +13,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, partitionIndex, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { isInternalTopic, type Topic, validateTopicName } from "../../metadata/metadata.ts";
-import { noNodes, operationsUnknown, Rows, topicOperations } from "./admin.ts";
+import { noNodes, operationsNotRequested, ReplicaStates, topicOperations } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
 
 type TopicResponse = DescribeTopicPartitionsResponse["topics"][number];
@@ -32,7 +32,7 @@ function plan(
   if (cursor !== null && !isValidCursor(cursor, requested)) {
     return reply(
       [...requested].map((name) =>
-        errorResponse(name, ErrorCode.INVALID_REQUEST, operationsUnknown),
+        errorResponse(name, ErrorCode.INVALID_REQUEST, operationsNotRequested),
       ),
       null,
     );
@@ -40,7 +40,7 @@ function plan(
   const names = requested.size === 0 ? broker.image.topicNames() : [...requested].sort();
   const limit = broker.image.configs.brokerNumber("max.request.partition.size.limit");
   let remaining = Math.max(1, Math.min(limit, request.responsePartitionLimit));
-  const replicaStates = new Rows(broker);
+  const replicaStates = new ReplicaStates(broker);
   const topics: TopicResponse[] = [];
   for (
     let i = cursor === null ? 0 : firstAtOrAfter(names, cursor.topicName);
@@ -110,7 +110,7 @@ function describe(
   topic: Topic,
   from: number,
   to: number,
-  replicaStates: Rows,
+  replicaStates: ReplicaStates,
 ): TopicResponse {
   const { image } = broker;
   const partitions: TopicResponse["partitions"][number][] = [];

@@ -11,7 +11,7 @@ import type { ClusterImage, Node } from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
 
 /** The value of an authorized operations field that was not requested. */
-export const operationsUnknown = -2147483648;
+export const operationsNotRequested = -2147483648;
 
 // One bit per operation, by Kafka's number: read 3, write 4, create 5, delete 6, alter 7, describe
 // 8, cluster action 9, describe configs 10, alter configs 11, idempotent write 12. Without an
@@ -40,14 +40,14 @@ export const changeResources: ReadonlyMap<number, "topic" | "broker" | "client-m
   ]);
 
 /** A setting that is kept and does nothing is not to be found out by a full disk. */
-export function tellOfSetting(
+export function warnAboutConfig(
   broker: Environment,
   topic: string,
-  copies: number,
+  replicationFactor: number,
   name: string,
   value: string,
 ): void {
-  const warning = topicConfigWarning(name, value, upNodes(broker).length, copies);
+  const warning = topicConfigWarning(name, value, liveNodes(broker).length, replicationFactor);
   if (warning !== null) broker.effects.log("warn", "config-warning", { topic, warning });
 }
 
@@ -71,14 +71,14 @@ export function addressOf(broker: Environment, call: Call, node: Node): Address 
 }
 
 /** The brokers that clients can connect to. */
-export function upNodes({ image, settings }: Environment): readonly Node[] {
+export function liveNodes({ image, settings }: Environment): readonly Node[] {
   return [...image.nodes()].filter(
     ({ node, state }) => !isOffline(state) || node === settings.nodeId,
   );
 }
 
 /** A partition's leader and replicas, as reported to clients. */
-export interface Row {
+export interface ReplicaState {
   /** -1, with LEADER_NOT_AVAILABLE, while the leader is offline. */
   readonly leaderId: NodeId | None;
   readonly errorCode: number;
@@ -89,10 +89,10 @@ export interface Row {
   readonly offlineReplicas: readonly NodeId[];
 }
 
-type Nodes = Pick<Row, "replicaNodes" | "isrNodes" | "offlineReplicas">;
+type Nodes = Pick<ReplicaState, "replicaNodes" | "isrNodes" | "offlineReplicas">;
 
 /** Describes partitions, sharing the replica lists because a response may have 100,000 of them. */
-export class Rows {
+export class ReplicaStates {
   readonly #image: ClusterImage;
   readonly #nodes = new Map<Placement, Nodes>();
 
@@ -100,7 +100,7 @@ export class Rows {
     this.#image = image;
   }
 
-  of(slot: Slot): Row {
+  of(slot: Slot): ReplicaState {
     const leader = this.#image.leaderOf(slot);
     const hasLeader = this.#isUp(leader);
     return {
@@ -141,7 +141,7 @@ export interface PartitionCounts {
 }
 
 export function partitionCounts(broker: Environment): PartitionCounts {
-  const replicaStates = new Rows(broker);
+  const replicaStates = new ReplicaStates(broker);
   const counts = { all: 0, leaderless: 0, under_replicated: 0, under_min_isr: 0 };
   const inSyncByPlacement = new Map<Placement, number>();
   for (let at = 0; at < broker.image.slotCount; at += 1) {
@@ -180,7 +180,7 @@ export function duplicatesOf<T>(names: Iterable<T>): ReadonlySet<T> {
  * Merges validation errors with the controller's results. Each null in `errors` marks an entry that
  * was proposed, and is replaced by the next element of `results`.
  */
-export function merged(
+export function mergeResults(
   errors: readonly (CommandResult | null)[],
   results: readonly CommandResult[],
 ): CommandResult[] {

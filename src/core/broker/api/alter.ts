@@ -10,7 +10,13 @@ import { clipped, ErrorCode } from "../../../base/error_code.ts";
 import { configWarning } from "../../../base/ineffective_configs.ts";
 import { loggerLevels, loggerNames } from "../../../base/loggers.ts";
 import { brokerConfigByName } from "../../metadata/metadata.ts";
-import { changeResources, duplicatesOf, merged, ResourceType, tellOfSetting } from "./admin.ts";
+import {
+  changeResources,
+  duplicatesOf,
+  mergeResults,
+  ResourceType,
+  warnAboutConfig,
+} from "./admin.ts";
 import type { Broker } from "../broker.ts";
 
 export interface ResourceToAlter {
@@ -52,14 +58,14 @@ export function alter(
   const respond = (verdicts: readonly CommandResult[]): void => {
     reply(requested.map((resource, i) => responseOf(resource, verdicts[i])));
   };
-  if (changes.length === 0) return respond(merged(localResults, []));
+  if (changes.length === 0) return respond(mergeResults(localResults, []));
   broker.propose({ kind: "alter-configs", changes, validateOnly }, (outcome) => {
     const controllerResults =
       outcome.kind === "rejected" ? changes.map(() => outcome.result) : outcome.changes;
     for (const [i, change] of changes.entries())
       if (!validateOnly && controllerResults[i]?.code === ErrorCode.NONE)
         warnAboutConfigs(broker, change);
-    respond(merged(localResults, controllerResults));
+    respond(mergeResults(localResults, controllerResults));
   });
 }
 
@@ -69,7 +75,7 @@ function warnAboutConfigs(broker: Broker, change: ConfigChange): void {
   for (const { name, operation, value } of change.operations) {
     if (value === null || operation === "delete" || operation === "subtract") continue;
     if (topic !== undefined) {
-      tellOfSetting(broker, topic.name, topic.replicationFactor, name, value);
+      warnAboutConfig(broker, topic.name, topic.replicationFactor, name, value);
       continue;
     }
     const isUnknown = change.resource === "broker" && !brokerConfigByName.has(name);

@@ -4,10 +4,10 @@
 import type { Command, PartitionName, CommandResult } from "../../../base/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
-import { merged } from "./admin.ts";
+import { mergeResults } from "./admin.ts";
 import type { Broker } from "../broker.ts";
 
-export interface AskedPartition {
+export interface RequestedPartition {
   readonly topic: string;
   readonly partition: PartitionIndex;
 }
@@ -15,7 +15,7 @@ export interface AskedPartition {
 type PartitionCommand = Extract<Command, { kind: "transfer" | "reassign" }>;
 
 /** `commandOf` receives the entries whose partitions exist. Results are in request order. */
-export function proposeFor<T extends AskedPartition>(
+export function proposeFor<T extends RequestedPartition>(
   broker: Broker,
   requested: readonly T[],
   commandOf: (existing: readonly (T & { readonly name: PartitionName })[]) => PartitionCommand,
@@ -31,16 +31,16 @@ export function proposeFor<T extends AskedPartition>(
     existing.push({ ...target, name: { topic: topic.id, partition: target.partition } });
     return null;
   });
-  if (existing.length === 0) return reply(merged(errors, []));
+  if (existing.length === 0) return reply(mergeResults(errors, []));
   broker.propose(commandOf(existing), (outcome) => {
     const results =
       outcome.kind === "rejected" ? existing.map(() => outcome.result) : outcome.partitions;
-    reply(merged(errors, results));
+    reply(mergeResults(errors, results));
   });
 }
 
 /** Groups partitions by topic, in order of first appearance. */
-export function byTopic<T extends AskedPartition>(
+export function byTopic<T extends RequestedPartition>(
   partitions: readonly T[],
 ): readonly (readonly [string, readonly T[]])[] {
   const topics = new Map<string, T[]>();

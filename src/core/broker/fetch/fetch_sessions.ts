@@ -17,7 +17,7 @@ import type { Random } from "../../../base/random.ts";
  * One partition of a fetch or a session. Keep it to 16 fields: with more, construction takes over
  * twice as long, and there can be hundreds of thousands.
  */
-export class FetchPart {
+export class FetchPartition {
   readonly name: string;
   readonly id: TopicId;
   readonly partition: PartitionIndex;
@@ -35,8 +35,8 @@ export class FetchPart {
   /** Valid only during the step that delivers the read. */
   records: Uint8Array | null = null;
   /** The values last sent in this session, or -2 before the first response. */
-  toldHighWatermark = -2;
-  toldLogStart = -2;
+  lastSentHighWatermark = -2;
+  lastSentLogStart = -2;
 
   constructor(name: string, id: TopicId, partition: PartitionIndex) {
     this.name = name;
@@ -54,8 +54,8 @@ export class FetchSession {
   epoch = 1;
   lastUsed = 0;
   /** A fetch is in flight and is using `parts`. */
-  busy = false;
-  readonly parts = new Map<string, FetchPart>();
+  isBusy = false;
+  readonly parts = new Map<string, FetchPartition>();
   constructor(id: number) {
     this.id = id;
   }
@@ -63,7 +63,7 @@ export class FetchSession {
   /**
    * Moves partitions that returned records to the end, so that max_bytes does not starve the rest.
    */
-  rotate(parts: readonly FetchPart[]): void {
+  rotate(parts: readonly FetchPartition[]): void {
     for (const part of parts) {
       if (part.records === null || part.records.byteLength === 0) continue;
       const key = partKey(part.name, part.id, part.partition);
@@ -94,7 +94,7 @@ export class FetchSessions {
   }
 
   /** Creates a session. Returns null if the cache has no space for it. */
-  open(parts: readonly FetchPart[], now: number): FetchSession | null {
+  open(parts: readonly FetchPartition[], now: number): FetchSession | null {
     if (parts.length > fetchSessionPartitionsMax) return null;
     // Do not cache names that are too long to be topics.
     if (parts.some((part) => part.name.length > topicNameMax)) return null;

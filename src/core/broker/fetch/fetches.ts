@@ -25,7 +25,7 @@ import type { Random } from "../../../base/random.ts";
 import type { Environment, Partitions } from "../../partition/partition.ts";
 import type { TopicCounts } from "../topic_counts.ts";
 import { endpointsOf, hintOf, noHint } from "../api/leader_hints.ts";
-import { type FetchPart, type FetchSession, FetchSessions } from "./fetch_sessions.ts";
+import { type FetchPartition, type FetchSession, FetchSessions } from "./fetch_sessions.ts";
 
 interface FetchHost extends Environment {
   readonly partitions: Partitions;
@@ -34,13 +34,13 @@ interface FetchHost extends Environment {
 }
 
 export type FetchCall = Call<FetchRequest, FetchResponse>;
-type PartitionAnswer = FetchResponse["responses"][number]["partitions"][number];
+type PartitionResponse = FetchResponse["responses"][number]["partitions"][number];
 
 /** The state of one Fetch request. */
 export class FetchJob {
-  cancelled = false;
+  isDone = false;
   readonly call: FetchCall;
-  readonly parts: readonly FetchPart[];
+  readonly parts: readonly FetchPartition[];
   readonly session: FetchSession | null;
   /** The response lists only partitions that changed. */
   readonly incremental: boolean;
@@ -49,17 +49,17 @@ export class FetchJob {
   readonly bytesMax: number;
   readonly bytesMin: number;
   /** Bytes committed since the last read, and bytes available at that read. */
-  arrived = 0;
-  found = 0;
-  parked = false;
+  newBytes = 0;
+  availableBytes = 0;
+  isParked = false;
   isWatching = false;
   /** Has been parked at least once. */
-  waited = false;
+  hasWaited = false;
   /** The preferred read replica of each partition that is redirected (KIP-392). */
-  preferred: Map<FetchPart, NodeId> | null = null;
+  preferred: Map<FetchPartition, NodeId> | null = null;
   constructor(
     call: FetchCall,
-    parts: readonly FetchPart[],
+    parts: readonly FetchPartition[],
     session: FetchSession | null,
     incremental: boolean,
     limits: { readonly deadline: number; readonly bytesMax: number },
@@ -85,8 +85,8 @@ export class Fetches {
   readonly #byConnection = new Map<number, FetchJob[]>();
   readonly sessions: FetchSessions;
   /** Record bytes served as the leader and as a follower. */
-  ledBytes = 0;
-  followedBytes = 0;
+  leaderBytes = 0;
+  followerBytes = 0;
   /** The broker's fetch.max.bytes. */
   readonly #bytesMax: number;
 
@@ -110,7 +110,7 @@ export class Fetches {
 
   start(
     call: FetchCall,
-    parts: readonly FetchPart[],
+    parts: readonly FetchPartition[],
     session: FetchSession | null,
     incremental: boolean,
   ): void {
@@ -119,7 +119,7 @@ export class Fetches {
       deadline: this.#broker.now + Math.min(Math.max(0, maxWaitMs), fetchWaitMsMax),
       bytesMax: Math.min(Math.max(0, maxBytes), this.#bytesMax),
     });
-    if (session !== null) session.busy = true;
+    if (session !== null) session.isBusy = true;
     // Track it even when it is not parked, because the connection may close during a read.
     const jobs = this.#byConnection.get(call.connection);
     if (jobs === undefined) this.#byConnection.set(call.connection, [job]);
@@ -128,11 +128,11 @@ export class Fetches {
   }
 
   tick(now: number): void {
-    this.#deadlines.advance(now, this.#timeUp);
+    this.#deadlines.advance(now, this.#onDeadline);
   }
 
   /** Whether a long poll is watching the partition. */
-  isAwaited(slot: Slot): boolean {
+  hasWaiters(slot: Slot): boolean {
     return this.#waiters.has(slot);
   }
 
@@ -142,53 +142,53 @@ export class Fetches {
     if (waiting === undefined) return;
     // A fetch that parks again adds itself to the map, so iterate over a copy.
     for (const [job, capacity] of [...waiting]) {
-      job.arrived += bytes === Number.MAX_SAFE_INTEGER ? bytes : Math.min(bytes, capacity);
+      job.newBytes += bytes === Number.MAX_SAFE_INTEGER ? bytes : Math.min(bytes, capacity);
       waiting.set(job, Math.max(0, capacity - bytes));
-      if (job.parked && job.found + job.arrived >= job.bytesMin) this.#read(job);
+      if (job.isParked && job.availableBytes + job.newBytes >= job.bytesMin) this.#read(job);
     }
   }
 
-  closed(connection: number): void {
+  onConnectionClosed(connection: number): void {
     const jobs = this.#byConnection.get(connection);
     if (jobs === undefined) return;
     this.#byConnection.delete(connection);
     for (const job of jobs) {
-      job.cancelled = true;
-      if (job.session !== null) job.session.busy = false;
+      job.isDone = true;
+      if (job.session !== null) job.session.isBusy = false;
       this.#unpark(job);
     }
   }
 
-  readonly #timeUp = (job: FetchJob): void => this.#read(job);
+  readonly #onDeadline = (job: FetchJob): void => this.#read(job);
 
   /**
    * Whether this node leads the partition but is still recovering its log end. That can take any
    * time, so a fetch treats it like waiting for records and reads its other partitions meanwhile.
    */
-  #recovers(slot: Slot): boolean {
+  #isRecovering(slot: Slot): boolean {
     const { partitions } = this.#broker;
     return !partitions.isOpen(slot) && partitions.isLeader(slot) && !partitions.isLocal(slot);
   }
 
-  /** Partitions are opened at first touch; the fetch goes on when all of its own are. */
+  /** Partitions open lazily. The fetch continues once all of its partitions are open. */
   #whenAllOpen(job: FetchJob, then: () => void): void {
     const broker = this.#broker;
-    let closed = 1;
+    let onConnectionClosed = 1;
     const opened = (): void => {
-      closed -= 1;
-      if (closed === 0) then();
+      onConnectionClosed -= 1;
+      if (onConnectionClosed === 0) then();
     };
     for (const part of job.parts) {
       this.#resolve(part);
       const slot = part.slot as Slot; // proof: set by resolve
-      if (slot < 0 || broker.partitions.isOpen(slot) || this.#recovers(slot)) continue;
-      closed += 1;
+      if (slot < 0 || broker.partitions.isOpen(slot) || this.#isRecovering(slot)) continue;
+      onConnectionClosed += 1;
       broker.partitions.whenOpen(slot, opened);
     }
     opened();
   }
 
-  #resolve(part: FetchPart): void {
+  #resolve(part: FetchPartition): void {
     const image = this.#broker.image;
     const topic = part.id === noTopicId ? image.topicByName(part.name) : image.topicById(part.id);
     const slot = topic?.slots[part.partition];
@@ -202,17 +202,17 @@ export class Fetches {
   }
 
   #read(job: FetchJob): void {
-    if (job.cancelled) return;
+    if (job.isDone) return;
     const broker = this.#broker;
     this.#unpark(job);
-    job.arrived = 0;
-    job.found = 0;
-    const wanted: FetchPart[] = [];
+    job.newBytes = 0;
+    job.availableBytes = 0;
+    const wanted: FetchPartition[] = [];
     const reads: ReadPart[] = [];
     let failed = false;
     for (const part of job.parts) {
-      this.#judge(part, job);
-      if (part.slot >= 0 && this.#recovers(part.slot as Slot)) continue; // proof: judged by its slot
+      this.#validatePartition(part, job);
+      if (part.slot >= 0 && this.#isRecovering(part.slot as Slot)) continue; // proof: these errors imply a known slot
       const isSent = job.preferred?.has(part) === true;
       if (part.code !== ErrorCode.NONE || part.divergingEpoch >= 0 || isSent) {
         failed = true;
@@ -221,28 +221,28 @@ export class Fetches {
       if (part.fetchOffset >= part.highWatermark) continue;
       wanted.push(part);
       reads.push({
-        slot: part.slot as Slot, // proof: judged without an error
+        slot: part.slot as Slot, // proof: a validated partition
         offset: offset(part.fetchOffset),
         limit: offset(part.highWatermark),
         bytesMax: part.bytesMax,
       });
     }
-    if (reads.length === 0) return this.#settle(job, failed);
+    if (reads.length === 0) return this.#completeOrPark(job, failed);
     // The read may find too little, and batches that commit while it runs count toward min_bytes.
     if (job.bytesMin > 1 && !failed) this.#watch(job);
     const found = (outcomes: readonly ReadOutcome[]): void => {
       // The session's partitions may already belong to another fetch.
-      if (job.cancelled) return;
-      for (const [i, part] of wanted.entries()) failed = this.#found(part, outcomes[i]) || failed;
-      job.found = availableBytes(wanted, outcomes);
+      if (job.isDone) return;
+      for (const [i, part] of wanted.entries()) failed = this.#onRead(part, outcomes[i]) || failed;
+      job.availableBytes = availableBytes(wanted, outcomes);
       limitRecords(wanted, job.bytesMax);
-      this.#settle(job, failed);
+      this.#completeOrPark(job, failed);
     };
     broker.partitions.reads.read(reads, job.bytesMax, found, job.call.connection);
   }
 
   /** Stores the outcome of a read. Returns true if it is an error. */
-  #found(part: FetchPart, outcome: ReadOutcome | undefined): boolean {
+  #onRead(part: FetchPartition, outcome: ReadOutcome | undefined): boolean {
     assert(outcome !== undefined, "a read brings an outcome for each part");
     switch (outcome.status) {
       case "ok":
@@ -261,7 +261,7 @@ export class Fetches {
     }
   }
 
-  #judge(part: FetchPart, job: FetchJob): void {
+  #validatePartition(part: FetchPartition, job: FetchJob): void {
     const { rackId } = job.call.request;
     const { partitions, image } = this.#broker;
     this.#resolve(part);
@@ -271,7 +271,7 @@ export class Fetches {
     part.divergingEnd = -1;
     if (part.slot < 0) return;
     const slot = part.slot as Slot; // proof: set by resolve
-    if (this.#recovers(slot)) {
+    if (this.#isRecovering(slot)) {
       part.code = ErrorCode.OFFSET_NOT_AVAILABLE;
       return;
     }
@@ -295,10 +295,10 @@ export class Fetches {
       return;
     }
     part.logStart = partitions.logStartOf(slot);
-    if (!partitions.isOpen(slot)) return this.#judgeCopy(part, slot);
+    if (!partitions.isOpen(slot)) return this.#validateFollowerRead(part, slot);
     part.highWatermark = partitions.highWatermarkOf(slot);
     const end = partitions.endOf(slot);
-    if (part.lastFetchedEpoch >= 0 && this.#diverges(part, slot, end)) return;
+    if (part.lastFetchedEpoch >= 0 && this.#checkDivergence(part, slot, end)) return;
     if (part.fetchOffset < part.logStart || part.fetchOffset > end) {
       part.code = ErrorCode.OFFSET_OUT_OF_RANGE;
       return;
@@ -309,26 +309,26 @@ export class Fetches {
   }
 
   /** A follower's high watermark lags, so it never reports a higher offset as out of range. */
-  #judgeCopy(part: FetchPart, slot: Slot): void {
+  #validateFollowerRead(part: FetchPartition, slot: Slot): void {
     const { partitions } = this.#broker;
     const highWatermark = partitions.highWatermarkOf(slot);
     part.highWatermark = highWatermark;
-    if (part.lastFetchedEpoch >= 0 && this.#diverges(part, slot, highWatermark)) return;
+    if (part.lastFetchedEpoch >= 0 && this.#checkDivergence(part, slot, highWatermark)) return;
     if (part.fetchOffset < part.logStart) part.code = ErrorCode.OFFSET_OUT_OF_RANGE;
     else if (part.fetchOffset >= highWatermark && !partitions.followerFetch.follow(slot))
       part.code = ErrorCode.OFFSET_NOT_AVAILABLE;
   }
 
   /** Whether the consumer has already read past this follower's high watermark. */
-  #isAhead({ slot, code, fetchOffset, highWatermark }: FetchPart): boolean {
+  #isAhead({ slot, code, fetchOffset, highWatermark }: FetchPartition): boolean {
     if (code !== ErrorCode.NONE || fetchOffset <= highWatermark) return false;
-    return !this.#broker.partitions.isOpen(slot as Slot); // proof: judged without an error
+    return !this.#broker.partitions.isOpen(slot as Slot); // proof: a validated partition
   }
 
   /**
    * Detects that the client has read past the end of its last epoch and must truncate (KIP-595).
    */
-  #diverges(part: FetchPart, slot: Slot, end: Offset): boolean {
+  #checkDivergence(part: FetchPartition, slot: Slot, end: Offset): boolean {
     const last = this.#broker.image.epochEnd(slot, part.lastFetchedEpoch, end);
     if (last.epoch === part.lastFetchedEpoch && part.fetchOffset <= last.end) return false;
     if (last.epoch < 0 || last.end < 0) {
@@ -340,20 +340,21 @@ export class Fetches {
     return true;
   }
 
-  #settle(job: FetchJob, failed: boolean): void {
+  #completeOrPark(job: FetchJob, failed: boolean): void {
     const isLate = this.#broker.now >= job.deadline;
     if (isLate)
       for (const part of job.parts)
         if (this.#isAhead(part)) part.code = ErrorCode.OFFSET_NOT_AVAILABLE;
-    if (failed || isLate || job.found >= job.bytesMin || job.parts.length === 0) this.#answer(job);
+    if (failed || isLate || job.availableBytes >= job.bytesMin || job.parts.length === 0)
+      this.#respond(job);
     else this.#park(job);
     for (const part of job.parts) part.records = null;
-    if (job.parked && job.found + job.arrived >= job.bytesMin) this.#read(job);
+    if (job.isParked && job.availableBytes + job.newBytes >= job.bytesMin) this.#read(job);
   }
 
   #park(job: FetchJob): void {
-    job.parked = true;
-    job.waited = true;
+    job.isParked = true;
+    job.hasWaited = true;
     this.#deadlines.set(job, job.deadline);
     this.#watch(job);
   }
@@ -370,7 +371,7 @@ export class Fetches {
 
   #unpark(job: FetchJob): void {
     if (!job.isWatching) return;
-    job.parked = false;
+    job.isParked = false;
     job.isWatching = false;
     this.#deadlines.cancel(job);
     for (const part of job.parts) {
@@ -380,37 +381,37 @@ export class Fetches {
     }
   }
 
-  #count({ slot, records }: FetchPart): void {
+  #recordMetrics({ slot, records }: FetchPartition): void {
     if (records === null) return;
     this.#broker.topicCounts.fetched(slot as Slot, records.byteLength); // proof: read from it
     if (this.#broker.partitions.isOpen(slot as Slot))
-      this.ledBytes += records.byteLength; // proof: read from it
-    else this.followedBytes += records.byteLength;
+      this.leaderBytes += records.byteLength; // proof: read from it
+    else this.followerBytes += records.byteLength;
   }
 
-  #answer(job: FetchJob): void {
-    job.cancelled = true;
+  #respond(job: FetchJob): void {
+    job.isDone = true;
     this.#unpark(job);
-    dropFrom(this.#byConnection, job.call.connection, job);
+    removeFrom(this.#byConnection, job.call.connection, job);
     const session = job.session;
-    const responses: { topic: string; topicId: TopicId; partitions: PartitionAnswer[] }[] = [];
+    const responses: { topic: string; topicId: TopicId; partitions: PartitionResponse[] }[] = [];
     let last: (typeof responses)[number] | undefined;
     for (const part of job.parts) {
       const preferred = job.preferred?.get(part) ?? none;
-      if (job.incremental && preferred === none && !changed(part)) continue;
+      if (job.incremental && preferred === none && !hasChanged(part)) continue;
       if (last === undefined || last.topic !== part.name || last.topicId !== part.id) {
         last = { topic: part.name, topicId: part.id, partitions: [] };
         responses.push(last);
       }
-      last.partitions.push(answerOf(part, preferred, this.#broker));
-      this.#count(part);
+      last.partitions.push(partitionResponse(part, preferred, this.#broker));
+      this.#recordMetrics(part);
       if (session === null) continue;
       // After an error, the next incremental response includes the partition again.
-      part.toldHighWatermark = part.code === ErrorCode.NONE ? part.highWatermark : -1;
-      part.toldLogStart = part.logStart;
+      part.lastSentHighWatermark = part.code === ErrorCode.NONE ? part.highWatermark : -1;
+      part.lastSentLogStart = part.logStart;
     }
     if (session !== null) {
-      session.busy = false;
+      session.isBusy = false;
       session.rotate(job.parts);
     }
     const hints = responses.flatMap(({ partitions }) =>
@@ -418,14 +419,14 @@ export class Fetches {
         errorCode === 0 ? [] : [currentLeader],
       ),
     );
-    const answer: FetchResponse = {
+    const response: FetchResponse = {
       throttleTimeMs: 0,
       errorCode: ErrorCode.NONE,
       sessionId: session?.id ?? 0,
       responses,
       nodeEndpoints: hints.length === 0 ? [] : endpointsOf(this.#broker, job.call, hints),
     };
-    this.#broker.effects.reply(job.call, answer, job.waited);
+    this.#broker.effects.reply(job.call, response, job.hasWaited);
   }
 }
 
@@ -434,7 +435,10 @@ export class Fetches {
  * DelayedFetch). A read that stops below the high watermark does not reveal how much is left, so its
  * partition counts as full.
  */
-function availableBytes(parts: readonly FetchPart[], outcomes: readonly ReadOutcome[]): number {
+function availableBytes(
+  parts: readonly FetchPartition[],
+  outcomes: readonly ReadOutcome[],
+): number {
   if (outcomes.every(({ records }) => records.byteLength === 0)) return 0;
   return parts.reduce((sum, { records, highWatermark, bytesMax }, i) => {
     const isComplete = outcomes[i]?.nextOffset === highWatermark;
@@ -443,7 +447,7 @@ function availableBytes(parts: readonly FetchPart[], outcomes: readonly ReadOutc
 }
 
 /** Each remote read returns at least one batch, but only the first may exceed max_bytes (KIP-74). */
-function limitRecords(parts: readonly FetchPart[], bytesMax: number): void {
+function limitRecords(parts: readonly FetchPartition[], bytesMax: number): void {
   let total = 0;
   for (const part of parts) {
     const bytes = part.records?.byteLength ?? 0;
@@ -452,20 +456,24 @@ function limitRecords(parts: readonly FetchPart[], bytesMax: number): void {
   }
 }
 
-function changed(part: FetchPart): boolean {
+function hasChanged(part: FetchPartition): boolean {
   return (
     part.code !== ErrorCode.NONE ||
     part.divergingEpoch >= 0 ||
     (part.records !== null && part.records.byteLength > 0) ||
-    part.highWatermark !== part.toldHighWatermark ||
-    part.logStart !== part.toldLogStart
+    part.highWatermark !== part.lastSentHighWatermark ||
+    part.logStart !== part.lastSentLogStart
   );
 }
 
 const noDivergence = { epoch: none, endOffset: none } as const;
 const noSnapshot = { endOffset: none, epoch: none } as const;
 
-function answerOf(part: FetchPart, preferred: NodeId | None, broker: FetchHost): PartitionAnswer {
+function partitionResponse(
+  part: FetchPartition,
+  preferred: NodeId | None,
+  broker: FetchHost,
+): PartitionResponse {
   const highWatermark = part.highWatermark < 0 ? none : offset(part.highWatermark);
   return {
     partitionIndex: part.partition,
@@ -480,7 +488,7 @@ function answerOf(part: FetchPart, preferred: NodeId | None, broker: FetchHost):
             epoch: broker.image.asEpoch(part.divergingEpoch),
             endOffset: offset(part.divergingEnd),
           },
-    currentLeader: isElsewhere(part.code) ? hintOf(broker, part.slot as Slot) : noHint, // proof: judged by its slot
+    currentLeader: needsLeaderHint(part.code) ? hintOf(broker, part.slot as Slot) : noHint, // proof: these errors imply a known slot
     snapshotId: noSnapshot,
     abortedTransactions: null,
     preferredReadReplica: preferred,
@@ -489,11 +497,11 @@ function answerOf(part: FetchPart, preferred: NodeId | None, broker: FetchHost):
 }
 
 /** The errors for which Kafka includes the current leader (KIP-951). */
-function isElsewhere(code: number): boolean {
+function needsLeaderHint(code: number): boolean {
   return code === ErrorCode.NOT_LEADER_OR_FOLLOWER || code === ErrorCode.FENCED_LEADER_EPOCH;
 }
 
-function dropFrom<K>(lists: Map<K, FetchJob[]>, key: K, job: FetchJob): void {
+function removeFrom<K>(lists: Map<K, FetchJob[]>, key: K, job: FetchJob): void {
   const list = lists.get(key);
   if (list === undefined) return;
   const at = list.indexOf(job);

@@ -8,16 +8,16 @@ import {
   type CommitRequest,
   type GroupRecord,
   type GroupSettings,
-  type JoinAnswer,
+  type JoinResult,
   type JoinRequest,
-  type Settled,
+  type Reply,
   Shard,
-  type SyncAnswer,
-  Turn,
+  type SyncResult,
+  Operation,
   Waiter,
 } from "../coordinator.ts";
 
-export const trialSettings: GroupSettings = {
+export const testSettings: GroupSettings = {
   sessionTimeoutMsMin: 6_000,
   sessionTimeoutMsMax: 1_800_000,
   initialRebalanceDelayMs: 3_000,
@@ -51,14 +51,14 @@ function readSubscription(bytes: Uint8Array): readonly string[] | null {
 }
 
 /** An in-flight request. `result` is null until it completes. */
-export class Asked<A> {
-  answer: A | null = null;
-  readonly waiter = new Waiter<A>((_code, answer) => {
-    this.answer = answer;
+export class PendingResult<A> {
+  result: A | null = null;
+  readonly waiter = new Waiter<A>((_code, result) => {
+    this.result = result;
   });
 }
 
-export class Trial {
+export class ShardFixture {
   settings: GroupSettings;
   shard: Shard;
   now = 1_000_000;
@@ -71,11 +71,11 @@ export class Trial {
   checked = true;
   /** The number of records that survive a power failure. */
   durable = 0;
-  readonly #uncommitted: Settled[] = [];
+  readonly #uncommitted: Reply[] = [];
   #random = new Random([1, 2, 3, 4], 7);
 
   constructor(settings: Partial<GroupSettings> = {}) {
-    this.settings = { ...trialSettings, ...settings };
+    this.settings = { ...testSettings, ...settings };
     this.shard = this.reload();
   }
 
@@ -83,7 +83,7 @@ export class Trial {
   reload(): Shard {
     const shard = this.replayed();
     this.shard = shard;
-    this.turn((turn) => shard.loaded(turn));
+    this.run((operation) => shard.finishLoading(operation));
     return shard;
   }
 
@@ -99,14 +99,14 @@ export class Trial {
     this.#random = new Random([1, 2, 3, 4], 7);
   }
 
-  turn<T>(plan: (turn: Turn) => T): T {
-    const turn = new Turn(this.now, this.wall);
-    const result = plan(turn);
-    for (const record of turn.records) {
+  run<T>(plan: (operation: Operation) => T): T {
+    const operation = new Operation(this.now, this.wall);
+    const result = plan(operation);
+    for (const record of operation.records) {
       this.log.push(record);
       this.shard.apply(record);
     }
-    this.#uncommitted.push(...turn.replies);
+    this.#uncommitted.push(...operation.replies);
     if (!this.slow) this.commitLog();
     if (this.checked) this.shard.invariants();
     return result;
@@ -114,11 +114,11 @@ export class Trial {
 
   commitLog(): void {
     this.durable = this.log.length;
-    for (const reply of this.#uncommitted.splice(0)) reply.settle(0);
+    for (const reply of this.#uncommitted.splice(0)) reply.deliver(0);
   }
 
   /** Simulates a power failure that keeps the durable records and `more` of the rest. */
-  powerCut(more: number): void {
+  crash(more: number): void {
     this.log.length = Math.min(this.durable + more, this.log.length);
     this.durable = this.log.length;
     this.#uncommitted.length = 0;
@@ -126,7 +126,7 @@ export class Trial {
   }
 
   /** Advances the clocks in ticks of 100 ms. */
-  pass(ms: number): void {
+  advance(ms: number): void {
     const end = this.now + ms;
     while (this.now < end) {
       const step = Math.min(100, end - this.now);
@@ -137,12 +137,12 @@ export class Trial {
   }
 
   tick(): void {
-    this.turn((turn) => this.shard.tick(turn));
-    if (this.shard.sweepDue(this.now)) this.turn((turn) => this.shard.sweep(turn));
+    this.run((operation) => this.shard.tick(operation));
+    if (this.shard.sweepDue(this.now)) this.run((operation) => this.shard.sweep(operation));
   }
 
-  join(request: Partial<JoinRequest> = {}): Asked<JoinAnswer> {
-    const asked = new Asked<JoinAnswer>();
+  join(request: Partial<JoinRequest> = {}): PendingResult<JoinResult> {
+    const pending = new PendingResult<JoinResult>();
     const fullRequest: JoinRequest = {
       groupId: "g",
       memberId: "",
@@ -154,12 +154,12 @@ export class Trial {
       protocolType: "consumer",
       protocols: [{ name: "range", metadata: subscription("t") }],
       reason: "",
-      takesMemberId: true,
-      skipsAssignment: true,
+      requiresMemberId: true,
+      canSkipAssignment: true,
       ...request,
     };
-    this.turn((turn) => this.shard.join(turn, asked.waiter, fullRequest));
-    return asked;
+    this.run((operation) => this.shard.join(operation, pending.waiter, fullRequest));
+    return pending;
   }
 
   sync(
@@ -167,10 +167,10 @@ export class Trial {
     generation: number,
     assignments: Record<string, string> = {},
     more: { instanceId?: string; protocolType?: string; protocol?: string } = {},
-  ): Asked<SyncAnswer> {
-    const asked = new Asked<SyncAnswer>();
-    this.turn((turn) =>
-      this.shard.sync(turn, asked.waiter, {
+  ): PendingResult<SyncResult> {
+    const pending = new PendingResult<SyncResult>();
+    this.run((operation) =>
+      this.shard.sync(operation, pending.waiter, {
         groupId: "g",
         memberId,
         generation,
@@ -183,7 +183,7 @@ export class Trial {
         })),
       }),
     );
-    return asked;
+    return pending;
   }
 
   heartbeat(
@@ -192,8 +192,8 @@ export class Trial {
     instanceId: string | null = null,
     groupId = "g",
   ): number {
-    return this.turn((turn) =>
-      this.shard.heartbeat(turn, { groupId, memberId, generation, instanceId }),
+    return this.run((operation) =>
+      this.shard.heartbeat(operation, { groupId, memberId, generation, instanceId }),
     );
   }
 
@@ -203,7 +203,8 @@ export class Trial {
       instanceId: each.instanceId ?? null,
       reason: "",
     }));
-    return this.turn((turn) => this.shard.leave(turn, { groupId: "g", members: leaving })).codes;
+    return this.run((operation) => this.shard.leave(operation, { groupId: "g", members: leaving }))
+      .codes;
   }
 
   /** Commits an offset, by default for partition 0 of "t". Returns the error code. */
@@ -214,7 +215,7 @@ export class Trial {
       memberId: "",
       instanceId: null,
       retentionMs: -1,
-      knowsGroupIdNotFound: true,
+      supportsGroupIdNotFound: true,
       topics: [
         {
           name: "t",
@@ -231,7 +232,7 @@ export class Trial {
       ],
       ...request,
     };
-    return this.turn((turn) => this.shard.commit(turn, fullRequest))[0]?.[0];
+    return this.run((operation) => this.shard.commit(operation, fullRequest))[0]?.[0];
   }
 
   committed(topic = "t", partition = 0, groupId = "g"): number | null {
@@ -241,9 +242,9 @@ export class Trial {
   }
 
   /** Joins in the two steps of KIP-394. Returns the member id and the second JoinGroup. */
-  member(request: Partial<JoinRequest> = {}): { id: string; asked: Asked<JoinAnswer> } {
-    const id = this.join(request).answer?.memberId ?? "";
-    return { id, asked: this.join({ ...request, memberId: id }) };
+  member(request: Partial<JoinRequest> = {}): { id: string; pending: PendingResult<JoinResult> } {
+    const id = this.join(request).result?.memberId ?? "";
+    return { id, pending: this.join({ ...request, memberId: id }) };
   }
 
   /** Creates a stable group of this size. The first member is the leader. */
@@ -252,13 +253,13 @@ export class Trial {
     request: Partial<JoinRequest> = {},
   ): { ids: string[]; generation: number } {
     const joined = Array.from({ length: members }, () => this.member(request));
-    for (let waited = 0; joined.some((each) => each.asked.answer === null); waited += 100) {
+    for (let waited = 0; joined.some((each) => each.pending.result === null); waited += 100) {
       if (waited > 10 * 60_000) throw new Error("the group did not become stable");
-      this.pass(100);
+      this.advance(100);
     }
     const ids = joined.map((each) => each.id);
-    const generation = joined[0]?.asked.answer?.generation ?? -1;
-    const leader = joined[0]?.asked.answer?.leader ?? "";
+    const generation = joined[0]?.pending.result?.generation ?? -1;
+    const leader = joined[0]?.pending.result?.leader ?? "";
     this.sync(leader, generation, Object.fromEntries(ids.map((id) => [id, `parts of ${id}`])));
     for (const id of ids) if (id !== leader) this.sync(id, generation);
     return { ids, generation };

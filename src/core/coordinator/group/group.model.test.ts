@@ -4,8 +4,8 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { none, noTopicId, offset, partitionIndex } from "../../../base/ids.ts";
-import type { GroupRecord, JoinAnswer, SyncAnswer } from "../coordinator.ts";
-import { type Asked, subscription, textOf, Trial } from "./fixture.ts";
+import type { GroupRecord, JoinResult, SyncResult } from "../coordinator.ts";
+import { type PendingResult, subscription, textOf, ShardFixture } from "./fixture.ts";
 
 const partitions = 4;
 /** A generous test timeout for busy machines. */
@@ -58,9 +58,9 @@ interface Ownership {
 class Consumer {
   readonly instanceId: string | null;
   memberId = "";
-  join: Asked<JoinAnswer> | null = null;
-  sync: Asked<SyncAnswer> | null = null;
-  joined: JoinAnswer | null = null;
+  join: PendingResult<JoinResult> | null = null;
+  sync: PendingResult<SyncResult> | null = null;
+  joined: JoinResult | null = null;
   ownership: Ownership | null = null;
 
   constructor(instanceId: string | null) {
@@ -84,7 +84,7 @@ class Consumer {
 }
 
 class World {
-  readonly trial = new Trial({ groupMembersMax: 3 });
+  readonly fixture = new ShardFixture({ groupMembersMax: 3 });
   readonly consumers = [
     new Consumer(null),
     new Consumer(null),
@@ -101,7 +101,7 @@ class World {
   next = 1;
 
   constructor() {
-    this.trial.slow = true;
+    this.fixture.slow = true;
   }
 
   run(step: Step): void {
@@ -112,24 +112,24 @@ class World {
         return this.commit(this.consumer(step.client), step.partition);
       case "leave": {
         const consumer = this.consumer(step.client);
-        if (consumer.memberId !== "") this.trial.leave({ memberId: consumer.memberId });
+        if (consumer.memberId !== "") this.fixture.leave({ memberId: consumer.memberId });
         return consumer.reset();
       }
       case "crash":
         return this.consumer(step.client).reset();
       case "pass":
-        return this.trial.pass(step.ms);
+        return this.fixture.advance(step.ms);
       case "calm":
         for (let i = 0; i < 8; i += 1) {
           for (const each of this.consumers) this.advance(each);
-          this.trial.pass(1_000);
-          this.trial.commitLog();
+          this.fixture.advance(1_000);
+          this.fixture.commitLog();
         }
         return;
       case "commit-log":
-        return this.trial.commitLog();
+        return this.fixture.commitLog();
       case "power-cut":
-        this.trial.powerCut(step.more);
+        this.fixture.crash(step.more);
         for (const each of this.consumers) each.disconnect();
         return;
       case "replay":
@@ -144,8 +144,8 @@ class World {
   }
 
   advance(consumer: Consumer): void {
-    if (consumer.join !== null) return this.onJoinResult(consumer, consumer.join.answer);
-    if (consumer.sync !== null) return this.onSyncResult(consumer, consumer.sync.answer);
+    if (consumer.join !== null) return this.onJoinResult(consumer, consumer.join.result);
+    if (consumer.sync !== null) return this.onSyncResult(consumer, consumer.sync.result);
     if (consumer.joined !== null) {
       const { generation, members } = consumer.joined;
       const assignments: Record<string, string> = {};
@@ -155,11 +155,11 @@ class World {
           .join(",");
       }
       const more = consumer.instanceId === null ? {} : { instanceId: consumer.instanceId };
-      consumer.sync = this.trial.sync(consumer.memberId, generation, assignments, more);
+      consumer.sync = this.fixture.sync(consumer.memberId, generation, assignments, more);
       return;
     }
     if (consumer.ownership !== null) {
-      const code = this.trial.heartbeat(
+      const code = this.fixture.heartbeat(
         consumer.memberId,
         consumer.ownership.generation,
         consumer.instanceId,
@@ -168,7 +168,7 @@ class World {
       consumer.ownership = null;
       if (code !== 27) consumer.reset();
     }
-    consumer.join = this.trial.join({
+    consumer.join = this.fixture.join({
       memberId: consumer.memberId,
       instanceId: consumer.instanceId,
       protocols: [{ name: "range", metadata: subscription("t") }],
@@ -176,27 +176,27 @@ class World {
     });
   }
 
-  onJoinResult(consumer: Consumer, answer: JoinAnswer | null): void {
-    if (answer === null) return;
+  onJoinResult(consumer: Consumer, result: JoinResult | null): void {
+    if (result === null) return;
     consumer.join = null;
-    if (answer.code === 79) consumer.memberId = answer.memberId;
-    else if (answer.code !== 0) consumer.reset();
+    if (result.code === 79) consumer.memberId = result.memberId;
+    else if (result.code !== 0) consumer.reset();
     else {
-      consumer.memberId = answer.memberId;
-      consumer.joined = answer;
+      consumer.memberId = result.memberId;
+      consumer.joined = result;
     }
   }
 
-  onSyncResult(consumer: Consumer, answer: SyncAnswer | null): void {
-    if (answer === null) return;
+  onSyncResult(consumer: Consumer, result: SyncResult | null): void {
+    if (result === null) return;
     const generation = consumer.joined?.generation ?? -1;
     consumer.sync = null;
     consumer.joined = null;
-    if (answer.code !== 0) {
-      if (answer.code !== 27) consumer.reset();
+    if (result.code !== 0) {
+      if (result.code !== 27) consumer.reset();
       return;
     }
-    const text = textOf(answer.assignment);
+    const text = textOf(result.assignment);
     consumer.ownership = { generation, parts: text === "" ? [] : text.split(",").map(Number) };
     this.newest = Math.max(this.newest, generation);
     const owners = this.owners.get(generation) ?? new Map<number, string>();
@@ -215,14 +215,14 @@ class World {
     const ownership = consumer.ownership;
     if (ownership === null || !ownership.parts.includes(partition)) return;
     const value = this.next++;
-    const code = this.trial.turn((turn) => {
-      const codes = this.trial.shard.commit(turn, {
+    const code = this.fixture.run((operation) => {
+      const codes = this.fixture.shard.commit(operation, {
         groupId: "g",
         generation: ownership.generation,
         memberId: consumer.memberId,
         instanceId: consumer.instanceId,
         retentionMs: -1,
-        knowsGroupIdNotFound: true,
+        supportsGroupIdNotFound: true,
         topics: [
           {
             name: "t",
@@ -241,8 +241,8 @@ class World {
       if (codes[0]?.[0] === 0) {
         const possible = this.possible.get(partition) ?? new Set<number>();
         this.possible.set(partition, possible.add(value));
-        turn.replies.push({
-          settle: () => {
+        operation.replies.push({
+          deliver: () => {
             for (const older of possible) if (older < value) possible.delete(older);
             this.acked.set(partition, value);
           },
@@ -257,13 +257,13 @@ class World {
 
   /** Checks that replaying the log reproduces the shard's durable state. */
   replay(): void {
-    const records = [...this.trial.replayed().liveRecords()];
-    expect(byKey(records)).toEqual(byKey([...this.trial.shard.liveRecords()]));
+    const records = [...this.fixture.replayed().liveRecords()];
+    expect(byKey(records)).toEqual(byKey([...this.fixture.shard.liveRecords()]));
   }
 
   check(): void {
     for (let part = 0; part < partitions; part += 1) {
-      const committed = this.trial.committed("t", part);
+      const committed = this.fixture.committed("t", part);
       const acked = this.acked.get(part);
       if (acked !== undefined) expect(committed ?? -1).toBeGreaterThanOrEqual(acked);
       if (committed !== null) expect(this.possible.get(part)?.has(committed)).toBe(true);
@@ -291,7 +291,7 @@ test(
           world.run(each);
           world.check();
         }
-        world.trial.commitLog();
+        world.fixture.commitLog();
         world.replay();
         world.check();
         stable += world.owners.size;
@@ -316,7 +316,7 @@ test(
           one.run(each);
           two.run(each);
         }
-        expect(one.trial.log).toEqual(two.trial.log);
+        expect(one.fixture.log).toEqual(two.fixture.log);
       }),
       { numRuns: 100 },
     );

@@ -17,7 +17,7 @@ import { assert } from "../../../base/assert.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
 import type { Deadlines } from "../../../base/deadlines.ts";
 import type { CommittedOffset, GroupMetadata } from "./records.ts";
-import type { Waiter } from "./turn.ts";
+import type { Waiter } from "./operation.ts";
 
 export type GroupState = "Empty" | "PreparingRebalance" | "CompletingRebalance" | "Stable";
 
@@ -31,7 +31,7 @@ export interface Protocol {
 }
 
 /** The result of JoinGroup. `members` is empty except for the leader. */
-export interface JoinAnswer {
+export interface JoinResult {
   readonly code: number;
   readonly memberId: string;
   readonly generation: number;
@@ -48,7 +48,7 @@ export interface JoinedMember {
   readonly metadata: Uint8Array;
 }
 
-export interface SyncAnswer {
+export interface SyncResult {
   readonly code: number;
   readonly protocolType: string | null;
   readonly protocol: string | null;
@@ -56,7 +56,7 @@ export interface SyncAnswer {
 }
 
 /** A timer in the shard's wheel, identified by reference. */
-export type AlarmOwner =
+export type GroupTimer =
   /** A member's session timeout. */
   | { readonly kind: "session"; readonly group: Group; readonly member: Member }
   /** The expiration of a pending member id. */
@@ -91,12 +91,12 @@ export class Member {
   protocols: readonly Protocol[];
   assignment: Uint8Array;
   /** A JoinGroup that waits for the rebalance. */
-  joining: Waiter<JoinAnswer> | null = null;
+  joinWaiter: Waiter<JoinResult> | null = null;
   /** A SyncGroup that waits for the leader. */
-  syncing: Waiter<SyncAnswer> | null = null;
+  syncWaiter: Waiter<SyncResult> | null = null;
   /** Has not completed its first join, so a waiting request does not keep it alive. */
-  fresh = false;
-  readonly session: AlarmOwner;
+  isNew = false;
+  readonly session: GroupTimer;
 
   constructor(group: Group, fields: MemberFields) {
     this.id = fields.id;
@@ -172,21 +172,21 @@ export class Group {
   /** In join order. */
   readonly members = new Map<string, Member>();
   /** Instance id -> member id. */
-  readonly statics = new Map<string, string>();
+  readonly staticMembers = new Map<string, string>();
   /** Member ids returned with MEMBER_ID_REQUIRED that have not joined yet. */
-  readonly pending = new Map<string, AlarmOwner>();
+  readonly pending = new Map<string, GroupTimer>();
   /** Members of this generation that have not sent SyncGroup. */
   readonly unsynced = new Set<string>();
   readonly #support = new Map<string, number>();
-  awaiting = 0;
+  awaitingJoinCount = 0;
 
   /** Initial delay: a member has joined since the timer was set. */
   memberAdded = false;
   /** Initial delay: the length of the current wait, and how much longer it may be extended. */
   delayMs = 0;
   delayLeftMs = 0;
-  readonly joinAlarm: AlarmOwner = { kind: "join", group: this };
-  readonly syncAlarm: AlarmOwner = { kind: "sync", group: this };
+  readonly joinTimer: GroupTimer = { kind: "join", group: this };
+  readonly syncTimer: GroupTimer = { kind: "sync", group: this };
 
   /** A metadata record is planned and not applied yet. */
   storing = false;
@@ -204,7 +204,7 @@ export class Group {
   }
 
   /** Whether the group has no stored or about-to-be-stored state, members or pending members. */
-  isVoid(): boolean {
+  isUnused(): boolean {
     return !this.isDurable() && !this.storing && this.members.size === 0 && this.pending.size === 0;
   }
 
@@ -213,7 +213,7 @@ export class Group {
   }
 
   /** A consumer group with unknown subscriptions is assumed to subscribe to every topic. */
-  reads(topic: string): boolean {
+  isSubscribedTo(topic: string): boolean {
     return this.subscribed === null ? this.usesConsumerProtocol() : this.subscribed.has(topic);
   }
 
@@ -224,28 +224,28 @@ export class Group {
     return protocols.some((each) => (this.#support.get(each.name) ?? 0) === this.members.size);
   }
 
-  add(member: Member, joining: Waiter<JoinAnswer> | null): void {
+  add(member: Member, joining: Waiter<JoinResult> | null): void {
     assert(!this.members.has(member.id), "a member is added once");
     if (member.instanceId !== null) {
-      assert(!this.statics.has(member.instanceId), "an instance id has one member");
-      this.statics.set(member.instanceId, member.id);
+      assert(!this.staticMembers.has(member.instanceId), "an instance id has one member");
+      this.staticMembers.set(member.instanceId, member.id);
     }
     if (this.members.size === 0) this.protocolType = member.protocolType;
     if (this.leader === null) this.leader = member.id;
     this.members.set(member.id, member);
     this.pending.delete(member.id);
     this.#adjustSupport(member.protocols, 1);
-    this.setJoining(member, joining);
+    this.setJoinWaiter(member, joining);
   }
 
   /** The caller must first complete the member's waiting requests. */
   remove(member: Member): void {
-    assert(member.joining === null, "a removed member must have no waiting JoinGroup");
-    assert(member.syncing === null, "a removed member must have no waiting SyncGroup");
+    assert(member.joinWaiter === null, "a removed member must have no waiting JoinGroup");
+    assert(member.syncWaiter === null, "a removed member must have no waiting SyncGroup");
     assert(this.members.delete(member.id), "only a member is removed");
     this.#adjustSupport(member.protocols, -1);
     this.unsynced.delete(member.id);
-    if (member.instanceId !== null) this.statics.delete(member.instanceId);
+    if (member.instanceId !== null) this.staticMembers.delete(member.instanceId);
     if (this.leader === member.id) this.leader = this.#firstMember()?.id ?? null;
   }
 
@@ -272,14 +272,14 @@ export class Group {
     member.sessionTimeoutMs = sessionTimeoutMs;
   }
 
-  setJoining(member: Member, joining: Waiter<JoinAnswer> | null): void {
-    if (member.joining === null && joining !== null) this.awaiting += 1;
-    if (member.joining !== null && joining === null) this.awaiting -= 1;
-    member.joining = joining;
+  setJoinWaiter(member: Member, joining: Waiter<JoinResult> | null): void {
+    if (member.joinWaiter === null && joining !== null) this.awaitingJoinCount += 1;
+    if (member.joinWaiter !== null && joining === null) this.awaitingJoinCount -= 1;
+    member.joinWaiter = joining;
   }
 
   allJoined(): boolean {
-    return this.awaiting === this.members.size && this.pending.size === 0;
+    return this.awaitingJoinCount === this.members.size && this.pending.size === 0;
   }
 
   /** Longest rebalance timeout of the members. */
@@ -294,9 +294,9 @@ export class Group {
   chooseJoinedLeader(): boolean {
     const leader = this.leader === null ? undefined : this.members.get(this.leader);
     if (leader === undefined) return false;
-    if (leader.joining !== null) return true;
+    if (leader.joinWaiter !== null) return true;
     for (const member of this.members.values()) {
-      if (member.joining === null) continue;
+      if (member.joinWaiter === null) continue;
       this.leader = member.id;
       return true;
     }
@@ -326,7 +326,7 @@ export class Group {
     return winner;
   }
 
-  enter(state: GroupState, wall: number): void {
+  transitionTo(state: GroupState, wall: number): void {
     this.previous = this.state;
     this.state = state;
     this.stateTimestamp = wall;
@@ -362,27 +362,30 @@ export class Group {
     };
   }
 
-  turnAlarmsOff(alarms: Deadlines<AlarmOwner>): void {
-    alarms.cancel(this.joinAlarm);
-    alarms.cancel(this.syncAlarm);
-    for (const member of this.members.values()) alarms.cancel(member.session);
-    for (const pending of this.pending.values()) alarms.cancel(pending);
+  cancelTimers(timers: Deadlines<GroupTimer>): void {
+    timers.cancel(this.joinTimer);
+    timers.cancel(this.syncTimer);
+    for (const member of this.members.values()) timers.cancel(member.session);
+    for (const pending of this.pending.values()) timers.cancel(pending);
   }
 
   invariants(): void {
-    let awaiting = 0;
+    let awaitingJoinCount = 0;
     for (const member of this.members.values()) {
-      if (member.joining !== null) awaiting += 1;
+      if (member.joinWaiter !== null) awaitingJoinCount += 1;
       assert(!this.pending.has(member.id), "a member must not also be pending");
       if (member.instanceId !== null) {
         assert(
-          this.statics.get(member.instanceId) === member.id,
+          this.staticMembers.get(member.instanceId) === member.id,
           "a static member owns its instance id",
         );
       }
     }
-    assert(awaiting === this.awaiting, "awaitingJoinCount must match the waiting members");
-    assert(this.statics.size <= this.members.size, "static members are members");
+    assert(
+      awaitingJoinCount === this.awaitingJoinCount,
+      "awaitingJoinCount must match the waiting members",
+    );
+    assert(this.staticMembers.size <= this.members.size, "static members are members");
     if (this.leader !== null && this.members.size > 0) {
       assert(this.members.has(this.leader), "the leader is a member");
     }
@@ -392,7 +395,7 @@ export class Group {
       assert(this.protocol !== null, "a group in use has a protocol");
     }
     if (this.state === "CompletingRebalance")
-      assert(this.awaiting === 0, "no JoinGroup may wait after the join phase");
+      assert(this.awaitingJoinCount === 0, "no JoinGroup may wait after the join phase");
     for (const partitions of this.offsets.values())
       assert(partitions.size > 0, "a topic without offsets must be removed");
   }

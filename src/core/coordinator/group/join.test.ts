@@ -1,12 +1,12 @@
 import { expect, test } from "bun:test";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { JoinAnswer, JoinRequest } from "../coordinator.ts";
-import { bytesOf, subscription, textOf, Trial } from "./fixture.ts";
+import type { JoinResult, JoinRequest } from "../coordinator.ts";
+import { bytesOf, subscription, textOf, ShardFixture } from "./fixture.ts";
 
 const uuid = /^client-[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/;
 
-function codeOf(trial: Trial, request: Partial<JoinRequest>): number | undefined {
-  return trial.join(request).answer?.code;
+function codeOf(fixture: ShardFixture, request: Partial<JoinRequest>): number | undefined {
+  return fixture.join(request).result?.code;
 }
 
 test("coordinator: an invalid first join gets Kafka's error code", () => {
@@ -24,7 +24,7 @@ test("coordinator: an invalid first join gets Kafka's error code", () => {
     ["first step of KIP-394", {}, ErrorCode.MEMBER_ID_REQUIRED],
   ];
   for (const [name, request, code] of table)
-    expect([name, codeOf(new Trial(), request)]).toEqual([name, code]);
+    expect([name, codeOf(new ShardFixture(), request)]).toEqual([name, code]);
 });
 
 test("coordinator: an invalid join to a stable group gets Kafka's error code", () => {
@@ -39,74 +39,74 @@ test("coordinator: an invalid join to a stable group gets Kafka's error code", (
     ["unknown instance id", { memberId: "stranger", instanceId: "i" }, ErrorCode.UNKNOWN_MEMBER_ID],
   ];
   for (const [name, request, code] of table) {
-    const trial = new Trial();
-    trial.stable(1);
-    expect([name, codeOf(trial, request)]).toEqual([name, code]);
+    const fixture = new ShardFixture();
+    fixture.stable(1);
+    expect([name, codeOf(fixture, request)]).toEqual([name, code]);
   }
 });
 
 test("coordinator: a rejected first join does not create a group", () => {
-  const trial = new Trial();
-  trial.join({ protocols: [] });
-  expect(trial.shard.describe("g")).toBeNull();
+  const fixture = new ShardFixture();
+  fixture.join({ protocols: [] });
+  expect(fixture.shard.describe("g")).toBeNull();
 });
 
 test("coordinator: a member id is the client id and a random UUID", () => {
-  const trial = new Trial();
-  const first = trial.join().answer;
-  const second = trial.join().answer;
+  const fixture = new ShardFixture();
+  const first = fixture.join().result;
+  const second = fixture.join().result;
   expect(first?.memberId).toMatch(uuid);
   expect(second?.memberId).toMatch(uuid);
   expect(first?.memberId).not.toBe(second?.memberId);
 });
 
 test("coordinator: a restart with the same seed does not reuse member ids", () => {
-  const trial = new Trial();
-  const { ids } = trial.stable(2);
-  trial.reseed();
-  trial.reload();
-  const fresh = [trial.join().answer?.memberId ?? "", trial.join().answer?.memberId ?? ""];
+  const fixture = new ShardFixture();
+  const { ids } = fixture.stable(2);
+  fixture.reseed();
+  fixture.reload();
+  const fresh = [fixture.join().result?.memberId ?? "", fixture.join().result?.memberId ?? ""];
   expect(new Set([...ids, ...fresh]).size).toBe(4);
 });
 
 test("coordinator: JoinGroup v0-3 joins without MEMBER_ID_REQUIRED", () => {
-  const trial = new Trial();
-  const asked = trial.join({ takesMemberId: false });
-  expect(asked.answer).toBeNull();
-  trial.pass(3_000);
-  expect(asked.answer?.code).toBe(0);
-  expect(asked.answer?.leader).toBe(asked.answer?.memberId ?? "none");
+  const fixture = new ShardFixture();
+  const pending = fixture.join({ requiresMemberId: false });
+  expect(pending.result).toBeNull();
+  fixture.advance(3_000);
+  expect(pending.result?.code).toBe(0);
+  expect(pending.result?.leader).toBe(pending.result?.memberId ?? "none");
 });
 
 test("coordinator: each new member extends the initial delay, up to the rebalance timeout", () => {
-  const trial = new Trial();
-  const first = trial.member({ rebalanceTimeoutMs: 7_000 });
-  trial.pass(2_900);
-  const second = trial.member({ rebalanceTimeoutMs: 7_000 });
-  trial.pass(2_900);
-  expect(first.asked.answer).toBeNull();
-  const third = trial.member({ rebalanceTimeoutMs: 7_000 });
-  trial.pass(1_100);
-  expect(first.asked.answer).toBeNull();
-  trial.pass(200);
+  const fixture = new ShardFixture();
+  const first = fixture.member({ rebalanceTimeoutMs: 7_000 });
+  fixture.advance(2_900);
+  const second = fixture.member({ rebalanceTimeoutMs: 7_000 });
+  fixture.advance(2_900);
+  expect(first.pending.result).toBeNull();
+  const third = fixture.member({ rebalanceTimeoutMs: 7_000 });
+  fixture.advance(1_100);
+  expect(first.pending.result).toBeNull();
+  fixture.advance(200);
   // 3 s, then 3 s more, then the second that was left of 7 s.
-  for (const member of [first, second, third]) expect(member.asked.answer?.generation).toBe(1);
-  expect(trial.state()).toBe("CompletingRebalance");
+  for (const member of [first, second, third]) expect(member.pending.result?.generation).toBe(1);
+  expect(fixture.state()).toBe("CompletingRebalance");
 });
 
 test("coordinator: without further members, the initial delay is not extended", () => {
-  const trial = new Trial();
-  const { asked } = trial.member();
-  trial.pass(2_900);
-  expect(asked.answer).toBeNull();
-  trial.pass(100);
-  expect(asked.answer?.code).toBe(0);
+  const fixture = new ShardFixture();
+  const { pending } = fixture.member();
+  fixture.advance(2_900);
+  expect(pending.result).toBeNull();
+  fixture.advance(100);
+  expect(pending.result?.code).toBe(0);
 });
 
 test("coordinator: with an initial delay of 0 the first member joins at once", () => {
-  const trial = new Trial({ initialRebalanceDelayMs: 0 });
-  const { id, asked } = trial.member();
-  expect(asked.answer).toMatchObject({
+  const fixture = new ShardFixture({ initialRebalanceDelayMs: 0 });
+  const { id, pending } = fixture.member();
+  expect(pending.result).toMatchObject({
     code: 0,
     generation: 1,
     leader: id,
@@ -116,194 +116,198 @@ test("coordinator: with an initial delay of 0 the first member joins at once", (
 });
 
 test("coordinator: only the leader receives the members and their subscriptions", () => {
-  const trial = new Trial();
-  const first = trial.member({ protocols: [{ name: "range", metadata: subscription("a") }] });
-  const second = trial.member({ protocols: [{ name: "range", metadata: subscription("b") }] });
-  trial.pass(6_000);
-  expect(first.asked.answer?.members.map((each) => [each.memberId, textOf(each.metadata)])).toEqual(
-    [
-      [first.id, "a"],
-      [second.id, "b"],
-    ],
-  );
-  expect(second.asked.answer?.members).toEqual([]);
-  expect(second.asked.answer?.leader).toBe(first.id);
+  const fixture = new ShardFixture();
+  const first = fixture.member({ protocols: [{ name: "range", metadata: subscription("a") }] });
+  const second = fixture.member({ protocols: [{ name: "range", metadata: subscription("b") }] });
+  fixture.advance(6_000);
+  expect(
+    first.pending.result?.members.map((each) => [each.memberId, textOf(each.metadata)]),
+  ).toEqual([
+    [first.id, "a"],
+    [second.id, "b"],
+  ]);
+  expect(second.pending.result?.members).toEqual([]);
+  expect(second.pending.result?.leader).toBe(first.id);
 });
 
 test("coordinator: the common protocol with the most votes is selected", () => {
-  const trial = new Trial();
+  const fixture = new ShardFixture();
   const options = (...names: string[]): Partial<JoinRequest> => ({
     protocols: names.map((name) => ({ name, metadata: subscription("t") })),
   });
-  const asked = [
-    trial.member(options("a", "b", "c")),
-    trial.member(options("c", "b")),
-    trial.member(options("c", "a", "b")),
+  const pending = [
+    fixture.member(options("a", "b", "c")),
+    fixture.member(options("c", "b")),
+    fixture.member(options("c", "a", "b")),
   ];
-  trial.pass(10_000);
+  fixture.advance(10_000);
   // One member lacks "a". Of the rest, "b" gets one vote and "c" gets two.
-  for (const member of asked) expect(member.asked.answer?.protocol).toBe("c");
+  for (const member of pending) expect(member.pending.result?.protocol).toBe("c");
 });
 
 test("coordinator: a new member makes a stable group rebalance", () => {
-  const trial = new Trial();
-  const { ids, generation } = trial.stable(1);
+  const fixture = new ShardFixture();
+  const { ids, generation } = fixture.stable(1);
   const [old = ""] = ids;
-  const newMember = trial.member();
-  expect(trial.state()).toBe("PreparingRebalance");
-  expect(trial.heartbeat(old, generation)).toBe(ErrorCode.REBALANCE_IN_PROGRESS);
-  const again = trial.join({ memberId: old });
-  expect(again.answer?.generation).toBe(generation + 1);
-  expect(newMember.asked.answer?.generation).toBe(generation + 1);
-  expect(again.answer?.leader).toBe(old);
+  const newMember = fixture.member();
+  expect(fixture.state()).toBe("PreparingRebalance");
+  expect(fixture.heartbeat(old, generation)).toBe(ErrorCode.REBALANCE_IN_PROGRESS);
+  const again = fixture.join({ memberId: old });
+  expect(again.result?.generation).toBe(generation + 1);
+  expect(newMember.pending.result?.generation).toBe(generation + 1);
+  expect(again.result?.leader).toBe(old);
 });
 
 test("coordinator: members that do not rejoin are removed at the rebalance timeout", () => {
-  const trial = new Trial();
-  const { ids, generation } = trial.stable(2, {
+  const fixture = new ShardFixture();
+  const { ids, generation } = fixture.stable(2, {
     rebalanceTimeoutMs: 20_000,
     sessionTimeoutMs: 60_000,
   });
   const [first = "", second = ""] = ids;
-  const again = trial.join({
+  const again = fixture.join({
     memberId: first,
     rebalanceTimeoutMs: 20_000,
     sessionTimeoutMs: 60_000,
   });
-  expect(again.answer).toBeNull();
-  trial.pass(19_900);
-  expect(again.answer).toBeNull();
-  trial.pass(100);
-  expect(again.answer?.generation).toBe(generation + 1);
-  expect(trial.members()).toEqual([first]);
-  expect(trial.heartbeat(second, generation)).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
+  expect(again.result).toBeNull();
+  fixture.advance(19_900);
+  expect(again.result).toBeNull();
+  fixture.advance(100);
+  expect(again.result?.generation).toBe(generation + 1);
+  expect(fixture.members()).toEqual([first]);
+  expect(fixture.heartbeat(second, generation)).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
 });
 
 test("coordinator: a leader that does not rejoin is replaced", () => {
-  const trial = new Trial();
-  const { ids } = trial.stable(2, { rebalanceTimeoutMs: 20_000, sessionTimeoutMs: 60_000 });
+  const fixture = new ShardFixture();
+  const { ids } = fixture.stable(2, { rebalanceTimeoutMs: 20_000, sessionTimeoutMs: 60_000 });
   const [, second = ""] = ids;
-  const again = trial.join({
+  const again = fixture.join({
     memberId: second,
     protocols: [{ name: "range", metadata: subscription("t", "u") }],
     rebalanceTimeoutMs: 20_000,
     sessionTimeoutMs: 60_000,
   });
-  trial.pass(20_000);
-  expect(again.answer?.leader).toBe(second);
-  expect(again.answer?.members.length).toBe(1);
+  fixture.advance(20_000);
+  expect(again.result?.leader).toBe(second);
+  expect(again.result?.members.length).toBe(1);
 });
 
 test("coordinator: an unchanged rejoin starts a rebalance only if it comes from the leader", () => {
-  const trial = new Trial();
-  const { ids, generation } = trial.stable(2);
+  const fixture = new ShardFixture();
+  const { ids, generation } = fixture.stable(2);
   const [leader = "", follower = ""] = ids;
-  expect(trial.join({ memberId: follower }).answer).toMatchObject({
+  expect(fixture.join({ memberId: follower }).result).toMatchObject({
     code: 0,
     generation,
     leader,
     members: [],
   });
-  expect(trial.state()).toBe("Stable");
-  expect(trial.join({ memberId: leader }).answer).toBeNull();
-  expect(trial.state()).toBe("PreparingRebalance");
+  expect(fixture.state()).toBe("Stable");
+  expect(fixture.join({ memberId: leader }).result).toBeNull();
+  expect(fixture.state()).toBe("PreparingRebalance");
 });
 
 test("coordinator: a follower that rejoins with a new subscription starts a rebalance", () => {
-  const trial = new Trial();
-  const { ids } = trial.stable(2);
-  trial.join({
+  const fixture = new ShardFixture();
+  const { ids } = fixture.stable(2);
+  fixture.join({
     memberId: ids[1] ?? "",
     protocols: [{ name: "range", metadata: subscription("other") }],
   });
-  expect(trial.state()).toBe("PreparingRebalance");
+  expect(fixture.state()).toBe("PreparingRebalance");
 });
 
 test("coordinator: a join retried before the assignment gets the same response", () => {
-  const trial = new Trial();
-  const { id, asked } = trial.member();
-  trial.pass(3_000);
-  expect(trial.join({ memberId: id }).answer).toEqual(asked.answer as JoinAnswer);
-  expect(trial.state()).toBe("CompletingRebalance");
+  const fixture = new ShardFixture();
+  const { id, pending } = fixture.member();
+  fixture.advance(3_000);
+  expect(fixture.join({ memberId: id }).result).toEqual(pending.result as JoinResult);
+  expect(fixture.state()).toBe("CompletingRebalance");
 });
 
 test("coordinator: a changed join before the assignment starts a rebalance", () => {
-  const trial = new Trial();
-  const { id } = trial.member();
-  trial.pass(3_000);
-  const again = trial.join({
+  const fixture = new ShardFixture();
+  const { id } = fixture.member();
+  fixture.advance(3_000);
+  const again = fixture.join({
     memberId: id,
     protocols: [{ name: "range", metadata: subscription("other") }],
   });
-  expect(again.answer?.generation).toBe(2);
+  expect(again.result?.generation).toBe(2);
 });
 
 test("coordinator: a join retried during the join phase replaces the earlier request", () => {
-  const trial = new Trial();
-  const { id, asked } = trial.member();
-  const again = trial.join({ memberId: id });
-  expect(asked.answer?.code).toBe(ErrorCode.REBALANCE_IN_PROGRESS);
-  trial.pass(6_000);
-  expect(again.answer?.code).toBe(0);
+  const fixture = new ShardFixture();
+  const { id, pending } = fixture.member();
+  const again = fixture.join({ memberId: id });
+  expect(pending.result?.code).toBe(ErrorCode.REBALANCE_IN_PROGRESS);
+  fixture.advance(6_000);
+  expect(again.result?.code).toBe(0);
 });
 
 test("coordinator: a pending member expires after the session timeout and unblocks the rebalance", () => {
-  const trial = new Trial();
-  const { ids, generation } = trial.stable(1);
+  const fixture = new ShardFixture();
+  const { ids, generation } = fixture.stable(1);
   const [old = ""] = ids;
-  const unused = trial.join().answer?.memberId ?? "";
-  const newMember = trial.member();
-  const again = trial.join({ memberId: old });
-  expect(newMember.asked.answer).toBeNull();
-  trial.pass(10_000);
-  expect(again.answer?.generation).toBe(generation + 1);
-  expect(newMember.asked.answer?.generation).toBe(generation + 1);
-  expect(trial.join({ memberId: unused }).answer?.code).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
+  const unused = fixture.join().result?.memberId ?? "";
+  const newMember = fixture.member();
+  const again = fixture.join({ memberId: old });
+  expect(newMember.pending.result).toBeNull();
+  fixture.advance(10_000);
+  expect(again.result?.generation).toBe(generation + 1);
+  expect(newMember.pending.result?.generation).toBe(generation + 1);
+  expect(fixture.join({ memberId: unused }).result?.code).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
 });
 
 test("coordinator: a pending member id cannot be used with an instance id", () => {
-  const trial = new Trial();
-  const id = trial.join().answer?.memberId ?? "";
-  expect(trial.join({ memberId: id, instanceId: "i" }).answer?.code).toBe(
+  const fixture = new ShardFixture();
+  const id = fixture.join().result?.memberId ?? "";
+  expect(fixture.join({ memberId: id, instanceId: "i" }).result?.code).toBe(
     ErrorCode.UNKNOWN_MEMBER_ID,
   );
 });
 
 test("coordinator: group.max.size is enforced in a stable group and during a rebalance", () => {
-  const trial = new Trial({ groupMembersMax: 2 });
-  const { ids } = trial.stable(2);
-  expect(trial.member().asked.answer?.code).toBe(ErrorCode.GROUP_MAX_SIZE_REACHED);
-  trial.join({ memberId: ids[0] ?? "" });
-  expect(trial.state()).toBe("PreparingRebalance");
-  trial.join({ memberId: ids[1] ?? "" });
-  const refused = trial.join({ takesMemberId: false });
-  expect(refused.answer?.code).toBe(ErrorCode.GROUP_MAX_SIZE_REACHED);
-  expect(trial.members()).toEqual(ids);
+  const fixture = new ShardFixture({ groupMembersMax: 2 });
+  const { ids } = fixture.stable(2);
+  expect(fixture.member().pending.result?.code).toBe(ErrorCode.GROUP_MAX_SIZE_REACHED);
+  fixture.join({ memberId: ids[0] ?? "" });
+  expect(fixture.state()).toBe("PreparingRebalance");
+  fixture.join({ memberId: ids[1] ?? "" });
+  const rejected = fixture.join({ requiresMemberId: false });
+  expect(rejected.result?.code).toBe(ErrorCode.GROUP_MAX_SIZE_REACHED);
+  expect(fixture.members()).toEqual(ids);
 });
 
 test("coordinator: after a restart with a smaller limit the group shrinks to it", () => {
-  const trial = new Trial();
-  const { ids, generation } = trial.stable(3);
-  trial.settings = { ...trial.settings, groupMembersMax: 2 };
-  trial.reload();
-  expect(trial.state()).toBe("PreparingRebalance");
-  const asked = ids.map((memberId) => trial.join({ memberId }));
-  expect(asked.map((each) => each.answer?.code)).toEqual([0, 0, ErrorCode.GROUP_MAX_SIZE_REACHED]);
-  expect(asked[0]?.answer?.generation).toBe(generation + 1);
-  expect(trial.members()).toEqual(ids.slice(0, 2));
+  const fixture = new ShardFixture();
+  const { ids, generation } = fixture.stable(3);
+  fixture.settings = { ...fixture.settings, groupMembersMax: 2 };
+  fixture.reload();
+  expect(fixture.state()).toBe("PreparingRebalance");
+  const pending = ids.map((memberId) => fixture.join({ memberId }));
+  expect(pending.map((each) => each.result?.code)).toEqual([
+    0,
+    0,
+    ErrorCode.GROUP_MAX_SIZE_REACHED,
+  ]);
+  expect(pending[0]?.result?.generation).toBe(generation + 1);
+  expect(fixture.members()).toEqual(ids.slice(0, 2));
 });
 
 test("coordinator: a static member that restarts keeps its assignment without a rebalance", () => {
-  const trial = new Trial();
-  const first = trial.join({ instanceId: "one", takesMemberId: true });
-  const second = trial.join({ instanceId: "two" });
-  trial.pass(6_000);
-  const generation = first.answer?.generation ?? -1;
-  const [one = "", two = ""] = [first.answer?.memberId, second.answer?.memberId];
+  const fixture = new ShardFixture();
+  const first = fixture.join({ instanceId: "one", requiresMemberId: true });
+  const second = fixture.join({ instanceId: "two" });
+  fixture.advance(6_000);
+  const generation = first.result?.generation ?? -1;
+  const [one = "", two = ""] = [first.result?.memberId, second.result?.memberId];
   expect(one.startsWith("one-")).toBe(true);
-  trial.sync(one, generation, { [one]: "p0", [two]: "p1" }, { instanceId: "one" });
-  trial.sync(two, generation, {}, { instanceId: "two" });
-  const again = trial.join({ instanceId: "two" }).answer;
+  fixture.sync(one, generation, { [one]: "p0", [two]: "p1" }, { instanceId: "one" });
+  fixture.sync(two, generation, {}, { instanceId: "two" });
+  const again = fixture.join({ instanceId: "two" }).result;
   expect(again).toMatchObject({
     code: 0,
     generation,
@@ -312,138 +316,140 @@ test("coordinator: a static member that restarts keeps its assignment without a 
     members: [],
   });
   expect(again?.memberId).not.toBe(two);
-  expect(trial.state()).toBe("Stable");
+  expect(fixture.state()).toBe("Stable");
   expect(
     textOf(
-      trial.sync(again?.memberId ?? "", generation, {}, { instanceId: "two" }).answer?.assignment ??
-        bytesOf(""),
+      fixture.sync(again?.memberId ?? "", generation, {}, { instanceId: "two" }).result
+        ?.assignment ?? bytesOf(""),
     ),
   ).toBe("p1");
   // The old member id is fenced everywhere.
-  expect(trial.heartbeat(two, generation, "two")).toBe(ErrorCode.FENCED_INSTANCE_ID);
-  expect(trial.sync(two, generation, {}, { instanceId: "two" }).answer?.code).toBe(
+  expect(fixture.heartbeat(two, generation, "two")).toBe(ErrorCode.FENCED_INSTANCE_ID);
+  expect(fixture.sync(two, generation, {}, { instanceId: "two" }).result?.code).toBe(
     ErrorCode.FENCED_INSTANCE_ID,
   );
-  expect(trial.join({ memberId: two, instanceId: "two" }).answer?.code).toBe(
+  expect(fixture.join({ memberId: two, instanceId: "two" }).result?.code).toBe(
     ErrorCode.FENCED_INSTANCE_ID,
   );
-  expect(trial.commit(1, { generation, memberId: two, instanceId: "two" })).toBe(
+  expect(fixture.commit(1, { generation, memberId: two, instanceId: "two" })).toBe(
     ErrorCode.FENCED_INSTANCE_ID,
   );
-  expect(trial.leave({ memberId: two, instanceId: "two" })).toEqual([ErrorCode.FENCED_INSTANCE_ID]);
-  expect(trial.heartbeat(two, generation)).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
+  expect(fixture.leave({ memberId: two, instanceId: "two" })).toEqual([
+    ErrorCode.FENCED_INSTANCE_ID,
+  ]);
+  expect(fixture.heartbeat(two, generation)).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
   // The new member id survives a restart.
-  trial.reload();
-  expect(trial.members()).toContain(again?.memberId ?? "");
-  expect(trial.members()).not.toContain(two);
+  fixture.reload();
+  expect(fixture.members()).toContain(again?.memberId ?? "");
+  expect(fixture.members()).not.toContain(two);
 });
 
 test("coordinator: a restarted static leader skips assignment (v9) or is treated as a follower", () => {
   for (const skipsAssignment of [true, false]) {
-    const trial = new Trial();
-    const first = trial.join({ instanceId: "one", skipsAssignment });
-    trial.pass(3_000);
-    const { memberId = "", generation = -1 } = first.answer ?? {};
-    trial.sync(memberId, generation, { [memberId]: "all" }, { instanceId: "one" });
-    const again = trial.join({ instanceId: "one", skipsAssignment }).answer;
+    const fixture = new ShardFixture();
+    const first = fixture.join({ instanceId: "one", canSkipAssignment: skipsAssignment });
+    fixture.advance(3_000);
+    const { memberId = "", generation = -1 } = first.result ?? {};
+    fixture.sync(memberId, generation, { [memberId]: "all" }, { instanceId: "one" });
+    const again = fixture.join({ instanceId: "one", canSkipAssignment: skipsAssignment }).result;
     const next = again?.memberId ?? "";
     expect(again?.skipAssignment).toBe(skipsAssignment);
     expect(again?.leader).toBe(skipsAssignment ? next : memberId);
     expect(again?.members.map((each) => each.memberId)).toEqual(skipsAssignment ? [next] : []);
     expect(
       textOf(
-        trial.sync(next, generation, {}, { instanceId: "one" }).answer?.assignment ?? bytesOf(""),
+        fixture.sync(next, generation, {}, { instanceId: "one" }).result?.assignment ?? bytesOf(""),
       ),
     ).toBe("all");
   }
 });
 
 test("coordinator: a static rejoin fences the instance's waiting join", () => {
-  const trial = new Trial();
-  const first = trial.join({ instanceId: "one" });
-  const second = trial.join({ instanceId: "one" });
-  expect(first.answer?.code).toBe(ErrorCode.FENCED_INSTANCE_ID);
-  trial.pass(6_000);
-  expect(second.answer?.code).toBe(0);
-  expect(trial.members().length).toBe(1);
+  const fixture = new ShardFixture();
+  const first = fixture.join({ instanceId: "one" });
+  const second = fixture.join({ instanceId: "one" });
+  expect(first.result?.code).toBe(ErrorCode.FENCED_INSTANCE_ID);
+  fixture.advance(6_000);
+  expect(second.result?.code).toBe(0);
+  expect(fixture.members().length).toBe(1);
 });
 
 test("coordinator: a static rejoin before the assignment starts a rebalance", () => {
-  const trial = new Trial();
-  const first = trial.join({ instanceId: "one" });
-  const second = trial.join({ instanceId: "two" });
-  trial.pass(6_000);
-  const waiting = trial.sync(second.answer?.memberId ?? "", 1, {}, { instanceId: "two" });
-  const again = trial.join({ instanceId: "two" });
-  expect(waiting.answer?.code).toBe(ErrorCode.FENCED_INSTANCE_ID);
-  expect(again.answer).toBeNull();
-  const other = trial.join({ instanceId: "one", memberId: first.answer?.memberId ?? "" });
-  expect(again.answer?.generation).toBe(2);
-  expect(other.answer?.generation).toBe(2);
+  const fixture = new ShardFixture();
+  const first = fixture.join({ instanceId: "one" });
+  const second = fixture.join({ instanceId: "two" });
+  fixture.advance(6_000);
+  const waiting = fixture.sync(second.result?.memberId ?? "", 1, {}, { instanceId: "two" });
+  const again = fixture.join({ instanceId: "two" });
+  expect(waiting.result?.code).toBe(ErrorCode.FENCED_INSTANCE_ID);
+  expect(again.result).toBeNull();
+  const other = fixture.join({ instanceId: "one", memberId: first.result?.memberId ?? "" });
+  expect(again.result?.generation).toBe(2);
+  expect(other.result?.generation).toBe(2);
 });
 
 test("coordinator: a static member that restarts with another protocol starts a rebalance", () => {
-  const trial = new Trial();
+  const fixture = new ShardFixture();
   const both = [
     { name: "range", metadata: subscription("t") },
     { name: "sticky", metadata: subscription("t") },
   ];
-  const first = trial.join({ instanceId: "one", protocols: both });
-  trial.pass(3_000);
-  const { memberId = "", generation = -1, protocol } = first.answer ?? {};
+  const first = fixture.join({ instanceId: "one", protocols: both });
+  fixture.advance(3_000);
+  const { memberId = "", generation = -1, protocol } = first.result ?? {};
   expect(protocol).toBe("range");
-  trial.sync(memberId, generation, {}, { instanceId: "one" });
-  const again = trial.join({ instanceId: "one", protocols: both.slice(1) }).answer;
+  fixture.sync(memberId, generation, {}, { instanceId: "one" });
+  const again = fixture.join({ instanceId: "one", protocols: both.slice(1) }).result;
   expect(again).toMatchObject({ code: 0, generation: generation + 1, protocol: "sticky" });
 });
 
 test("coordinator: a static member that misses a rebalance stays in the group", () => {
-  const trial = new Trial();
+  const fixture = new ShardFixture();
   const options = { sessionTimeoutMs: 60_000, rebalanceTimeoutMs: 20_000 };
-  const one = trial.join({ instanceId: "one", ...options });
-  const two = trial.join({ instanceId: "two", ...options });
-  trial.pass(6_000);
-  const [first = "", second = ""] = [one.answer?.memberId, two.answer?.memberId];
-  trial.sync(first, 1, { [first]: "a", [second]: "b" }, { instanceId: "one" });
-  trial.sync(second, 1, {}, { instanceId: "two" });
-  const again = trial.join({ instanceId: "one", memberId: first, ...options });
-  trial.pass(20_000);
-  expect(again.answer?.generation).toBe(2);
-  expect(again.answer?.members.map((each) => each.memberId)).toEqual([first, second]);
+  const one = fixture.join({ instanceId: "one", ...options });
+  const two = fixture.join({ instanceId: "two", ...options });
+  fixture.advance(6_000);
+  const [first = "", second = ""] = [one.result?.memberId, two.result?.memberId];
+  fixture.sync(first, 1, { [first]: "a", [second]: "b" }, { instanceId: "one" });
+  fixture.sync(second, 1, {}, { instanceId: "two" });
+  const again = fixture.join({ instanceId: "one", memberId: first, ...options });
+  fixture.advance(20_000);
+  expect(again.result?.generation).toBe(2);
+  expect(again.result?.members.map((each) => each.memberId)).toEqual([first, second]);
 });
 
 test("coordinator: if only static members remain and none rejoins, the group waits for their sessions", () => {
-  const trial = new Trial();
+  const fixture = new ShardFixture();
   const options = { sessionTimeoutMs: 60_000, rebalanceTimeoutMs: 10_000 };
-  const one = trial.join({ instanceId: "one", ...options });
-  const dynamic = trial.member(options);
-  trial.pass(6_000);
-  const first = one.answer?.memberId ?? "";
-  trial.sync(first, 1, {}, { instanceId: "one" });
-  trial.sync(dynamic.id, 1);
-  expect(trial.leave({ memberId: dynamic.id })).toEqual([0]);
-  trial.pass(30_000);
-  expect(trial.state()).toBe("PreparingRebalance");
-  expect(trial.members()).toEqual([first]);
-  trial.pass(40_000);
-  expect(trial.state()).toBe("Empty");
+  const one = fixture.join({ instanceId: "one", ...options });
+  const dynamic = fixture.member(options);
+  fixture.advance(6_000);
+  const first = one.result?.memberId ?? "";
+  fixture.sync(first, 1, {}, { instanceId: "one" });
+  fixture.sync(dynamic.id, 1);
+  expect(fixture.leave({ memberId: dynamic.id })).toEqual([0]);
+  fixture.advance(30_000);
+  expect(fixture.state()).toBe("PreparingRebalance");
+  expect(fixture.members()).toEqual([first]);
+  fixture.advance(40_000);
+  expect(fixture.state()).toBe("Empty");
 });
 
 test("coordinator: a join whose metadata cannot be stored leaves the group unchanged", () => {
-  const trial = new Trial({ recordBytesMax: 2_000 });
-  const { ids } = trial.stable(1);
+  const fixture = new ShardFixture({ recordBytesMax: 2_000 });
+  const { ids } = fixture.stable(1);
   const protocols = [{ name: "range", metadata: new Uint8Array(2_001) }];
   for (const member of [{}, { instanceId: "static" }, { memberId: ids[0] ?? "" }])
-    expect(codeOf(trial, { ...member, protocols })).toBe(ErrorCode.UNKNOWN_SERVER_ERROR);
-  expect([trial.state(), trial.members()]).toEqual(["Stable", ids]);
+    expect(codeOf(fixture, { ...member, protocols })).toBe(ErrorCode.UNKNOWN_SERVER_ERROR);
+  expect([fixture.state(), fixture.members()]).toEqual(["Stable", ids]);
 });
 
 test("coordinator: a static rejoin that makes the group too large rebalances instead of storing it", () => {
-  const trial = new Trial({ recordBytesMax: 2_000, initialRebalanceDelayMs: 0 });
-  const id = trial.join({ instanceId: "one" }).answer?.memberId ?? "";
-  trial.sync(id, 1, { [id]: "x".repeat(1_000) });
+  const fixture = new ShardFixture({ recordBytesMax: 2_000, initialRebalanceDelayMs: 0 });
+  const id = fixture.join({ instanceId: "one" }).result?.memberId ?? "";
+  fixture.sync(id, 1, { [id]: "x".repeat(1_000) });
   const protocols = [{ name: "range", metadata: new Uint8Array(1_000) }];
-  const rejoin = trial.join({ instanceId: "one", protocols }).answer;
-  expect([rejoin?.generation, trial.log.length]).toEqual([2, 1]);
-  expect(trial.sync(rejoin?.memberId ?? "", 2).answer?.code).toBe(ErrorCode.NONE);
+  const rejoin = fixture.join({ instanceId: "one", protocols }).result;
+  expect([rejoin?.generation, fixture.log.length]).toEqual([2, 1]);
+  expect(fixture.sync(rejoin?.memberId ?? "", 2).result?.code).toBe(ErrorCode.NONE);
 });

@@ -9,27 +9,27 @@ import {
 } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
 import {
-  type AlarmOwner,
+  type GroupTimer,
   Group,
-  type JoinAnswer,
+  type JoinResult,
   Member,
   noBytes,
   type Protocol,
 } from "./group.ts";
 import {
-  joinAnswer,
-  joinedOrWait,
-  joinRefusal,
+  joinResult,
+  maybeCompleteJoin,
+  joinError,
   newMemberJoinTimeoutMs,
-  rebalanceOrGoOn,
-  refuseWaiting,
+  maybeStartRebalance,
+  failPendingRequests,
   removeMember,
   startRebalance,
   subscribedTopicsOf,
-  touch,
+  resetSessionTimer,
 } from "./rebalance.ts";
-import { fitsInRecord, forgetVoid, note, type ShardState, store } from "./state.ts";
-import type { Turn, Waiter } from "./turn.ts";
+import { fitsInRecord, removeIfUnused, logEvent, type ShardState, store } from "./state.ts";
+import type { Operation, Waiter } from "./operation.ts";
 
 export interface JoinRequest {
   readonly groupId: string;
@@ -47,20 +47,20 @@ export interface JoinRequest {
   /** The client's reason for joining, for the log. */
   readonly reason: string;
   /** The client supports MEMBER_ID_REQUIRED (KIP-394). */
-  readonly takesMemberId: boolean;
+  readonly requiresMemberId: boolean;
   /** The client supports skip_assignment (KIP-814). */
-  readonly skipsAssignment: boolean;
+  readonly canSkipAssignment: boolean;
 }
 
-type JoinWaiter = Waiter<JoinAnswer>;
+type JoinWaiter = Waiter<JoinResult>;
 
 export function planJoin(
   state: ShardState,
-  turn: Turn,
+  operation: Operation,
   waiter: JoinWaiter,
   request: JoinRequest,
 ): void {
-  const reject = (code: number): void => turn.reply(waiter, joinRefusal(code, request.memberId));
+  const reject = (code: number): void => operation.reply(waiter, joinError(code, request.memberId));
   if (request.groupId === "") return reject(ErrorCode.INVALID_GROUP_ID);
   const { sessionTimeoutMsMin, sessionTimeoutMsMax } = state.settings;
   if (
@@ -73,8 +73,8 @@ export function planJoin(
   const bytes = request.protocols.reduce((sum, { metadata }) => sum + metadata.byteLength, 0);
   if (bytes > state.settings.recordBytesMax) {
     const reason = `member metadata of ${bytes} bytes exceeds the limit of ${state.settings.recordBytesMax}`;
-    note(
-      turn,
+    logEvent(
+      operation,
       "group-metadata-too-large",
       state.groups.get(request.groupId) ?? new Group(request.groupId),
       reason,
@@ -89,14 +89,14 @@ export function planJoin(
     state.groups.set(group.id, group);
   }
   if (!hasCapacity(state, group, request.memberId)) {
-    evict(state, turn, group, request.memberId);
-    turn.reply(waiter, joinRefusal(ErrorCode.GROUP_MAX_SIZE_REACHED, ""));
+    evict(state, operation, group, request.memberId);
+    operation.reply(waiter, joinError(ErrorCode.GROUP_MAX_SIZE_REACHED, ""));
   } else if (request.memberId === "") {
-    joinNewMember(state, turn, waiter, group, request);
+    joinNewMember(state, operation, waiter, group, request);
   } else {
-    joinExistingMember(state, turn, waiter, group, request);
+    joinExistingMember(state, operation, waiter, group, request);
   }
-  forgetVoid(state, group);
+  removeIfUnused(state, group);
 }
 
 /**
@@ -110,7 +110,9 @@ function hasCapacity(state: ShardState, group: Group, memberId: string): boolean
     case "Empty":
       return true;
     case "PreparingRebalance":
-      return (member !== undefined && member.joining !== null) || group.awaiting < sizeMax;
+      return (
+        (member !== undefined && member.joinWaiter !== null) || group.awaitingJoinCount < sizeMax
+      );
     case "CompletingRebalance":
     case "Stable":
       return member !== undefined || group.members.size < sizeMax;
@@ -118,87 +120,97 @@ function hasCapacity(state: ShardState, group: Group, memberId: string): boolean
 }
 
 /** Removes a member, or pending member, that no longer fits in the group. */
-function evict(state: ShardState, turn: Turn, group: Group, memberId: string): void {
-  forgetPending(state, group, memberId);
+function evict(state: ShardState, operation: Operation, group: Group, memberId: string): void {
+  removePendingMember(state, group, memberId);
   const member = group.members.get(memberId);
-  if (member !== undefined) removeMember(state, turn, group, member);
-  joinedOrWait(state, turn, group);
+  if (member !== undefined) removeMember(state, operation, group, member);
+  maybeCompleteJoin(state, operation, group);
 }
 
 /** Returns true if the id was pending. */
-export function forgetPending(state: ShardState, group: Group, memberId: string): boolean {
+export function removePendingMember(state: ShardState, group: Group, memberId: string): boolean {
   const timer = group.pending.get(memberId);
   if (timer === undefined) return false;
-  state.alarms.cancel(timer);
+  state.timers.cancel(timer);
   return group.pending.delete(memberId);
 }
 
 function joinNewMember(
   state: ShardState,
-  turn: Turn,
+  operation: Operation,
   waiter: JoinWaiter,
   group: Group,
   request: JoinRequest,
 ): void {
   if (!group.supports(request.protocolType, request.protocols)) {
-    return turn.reply(waiter, joinRefusal(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, ""));
+    return operation.reply(waiter, joinError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, ""));
   }
   const memberId = generateMemberId(state.random, group, request.instanceId ?? request.clientId);
   if (request.instanceId !== null) {
-    const existing = group.statics.get(request.instanceId);
-    if (existing === undefined) return addMember(state, turn, waiter, group, memberId, request);
-    return replaceStatic(state, turn, waiter, group, memberOf(group, existing), memberId, request);
+    const existing = group.staticMembers.get(request.instanceId);
+    if (existing === undefined)
+      return addMember(state, operation, waiter, group, memberId, request);
+    return replaceStatic(
+      state,
+      operation,
+      waiter,
+      group,
+      memberOf(group, existing),
+      memberId,
+      request,
+    );
   }
-  if (!request.takesMemberId) return addMember(state, turn, waiter, group, memberId, request);
+  if (!request.requiresMemberId)
+    return addMember(state, operation, waiter, group, memberId, request);
   if (group.pending.size >= pendingMembersPerGroupMax) {
-    return turn.reply(waiter, joinRefusal(ErrorCode.GROUP_MAX_SIZE_REACHED, ""));
+    return operation.reply(waiter, joinError(ErrorCode.GROUP_MAX_SIZE_REACHED, ""));
   }
-  const timer: AlarmOwner = { kind: "pending", group, memberId };
+  const timer: GroupTimer = { kind: "pending", group, memberId };
   group.pending.set(memberId, timer);
-  state.alarms.set(timer, turn.now + request.sessionTimeoutMs);
-  turn.reply(waiter, joinRefusal(ErrorCode.MEMBER_ID_REQUIRED, memberId));
+  state.timers.set(timer, operation.now + request.sessionTimeoutMs);
+  operation.reply(waiter, joinError(ErrorCode.MEMBER_ID_REQUIRED, memberId));
 }
 
 function joinExistingMember(
   state: ShardState,
-  turn: Turn,
+  operation: Operation,
   waiter: JoinWaiter,
   group: Group,
   request: JoinRequest,
 ): void {
-  const reject = (code: number): void => turn.reply(waiter, joinRefusal(code, request.memberId));
+  const reject = (code: number): void => operation.reply(waiter, joinError(code, request.memberId));
   if (!group.supports(request.protocolType, request.protocols)) {
     return reject(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
   }
-  if (request.instanceId === null && forgetPending(state, group, request.memberId)) {
-    return addMember(state, turn, waiter, group, request.memberId, request);
+  if (request.instanceId === null && removePendingMember(state, group, request.memberId)) {
+    return addMember(state, operation, waiter, group, request.memberId, request);
   }
-  const code = memberRefusal(group, request.memberId, request.instanceId);
+  const code = memberError(group, request.memberId, request.instanceId);
   if (code !== ErrorCode.NONE) return reject(code);
   const member = memberOf(group, request.memberId);
   switch (group.state) {
     case "PreparingRebalance":
-      return updateMember(state, turn, waiter, group, member, request);
+      return updateMember(state, operation, waiter, group, member, request);
     case "CompletingRebalance":
       // An identical retry means that the first response was lost.
       if (member.matches(request.protocols))
-        return turn.reply(waiter, joinAnswer(group, member.id));
-      return updateMember(state, turn, waiter, group, member, request);
+        return operation.reply(waiter, joinResult(group, member.id));
+      return updateMember(state, operation, waiter, group, member, request);
     case "Stable":
       // The leader rejoins to force a rebalance, for example after partitions were added.
       if (group.leader === member.id || !member.matches(request.protocols)) {
-        return updateMember(state, turn, waiter, group, member, request);
+        return updateMember(state, operation, waiter, group, member, request);
       }
-      return turn.reply(waiter, joinAnswer(group, member.id));
+      return operation.reply(waiter, joinResult(group, member.id));
     case "Empty":
       return reject(ErrorCode.UNKNOWN_MEMBER_ID);
   }
 }
 
 /** Returns NONE, UNKNOWN_MEMBER_ID, or FENCED_INSTANCE_ID if another member has the instance id. */
-export function memberRefusal(group: Group, memberId: string, instanceId: string | null): number {
+export function memberError(group: Group, memberId: string, instanceId: string | null): number {
   if (instanceId !== null) {
-    const owner = group.statics.get(instanceId);
+    const owner = group.staticMembers.get(instanceId);
     if (owner === undefined) return ErrorCode.UNKNOWN_MEMBER_ID;
     if (owner !== memberId) return ErrorCode.FENCED_INSTANCE_ID;
   }
@@ -214,44 +226,44 @@ export function memberOf(group: Group, memberId: string): Member {
 
 function addMember(
   state: ShardState,
-  turn: Turn,
+  operation: Operation,
   waiter: JoinWaiter,
   group: Group,
   id: string,
   request: JoinRequest,
 ): void {
   const member = new Member(group, { ...request, id, assignment: noBytes });
-  member.fresh = true;
+  member.isNew = true;
   if (group.state === "PreparingRebalance" && group.previous === "Empty") group.memberAdded = true;
   group.add(member, waiter);
-  state.alarms.set(member.session, turn.now + newMemberJoinTimeoutMs);
-  rebalanceOrGoOn(state, turn, group, `new member ${id}; ${request.reason}`);
+  state.timers.set(member.session, operation.now + newMemberJoinTimeoutMs);
+  maybeStartRebalance(state, operation, group, `new member ${id}; ${request.reason}`);
 }
 
 function updateMember(
   state: ShardState,
-  turn: Turn,
+  operation: Operation,
   waiter: JoinWaiter,
   group: Group,
   member: Member,
   request: JoinRequest,
 ): void {
-  replaceJoinRequest(turn, waiter, group, member, request);
-  rebalanceOrGoOn(state, turn, group, `member ${member.id} rejoined; ${request.reason}`);
+  replaceJoinRequest(operation, waiter, group, member, request);
+  maybeStartRebalance(state, operation, group, `member ${member.id} rejoined; ${request.reason}`);
 }
 
 /** Makes this the member's waiting JoinGroup. The client has abandoned any earlier one. */
 function replaceJoinRequest(
-  turn: Turn,
+  operation: Operation,
   waiter: JoinWaiter,
   group: Group,
   member: Member,
   request: JoinRequest,
 ): void {
   group.update(member, request.protocols, request.rebalanceTimeoutMs, request.sessionTimeoutMs);
-  const older = member.joining;
-  if (older !== null) turn.reply(older, joinRefusal(ErrorCode.REBALANCE_IN_PROGRESS, member.id));
-  group.setJoining(member, waiter);
+  const older = member.joinWaiter;
+  if (older !== null) operation.reply(older, joinError(ErrorCode.REBALANCE_IN_PROGRESS, member.id));
+  group.setJoinWaiter(member, waiter);
 }
 
 /**
@@ -260,7 +272,7 @@ function replaceJoinRequest(
  */
 function replaceStatic(
   state: ShardState,
-  turn: Turn,
+  operation: Operation,
   waiter: JoinWaiter,
   group: Group,
   old: Member,
@@ -269,34 +281,35 @@ function replaceStatic(
 ): void {
   const previousLeader = group.leader ?? "";
   const member = old.successor(group, memberId);
-  refuseWaiting(turn, group, old, ErrorCode.FENCED_INSTANCE_ID, old.id);
-  state.alarms.cancel(old.session);
+  failPendingRequests(operation, group, old, ErrorCode.FENCED_INSTANCE_ID, old.id);
+  state.timers.cancel(old.session);
   group.replace(old, member);
-  replaceJoinRequest(turn, waiter, group, member, request);
-  touch(state, turn, member);
+  replaceJoinRequest(operation, waiter, group, member, request);
+  resetSessionTimer(state, operation, member);
   assert(group.state !== "Empty", "a group with a static member is not empty");
   const reason = `static member ${memberId} rejoined; ${request.reason}`;
   switch (group.state) {
     case "PreparingRebalance":
-      return joinedOrWait(state, turn, group);
+      return maybeCompleteJoin(state, operation, group);
     case "CompletingRebalance":
       // The leader may be computing an assignment for the old member id.
-      return startRebalance(state, turn, group, reason);
+      return startRebalance(state, operation, group, reason);
     case "Stable": {
       if (group.chooseProtocol() !== group.protocol)
-        return startRebalance(state, turn, group, reason);
+        return startRebalance(state, operation, group, reason);
       const value = group.asMetadata(null);
       // A new assignment may be smaller. If it is not, SyncGroup fails.
-      if (!fitsInRecord(state, turn, group, value))
-        return startRebalance(state, turn, group, reason);
+      if (!fitsInRecord(state, operation, group, value))
+        return startRebalance(state, operation, group, reason);
       group.subscribed = subscribedTopicsOf(state, group);
-      group.setJoining(member, null);
-      store(turn, group, value);
-      const result = joinAnswer(group, memberId);
+      group.setJoinWaiter(member, null);
+      store(operation, group, value);
+      const result = joinResult(group, memberId);
       const isLeader = group.leader === memberId;
       // An older client cannot skip assignment, so report the old member id as the leader.
-      if (request.skipsAssignment) turn.reply(waiter, { ...result, skipAssignment: isLeader });
-      else turn.reply(waiter, { ...result, leader: previousLeader, members: [] });
+      if (request.canSkipAssignment)
+        operation.reply(waiter, { ...result, skipAssignment: isLeader });
+      else operation.reply(waiter, { ...result, leader: previousLeader, members: [] });
       return;
     }
   }

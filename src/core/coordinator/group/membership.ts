@@ -1,11 +1,17 @@
 // SyncGroup, Heartbeat and LeaveGroup.
 
 import { ErrorCode } from "../../../base/error_code.ts";
-import { type Group, noBytes, type SyncAnswer } from "./group.ts";
-import { forgetPending, memberOf, memberRefusal } from "./join.ts";
-import { dropAssignments, joinedOrWait, removeMember, startRebalance, touch } from "./rebalance.ts";
-import { fitsInRecord, forgetVoid, note, type ShardState, store } from "./state.ts";
-import type { Turn, Waiter } from "./turn.ts";
+import { type Group, noBytes, type SyncResult } from "./group.ts";
+import { removePendingMember, memberOf, memberError } from "./join.ts";
+import {
+  dropAssignments,
+  maybeCompleteJoin,
+  removeMember,
+  startRebalance,
+  resetSessionTimer,
+} from "./rebalance.ts";
+import { fitsInRecord, removeIfUnused, logEvent, type ShardState, store } from "./state.ts";
+import type { Operation, Waiter } from "./operation.ts";
 
 export interface SyncRequest {
   readonly groupId: string;
@@ -39,21 +45,21 @@ export interface LeavingMember {
 }
 
 /** The top-level error code and, if that is NONE, one code per member. */
-export interface LeaveAnswer {
+export interface LeaveResult {
   readonly code: number;
   readonly codes: readonly number[];
 }
 
-type SyncWaiter = Waiter<SyncAnswer>;
+type SyncWaiter = Waiter<SyncResult>;
 
 export function planSync(
   state: ShardState,
-  turn: Turn,
+  operation: Operation,
   waiter: SyncWaiter,
   request: SyncRequest,
 ): void {
   const reject = (code: number): void => {
-    turn.reply(waiter, { code, protocolType: null, protocol: null, assignment: noBytes });
+    operation.reply(waiter, { code, protocolType: null, protocol: null, assignment: noBytes });
   };
   if (request.groupId === "") return reject(ErrorCode.INVALID_GROUP_ID);
   const group = state.groups.get(request.groupId);
@@ -62,23 +68,24 @@ export function planSync(
   if (code !== ErrorCode.NONE) return reject(code);
   const member = memberOf(group, request.memberId);
   group.unsynced.delete(member.id);
-  if (group.unsynced.size === 0) state.alarms.cancel(group.syncAlarm);
-  if (group.state === "Stable") return turn.reply(waiter, syncResult(group, member.assignment));
-  const older = member.syncing;
+  if (group.unsynced.size === 0) state.timers.cancel(group.syncTimer);
+  if (group.state === "Stable")
+    return operation.reply(waiter, syncResult(group, member.assignment));
+  const older = member.syncWaiter;
   if (older !== null) {
-    turn.reply(older, {
+    operation.reply(older, {
       code: ErrorCode.REBALANCE_IN_PROGRESS,
       protocolType: null,
       protocol: null,
       assignment: noBytes,
     });
   }
-  member.syncing = waiter;
-  if (group.leader === member.id) assign(state, turn, group, request);
+  member.syncWaiter = waiter;
+  if (group.leader === member.id) assign(state, operation, group, request);
 }
 
 function validateSync(group: Group, request: SyncRequest): number {
-  const code = memberRefusal(group, request.memberId, request.instanceId);
+  const code = memberError(group, request.memberId, request.instanceId);
   if (code !== ErrorCode.NONE) return code;
   if (request.generation !== group.generation) return ErrorCode.ILLEGAL_GENERATION;
   const { protocolType, protocol } = request;
@@ -89,7 +96,7 @@ function validateSync(group: Group, request: SyncRequest): number {
   return group.state === "PreparingRebalance" ? ErrorCode.REBALANCE_IN_PROGRESS : ErrorCode.NONE;
 }
 
-function syncResult(group: Group, assignment: Uint8Array): SyncAnswer {
+function syncResult(group: Group, assignment: Uint8Array): SyncResult {
   return {
     code: ErrorCode.NONE,
     protocolType: group.protocolType,
@@ -99,66 +106,79 @@ function syncResult(group: Group, assignment: Uint8Array): SyncAnswer {
 }
 
 /** Stores the leader's assignment. Members that it omits get an empty one. */
-function assign(state: ShardState, turn: Turn, group: Group, request: SyncRequest): void {
+function assign(state: ShardState, operation: Operation, group: Group, request: SyncRequest): void {
   const assignments = new Map<string, Uint8Array>();
   for (const each of request.assignments) assignments.set(each.memberId, each.assignment);
   const value = group.asMetadata(assignments);
-  if (!fitsInRecord(state, turn, group, value)) {
+  if (!fitsInRecord(state, operation, group, value)) {
     // Fail the waiting members, which may rejoin with less metadata.
-    dropAssignments(state, turn, group, ErrorCode.UNKNOWN_SERVER_ERROR);
-    return startRebalance(state, turn, group, "the group metadata is too large");
+    dropAssignments(state, operation, group, ErrorCode.UNKNOWN_SERVER_ERROR);
+    return startRebalance(state, operation, group, "the group metadata is too large");
   }
-  store(turn, group, value);
-  group.enter("Stable", turn.wall);
+  store(operation, group, value);
+  group.transitionTo("Stable", operation.wall);
   for (const member of group.members.values()) {
     member.assignment = assignments.get(member.id) ?? noBytes;
-    const syncing = member.syncing;
+    const syncing = member.syncWaiter;
     if (syncing === null) continue;
-    member.syncing = null;
-    turn.reply(syncing, syncResult(group, member.assignment));
-    touch(state, turn, member);
+    member.syncWaiter = null;
+    operation.reply(syncing, syncResult(group, member.assignment));
+    resetSessionTimer(state, operation, member);
   }
 }
 
 /** Returns an error code. */
-export function planHeartbeat(state: ShardState, turn: Turn, request: HeartbeatRequest): number {
+export function planHeartbeat(
+  state: ShardState,
+  operation: Operation,
+  request: HeartbeatRequest,
+): number {
   if (request.groupId === "") return ErrorCode.INVALID_GROUP_ID;
   const group = state.groups.get(request.groupId);
   if (group === undefined) return ErrorCode.UNKNOWN_MEMBER_ID;
-  const code = memberRefusal(group, request.memberId, request.instanceId);
+  const code = memberError(group, request.memberId, request.instanceId);
   if (code !== ErrorCode.NONE) return code;
   if (request.generation !== group.generation) return ErrorCode.ILLEGAL_GENERATION;
-  touch(state, turn, memberOf(group, request.memberId));
+  resetSessionTimer(state, operation, memberOf(group, request.memberId));
   return group.state === "PreparingRebalance" ? ErrorCode.REBALANCE_IN_PROGRESS : ErrorCode.NONE;
 }
 
-export function planLeave(state: ShardState, turn: Turn, request: LeaveRequest): LeaveAnswer {
+export function planLeave(
+  state: ShardState,
+  operation: Operation,
+  request: LeaveRequest,
+): LeaveResult {
   if (request.groupId === "") return { code: ErrorCode.INVALID_GROUP_ID, codes: [] };
   const group = state.groups.get(request.groupId);
   if (group === undefined) {
     return { code: ErrorCode.NONE, codes: request.members.map(() => ErrorCode.UNKNOWN_MEMBER_ID) };
   }
   const before = group.members.size;
-  const codes = request.members.map((leaving) => leaveOne(state, turn, group, leaving));
-  if (group.state === "PreparingRebalance") joinedOrWait(state, turn, group);
-  else if (group.members.size < before) startRebalance(state, turn, group, "members left");
-  forgetVoid(state, group);
+  const codes = request.members.map((leaving) => leaveOne(state, operation, group, leaving));
+  if (group.state === "PreparingRebalance") maybeCompleteJoin(state, operation, group);
+  else if (group.members.size < before) startRebalance(state, operation, group, "members left");
+  removeIfUnused(state, group);
   return { code: ErrorCode.NONE, codes };
 }
 
-function leaveOne(state: ShardState, turn: Turn, group: Group, leaving: LeavingMember): number {
+function leaveOne(
+  state: ShardState,
+  operation: Operation,
+  group: Group,
+  leaving: LeavingMember,
+): number {
   let memberId = leaving.memberId;
   if (memberId === "") {
     const staticMemberId =
-      leaving.instanceId === null ? undefined : group.statics.get(leaving.instanceId);
+      leaving.instanceId === null ? undefined : group.staticMembers.get(leaving.instanceId);
     if (staticMemberId === undefined) return ErrorCode.UNKNOWN_MEMBER_ID;
     memberId = staticMemberId;
   } else {
-    if (forgetPending(state, group, memberId)) return ErrorCode.NONE;
-    const code = memberRefusal(group, memberId, leaving.instanceId);
+    if (removePendingMember(state, group, memberId)) return ErrorCode.NONE;
+    const code = memberError(group, memberId, leaving.instanceId);
     if (code !== ErrorCode.NONE) return code;
   }
-  note(turn, "member-left", group, `${memberId}; ${leaving.reason}`);
-  removeMember(state, turn, group, memberOf(group, memberId));
+  logEvent(operation, "member-left", group, `${memberId}; ${leaving.reason}`);
+  removeMember(state, operation, group, memberOf(group, memberId));
   return ErrorCode.NONE;
 }

@@ -9,7 +9,7 @@ import {
   topicId,
 } from "../../../base/ids.ts";
 import type { CommitRequest } from "../coordinator.ts";
-import { bytesOf, subscription, Trial } from "./fixture.ts";
+import { bytesOf, subscription, ShardFixture } from "./fixture.ts";
 
 const day = 24 * 3_600_000;
 const first = topicId("AAAAAAAAAAAAAAAAAAAAAQ");
@@ -41,9 +41,9 @@ function offsetsOf(
 }
 
 test("coordinator: a commit is validated against the group state, member and generation", () => {
-  type Case = [string, (trial: Trial) => Partial<CommitRequest>, number];
-  const stable = (trial: Trial): { memberId: string; generation: number } => {
-    const { ids, generation } = trial.stable(1);
+  type Case = [string, (fixture: ShardFixture) => Partial<CommitRequest>, number];
+  const stable = (fixture: ShardFixture): { memberId: string; generation: number } => {
+    const { ids, generation } = fixture.stable(1);
     return { memberId: ids[0] ?? "", generation };
   };
   const table: Case[] = [
@@ -55,233 +55,237 @@ test("coordinator: a commit is validated against the group state, member and gen
     ],
     [
       "no group, a generation, v8",
-      () => ({ generation: 1, memberId: "m", knowsGroupIdNotFound: false }),
+      () => ({ generation: 1, memberId: "m", supportsGroupIdNotFound: false }),
       ErrorCode.ILLEGAL_GENERATION,
     ],
     ["stable, its member", stable, 0],
-    ["stable, no member", (trial) => (stable(trial), {}), ErrorCode.UNKNOWN_MEMBER_ID],
+    ["stable, no member", (fixture) => (stable(fixture), {}), ErrorCode.UNKNOWN_MEMBER_ID],
     [
       "stable, an unknown member",
-      (trial) => ({ ...stable(trial), memberId: "stranger" }),
+      (fixture) => ({ ...stable(fixture), memberId: "stranger" }),
       ErrorCode.UNKNOWN_MEMBER_ID,
     ],
     [
       "stable, an unknown member without a generation",
-      (trial) => (stable(trial), { memberId: "stranger" }),
+      (fixture) => (stable(fixture), { memberId: "stranger" }),
       ErrorCode.UNKNOWN_MEMBER_ID,
     ],
     [
       "stable, its member without generation",
-      (trial) => ({ ...stable(trial), generation: -1 }),
+      (fixture) => ({ ...stable(fixture), generation: -1 }),
       ErrorCode.ILLEGAL_GENERATION,
     ],
     [
       "stable, an old generation",
-      (trial) => ({ ...stable(trial), generation: 0 }),
+      (fixture) => ({ ...stable(fixture), generation: 0 }),
       ErrorCode.ILLEGAL_GENERATION,
     ],
     [
       "stable, a future generation",
-      (trial) => ({ ...stable(trial), generation: 2 }),
+      (fixture) => ({ ...stable(fixture), generation: 2 }),
       ErrorCode.ILLEGAL_GENERATION,
     ],
     [
       "stable, an unknown instance id",
-      (trial) => ({ ...stable(trial), instanceId: "i" }),
+      (fixture) => ({ ...stable(fixture), instanceId: "i" }),
       ErrorCode.UNKNOWN_MEMBER_ID,
     ],
     [
       "join phase, the previous generation",
-      (trial) => {
-        const member = stable(trial);
-        trial.member();
+      (fixture) => {
+        const member = stable(fixture);
+        fixture.member();
         return member;
       },
       0,
     ],
     [
       "before the assignment",
-      (trial) => {
-        const { id } = trial.member();
-        trial.pass(3_000);
+      (fixture) => {
+        const { id } = fixture.member();
+        fixture.advance(3_000);
         return { memberId: id, generation: 1 };
       },
       ErrorCode.REBALANCE_IN_PROGRESS,
     ],
     [
       "empty, no member",
-      (trial) => {
-        trial.leave({ memberId: stable(trial).memberId });
+      (fixture) => {
+        fixture.leave({ memberId: stable(fixture).memberId });
         return {};
       },
       0,
     ],
     [
       "empty, the member that left",
-      (trial) => {
-        const member = stable(trial);
-        trial.leave({ memberId: member.memberId });
+      (fixture) => {
+        const member = stable(fixture);
+        fixture.leave({ memberId: member.memberId });
         return member;
       },
       ErrorCode.UNKNOWN_MEMBER_ID,
     ],
   ];
   for (const [name, request, code] of table) {
-    const trial = new Trial();
-    expect([name, trial.commit(5, request(trial))]).toEqual([name, code]);
-    expect([name, trial.committed()]).toEqual([name, code === 0 ? 5 : null]);
+    const fixture = new ShardFixture();
+    expect([name, fixture.commit(5, request(fixture))]).toEqual([name, code]);
+    expect([name, fixture.committed()]).toEqual([name, code === 0 ? 5 : null]);
   }
 });
 
 test("coordinator: commit metadata is kept, up to its limit (offset.metadata.max.bytes)", () => {
-  const trial = new Trial();
-  expect(trial.commit(0, offsetsOf("t", 0, 1, noTopicId, "m".repeat(4_096)))).toBe(0);
-  expect(trial.commit(0, offsetsOf("t", 0, 2, noTopicId, "m".repeat(4_097)))).toBe(
+  const fixture = new ShardFixture();
+  expect(fixture.commit(0, offsetsOf("t", 0, 1, noTopicId, "m".repeat(4_096)))).toBe(0);
+  expect(fixture.commit(0, offsetsOf("t", 0, 2, noTopicId, "m".repeat(4_097)))).toBe(
     ErrorCode.OFFSET_METADATA_TOO_LARGE,
   );
-  expect(trial.commit(0, offsetsOf("t", 1, 3, noTopicId, null))).toBe(0);
-  expect(trial.shard.committed("g", "t", noTopicId, partitionIndex(0))).toMatchObject({
+  expect(fixture.commit(0, offsetsOf("t", 1, 3, noTopicId, null))).toBe(0);
+  expect(fixture.shard.committed("g", "t", noTopicId, partitionIndex(0))).toMatchObject({
     offset: 1,
     metadata: "m".repeat(4_096),
   });
-  expect(trial.shard.committed("g", "t", noTopicId, partitionIndex(1))?.metadata).toBe("");
+  expect(fixture.shard.committed("g", "t", noTopicId, partitionIndex(1))?.metadata).toBe("");
 });
 
 test("coordinator: a recreated topic does not inherit offsets", () => {
-  const trial = new Trial();
-  trial.commit(0, offsetsOf("t", 0, 9, first));
-  expect(trial.shard.committed("g", "t", first, partitionIndex(0))?.offset).toBe(offset(9));
-  expect(trial.shard.committed("g", "t", noTopicId, partitionIndex(0))?.offset).toBe(offset(9));
-  expect(trial.shard.committed("g", "t", second, partitionIndex(0))).toBeNull();
+  const fixture = new ShardFixture();
+  fixture.commit(0, offsetsOf("t", 0, 9, first));
+  expect(fixture.shard.committed("g", "t", first, partitionIndex(0))?.offset).toBe(offset(9));
+  expect(fixture.shard.committed("g", "t", noTopicId, partitionIndex(0))?.offset).toBe(offset(9));
+  expect(fixture.shard.committed("g", "t", second, partitionIndex(0))).toBeNull();
 });
 
 test("coordinator: deleting a topic keeps the offsets of a newer topic with its name", () => {
-  const trial = new Trial();
-  trial.commit(0, offsetsOf("t", 0, 1, first));
-  trial.commit(0, offsetsOf("t", 1, 2, second));
-  trial.commit(0, offsetsOf("t", 2, 3));
-  trial.commit(0, offsetsOf("u", 0, 4, first));
-  trial.turn((turn) => trial.shard.topicDeleted(turn, "t", first));
-  expect([0, 1, 2].map((partition) => trial.committed("t", partition))).toEqual([null, 2, null]);
-  expect(trial.committed("u")).toBe(4);
+  const fixture = new ShardFixture();
+  fixture.commit(0, offsetsOf("t", 0, 1, first));
+  fixture.commit(0, offsetsOf("t", 1, 2, second));
+  fixture.commit(0, offsetsOf("t", 2, 3));
+  fixture.commit(0, offsetsOf("u", 0, 4, first));
+  fixture.run((operation) => fixture.shard.onTopicDeleted(operation, "t", first));
+  expect([0, 1, 2].map((partition) => fixture.committed("t", partition))).toEqual([null, 2, null]);
+  expect(fixture.committed("u")).toBe(4);
 });
 
 test("coordinator: OffsetDelete skips subscribed topics", () => {
-  const trial = new Trial();
-  const { ids, generation } = trial.stable(1, {
+  const fixture = new ShardFixture();
+  const { ids, generation } = fixture.stable(1, {
     protocols: [{ name: "range", metadata: subscription("read") }],
   });
   for (const topic of ["read", "left"])
-    trial.commit(0, { ...offsetsOf(topic, 0, 1), generation, memberId: ids[0] ?? "" });
+    fixture.commit(0, { ...offsetsOf(topic, 0, 1), generation, memberId: ids[0] ?? "" });
   const topics = ["read", "left", "never"].map((name) => ({
     name,
     partitions: [partitionIndex(0), partitionIndex(1)],
   }));
-  const answer = trial.turn((turn) => trial.shard.deleteOffsets(turn, { groupId: "g", topics }));
-  expect(answer).toEqual({ code: 0, codes: [ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC, 0, 0] });
-  expect([trial.committed("read"), trial.committed("left")]).toEqual([1, null]);
+  const result = fixture.run((operation) =>
+    fixture.shard.deleteOffsets(operation, { groupId: "g", topics }),
+  );
+  expect(result).toEqual({ code: 0, codes: [ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC, 0, 0] });
+  expect([fixture.committed("read"), fixture.committed("left")]).toEqual([1, null]);
 });
 
 test("coordinator: an invalid OffsetDelete gets Kafka's error code", () => {
-  const deleteOffset = (trial: Trial) => {
+  const deleteOffset = (fixture: ShardFixture) => {
     const topics = [{ name: "t", partitions: [partitionIndex(0)] }];
-    return trial.turn((turn) => trial.shard.deleteOffsets(turn, { groupId: "g", topics }));
+    return fixture.run((operation) =>
+      fixture.shard.deleteOffsets(operation, { groupId: "g", topics }),
+    );
   };
-  expect(deleteOffset(new Trial()).code).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
-  const connect = new Trial();
+  expect(deleteOffset(new ShardFixture()).code).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
+  const connect = new ShardFixture();
   connect.stable(1, { protocolType: "connect" });
   expect(deleteOffset(connect).code).toBe(ErrorCode.NON_EMPTY_GROUP);
-  const unreadable = new Trial();
+  const unreadable = new ShardFixture();
   unreadable.stable(1, { protocols: [{ name: "range", metadata: bytesOf("?") }] });
   expect(deleteOffset(unreadable)).toEqual({
     code: 0,
     codes: [ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC],
   });
-  const empty = new Trial();
+  const empty = new ShardFixture();
   empty.leave({ memberId: empty.stable(1).ids[0] ?? "" });
   expect(deleteOffset(empty)).toEqual({ code: 0, codes: [0] });
 });
 
-function deleteGroup(trial: Trial, groupId = "g"): number {
-  return trial.turn((turn) => trial.shard.delete(turn, groupId));
+function deleteGroup(fixture: ShardFixture, groupId = "g"): number {
+  return fixture.run((operation) => fixture.shard.delete(operation, groupId));
 }
 
 test("coordinator: only an empty group can be deleted, together with its offsets", () => {
-  const trial = new Trial();
-  expect(deleteGroup(trial)).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
-  const { ids, generation } = trial.stable(1);
-  trial.commit(1, { generation, memberId: ids[0] ?? "" });
-  expect(deleteGroup(trial)).toBe(ErrorCode.NON_EMPTY_GROUP);
-  trial.leave({ memberId: ids[0] ?? "" });
-  expect(deleteGroup(trial)).toBe(0);
-  expect(trial.log.slice(-2).map((record) => record.kind)).toEqual([
+  const fixture = new ShardFixture();
+  expect(deleteGroup(fixture)).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
+  const { ids, generation } = fixture.stable(1);
+  fixture.commit(1, { generation, memberId: ids[0] ?? "" });
+  expect(deleteGroup(fixture)).toBe(ErrorCode.NON_EMPTY_GROUP);
+  fixture.leave({ memberId: ids[0] ?? "" });
+  expect(deleteGroup(fixture)).toBe(0);
+  expect(fixture.log.slice(-2).map((record) => record.kind)).toEqual([
     "offset-tombstone",
     "group-tombstone",
   ]);
-  expect([trial.state(), trial.committed()]).toEqual(["Dead", null]);
-  trial.reload();
-  expect([trial.state(), trial.committed()]).toEqual(["Dead", null]);
+  expect([fixture.state(), fixture.committed()]).toEqual(["Dead", null]);
+  fixture.reload();
+  expect([fixture.state(), fixture.committed()]).toEqual(["Dead", null]);
 });
 
 test("coordinator: an offsets-only group is Empty and is removed with its last offset", () => {
-  const trial = new Trial();
-  trial.commit(1);
-  expect(trial.state()).toBe("Empty");
-  expect(deleteGroup(trial)).toBe(0);
-  expect(trial.state()).toBe("Dead");
-  expect(trial.log.at(-1)?.kind).toBe("offset-tombstone");
+  const fixture = new ShardFixture();
+  fixture.commit(1);
+  expect(fixture.state()).toBe("Empty");
+  expect(deleteGroup(fixture)).toBe(0);
+  expect(fixture.state()).toBe("Dead");
+  expect(fixture.log.at(-1)?.kind).toBe("offset-tombstone");
 });
 
 test("coordinator: deleting an empty group invalidates its pending member ids", () => {
-  const trial = new Trial();
-  trial.leave({ memberId: trial.stable(1).ids[0] ?? "" });
-  const unused = trial.join().answer?.memberId ?? "";
-  expect(deleteGroup(trial)).toBe(0);
-  expect(trial.state()).toBe("Dead");
-  expect(trial.join({ memberId: unused }).answer?.code).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
+  const fixture = new ShardFixture();
+  fixture.leave({ memberId: fixture.stable(1).ids[0] ?? "" });
+  const unused = fixture.join().result?.memberId ?? "";
+  expect(deleteGroup(fixture)).toBe(0);
+  expect(fixture.state()).toBe("Dead");
+  expect(fixture.join({ memberId: unused }).result?.code).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
 });
 
 /** Moves the wall clock forward by `ms` and runs one expiration scan. */
-function advanceAndSweep(trial: Trial, ms: number): void {
-  trial.wall += ms;
-  trial.pass(trial.settings.retentionCheckMs + 200);
+function advanceAndSweep(fixture: ShardFixture, ms: number): void {
+  fixture.wall += ms;
+  fixture.advance(fixture.settings.retentionCheckMs + 200);
 }
 
 test("coordinator: retention of a standalone consumer's offsets starts at the commit", () => {
-  const trial = new Trial();
-  trial.commit(0, offsetsOf("old", 0, 1));
-  advanceAndSweep(trial, 6 * day);
-  trial.commit(0, offsetsOf("new", 0, 2));
-  advanceAndSweep(trial, day);
-  expect([trial.committed("old"), trial.committed("new")]).toEqual([null, 2]);
-  advanceAndSweep(trial, 7 * day);
-  expect(trial.state()).toBe("Dead");
+  const fixture = new ShardFixture();
+  fixture.commit(0, offsetsOf("old", 0, 1));
+  advanceAndSweep(fixture, 6 * day);
+  fixture.commit(0, offsetsOf("new", 0, 2));
+  advanceAndSweep(fixture, day);
+  expect([fixture.committed("old"), fixture.committed("new")]).toEqual([null, 2]);
+  advanceAndSweep(fixture, 7 * day);
+  expect(fixture.state()).toBe("Dead");
 });
 
 test("coordinator: retention of a group's offsets starts when it becomes empty", () => {
-  const trial = new Trial();
-  const { ids, generation } = trial.stable(1, { sessionTimeoutMs: 1_800_000 });
-  trial.commit(1, { generation, memberId: ids[0] ?? "" });
-  advanceAndSweep(trial, 30 * day);
-  expect(trial.committed()).toBe(1);
-  trial.leave({ memberId: ids[0] ?? "" });
-  advanceAndSweep(trial, 6 * day);
-  expect(trial.committed()).toBe(1);
-  advanceAndSweep(trial, day);
-  expect(trial.committed()).toBeNull();
-  expect(trial.state()).toBe("Dead");
-  expect(trial.log.at(-1)?.kind).toBe("group-tombstone");
+  const fixture = new ShardFixture();
+  const { ids, generation } = fixture.stable(1, { sessionTimeoutMs: 1_800_000 });
+  fixture.commit(1, { generation, memberId: ids[0] ?? "" });
+  advanceAndSweep(fixture, 30 * day);
+  expect(fixture.committed()).toBe(1);
+  fixture.leave({ memberId: ids[0] ?? "" });
+  advanceAndSweep(fixture, 6 * day);
+  expect(fixture.committed()).toBe(1);
+  advanceAndSweep(fixture, day);
+  expect(fixture.committed()).toBeNull();
+  expect(fixture.state()).toBe("Dead");
+  expect(fixture.log.at(-1)?.kind).toBe("group-tombstone");
 });
 
 test("coordinator: offsets of an unsubscribed topic expire in a stable group", () => {
-  const trial = new Trial();
-  const { ids, generation } = trial.stable(1, { sessionTimeoutMs: 1_800_000 });
+  const fixture = new ShardFixture();
+  const { ids, generation } = fixture.stable(1, { sessionTimeoutMs: 1_800_000 });
   const member = { generation, memberId: ids[0] ?? "" };
-  trial.commit(0, { ...offsetsOf("t", 0, 1), ...member });
-  trial.commit(0, { ...offsetsOf("left", 0, 2), ...member });
-  advanceAndSweep(trial, 7 * day);
-  expect([trial.committed("t"), trial.committed("left")]).toEqual([1, null]);
-  expect(trial.state()).toBe("Stable");
+  fixture.commit(0, { ...offsetsOf("t", 0, 1), ...member });
+  fixture.commit(0, { ...offsetsOf("left", 0, 2), ...member });
+  advanceAndSweep(fixture, 7 * day);
+  expect([fixture.committed("t"), fixture.committed("left")]).toEqual([1, null]);
+  expect(fixture.state()).toBe("Stable");
 });
 
 test("coordinator: offsets do not expire while the subscriptions are unknown", () => {
@@ -289,32 +293,32 @@ test("coordinator: offsets do not expire while the subscriptions are unknown", (
     { protocolType: "connect" },
     { protocols: [{ name: "range", metadata: bytesOf("?") }] },
   ]) {
-    const trial = new Trial();
-    const { ids, generation } = trial.stable(1, { sessionTimeoutMs: 1_800_000, ...options });
-    trial.commit(0, { ...offsetsOf("left", 0, 2), generation, memberId: ids[0] ?? "" });
-    advanceAndSweep(trial, 30 * day);
-    expect(trial.committed("left")).toBe(2);
+    const fixture = new ShardFixture();
+    const { ids, generation } = fixture.stable(1, { sessionTimeoutMs: 1_800_000, ...options });
+    fixture.commit(0, { ...offsetsOf("left", 0, 2), generation, memberId: ids[0] ?? "" });
+    advanceAndSweep(fixture, 30 * day);
+    expect(fixture.committed("left")).toBe(2);
   }
 });
 
 test("coordinator: a commit's retention time overrides the broker's (OffsetCommit v2-4)", () => {
-  const trial = new Trial();
-  trial.commit(0, { ...offsetsOf("short", 0, 1), retentionMs: day });
-  trial.commit(0, { ...offsetsOf("hostile", 0, 2), retentionMs: Number.MAX_SAFE_INTEGER });
-  advanceAndSweep(trial, 2 * day);
-  expect([trial.committed("short"), trial.committed("hostile")]).toEqual([null, 2]);
+  const fixture = new ShardFixture();
+  fixture.commit(0, { ...offsetsOf("short", 0, 1), retentionMs: day });
+  fixture.commit(0, { ...offsetsOf("hostile", 0, 2), retentionMs: Number.MAX_SAFE_INTEGER });
+  advanceAndSweep(fixture, 2 * day);
+  expect([fixture.committed("short"), fixture.committed("hostile")]).toEqual([null, 2]);
 });
 
 test("coordinator: the expiration scan removes an empty group without offsets", () => {
-  const trial = new Trial();
-  trial.leave({ memberId: trial.stable(1).ids[0] ?? "" });
-  advanceAndSweep(trial, 0);
-  expect(trial.state()).toBe("Dead");
-  expect(trial.log.at(-1)?.kind).toBe("group-tombstone");
+  const fixture = new ShardFixture();
+  fixture.leave({ memberId: fixture.stable(1).ids[0] ?? "" });
+  advanceAndSweep(fixture, 0);
+  expect(fixture.state()).toBe("Dead");
+  expect(fixture.log.at(-1)?.kind).toBe("group-tombstone");
 });
 
 test("coordinator: the expiration scan is spread over several ticks", () => {
-  const trial = new Trial();
+  const fixture = new ShardFixture();
   const groups = 30;
   const partitions = Array.from({ length: 1_000 }, (_, i) => ({
     partition: partitionIndex(i),
@@ -323,24 +327,27 @@ test("coordinator: the expiration scan is spread over several ticks", () => {
     metadata: "",
   }));
   for (let i = 0; i < groups; i += 1) {
-    trial.commit(0, { groupId: `g${i}`, topics: [{ name: "t", topicId: noTopicId, partitions }] });
+    fixture.commit(0, {
+      groupId: `g${i}`,
+      topics: [{ name: "t", topicId: noTopicId, partitions }],
+    });
   }
-  trial.wall += 8 * day;
-  trial.now += trial.settings.retentionCheckMs;
-  const left = (): number => trial.shard.list(new Set()).length;
-  trial.tick();
+  fixture.wall += 8 * day;
+  fixture.now += fixture.settings.retentionCheckMs;
+  const left = (): number => fixture.shard.list(new Set()).length;
+  fixture.tick();
   expect(left()).toBe(20);
-  trial.tick();
-  trial.tick();
+  fixture.tick();
+  fixture.tick();
   expect(left()).toBe(0);
 });
 
 test("coordinator: ListGroups filters by state", () => {
-  const trial = new Trial();
-  trial.stable(1);
-  trial.commit(1, { groupId: "offsets" });
+  const fixture = new ShardFixture();
+  fixture.stable(1);
+  fixture.commit(1, { groupId: "offsets" });
   const listed = (...states: string[]) =>
-    trial.shard
+    fixture.shard
       .list(new Set(states))
       .map((group) => [group.groupId, group.protocolType, group.state]);
   expect(listed()).toEqual([
@@ -353,9 +360,9 @@ test("coordinator: ListGroups filters by state", () => {
 });
 
 test("coordinator: only a stable group reports its protocol and subscriptions", () => {
-  const trial = new Trial();
-  const { ids } = trial.stable(1);
-  const stable = trial.shard.describe("g");
+  const fixture = new ShardFixture();
+  const { ids } = fixture.stable(1);
+  const stable = fixture.shard.describe("g");
   expect(stable).toMatchObject({ state: "Stable", protocolType: "consumer", protocol: "range" });
   expect(stable?.members[0]).toMatchObject({
     memberId: ids[0] ?? "",
@@ -364,11 +371,11 @@ test("coordinator: only a stable group reports its protocol and subscriptions", 
     metadata: subscription("t"),
     assignment: bytesOf(`parts of ${ids[0]}`),
   });
-  trial.join({
+  fixture.join({
     memberId: ids[0] ?? "",
     protocols: [{ name: "range", metadata: subscription("u") }],
   });
-  trial.member();
-  expect(trial.shard.describe("g")).toMatchObject({ state: "PreparingRebalance", protocol: "" });
-  expect(trial.shard.describe("nobody")).toBeNull();
+  fixture.member();
+  expect(fixture.shard.describe("g")).toMatchObject({ state: "PreparingRebalance", protocol: "" });
+  expect(fixture.shard.describe("unknown")).toBeNull();
 });

@@ -11,11 +11,11 @@ import {
 } from "../../../base/ids.ts";
 import { groupsPerShardMax } from "../../../base/limits.ts";
 import type { Group } from "./group.ts";
-import { memberOf, memberRefusal } from "./join.ts";
+import { memberOf, memberError } from "./join.ts";
 import { type CommittedOffset, type GroupRecord, recordBytes } from "./records.ts";
-import { touch } from "./rebalance.ts";
+import { resetSessionTimer } from "./rebalance.ts";
 import type { ShardState } from "./state.ts";
-import type { Turn } from "./turn.ts";
+import type { Operation } from "./operation.ts";
 
 export interface CommitRequest {
   readonly groupId: string;
@@ -26,7 +26,7 @@ export interface CommitRequest {
   /** -1 uses the broker's retention. */
   readonly retentionMs: number;
   /** The request version supports GROUP_ID_NOT_FOUND. */
-  readonly knowsGroupIdNotFound: boolean;
+  readonly supportsGroupIdNotFound: boolean;
   readonly topics: readonly CommitTopic[];
 }
 
@@ -49,12 +49,12 @@ const timeMax = Number.MAX_SAFE_INTEGER;
 /** Returns error codes by topic and partition, in request order. */
 export function planCommit(
   state: ShardState,
-  turn: Turn,
+  operation: Operation,
   request: CommitRequest,
 ): readonly (readonly number[])[] {
-  const code = validateCommit(state, turn, request);
+  const code = validateCommit(state, operation, request);
   const expireTimestamp =
-    request.retentionMs === -1 ? -1 : Math.min(turn.wall + request.retentionMs, timeMax);
+    request.retentionMs === -1 ? -1 : Math.min(operation.wall + request.retentionMs, timeMax);
   const records: GroupRecord[] = [];
   const codes = request.topics.map((topic) =>
     topic.partitions.map((each) => {
@@ -73,7 +73,7 @@ export function planCommit(
           offset: each.offset,
           leaderEpoch: each.leaderEpoch,
           metadata,
-          commitTimestamp: turn.wall,
+          commitTimestamp: operation.wall,
           expireTimestamp,
           topicId: topic.topicId,
         },
@@ -85,12 +85,12 @@ export function planCommit(
   const bytes = records.reduce((sum, record) => sum + recordBytes(record), 0);
   if (bytes > state.settings.recordBytesMax)
     return codes.map((partitions) => partitions.fill(ErrorCode.INVALID_COMMIT_OFFSET_SIZE));
-  for (const record of records) turn.records.push(record);
+  for (const record of records) operation.records.push(record);
   return codes;
 }
 
 /** Members must be in the current generation. Any client may commit to an empty group. */
-function validateCommit(state: ShardState, turn: Turn, request: CommitRequest): number {
+function validateCommit(state: ShardState, operation: Operation, request: CommitRequest): number {
   const { generation, memberId, instanceId } = request;
   const group = state.groups.get(request.groupId);
   if (group === undefined) {
@@ -98,17 +98,17 @@ function validateCommit(state: ShardState, turn: Turn, request: CommitRequest): 
       return state.groups.size < groupsPerShardMax
         ? ErrorCode.NONE
         : ErrorCode.COORDINATOR_NOT_AVAILABLE;
-    return request.knowsGroupIdNotFound
+    return request.supportsGroupIdNotFound
       ? ErrorCode.GROUP_ID_NOT_FOUND
       : ErrorCode.ILLEGAL_GENERATION;
   }
   if (generation < 0 && group.state === "Empty") return ErrorCode.NONE;
   if (generation < 0 && memberId === "" && instanceId === null) return ErrorCode.UNKNOWN_MEMBER_ID;
-  const code = memberRefusal(group, memberId, instanceId);
+  const code = memberError(group, memberId, instanceId);
   if (code !== ErrorCode.NONE) return code;
   if (generation !== group.generation) return ErrorCode.ILLEGAL_GENERATION;
   if (group.state === "CompletingRebalance") return ErrorCode.REBALANCE_IN_PROGRESS;
-  touch(state, turn, memberOf(group, memberId));
+  resetSessionTimer(state, operation, memberOf(group, memberId));
   return ErrorCode.NONE;
 }
 
@@ -137,26 +137,27 @@ export interface OffsetDeleteRequest {
 }
 
 /** The top-level error code and, if that is NONE, one code per topic. */
-export interface OffsetDeleteAnswer {
+export interface OffsetDeleteResult {
   readonly code: number;
   readonly codes: readonly number[];
 }
 
 export function planOffsetDelete(
   state: ShardState,
-  turn: Turn,
+  operation: Operation,
   request: OffsetDeleteRequest,
-): OffsetDeleteAnswer {
+): OffsetDeleteResult {
   if (request.groupId === "") return { code: ErrorCode.INVALID_GROUP_ID, codes: [] };
   const group = state.groups.get(request.groupId);
   if (group === undefined) return { code: ErrorCode.GROUP_ID_NOT_FOUND, codes: [] };
   if (group.state !== "Empty" && !group.usesConsumerProtocol())
     return { code: ErrorCode.NON_EMPTY_GROUP, codes: [] };
   const codes = request.topics.map((topic) => {
-    if (group.reads(topic.name)) return ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC;
+    if (group.isSubscribedTo(topic.name)) return ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC;
     const committed = group.offsets.get(topic.name);
     for (const partition of topic.partitions) {
-      if (committed?.has(partition)) turn.records.push(tombstone(group, topic.name, partition));
+      if (committed?.has(partition))
+        operation.records.push(tombstone(group, topic.name, partition));
     }
     return ErrorCode.NONE;
   });
@@ -164,20 +165,25 @@ export function planOffsetDelete(
 }
 
 /** Adds a tombstone for each of the group's offsets. */
-export function forgetOffsets(group: Group, records: GroupRecord[]): void {
+export function removeOffsets(group: Group, records: GroupRecord[]): void {
   for (const [topic, partitions] of group.offsets) {
     for (const partition of partitions.keys()) records.push(tombstone(group, topic, partition));
   }
 }
 
 /** Deletes every group's offsets for a deleted topic. */
-export function forgetTopic(state: ShardState, turn: Turn, topic: string, topicId: TopicId): void {
+export function removeTopicOffsets(
+  state: ShardState,
+  operation: Operation,
+  topic: string,
+  topicId: TopicId,
+): void {
   for (const group of state.groups.values()) {
     const partitions = group.offsets.get(topic);
     if (partitions === undefined) continue;
     for (const [partition, committed] of partitions) {
       if (committed.topicId !== noTopicId && committed.topicId !== topicId) continue;
-      turn.records.push(tombstone(group, topic, partition));
+      operation.records.push(tombstone(group, topic, partition));
     }
   }
 }
@@ -189,20 +195,21 @@ export function forgetTopic(state: ShardState, turn: Turn, topic: string, topicI
  * Retention starts at the commit instead for standalone consumers, and for topics that a stable
  * consumer group no longer subscribes to.
  */
-export function expireOffsets(state: ShardState, turn: Turn, group: Group): boolean {
+export function expireOffsets(state: ShardState, operation: Operation, group: Group): boolean {
   if (group.offsets.size === 0) return true;
   const since = retentionStart(group);
   if (since === "never") return false;
   let hasRemaining = false;
   for (const [topic, partitions] of group.offsets) {
-    const isSubscribed = group.reads(topic);
+    const isSubscribed = group.isSubscribedTo(topic);
     for (const [partition, committed] of partitions) {
       const start = since === "commit" ? committed.commitTimestamp : group.stateTimestamp;
       const end =
         committed.expireTimestamp === -1
           ? start + state.settings.offsetsRetentionMs
           : committed.expireTimestamp;
-      if (!isSubscribed && turn.wall >= end) turn.records.push(tombstone(group, topic, partition));
+      if (!isSubscribed && operation.wall >= end)
+        operation.records.push(tombstone(group, topic, partition));
       else hasRemaining = true;
     }
   }

@@ -2,9 +2,9 @@
 
 import type { Random } from "../../../base/random.ts";
 import type { Deadlines } from "../../../base/deadlines.ts";
-import type { AlarmOwner, Group } from "./group.ts";
+import type { GroupTimer, Group } from "./group.ts";
 import { type GroupMetadata, recordBytes } from "./records.ts";
-import type { Turn } from "./turn.ts";
+import type { Operation } from "./operation.ts";
 
 export interface GroupSettings {
   /** Kafka: group.min.session.timeout.ms, group.max.session.timeout.ms. */
@@ -34,17 +34,17 @@ export interface ShardState {
   readonly settings: GroupSettings;
   readonly random: Random;
   readonly subscribedTopics: SubscribedTopics;
-  readonly alarms: Deadlines<AlarmOwner>;
+  readonly timers: Deadlines<GroupTimer>;
   readonly groups: Map<string, Group>;
 }
 
-export function note(
-  turn: Turn,
-  event: Turn["notes"][number]["event"],
+export function logEvent(
+  operation: Operation,
+  event: Operation["events"][number]["event"],
   group: Group,
   reason: string,
 ): void {
-  turn.notes.push({
+  operation.events.push({
     event,
     group: group.id,
     generation: group.generation,
@@ -54,15 +54,15 @@ export function note(
 }
 
 /** Emits the group's metadata record. */
-export function store(turn: Turn, group: Group, value: GroupMetadata): void {
+export function store(operation: Operation, group: Group, value: GroupMetadata): void {
   group.storing = true;
-  turn.records.push({ kind: "group-metadata", group: group.id, value });
+  operation.records.push({ kind: "group-metadata", group: group.id, value });
 }
 
 /** Removes the group if it has no state left. */
-export function forgetVoid(state: ShardState, group: Group): void {
-  if (!group.isVoid() || group.state !== "Empty") return;
-  group.turnAlarmsOff(state.alarms);
+export function removeIfUnused(state: ShardState, group: Group): void {
+  if (!group.isUnused() || group.state !== "Empty") return;
+  group.cancelTimers(state.timers);
   state.groups.delete(group.id);
 }
 
@@ -72,7 +72,7 @@ export function forgetVoid(state: ShardState, group: Group): void {
  */
 export function fitsInRecord(
   state: ShardState,
-  turn: Turn,
+  operation: Operation,
   group: Group,
   value: GroupMetadata,
 ): boolean {
@@ -80,6 +80,6 @@ export function fitsInRecord(
   const limit = state.settings.recordBytesMax;
   if (bytes <= limit) return true;
   const reason = `subscriptions and assignments take ${bytes} bytes and the limit is ${limit}; split the group`;
-  note(turn, "group-metadata-too-large", group, reason);
+  logEvent(operation, "group-metadata-too-large", group, reason);
   return false;
 }

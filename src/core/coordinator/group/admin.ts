@@ -2,9 +2,9 @@
 
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type Group, type GroupState, type Member, noBytes } from "./group.ts";
-import { forgetOffsets } from "./offsets.ts";
-import { forgetVoid, type ShardState } from "./state.ts";
-import type { Turn } from "./turn.ts";
+import { removeOffsets } from "./offsets.ts";
+import { removeIfUnused, type ShardState } from "./state.ts";
+import type { Operation } from "./operation.ts";
 
 export interface ListedGroup {
   readonly groupId: string;
@@ -67,12 +67,12 @@ function describeMember(group: Group, member: Member, isStable: boolean): Descri
 }
 
 /** Deletes an empty group and its offsets. Returns an error code. */
-export function planDelete(state: ShardState, turn: Turn, groupId: string): number {
+export function planDelete(state: ShardState, operation: Operation, groupId: string): number {
   const group = state.groups.get(groupId);
   if (group === undefined) return ErrorCode.GROUP_ID_NOT_FOUND;
   if (group.state !== "Empty") return ErrorCode.NON_EMPTY_GROUP;
-  forgetOffsets(group, turn.records);
-  removeGroup(state, turn, group);
+  removeOffsets(group, operation.records);
+  removeGroup(state, operation, group);
   return ErrorCode.NONE;
 }
 
@@ -80,9 +80,9 @@ export function planDelete(state: ShardState, turn: Turn, groupId: string): numb
  * Removes an empty group whose offsets this operation deletes. Pending member ids become invalid,
  * and the group is dropped when its last tombstone is applied.
  */
-export function removeGroup(state: ShardState, turn: Turn, group: Group): void {
-  group.turnAlarmsOff(state.alarms);
+export function removeGroup(state: ShardState, operation: Operation, group: Group): void {
+  group.cancelTimers(state.timers);
   group.pending.clear();
-  if (group.stored !== null) turn.records.push({ kind: "group-tombstone", group: group.id });
-  forgetVoid(state, group);
+  if (group.stored !== null) operation.records.push({ kind: "group-tombstone", group: group.id });
+  removeIfUnused(state, group);
 }

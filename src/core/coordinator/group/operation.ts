@@ -4,41 +4,41 @@
 import type { GroupRecord } from "./records.ts";
 
 /** A response that is held back until the log is committed. */
-export interface Settled {
+export interface Reply {
   /**
    * With code NONE the records are committed and the result may be sent. Any other code replaces
    * the result.
    */
-  settle(code: number): void;
+  deliver(code: number): void;
 }
 
 /** A request that is completed exactly once, by its own operation or a later one. */
-export class Waiter<R> implements Settled {
-  #answer: R | null = null;
-  readonly #done: (code: number, answer: R | null) => void;
+export class Waiter<R> implements Reply {
+  #result: R | null = null;
+  readonly #done: (code: number, result: R | null) => void;
 
   /** `done` receives NONE and the result, or an error code and null. */
-  constructor(done: (code: number, answer: R | null) => void) {
+  constructor(done: (code: number, result: R | null) => void) {
     this.#done = done;
   }
 
-  answer(answer: R): void {
-    this.#answer = answer;
+  setResult(result: R): void {
+    this.#result = result;
   }
 
-  settle(code: number): void {
-    this.#done(code, code === 0 ? this.#answer : null);
+  deliver(code: number): void {
+    this.#done(code, code === 0 ? this.#result : null);
   }
 }
 
 /** An event for the operator's log. */
-export interface Note {
+export interface GroupEvent {
   readonly event:
     | "group-rebalance"
     | "group-generation"
     | "group-empty"
     | "group-metadata-too-large"
-    | "member-expelled"
+    | "member-expired"
     | "member-left"
     | "group-loaded";
   readonly group: string;
@@ -47,22 +47,22 @@ export interface Note {
   readonly reason: string;
 }
 
-export class Turn {
+export class Operation {
   /** Monotonic ms, for timeouts. */
   readonly now: number;
   /** Unix ms, for record timestamps and offset retention. */
   readonly wall: number;
   readonly records: GroupRecord[] = [];
-  readonly replies: Settled[] = [];
-  readonly notes: Note[] = [];
+  readonly replies: Reply[] = [];
+  readonly events: GroupEvent[] = [];
 
   constructor(now: number, wall: number) {
     this.now = now;
     this.wall = wall;
   }
 
-  reply<R>(waiter: Waiter<R>, answer: R): void {
-    waiter.answer(answer);
+  reply<R>(waiter: Waiter<R>, result: R): void {
+    waiter.setResult(result);
     this.replies.push(waiter);
   }
 }
