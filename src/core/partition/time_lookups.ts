@@ -28,6 +28,8 @@ export class TimeLookups {
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #lookups = new Map<number, Lookup>();
+  /** Requests being served. A retry must not decompress the same large batch again. */
+  readonly #serving = new Set<string>();
   #lastId = 0;
 
   constructor(env: Environment, peers: PeerChannel) {
@@ -37,7 +39,7 @@ export class TimeLookups {
 
   /**
    * Searches offsets [from, limit) for the timestamp `value` (Unix ms). The outcome is "failed", or
-   * "ok" with one decompressed batch, or with no records if nothing matches.
+   * "ok" with the matching batch, which the host may reduce to one record, or with no batch.
    */
   find(
     slot: Slot,
@@ -74,7 +76,11 @@ export class TimeLookups {
   }
 
   onRequest(to: NodeId, { slot, request, by, value, from, limit }: Lookup["message"]): void {
+    const key = `${to}/${request}`;
+    if (this.#serving.has(key)) return;
+    this.#serving.add(key);
     const id = this.local.add(({ status, records }) => {
+      this.#serving.delete(key);
       const isCertain = status === "ok" || status === "absent";
       this.#peers.send(to, { kind: "lookup-told", slot, request, isCertain, batch: records });
     });
