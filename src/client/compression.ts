@@ -45,7 +45,7 @@ export function decompressSection(section: Uint8Array, codec: number): Uint8Arra
 const tooLarge = `the records decompress to more than ${decompressedBatchBytesMax} bytes`;
 
 /** Loaded on first use, because loading compiles the module. */
-const wasm = (): typeof WasmCodecs => require("@platformatic/wasm-utils/bundled");
+const wasm = () => require("@platformatic/wasm-utils/bundled") as typeof WasmCodecs; // proof: same module
 
 function decompress(section: Buffer, codec: number): Uint8Array {
   switch (codec) {
@@ -67,7 +67,7 @@ const xerialMagic = Buffer.from("\x82SNAPPY\0", "latin1");
 const xerialHeaderBytes = 16;
 
 /** librdkafka writes one raw block; Java clients write snappy-java's length-prefixed blocks. */
-function* snappyBlocks(section: Buffer): Generator<Buffer> {
+function* snappyBlocks(section: Buffer): Generator<Buffer, void, void> {
   const isHeader = (at: number) =>
     xerialMagic.equals(section.subarray(at, at + xerialMagic.length));
   if (!isHeader(0)) return yield section;

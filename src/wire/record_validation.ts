@@ -1,6 +1,7 @@
 // The per-record rules of a topic. The broker applies them to an uncompressed batch; for a compressed
 // one, the thread that decompressed it does. Error codes and precedence follow Kafka's LogValidator.
 
+import { f64At } from "../base/arrays.ts";
 import {
   Attribute,
   type BatchRejection,
@@ -34,14 +35,14 @@ export function validateRecords(
   now: number,
   records?: Uint8Array,
 ): BatchRejection | null {
-  const errors = summaries[at + BatchSummary.errors] ?? 0;
+  const errors = f64At(summaries, at + BatchSummary.errors);
   if ((errors & BatchError.records) !== 0) {
-    const batchIndex = Math.max(0, summaries[at + BatchSummary.firstBadRecord] ?? 0);
+    const batchIndex = Math.max(0, f64At(summaries, at + BatchSummary.firstBadRecord));
     const message =
       "a record is malformed, or the record count or offset deltas do not match the batch header";
     return { code: ErrorCode.INVALID_RECORD, message, recordErrors: [{ batchIndex, message }] };
   }
-  if (((summaries[at + BatchSummary.attributes] ?? 0) & Attribute.logAppendTime) !== 0) {
+  if ((f64At(summaries, at + BatchSummary.attributes) & Attribute.logAppendTime) !== 0) {
     const message = "a producer must not set the timestamp type to LogAppendTime";
     return { code: ErrorCode.INVALID_TIMESTAMP, message };
   }
@@ -56,8 +57,8 @@ export function validateRecords(
   const recordBytesMax = isCompressed ? rules.maxDecompressedBytes : Number.POSITIVE_INFINITY;
   const isValid =
     (!rules.compacts || summaries[at + BatchSummary.firstWithoutKey] === -1) &&
-    isTimestampAllowed(summaries[at + BatchSummary.lowestTimestamp] ?? -1, rules, now) &&
-    isTimestampAllowed(summaries[at + BatchSummary.highestTimestamp] ?? -1, rules, now) &&
+    isTimestampAllowed(f64At(summaries, at + BatchSummary.lowestTimestamp), rules, now) &&
+    isTimestampAllowed(f64At(summaries, at + BatchSummary.highestTimestamp), rules, now) &&
     (records === undefined || records.length <= recordBytesMax);
   if (isValid) return null;
   // A small request must not cause a large response, however well its records compress.

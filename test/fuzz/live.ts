@@ -21,7 +21,10 @@ import { Vocabulary } from "./vocabulary.ts";
 const clientCount = 8;
 const stepsPerRun = 20_000;
 /** How long to wait before abandoning a request such as a long poll or a rebalance. */
-const responseTimeoutMs = 20;
+const blockingTimeoutMs = 20;
+const blockingApis = new Set(["Fetch", "JoinGroup", "SyncGroup"]);
+/** All other requests get enough time that a busy machine does not change the result. */
+const responseTimeoutMs = 2000;
 
 export interface LiveReport {
   readonly seed: number;
@@ -55,10 +58,13 @@ class Client {
       this.#checker.onSend(chunk);
       socket.write(chunk);
     }
-    const deadline = performance.now() + responseTimeoutMs;
+    const timeoutMs = blockingApis.has(this.#checker.oldestInFlight)
+      ? blockingTimeoutMs
+      : responseTimeoutMs;
+    const deadline = performance.now() + timeoutMs;
     while (this.#socket !== null && !this.#checker.isIdle && performance.now() < deadline) {
       await new Promise<void>((resolve) => {
-        const timer = setTimeout(resolve, responseTimeoutMs);
+        const timer = setTimeout(resolve, timeoutMs);
         this.#wake = () => {
           clearTimeout(timer);
           resolve();

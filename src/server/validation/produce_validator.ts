@@ -6,6 +6,7 @@
 // A request that needs a worker is deferred, and so is every later request for one of its
 // partitions. Batches therefore reach a partition in arrival order, and other partitions do not wait.
 
+import { f64At } from "../../base/arrays.ts";
 import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
 import {
   type BatchRejection,
@@ -189,7 +190,7 @@ export class ProduceValidator {
     const { summaries, verdicts } = call;
     for (const { partition, batch, at } of entries) {
       partition.records = batch;
-      const maxTimestamp = Math.max(-1, summaries[at + BatchSummary.highestTimestamp] ?? -1);
+      const maxTimestamp = Math.max(-1, f64At(summaries, at + BatchSummary.highestTimestamp));
       if (
         summaries[at + BatchSummary.maxTimestamp] === maxTimestamp ||
         summaries[at + BatchSummary.errors] !== 0
