@@ -10,7 +10,7 @@
 // when they are applied. Records that change placements list them in full, because placement
 // numbers are local to each image.
 
-import type { LeaderEpoch, MemberId, NodeId, Offset, Ticket } from "../../src/base/ids.ts";
+import type { LeaderEpoch, MemberId, NodeId, Offset, LogPosition } from "../../src/base/ids.ts";
 import {
   type Fields,
   type Message,
@@ -68,7 +68,7 @@ const registration = {
   /** The number of times that the data directory was opened, including this one. */
   bootCount: int64,
   /** The durable log position of the node at startup. */
-  logPosition: int64.as<Ticket>(),
+  logPosition: int64.as<LogPosition>(),
   /** The node may have lost replicas and has not finished repairing them. */
   isLimbo: bool,
   /** In limbo, but synced data survived: only topics with durability "os" are affected. */

@@ -89,7 +89,7 @@ export type ErrorCode = (typeof ErrorCode)[keyof typeof ErrorCode];
 const messageCharsMax = 1000;
 
 /** Shortens an error message. Messages quote client input, and protocol strings are limited. */
-export function clipped(message: string | null): string | null {
+export function truncateMessage(message: string | null): string | null {
   if (message === null || message.length <= messageCharsMax) return message;
   return `${message.slice(0, messageCharsMax)}...`;
 }

@@ -20,7 +20,7 @@ export type ProducerId = Branded<number, "ProducerId">;
  */
 export type Slot = Branded<number, "Slot">;
 /** The position just after a frame in the node's log. The disk reports progress in these. */
-export type Ticket = Branded<number, "Ticket">;
+export type LogPosition = Branded<number, "LogPosition">;
 /** Position in the metadata log, starting at 1. Zero means that nothing has been applied. */
 export type MetadataIndex = Branded<number, "MetadataIndex">;
 /**
@@ -85,10 +85,10 @@ export function slot(value: number): Slot {
   return value as Slot; // proof: the two lines above
 }
 
-export function ticket(value: number): Ticket {
-  assert(Number.isSafeInteger(value), "ticket is a safe integer");
-  assert(value >= 0, "ticket is not negative");
-  return value as Ticket; // proof: the two lines above
+export function toLogPosition(value: number): LogPosition {
+  assert(Number.isSafeInteger(value), "log position is a safe integer");
+  assert(value >= 0, "log position is not negative");
+  return value as LogPosition; // proof: the two lines above
 }
 
 export function metadataIndex(value: number): MetadataIndex {

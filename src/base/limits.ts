@@ -20,7 +20,7 @@ export const connectionRequestsMax = 16;
  * Pipelined requests other than Produce that a connection may send per second. Each further one is
  * delayed by 1 ms.
  */
-export const connectionTurnsMax = 200;
+export const pipelinedRequestsPerSecondMax = 200;
 export const connectionBytesInFlightMax = 32 * 1024 * 1024;
 /** Tagged fields of one structure; unknown ones are skipped. */
 export const taggedFieldsMax = 64;
@@ -38,9 +38,9 @@ export const producersPerPartitionMax = 400_000;
 /** The same, summed over the partitions that a node leads. Each takes about 250 bytes. */
 export const producersPerNodeMax = 2_000_000;
 /** Batches remembered per producer and partition (Kafka keeps 5). */
-export const producerBatchesKept = 5;
+export const batchesPerProducerMax = 5;
 /** New producers per partition whose rejected batch must be retried before their later ones. */
-export const refusedProducersMax = 1000;
+export const rejectedProducersMax = 1000;
 
 /** Cap on max_wait_ms. A longer poll gets an empty response and the client polls again. */
 export const fetchWaitMsMax = 300_000;
@@ -58,7 +58,7 @@ export const connectionOutputBytesMax = 8 * 1024 * 1024;
 /** Connections of the Kafka listener. */
 export const connectionsMax = 16_384;
 /** Timeout for a TLS handshake or an HTTP body, and for a Kafka request while memory is short. */
-export const frameMsMax = 30_000;
+export const receiveTimeoutMs = 30_000;
 /** Decompressed size of one batch. Any batch that Kafka accepts uncompressed by default fits. */
 export const decompressedBatchBytesMax = 128 * 1024 * 1024;
 /** Decompressed size of one Produce request; its remaining compressed batches are rejected. */
@@ -85,7 +85,7 @@ export const partitionsPerCommandMax = 10_000;
 /** Partitions in the cluster. Bounds the metadata image and the work of one node registration. */
 export const partitionsMax = 1_000_000;
 /** Reassignments in one metadata record, at about 40 bytes each. */
-export const homesPerRecordMax = 40_000;
+export const reassignmentsPerRecordMax = 40_000;
 /** Partitions that one CommitSeal or Trim entry may name. */
 export const sealsPerCommandMax = 100_000;
 /** Producer ids that a node reserves at a time (Kafka: blocks of 1000). */
@@ -142,10 +142,10 @@ export const producerLoadRetryMs = 1000;
  * A producer snapshot is written once the partition has grown by this many bytes, and by this
  * multiple of the snapshot's size.
  */
-export const sidecarEveryBytes = 8 * 1024 * 1024;
-export const sidecarEveryTimes = 50;
+export const producerSnapshotIntervalBytes = 8 * 1024 * 1024;
+export const producerSnapshotIntervalRatio = 50;
 /** Size of the header that precedes a producer snapshot in its frame. */
-export const sidecarOverheadBytes = 16;
+export const producerSnapshotHeaderBytes = 16;
 
 /** Largest protocol message: its length is an int32. */
 export const messageBytesMax = 2 ** 31 - 1;
@@ -154,14 +154,14 @@ export const responseBytesMax = 128 * 1024 * 1024;
 assert(Math.max(fetchBytesMax, batchBytesMax) < responseBytesMax, "a Fetch response must fit");
 assert(partitionsMax * 100 < responseBytesMax, "a response must be able to list every partition");
 /** Config entries, synonyms or copyset ranges in one response. Each is an object until encoded. */
-export const responseRowsMax = 500_000;
+export const responseEntriesMax = 500_000;
 /** Reads and lookups queued for a reader thread. Further ones fail with a retriable error. */
 export const diskRequestsQueuedMax = 100_000;
 /**
  * Concurrent timestamp lookups, each holding a batch in memory. Below the 64 reader slots, so that
  * fetches always have some.
  */
-export const lookupsAtOnceMax = 16;
+export const concurrentLookupsMax = 16;
 /** Memory for unsent responses on all connections. A read returns at most half of the remainder. */
 export const outputBytesMax = 64 * 1024 * 1024;
 /** A read may return this much even when that memory is used up. Its first batch may be larger. */
@@ -172,7 +172,7 @@ export const outputStallMs = 10_000;
 /** Voters of the metadata log. */
 export const raftVotersMax = 7;
 /** Initial voters at bootstrap. The remaining nodes start as learners. */
-export const raftFoundersMax = 5;
+export const raftInitialVotersMax = 5;
 /** Largest metadata snapshot from a peer. It is buffered in memory. */
 export const metadataSnapshotBytesMax = 1024 * 1024 * 1024;
 /** An incoming snapshot is abandoned after this long without progress. */
@@ -197,7 +197,7 @@ export const raftReadsMax = 4096;
 /** Bytes of a snapshot in one message. */
 export const raftChunkBytes = 256 * 1024;
 /** Bytes of snapshotted entries kept in memory for lagging members. */
-export const raftKeptBytes = 16 * 1024 * 1024;
+export const raftRetainedBytes = 16 * 1024 * 1024;
 /** Entries that a learner may lag by and still be promoted to voter. */
 export const raftPromotionLagMax = 128;
 
@@ -213,9 +213,9 @@ export const recentBytesMax = 32 * 1024 * 1024;
 /** Timeout for a timestamp lookup across replicas. */
 export const lookupWaitMsMax = 5_000;
 /** How long a Metadata response waits for a leader's ping response before listing it anyway. */
-export const leaderWordMsMax = 2_000;
+export const leaderPingMsMax = 2_000;
 /** How long a fenced node stays in Metadata responses while clients move away from it. */
-export const fencedNodeNamedMs = 30_000;
+export const fencedNodeAdvertiseMs = 30_000;
 /** How long a request waits for a recovering partition before NOT_LEADER_OR_FOLLOWER. */
 export const openWaitMsMax = 5_000;
 /** Acknowledgments from the replicas of a batch are bits in an int32. */
@@ -224,8 +224,8 @@ export const replicationFactorMax = 31;
  * Interval of the preferred leader election (Kafka: leader.imbalance.check.interval.seconds), and
  * the partitions that one round moves. Each pauses briefly while its leader changes.
  */
-export const leadersBackMs = 300_000;
-export const leadersBackMax = 10_000;
+export const leaderRebalanceIntervalMs = 300_000;
+export const leaderRebalancePartitionsMax = 10_000;
 /** Placements that an image accumulates before it drops the unused ones. */
 export const placementsKeptMin = 4096;
 /** A block of 2^12 offsets is the unit that a striped topic assigns to a copyset. */
@@ -257,15 +257,15 @@ export const releaseMs = 5;
 /** Retry interval for peer requests and proposals during recovery, repair and epoch bumps. */
 export const askAgainMs = 100;
 /** A follower sends consumers back to the leader after losing contact with it for this long. */
-export const leaderSilentMsMax = 500;
+export const leaderContactTimeoutMs = 500;
 /** A follower drops its state for a partition that no consumer has fetched for this long. */
-export const nearReadIdleMs = 60_000;
+export const followerFetchIdleMs = 60_000;
 /** A leader with batches in flight resigns after committing nothing for this long. */
-export const leaderBelowWMs = 1000;
+export const leaderResignAfterMs = 1000;
 /**
  * Produce timeout on a node without a controller, whose partitions may have new leaders.
  */
-export const copiesWaitMsMax = 5_000;
+export const isolatedProduceMsMax = 5_000;
 /** Batches, and their bytes, queued while a partition has no open epoch or its window is full. */
 export const parkedBatchesMax = 4096;
 export const parkedBytesMax = 128 * 1024 * 1024;
@@ -306,7 +306,7 @@ export const jsonHeadersMax = 1000;
 /**
  * An oversized body is drained up to this multiple of its limit, so HTTP/2 clients see the error.
  */
-export const bodyDrainTimes = 16;
+export const bodyDrainRatio = 16;
 /** Unacknowledged record bytes of one NDJSON stream, above which reading pauses. */
 export const streamBytesInFlightMax = 4 * 1024 * 1024;
 /** Unacknowledged lines of one NDJSON stream. */
@@ -336,7 +336,7 @@ export const httpStreamsMax = 1024;
 assert(jsonBytesMax < batchBytesMax, "the record of a JSON body fits in a batch");
 
 /** Consecutive missed heartbeats after which a node is fenced. */
-export const missedBeatsMax = 5;
+export const missedHeartbeatsMax = 5;
 /**
  * Election timeouts without contact after which a node reports that it has no controller. An
  * election normally takes one or two.
@@ -352,28 +352,28 @@ export const leadHoldMsMax = 600_000;
 /** Being fenced this soon after being unfenced counts as flapping. */
 export const flapWindowMs = 600_000;
 /** Retry interval for the controller's proposals about a node. */
-export const proposeAgainMs = 500;
+export const proposalRetryMs = 500;
 /** A voter that is offline for this long is replaced by a live node. */
-export const voterGoneMs = 60_000;
+export const voterReplaceAfterMs = 60_000;
 /** How often a node without a controller announces itself to its peers. */
-export const greetEveryMs = 100;
+export const announceIntervalMs = 100;
 /** Largest frame accepted from a peer before the handshake completes. */
 export const peerHelloBytesMax = 256;
 /** Timeout for connecting to a peer, and for the handshake. */
 export const peerHandshakeMs = 5000;
 /** A peer connection that accepts no data for this long is reconnected. */
-export const peerSilentMsMax = 5000;
+export const peerWriteTimeoutMs = 5000;
 /** Idle time after which TCP keep-alive probes a peer connection. */
 export const peerIdleMsMax = 10_000;
 /** Unauthenticated peer connections. A new one evicts the oldest. */
-export const peerStrangersMax = 64;
+export const peerUnauthenticatedMax = 64;
 /** One frame between two nodes: the largest batch, or many smaller messages. */
 export const peerFrameBytesMax = batchBytesMax + 1024 * 1024;
 /** Bytes queued for one peer. Further frames are dropped. */
 export const peerBacklogBytesMax = 128 * 1024 * 1024;
 /** Initial and maximum backoff for reconnecting to a peer. */
-export const peerRedialMsMin = 20;
-export const peerRedialMsMax = 1000;
+export const peerReconnectMsMin = 20;
+export const peerReconnectMsMax = 1000;
 /** Requests in flight to one peer; further requests fail as `busy`. */
 export const peerRequestsMax = 8192;
 /** Consecutive pings, one per second, that a peer may miss before its requests fail. */

@@ -15,7 +15,7 @@ import type {
   Offset,
   PartitionIndex,
   Slot,
-  Ticket,
+  LogPosition,
   TopicId,
 } from "./ids.ts";
 
@@ -175,8 +175,8 @@ export type PartitionInput =
    */
   | {
       readonly kind: "appended";
-      readonly written: Ticket;
-      readonly durable: Ticket;
+      readonly written: LogPosition;
+      readonly durable: LogPosition;
       readonly credit: number;
     }
   | { readonly kind: "opened"; readonly slot: Slot; readonly partition: OpenedPartition | null }
@@ -214,11 +214,11 @@ export interface Effects {
     highWatermark: Offset,
     sync: boolean,
     batch: Uint8Array,
-  ): Ticket | null;
+  ): LogPosition | null;
   /** Computes a CRC-32C, with hardware support where the host has it. */
   crc32c(bytes: Uint8Array): number;
   /** Stages a fence against epochs below `epoch`. Returns null if there is no space. */
-  fence(slot: Slot, epoch: LeaderEpoch): Ticket | null;
+  fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null;
   /**
    * Lists the epoch's batches with base offsets in [from, to) that are written ("os") or synced
    * ("fsync"). Completed by `digest-read`.

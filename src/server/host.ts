@@ -12,7 +12,7 @@ import {
   type Offset,
   type PartitionIndex,
   type Slot,
-  type Ticket,
+  type LogPosition,
   type TopicId,
 } from "../base/ids.ts";
 import {
@@ -289,11 +289,11 @@ export class Host implements Effects {
     highWatermark: Offset,
     sync: boolean,
     batch: Uint8Array,
-  ): Ticket | null {
+  ): LogPosition | null {
     return this.#disk.replicas.append(slot, epoch, base, count, highWatermark, sync, batch);
   }
 
-  fence(slot: Slot, epoch: LeaderEpoch): Ticket | null {
+  fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null {
     return this.#disk.replicas.fence(slot, epoch);
   }
 

@@ -6,8 +6,8 @@
 // fetched by `poll`, after one coalesced wake; Zig never calls back with bytes.
 
 import { assert } from "../base/assert.ts";
-import type { LeaderEpoch, Offset, PartitionIndex, Ticket, TopicId } from "../base/ids.ts";
-import { partitionIndex, ticket, topicId } from "../base/ids.ts";
+import type { LeaderEpoch, Offset, PartitionIndex, LogPosition, TopicId } from "../base/ids.ts";
+import { partitionIndex, toLogPosition, topicId } from "../base/ids.ts";
 import { JSCallback, type Pointer, toArrayBuffer } from "bun:ffi";
 import { layouts, Status } from "./abi.gen.ts";
 import { type Library, library } from "./library.ts";
@@ -127,8 +127,8 @@ export interface Completion {
 }
 
 export interface Progress {
-  readonly written: Ticket;
-  readonly durable: Ticket;
+  readonly written: LogPosition;
+  readonly durable: LogPosition;
   readonly credit: number;
   readonly diskState: number;
   readonly failure: number;
@@ -312,8 +312,8 @@ export class Store {
     for (let i = 0; i < count; i += 1)
       completions.push(this.#completion(i * layouts.Completion.size));
     return {
-      written: ticket(view.getFloat64(at.written, true)),
-      durable: ticket(view.getFloat64(at.durable, true)),
+      written: toLogPosition(view.getFloat64(at.written, true)),
+      durable: toLogPosition(view.getFloat64(at.durable, true)),
       credit: view.getFloat64(at.credit, true),
       diskState: view.getUint32(at.disk_state, true),
       failure:
@@ -439,7 +439,7 @@ export class Store {
     highWatermark: Offset,
     sync: boolean,
     batch: Uint8Array,
-  ): Ticket | null {
+  ): LogPosition | null {
     const status = this.#library.pyralog_append(
       this.handle,
       u32(stream),
@@ -455,10 +455,10 @@ export class Store {
     // The next poll reports the failure; until then nothing may count as durable.
     if (status !== Status.failed) return this.#staged(status);
     this.#neverDurable += 1;
-    return ticket(this.#neverDurable);
+    return toLogPosition(this.#neverDurable);
   }
 
-  fence(stream: number, epoch: LeaderEpoch): Ticket | null {
+  fence(stream: number, epoch: LeaderEpoch): LogPosition | null {
     return this.#staged(
       this.#library.pyralog_fence(this.handle, u32(stream), u32(epoch), this.#out),
     );
@@ -477,10 +477,10 @@ export class Store {
     return this.#staged(status) !== null;
   }
 
-  #staged(status: number): Ticket | null {
+  #staged(status: number): LogPosition | null {
     this.#stateFrame(status);
     return status === Status.ok
-      ? ticket(this.#view.getFloat64(layouts.Appended.ticket, true))
+      ? toLogPosition(this.#view.getFloat64(layouts.Appended.ticket, true))
       : null;
   }
 

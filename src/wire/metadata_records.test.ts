@@ -6,7 +6,7 @@ import {
   nodeId,
   offset,
   partitionIndex,
-  ticket,
+  toLogPosition,
   topicId,
 } from "../base/ids.ts";
 import {
@@ -30,7 +30,7 @@ const registration = {
   memberId: memberId("d"),
   bootId: 5,
   bootCount: 7,
-  logPosition: ticket(2 ** 40),
+  logPosition: toLogPosition(2 ** 40),
   isLimbo: true,
   keptSynced: false,
 };

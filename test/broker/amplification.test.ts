@@ -9,20 +9,20 @@ import type { MetadataResponse } from "../../proto/kafka/03_metadata.ts";
 import type { OffsetFetchResponse } from "../../proto/kafka/09_offset_fetch.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId } from "../../src/base/ids.ts";
-import { responseBytesMax, responseRowsMax } from "../../src/base/limits.ts";
+import { responseBytesMax, responseEntriesMax } from "../../src/base/limits.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { encodeResponseFrame } from "../../src/wire/frame.ts";
 import { Writer } from "../../src/wire/writer.ts";
 import {
-  ask,
+  roundTrip,
   commit,
   commitRequest,
-  committed,
+  committedOffset,
   shardSlot,
   idOf,
-  joined,
-  started,
-} from "./group_asks.ts";
+  joinAndSync,
+  startCoordinator,
+} from "./group_requests.ts";
 
 const times = 1000;
 const repeated = <T>(it: T): T[] => new Array<T>(times).fill(it);
@@ -38,11 +38,11 @@ function metadata(topics: readonly object[] | null): object {
 
 describe("amplification: repeated entries get one response", () => {
   test("topics, by name, by id, by both, and those that do not exist (Metadata)", () => {
-    const node = started();
+    const node = startCoordinator();
     const topicId = idOf(node, "t");
     const byName = { topicId: noTopicId, name: "t" };
     const none = { topicId: noTopicId, name: "none" };
-    const answer = ask<MetadataResponse>(
+    const answer = roundTrip<MetadataResponse>(
       node,
       "Metadata",
       12,
@@ -58,14 +58,14 @@ describe("amplification: repeated entries get one response", () => {
       ["none", 0],
     ]);
     expect(
-      ask<MetadataResponse>(node, "Metadata", 4, metadata(repeated(byName))).topics,
+      roundTrip<MetadataResponse>(node, "Metadata", 4, metadata(repeated(byName))).topics,
     ).toHaveLength(1);
   });
 
   test("partitions of topics (DescribeLogDirs)", () => {
-    const node = started();
+    const node = startCoordinator();
     const topics = repeated({ topic: "t", partitions: [0, 0, 1] });
-    const [directory] = ask<DescribeLogDirsResponse>(node, "DescribeLogDirs", 4, {
+    const [directory] = roundTrip<DescribeLogDirsResponse>(node, "DescribeLogDirs", 4, {
       topics,
     }).results;
     const indexes = directory?.topics.flatMap((topic) =>
@@ -75,8 +75,8 @@ describe("amplification: repeated entries get one response", () => {
   });
 
   test("groups, and partitions of groups (OffsetFetch)", () => {
-    const node = started();
-    joined(node);
+    const node = startCoordinator();
+    joinAndSync(node);
     expect(
       commit(node, 8, 5, { groupId: "alone", memberId: "", generationIdOrMemberEpoch: -1 }),
     ).toBe(0);
@@ -86,7 +86,7 @@ describe("amplification: repeated entries get one response", () => {
       { name: "t", partitionIndexes: repeated(0) },
       { name: "t", partitionIndexes: [0, 1] },
     ];
-    const one = ask<OffsetFetchResponse>(node, "OffsetFetch", 7, {
+    const one = roundTrip<OffsetFetchResponse>(node, "OffsetFetch", 7, {
       groupId: "alone",
       topics,
       groups: [],
@@ -99,7 +99,7 @@ describe("amplification: repeated entries get one response", () => {
       memberEpoch: -1,
       topics: topics.map((topic) => ({ ...topic, topicId: noTopicId })),
     };
-    const all = ask<OffsetFetchResponse>(node, "OffsetFetch", 8, {
+    const all = roundTrip<OffsetFetchResponse>(node, "OffsetFetch", 8, {
       groupId: "",
       topics: [],
       groups: [group, group, group],
@@ -109,14 +109,14 @@ describe("amplification: repeated entries get one response", () => {
   });
 
   test("groups and their coordinators (DescribeGroups, FindCoordinator)", () => {
-    const node = started();
-    joined(node);
-    const described = ask<DescribeGroupsResponse>(node, "DescribeGroups", 5, {
+    const node = startCoordinator();
+    joinAndSync(node);
+    const described = roundTrip<DescribeGroupsResponse>(node, "DescribeGroups", 5, {
       groups: [...repeated("g"), ...repeated("none")],
       includeAuthorizedOperations: false,
     });
     expect(described.groups.map((each) => each.groupId)).toEqual(["g", "none"]);
-    const found = ask<FindCoordinatorResponse>(node, "FindCoordinator", 4, {
+    const found = roundTrip<FindCoordinatorResponse>(node, "FindCoordinator", 4, {
       key: "",
       keyType: 0,
       coordinatorKeys: repeated("g"),
@@ -126,7 +126,7 @@ describe("amplification: repeated entries get one response", () => {
 
   test("resources (DescribeConfigs)", () => {
     const resource = { resourceType: 4, resourceName: "1", configurationKeys: null };
-    const answer = ask<DescribeConfigsResponse>(started(), "DescribeConfigs", 4, {
+    const answer = roundTrip<DescribeConfigsResponse>(startCoordinator(), "DescribeConfigs", 4, {
       resources: [...repeated(resource), ...repeated({ ...resource, resourceName: "" })],
       includeSynonyms: true,
       includeDocumentation: true,
@@ -137,8 +137,8 @@ describe("amplification: repeated entries get one response", () => {
 
 describe("amplification: response limits", () => {
   test("DescribeConfigs closes the connection instead of building an oversized response", () => {
-    const node = started();
-    const resources = Array.from({ length: responseRowsMax / 4 }, (_, i) => ({
+    const node = startCoordinator();
+    const resources = Array.from({ length: responseEntriesMax / 4 }, (_, i) => ({
       resourceType: 32,
       resourceName: `g${i}`,
       configurationKeys: null,
@@ -153,7 +153,7 @@ describe("amplification: response limits", () => {
   });
 
   test("a cluster of 100,000 partitions fits in one Metadata", () => {
-    const node = started();
+    const node = startCoordinator();
     for (let i = 0; i < 10; i += 1) {
       node.ask("CreateTopics", 7, {
         topics: [
@@ -181,7 +181,7 @@ describe("amplification: work and internal records", () => {
   const groupId = "g".repeat(32_000);
 
   test("OffsetCommit rejects a request whose records would be too large", () => {
-    const node = started();
+    const node = startCoordinator();
     const partition = {
       partitionIndex: 0,
       committedOffset: 1,
@@ -190,31 +190,33 @@ describe("amplification: work and internal records", () => {
     };
     const topics = [{ name: "t", topicId: noTopicId, partitions: repeated(partition) }];
     expect(
-      ask<object>(node, "OffsetCommit", 9, commitRequest(node, 9, 0, { groupId, topics })),
+      roundTrip<object>(node, "OffsetCommit", 9, commitRequest(node, 9, 0, { groupId, topics })),
     ).toMatchObject({
       topics: [{ partitions: repeated({ errorCode: ErrorCode.INVALID_COMMIT_OFFSET_SIZE }) }],
     });
-    expect(committed(node, groupId)).toBe(-1);
+    expect(committedOffset(node, groupId)).toBe(-1);
   });
 
   test("OffsetDelete writes one tombstone for a repeated partition", () => {
-    const node = started();
+    const node = startCoordinator();
     commit(node, 9, 1, { groupId });
     const topics = repeated({ name: "t", partitions: [{ partitionIndex: 0 }] });
-    ask(node, "OffsetDelete", 0, { groupId, topics });
+    roundTrip(node, "OffsetDelete", 0, { groupId, topics });
     expect<number>(node.node.broker.partitions.endOf(shardSlot(node, groupId))).toBe(2);
   });
 
   test("DeleteRecords handles a repeated partition once", () => {
     const topics = [{ name: "t", partitions: repeated({ partitionIndex: 0, offset: 0 }) }];
-    expect(ask<object>(started(), "DeleteRecords", 2, { topics, timeoutMs: 1 })).toMatchObject({
+    expect(
+      roundTrip<object>(startCoordinator(), "DeleteRecords", 2, { topics, timeoutMs: 1 }),
+    ).toMatchObject({
       topics: [{ partitions: [{ errorCode: ErrorCode.NONE }] }],
     });
   });
 
   test("ElectLeaders does not repeat a long topic name for each partition", () => {
     const topicPartitions = [{ topic: groupId, partitions: repeated(0) }];
-    const response = ask(started(), "ElectLeaders", 2, {
+    const response = roundTrip(startCoordinator(), "ElectLeaders", 2, {
       electionType: 0,
       topicPartitions,
       timeoutMs: 1,

@@ -6,9 +6,9 @@ import type { DescribeLogDirsResponse } from "../../proto/kafka/35_describe_log_
 import type { DescribeTopicPartitionsResponse } from "../../proto/kafka/75_describe_topic_partitions.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
-import { ask, versionsOf, create, withTopics, produce } from "./admin_asks.ts";
+import { roundTrip, versionsOf, create, withTopics, produce } from "./admin_requests.ts";
 
-describe("broker: the cluster, topic partitions and directories", () => {
+describe("the cluster, topic partitions and directories", () => {
   for (const version of versionsOf("DescribeCluster")) {
     test(`nodes, controller and operations (v${version})`, () => {
       const node = withTopics();
@@ -17,21 +17,21 @@ describe("broker: the cluster, topic partitions and directories", () => {
         endpointType: 1,
         includeFencedBrokers: false,
       };
-      expect(ask<DescribeClusterResponse>(node, "DescribeCluster", version, request)).toMatchObject(
-        {
-          errorCode: 0,
-          clusterId: "AAAAAAAAAAAAAAAAAAAAAQ",
-          controllerId: 1,
-          brokers: [{ brokerId: 1, host: "127.0.0.1", port: 9092, isFenced: false }],
-          clusterAuthorizedOperations: 8096,
-        },
-      );
+      expect(
+        roundTrip<DescribeClusterResponse>(node, "DescribeCluster", version, request),
+      ).toMatchObject({
+        errorCode: 0,
+        clusterId: "AAAAAAAAAAAAAAAAAAAAAQ",
+        controllerId: 1,
+        brokers: [{ brokerId: 1, host: "127.0.0.1", port: 9092, isFenced: false }],
+        clusterAuthorizedOperations: 8096,
+      });
     });
   }
 
   test("controller and unknown endpoint types are rejected", () => {
     const of = (endpointType: number) =>
-      ask<DescribeClusterResponse>(withTopics(), "DescribeCluster", 1, {
+      roundTrip<DescribeClusterResponse>(withTopics(), "DescribeCluster", 1, {
         includeClusterAuthorizedOperations: false,
         endpointType,
         includeFencedBrokers: false,
@@ -51,7 +51,7 @@ describe("broker: the cluster, topic partitions and directories", () => {
     limit: number,
     cursor: Page["nextCursor"],
   ): Page {
-    return ask(node, "DescribeTopicPartitions", 0, {
+    return roundTrip(node, "DescribeTopicPartitions", 0, {
       topics: names.map((name) => ({ name })),
       responsePartitionLimit: limit,
       cursor,
@@ -123,7 +123,7 @@ describe("broker: the cluster, topic partitions and directories", () => {
       const node = withTopics({ "log.dirs": "/data" });
       produce(node, "t", 1, 3);
       const of = (topics: unknown) =>
-        ask<DescribeLogDirsResponse>(node, "DescribeLogDirs", version, { topics }).results;
+        roundTrip<DescribeLogDirsResponse>(node, "DescribeLogDirs", version, { topics }).results;
       const [all] = of(null);
       expect(all).toMatchObject({ errorCode: 0, logDir: "/data" });
       expect(all?.topics.map((topic) => topic.name)).toEqual(["t", "other"]);
@@ -137,7 +137,7 @@ describe("broker: the cluster, topic partitions and directories", () => {
       ).toMatchObject([{ topics: [{ name: "t", partitions: [{ partitionIndex: 1 }] }] }]);
       expect(of([])).toMatchObject([{ topics: [] }]);
       const partitions = [{ partitionIndex: 1, offset: -1 }];
-      ask(node, "DeleteRecords", 2, { topics: [{ name: "t", partitions }], timeoutMs: 1000 });
+      roundTrip(node, "DeleteRecords", 2, { topics: [{ name: "t", partitions }], timeoutMs: 1000 });
       expect(of([{ topic: "t", partitions: [1] }])).toMatchObject([
         { topics: [{ partitions: [{ partitionSize: 0 }] }] },
       ]);

@@ -8,21 +8,21 @@ import { ErrorCode } from "../../src/base/error_code.ts";
 import { offset } from "../../src/base/ids.ts";
 import { askAgainMs, proposalWaitMs } from "../../src/base/limits.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
-import { ask, versionsOf, create, withTopics, produce } from "./admin_asks.ts";
-import { batchOf, produceRequest } from "./data_asks.ts";
+import { roundTrip, versionsOf, create, withTopics, produce } from "./admin_requests.ts";
+import { batchOf, produceRequest } from "./data_requests.ts";
 
-describe("broker: producer ids, epochs and deleted records", () => {
+describe("producer ids, epochs and deleted records", () => {
   function init(
     node: ScriptedNode,
     version: number,
-    over: Record<string, unknown> = {},
+    overrides: Record<string, unknown> = {},
   ): InitProducerIdResponse {
-    return ask(node, "InitProducerId", version, {
+    return roundTrip(node, "InitProducerId", version, {
       transactionalId: null,
       transactionTimeoutMs: 1000,
       producerId: -1,
       producerEpoch: -1,
-      ...over,
+      ...overrides,
     });
   }
 
@@ -72,9 +72,9 @@ describe("broker: producer ids, epochs and deleted records", () => {
     ["an id without epoch", { producerId: 5 }, ErrorCode.INVALID_REQUEST],
     ["an epoch without id", { producerEpoch: 5 }, ErrorCode.INVALID_REQUEST],
   ];
-  for (const [why, over, code] of refused) {
+  for (const [why, overrides, code] of refused) {
     test(`InitProducerId fails (${why})`, () => {
-      expect(init(startNode(), 4, over)).toMatchObject({ errorCode: code, producerId: -1 });
+      expect(init(startNode(), 4, overrides)).toMatchObject({ errorCode: code, producerId: -1 });
     });
   }
 
@@ -101,8 +101,8 @@ describe("broker: producer ids, epochs and deleted records", () => {
       ],
     };
     const [answer] =
-      ask<OffsetForLeaderEpochResponse>(node, "OffsetForLeaderEpoch", version, request).topics[0]
-        ?.partitions ?? [];
+      roundTrip<OffsetForLeaderEpochResponse>(node, "OffsetForLeaderEpoch", version, request)
+        .topics[0]?.partitions ?? [];
     return [answer?.errorCode, answer?.leaderEpoch, answer?.endOffset];
   }
 
@@ -194,8 +194,8 @@ describe("broker: producer ids, epochs and deleted records", () => {
     }));
     const request = { topics: [{ name: topic, partitions }], timeoutMs: 1000 };
     const answers =
-      ask<DeleteRecordsResponse>(node, "DeleteRecords", version, request).topics[0]?.partitions ??
-      [];
+      roundTrip<DeleteRecordsResponse>(node, "DeleteRecords", version, request).topics[0]
+        ?.partitions ?? [];
     return answers.map((each) => [each.errorCode, each.lowWatermark]);
   }
 

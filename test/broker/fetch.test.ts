@@ -13,43 +13,45 @@ import {
 } from "../../src/base/limits.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
 import {
-  bases,
+  baseOffsets,
   batchOf,
-  fetched,
+  fetchPartition,
   fetchRequest,
-  produced,
+  produceBatch,
   produceRequest,
   withTopic,
-} from "./data_asks.ts";
+} from "./data_requests.ts";
 
-describe("broker: fetch", () => {
+describe("fetch", () => {
   test("an offset inside a batch returns the whole batch", () => {
     const node = withTopic();
-    produced(node, batchOf(["a", "b", "c"]));
-    produced(node, batchOf(["d"]));
-    expect(bases(fetched(node, 1)?.records)).toEqual([0, 3]);
-    expect(bases(fetched(node, 3)?.records)).toEqual([3]);
+    produceBatch(node, batchOf(["a", "b", "c"]));
+    produceBatch(node, batchOf(["d"]));
+    expect(baseOffsets(fetchPartition(node, 1)?.records)).toEqual([0, 3]);
+    expect(baseOffsets(fetchPartition(node, 3)?.records)).toEqual([3]);
   });
 
   test("the first batch is returned even if it exceeds max_bytes", () => {
     const node = withTopic();
-    produced(node, batchOf(["x".repeat(500)]));
-    produced(node, batchOf(["y"]));
-    expect(bases(fetched(node, 0, { maxBytes: 10 })?.records)).toEqual([0]);
+    produceBatch(node, batchOf(["x".repeat(500)]));
+    produceBatch(node, batchOf(["y"]));
+    expect(baseOffsets(fetchPartition(node, 0, { maxBytes: 10 })?.records)).toEqual([0]);
   });
 
   test("offsets below the log start or above the end are out of range, the end itself is empty", () => {
     const node = withTopic();
-    produced(node, batchOf(["a", "b"]));
-    expect(fetched(node, 3)?.errorCode).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);
-    expect(fetched(node, 2)).toMatchObject({ errorCode: 0, highWatermark: 2 });
-    expect(fetched(node, 2)?.records?.byteLength).toBe(0);
-    expect(fetched(node, 0, { index: 9 })?.errorCode).toBe(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
+    produceBatch(node, batchOf(["a", "b"]));
+    expect(fetchPartition(node, 3)?.errorCode).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);
+    expect(fetchPartition(node, 2)).toMatchObject({ errorCode: 0, highWatermark: 2 });
+    expect(fetchPartition(node, 2)?.records?.byteLength).toBe(0);
+    expect(fetchPartition(node, 0, { index: 9 })?.errorCode).toBe(
+      ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    );
   });
 
   test("a long poll is woken by the high watermark, not by the append", () => {
     const node = withTopic();
-    produced(node, batchOf(["a"]));
+    produceBatch(node, batchOf(["a"]));
     const poll = node.send("Fetch", 12, fetchRequest(1, { maxWaitMs: 60_000 }));
     node.settle();
     expect(node.answerTo(poll)).toBeUndefined();
@@ -59,14 +61,14 @@ describe("broker: fetch", () => {
     expect(node.answerTo(poll)).toBeUndefined();
     node.sync();
     node.settle();
-    expect(bases(node.answerTo<FetchResponse>(poll)?.responses[0]?.partitions[0]?.records)).toEqual(
-      [1],
-    );
+    expect(
+      baseOffsets(node.answerTo<FetchResponse>(poll)?.responses[0]?.partitions[0]?.records),
+    ).toEqual([1]);
   });
 
   test("a long poll completes at max_wait_ms with all its partitions", () => {
     const node = withTopic();
-    produced(node, batchOf(["a"]));
+    produceBatch(node, batchOf(["a"]));
     const poll = node.send("Fetch", 12, fetchRequest(1, { maxWaitMs: 100 }));
     node.settle();
     node.tick(90);
@@ -77,13 +79,13 @@ describe("broker: fetch", () => {
 
   test("a long poll is released on disconnect, and its wait is capped", () => {
     const node = withTopic();
-    produced(node, batchOf(["a"]));
+    produceBatch(node, batchOf(["a"]));
     const abandoned = node.send("Fetch", 12, fetchRequest(1, { maxWaitMs: 0x7fffffff }), 41);
     node.settle();
     expect(node.node.broker.fetches.busyConnections).toBe(1);
     node.disconnect(41);
     expect(node.node.broker.fetches.busyConnections).toBe(0);
-    produced(node, batchOf(["b"]));
+    produceBatch(node, batchOf(["b"]));
     expect(node.answers.some((answer) => answer.call === abandoned)).toBe(false);
     const long = node.send("Fetch", 12, fetchRequest(2, { maxWaitMs: 0x7fffffff }));
     node.settle();
@@ -95,20 +97,20 @@ describe("broker: fetch", () => {
 
   test("min_bytes waits for that many bytes", () => {
     const node = withTopic();
-    produced(node, batchOf(["a"]));
+    produceBatch(node, batchOf(["a"]));
     const size = batchOf(["b"]).byteLength;
     const poll = node.send("Fetch", 12, fetchRequest(1, { maxWaitMs: 60_000, minBytes: size * 2 }));
-    produced(node, batchOf(["b"]));
+    produceBatch(node, batchOf(["b"]));
     expect(node.answerTo(poll)).toBeUndefined();
-    produced(node, batchOf(["c"]));
-    expect(bases(node.answerTo<FetchResponse>(poll)?.responses[0]?.partitions[0]?.records)).toEqual(
-      [1, 2],
-    );
+    produceBatch(node, batchOf(["c"]));
+    expect(
+      baseOffsets(node.answerTo<FetchResponse>(poll)?.responses[0]?.partitions[0]?.records),
+    ).toEqual([1, 2]);
   });
 
   test("an incremental response lists only changes (KIP-227)", () => {
     const node = withTopic();
-    produced(node, batchOf(["a"]));
+    produceBatch(node, batchOf(["a"]));
     const full = node.ask<FetchResponse>("Fetch", 12, fetchRequest(0, { sessionEpoch: 0 }));
     expect(full?.sessionId).toBeGreaterThan(0);
     const next = (epoch: number, offset: number | null) =>
@@ -117,8 +119,8 @@ describe("broker: fetch", () => {
         ...(offset === null ? { topics: [] } : {}),
       });
     expect(next(1, 1)?.responses).toEqual([]);
-    produced(node, batchOf(["b"]));
-    expect(bases(next(2, null)?.responses[0]?.partitions[0]?.records)).toEqual([1]);
+    produceBatch(node, batchOf(["b"]));
+    expect(baseOffsets(next(2, null)?.responses[0]?.partitions[0]?.records)).toEqual([1]);
     expect(next(2, null)?.errorCode).toBe(ErrorCode.INVALID_FETCH_SESSION_EPOCH);
     expect(
       node.ask<FetchResponse>("Fetch", 12, fetchRequest(0, { sessionId: 12345, sessionEpoch: 4 }))
@@ -128,17 +130,17 @@ describe("broker: fetch", () => {
 
   test("leader epochs: newer is unknown, one before the restart is fenced", () => {
     let node = withTopic();
-    produced(node, batchOf(["a"]));
-    expect(fetched(node, 0, { epoch: 1 })?.errorCode).toBe(0);
-    expect(fetched(node, 0, { epoch: 2 })?.errorCode).toBe(ErrorCode.UNKNOWN_LEADER_EPOCH);
+    produceBatch(node, batchOf(["a"]));
+    expect(fetchPartition(node, 0, { epoch: 1 })?.errorCode).toBe(0);
+    expect(fetchPartition(node, 0, { epoch: 2 })?.errorCode).toBe(ErrorCode.UNKNOWN_LEADER_EPOCH);
     node = node.powerCut();
-    expect(fetched(node, 0, { epoch: 1 })?.errorCode).toBe(ErrorCode.FENCED_LEADER_EPOCH);
-    expect(fetched(node, 0, { epoch: 2 })?.errorCode).toBe(0);
+    expect(fetchPartition(node, 0, { epoch: 1 })?.errorCode).toBe(ErrorCode.FENCED_LEADER_EPOCH);
+    expect(fetchPartition(node, 0, { epoch: 2 })?.errorCode).toBe(0);
   });
 
   test("a long poll completes when its topic is deleted", () => {
     const node = withTopic();
-    produced(node, batchOf(["a"]));
+    produceBatch(node, batchOf(["a"]));
     const poll = node.send("Fetch", 12, fetchRequest(1, { maxWaitMs: 60_000 }));
     node.settle();
     node.ask("DeleteTopics", 4, { topics: [], topicNames: ["t"], timeoutMs: 1000 });
@@ -151,48 +153,48 @@ describe("broker: fetch", () => {
 describe("fetch: response contents", () => {
   test("min_bytes is capped at max_bytes", () => {
     const node = withTopic();
-    produced(node, batchOf(["a"]));
+    produceBatch(node, batchOf(["a"]));
     const poll = fetchRequest(0, { minBytes: 1 << 20, maxBytes: 50, maxWaitMs: 60_000 });
     const answer = node.ask<FetchResponse>("Fetch", 12, poll);
-    expect(bases(answer?.responses[0]?.partitions[0]?.records)).toEqual([0]);
+    expect(baseOffsets(answer?.responses[0]?.partitions[0]?.records)).toEqual([0]);
   });
 
   test("fetch.max.bytes overrides a larger max_bytes", () => {
     const node = withTopic({ "fetch.max.bytes": "1024" });
-    for (const value of ["a", "b", "c"]) produced(node, batchOf([value.repeat(400)]));
-    expect(bases(fetched(node, 0)?.records)).toEqual([0, 1]);
+    for (const value of ["a", "b", "c"]) produceBatch(node, batchOf([value.repeat(400)]));
+    expect(baseOffsets(fetchPartition(node, 0)?.records)).toEqual([0, 1]);
   });
 
   test("for a repeated partition, the last entry wins", () => {
     const node = withTopic();
-    produced(node, batchOf(["a"]));
-    produced(node, batchOf(["b"]));
+    produceBatch(node, batchOf(["a"]));
+    produceBatch(node, batchOf(["b"]));
     const once = fetchRequest(0);
     const twice = { ...once, topics: [...once.topics, ...fetchRequest(1).topics] };
     const answer = node.ask<FetchResponse>("Fetch", 12, twice);
     expect(answer?.responses).toHaveLength(1);
     expect(answer?.responses[0]?.partitions).toHaveLength(1);
-    expect(bases(answer?.responses[0]?.partitions[0]?.records)).toEqual([1]);
+    expect(baseOffsets(answer?.responses[0]?.partitions[0]?.records)).toEqual([1]);
   });
 
   test("records missing below the high watermark return an error and are logged once", () => {
     const node = withTopic();
-    for (const value of ["a", "b", "c"]) produced(node, batchOf([value]));
+    for (const value of ["a", "b", "c"]) produceBatch(node, batchOf([value]));
     const slot = node.node.broker.image.topicByName("t")?.slotOf(0);
     if (slot === undefined) throw new Error("the topic has a partition");
     node.store.lose(slot, 1);
-    expect(fetched(node, 0)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
-    expect(bases(fetched(node, 1)?.records)).toEqual([1, 2]);
+    expect(fetchPartition(node, 0)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
+    expect(baseOffsets(fetchPartition(node, 1)?.records)).toEqual([1, 2]);
     node.store.lose(slot, 3);
     for (const offset of [0, 2])
-      expect(fetched(node, offset)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
+      expect(fetchPartition(node, offset)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
     expect(node.logs.filter((line) => line.event === "records-missing")).toHaveLength(1);
-    expect(fetched(node, 3)?.errorCode).toBe(0);
+    expect(fetchPartition(node, 3)?.errorCode).toBe(0);
   });
 
   test("a trim during the read returns OFFSET_OUT_OF_RANGE and logs no error", () => {
     const node = withTopic();
-    for (const value of ["a", "b"]) produced(node, batchOf([value]));
+    for (const value of ["a", "b"]) produceBatch(node, batchOf([value]));
     const slot = node.node.broker.image.topicByName("t")?.slotOf(0);
     if (slot === undefined) throw new Error("the topic has a partition");
     node.autoSync = false;
@@ -211,7 +213,7 @@ describe("fetch: response contents", () => {
   });
 });
 
-describe("broker: limits of fetch sessions", () => {
+describe("limits of fetch sessions", () => {
   /** A request for `count` partitions of an unknown topic, starting at `from`. */
   function wide(count: number, sessionId: number, sessionEpoch: number, from = 0, name = "none") {
     const base = fetchRequest(0, { sessionId, sessionEpoch, name });
@@ -283,7 +285,7 @@ describe("broker: limits of fetch sessions", () => {
 
   test("a session rejects a second fetch while the first is in flight", () => {
     const node = withTopic();
-    produced(node, batchOf(["a"]));
+    produceBatch(node, batchOf(["a"]));
     const sessionId =
       node.ask<FetchResponse>("Fetch", 12, fetchRequest(1, { sessionEpoch: 0 }))?.sessionId ?? 0;
     const at = (offset: number, sessionEpoch: number) =>
@@ -292,23 +294,23 @@ describe("broker: limits of fetch sessions", () => {
     node.settle();
     const second = node.ask<FetchResponse>("Fetch", 12, at(0, 2), 2);
     expect(second?.errorCode).toBe(ErrorCode.INVALID_FETCH_SESSION_EPOCH);
-    produced(node, batchOf(["b"]));
+    produceBatch(node, batchOf(["b"]));
     const found = node.answerTo<FetchResponse>(first)?.responses[0]?.partitions[0];
-    expect(bases(found?.records)).toEqual([1]);
+    expect(baseOffsets(found?.records)).toEqual([1]);
     // Closing the connection releases the session.
     node.send("Fetch", 12, at(2, 2), 1);
     node.settle();
     node.disconnect(1);
     const next = node.send("Fetch", 12, at(1, 3), 2);
     node.settle();
-    expect(bases(node.answerTo<FetchResponse>(next)?.responses[0]?.partitions[0]?.records)).toEqual(
-      [1],
-    );
+    expect(
+      baseOffsets(node.answerTo<FetchResponse>(next)?.responses[0]?.partitions[0]?.records),
+    ).toEqual([1]);
   });
 
   test("a parked fetch holds no records", () => {
     const node = withTopic();
-    produced(node, batchOf(["a"]));
+    produceBatch(node, batchOf(["a"]));
     const sessionId =
       node.ask<FetchResponse>("Fetch", 12, fetchRequest(1, { sessionEpoch: 0 }))?.sessionId ?? 0;
     node.send(
@@ -338,40 +340,40 @@ describe("fetch: min_bytes", () => {
 
   test("a backlog satisfies it even when whole batches add up to less", () => {
     const node = withTopic();
-    for (let i = 0; i < 5; i += 1) produced(node, batch);
-    expect(bases(poll(node, 2 * size + 1, 2 * size + 1)()?.records)).toEqual([0, 1]);
+    for (let i = 0; i < 5; i += 1) produceBatch(node, batch);
+    expect(baseOffsets(poll(node, 2 * size + 1, 2 * size + 1)()?.records)).toEqual([0, 1]);
   });
 
   test("a parked fetch completes when a new batch crosses partition_max_bytes", () => {
     const node = withTopic();
     const response = poll(node, size + 1, size + 1);
-    produced(node, batch);
+    produceBatch(node, batch);
     expect(response()).toBeUndefined();
-    produced(node, batch);
-    expect(bases(response()?.records)).toEqual([0]);
+    produceBatch(node, batch);
+    expect(baseOffsets(response()?.records)).toEqual([0]);
   });
 
   test("a partition counts for at most partition_max_bytes", () => {
     const node = withTopic();
     const response = poll(node, 3 * size, 2 * size);
-    for (let i = 0; i < 5; i += 1) produced(node, batch);
+    for (let i = 0; i < 5; i += 1) produceBatch(node, batch);
     expect(response()).toBeUndefined();
     node.tick(60_010);
-    expect(bases(response()?.records)).toEqual([0, 1]);
+    expect(baseOffsets(response()?.records)).toEqual([0, 1]);
   });
 
   test("a batch that commits during the read counts", () => {
     const node = withTopic();
-    produced(node, batch);
+    produceBatch(node, batch);
     const read = node.read.bind(node);
     const delayed: Parameters<typeof read>[] = [];
     node.read = (...request) => void delayed.push(request);
     const response = poll(node, 2 * size, 10 * size);
-    produced(node, batch);
+    produceBatch(node, batch);
     node.read = read;
     for (const request of delayed) read(...request);
     node.settle();
-    expect(bases(response()?.records)).toEqual([0, 1]);
+    expect(baseOffsets(response()?.records)).toEqual([0, 1]);
   });
 
   test("a fetch without partitions does not wait", () => {
@@ -387,7 +389,7 @@ test("fetch: a fetch is released when it fails, completes or loses its connectio
     node.send("Fetch", 12, fetchRequest(0, { ...target, maxWaitMs: 60_000 }), 10 + i);
   node.settle();
   expect(fetches.parkedCount).toBe(2);
-  produced(node, batchOf(["a"]));
+  produceBatch(node, batchOf(["a"]));
   node.disconnect(12);
   expect([fetches.parkedCount, fetches.busyConnections]).toEqual([0, 0]);
 });

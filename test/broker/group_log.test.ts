@@ -21,33 +21,33 @@ import { shardOf } from "../../src/core/coordinator/coordinator.ts";
 import { startNode } from "../sim/scripted.ts";
 import {
   longMs,
-  quick,
-  overTheWire,
+  noRebalanceDelay,
+  roundTripRequest,
   send,
-  answer,
-  ask,
-  find,
-  started,
+  responseTo,
+  roundTrip,
+  findCoordinator,
+  startCoordinator,
   noBytes,
   joinRequest,
-  joined,
+  joinAndSync,
   sync,
   commitRequest,
   commit,
   codeOf,
-  committed,
+  committedOffset,
   shardSlot,
   describeGroup,
-  startedWith,
-} from "./group_asks.ts";
+  startCoordinatorWith,
+} from "./group_requests.ts";
 
 describe("group log", () => {
   test("a group keeps its members and offsets across a power failure", () => {
-    const node = started();
-    const { memberId, generationId } = joined(node);
+    const node = startCoordinator();
+    const { memberId, generationId } = joinAndSync(node);
     commit(node, 9, 33, { memberId, generationIdOrMemberEpoch: generationId });
     const again = node.powerCut();
-    find(again);
+    findCoordinator(again);
     // The shard is not loaded yet, so this request waits for it.
     const beat = send(again, "Heartbeat", 4, {
       groupId: "g",
@@ -55,16 +55,16 @@ describe("group log", () => {
       memberId,
       groupInstanceId: null,
     });
-    expect(answer<{ errorCode: number }>(again, "Heartbeat", beat)?.errorCode).toBe(0);
+    expect(responseTo<{ errorCode: number }>(again, "Heartbeat", beat)?.errorCode).toBe(0);
     expect(sync(again, memberId, generationId, []).assignment).toEqual(new Uint8Array([7]));
-    expect(committed(again)).toBe(33);
+    expect(committedOffset(again)).toBe(33);
   });
 
   test(
     "shards load in the background, so members expire without any request",
     () => {
-      const node = started();
-      const { memberId } = joined(node);
+      const node = startCoordinator();
+      const { memberId } = joinAndSync(node);
       const again = node.powerCut();
       for (let i = 0; i < 60; i += 1) again.tick(10);
       again.tick(10_000);
@@ -76,11 +76,11 @@ describe("group log", () => {
   );
 
   test("an unreadable shard does not block the background load of other shards", () => {
-    const node = started({ ...quick, "offsets.topic.num.partitions": "2" });
+    const node = startCoordinator({ ...noRebalanceDelay, "offsets.topic.num.partitions": "2" });
     const [bad = "", good = ""] = [0, 1].map((shard) =>
       ["a", "b"].find((groupId) => shardOf(groupId, 2) === shard),
     );
-    for (const groupId of [bad, good]) joined(node, { groupId });
+    for (const groupId of [bad, good]) joinAndSync(node, { groupId });
     const slot = shardSlot(node, bad);
     const again = node.powerCut();
     const read = again.store.read.bind(again.store);
@@ -95,8 +95,8 @@ describe("group log", () => {
   });
 
   test("on a full disk, commits fail but the group survives", () => {
-    const node = started();
-    const { memberId, generationId } = joined(node);
+    const node = startCoordinator();
+    const { memberId, generationId } = joinAndSync(node);
     commit(node, 9, 1, { memberId, generationIdOrMemberEpoch: generationId });
     const full = (takesWrites: boolean): void => {
       node.node.step({ kind: "disk-state", takesWrites: !takesWrites }, node);
@@ -106,16 +106,16 @@ describe("group log", () => {
     expect(commit(node, 9, 2, { memberId, generationIdOrMemberEpoch: generationId })).toBe(
       ErrorCode.NOT_COORDINATOR,
     );
-    expect(committed(node)).toBe(1);
+    expect(committedOffset(node)).toBe(1);
     expect(
-      ask<{ errorCode: number }>(node, "Heartbeat", 4, {
+      roundTrip<{ errorCode: number }>(node, "Heartbeat", 4, {
         groupId: "g",
         generationId,
         memberId,
         groupInstanceId: null,
       }).errorCode,
     ).toBe(0);
-    const rejoined = ask<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest({ memberId }));
+    const rejoined = roundTrip<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest({ memberId }));
     expect(rejoined.generationId).toBe(generationId + 1);
     // The new generation cannot be stored, so the shard reloads the previous one.
     expect(sync(node, memberId, rejoined.generationId, []).errorCode).toBe(
@@ -124,13 +124,13 @@ describe("group log", () => {
     expect(sync(node, memberId, generationId, []).assignment).toEqual(new Uint8Array([7]));
     full(false);
     expect(commit(node, 9, 3, { memberId, generationIdOrMemberEpoch: generationId })).toBe(0);
-    expect(committed(node)).toBe(3);
+    expect(committedOffset(node)).toBe(3);
   });
 
   test(
     "a commit waits while the ring is full and times out after five seconds",
     () => {
-      const node = started(quick, ["t"], { ringBytes: 64 * 1024 });
+      const node = startCoordinator(noRebalanceDelay, ["t"], { ringBytes: 64 * 1024 });
       commit(node, 9, 1);
       node.autoSync = false;
       const waiting: Call[] = [];
@@ -146,15 +146,15 @@ describe("group log", () => {
       expect(waiting.some((call) => node.answerTo(call) !== undefined)).toBe(false);
       node.sync();
       node.settle();
-      expect(codeOf(answer<OffsetCommitResponse>(node, "OffsetCommit", waiting[0] as Call))).toBe(
-        0,
-      ); // proof: pushed above
+      expect(
+        codeOf(responseTo<OffsetCommitResponse>(node, "OffsetCommit", waiting[0] as Call)),
+      ).toBe(0); // proof: pushed above
       node.autoSync = true;
       for (let i = 0; i < 10; i += 1) node.tick(10);
       expect(
-        waiting.map((call) => codeOf(answer<OffsetCommitResponse>(node, "OffsetCommit", call))),
+        waiting.map((call) => codeOf(responseTo<OffsetCommitResponse>(node, "OffsetCommit", call))),
       ).toEqual(waiting.map(() => 0));
-      expect(committed(node)).toBe(139);
+      expect(committedOffset(node)).toBe(139);
       node.autoSync = false;
       const lost = Array.from({ length: 40 }, (_, i) =>
         send(
@@ -166,29 +166,29 @@ describe("group log", () => {
       );
       for (let i = 0; i < 60; i += 1) node.tick(100);
       const codes = new Set(
-        lost.map((call) => codeOf(answer<OffsetCommitResponse>(node, "OffsetCommit", call))),
+        lost.map((call) => codeOf(responseTo<OffsetCommitResponse>(node, "OffsetCommit", call))),
       );
       expect([...codes]).toEqual([ErrorCode.COORDINATOR_NOT_AVAILABLE]);
       node.autoSync = true;
       node.tick(10);
       node.tick(10);
       // Commits that reached the log take effect even though they timed out.
-      expect(committed(node)).toBeGreaterThanOrEqual(200);
+      expect(committedOffset(node)).toBeGreaterThanOrEqual(200);
       expect(commit(node, 9, 300)).toBe(0);
     },
     longMs,
   );
 
   test("an unreadable shard returns a retriable error and loads once it is readable", () => {
-    const node = started();
+    const node = startCoordinator();
     commit(node, 9, 5);
     const again = node.powerCut();
     const { store } = again;
     const read = store.read.bind(store);
     for (const status of ["failed", "damaged"] as const) {
       store.read = (part) => ({ status, records: noBytes, nextOffset: part.offset });
-      find(again);
-      const response = ask<OffsetFetchResponse>(again, "OffsetFetch", 7, {
+      findCoordinator(again);
+      const response = roundTrip<OffsetFetchResponse>(again, "OffsetFetch", 7, {
         groupId: "g",
         topics: [{ name: "t", partitionIndexes: [0] }],
         groups: [],
@@ -202,14 +202,14 @@ describe("group log", () => {
     });
     expect(commit(again, 9, 6)).toBe(ErrorCode.NOT_COORDINATOR);
     store.read = read;
-    expect(committed(again)).toBe(5);
+    expect(committedOffset(again)).toBe(5);
   });
 
   test(
     "a large log is rewritten and trimmed without changing the state",
     () => {
-      const node = started();
-      const { memberId, generationId } = joined(node);
+      const node = startCoordinator();
+      const { memberId, generationId } = joinAndSync(node);
       const member = { memberId, generationIdOrMemberEpoch: generationId };
       for (let i = 0; i < 500; i += 1)
         commit(node, 9, i, { groupId: "g", partition: i % 3, ...member });
@@ -225,9 +225,9 @@ describe("group log", () => {
       expect(start).toBeGreaterThan(commits - 20);
       expect((partitions.endOf(slot) as number) - start).toBeLessThan(30);
       const again = node.powerCut();
-      find(again);
+      findCoordinator(again);
       const last = 10_000 + commits - 1;
-      const shown = [0, 1, 2].map((partition) => committed(again, "g", "t", partition) ?? -1);
+      const shown = [0, 1, 2].map((partition) => committedOffset(again, "g", "t", partition) ?? -1);
       expect(shown.sort()).toEqual([last - 2, last - 1, last]);
       expect(describeGroup(again)).toMatchObject({ groupState: "Stable", members: [{ memberId }] });
     },
@@ -235,8 +235,8 @@ describe("group log", () => {
   );
 
   test("live records are rewritten when they pin old segments", () => {
-    const node = started();
-    const { memberId, generationId } = joined(node);
+    const node = startCoordinator();
+    const { memberId, generationId } = joinAndSync(node);
     commit(node, 9, 33, { memberId, generationIdOrMemberEpoch: generationId });
     const slot = shardSlot(node);
     const { broker } = node.node;
@@ -250,19 +250,19 @@ describe("group log", () => {
     for (let i = 0; i < 5; i += 1) node.tick(10);
     expect(broker.partitions.logStartOf(slot) as number).toBe(before);
     const again = node.powerCut();
-    find(again);
-    expect(committed(again, "g", "t", 0) as number).toBe(33);
+    findCoordinator(again);
+    expect(committedOffset(again, "g", "t", 0) as number).toBe(33);
     expect(describeGroup(again)).toMatchObject({ groupState: "Stable", members: [{ memberId }] });
   });
 
   test("COORDINATOR_NOT_AVAILABLE is returned while __consumer_offsets cannot be created", () => {
     const node = startNode({ "offsets.topic.replication.factor": "3" });
     for (let i = 0; i < 2; i += 1) {
-      expect(find(node, 0)).toMatchObject({
+      expect(findCoordinator(node, 0)).toMatchObject({
         errorCode: ErrorCode.COORDINATOR_NOT_AVAILABLE,
         nodeId: -1,
       });
-      expect(ask<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest()).errorCode).toBe(
+      expect(roundTrip<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest()).errorCode).toBe(
         ErrorCode.COORDINATOR_NOT_AVAILABLE,
       );
     }
@@ -271,7 +271,7 @@ describe("group log", () => {
   test(
     "a limited number of requests wait for a load, and the rest get a retriable error",
     () => {
-      const again = startedWith(1).powerCut();
+      const again = startCoordinatorWith(1).powerCut();
       const beat = { groupId: "g", generationId: 1, memberId: "m", groupInstanceId: null };
       const calls = Array.from({ length: groupRequestsParkedMax + 1 }, () =>
         again.send("Heartbeat", 4, beat),
@@ -294,9 +294,9 @@ describe("group log", () => {
   test(
     "the number of uncommitted batches is limited",
     () => {
-      const node = started();
+      const node = startCoordinator();
       node.autoSync = false;
-      const request = overTheWire("OffsetCommit", 9, commitRequest(node, 9, 1));
+      const request = roundTripRequest("OffsetCommit", 9, commitRequest(node, 9, 1));
       const calls = Array.from({ length: groupAppendsMax + 1 }, () =>
         node.send("OffsetCommit", 9, request),
       );
@@ -312,7 +312,7 @@ describe("group log", () => {
   test(
     "a large commit is split into batches and acknowledged after the last one",
     () => {
-      const node = started();
+      const node = startCoordinator();
       const groupId = "long".repeat(8_000);
       const count = Math.ceil(groupBatchBytes / groupId.length) + 4;
       const partitions = Array.from({ length: count }, (_, at) => ({
@@ -333,11 +333,11 @@ describe("group log", () => {
       expect(node.answerTo(waiting)).toBeUndefined();
       node.sync();
       node.settle();
-      const response = answer<OffsetCommitResponse>(node, "OffsetCommit", waiting);
+      const response = responseTo<OffsetCommitResponse>(node, "OffsetCommit", waiting);
       expect(response?.topics[0]?.partitions.map((each) => each.errorCode)).toEqual(
         partitions.map(() => 0),
       );
-      expect(committed(node, groupId)).toBe(
+      expect(committedOffset(node, groupId)).toBe(
         partitions.findLast((each) => each.partitionIndex === 0)?.committedOffset,
       );
     },
@@ -347,14 +347,24 @@ describe("group log", () => {
   test(
     "SyncGroup fails for oversized group metadata, and the group can retry",
     () => {
-      const node = started();
-      const id = ask<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest()).memberId;
-      const first = ask<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest({ memberId: id }));
+      const node = startCoordinator();
+      const id = roundTrip<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest()).memberId;
+      const first = roundTrip<JoinGroupResponse>(
+        node,
+        "JoinGroup",
+        9,
+        joinRequest({ memberId: id }),
+      );
       const assignment = new Uint8Array(groupMetadataBytesMax);
       expect(sync(node, id, first.generationId, [{ memberId: id, assignment }]).errorCode).toBe(
         ErrorCode.UNKNOWN_SERVER_ERROR,
       );
-      const second = ask<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest({ memberId: id }));
+      const second = roundTrip<JoinGroupResponse>(
+        node,
+        "JoinGroup",
+        9,
+        joinRequest({ memberId: id }),
+      );
       expect(
         sync(node, id, second.generationId, [
           { memberId: id, assignment: assignment.subarray(0, groupMetadataBytesMax - 4_096) },
@@ -367,15 +377,15 @@ describe("group log", () => {
   test(
     "a large shard loads in several reads",
     () => {
-      const again = startedWith(Math.ceil((2.5 * groupLoadBytes) / 4_096)).powerCut();
+      const again = startCoordinatorWith(Math.ceil((2.5 * groupLoadBytes) / 4_096)).powerCut();
       let reads = 0;
       const read = again.store.read.bind(again.store);
       again.store.read = (...of) => {
         reads += 1;
         return read(...of);
       };
-      find(again);
-      expect(committed(again)).toBe(Math.ceil((2.5 * groupLoadBytes) / 4_096));
+      findCoordinator(again);
+      expect(committedOffset(again)).toBe(Math.ceil((2.5 * groupLoadBytes) / 4_096));
       expect(reads).toBeGreaterThan(2);
     },
     longMs,
@@ -386,20 +396,20 @@ describe("group log", () => {
       "offsets.retention.minutes": "1",
       "offsets.retention.check.interval.ms": "1000",
     };
-    const node = started({ ...quick, ...retention });
+    const node = startCoordinator({ ...noRebalanceDelay, ...retention });
     commit(node, 9, 5);
     node.tick(59_000);
     node.tick(10);
-    expect(committed(node)).toBe(5);
+    expect(committedOffset(node)).toBe(5);
     node.node.step({ kind: "disk-state", takesWrites: false }, node);
     node.tick(2_000);
-    expect(committed(node)).toBe(5);
+    expect(committedOffset(node)).toBe(5);
     node.node.step({ kind: "disk-state", takesWrites: true }, node);
     node.tick(2_000);
-    expect(committed(node)).toBe(-1);
+    expect(committedOffset(node)).toBe(-1);
     expect(describeGroup(node).groupState).toBe("Dead");
     const again = node.powerCut();
-    find(again);
-    expect([committed(again), describeGroup(again).groupState]).toEqual([-1, "Dead"]);
+    findCoordinator(again);
+    expect([committedOffset(again), describeGroup(again).groupState]).toEqual([-1, "Dead"]);
   });
 });

@@ -16,33 +16,33 @@ import { startNode } from "../sim/scripted.ts";
 import {
   longMs,
   offsetsTopic,
-  quick,
-  overTheWire,
+  noRebalanceDelay,
+  roundTripRequest,
   send,
-  answer,
-  ask,
-  find,
-  started,
+  responseTo,
+  roundTrip,
+  findCoordinator,
+  startCoordinator,
   idOf,
   noBytes,
   subscription,
   joinRequest,
-  joined,
+  joinAndSync,
   syncRequest,
   sync,
   commitRequest,
   commit,
   codeOf,
-  committed,
+  committedOffset,
   describeGroup,
-} from "./group_asks.ts";
+} from "./group_requests.ts";
 
-describe("broker: finding the coordinator", () => {
+describe("finding the coordinator", () => {
   test("the first FindCoordinator creates __consumer_offsets and waits for it (v0-6)", () => {
     for (let version = 0; version <= 6; version += 1) {
       const node = startNode({ "offsets.topic.num.partitions": "7" });
       expect(node.node.broker.image.topicByName(offsetsTopic)).toBeUndefined();
-      const found = find(node, version);
+      const found = findCoordinator(node, version);
       const one = version < 4 ? found : found.coordinators[0];
       expect([version, one?.errorCode, one?.nodeId as number, one?.host, one?.port]).toEqual([
         version,
@@ -57,7 +57,7 @@ describe("broker: finding the coordinator", () => {
   });
 
   test("several keys are resolved in one request (v4)", () => {
-    const found = ask<FindCoordinatorResponse>(started(), "FindCoordinator", 4, {
+    const found = roundTrip<FindCoordinatorResponse>(startCoordinator(), "FindCoordinator", 4, {
       key: "",
       keyType: 0,
       coordinatorKeys: ["a", "b", ""],
@@ -81,7 +81,7 @@ describe("broker: finding the coordinator", () => {
       [3, 9, ErrorCode.INVALID_REQUEST],
     ];
     for (const [version, keyType, code] of table) {
-      const found = find(node, version, keyType);
+      const found = findCoordinator(node, version, keyType);
       const one = version < 4 ? found : found.coordinators[0];
       expect([version, keyType, one?.errorCode, one?.nodeId as number]).toEqual([
         version,
@@ -94,9 +94,9 @@ describe("broker: finding the coordinator", () => {
   });
 
   test("JoinGroup creates __consumer_offsets, while other requests get NOT_COORDINATOR", () => {
-    const node = startNode(quick);
+    const node = startNode(noRebalanceDelay);
     expect(
-      ask<{ errorCode: number }>(node, "Heartbeat", 4, {
+      roundTrip<{ errorCode: number }>(node, "Heartbeat", 4, {
         groupId: "g",
         generationId: 1,
         memberId: "m",
@@ -104,25 +104,26 @@ describe("broker: finding the coordinator", () => {
       }).errorCode,
     ).toBe(ErrorCode.NOT_COORDINATOR);
     expect(
-      ask<ListGroupsResponse>(node, "ListGroups", 5, { statesFilter: [], typesFilter: [] }).groups,
+      roundTrip<ListGroupsResponse>(node, "ListGroups", 5, { statesFilter: [], typesFilter: [] })
+        .groups,
     ).toEqual([]);
     expect(node.node.broker.image.topicByName(offsetsTopic)).toBeUndefined();
-    expect(ask<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest()).errorCode).toBe(
+    expect(roundTrip<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest()).errorCode).toBe(
       ErrorCode.MEMBER_ID_REQUIRED,
     );
   });
 });
 
-describe("broker: members", () => {
+describe("members", () => {
   test("a member joins, syncs, heartbeats and leaves in every API version", () => {
     for (let version = 0; version <= 9; version += 1) {
-      const node = started();
+      const node = startCoordinator();
       const v = (newest: number): number => Math.min(version, newest);
-      let answer = ask<JoinGroupResponse>(node, "JoinGroup", version, joinRequest());
+      let answer = roundTrip<JoinGroupResponse>(node, "JoinGroup", version, joinRequest());
       if (version >= 4) {
         expect([version, answer.errorCode]).toEqual([version, ErrorCode.MEMBER_ID_REQUIRED]);
         expect(answer.protocolName).toBe(version >= 7 ? null : "");
-        answer = ask(node, "JoinGroup", version, joinRequest({ memberId: answer.memberId }));
+        answer = roundTrip(node, "JoinGroup", version, joinRequest({ memberId: answer.memberId }));
       }
       const { memberId, generationId } = answer;
       expect([
@@ -134,7 +135,7 @@ describe("broker: members", () => {
       ]).toEqual([version, 0, memberId, "range", 1]);
       expect(answer.members[0]?.metadata).toEqual(subscription);
       const assignment = new Uint8Array([1, 2, 3]);
-      const synced = ask<SyncGroupResponse>(
+      const synced = roundTrip<SyncGroupResponse>(
         node,
         "SyncGroup",
         v(5),
@@ -142,7 +143,7 @@ describe("broker: members", () => {
       );
       expect([version, synced.errorCode, synced.assignment]).toEqual([version, 0, assignment]);
       const heartbeat = () =>
-        ask<{ errorCode: number }>(node, "Heartbeat", v(4), {
+        roundTrip<{ errorCode: number }>(node, "Heartbeat", v(4), {
           groupId: "g",
           generationId,
           memberId,
@@ -155,14 +156,14 @@ describe("broker: members", () => {
         memberId: batched ? "" : memberId,
         members: batched ? [{ memberId, groupInstanceId: null, reason: null }] : [],
       };
-      const left = ask<LeaveGroupResponse>(node, "LeaveGroup", v(5), leaving);
+      const left = roundTrip<LeaveGroupResponse>(node, "LeaveGroup", v(5), leaving);
       expect([version, left.errorCode, left.members.map((each) => each.errorCode)]).toEqual([
         version,
         0,
         batched ? [0] : [],
       ]);
       expect(heartbeat()).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
-      const again = ask<LeaveGroupResponse>(node, "LeaveGroup", v(5), leaving);
+      const again = roundTrip<LeaveGroupResponse>(node, "LeaveGroup", v(5), leaving);
       expect([version, again.errorCode, again.members.map((each) => each.errorCode)]).toEqual(
         batched
           ? [version, 0, [ErrorCode.UNKNOWN_MEMBER_ID]]
@@ -171,9 +172,9 @@ describe("broker: members", () => {
     }
   });
 
-  test("broker: the rebalance timeout of JoinGroup v0 is its session timeout", () => {
-    const node = started();
-    const first = ask<JoinGroupResponse>(
+  test("the rebalance timeout of JoinGroup v0 is its session timeout", () => {
+    const node = startCoordinator();
+    const first = roundTrip<JoinGroupResponse>(
       node,
       "JoinGroup",
       0,
@@ -189,23 +190,23 @@ describe("broker: members", () => {
     };
     // The first member sends heartbeats but does not rejoin.
     for (let waited = 0; waited < 5_900; waited += 100) {
-      ask(node, "Heartbeat", 0, heartbeat);
+      roundTrip(node, "Heartbeat", 0, heartbeat);
       node.tick(100);
     }
     expect(node.answerTo(second)).toBeUndefined();
     node.tick(100);
-    expect(answer<JoinGroupResponse>(node, "JoinGroup", second)?.errorCode).toBe(0);
+    expect(responseTo<JoinGroupResponse>(node, "JoinGroup", second)?.errorCode).toBe(0);
   });
 
   test("SyncGroup v5 requires the protocol type and name", () => {
-    const node = started();
-    const { memberId, generationId } = joined(node);
-    const code = (version: number, over: object): number =>
-      ask<SyncGroupResponse>(
+    const node = startCoordinator();
+    const { memberId, generationId } = joinAndSync(node);
+    const code = (version: number, overrides: object): number =>
+      roundTrip<SyncGroupResponse>(
         node,
         "SyncGroup",
         version,
-        syncRequest(memberId, generationId, [], over),
+        syncRequest(memberId, generationId, [], overrides),
       ).errorCode;
     expect(code(5, { protocolType: null })).toBe(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
     expect(code(5, { protocolName: null })).toBe(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
@@ -216,23 +217,27 @@ describe("broker: members", () => {
   });
 
   test("a repeated protocol counts once", () => {
-    const node = started();
+    const node = startCoordinator();
     const twice = [
       { name: "range", metadata: subscription },
       { name: "range", metadata: noBytes },
     ];
-    const { memberId } = joined(node, { protocols: twice });
+    const { memberId } = joinAndSync(node, { protocols: twice });
     expect(
-      ask<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest({ memberId, protocols: twice }))
-        .errorCode,
+      roundTrip<JoinGroupResponse>(
+        node,
+        "JoinGroup",
+        9,
+        joinRequest({ memberId, protocols: twice }),
+      ).errorCode,
     ).toBe(0);
   });
 
   test("member metadata is copied out of the request buffer", () => {
-    const node = started();
+    const node = startCoordinator();
     const metadata = new Uint8Array(subscription);
-    const { memberId } = ask<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest());
-    const request = overTheWire(
+    const { memberId } = roundTrip<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest());
+    const request = roundTripRequest(
       "JoinGroup",
       9,
       joinRequest({ memberId, protocols: [{ name: "range", metadata }] }),
@@ -244,29 +249,29 @@ describe("broker: members", () => {
   });
 
   test("ticks alone complete a waiting join and expire a member", () => {
-    const node = started({});
-    const id = ask<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest()).memberId;
+    const node = startCoordinator({});
+    const id = roundTrip<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest()).memberId;
     const waiting = send(node, "JoinGroup", 9, joinRequest({ memberId: id }));
     node.tick(2_900);
     expect(node.answerTo(waiting)).toBeUndefined();
     node.tick(100);
-    expect(answer<JoinGroupResponse>(node, "JoinGroup", waiting)?.errorCode).toBe(0);
+    expect(responseTo<JoinGroupResponse>(node, "JoinGroup", waiting)?.errorCode).toBe(0);
     node.tick(10_000);
     node.tick(20_000);
     expect(describeGroup(node).groupState).toBe("Empty");
   });
 });
 
-describe("broker: committed offsets", () => {
+describe("committed offsets", () => {
   test(
-    "broker: offsets are committed and fetched in every version of both APIs",
+    "offsets are committed and fetched in every version of both APIs",
     () => {
       for (let version = 2; version <= 10; version += 1) {
-        const node = started();
+        const node = startCoordinator();
         expect([version, commit(node, version, 40 + version)]).toEqual([version, 0]);
-        expect([version, committed(node)]).toEqual([version, 40 + version]);
+        expect([version, committedOffset(node)]).toEqual([version, 40 + version]);
       }
-      const node = started();
+      const node = startCoordinator();
       commit(node, 9, 77);
       for (let version = 1; version <= 10; version += 1) {
         const byId = version >= 10;
@@ -278,7 +283,7 @@ describe("broker: committed offsets", () => {
         const single = { name: "t", partitionIndexes: [0, 1, 99] };
         const groups =
           version < 8 ? [] : [{ groupId: "g", memberId: null, memberEpoch: -1, topics: [topic] }];
-        const response = ask<OffsetFetchResponse>(node, "OffsetFetch", version, {
+        const response = roundTrip<OffsetFetchResponse>(node, "OffsetFetch", version, {
           groupId: version < 8 ? "g" : "",
           topics: version < 8 ? [single] : [],
           groups,
@@ -306,13 +311,13 @@ describe("broker: committed offsets", () => {
   );
 
   test("null topics returns all of a group's offsets (v2, v8, v10)", () => {
-    const node = started(quick, ["t", "u"]);
+    const node = startCoordinator(noRebalanceDelay, ["t", "u"]);
     commit(node, 9, 1);
     commit(node, 9, 2, { topic: "u", partition: 2 });
     const names = (
       topics: readonly { readonly name?: string; readonly topicId?: string }[] | undefined,
     ) => topics?.map((each) => each.name || each.topicId);
-    const old = ask<OffsetFetchResponse>(node, "OffsetFetch", 2, {
+    const old = roundTrip<OffsetFetchResponse>(node, "OffsetFetch", 2, {
       groupId: "g",
       topics: null,
       groups: [],
@@ -320,10 +325,10 @@ describe("broker: committed offsets", () => {
     });
     expect(names(old.topics)).toEqual(["t", "u"]);
     const fetchGroups = (version: number) =>
-      ask<OffsetFetchResponse>(node, "OffsetFetch", version, {
+      roundTrip<OffsetFetchResponse>(node, "OffsetFetch", version, {
         groupId: "",
         topics: [],
-        groups: ["g", "nobody"].map((groupId) => ({
+        groups: ["g", "unknown"].map((groupId) => ({
           groupId,
           memberId: null,
           memberEpoch: -1,
@@ -335,13 +340,13 @@ describe("broker: committed offsets", () => {
       fetchGroups(8).map((group) => [group.groupId, group.errorCode, names(group.topics)]),
     ).toEqual([
       ["g", 0, ["t", "u"]],
-      ["nobody", 0, []],
+      ["unknown", 0, []],
     ]);
     expect(names(fetchGroups(10)[0]?.topics)).toEqual([idOf(node, "t"), idOf(node, "u")]);
   });
 
   test("unknown partitions fail without affecting the rest of a commit", () => {
-    const node = started();
+    const node = startCoordinator();
     const partitions = [0, 99].map((partitionIndex) => ({
       partitionIndex,
       committedOffset: 5,
@@ -350,9 +355,9 @@ describe("broker: committed offsets", () => {
     }));
     const byName = {
       ...commitRequest(node, 9, 0),
-      topics: ["nobody", "t"].map((name) => ({ name, topicId: noTopicId, partitions })),
+      topics: ["unknown", "t"].map((name) => ({ name, topicId: noTopicId, partitions })),
     };
-    const named = ask<OffsetCommitResponse>(node, "OffsetCommit", 9, byName);
+    const named = roundTrip<OffsetCommitResponse>(node, "OffsetCommit", 9, byName);
     const codes = (response: OffsetCommitResponse) =>
       response.topics.map((topic) => topic.partitions.map((each) => each.errorCode));
     expect(codes(named)).toEqual([
@@ -367,7 +372,7 @@ describe("broker: committed offsets", () => {
         partitions,
       })),
     };
-    const identified = ask<OffsetCommitResponse>(node, "OffsetCommit", 10, byId);
+    const identified = roundTrip<OffsetCommitResponse>(node, "OffsetCommit", 10, byId);
     expect(codes(identified)).toEqual([
       [100, 100],
       [0, 3],
@@ -376,13 +381,13 @@ describe("broker: committed offsets", () => {
       "AAAAAAAAAAAAAAAAAAAAAg",
       idOf(node, "t"),
     ]);
-    expect(committed(node)).toBe(5);
+    expect(committedOffset(node)).toBe(5);
   });
 
   test("OffsetFetch returns UNKNOWN_TOPIC_ID (v10)", () => {
-    const node = started();
+    const node = startCoordinator();
     const topics = [{ name: "", topicId: "AAAAAAAAAAAAAAAAAAAAAg", partitionIndexes: [0] }];
-    const response = ask<OffsetFetchResponse>(node, "OffsetFetch", 10, {
+    const response = roundTrip<OffsetFetchResponse>(node, "OffsetFetch", 10, {
       groupId: "",
       topics: [],
       groups: [{ groupId: "g", memberId: "", memberEpoch: -1, topics }],
@@ -395,9 +400,9 @@ describe("broker: committed offsets", () => {
   });
 
   test("error codes for an unknown group (OffsetFetch v1, v2, v8; OffsetCommit v8, v9)", () => {
-    const node = startNode(quick);
+    const node = startNode(noRebalanceDelay);
     const old = (version: number) =>
-      ask<OffsetFetchResponse>(node, "OffsetFetch", version, {
+      roundTrip<OffsetFetchResponse>(node, "OffsetFetch", version, {
         groupId: "g",
         topics: [{ name: "t", partitionIndexes: [0] }],
         groups: [],
@@ -406,14 +411,14 @@ describe("broker: committed offsets", () => {
     expect(old(1).topics[0]?.partitions[0]?.errorCode).toBe(ErrorCode.NOT_COORDINATOR);
     expect([old(2).errorCode, old(2).topics]).toEqual([ErrorCode.NOT_COORDINATOR, []]);
     const groups = [{ groupId: "g", memberId: null, memberEpoch: -1, topics: null }];
-    const batched = ask<OffsetFetchResponse>(node, "OffsetFetch", 8, {
+    const batched = roundTrip<OffsetFetchResponse>(node, "OffsetFetch", 8, {
       groupId: "",
       topics: [],
       groups,
       requireStable: false,
     });
     expect(batched.groups).toMatchObject([{ errorCode: ErrorCode.NOT_COORDINATOR, topics: [] }]);
-    const withTopic = started();
+    const withTopic = startCoordinator();
     const unknownMember = { generationIdOrMemberEpoch: 3, memberId: "m" };
     expect(commit(withTopic, 8, 1, unknownMember)).toBe(ErrorCode.ILLEGAL_GENERATION);
     expect(commit(withTopic, 9, 1, unknownMember)).toBe(ErrorCode.GROUP_ID_NOT_FOUND);
@@ -421,7 +426,7 @@ describe("broker: committed offsets", () => {
 
   test("a commit is acknowledged only once it would survive a power failure", () => {
     for (const isSynced of [false, true]) {
-      const node = started();
+      const node = startCoordinator();
       commit(node, 9, 1);
       node.autoSync = false;
       const waiting = send(node, "OffsetCommit", 9, commitRequest(node, 9, 2));
@@ -435,16 +440,16 @@ describe("broker: committed offsets", () => {
       if (isSynced) {
         node.sync();
         node.settle();
-        expect(codeOf(answer<OffsetCommitResponse>(node, "OffsetCommit", waiting))).toBe(0);
+        expect(codeOf(responseTo<OffsetCommitResponse>(node, "OffsetCommit", waiting))).toBe(0);
       }
       const restarted = node.powerCut();
-      find(restarted);
-      expect(committed(restarted)).toBe(isSynced ? 2 : 1);
+      findCoordinator(restarted);
+      expect(committedOffset(restarted)).toBe(isSynced ? 2 : 1);
     }
   });
 
   test("deleting a topic deletes its offsets", () => {
-    const node = started(quick, ["t", "u"]);
+    const node = startCoordinator(noRebalanceDelay, ["t", "u"]);
     commit(node, 9, 1);
     commit(node, 9, 2, { topic: "u" });
     const { broker } = node.node;
@@ -454,23 +459,23 @@ describe("broker: committed offsets", () => {
     broker.groups.topicDeleted(topic);
     broker.end();
     node.settle();
-    expect([committed(node), committed(node, "g", "u")]).toEqual([-1, 2]);
+    expect([committedOffset(node), committedOffset(node, "g", "u")]).toEqual([-1, 2]);
     const again = node.powerCut();
-    find(again);
-    expect([committed(again), committed(again, "g", "u")]).toEqual([-1, 2]);
+    findCoordinator(again);
+    expect([committedOffset(again), committedOffset(again, "g", "u")]).toEqual([-1, 2]);
   });
 });
 
-describe("broker: group administration", () => {
-  test("broker: groups of all shards are listed, by state and by type (v0-5)", () => {
-    const node = started();
-    joined(node);
+describe("group administration", () => {
+  test("groups of all shards are listed, by state and by type (v0-5)", () => {
+    const node = startCoordinator();
+    joinAndSync(node);
     for (let i = 0; i < 20; i += 1) commit(node, 9, 1, { groupId: `offsets-${i}` });
-    const list = (version: number, over: object = {}): ListGroupsResponse["groups"] =>
-      ask<ListGroupsResponse>(node, "ListGroups", version, {
+    const list = (version: number, overrides: object = {}): ListGroupsResponse["groups"] =>
+      roundTrip<ListGroupsResponse>(node, "ListGroups", version, {
         statesFilter: [],
         typesFilter: [],
-        ...over,
+        ...overrides,
       }).groups;
     for (let version = 0; version <= 5; version += 1)
       expect([version, list(version).length]).toEqual([version, 21]);
@@ -484,8 +489,8 @@ describe("broker: group administration", () => {
   });
 
   test("DescribeGroups reports existing and unknown groups in every version", () => {
-    const node = started();
-    const { memberId } = joined(node);
+    const node = startCoordinator();
+    const { memberId } = joinAndSync(node);
     for (let version = 0; version <= 6; version += 1) {
       expect(describeGroup(node, version)).toMatchObject({
         errorCode: 0,
@@ -502,7 +507,7 @@ describe("broker: group administration", () => {
           },
         ],
       });
-      expect(describeGroup(node, version, "nobody")).toMatchObject(
+      expect(describeGroup(node, version, "unknown")).toMatchObject(
         version < 6
           ? {
               errorCode: 0,
@@ -520,43 +525,46 @@ describe("broker: group administration", () => {
     expect(describeGroup(node, 5).authorizedOperations).toBe(3400);
     expect(describeGroup(node, 2).authorizedOperations).toBe(-2147483648);
     expect(
-      ask<DescribeGroupsResponse>(node, "DescribeGroups", 6, {
+      roundTrip<DescribeGroupsResponse>(node, "DescribeGroups", 6, {
         groups: [],
         includeAuthorizedOperations: false,
       }).groups,
     ).toEqual([]);
   });
 
-  test("broker: groups are deleted in every version", () => {
+  test("groups are deleted in every version", () => {
     for (let version = 0; version <= 3; version += 1) {
-      const node = started();
-      joined(node);
+      const node = startCoordinator();
+      joinAndSync(node);
       commit(node, 9, 1, { groupId: "offsets" });
-      const response = ask<{
+      const response = roundTrip<{
         results: { groupId: string; errorCode: number; errorMessage: string | null }[];
-      }>(node, "DeleteGroups", version, { groupsNames: ["g", "offsets", "nobody", "offsets"] });
+      }>(node, "DeleteGroups", version, { groupsNames: ["g", "offsets", "unknown", "offsets"] });
       const hasMessages = version >= 3;
       expect(
         response.results.map((each) => [each.groupId, each.errorCode, each.errorMessage]),
       ).toEqual([
         ["g", ErrorCode.NON_EMPTY_GROUP, hasMessages ? "Group g has members." : null],
         ["offsets", 0, null],
-        ["nobody", ErrorCode.GROUP_ID_NOT_FOUND, hasMessages ? "Group nobody not found." : null],
+        ["unknown", ErrorCode.GROUP_ID_NOT_FOUND, hasMessages ? "Group nobody not found." : null],
       ]);
-      expect(committed(node, "offsets")).toBe(-1);
+      expect(committedOffset(node, "offsets")).toBe(-1);
     }
   });
 
   test("OffsetDelete skips topics that the group subscribes to", () => {
-    const node = started(quick, ["t", "u"]);
-    const { memberId, generationId } = joined(node);
+    const node = startCoordinator(noRebalanceDelay, ["t", "u"]);
+    const { memberId, generationId } = joinAndSync(node);
     for (const topic of ["t", "u"])
       commit(node, 9, 1, { topic, memberId, generationIdOrMemberEpoch: generationId });
-    const topics = ["t", "u", "nobody"].map((name) => ({
+    const topics = ["t", "u", "unknown"].map((name) => ({
       name,
       partitions: [{ partitionIndex: 0 }, { partitionIndex: 99 }],
     }));
-    const response = ask<OffsetDeleteResponse>(node, "OffsetDelete", 0, { groupId: "g", topics });
+    const response = roundTrip<OffsetDeleteResponse>(node, "OffsetDelete", 0, {
+      groupId: "g",
+      topics,
+    });
     expect([
       response.errorCode,
       response.topics.map((topic) => topic.partitions.map((each) => each.errorCode)),
@@ -568,9 +576,9 @@ describe("broker: group administration", () => {
         [3, 3],
       ],
     ]);
-    expect([committed(node), committed(node, "g", "u")]).toEqual([1, -1]);
-    const missing = ask<OffsetDeleteResponse>(node, "OffsetDelete", 0, {
-      groupId: "nobody",
+    expect([committedOffset(node), committedOffset(node, "g", "u")]).toEqual([1, -1]);
+    const missing = roundTrip<OffsetDeleteResponse>(node, "OffsetDelete", 0, {
+      groupId: "unknown",
       topics,
     });
     expect([missing.errorCode, missing.topics]).toEqual([ErrorCode.GROUP_ID_NOT_FOUND, []]);
@@ -584,9 +592,9 @@ test("negative offsets and extreme retention times are stored, and saturated off
     [-1001, max],
     [max - 1, -max],
   ] as const) {
-    const node = started();
+    const node = startCoordinator();
     expect(commit(node, 2, offset, { retentionTimeMs })).toBe(ErrorCode.NONE);
     expect(commit(node, 2, max)).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);
-    expect(committed(node.powerCut())).toBe(offset);
+    expect(committedOffset(node.powerCut())).toBe(offset);
   }
 });

@@ -174,20 +174,20 @@ interface RequestSeed {
 }
 
 type Step =
-  | { readonly kind: "ask"; readonly ask: RequestSeed }
+  | { readonly kind: "ask"; readonly sendRequest: RequestSeed }
   | { readonly kind: "tick"; readonly ms: number }
   | { readonly kind: "full"; readonly takesWrites: boolean }
   | { readonly kind: "power-cut" }
   /** A well-behaved member joins, and submits an assignment if it is the leader. */
   | { readonly kind: "member" };
 
-const ask: fc.Arbitrary<RequestSeed> = fc.record({
+const sendRequest: fc.Arbitrary<RequestSeed> = fc.record({
   api: fc.constantFrom(...groupApis, "JoinGroup", "JoinGroup", "SyncGroup", "OffsetCommit"),
   version: fc.nat(10),
   numbers: fc.array(fc.nat(1_000_000), { minLength: 1, maxLength: 40 }),
 });
 const step: fc.Arbitrary<Step> = fc.oneof(
-  { weight: 20, arbitrary: ask.map((each): Step => ({ kind: "ask", ask: each })) },
+  { weight: 20, arbitrary: sendRequest.map((each): Step => ({ kind: "ask", sendRequest: each })) },
   {
     weight: 4,
     arbitrary: fc
@@ -227,7 +227,7 @@ class World {
   run(step: Step): void {
     switch (step.kind) {
       case "ask":
-        this.ask(step.ask);
+        this.sendRequest(step.sendRequest);
         break;
       case "tick":
         this.node.tick(step.ms);
@@ -246,7 +246,7 @@ class World {
     this.collectResponses();
   }
 
-  ask({ api: name, version: versionSeed, numbers }: RequestSeed): void {
+  sendRequest({ api: name, version: versionSeed, numbers }: RequestSeed): void {
     const api: AnyApi = apis[name];
     const [first, last] = api.versions;
     const version = first + (versionSeed % (last - first + 1));
@@ -286,7 +286,7 @@ class World {
     node.tick(1_900);
     const joined = node.answers.map(
       (each) => each.response as { memberId?: string; generationId?: number },
-    ); // proof: only looked at
+    ); // proof: read only
     const generationId = joined.findLast((each) => each.memberId === memberId)?.generationId ?? 0;
     node.ask("SyncGroup", 5, {
       groupId: "g",
@@ -301,11 +301,11 @@ class World {
 
   collectResponses(): void {
     for (const { call, response } of this.node.answers.splice(0)) {
-      const api = Object.values(apis).find((each) => each.key === call.apiKey) as AnyApi; // proof: it was asked
+      const api = Object.values(apis).find((each) => each.key === call.apiKey) as AnyApi; // proof: sent above
       const writer = new Writer();
-      encodeResponse(api, call.version, writer, response as never); // proof: the API's own file made it
+      encodeResponse(api, call.version, writer, response as never); // proof: the response of this API
       this.responseCount += 1;
-      const { memberId } = response as { memberId?: string }; // proof: only looked at
+      const { memberId } = response as { memberId?: string }; // proof: read only
       if (memberId !== undefined && memberId !== "" && this.known.members.length < 50)
         this.known.members.push(memberId);
     }

@@ -5,17 +5,17 @@ import type { ListOffsetsResponse } from "../../proto/kafka/02_list_offsets.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
-import { listed, produced, record, withTopic } from "./data_asks.ts";
+import { listOffset, produceBatch, record, withTopic } from "./data_requests.ts";
 
-describe("broker: list offsets", () => {
+describe("list offsets", () => {
   test("special timestamps and record timestamps", () => {
     const node = withTopic();
-    produced(node, new Uint8Array(buildBatch([record("a", 1000), record("b", 3000)])));
-    produced(
+    produceBatch(node, new Uint8Array(buildBatch([record("a", 1000), record("b", 3000)])));
+    produceBatch(
       node,
       new Uint8Array(buildBatch([record("c", 2000), record("d", 5000), record("e", 4000)])),
     );
-    const at = (timestamp: number, version?: number) => listed(node, timestamp, version);
+    const at = (timestamp: number, version?: number) => listOffset(node, timestamp, version);
     expect(at(-1)).toMatchObject({ errorCode: 0, offset: 5 });
     expect(at(-2)).toMatchObject({ errorCode: 0, offset: 0 });
     expect(at(-3)).toMatchObject({ errorCode: 0, offset: 3, timestamp: 5000 });
@@ -33,7 +33,7 @@ describe("broker: list offsets", () => {
   };
   const append = (node: ScriptedNode, ...times: readonly number[]): void => {
     const records = times.map((time) => record("v", time));
-    produced(node, new Uint8Array(buildBatch(records)));
+    produceBatch(node, new Uint8Array(buildBatch(records)));
   };
 
   test("a record below the log start is not returned, although its batch is stored", () => {
@@ -42,12 +42,12 @@ describe("broker: list offsets", () => {
     append(node, 3000, 3500);
     append(node, 6000);
     deleteBelow(node, 2);
-    expect(listed(node, -2)).toMatchObject({ errorCode: 0, offset: 2 });
+    expect(listOffset(node, -2)).toMatchObject({ errorCode: 0, offset: 2 });
     // Matches in the same batch, the next batch, a later batch, and none.
-    expect(listed(node, 500)).toMatchObject({ errorCode: 0, offset: 2, timestamp: 2000 });
-    expect(listed(node, 2500)).toMatchObject({ errorCode: 0, offset: 3, timestamp: 3000 });
-    expect(listed(node, 4000)).toMatchObject({ errorCode: 0, offset: 5, timestamp: 6000 });
-    expect(listed(node, 7000)).toMatchObject({ errorCode: 0, offset: -1, timestamp: -1 });
+    expect(listOffset(node, 500)).toMatchObject({ errorCode: 0, offset: 2, timestamp: 2000 });
+    expect(listOffset(node, 2500)).toMatchObject({ errorCode: 0, offset: 3, timestamp: 3000 });
+    expect(listOffset(node, 4000)).toMatchObject({ errorCode: 0, offset: 5, timestamp: 6000 });
+    expect(listOffset(node, 7000)).toMatchObject({ errorCode: 0, offset: -1, timestamp: -1 });
   });
 
   test("the max timestamp ignores deleted records", () => {
@@ -55,13 +55,13 @@ describe("broker: list offsets", () => {
     append(node, 1000, 5000, 4000);
     append(node, 3000, 3500);
     deleteBelow(node, 1);
-    expect(listed(node, -3)).toMatchObject({ errorCode: 0, offset: 1, timestamp: 5000 });
+    expect(listOffset(node, -3)).toMatchObject({ errorCode: 0, offset: 1, timestamp: 5000 });
     deleteBelow(node, 2);
-    expect(listed(node, -3)).toMatchObject({ errorCode: 0, offset: 2, timestamp: 4000 });
+    expect(listOffset(node, -3)).toMatchObject({ errorCode: 0, offset: 2, timestamp: 4000 });
     append(node, 4000, 4500);
-    expect(listed(node, -3)).toMatchObject({ errorCode: 0, offset: 6, timestamp: 4500 });
+    expect(listOffset(node, -3)).toMatchObject({ errorCode: 0, offset: 6, timestamp: 4500 });
     deleteBelow(node, 7);
-    expect(listed(node, -3)).toMatchObject({ errorCode: 0, offset: -1, timestamp: -1 });
+    expect(listOffset(node, -3)).toMatchObject({ errorCode: 0, offset: -1, timestamp: -1 });
   });
 
   test("a repeated partition is rejected without affecting the others", () => {

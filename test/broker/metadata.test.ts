@@ -8,12 +8,12 @@ import {
   withTopics,
   idOf,
   metadata,
-  named,
-  withId,
+  byName,
+  byId,
   unknownId,
-} from "./admin_asks.ts";
+} from "./admin_requests.ts";
 
-describe("broker: metadata", () => {
+describe("metadata", () => {
   for (const version of versionsOf("Metadata")) {
     test(`all topics with leader, epoch and this connection's address (v${version})`, () => {
       const node = withTopics();
@@ -43,14 +43,14 @@ describe("broker: metadata", () => {
 
   test("an unknown topic is auto-created with the defaults and included in the response", () => {
     const node = withTopics({ "num.partitions": "4" });
-    const answer = metadata(node, 4, { topics: named("new", "new", "t") });
+    const answer = metadata(node, 4, { topics: byName("new", "new", "t") });
     expect(
       answer.topics.map((topic) => [topic.errorCode, topic.name, topic.partitions.length]),
     ).toEqual([
       [0, "new", 4],
       [0, "t", 3],
     ]);
-    expect(metadata(node, 0, { topics: named("old-client") }).topics[0]?.errorCode).toBe(0);
+    expect(metadata(node, 0, { topics: byName("old-client") }).topics[0]?.errorCode).toBe(0);
   });
 
   const refused: readonly (readonly [string, Record<string, string>, boolean, string, number])[] = [
@@ -78,7 +78,7 @@ describe("broker: metadata", () => {
     test(`an unknown topic is not created (${why})`, () => {
       const node = withTopics(kafka);
       create(node, [{ name: "o_ther." }]);
-      const [topic] = metadata(node, 9, { topics: named(name), allowAutoTopicCreation }).topics;
+      const [topic] = metadata(node, 9, { topics: byName(name), allowAutoTopicCreation }).topics;
       expect(topic).toMatchObject({ errorCode: code, name, partitions: [] });
       expect(node.node.broker.image.topicByName(name)).toBeUndefined();
     });
@@ -86,12 +86,12 @@ describe("broker: metadata", () => {
 
   test("topics by id from v12 on, an unknown id has no name", () => {
     const node = withTopics();
-    const topics = metadata(node, 12, { topics: withId(idOf(node, "t"), unknownId) }).topics;
+    const topics = metadata(node, 12, { topics: byId(idOf(node, "t"), unknownId) }).topics;
     expect(topics).toMatchObject([
       { errorCode: 0, name: "t" },
       { errorCode: ErrorCode.UNKNOWN_TOPIC_ID, name: null, topicId: unknownId, partitions: [] },
     ]);
-    expect(metadata(node, 10, { topics: withId(idOf(node, "t")) }).topics).toMatchObject([
+    expect(metadata(node, 10, { topics: byId(idOf(node, "t")) }).topics).toMatchObject([
       { errorCode: ErrorCode.INVALID_REQUEST },
     ]);
   });

@@ -7,7 +7,7 @@ import { ErrorCode } from "../../src/base/error_code.ts";
 import { nodeId, partitionIndex } from "../../src/base/ids.ts";
 import { producerLoadsMax } from "../../src/base/limits.ts";
 import { ScriptedCluster } from "../sim/scripted.ts";
-import { batchOf, createTopic, produceRequest } from "./data_asks.ts";
+import { batchOf, createTopic, produceRequest } from "./data_requests.ts";
 
 /** More than the two new leaders can load concurrently. */
 const partitions = 2 * producerLoadsMax + 40;
@@ -81,7 +81,7 @@ beforeEach(() => {
   );
 });
 
-describe("broker: producers that cannot be loaded", () => {
+describe("producers that cannot be loaded", () => {
   test("non-idempotent batches are accepted", () => {
     const codes = produceAll("t", partitions, batchOf(["plain"]));
     expect(new Set(codes())).toEqual(new Set([ErrorCode.NONE]));

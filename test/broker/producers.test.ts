@@ -32,33 +32,33 @@ function batchOf(producer: number, sequence: number, bytes = 10, epoch = 0): Uin
 function send(
   node: ScriptedNode,
   records: Uint8Array,
-  over: { index?: number; connection?: number },
+  overrides: { index?: number; connection?: number },
 ) {
-  const { index = 0, connection = 1 } = over;
+  const { index = 0, connection = 1 } = overrides;
   const topic = { name: "t", topicId: noTopicId, partitions: [{ index, records }] };
   const request = { transactionalId: null, acks: -1, timeoutMs: 1000, topics: [topic] };
   return node.send("Produce", 9, request, connection);
 }
 
-function answerTo(node: ScriptedNode, call: ReturnType<typeof send>) {
+function responseTo(node: ScriptedNode, call: ReturnType<typeof send>) {
   return node.answerTo<ProduceResponse>(call)?.topics[0]?.partitions[0];
 }
 
 function produce(node: ScriptedNode, records: Uint8Array, index = 0) {
   const call = send(node, records, { index });
   node.settle();
-  const result = answerTo(node, call);
+  const result = responseTo(node, call);
   return result?.errorCode === 0 ? Number(result.baseOffset) : -(result?.errorCode ?? 0);
 }
 
 /** Producer 7 writes nine 1 MiB batches, which triggers a producer snapshot. */
-function withSidecar(kafka: Record<string, string> = {}): ScriptedNode {
+function withSnapshot(kafka: Record<string, string> = {}): ScriptedNode {
   const node = withTopic(kafka);
   for (let i = 0; i < 9; i += 1) expect(produce(node, batchOf(7, i, mebibyte - 200))).toBe(i);
   return node;
 }
 
-describe("broker: producers over a restart", () => {
+describe("producers over a restart", () => {
   test("opening a partition and non-idempotent batches do not load producer state", () => {
     let node = withTopic();
     for (let i = 0; i < 7; i += 1) produce(node, batchOf(7, i));
@@ -89,7 +89,7 @@ describe("broker: producers over a restart", () => {
   });
 
   test("batches covered by a snapshot are not read", () => {
-    let node = withSidecar();
+    let node = withSnapshot();
     node = node.powerCut();
     expect(produce(node, batchOf(7, 8, mebibyte - 200))).toBe(8);
     expect(produce(node, batchOf(7, 3, mebibyte - 200))).toBe(
@@ -100,7 +100,7 @@ describe("broker: producers over a restart", () => {
   });
 
   test("state combines the snapshot with the batch headers after it", () => {
-    let node = withSidecar();
+    let node = withSnapshot();
     produce(node, batchOf(-1, -1));
     produce(node, batchOf(8, 0));
     produce(node, batchOf(7, 9));
@@ -114,7 +114,7 @@ describe("broker: producers over a restart", () => {
 
   for (const harm of ["newer", "gone", "damaged", "failed"] as const) {
     test(`an unusable snapshot falls back to all batch headers (${harm})`, () => {
-      let node = withSidecar();
+      let node = withSnapshot();
       node = node.powerCut();
       if (harm === "damaged" || harm === "failed") node.store.producerSnapshotStatus = harm;
       else
@@ -130,7 +130,7 @@ describe("broker: producers over a restart", () => {
 
   test("a producer expires by its last activity, also across a restart", () => {
     const kafka = { "producer.id.expiration.ms": "60000" };
-    let node = withSidecar(kafka);
+    let node = withSnapshot(kafka);
     node = node.powerCut();
     node.tick(61_000);
     expect(produce(node, batchOf(7, 3, mebibyte - 200))).toBe(9);
@@ -143,7 +143,7 @@ describe("broker: producers over a restart", () => {
   });
 });
 
-describe("broker: batches that wait for producers", () => {
+describe("batches that wait for producers", () => {
   function restarted(partitions = 1): ScriptedNode {
     let node = withTopic({}, partitions);
     for (let index = 0; index < partitions; index += 1) {
@@ -167,11 +167,11 @@ describe("broker: batches that wait for producers", () => {
     node.settle();
     const late = send(node, batchOf(-1, -1), { connection: 4 });
     node.settle();
-    expect([...calls, late].map((call) => answerTo(node, call))).toEqual(
+    expect([...calls, late].map((call) => responseTo(node, call))).toEqual(
       new Array(7).fill(undefined),
     );
     node.release();
-    const offsets = [...calls, late].map((call) => Number(answerTo(node, call)?.baseOffset));
+    const offsets = [...calls, late].map((call) => Number(responseTo(node, call)?.baseOffset));
     expect(offsets).toEqual([4, 5, 6, 7, 8, 4, 9]);
   });
 
@@ -185,7 +185,7 @@ describe("broker: batches that wait for producers", () => {
     expect(node.held).toHaveLength(producerLoadsMax);
     expect(produce(node, batchOf(-1, -1), partitions - 1)).toBe(-0);
     node.release();
-    expect(calls.map((call) => Number(answerTo(node, call)?.baseOffset))).toEqual(
+    expect(calls.map((call) => Number(responseTo(node, call)?.baseOffset))).toEqual(
       new Array(partitions).fill(3),
     );
   });
@@ -197,8 +197,8 @@ describe("broker: batches that wait for producers", () => {
     const plain = send(node, batchOf(-1, -1), {});
     node.settle();
     node.release();
-    expect(answerTo(node, first)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
-    expect(Number(answerTo(node, plain)?.baseOffset)).toBe(4);
+    expect(responseTo(node, first)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
+    expect(Number(responseTo(node, plain)?.baseOffset)).toBe(4);
     node.store.headersStatus = "ok";
     expect(produce(node, batchOf(7, 3))).toBe(-ErrorCode.KAFKA_STORAGE_ERROR);
     node.tick(producerLoadRetryMs);
@@ -211,7 +211,7 @@ describe("broker: batches that wait for producers", () => {
     const refused = [send(node, batchOf(9, 0), {}), send(node, batchOf(9, 1), {})];
     node.settle();
     node.release();
-    expect(refused.map((call) => answerTo(node, call)?.errorCode)).toEqual([
+    expect(refused.map((call) => responseTo(node, call)?.errorCode)).toEqual([
       ErrorCode.KAFKA_STORAGE_ERROR,
       ErrorCode.KAFKA_STORAGE_ERROR,
     ]);
@@ -251,8 +251,8 @@ describe("broker: batches that wait for producers", () => {
     const call = send(node, batchOf(7, 9), {});
     node.settle();
     node.release();
-    expect(answerTo(node, call)?.errorCode).toBe(ErrorCode.NONE);
-    expect(Number(answerTo(node, call)?.baseOffset)).toBe(4);
+    expect(responseTo(node, call)?.errorCode).toBe(ErrorCode.NONE);
+    expect(Number(responseTo(node, call)?.baseOffset)).toBe(4);
   });
 
   test("are rejected when their topic is deleted, and the load is abandoned", () => {
@@ -260,7 +260,7 @@ describe("broker: batches that wait for producers", () => {
     const calls = [0, 1].map((index) => send(node, batchOf(7, 4), { index }));
     node.settle();
     node.ask("DeleteTopics", 4, { topicNames: ["t"], topics: [], timeoutMs: 1000 }, 9);
-    expect(calls.map((call) => answerTo(node, call)?.errorCode)).toEqual([
+    expect(calls.map((call) => responseTo(node, call)?.errorCode)).toEqual([
       ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
       ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ]);
@@ -269,7 +269,7 @@ describe("broker: batches that wait for producers", () => {
   });
 });
 
-describe("broker: batches rejected for lack of space", () => {
+describe("batches rejected for lack of space", () => {
   const large = 4 * mebibyte;
 
   /** The ring takes what is small and not what is large, until it is synced. */
@@ -289,13 +289,13 @@ describe("broker: batches rejected for lack of space", () => {
     const second = send(node, batchOf(7, 1), {});
     const other = send(node, batchOf(8, 1), {});
     node.settle();
-    expect(answerTo(node, first)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
-    expect(answerTo(node, second)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
+    expect(responseTo(node, first)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
+    expect(responseTo(node, second)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
     node.autoSync = true;
     node.settle();
-    expect(answerTo(node, other)?.errorCode).toBe(0);
+    expect(responseTo(node, other)?.errorCode).toBe(0);
     expect(produce(node, batchOf(7, 1))).toBe(-ErrorCode.KAFKA_STORAGE_ERROR);
-    const at = Number(answerTo(node, other)?.baseOffset);
+    const at = Number(responseTo(node, other)?.baseOffset);
     expect(produce(node, batchOf(7, 0, large))).toBe(at + 1);
     expect(produce(node, batchOf(7, 1))).toBe(at + 2);
     expect(produce(node, batchOf(7, 0, large))).toBe(at + 1);
@@ -305,7 +305,7 @@ describe("broker: batches rejected for lack of space", () => {
     const node = crowded();
     const first = send(node, batchOf(7, 0, large), {});
     node.settle();
-    expect(answerTo(node, first)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
+    expect(responseTo(node, first)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
     node.autoSync = true;
     node.settle();
     expect(produce(node, batchOf(7, 0, 10, 1))).toBeGreaterThan(0);

@@ -14,7 +14,7 @@ import { ErrorCode } from "../../src/base/error_code.ts";
 import { nodeId, noTopicId, type Slot } from "../../src/base/ids.ts";
 import { decodeMessage } from "../../src/core/replication/replication.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
-import { ask, create, metadata, versionsOf } from "./admin_asks.ts";
+import { roundTrip, create, metadata, versionsOf } from "./admin_requests.ts";
 
 function command(node: ScriptedNode, of: Command): void {
   const { broker } = node.node;
@@ -68,14 +68,14 @@ function partitions(node: ScriptedNode): readonly Partition[] {
 }
 
 function place(node: ScriptedNode, replicas: readonly number[] | null, partitionIndex = 0) {
-  return ask<AlterPartitionReassignmentsResponse>(node, "AlterPartitionReassignments", 1, {
+  return roundTrip<AlterPartitionReassignmentsResponse>(node, "AlterPartitionReassignments", 1, {
     timeoutMs: 1000,
     allowReplicationFactorChange: false,
     topics: [{ name: "t", partitions: [{ partitionIndex, replicas }] }],
   }).responses[0]?.partitions[0];
 }
 
-describe("broker: replicas", () => {
+describe("replicas", () => {
   test("Metadata lists the leader, replicas, ISR and offline replicas", () => {
     const node = cluster();
     for (const { leaderId, replicaNodes, isrNodes, offlineReplicas } of partitions(node)) {
@@ -92,11 +92,16 @@ describe("broker: replicas", () => {
       expect([...isrNodes].sort()).toEqual([1, 2] as never);
       expect([...isrNodes, ...offlineReplicas].sort()).toEqual([...replicaNodes].sort());
     }
-    const described = ask<DescribeTopicPartitionsResponse>(node, "DescribeTopicPartitions", 0, {
-      topics: [{ name: "t" }],
-      responsePartitionLimit: 9,
-      cursor: null,
-    });
+    const described = roundTrip<DescribeTopicPartitionsResponse>(
+      node,
+      "DescribeTopicPartitions",
+      0,
+      {
+        topics: [{ name: "t" }],
+        responsePartitionLimit: 9,
+        cursor: null,
+      },
+    );
     expect(described.topics[0]?.partitions[1]).toMatchObject({
       isrNodes: partitions(node)[1]?.isrNodes ?? [],
       offlineReplicas: partitions(node)[1]?.offlineReplicas ?? [],
@@ -116,7 +121,7 @@ describe("broker: replicas", () => {
     const node = cluster();
     fence(node, 3);
     const of = (includeFencedBrokers: boolean) =>
-      ask<DescribeClusterResponse>(node, "DescribeCluster", 2, {
+      roundTrip<DescribeClusterResponse>(node, "DescribeCluster", 2, {
         ...{ includeClusterAuthorizedOperations: false, endpointType: 1, includeFencedBrokers },
       }).brokers.map(({ brokerId, isFenced }): unknown[] => [brokerId, isFenced]);
     const others = [
@@ -135,7 +140,7 @@ describe("broker: replicas", () => {
       fence(node, 2);
       expect(partitions(node).some(({ leaderId }) => leaderId === 2)).toBe(false);
       const elect = (topicPartitions: unknown) =>
-        ask<ElectLeadersResponse>(node, "ElectLeaders", version, {
+        roundTrip<ElectLeadersResponse>(node, "ElectLeaders", version, {
           ...{ electionType: 0, topicPartitions, timeoutMs: 1000 },
         }).replicaElectionResults.flatMap(({ partitionResult }) => partitionResult);
       const offline = preferred.flatMap((id, i) => (id === 2 ? [i] : []));
@@ -159,7 +164,7 @@ describe("broker: replicas", () => {
     const propose = node.propose.bind(node);
     node.propose = (id, sent) => (sent.kind === "soft-bumps" ? undefined : propose(id, sent));
     const list = (topics: unknown = null) =>
-      ask<ListPartitionReassignmentsResponse>(node, "ListPartitionReassignments", 0, {
+      roundTrip<ListPartitionReassignmentsResponse>(node, "ListPartitionReassignments", 0, {
         ...{ timeoutMs: 1000, topics },
       }).topics;
     expect(list()).toEqual([]);
@@ -191,14 +196,17 @@ describe("broker: replicas", () => {
   test("only a fenced broker without needed replicas can be unregistered", () => {
     const node = cluster();
     const unregister = (brokerId: number) =>
-      ask<UnregisterBrokerResponse>(node, "UnregisterBroker", 0, { brokerId }).errorCode;
+      roundTrip<UnregisterBrokerResponse>(node, "UnregisterBroker", 0, { brokerId }).errorCode;
     expect(unregister(3)).toBe(ErrorCode.INVALID_REQUEST);
     expect(unregister(7)).toBe(ErrorCode.BROKER_ID_NOT_REGISTERED);
     expect(unregister(-1)).toBe(ErrorCode.BROKER_ID_NOT_REGISTERED);
     fence(node, 3);
     // Its replicas have not been rebuilt elsewhere yet.
     expect(unregister(3)).toBe(ErrorCode.INVALID_REQUEST);
-    ask(node, "DeleteTopics", 6, { topics: [{ name: "t", topicId: noTopicId }], timeoutMs: 1000 });
+    roundTrip(node, "DeleteTopics", 6, {
+      topics: [{ name: "t", topicId: noTopicId }],
+      timeoutMs: 1000,
+    });
     expect(unregister(3)).toBe(0);
     expect(node.node.broker.image.nodeOf(nodeId(3))).toBeUndefined();
   });
@@ -206,7 +214,7 @@ describe("broker: replicas", () => {
   for (const version of versionsOf("DescribeQuorum"))
     test(`DescribeQuorum describes only the metadata partition (v${version})`, () => {
       const node = cluster();
-      const answer = ask<DescribeQuorumResponse>(node, "DescribeQuorum", version, {
+      const answer = roundTrip<DescribeQuorumResponse>(node, "DescribeQuorum", version, {
         topics: [
           { topicName: "__cluster_metadata", partitions: [{ partitionIndex: 0 }] },
           { topicName: "t", partitions: [{ partitionIndex: 0 }] },

@@ -6,14 +6,14 @@ import { ErrorCode } from "../../src/base/error_code.ts";
 import { nodeId, noTopicId, offset, partitionIndex, slot } from "../../src/base/ids.ts";
 import { ScriptedCluster } from "../sim/scripted.ts";
 import {
-  bases,
+  baseOffsets,
   batchOf,
   createTopic,
-  fetched,
-  produced,
+  fetchPartition,
+  produceBatch,
   produceRequest,
   withTopic,
-} from "./data_asks.ts";
+} from "./data_requests.ts";
 
 const first = slot(0);
 
@@ -37,18 +37,18 @@ function singleNode() {
 test("partition: idempotent producers continue after one node grows to three", () => {
   const { cluster, node, reassign } = singleNode();
   node.node.broker.partitions.producers.pace = { bytes: 1, times: 0 };
-  for (const sequence of [0, 1]) produced(node, idempotent(sequence));
+  for (const sequence of [0, 1]) produceBatch(node, idempotent(sequence));
   cluster.kill(1);
   const restarted = cluster.restart(1);
   cluster.addNode();
   cluster.addNode();
-  expect(produced(restarted, idempotent(1))).toMatchObject({ errorCode: 0, baseOffset: 1 });
+  expect(produceBatch(restarted, idempotent(1))).toMatchObject({ errorCode: 0, baseOffset: 1 });
   expect(restarted.store.headersRead).toEqual([]);
   reassign([2, 3]);
   cluster.tick(2000);
   cluster.kill(1);
   for (const sequence of [1, 2])
-    expect(produced(cluster.node(2), idempotent(sequence))).toMatchObject({
+    expect(produceBatch(cluster.node(2), idempotent(sequence))).toMatchObject({
       errorCode: 0,
       baseOffset: sequence,
     });
@@ -75,7 +75,7 @@ test("partition: batches in flight survive a reassignment, although request buff
   expect(results).toMatchObject([0, 1].map((baseOffset) => ({ errorCode: 0, baseOffset })));
   const part = { slot: first, offset: offset(0), limit: offset(2), bytesMax: 1000 };
   for (const { store } of cluster.nodes.values())
-    expect(bases(store.read(part, 1000, true).records)).toEqual([0, 1]);
+    expect(baseOffsets(store.read(part, 1000, true).records)).toEqual([0, 1]);
 });
 
 test("partition: a sole replica stages the client's own bytes, once, however slow the disk is", () => {
@@ -99,24 +99,24 @@ test("partition: a sole replica stages the client's own bytes, once, however slo
 
 test("partition: a sole replica leaves no hole when the store rejects one batch", () => {
   let node = withTopic();
-  produced(node, batchOf(["a"]));
+  produceBatch(node, batchOf(["a"]));
   Object.assign(node, { append: () => null });
-  expect(produced(node, batchOf(["rejected"]))).toBeUndefined();
+  expect(produceBatch(node, batchOf(["rejected"]))).toBeUndefined();
   Reflect.deleteProperty(node, "append");
-  expect(produced(node, batchOf(["next"]))).toBeUndefined();
+  expect(produceBatch(node, batchOf(["next"]))).toBeUndefined();
   node = node.powerCut();
-  expect(produced(node, batchOf(["b"]))).toMatchObject({ errorCode: 0, baseOffset: 1 });
-  expect(bases(fetched(node, 0)?.records)).toEqual([0, 1]);
+  expect(produceBatch(node, batchOf(["b"]))).toMatchObject({ errorCode: 0, baseOffset: 1 });
+  expect(baseOffsets(fetchPartition(node, 0)?.records)).toEqual([0, 1]);
 });
 
 test("partition: a restarted single node opens partitions lazily, without writing to a corrupt log", () => {
   let node = withTopic();
-  produced(node, batchOf(["a"]));
+  produceBatch(node, batchOf(["a"]));
   node = node.powerCut();
   node.store.isCorrupt = true;
   const { staged: tail } = node.store;
   expect(node.node.broker.partitions.isStored(first)).toBe(false);
-  expect(bases(fetched(node, 0)?.records)).toEqual([0]);
+  expect(baseOffsets(fetchPartition(node, 0)?.records)).toEqual([0]);
   expect(node.store.staged).toBe(tail);
 });
 
@@ -129,7 +129,7 @@ test("partition: a follower takes nothing from a message with any corrupt byte",
   follower.step = (input) => {
     if (input.kind === "peer") message = input.message.slice();
   };
-  for (const value of ["a", "b"]) produced(cluster.node(from), batchOf([value]));
+  for (const value of ["a", "b"]) produceBatch(cluster.node(from), batchOf([value]));
   const { staged: tail } = follower.store;
   const deliver = (bytes: Uint8Array) => {
     follower.node.step({ kind: "peer", from, message: bytes }, follower);
@@ -145,7 +145,7 @@ test("partition: a follower takes nothing from a message with any corrupt byte",
 
 test("partition: a time lookup fails at once when the only replica cannot be read", () => {
   const node = withTopic();
-  produced(node, batchOf(["a"]));
+  produceBatch(node, batchOf(["a"]));
   node.store.lookup = () => ({
     status: "failed",
     records: new Uint8Array(0),

@@ -3,7 +3,7 @@
 import { describe, expect, test } from "bun:test";
 import { partitionsMeasuredMax, topicsMeasuredMax } from "../../src/base/limits.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
-import { batchOf, createTopic, fetched, produced, withTopic } from "./data_asks.ts";
+import { batchOf, createTopic, fetchPartition, produceBatch, withTopic } from "./data_requests.ts";
 
 const batch = batchOf(["a", "b"]);
 const bytes = batch.byteLength;
@@ -17,13 +17,13 @@ function diskBytes(node: ScriptedNode) {
   return Object.fromEntries(topicCounts.diskBytes((slot) => node.bytesOf(slot)));
 }
 
-describe("broker: topic metrics", () => {
+describe("topic metrics", () => {
   test("records and bytes count for their topic, over all its partitions", () => {
     const node = withTopic();
     createTopic(node, "other", 1);
-    for (const index of [0, 1, 1]) produced(node, batch, { index });
-    produced(node, batch, { name: "other" });
-    fetched(node, 0, { index: 1 });
+    for (const index of [0, 1, 1]) produceBatch(node, batch, { index });
+    produceBatch(node, batch, { name: "other" });
+    fetchPartition(node, 0, { index: 1 });
     expect(used(node)).toEqual({
       t: { producedRecords: 6, producedBytes: 3 * bytes, fetchedBytes: 2 * bytes },
       other: { producedRecords: 2, producedBytes: bytes, fetchedBytes: 0 },
@@ -34,14 +34,14 @@ describe("broker: topic metrics", () => {
   test("rejected and duplicate batches are not counted", () => {
     const node = withTopic();
     const once = batchOf(["a"], { producerId: 7, producerEpoch: 0, baseSequence: 0 });
-    for (let i = 0; i < 2; i += 1) expect(produced(node, once)?.errorCode).toBe(0);
-    expect(produced(node, once.slice(0, -1))?.errorCode).not.toBe(0);
+    for (let i = 0; i < 2; i += 1) expect(produceBatch(node, once)?.errorCode).toBe(0);
+    expect(produceBatch(node, once.slice(0, -1))?.errorCode).not.toBe(0);
     expect(used(node)["t"]?.producedRecords).toBe(1);
   });
 
   test("counters survive a config change and reset when the topic is recreated", () => {
     const node = withTopic();
-    produced(node, batch);
+    produceBatch(node, batch);
     const configs = [{ name: "retention.ms", configOperation: 0, value: "1000" }];
     const resources = [{ resourceType: 2, resourceName: "t", configs }];
     node.ask("IncrementalAlterConfigs", 1, { resources, validateOnly: false });
@@ -50,7 +50,7 @@ describe("broker: topic metrics", () => {
     node.ask("DeleteTopics", 4, { topics: [], topicNames: ["t"], timeoutMs: 1000 });
     expect([used(node), diskBytes(node)]).toEqual([{}, {}]);
     createTopic(node, "t", 1);
-    produced(node, batch);
+    produceBatch(node, batch);
     expect(used(node)["t"]?.producedRecords).toBe(2);
   });
 
@@ -60,8 +60,8 @@ describe("broker: topic metrics", () => {
     const one = { numPartitions: 1, replicationFactor: -1, assignments: [], configs: [] };
     const topics = names.map((name) => ({ name, ...one }));
     node.ask("CreateTopics", 7, { topics, timeoutMs: 1000, validateOnly: false });
-    for (const name of names) produced(node, batch, { name });
-    produced(node, batch);
+    for (const name of names) produceBatch(node, batch, { name });
+    produceBatch(node, batch);
     expect(Object.keys(used(node))).toHaveLength(topicsMeasuredMax);
     expect(used(node)["t"]).toBeUndefined();
     expect(Object.keys(diskBytes(node))).toHaveLength(topicsMeasuredMax);
@@ -72,7 +72,7 @@ describe("broker: topic metrics", () => {
     const node = withTopic();
     createTopic(node, "wide", partitionsMeasuredMax - 2);
     createTopic(node, "late", 1);
-    for (const name of ["t", "wide", "late"]) produced(node, batch, { name });
+    for (const name of ["t", "wide", "late"]) produceBatch(node, batch, { name });
     expect(diskBytes(node)).toEqual({ t: bytes, wide: bytes });
   });
 });

@@ -8,19 +8,19 @@ import { noTopicId } from "../../src/base/ids.ts";
 import { ConfigSource, topicConfigs } from "../../src/core/metadata/metadata.ts";
 import { startNode } from "../sim/scripted.ts";
 import {
-  ask,
+  roundTrip,
   versionsOf,
   create,
   withTopics,
   idOf,
   produce,
   metadata,
-  named,
-  withId,
+  byName,
+  byId,
   unknownId,
-} from "./admin_asks.ts";
+} from "./admin_requests.ts";
 
-describe("broker: create and delete topics", () => {
+describe("create and delete topics", () => {
   for (const version of versionsOf("CreateTopics")) {
     test(`the response includes counts and configs in v5+ (v${version})`, () => {
       const [topic] = create(
@@ -102,9 +102,9 @@ describe("broker: create and delete topics", () => {
       const node = withTopics();
       const request =
         version >= 6
-          ? { topics: named("t", "none"), topicNames: [], timeoutMs: 1 }
+          ? { topics: byName("t", "none"), topicNames: [], timeoutMs: 1 }
           : { topics: [], topicNames: ["t", "none"], timeoutMs: 1 };
-      const { responses } = ask<DeleteTopicsResponse>(node, "DeleteTopics", version, request);
+      const { responses } = roundTrip<DeleteTopicsResponse>(node, "DeleteTopics", version, request);
       expect(responses.map((each) => [each.name, each.errorCode])).toEqual([
         ["t", 0],
         ["none", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION],
@@ -117,13 +117,13 @@ describe("broker: create and delete topics", () => {
   test("topics are deleted by id, and ambiguous or duplicate entries are rejected", () => {
     const node = withTopics();
     const topics = [
-      ...withId(idOf(node, "other"), unknownId),
+      ...byId(idOf(node, "other"), unknownId),
       { name: "x", topicId: unknownId },
       { name: null, topicId: noTopicId },
-      ...named("t"),
-      ...withId(idOf(node, "t")),
+      ...byName("t"),
+      ...byId(idOf(node, "t")),
     ];
-    const { responses } = ask<DeleteTopicsResponse>(node, "DeleteTopics", 6, {
+    const { responses } = roundTrip<DeleteTopicsResponse>(node, "DeleteTopics", 6, {
       topics,
       topicNames: [],
       timeoutMs: 1,
@@ -143,7 +143,7 @@ describe("broker: create and delete topics", () => {
   for (const version of [2, 3]) {
     test(`delete.topic.enable=false prevents deletion (v${version})`, () => {
       const node = withTopics({ "delete.topic.enable": "false" });
-      const { responses } = ask<DeleteTopicsResponse>(node, "DeleteTopics", version, {
+      const { responses } = roundTrip<DeleteTopicsResponse>(node, "DeleteTopics", version, {
         topics: [],
         topicNames: ["t"],
         timeoutMs: 1,
@@ -164,7 +164,7 @@ describe("broker: create and delete topics", () => {
         { name: "twice", count: 2, assignments: null },
         { name: "twice", count: 3, assignments: [{ brokerIds: [1] }] },
       ];
-      const { results } = ask<CreatePartitionsResponse>(node, "CreatePartitions", version, {
+      const { results } = roundTrip<CreatePartitionsResponse>(node, "CreatePartitions", version, {
         topics,
         timeoutMs: 1,
         validateOnly: false,
@@ -176,7 +176,7 @@ describe("broker: create and delete topics", () => {
         UNKNOWN_TOPIC_OR_PARTITION,
         INVALID_REQUEST,
       ]);
-      expect(metadata(node, 1, { topics: named("t") }).topics[0]?.partitions.length).toBe(5);
+      expect(metadata(node, 1, { topics: byName("t") }).topics[0]?.partitions.length).toBe(5);
       produce(node, "t", 4, 1);
     });
   }

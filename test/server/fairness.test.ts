@@ -2,13 +2,13 @@
 // clients are served in between. If it keeps going, it is throttled to one per millisecond.
 
 import { expect, test } from "bun:test";
-import { connectionTurnsMax } from "../../src/base/limits.ts";
+import { pipelinedRequestsPerSecondMax } from "../../src/base/limits.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { encodeRequestFrame } from "../../src/wire/frame.ts";
 import { Writer } from "../../src/wire/writer.ts";
 import { InProcessNode, MemorySocket } from "../fuzz/in_process_node.ts";
 
-const requestCount = connectionTurnsMax + 40;
+const requestCount = pipelinedRequestsPerSecondMax + 40;
 
 function metadataRequests(count: number): Uint8Array {
   const writer = new Writer();
@@ -47,7 +47,7 @@ test("server: a flood of requests is served in order without starving other conn
   expect(responseIds(flooding)).toEqual(Array.from({ length: requestCount - 1 }, (_, i) => i + 1));
   expect(flooding.paused).toBe(false);
   expect(node.delays).toEqual([
-    ...Array.from({ length: connectionTurnsMax }, () => 0),
-    ...Array.from({ length: requestCount - 1 - connectionTurnsMax }, () => 1),
+    ...Array.from({ length: pipelinedRequestsPerSecondMax }, () => 0),
+    ...Array.from({ length: requestCount - 1 - pipelinedRequestsPerSecondMax }, () => 1),
   ]);
 });

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { type NodeId, nodeId, type Slot } from "../../base/ids.ts";
-import { fencedNodeNamedMs, leaderWordMsMax } from "../../base/limits.ts";
+import { fencedNodeAdvertiseMs, leaderPingMsMax } from "../../base/limits.ts";
 import { LostLeaders } from "./leader_probes.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
@@ -45,25 +45,25 @@ test("broker: after a leader change, the response waits for the new leader", () 
 test("broker: an unreachable leader delays only one response until it responds again", () => {
   const trial = new Trial();
   trial.ask(0);
-  trial.leaders.tick(leaderWordMsMax - 1);
+  trial.leaders.tick(leaderPingMsMax - 1);
   expect(trial.answers).toBe(0);
-  trial.leaders.tick(leaderWordMsMax);
+  trial.leaders.tick(leaderPingMsMax);
   expect(trial.answers).toBe(1);
-  trial.ask(leaderWordMsMax);
+  trial.ask(leaderPingMsMax);
   expect(trial.answers).toBe(2);
   trial.leaders.heard(one, 2);
-  trial.ask(leaderWordMsMax);
+  trial.ask(leaderPingMsMax);
   expect(trial.answers).toBe(2);
 });
 
 test("broker: a fenced node stays in the broker list for a limited time", () => {
   const { leaders } = new Trial();
   leaders.nodeChanged(one, true, 0);
-  const before = fencedNodeNamedMs - 1;
+  const before = fencedNodeAdvertiseMs - 1;
   expect([leaders.isNamed(one, before), leaders.isNamed(two, before)]).toEqual([true, false]);
   leaders.nodeChanged(one, true, before);
-  expect(leaders.isNamed(one, fencedNodeNamedMs)).toBe(false);
-  leaders.nodeChanged(one, false, fencedNodeNamedMs);
-  leaders.nodeChanged(one, true, fencedNodeNamedMs);
-  expect(leaders.isNamed(one, fencedNodeNamedMs)).toBe(true);
+  expect(leaders.isNamed(one, fencedNodeAdvertiseMs)).toBe(false);
+  leaders.nodeChanged(one, false, fencedNodeAdvertiseMs);
+  leaders.nodeChanged(one, true, fencedNodeAdvertiseMs);
+  expect(leaders.isNamed(one, fencedNodeAdvertiseMs)).toBe(true);
 });

@@ -10,7 +10,7 @@
 // A leader that times out is not waited for again until it responds.
 
 import type { NodeId, Slot } from "../../base/ids.ts";
-import { fencedNodeNamedMs, leaderWordMsMax } from "../../base/limits.ts";
+import { fencedNodeAdvertiseMs, leaderPingMsMax } from "../../base/limits.ts";
 
 interface Question {
   /** The leaders that the response would name now, each with one of its partitions. */
@@ -36,7 +36,7 @@ export class LostLeaders {
   /** Calls `respond` once every leader has responded to a new ping or timed out. */
   confirm(leaders: Question["leaders"], now: number, answer: () => void): void {
     this.#request += 1;
-    const until = now + leaderWordMsMax;
+    const until = now + leaderPingMsMax;
     const question = { leaders, answer, until, asked: new Set<NodeId>(), heard: new Set<NodeId>() };
     this.#questions.set(this.#request, question);
     this.#judge(this.#request, question);
@@ -56,7 +56,7 @@ export class LostLeaders {
 
   nodeChanged(node: NodeId, isFenced: boolean, now: number): void {
     if (!isFenced) this.#namedUntil.delete(node);
-    else if (!this.#namedUntil.has(node)) this.#namedUntil.set(node, now + fencedNodeNamedMs);
+    else if (!this.#namedUntil.has(node)) this.#namedUntil.set(node, now + fencedNodeAdvertiseMs);
   }
 
   /** Whether the node was fenced recently enough to stay in the broker list. */

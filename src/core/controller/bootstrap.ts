@@ -10,7 +10,7 @@
 // node IDs become voters, and the lowest one supplies the cluster ID.
 
 import type { MemberId, NodeId } from "../../base/ids.ts";
-import { raftFoundersMax } from "../../base/limits.ts";
+import { raftInitialVotersMax } from "../../base/limits.ts";
 import type { Greeting } from "./control_codec.ts";
 import type { Origin } from "./journal.ts";
 import { initialConfiguration } from "./raft_values.ts";
@@ -79,6 +79,6 @@ export class Bootstrap {
         ? this.#self.clusterId
         : this.#greetings.get(first)?.greeting.clusterId;
     if (clusterId === undefined || clusterId === "") return null;
-    return { clusterId, configuration: initialConfiguration(seen, raftFoundersMax) };
+    return { clusterId, configuration: initialConfiguration(seen, raftInitialVotersMax) };
   }
 }

@@ -1,7 +1,7 @@
 // Encodes and decodes the commands and outcomes that nodes exchange with the controller.
 
 import type { Command, Outcome, CommandResult } from "../../base/commands.ts";
-import { clipped } from "../../base/error_code.ts";
+import { truncateMessage } from "../../base/error_code.ts";
 import { none, noTopicId } from "../../base/ids.ts";
 import {
   type CommandFields,
@@ -48,7 +48,7 @@ export function encodeOutcome(outcome: Outcome): Uint8Array {
 }
 
 function truncate<T extends CommandResult>(result: T): T {
-  return { ...result, message: clipped(result.message) };
+  return { ...result, message: truncateMessage(result.message) };
 }
 
 export function decodeOutcome(bytes: Uint8Array): Outcome | DecodeRejection {

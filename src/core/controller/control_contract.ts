@@ -1,7 +1,7 @@
 // The inputs and effects of `ControlNode`, implemented by the control Worker and by the simulator.
 
 import type { Command, Outcome } from "../../base/commands.ts";
-import type { MemberId, NodeId, Ticket } from "../../base/ids.ts";
+import type { MemberId, NodeId, LogPosition } from "../../base/ids.ts";
 import { snapshotAfterBytes } from "../../base/limits.ts";
 import { type Index, type RaftLimits, raftLimits } from "../raft/raft.ts";
 
@@ -49,8 +49,8 @@ export type ControlInput =
   /** Progress of the metadata store: written and durable log positions, and free buffer bytes. */
   | {
       readonly kind: "appended";
-      readonly written: Ticket;
-      readonly durable: Ticket;
+      readonly written: LogPosition;
+      readonly durable: LogPosition;
       readonly credit: number;
     }
   /** The snapshot at `index` is durable, or writing it failed and the log must be kept. */
@@ -72,7 +72,7 @@ export interface PeerEndpoint {
 
 export interface ControlEffects {
   /** Appends a one-record batch at `offset` of the journal and schedules a sync. Copies `batch`. */
-  append(offset: number, batch: Uint8Array): Ticket;
+  append(offset: number, batch: Uint8Array): LogPosition;
   /**
    * Delivers committed batches to the data thread, in order and before their outcomes. Copies them.
    */

@@ -8,14 +8,14 @@ import {
   noTopicId,
   offset,
   partitionIndex,
-  ticket,
-  type Ticket,
+  toLogPosition,
+  type LogPosition,
 } from "../../base/ids.ts";
 import {
   frameOverheadBytes,
   proposalsMax,
   proposalWaitMs,
-  proposeAgainMs,
+  proposalRetryMs,
   rejoinHoldMs,
   snapshotAfterBytes,
 } from "../../base/limits.ts";
@@ -109,10 +109,10 @@ class ControllerFixture {
   #now = 0;
 
   readonly #effects: ControlEffects = {
-    append: (offset, batch): Ticket => {
+    append: (offset, batch): LogPosition => {
       this.#tail += batch.byteLength + frameOverheadBytes;
       this.log.push({ offset, batch: new Uint8Array(batch) });
-      return ticket(this.#tail);
+      return toLogPosition(this.#tail);
     },
     committed: (batches) => {
       this.delivered.push("metadata");
@@ -160,8 +160,8 @@ class ControllerFixture {
   }
   progress(durable: number = this.#tail): void {
     const { credit } = this;
-    const written = ticket(this.#tail);
-    this.step({ kind: "appended", written, durable: ticket(durable), credit });
+    const written = toLogPosition(this.#tail);
+    this.step({ kind: "appended", written, durable: toLogPosition(durable), credit });
   }
   /** Syncs until no more writes follow. The vote must be durable before the leader appends. */
   syncAll(): void {
@@ -285,7 +285,7 @@ describe("controller", () => {
       }
     };
     const state = (): string | undefined => fixture.node.image.nodeOf(nodeId(2))?.state;
-    fixture.tick(proposeAgainMs);
+    fixture.tick(proposalRetryMs);
     fixture.step({ kind: "peer-down", node: nodeId(2), isRejected: true });
     fixture.progress();
     expect(state()).toBe("fenced");

@@ -12,10 +12,16 @@
 import { assert } from "../../base/assert.ts";
 import type { Command, Outcome, QuorumMember } from "../../base/commands.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { type MemberId, metadataIndex, type NodeId, none, type Ticket } from "../../base/ids.ts";
+import {
+  type MemberId,
+  metadataIndex,
+  type NodeId,
+  none,
+  type LogPosition,
+} from "../../base/ids.ts";
 import {
   commandBytesMax,
-  greetEveryMs,
+  announceIntervalMs,
   leaderlessTimeoutsMax,
   metadataEntryBytesMax,
 } from "../../base/limits.ts";
@@ -211,7 +217,7 @@ export class ControlNode {
       }
       case "appended": {
         const newest = this.#journal.onProgress(input.durable, input.credit, this.#append);
-        if (newest > 0) this.#stepRaft({ kind: "persisted", position: newest as Ticket }); // proof: from the journal
+        if (newest > 0) this.#stepRaft({ kind: "persisted", position: newest as LogPosition }); // proof: from the journal
         return;
       }
       case "snapshot-done":
@@ -293,7 +299,8 @@ export class ControlNode {
     if (leaderTerm > 0) this.#replica.becomeLeader(raft);
   }
 
-  readonly #append = (offset: number, batch: Uint8Array): Ticket => this.#out.append(offset, batch);
+  readonly #append = (offset: number, batch: Uint8Array): LogPosition =>
+    this.#out.append(offset, batch);
 
   readonly #raftEffects: RaftEffects = {
     send: (message) => this.#send(message.to, message),
@@ -544,7 +551,7 @@ export class ControlNode {
   #greet(): void {
     if (this.#now < this.#greetAt || this.#members.size === 0) return;
     if (this.#raft !== null && this.#raft.leader !== null) return;
-    this.#greetAt = this.#now + greetEveryMs;
+    this.#greetAt = this.#now + announceIntervalMs;
     const { clusterId, seen } = this.#bootstrap?.greeting() ?? { clusterId: "", seen: [] };
     const greeting: Greeting = { kind: "greeting", ...this.address, clusterId, seen };
     for (const node of this.#members.keys()) this.#sendToNode(node, greeting);

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { memberId, ticket, type Ticket } from "../../base/ids.ts";
+import { memberId, toLogPosition, type LogPosition } from "../../base/ids.ts";
 import type { Entry, Stored } from "../raft/raft.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { Journal } from "./journal.ts";
@@ -19,9 +19,9 @@ function writeJournal(
   writes: readonly (readonly [term: number, ...indexes: number[]])[],
 ): Uint8Array[] {
   const records: Uint8Array[] = [];
-  const append = (_: number, batch: Uint8Array): Ticket => ticket(records.push(batch));
+  const append = (_: number, batch: Uint8Array): LogPosition => toLogPosition(records.push(batch));
   const journal = new Journal(1000);
-  journal.onProgress(ticket(0), 1_000_000, append);
+  journal.onProgress(toLogPosition(0), 1_000_000, append);
   journal.begin({ clusterId: "c", configuration }, append);
   for (const [term, ...indexes] of writes) {
     const entries = indexes.map((index) => command(index, term));

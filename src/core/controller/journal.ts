@@ -10,7 +10,7 @@
 // latest record is never trimmed.
 
 import { assert } from "../../base/assert.ts";
-import { type Ticket, ticket } from "../../base/ids.ts";
+import { type LogPosition, toLogPosition } from "../../base/ids.ts";
 import { frameOverheadBytes } from "../../base/limits.ts";
 import {
   type Configuration,
@@ -36,7 +36,7 @@ export interface Origin {
 }
 
 /** Appends at `offset`, schedules a sync and returns the log position. */
-export type Append = (offset: number, batch: Uint8Array) => Ticket;
+export type Append = (offset: number, batch: Uint8Array) => LogPosition;
 
 /** Consecutive records that are trimmed together once their highest entry is in a snapshot. */
 interface Chunk {
@@ -179,18 +179,18 @@ export class Journal {
   }
 
   /** Writes the first record. */
-  begin(origin: Origin, append: Append): Ticket {
+  begin(origin: Origin, append: Append): LogPosition {
     assert(this.isEmpty, "a data directory joins only one cluster");
     this.origin = origin;
     const write = { term: 0, vote: null, commit: 0, reset: null, entries: [], repaired: [] };
     return this.#write(write, origin, append);
   }
 
-  write(write: Write, append: Append): Ticket {
+  write(write: Write, append: Append): LogPosition {
     return this.#write(write, null, append);
   }
 
-  #write(write: Write, origin: Origin | null, append: Append): Ticket {
+  #write(write: Write, origin: Origin | null, append: Append): LogPosition {
     const record = {
       ...write,
       entries: write.entries.map(fieldsOf),
@@ -206,7 +206,7 @@ export class Journal {
     this.#trackRecord(write.entries, write.repaired, value.byteLength);
     this.#waiting.push({ offset, batch });
     this.#flush(append);
-    return ticket(offset);
+    return toLogPosition(offset);
   }
 
   /** Updates the last entry and the trim chunks. */
@@ -241,7 +241,7 @@ export class Journal {
   }
 
   /** Handles store progress. Returns the offset of the latest newly durable write, or 0. */
-  onProgress(durable: Ticket, credit: number, append: Append): number {
+  onProgress(durable: LogPosition, credit: number, append: Append): number {
     this.#credit = credit;
     let count = 0;
     let newest = 0;

@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import type { PlannedCommand } from "../../base/commands.ts";
 import { nodeId } from "../../base/ids.ts";
-import { leadersBackMs } from "../../base/limits.ts";
+import { leaderRebalanceIntervalMs } from "../../base/limits.ts";
 import { Random } from "../../base/random.ts";
 import type { Settings } from "../../base/settings.ts";
 import { ClusterImage, plan } from "../metadata/metadata.ts";
@@ -44,7 +44,7 @@ test("membership: a returned node regains its leaderships once, after a delay", 
   });
   membership.tick(1000);
   expect(membership.pollLeaderTransfers(image)).toBeNull();
-  for (let now = 1000; now <= 1000 + leadersBackMs; now += 50) {
+  for (let now = 1000; now <= 1000 + leaderRebalanceIntervalMs; now += 50) {
     membership.tick(now);
     membership.onHeartbeat(node, 0);
   }
@@ -52,6 +52,6 @@ test("membership: a returned node regains its leaderships once, after a delay", 
   expect(transfer?.partitions.length).toBe(1);
   expect(membership.pollLeaderTransfers(image)).toBeNull();
   if (transfer !== null) run(transfer);
-  membership.tick(1000 + 2 * leadersBackMs);
+  membership.tick(1000 + 2 * leaderRebalanceIntervalMs);
   expect(membership.pollLeaderTransfers(image)).toBeNull();
 });

@@ -4,11 +4,11 @@
 import type { Command } from "../../base/commands.ts";
 import type { MemberId, NodeId } from "../../base/ids.ts";
 import {
-  leadersBackMax,
-  leadersBackMs,
-  missedBeatsMax,
-  proposeAgainMs,
-  voterGoneMs,
+  leaderRebalancePartitionsMax,
+  leaderRebalanceIntervalMs,
+  missedHeartbeatsMax,
+  proposalRetryMs,
+  voterReplaceAfterMs,
 } from "../../base/limits.ts";
 import { type ClusterImage, findLeaderTransfers, type Node } from "../metadata/metadata.ts";
 import type { Configuration } from "../raft/raft.ts";
@@ -42,7 +42,7 @@ export class Membership {
     this.#self = self;
     this.#options = options;
     this.#detector = new FailureDetector(
-      missedBeatsMax * options.heartbeatMs,
+      missedHeartbeatsMax * options.heartbeatMs,
       options.rebuildDelayMs,
     );
   }
@@ -91,7 +91,7 @@ export class Membership {
       if (kind === null) continue;
       // A single node is never fenced, because no other node could take over.
       if (kind === "fence" && image.nodeCount === 1) continue;
-      if (this.#now < (this.#proposedAt.get(node) ?? 0) + proposeAgainMs) continue;
+      if (this.#now < (this.#proposedAt.get(node) ?? 0) + proposalRetryMs) continue;
       this.#proposedAt.set(node, this.#now);
       pollCommands.push({ kind, node, incarnation });
     }
@@ -100,11 +100,11 @@ export class Membership {
 
   /** Periodically moves leaderships back to stable nodes, like Kafka's auto leader rebalance. */
   pollLeaderTransfers(image: ClusterImage): Extract<Command, { kind: "transfer" }> | null {
-    this.#nextLeaderCheckAt ??= this.#now + leadersBackMs;
+    this.#nextLeaderCheckAt ??= this.#now + leaderRebalanceIntervalMs;
     if (this.#now < this.#nextLeaderCheckAt) return null;
-    this.#nextLeaderCheckAt = this.#now + leadersBackMs;
+    this.#nextLeaderCheckAt = this.#now + leaderRebalanceIntervalMs;
     const isStable = (node: NodeId): boolean => this.#detector.isStable(node, this.#now);
-    const partitions = findLeaderTransfers(image, leadersBackMax, isStable);
+    const partitions = findLeaderTransfers(image, leaderRebalancePartitionsMax, isStable);
     return partitions.length === 0 ? null : { kind: "transfer", partitions };
   }
 
@@ -122,12 +122,13 @@ export class Membership {
     configuration: Configuration,
   ): Pick<Configuration, "voters" | "learners"> | null {
     if (this.#now < this.#nextVoterCheckAt || configuration.outgoing.length > 0) return null;
-    this.#nextVoterCheckAt = this.#now + proposeAgainMs;
+    this.#nextVoterCheckAt = this.#now + proposalRetryMs;
     const nodes = [...image.nodes()].sort((a, b) => a.node - b.node);
     const candidates = nodes.map(({ node, state, memberId: member }) => ({
       member,
       isAlive: this.#detector.isAlive(node, this.#now),
-      isGone: state === "lost" || this.#detector.heartbeatAgeMs(node, this.#now) >= voterGoneMs,
+      isGone:
+        state === "lost" || this.#detector.heartbeatAgeMs(node, this.#now) >= voterReplaceAfterMs,
     }));
     return chooseMembers(configuration, candidates);
   }

@@ -14,7 +14,7 @@ import {
   type Offset,
   type Slot,
 } from "../../base/ids.ts";
-import { askAgainMs, leaderSilentMsMax, nearReadIdleMs } from "../../base/limits.ts";
+import { askAgainMs, leaderContactTimeoutMs, followerFetchIdleMs } from "../../base/limits.ts";
 import type { MessageOf } from "../replication/replication.ts";
 import type { Environment } from "./environment.ts";
 import type { PeerChannel } from "./peer_channel.ts";
@@ -97,7 +97,7 @@ export class FollowerFetch {
     const { now, image } = this.#env;
     if (now < followed.nextProbeAt) return;
     followed.nextProbeAt = now + askAgainMs;
-    followed.deadline = Math.min(followed.deadline, now + leaderSilentMsMax);
+    followed.deadline = Math.min(followed.deadline, now + leaderContactTimeoutMs);
     const [epoch, highWatermark] = [image.epochOf(slot), followed.highWatermark];
     this.#peers.send(image.leaderOf(slot), { kind: "release", slot, epoch, highWatermark });
   }
@@ -147,7 +147,7 @@ export class FollowerFetch {
       if (fetches.hasWaiters(slot)) {
         this.#probe(slot, followed);
         if (now >= followed.deadline) fetches.wake(slot, Number.MAX_SAFE_INTEGER);
-      } else if (now - followed.readAt >= nearReadIdleMs) this.#followed.delete(slot);
+      } else if (now - followed.readAt >= followerFetchIdleMs) this.#followed.delete(slot);
     }
   }
 }

@@ -26,7 +26,7 @@ import {
   type PartitionIndex,
   type Slot,
   slot as slotOf,
-  ticket,
+  toLogPosition,
   type TopicId,
 } from "../../base/ids.ts";
 import { openWaitMsMax } from "../../base/limits.ts";
@@ -89,7 +89,7 @@ export class Partitions {
   /** Null until this boot is registered: earlier metadata describes the previous process. */
   #replicator: Replicator | null = null;
   #reservedSlots = 0;
-  #progress = { written: ticket(0), durable: ticket(0) };
+  #progress = { written: toLogPosition(0), durable: toLogPosition(0) };
   /** Leaders of open partitions. A local partition has none until its first append. */
   readonly #leaders = new Map<Slot, Leader>();
   /** Open partitions whose new batches are stored only on other nodes. */

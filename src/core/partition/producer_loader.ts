@@ -15,7 +15,7 @@ import {
   offset,
   type Slot,
 } from "../../base/ids.ts";
-import { askAgainMs, sidecarOverheadBytes } from "../../base/limits.ts";
+import { askAgainMs, producerSnapshotHeaderBytes } from "../../base/limits.ts";
 import type { Input } from "../../base/node_contract.ts";
 import {
   batchAttributes,
@@ -166,7 +166,7 @@ export class ProducerLoader {
     const bytes = new Uint8Array(epochBytes + state.byteLength);
     viewOf(bytes).setUint32(0, epoch, true);
     bytes.set(state, epochBytes);
-    if (this.#disk.take(bytes.byteLength + sidecarOverheadBytes))
+    if (this.#disk.take(bytes.byteLength + producerSnapshotHeaderBytes))
       this.#env.effects.sidecar(slot, at, bytes);
   }
 

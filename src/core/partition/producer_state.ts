@@ -13,8 +13,8 @@ import {
   producerLoadsMax,
   producersPerNodeMax,
   producersPerPartitionMax,
-  sidecarEveryBytes,
-  sidecarEveryTimes,
+  producerSnapshotIntervalBytes,
+  producerSnapshotIntervalRatio,
 } from "../../base/limits.ts";
 import { type Environment, logPartition } from "./environment.ts";
 import type { ProducerLoader } from "./producer_loader.ts";
@@ -37,7 +37,7 @@ const expiryIntervalMs = 600_000;
 
 export class ProducerStates {
   /** A snapshot is due after `bytes` of appends, and `times` its own size. Simulations lower both. */
-  pace = { bytes: sidecarEveryBytes, times: sidecarEveryTimes };
+  pace = { bytes: producerSnapshotIntervalBytes, times: producerSnapshotIntervalRatio };
   /** Unexpired producers. Tests lower both. */
   limits = { partition: producersPerPartitionMax, node: producersPerNodeMax };
   /** Rows in all tables. */

@@ -4,8 +4,8 @@ import { keyedProducerIdMin } from "../../base/ids.ts";
 import {
   batchBytesMax,
   keyedProducersPerPartitionMax,
-  producerBatchesKept,
-  refusedProducersMax,
+  batchesPerProducerMax,
+  rejectedProducersMax,
 } from "../../base/limits.ts";
 import { judgeSequence, ProducerTable } from "./producers.ts";
 
@@ -24,10 +24,10 @@ describe("partition: idempotent producers", () => {
     expect(table.judge(7, 0, 15, 1).kind).toBe("fenced");
   });
 
-  test(`a retry of any of the last ${producerBatchesKept} batches gets its original offset`, () => {
+  test(`a retry of any of the last ${batchesPerProducerMax} batches gets its original offset`, () => {
     const table = new ProducerTable();
     for (let i = 0; i < 8; i += 1) table.remember(9, 2, i * 10, 10, 1000 + i * 10, i, i);
-    for (let i = 8 - producerBatchesKept; i < 8; i += 1) {
+    for (let i = 8 - batchesPerProducerMax; i < 8; i += 1) {
       const verdict = table.judge(9, 2, i * 10, 10);
       expect(verdict).toEqual({
         kind: "duplicate",
@@ -122,12 +122,12 @@ describe("partition: idempotent producers", () => {
     expect(table.judge(7, 1, 6, 1).kind).toBe("append");
   });
 
-  test(`beyond ${refusedProducersMax} rejections, the oldest is evicted`, () => {
+  test(`beyond ${rejectedProducersMax} rejections, the oldest is evicted`, () => {
     const table = new ProducerTable();
-    for (let id = 0; id < refusedProducersMax; id += 1) table.refuse(id, 0, 0, id);
-    table.refuse(0, 0, 0, refusedProducersMax);
-    table.refuse(refusedProducersMax, 0, 0, refusedProducersMax);
-    const kinds = [0, 1, 2, refusedProducersMax].map((id) => table.judge(id, 0, 1, 1).kind);
+    for (let id = 0; id < rejectedProducersMax; id += 1) table.refuse(id, 0, 0, id);
+    table.refuse(0, 0, 0, rejectedProducersMax);
+    table.refuse(rejectedProducersMax, 0, 0, rejectedProducersMax);
+    const kinds = [0, 1, 2, rejectedProducersMax].map((id) => table.judge(id, 0, 1, 1).kind);
     expect(kinds).toEqual(["behind-refused", "append", "behind-refused", "behind-refused"]);
   });
 
@@ -196,7 +196,7 @@ describe("partition: idempotent producers", () => {
 
   test("a large table is restored completely", () => {
     const table = new ProducerTable();
-    for (let i = 0; i < manyProducers * producerBatchesKept; i += 1)
+    for (let i = 0; i < manyProducers * batchesPerProducerMax; i += 1)
       table.remember(i % manyProducers, 0, i, 1, i, 5, 9);
     const state = table.snapshot();
     expect(state.byteLength).toBe(table.stateBytesMax);

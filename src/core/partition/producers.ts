@@ -24,9 +24,9 @@ import { keyedProducerIdMin } from "../../base/ids.ts";
 import {
   stagingBytes,
   keyedProducersPerPartitionMax,
-  producerBatchesKept,
+  batchesPerProducerMax,
   producersPerPartitionMax,
-  refusedProducersMax,
+  rejectedProducersMax,
 } from "../../base/limits.ts";
 
 export type SequenceVerdict =
@@ -64,7 +64,9 @@ const stateBatchBytes = 24;
 
 /** Upper bound on the size of a snapshot. */
 function stateBytesMax(producers: number): number {
-  return stateHeadBytes + producers * (stateProducerBytes + producerBatchesKept * stateBatchBytes);
+  return (
+    stateHeadBytes + producers * (stateProducerBytes + batchesPerProducerMax * stateBatchBytes)
+  );
 }
 
 assert(stateBytesMax(producersPerPartitionMax) < stagingBytes, "a snapshot must fit in the ring");
@@ -86,11 +88,11 @@ export class ProducerTable {
   /** Each row is a ring of up to five batches: its length, and the next index to write. */
   #kept = new Uint8Array(4);
   #next = new Uint8Array(4);
-  #firstSequence = new Int32Array(4 * producerBatchesKept);
-  #lastSequence = new Int32Array(4 * producerBatchesKept);
-  #baseOffset = new Float64Array(4 * producerBatchesKept);
-  #lastOffset = new Float64Array(4 * producerBatchesKept);
-  #timestamp = new Float64Array(4 * producerBatchesKept);
+  #firstSequence = new Int32Array(4 * batchesPerProducerMax);
+  #lastSequence = new Int32Array(4 * batchesPerProducerMax);
+  #baseOffset = new Float64Array(4 * batchesPerProducerMax);
+  #lastOffset = new Float64Array(4 * batchesPerProducerMax);
+  #timestamp = new Float64Array(4 * batchesPerProducerMax);
 
   /** By producer id, oldest first. Consulted only for producers without a row. */
   readonly #refused = new Map<number, RefusedBatch>();
@@ -125,7 +127,7 @@ export class ProducerTable {
     if (epoch > known) return firstSequence === 0 ? append : outOfOrder;
     const lastSequence = sequenceAdd(firstSequence, count - 1);
     const kept = u8At(this.#kept, row);
-    const start = row * producerBatchesKept;
+    const start = row * batchesPerProducerMax;
     for (let i = 0; i < kept; i += 1) {
       if (this.#firstSequence[start + i] !== firstSequence) continue;
       if (this.#lastSequence[start + i] !== lastSequence) continue;
@@ -138,7 +140,7 @@ export class ProducerTable {
     }
     if (kept === 0) return append;
     const newest =
-      start + ((u8At(this.#next, row) + producerBatchesKept - 1) % producerBatchesKept);
+      start + ((u8At(this.#next, row) + batchesPerProducerMax - 1) % batchesPerProducerMax);
     return judgeSequence(i32At(this.#lastSequence, newest), firstSequence) ? append : outOfOrder;
   }
 
@@ -156,7 +158,7 @@ export class ProducerTable {
     const first = isLater ? known.firstSequence : firstSequence;
     this.#refused.delete(producerId);
     this.#refused.set(producerId, { epoch, firstSequence: first, wall });
-    if (this.#refused.size <= refusedProducersMax) return;
+    if (this.#refused.size <= rejectedProducersMax) return;
     for (const oldest of this.#refused.keys()) {
       this.#refused.delete(oldest);
       return;
@@ -200,14 +202,14 @@ export class ProducerTable {
       this.#next[row] = 0;
     }
     const next = u8At(this.#next, row);
-    const at = row * producerBatchesKept + next;
+    const at = row * batchesPerProducerMax + next;
     this.#firstSequence[at] = firstSequence;
     this.#lastSequence[at] = sequenceAdd(firstSequence, count - 1);
     this.#baseOffset[at] = baseOffset;
     this.#lastOffset[at] = baseOffset + count - 1;
     this.#timestamp[at] = timestamp;
-    this.#next[row] = (next + 1) % producerBatchesKept;
-    if (u8At(this.#kept, row) < producerBatchesKept) this.#kept[row] = u8At(this.#kept, row) + 1;
+    this.#next[row] = (next + 1) % batchesPerProducerMax;
+    if (u8At(this.#kept, row) < batchesPerProducerMax) this.#kept[row] = u8At(this.#kept, row) + 1;
     this.#lastSeen[row] = wall;
   }
 
@@ -262,9 +264,9 @@ export class ProducerTable {
       view.setInt16(at + 16, i32At(this.#epochs, row), true);
       view.setUint16(at + 18, kept, true);
       at += stateProducerBytes;
-      const oldest = u8At(this.#next, row) + producerBatchesKept - kept;
+      const oldest = u8At(this.#next, row) + batchesPerProducerMax - kept;
       for (let i = 0; i < kept; i += 1, at += stateBatchBytes) {
-        const batch = row * producerBatchesKept + ((oldest + i) % producerBatchesKept);
+        const batch = row * batchesPerProducerMax + ((oldest + i) % batchesPerProducerMax);
         const base = f64At(this.#baseOffset, batch);
         view.setFloat64(at, base, true);
         view.setFloat64(at + 8, f64At(this.#timestamp, batch), true);
@@ -300,7 +302,7 @@ export class ProducerTable {
     const lastSeen = view.getFloat64(start + 8, true);
     const kept = view.getUint16(start + 18, true);
     if (!Number.isSafeInteger(id) || id < 0 || !Number.isSafeInteger(lastSeen)) return -1;
-    if (kept === 0 || kept > producerBatchesKept) return -1;
+    if (kept === 0 || kept > batchesPerProducerMax) return -1;
     if (at + kept * stateBatchBytes > view.byteLength) return -1;
     for (let i = 0; i < kept; i += 1, at += stateBatchBytes) {
       const base = view.getFloat64(at, true);
@@ -317,7 +319,7 @@ export class ProducerTable {
 
   #grow(): void {
     this.#capacity *= 2;
-    const wide = this.#capacity * producerBatchesKept;
+    const wide = this.#capacity * batchesPerProducerMax;
     this.#epochs = grown(this.#epochs, this.#capacity);
     this.#lastSeen = grown(this.#lastSeen, this.#capacity);
     this.#kept = grown(this.#kept, this.#capacity);

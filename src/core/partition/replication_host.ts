@@ -1,6 +1,6 @@
 // Performs the replicator's effects: storage calls, peer messages and metadata proposals.
 
-import type { LeaderEpoch, NodeId, Offset, Slot, Ticket } from "../../base/ids.ts";
+import type { LeaderEpoch, NodeId, Offset, Slot, LogPosition } from "../../base/ids.ts";
 import { creditRequiredMax } from "../../base/limits.ts";
 import { sealsPerCommandMax } from "../../base/limits.ts";
 import type { Command } from "../../base/commands.ts";
@@ -34,7 +34,12 @@ export class ReplicationHost implements ReplicationEffects {
     this.#peers.send(to, message);
   }
 
-  append(slot: Slot, epoch: LeaderEpoch, highWatermark: Offset, replica: BatchCopy): Ticket | null {
+  append(
+    slot: Slot,
+    epoch: LeaderEpoch,
+    highWatermark: Offset,
+    replica: BatchCopy,
+  ): LogPosition | null {
     const { base, count, batch } = replica;
     // A large batch can exceed any credit. The store itself decides whether it fits now.
     if (!this.#disk.canStage(Math.min(batch.byteLength, creditRequiredMax))) return null;
@@ -46,7 +51,7 @@ export class ReplicationHost implements ReplicationEffects {
     return position;
   }
 
-  fence(slot: Slot, epoch: LeaderEpoch): Ticket | null {
+  fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null {
     return this.#env.effects.fence(slot, epoch);
   }
 

@@ -1,7 +1,7 @@
 // The inputs and outputs of the metadata Raft: entries, messages, disk writes and effects. All are
 // plain values. An index and a term identify the same entry on every member.
 
-import type { MemberId, Ticket } from "../../base/ids.ts";
+import type { MemberId, LogPosition } from "../../base/ids.ts";
 
 /** >= 0; 0 = before the first election. */
 export type Term = number;
@@ -189,7 +189,7 @@ export type RaftInput =
   | { readonly kind: "tick"; readonly now: number }
   | { readonly kind: "message"; readonly message: Message }
   /** Every write up to `position` is durable. */
-  | { readonly kind: "persisted"; readonly position: Ticket }
+  | { readonly kind: "persisted"; readonly position: LogPosition }
   | { readonly kind: "propose"; readonly request: number; readonly payload: Uint8Array }
   /** A linearizable read. It completes with the `readable` effect or is rejected. */
   | { readonly kind: "read"; readonly request: number }
@@ -240,7 +240,7 @@ export interface RaftEffects {
    */
   sendChunk(chunk: Omit<SnapshotChunk, "chunk">, bytesMax: number): void;
   /** Appends to the journal and syncs as soon as possible. Returns an increasing position. */
-  persist(write: Write): Ticket;
+  persist(write: Write): LogPosition;
   /** Applies a committed entry, including no-ops. Called in order, once per entry and process. */
   apply(entry: Entry): void;
   /**

@@ -5,7 +5,7 @@
 // every unsynced write is in `pending`.
 
 import { assert } from "../../base/assert.ts";
-import type { Ticket } from "../../base/ids.ts";
+import type { LogPosition } from "../../base/ids.ts";
 import type { Entry, Index, Message, RaftEffects, Term, Write } from "./contract.ts";
 
 interface Pending {
@@ -136,7 +136,7 @@ export class Journal {
     return covering.position;
   }
 
-  onPersisted(position: Ticket, effects: RaftEffects): void {
+  onPersisted(position: LogPosition, effects: RaftEffects): void {
     if (position <= this.durable) return;
     this.durable = position;
     let count = 0;

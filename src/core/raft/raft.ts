@@ -28,7 +28,7 @@ import {
   raftHeldMax,
   raftInflightBytesMax,
   raftInflightMax,
-  raftKeptBytes,
+  raftRetainedBytes,
   raftMembersMax,
   raftPromotionLagMax,
   raftReadsMax,
@@ -99,7 +99,7 @@ export const raftLimits: RaftLimits = {
   heldMax: raftHeldMax,
   readsMax: raftReadsMax,
   chunkBytes: raftChunkBytes,
-  retainedBytes: raftKeptBytes,
+  retainedBytes: raftRetainedBytes,
   promotionLagMax: raftPromotionLagMax,
 };
 

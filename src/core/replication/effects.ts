@@ -2,7 +2,7 @@
 // calls back during the same step.
 
 import type { BatchCopy } from "../../base/replica_batch.ts";
-import type { LeaderEpoch, NodeId, Offset, Slot, Ticket } from "../../base/ids.ts";
+import type { LeaderEpoch, NodeId, Offset, Slot, LogPosition } from "../../base/ids.ts";
 import type { PeerMessage } from "./messages.ts";
 
 /** Receives the outcome of one produced batch, exactly once. */
@@ -56,9 +56,14 @@ export interface ReplicationEffects {
    * its existing position, so a retry is acknowledged only once the original is durable. Returns
    * null if there is no space; the sender then gets no response and retries.
    */
-  append(slot: Slot, epoch: LeaderEpoch, highWatermark: Offset, copy: BatchCopy): Ticket | null;
+  append(
+    slot: Slot,
+    epoch: LeaderEpoch,
+    highWatermark: Offset,
+    copy: BatchCopy,
+  ): LogPosition | null;
   /** Stages a fence after everything staged so far. Returns null if there is no space. */
-  fence(slot: Slot, epoch: LeaderEpoch): Ticket | null;
+  fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null;
   /**
    * Lists the epoch's durable batches with base offsets in [from, to); completed by `onDigest`.
    * Corrupt batches are omitted and make the digest uncertain.

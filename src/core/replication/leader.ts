@@ -296,7 +296,7 @@ export class Leader {
     if (this.next === this.highWatermark || !this.isOpen || this.isSoleReplica) return false;
     // Allow for sending the batch, the resend timeout, and sending it again.
     const transfersMs = 3 * this.transferMs(elementAt(this.window, this.committedCount));
-    return now - this.committedAt >= this.limits.leaderBelowWMs + transfersMs;
+    return now - this.committedAt >= this.limits.leaderResignAfterMs + transfersMs;
   }
 
   private transferMs({ bytes }: InFlight): number {

@@ -10,7 +10,7 @@ import {
   offset,
   type Slot,
   slot as slotOf,
-  type Ticket,
+  type LogPosition,
 } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import { Member } from "./member.ts";
@@ -20,7 +20,7 @@ const [self, leader] = [nodeId(0), nodeId(1)];
 const members = Int32Array.from([self, leader]);
 const table = { id: 1, strategy: "per_partition", width: 2, members } as const;
 const placement: Placement = { table, salt: 0, shift: 0, writeQuorum: 1 };
-const ticket = 5 as Ticket; // proof: an arbitrary position
+const ticket = 5 as LogPosition; // proof: an arbitrary position
 
 function open(epoch: number): PartitionEpochs {
   const current = leaderEpoch(epoch);

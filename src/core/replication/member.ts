@@ -18,7 +18,7 @@ import {
   type Offset,
   offset,
   type Slot,
-  type Ticket,
+  type LogPosition,
 } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import {
@@ -45,7 +45,7 @@ export interface StoredStream {
 interface PendingSeal {
   readonly from: NodeId;
   readonly message: MessageOf<"seal">;
-  readonly ticket: Ticket;
+  readonly ticket: LogPosition;
 }
 
 /** A peer's request that is waiting for a disk read. */
@@ -70,7 +70,7 @@ type Asked =
 
 /** An acknowledgment that waits for the disk to reach `logPosition`. */
 interface Ack {
-  readonly ticket: Ticket;
+  readonly ticket: LogPosition;
   readonly kind: "stored" | "backfilled" | "recovery-stored";
   readonly slot: Slot;
   readonly to: NodeId;
@@ -216,7 +216,7 @@ export class Member {
    * `written` is the log position that has reached the page cache, `durable` the one that is
    * synced.
    */
-  appended(written: Ticket, durable: Ticket, effects: ReplicationEffects): void {
+  appended(written: LogPosition, durable: LogPosition, effects: ReplicationEffects): void {
     assert(durable >= this.durableTicket, "the durable position never decreases");
     this.writtenTicket = written;
     this.durableTicket = durable;
@@ -517,7 +517,7 @@ export class Member {
   }
 
   /** Raises the fence to `by` and stages its frame, unless that is already done. */
-  private stageFence(slot: Slot, by: number, effects: ReplicationEffects): Ticket | null {
+  private stageFence(slot: Slot, by: number, effects: ReplicationEffects): LogPosition | null {
     this.raise(slot, by);
     if (i32At(this.fenceFrames, slot) < by) {
       const ticket = effects.fence(slot, leaderEpoch(by));
@@ -525,7 +525,7 @@ export class Member {
       this.fenceFrames[slot] = by;
       this.fenceTickets[slot] = ticket;
     }
-    return f64At(this.fenceTickets, slot) as Ticket; // proof: only written above
+    return f64At(this.fenceTickets, slot) as LogPosition; // proof: only written above
   }
 
   private isPreempted(to: NodeId, slot: Slot, by: number, effects: ReplicationEffects): boolean {

@@ -20,7 +20,7 @@ import {
 } from "../../base/copyset.ts";
 import { epochRecord, type PartitionEpochs } from "../../base/epochs.ts";
 import { leaderEpoch, type LeaderEpoch, type NodeId, offset, type Slot } from "../../base/ids.ts";
-import type { Ticket } from "../../base/ids.ts";
+import type { LogPosition } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import type { Member } from "./member.ts";
 import { digestStride, type MessageOf } from "./messages.ts";
@@ -339,7 +339,7 @@ export class Repair {
     this.goOn(effects);
   }
 
-  appended(durable: Ticket, effects: ReplicationEffects): void {
+  appended(durable: LogPosition, effects: ReplicationEffects): void {
     this.durable = durable;
     const job = this.jobs[0];
     if (job !== undefined && job.wanted.size === 0 && job.isCompared) this.advance(false, effects);

@@ -12,7 +12,7 @@ import {
   type Offset,
   offset,
   slot as slotOf,
-  ticket,
+  toLogPosition,
 } from "../../base/ids.ts";
 import type { Proposal, ReplicationEffects } from "./effects.ts";
 import type { PeerMessage } from "./messages.ts";
@@ -138,7 +138,11 @@ class Cluster {
       replicator.receive(from, message, this.sink(to));
       copies.write();
       copies.sync(copies.written);
-      replicator.appended(ticket(copies.written), ticket(copies.durable), this.sink(to));
+      replicator.appended(
+        toLogPosition(copies.written),
+        toLogPosition(copies.durable),
+        this.sink(to),
+      );
     }
   }
 }
@@ -219,9 +223,9 @@ describe("replication: many nodes", () => {
     cluster.produce(1);
     cluster.carry();
     const kinds = (): readonly string[] => cluster.proposals.map(({ kind }) => kind);
-    cluster.tick(10 * replicationLimits.leaderBelowWMs, 100);
+    cluster.tick(10 * replicationLimits.leaderResignAfterMs, 100);
     expect(kinds()).not.toContain("resign");
-    cluster.tick(replicationLimits.leaderBelowWMs);
+    cluster.tick(replicationLimits.leaderResignAfterMs);
     expect(kinds()).toContain("resign");
   });
 

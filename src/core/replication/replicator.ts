@@ -10,7 +10,7 @@ import { assert } from "../../base/assert.ts";
 import { isOffline, type NodeState } from "../../base/commands.ts";
 import { hasMember, samePlacement } from "../../base/copyset.ts";
 import { epochRecord, type PartitionEpochs, unsealedEpoch } from "../../base/epochs.ts";
-import { type NodeId, type Slot, type Ticket } from "../../base/ids.ts";
+import { type NodeId, type Slot, type LogPosition } from "../../base/ids.ts";
 import { tickLateMsMax } from "../../base/limits.ts";
 import type { Producing, ReplicationEffects } from "./effects.ts";
 import { Leader } from "./leader.ts";
@@ -342,7 +342,7 @@ export class Replicator {
     }
   }
 
-  appended(written: Ticket, durable: Ticket, effects: ReplicationEffects): void {
+  appended(written: LogPosition, durable: LogPosition, effects: ReplicationEffects): void {
     this.repair.appended(durable, effects);
     this.member.appended(written, durable, effects);
   }

@@ -14,7 +14,7 @@ export interface ReplicationLimits {
   readonly resendMs: number;
   readonly releaseMs: number;
   readonly askAgainMs: number;
-  readonly leaderBelowWMs: number;
+  readonly leaderResignAfterMs: number;
   readonly parkedBatchesMax: number;
   readonly parkedBytesMax: number;
   readonly earlyMessagesMax: number;
@@ -35,7 +35,7 @@ export const replicationLimits: ReplicationLimits = {
   resendMs: limits.resendMs,
   releaseMs: limits.releaseMs,
   askAgainMs: limits.askAgainMs,
-  leaderBelowWMs: limits.leaderBelowWMs,
+  leaderResignAfterMs: limits.leaderResignAfterMs,
   parkedBatchesMax: limits.parkedBatchesMax,
   parkedBytesMax: limits.parkedBytesMax,
   earlyMessagesMax: limits.earlyMessagesMax,

@@ -10,7 +10,7 @@ import {
   type Slot,
   type TopicId,
 } from "../../base/ids.ts";
-import { diskRequestsQueuedMax, lookupsAtOnceMax } from "../../base/limits.ts";
+import { diskRequestsQueuedMax, concurrentLookupsMax } from "../../base/limits.ts";
 import type { Input, ReadOutcome, ReadPart, ReadStatus } from "../../base/node_contract.ts";
 import {
   type Completion,
@@ -345,7 +345,7 @@ export class Disk {
   /** Returns false if all reader slots are busy or the lookup limit is reached. */
   #trySubmit(pending: PendingRequest, submit: (request: number) => number): boolean {
     const isLookup = pending.kind === "lookup";
-    if (isLookup && this.#lookupsInFlight >= lookupsAtOnceMax) return false;
+    if (isLookup && this.#lookupsInFlight >= concurrentLookupsMax) return false;
     const id = this.#nextRequest;
     const status = submit(id);
     if (status === Status.busy) return false;

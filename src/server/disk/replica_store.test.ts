@@ -11,7 +11,7 @@ import {
   type Offset,
   partitionIndex,
   type Slot,
-  type Ticket,
+  type LogPosition,
   type TopicId,
 } from "../../base/ids.ts";
 import { Directory, resolveLibrary } from "../../storage/storage.ts";
@@ -118,7 +118,7 @@ function store(
   base: number,
   count = 1,
   batch = batchOf(`${base}`, count),
-): Ticket {
+): LogPosition {
   const at = offset(base);
   const position = replicas.append(slot, epoch, at, count, offset(0), true, batch);
   if (position === null) throw new Error("the store is full");
@@ -228,7 +228,7 @@ test("replica store: appends and reads fail while a truncation waits for disk sp
   log.drop = () => false;
   replicas.drop(slot, e1, offset(1));
   const batch = batchOf("next", 1);
-  const append = (): Ticket | null =>
+  const append = (): LogPosition | null =>
     replicas.append(slot, e2, offset(1), 1, offset(0), true, batch);
   const run = (id: number): void => replicas.readRun(id, slot, offset(1), offset(9), 1000);
   expect(append()).toBeNull();

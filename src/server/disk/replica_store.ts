@@ -6,7 +6,13 @@
 // never reported as absent. If the store is full, the call fails and the sender retries.
 
 import type { BatchCopy, CopyOutcome } from "../../base/replica_batch.ts";
-import { type LeaderEpoch, offset, type Offset, type Slot, type Ticket } from "../../base/ids.ts";
+import {
+  type LeaderEpoch,
+  offset,
+  type Offset,
+  type Slot,
+  type LogPosition,
+} from "../../base/ids.ts";
 import { diskRequestsQueuedMax } from "../../base/limits.ts";
 import { type Completion, Status, type Store } from "../../storage/storage.ts";
 import { batchBaseOffset, batchCrc, batchHeaderBytes } from "../../wire/batch.ts";
@@ -79,14 +85,14 @@ export class ReplicaStore {
     highWatermark: Offset,
     sync: boolean,
     batch: Uint8Array,
-  ): Ticket | null {
+  ): LogPosition | null {
     if (this.hasPendingTruncation(slot)) return null;
     const stream = this.#streams.of(slot);
     return this.#store.append(stream, epoch, base, count, highWatermark, sync, batch);
   }
 
   /** Stages a fence after all staged batches. Returns null if the store cannot take it now. */
-  fence(slot: Slot, epoch: LeaderEpoch): Ticket | null {
+  fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null {
     return this.#store.fence(this.#streams.of(slot), epoch);
   }
 

@@ -1,6 +1,6 @@
 // The memory budget and the deadline for request bodies that are being read.
 
-import { frameMsMax, httpBodiesBytesMax } from "../../base/limits.ts";
+import { receiveTimeoutMs, httpBodiesBytesMax } from "../../base/limits.ts";
 import { busy, Problem } from "./problems.ts";
 
 /** A request body that has not fully arrived. */
@@ -52,7 +52,7 @@ export class BodyBudget {
   /** Call about once a second. Expires slow bodies, which would otherwise hold the budget. */
   sweep(now: number): void {
     for (const pending of this.#pending) {
-      if (now - pending.since <= frameMsMax) return;
+      if (now - pending.since <= receiveTimeoutMs) return;
       this.#pending.delete(pending);
       pending.expire();
     }
@@ -62,6 +62,6 @@ export class BodyBudget {
 export function slowBody(): Problem {
   return new Problem(
     "slow-body",
-    `the request body did not arrive within ${frameMsMax} ms. Send it faster, or in smaller requests.`,
+    `the request body did not arrive within ${receiveTimeoutMs} ms. Send it faster, or in smaller requests.`,
   );
 }

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { frameMsMax, httpBodiesBytesMax, jsonDepthMax } from "../../base/limits.ts";
+import { receiveTimeoutMs, httpBodiesBytesMax, jsonDepthMax } from "../../base/limits.ts";
 import { BodyBudget } from "../gateway/bodies.ts";
 import { parseJson } from "./json.ts";
 import { withBody } from "./body.ts";
@@ -23,9 +23,9 @@ test("http: a slow body times out and releases its memory", async () => {
   });
   const reading = withBody(bodies, stalled, httpBodiesBytesMax, () => {});
   expect(await slugOf(withBody(bodies, post("more"), 100, () => {}))).toBe("busy");
-  bodies.sweep(frameMsMax);
+  bodies.sweep(receiveTimeoutMs);
   expect(await Promise.race([slugOf(reading), Bun.sleep(0)])).toBeUndefined();
-  bodies.sweep(frameMsMax + 1);
+  bodies.sweep(receiveTimeoutMs + 1);
   expect(await slugOf(reading)).toBe("slow-body");
   expect(await slugOf(withBody(bodies, post("more"), 100, () => {}))).toBe("no problem");
 });

@@ -2,7 +2,7 @@
 // `Content-Encoding` (RFC 9110, 8.4). Size limits apply to the decoded bytes.
 
 import type { Transform } from "node:stream";
-import { bodyDrainTimes } from "../../base/limits.ts";
+import { bodyDrainRatio } from "../../base/limits.ts";
 import type { BodyBudget } from "../gateway/bodies.ts";
 import { Problem } from "../gateway/problems.ts";
 
@@ -78,7 +78,7 @@ export class BodyReader {
         this.#decoder?.destroy();
         // An HTTP/2 client does not see the response while it is still sending.
         while (
-          this.#receivedBytes <= bytesMax * bodyDrainTimes &&
+          this.#receivedBytes <= bytesMax * bodyDrainRatio &&
           (await this.#receive()) !== null
         );
         throw new Problem(

@@ -16,7 +16,7 @@ import { assert } from "../../base/assert.ts";
 import {
   connectionBytesInFlightMax,
   connectionRequestsMax,
-  connectionTurnsMax,
+  pipelinedRequestsPerSecondMax,
   frameOverheadBytes,
   responseBytesMax,
   smallRequestBytesMax,
@@ -184,7 +184,7 @@ export class KafkaConnection implements FrameSink, ClientConnection {
       this.#yieldCount = 0;
     }
     this.#yieldCount += 1;
-    const delayMs = this.#yieldCount > connectionTurnsMax ? 1 : 0;
+    const delayMs = this.#yieldCount > pipelinedRequestsPerSecondMax ? 1 : 0;
     this.#host.defer(() => {
       this.#hasStartedThisTurn = false;
       this.#isYielding = false;

@@ -2,7 +2,7 @@
 
 import type { TCPSocketListener } from "bun";
 import { formatAddress, unmapAddress } from "../../base/address.ts";
-import { frameMsMax, outputBytesMax, outputStallMs } from "../../base/limits.ts";
+import { receiveTimeoutMs, outputBytesMax, outputStallMs } from "../../base/limits.ts";
 import type { ServerTls } from "../config/certificates.ts";
 import type { Host } from "../host.ts";
 import { KafkaConnection, type KafkaSocket } from "./connection.ts";
@@ -168,10 +168,14 @@ export class KafkaListener {
     }
     for (const connection of this.#connections) {
       const { isHandshaking, holdingSince, lastActive } = connection;
-      if (isHandshaking && now - lastActive > frameMsMax)
+      if (isHandshaking && now - lastActive > receiveTimeoutMs)
         connection.close("TLS handshake timed out");
       // Kafka has no time limit for receiving a request, so ours applies only when memory is short.
-      else if (this.#budget.isExhausted && holdingSince >= 0 && now - holdingSince > frameMsMax)
+      else if (
+        this.#budget.isExhausted &&
+        holdingSince >= 0 &&
+        now - holdingSince > receiveTimeoutMs
+      )
         connection.close("request memory exhausted");
       else if (now - lastActive > this.limits.idleMsMax) connection.close("idle");
       // Slow consumers are tolerated as long as there is memory for their responses.

@@ -1,12 +1,12 @@
 // Detects dead peer connections. A host that loses power sends neither FIN nor RST.
 
 import type { Socket } from "bun";
-import { peerIdleMsMax, peerSilentMsMax } from "../../base/limits.ts";
+import { peerIdleMsMax, peerWriteTimeoutMs } from "../../base/limits.ts";
 import { limitSilence } from "../../storage/storage.ts";
 import { descriptorOf } from "../kafka/descriptor.ts";
 
 /** Enables TCP keep-alive, and closes the connection if data or probes stay unacknowledged. */
 export function keepAlive<T>(socket: Socket<T>): void {
   socket.setKeepAlive(true, peerIdleMsMax);
-  limitSilence(descriptorOf(socket), peerSilentMsMax);
+  limitSilence(descriptorOf(socket), peerWriteTimeoutMs);
 }

@@ -10,8 +10,8 @@ import {
   peerFrameBytesMax,
   peerHandshakeMs,
   peerHelloBytesMax,
-  peerRedialMsMax,
-  peerRedialMsMin,
+  peerReconnectMsMax,
+  peerReconnectMsMin,
 } from "../../base/limits.ts";
 import { FrameDecoder, type FrameSink } from "../kafka/frame_decoder.ts";
 import {
@@ -50,7 +50,7 @@ export class OutboundConnection implements FrameSink {
   #socket: OutboundSocket | null = null;
   /** The reconnect timer or the handshake timeout. */
   #timer: Timer | null = null;
-  #backoffMs = peerRedialMsMin;
+  #backoffMs = peerReconnectMsMin;
   /** The node that last authenticated at this address. */
   lastNode: NodeId | null = null;
   #upSince = 0;
@@ -87,7 +87,7 @@ export class OutboundConnection implements FrameSink {
    * a second, and it therefore gets a short timeout.
    */
   connectNow(): void {
-    if (this.#state === "waiting" || this.#state === "connecting") this.connect(peerRedialMsMax);
+    if (this.#state === "waiting" || this.#state === "connecting") this.connect(peerReconnectMsMax);
   }
 
   connect(limitMs = peerHandshakeMs): void {
@@ -176,7 +176,7 @@ export class OutboundConnection implements FrameSink {
     this.#upSince = performance.now();
     this.isRejected = false;
     this.#setTimer(0, null);
-    this.#backoffMs = peerRedialMsMin;
+    this.#backoffMs = peerReconnectMsMin;
     if (this.#socket !== null) keepAlive(this.#socket);
     this.#loggedErrors.clear();
     if (this.#transport.addOutbound(this, peer.node)) return;
@@ -192,7 +192,7 @@ export class OutboundConnection implements FrameSink {
       return this.remove();
     }
     this.#logOnce("rejected-by-peer", reason, remedies[reason]);
-    this.#backoffMs = peerRedialMsMax;
+    this.#backoffMs = peerReconnectMsMax;
     this.#fail("closed");
   }
 
@@ -218,9 +218,9 @@ export class OutboundConnection implements FrameSink {
     if (this.#state !== "waiting") return;
     // Back off after a short-lived connection, or two nodes with one ID would evict each other
     // forever.
-    if (wasUp && performance.now() - this.#upSince > peerRedialMsMax) return this.connect();
+    if (wasUp && performance.now() - this.#upSince > peerReconnectMsMax) return this.connect();
     this.#setTimer(this.#backoffMs * (0.5 + Math.random()), () => this.connect());
-    this.#backoffMs = Math.min(this.#backoffMs * 2, peerRedialMsMax);
+    this.#backoffMs = Math.min(this.#backoffMs * 2, peerReconnectMsMax);
   }
 
   /** Closes the connection and connects again. */

@@ -2,7 +2,7 @@ import { afterEach, expect, spyOn, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { until } from "../../../test/harness/until.ts";
 import { nodeId, type NodeId } from "../../base/ids.ts";
-import { peerFrameBytesMax, peerHandshakeMs, peerStrangersMax } from "../../base/limits.ts";
+import { peerFrameBytesMax, peerHandshakeMs, peerUnauthenticatedMax } from "../../base/limits.ts";
 import { resolveLibrary, Store } from "../../storage/storage.ts";
 import type { Log } from "../observability/log.ts";
 import { ServerHandshake, type Channel } from "./handshake.ts";
@@ -281,7 +281,7 @@ test("server: unauthenticated connections are limited in number and closed on in
   const connect = (): ReturnType<typeof Bun.connect> =>
     Bun.connect({ hostname: "127.0.0.1", port, socket });
   const idle = await connect();
-  for (let i = 0; i < peerStrangersMax; i += 1) await connect();
+  for (let i = 0; i < peerUnauthenticatedMax; i += 1) await connect();
   await until("the oldest connection is evicted", () => closed === 1);
   expect(idle.readyState).toBeLessThan(1);
   const long = await connect();

@@ -7,7 +7,7 @@
 
 import type { TCPSocketListener } from "bun";
 import type { NodeId } from "../../base/ids.ts";
-import { peerStrangersMax } from "../../base/limits.ts";
+import { peerUnauthenticatedMax } from "../../base/limits.ts";
 import type { Log } from "../observability/log.ts";
 import { AssemblyPool } from "../kafka/frame_decoder.ts";
 import type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } from "./contract.ts";
@@ -193,7 +193,7 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
 
   #accept(socket: InboundSocket): void {
     const oldest = this.#unauthenticated.values().next();
-    if (this.#unauthenticated.size >= peerStrangersMax && !oldest.done) oldest.value.close();
+    if (this.#unauthenticated.size >= peerUnauthenticatedMax && !oldest.done) oldest.value.close();
     const inbound = new InboundConnection(this, socket);
     socket.data = inbound;
     this.#unauthenticated.add(inbound);

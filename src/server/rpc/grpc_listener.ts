@@ -16,7 +16,7 @@ import {
   universalResponseToNodeResponse,
 } from "@connectrpc/connect-node";
 import { formatAddress } from "../../base/address.ts";
-import { frameMsMax, grpcCallsMax, grpcConnectionsMax } from "../../base/limits.ts";
+import { receiveTimeoutMs, grpcCallsMax, grpcConnectionsMax } from "../../base/limits.ts";
 import type { ServerTls } from "../config/certificates.ts";
 import type { Gateway } from "../gateway/gateway.ts";
 import { Session } from "../gateway/session.ts";
@@ -51,7 +51,7 @@ export class GrpcListener {
     this.#server =
       tls === null
         ? createServer({ settings }, handler)
-        : createSecureServer({ settings, handshakeTimeout: frameMsMax, ...tls }, handler);
+        : createSecureServer({ settings, handshakeTimeout: receiveTimeoutMs, ...tls }, handler);
     this.#server.on("session", (session: ServerHttp2Session) => {
       if (this.#sessions.size >= grpcConnectionsMax) {
         gateway.countRejection("too many gRPC connections", session.socket.remoteAddress ?? "");

@@ -10,7 +10,7 @@ import {
   universalServerRequestFromFetch,
   universalServerResponseToFetch,
 } from "@connectrpc/connect/protocol";
-import { frameMsMax, jsonDepthMax, rpcBytesMax, rpcElementsMax } from "../../base/limits.ts";
+import { receiveTimeoutMs, jsonDepthMax, rpcBytesMax, rpcElementsMax } from "../../base/limits.ts";
 import type { BodyBudget } from "../gateway/bodies.ts";
 import type { Session } from "../gateway/session.ts";
 import type { Gateway } from "../gateway/gateway.ts";
@@ -69,7 +69,7 @@ export class Rpc {
     header: Headers,
   ): AsyncGenerator<Uint8Array> {
     const chunks: Uint8Array[] = [];
-    const deadline = performance.now() + frameMsMax;
+    const deadline = performance.now() + receiveTimeoutMs;
     let length = 0;
     try {
       for await (const chunk of body) {

@@ -11,8 +11,8 @@ import {
   noTopicId,
   offset,
   partitionIndex,
-  ticket,
-  type Ticket,
+  toLogPosition,
+  type LogPosition,
 } from "../../base/ids.ts";
 import type { Outcome } from "../../base/commands.ts";
 import { featureLevelMax } from "../../core/metadata/metadata.ts";
@@ -99,8 +99,8 @@ class ControlServer implements ControlEffects, PeerSink {
   readonly #ticker: Ticker;
   #dataTicks = -1;
   #dataTickedAt = 0;
-  #tail: Ticket = ticket(0);
-  #durable: Ticket = ticket(0);
+  #tail: LogPosition = toLogPosition(0);
+  #durable: LogPosition = toLogPosition(0);
 
   constructor(start: ControlStart) {
     const { settings, peers, electionTimeoutMs, heartbeatMs, rebuildDelayMs } = start;
@@ -343,7 +343,7 @@ class ControlServer implements ControlEffects, PeerSink {
     post({ kind: "stopped" });
   }
 
-  append(at: number, batch: Uint8Array): Ticket {
+  append(at: number, batch: Uint8Array): LogPosition {
     const before = offset(at - 1);
     const position = this.#store.append(this.#stream, epoch, offset(at), 1, before, true, batch);
     assert(position !== null, "an append within the credit is staged");

@@ -4,7 +4,7 @@
 // Time is modeled by two events: an election timeout, and expiry of the leader lease. Heartbeats
 // are never delivered. A sync makes the oldest write durable, and a crash loses unsynced writes.
 
-import { memberId, type MemberId, ticket } from "../../../src/base/ids.ts";
+import { memberId, type MemberId, toLogPosition } from "../../../src/base/ids.ts";
 import {
   type Entry,
   type Message,
@@ -93,10 +93,10 @@ class ExploredNode implements RaftEffects {
       throw new Violation(`unsynced: ${JSON.stringify(message)}`);
     if (message.kind !== "heartbeat" && message.kind !== "heartbeat-reply") this.sent.push(message);
   }
-  persist(write: Write): ReturnType<typeof ticket> {
+  persist(write: Write): ReturnType<typeof toLogPosition> {
     this.disk.waiting.push(write);
     this.writeCount += 1;
-    return ticket(this.writeCount);
+    return toLogPosition(this.writeCount);
   }
   apply(entry: Entry): void {
     this.applied.push(entry);
@@ -253,7 +253,7 @@ export function stepOf(text: string, input: NodeInput, autoSync: boolean): NodeS
 function sync(node: ExploredNode): void {
   const write = node.disk.waiting.shift();
   if (write !== undefined) node.disk.stored = applyWrite(node.disk.stored, write);
-  node.step({ kind: "persisted", position: ticket(node.raft.machine.journal.durable + 1) });
+  node.step({ kind: "persisted", position: toLogPosition(node.raft.machine.journal.durable + 1) });
 }
 
 function applyInput(node: ExploredNode, input: NodeInput): ExploredNode {

@@ -1,7 +1,7 @@
 // One node in the replication explorer: the production replicator and a disk with no read latency.
 
 import type { BatchCopy, CopyOutcome } from "../../../src/base/replica_batch.ts";
-import type { LeaderEpoch, NodeId, Offset, Slot, Ticket } from "../../../src/base/ids.ts";
+import type { LeaderEpoch, NodeId, Offset, Slot, LogPosition } from "../../../src/base/ids.ts";
 import type { Proposal, ReplicationEffects } from "../../../src/core/replication/effects.ts";
 import type { PeerMessage } from "../../../src/core/replication/messages.ts";
 import type { Replicator } from "../../../src/core/replication/replicator.ts";
@@ -53,7 +53,7 @@ export class Recorder implements ReplicationEffects {
 
   report(): void {
     const { written, durable } = this.#machine.store;
-    this.#machine.replicator.appended(written as Ticket, durable as Ticket, this);
+    this.#machine.replicator.appended(written as LogPosition, durable as LogPosition, this);
   }
 
   settle(): void {
@@ -65,11 +65,11 @@ export class Recorder implements ReplicationEffects {
     this.messages.push(this.#registry.message(this.#node, to, message));
   }
 
-  append(of: Slot, epoch: LeaderEpoch, highWatermark: Offset, copy: BatchCopy): Ticket | null {
+  append(of: Slot, epoch: LeaderEpoch, highWatermark: Offset, copy: BatchCopy): LogPosition | null {
     return this.#machine.store.append(of, epoch, highWatermark, copy);
   }
 
-  fence(of: Slot, epoch: LeaderEpoch): Ticket | null {
+  fence(of: Slot, epoch: LeaderEpoch): LogPosition | null {
     return this.#machine.store.fence(of, epoch);
   }
 

@@ -309,8 +309,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "test/sim/component/replication/store.ts",
-        "return existing.ticket as Ticket;",
-        "return this.durable as Ticket;",
+        "return existing.ticket as LogPosition;",
+        "return this.durable as LogPosition;",
       ],
     ],
     violation: /I4|I13|I2/,
@@ -327,8 +327,8 @@ export const replicationBugs: readonly PlantedBug[] = [
       ],
       [
         "test/sim/component/replication/node.ts",
-        "replicator.appended(written as Ticket, durable as Ticket, this);",
-        "void durable; replicator.appended(written as Ticket, written as Ticket, this);",
+        "replicator.appended(written as LogPosition, durable as LogPosition, this);",
+        "void durable; replicator.appended(written as LogPosition, written as LogPosition, this);",
       ],
     ],
     violation: /I4|I13|I14|I2|I6/,

@@ -2,7 +2,7 @@
 // and disk. It performs the I/O that src/server/workers/control.ts performs in production.
 
 import type { Command, Outcome } from "../../../src/base/commands.ts";
-import { memberId, type NodeId, type Ticket } from "../../../src/base/ids.ts";
+import { memberId, type NodeId, type LogPosition } from "../../../src/base/ids.ts";
 import type { Settings } from "../../../src/base/settings.ts";
 import {
   type ControlEffects,
@@ -137,7 +137,7 @@ export class ControlThread implements ControlEffects {
 
   // Effects.
 
-  append(offset: number, batch: Uint8Array): Ticket {
+  append(offset: number, batch: Uint8Array): LogPosition {
     this.disk.flush();
     return this.#node.drive.metadata.append(offset, batch);
   }

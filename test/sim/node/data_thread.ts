@@ -8,7 +8,7 @@ import {
   type PartitionIndex,
   partitionIndex,
   type Slot,
-  type Ticket,
+  type LogPosition,
   type TopicId,
   topicId,
 } from "../../../src/base/ids.ts";
@@ -144,14 +144,14 @@ export class DataThread implements Effects {
 
   // Effects.
 
-  append(...args: Parameters<LogStore["append"]>): Ticket | null {
+  append(...args: Parameters<LogStore["append"]>): LogPosition | null {
     if (this.machine.cluster.random.chance(this.machine.failedAppendsPerMille)) return null;
     const position = this.store.append(...args);
     this.flush();
     return position;
   }
 
-  fence(...args: Parameters<LogStore["fence"]>): Ticket {
+  fence(...args: Parameters<LogStore["fence"]>): LogPosition {
     return this.store.fence(...args);
   }
 

@@ -7,7 +7,7 @@ import {
   type Offset,
   offset,
   type Slot,
-  type Ticket,
+  type LogPosition,
 } from "../../../src/base/ids.ts";
 import type {
   HeadersOutcome,
@@ -38,7 +38,7 @@ interface StoredBatch {
   readonly highWatermark: number;
   readonly bytes: Uint8Array;
   readonly view: DataView;
-  readonly position: Ticket;
+  readonly position: LogPosition;
 }
 
 interface Stream {
@@ -87,7 +87,7 @@ export class LogStore extends Store {
   }
 
   /** Replaces fields of a stream, reversibly until the next sync. */
-  #update(stream: Stream, changes: Partial<Stream>, payloadBytes = 0): Ticket {
+  #update(stream: Stream, changes: Partial<Stream>, payloadBytes = 0): LogPosition {
     const before = { ...stream };
     Object.assign(stream, changes);
     return this.stage(payloadBytes, () => Object.assign(stream, before));
@@ -125,7 +125,7 @@ export class LogStore extends Store {
     highWatermark: Offset,
     sync: boolean,
     batch: Uint8Array,
-  ): Ticket | null {
+  ): LogPosition | null {
     const { batches } = this.streamOf(slot);
     let position = this.#find(slot, epoch, base)?.position;
     if (position === undefined) {
@@ -155,7 +155,7 @@ export class LogStore extends Store {
     );
   }
 
-  fence(slot: Slot, epoch: LeaderEpoch): Ticket {
+  fence(slot: Slot, epoch: LeaderEpoch): LogPosition {
     const stream = this.streamOf(slot);
     const position = this.#update(stream, { fence: Math.max(stream.fence, epoch) });
     this.requestSync();

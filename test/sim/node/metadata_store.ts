@@ -1,6 +1,6 @@
 // The control thread's store: the Raft journal and the latest snapshot.
 
-import type { Ticket } from "../../../src/base/ids.ts";
+import type { LogPosition } from "../../../src/base/ids.ts";
 import { Store } from "./store.ts";
 
 interface JournalRecord {
@@ -13,7 +13,7 @@ export class MetadataStore extends Store {
   journal: JournalRecord[] = [];
   snapshot: Uint8Array | null = null;
 
-  append(offset: number, batch: Uint8Array): Ticket {
+  append(offset: number, batch: Uint8Array): LogPosition {
     this.journal.push({ offset, batch: new Uint8Array(batch), isCorrupt: false });
     const position = this.stage(batch.byteLength, () => this.journal.pop());
     this.requestSync();

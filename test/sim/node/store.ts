@@ -2,7 +2,7 @@
 // sequential log: a change is visible at once, and a crash rolls back a suffix of the changes.
 
 import { assert } from "../../../src/base/assert.ts";
-import { type Ticket, ticket } from "../../../src/base/ids.ts";
+import { type LogPosition, toLogPosition } from "../../../src/base/ids.ts";
 import type { DiskContents } from "../disk.ts";
 
 const frameHeaderBytes = 64;
@@ -31,18 +31,18 @@ export class Store implements DiskContents {
     const { written, durable, credit } = this;
     return {
       kind: "appended",
-      written: ticket(written),
-      durable: ticket(durable),
+      written: toLogPosition(written),
+      durable: toLogPosition(durable),
       credit,
     } as const;
   }
 
   /** Logs a change that the caller has made. `undo` reverts it if a crash loses it. */
-  protected stage(payloadBytes: number, undo: () => void): Ticket {
+  protected stage(payloadBytes: number, undo: () => void): LogPosition {
     this.staged += frameHeaderBytes + Math.ceil(payloadBytes / 8) * 8;
     this.#unsynced.push({ position: this.staged, undo });
     if (this.credit < this.ringBytes / 2) this.requestSync();
-    return ticket(this.staged);
+    return toLogPosition(this.staged);
   }
 
   requestSync(): void {

@@ -25,7 +25,11 @@ import {
 import type { Call } from "../../../base/node_contract.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { CommitWaiter } from "../../partition/partition.ts";
-import { copiesWaitMsMax, creditRequiredMax, frameOverheadBytes } from "../../../base/limits.ts";
+import {
+  isolatedProduceMsMax,
+  creditRequiredMax,
+  frameOverheadBytes,
+} from "../../../base/limits.ts";
 import { validateRecords } from "../../../wire/record_validation.ts";
 import { type Broker, entry, type Expiring } from "../broker.ts";
 import { endpointsOf, hintOf, noHint } from "./leader_hints.ts";
@@ -68,7 +72,7 @@ class PendingProduce implements Expiring {
     const { timeoutMs } = this.request;
     return (
       this.#receivedAt +
-      (this.#broker.hasController ? timeoutMs : Math.min(timeoutMs, copiesWaitMsMax))
+      (this.#broker.hasController ? timeoutMs : Math.min(timeoutMs, isolatedProduceMsMax))
     );
   }
 

@@ -12,7 +12,7 @@ import { type CopysetTable, samePlacement } from "../../../base/copyset.ts";
 import type { EpochRecord, PartitionEpochs } from "../../../base/epochs.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, offset, type Slot } from "../../../base/ids.ts";
-import { responseRowsMax } from "../../../base/limits.ts";
+import { responseEntriesMax } from "../../../base/limits.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, entry } from "../broker.ts";
 
@@ -37,7 +37,7 @@ function plan(broker: Broker, call: Call<DescribeCopysetsRequest, DescribeCopyse
       const epochs = image.epochsOf(slot as Slot); // proof: a topic has slots of the image
       const ranges = rangesOf(epochs, numberOf);
       rows += 1 + ranges.length;
-      if (rows > responseRowsMax)
+      if (rows > responseEntriesMax)
         return broker.effects.close(call.connection, "response larger than the limit");
       partitions.push({ leaderEpoch: epochs.current, ranges });
     }

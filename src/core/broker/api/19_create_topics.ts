@@ -11,7 +11,7 @@ import type {
   CreateTopicsResponse,
 } from "../../../../proto/kafka/19_create_topics.ts";
 import type { CreatedTopic, TopicToCreate, CommandResult } from "../../../base/commands.ts";
-import { clipped, ErrorCode } from "../../../base/error_code.ts";
+import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { duplicatesOf, warnAboutConfig } from "./admin.ts";
@@ -79,7 +79,7 @@ function errorResponse(name: string, verdict: CommandResult): TopicResponse {
     name,
     topicId: noTopicId,
     errorCode: verdict.code,
-    errorMessage: clipped(verdict.message),
+    errorMessage: truncateMessage(verdict.message),
     topicConfigErrorCode: ErrorCode.NONE,
     numPartitions: -1,
     replicationFactor: -1,

@@ -10,7 +10,7 @@ import type {
   DeleteTopicsResponse,
 } from "../../../../proto/kafka/20_delete_topics.ts";
 import type { CommandResult } from "../../../base/commands.ts";
-import { clipped, ErrorCode } from "../../../base/error_code.ts";
+import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, type TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { duplicatesOf, mergeResults } from "./admin.ts";
@@ -123,7 +123,7 @@ function topicResponse(topic: Resolved, verdict: CommandResult | undefined): Top
     name: topic.name,
     topicId: topic.id,
     errorCode: verdict?.code ?? ErrorCode.NONE,
-    errorMessage: clipped(verdict?.message ?? null),
+    errorMessage: truncateMessage(verdict?.message ?? null),
   };
 }
 

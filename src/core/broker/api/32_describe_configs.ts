@@ -11,8 +11,8 @@ import type {
   DescribeConfigsResponse,
 } from "../../../../proto/kafka/32_describe_configs.ts";
 import type { CommandResult } from "../../../base/commands.ts";
-import { clipped, ErrorCode } from "../../../base/error_code.ts";
-import { responseRowsMax } from "../../../base/limits.ts";
+import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
+import { responseEntriesMax } from "../../../base/limits.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { ConfigResource, validateTopicName } from "../../metadata/metadata.ts";
 import { ResourceType } from "./admin.ts";
@@ -49,11 +49,11 @@ function plan(broker: Broker, call: Call<DescribeConfigsRequest, DescribeConfigs
     const verdict = description.kind === "rejected" ? description.verdict : null;
     const configs = description.kind === "entries" ? description.entries : [];
     for (const each of configs) rows += 1 + each.synonyms.length;
-    if (rows > responseRowsMax)
+    if (rows > responseEntriesMax)
       return broker.effects.close(call.connection, "response larger than the limit");
     results.push({
       errorCode: verdict?.code ?? ErrorCode.NONE,
-      errorMessage: clipped(verdict?.message ?? null),
+      errorMessage: truncateMessage(verdict?.message ?? null),
       resourceType: resource.resourceType,
       resourceName: resource.resourceName,
       configs,

@@ -10,7 +10,7 @@ import type {
   CreatePartitionsResponse,
 } from "../../../../proto/kafka/37_create_partitions.ts";
 import type { CommandResult } from "../../../base/commands.ts";
-import { clipped, ErrorCode } from "../../../base/error_code.ts";
+import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { duplicatesOf, mergeResults } from "./admin.ts";
 import { type Broker, entry } from "../broker.ts";
@@ -30,7 +30,7 @@ function plan(broker: Broker, call: Call<CreatePartitionsRequest, CreatePartitio
     const results = requested.map(({ name }, i) => ({
       name,
       errorCode: verdicts[i]?.code ?? ErrorCode.NONE,
-      errorMessage: clipped(verdicts[i]?.message ?? null),
+      errorMessage: truncateMessage(verdicts[i]?.message ?? null),
     }));
     broker.reply(call, { throttleTimeMs: 0, results });
   };

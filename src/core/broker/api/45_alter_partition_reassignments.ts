@@ -9,7 +9,7 @@ import type {
   AlterPartitionReassignmentsRequest,
   AlterPartitionReassignmentsResponse,
 } from "../../../../proto/kafka/45_alter_partition_reassignments.ts";
-import { clipped, ErrorCode } from "../../../base/error_code.ts";
+import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, entry } from "../broker.ts";
 import { type RequestedPartition, byTopic, proposeFor } from "./partition_commands.ts";
@@ -49,7 +49,7 @@ function plan(broker: Broker, call: AlterCall): void {
       const results = requested.map((target) => {
         const verdict = resized.has(target) ? replicationFactorError : resultByTarget.get(target);
         const errorCode = verdict?.code ?? ErrorCode.NONE;
-        const errorMessage = clipped(verdict?.message ?? null);
+        const errorMessage = truncateMessage(verdict?.message ?? null);
         return { ...target, partitionIndex: target.partition, errorCode, errorMessage };
       });
       broker.reply(call, {

@@ -9,7 +9,7 @@ import type {
   DescribeQuorumResponse,
 } from "../../../../proto/kafka/55_describe_quorum.ts";
 import type { OutcomeOf, QuorumMember } from "../../../base/commands.ts";
-import { clipped, ErrorCode } from "../../../base/error_code.ts";
+import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { leaderEpoch, none, topicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, entry } from "../broker.ts";
@@ -24,7 +24,12 @@ function plan(broker: Broker, call: Call<DescribeQuorumRequest, DescribeQuorumRe
   broker.propose({ kind: "describe-quorum" }, (outcome) => {
     if (outcome.kind === "rejected") {
       const { code, message } = outcome.result;
-      const response = { errorCode: code, errorMessage: clipped(message), topics: [], nodes: [] };
+      const response = {
+        errorCode: code,
+        errorMessage: truncateMessage(message),
+        topics: [],
+        nodes: [],
+      };
       return broker.reply(call, response);
     }
     const quorum = quorumState(outcome);

@@ -6,7 +6,7 @@
 // key, null value, bad resource or operation, invalid or read-only broker config).
 
 import type { ConfigChange, CommandResult } from "../../../base/commands.ts";
-import { clipped, ErrorCode } from "../../../base/error_code.ts";
+import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { configWarning } from "../../../base/ineffective_configs.ts";
 import { loggerLevels, loggerNames } from "../../../base/loggers.ts";
 import { brokerConfigByName } from "../../metadata/metadata.ts";
@@ -141,7 +141,7 @@ function responseOf(
 ): AlteredResource {
   return {
     errorCode: verdict?.code ?? ErrorCode.NONE,
-    errorMessage: clipped(verdict?.message ?? null),
+    errorMessage: truncateMessage(verdict?.message ?? null),
     resourceType: requested.resourceType,
     resourceName: requested.resourceName,
   };

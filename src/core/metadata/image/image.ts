@@ -20,7 +20,7 @@ import {
   type PartitionIndex,
   partitionIndex,
   type Slot,
-  type Ticket,
+  type LogPosition,
   type TopicId,
 } from "../../../base/ids.ts";
 import type { Settings } from "../../../base/settings.ts";
@@ -54,7 +54,7 @@ export interface Node {
   readonly memberId: MemberId;
   readonly bootId: number;
   readonly bootCount: number;
-  readonly logPosition: Ticket;
+  readonly logPosition: LogPosition;
   /**
    * The metadata index of the registration. Identifies one run of the node, like a broker epoch.
    */

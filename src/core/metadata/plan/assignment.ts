@@ -15,7 +15,7 @@ import { assert } from "../../../base/assert.ts";
 import { isOffline } from "../../../base/commands.ts";
 import { type CopysetTable, nodesetOf, type Placement } from "../../../base/copyset.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import { homesPerRecordMax } from "../../../base/limits.ts";
+import { reassignmentsPerRecordMax } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage, AssignmentGroup } from "../image/image.ts";
@@ -48,7 +48,7 @@ export function rebalance(
     const to = rebalancer.assignmentsOf(group);
     if (to.length === 0) continue;
     assignments += to.length;
-    if (assignments > homesPerRecordMax) {
+    if (assignments > reassignmentsPerRecordMax) {
       return { moves: [{ kind: "moves", ...list.placementList, moves }], isComplete: false };
     }
     moves.push({

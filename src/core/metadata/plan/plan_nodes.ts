@@ -11,7 +11,7 @@ import {
   type CommandResult,
 } from "../../../base/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { memberId, type NodeId, ticket } from "../../../base/ids.ts";
+import { memberId, type NodeId, toLogPosition } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage, Node } from "../image/image.ts";
@@ -75,7 +75,7 @@ export function planRegister(
     kind: "register",
     ...{ node, host, port, peerHost, peerPort, dataPort, rack, bootId, bootCount },
     memberId: memberId(command.diskId),
-    logPosition: ticket(command.logPosition),
+    logPosition: toLogPosition(command.logPosition),
     isLimbo,
     keptSynced: lost === "unsynced",
   });

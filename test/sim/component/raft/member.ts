@@ -1,7 +1,7 @@
 // One member of the Raft simulation: the production Raft, a disk, a state machine and clients. It
 // performs the effects and reports them to the checker.
 
-import { type MemberId, ticket, type Ticket } from "../../../../src/base/ids.ts";
+import { type MemberId, toLogPosition, type LogPosition } from "../../../../src/base/ids.ts";
 import type { Random } from "../../../../src/base/random.ts";
 import {
   type Entry,
@@ -74,7 +74,7 @@ export class SimMember implements RaftEffects {
       schedule: (delay, run) => (delay === 0 ? run() : environment.afterDiskLatency(this, run)),
       onProgress: (stage) => {
         if (stage === "synced")
-          this.step({ kind: "persisted", position: ticket(this.disk.durable) });
+          this.step({ kind: "persisted", position: toLogPosition(this.disk.durable) });
       },
     });
   }
@@ -175,7 +175,7 @@ export class SimMember implements RaftEffects {
     this.send({ ...chunk, chunk: bytes.slice(position, position + bytesMax) });
   }
 
-  persist(write: Write): Ticket {
+  persist(write: Write): LogPosition {
     const { raft, disk } = this;
     if (raft !== null) {
       for (const entry of [...write.entries, ...write.repaired])
@@ -187,7 +187,7 @@ export class SimMember implements RaftEffects {
     }
     const at = disk.stage(write, this.#environment.now);
     this.#device.flush();
-    return ticket(at);
+    return toLogPosition(at);
   }
 
   apply(entry: Entry): void {

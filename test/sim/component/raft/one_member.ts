@@ -1,6 +1,11 @@
 // A single Raft member for unit tests. The test supplies its inputs, and its effects are recorded.
 
-import { memberId, type MemberId, ticket, type Ticket } from "../../../../src/base/ids.ts";
+import {
+  memberId,
+  type MemberId,
+  toLogPosition,
+  type LogPosition,
+} from "../../../../src/base/ids.ts";
 import {
   type Entry,
   type Index,
@@ -79,7 +84,7 @@ export class OneMember implements RaftEffects {
 
   sync(): void {
     while (this.raft.machine.journal.pending.length > 0)
-      this.raft.step({ kind: "persisted", position: ticket(this.#position) }, this);
+      this.raft.step({ kind: "persisted", position: toLogPosition(this.#position) }, this);
   }
 
   tick(ms: number): void {
@@ -153,10 +158,10 @@ export class OneMember implements RaftEffects {
   sendChunk(chunk: Omit<SnapshotChunk, "chunk">): void {
     this.chunks.push(chunk);
   }
-  persist(write: Write): Ticket {
+  persist(write: Write): LogPosition {
     this.writes.push(write);
     this.#position += 1;
-    return ticket(this.#position);
+    return toLogPosition(this.#position);
   }
   apply(entry: Entry): void {
     this.applied.push(entry);

@@ -5,7 +5,7 @@
 import { dlopen } from "bun:ffi";
 import type { BatchCopy, CopyOutcome } from "../../../../src/base/replica_batch.ts";
 import type { Durability } from "../../../../src/base/epochs.ts";
-import { type NodeId, offset, type Slot, type Ticket } from "../../../../src/base/ids.ts";
+import { type NodeId, offset, type Slot, type LogPosition } from "../../../../src/base/ids.ts";
 import type { Random } from "../../../../src/base/random.ts";
 import type { StoredStream } from "../../../../src/core/replication/member.ts";
 import { digestStride } from "../../../../src/core/replication/messages.ts";
@@ -124,7 +124,7 @@ export class EngineStore extends ModelStore {
     epoch: number,
     highWatermark: number,
     copy: BatchCopy,
-  ): Ticket | null {
+  ): LogPosition | null {
     const stream = this.#streamOf(slot);
     if (stream === null) return null;
     const { base, count, checksum, batch } = copy;
@@ -151,13 +151,13 @@ export class EngineStore extends ModelStore {
         first: existing ?? null,
       });
     } else if (isNew) this.#storedTwice.add(existing);
-    return ticket as Ticket; // proof: returned by the engine
+    return ticket as LogPosition; // proof: returned by the engine
   }
 
-  override fence(slot: Slot, epoch: number): Ticket | null {
+  override fence(slot: Slot, epoch: number): LogPosition | null {
     const ticket = this.#change(fence, slot, epoch, 0);
     if (ticket !== null) this.fences.push({ slot, epoch, ticket });
-    return ticket as Ticket | null; // proof: returned by the engine
+    return ticket as LogPosition | null; // proof: returned by the engine
   }
 
   #change(what: number, slot: Slot, epoch: number, at: number): number | null {

@@ -3,7 +3,7 @@
 
 import type { BatchCopy, CopyOutcome } from "../../../../src/base/replica_batch.ts";
 import { concerns, type PartitionEpochs } from "../../../../src/base/epochs.ts";
-import type { LeaderEpoch, NodeId, Offset, Slot, Ticket } from "../../../../src/base/ids.ts";
+import type { LeaderEpoch, NodeId, Offset, Slot, LogPosition } from "../../../../src/base/ids.ts";
 import type { Proposal, ReplicationEffects } from "../../../../src/core/replication/effects.ts";
 import type { StoredStream } from "../../../../src/core/replication/member.ts";
 import type { PeerMessage } from "../../../../src/core/replication/messages.ts";
@@ -68,7 +68,7 @@ export class Host implements ReplicationEffects {
     this.isUp = true;
     this.#staleSlots = new Set(streams.map(({ slot }) => slot));
     const { written, durable } = this.store;
-    replicator.appended(written as Ticket, durable as Ticket, this);
+    replicator.appended(written as LogPosition, durable as LogPosition, this);
     for (const record of nodes) replicator.nodeApplied(record, this);
     partitions.forEach((epochs, slot) => {
       if (concerns(epochs, this.node)) replicator.registered(slot as Slot, epochs, this);
@@ -114,13 +114,18 @@ export class Host implements ReplicationEffects {
     this.#environment.send(this, to, message);
   }
 
-  append(slot: Slot, epoch: LeaderEpoch, highWatermark: Offset, copy: BatchCopy): Ticket | null {
+  append(
+    slot: Slot,
+    epoch: LeaderEpoch,
+    highWatermark: Offset,
+    copy: BatchCopy,
+  ): LogPosition | null {
     const ticket = this.store.append(slot, epoch, highWatermark, copy);
     this.#disk.flush();
     return ticket;
   }
 
-  fence(slot: Slot, epoch: LeaderEpoch): Ticket | null {
+  fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null {
     const ticket = this.store.fence(slot, epoch);
     this.#disk.flush();
     return ticket;
@@ -128,7 +133,7 @@ export class Host implements ReplicationEffects {
 
   #reportProgress(): void {
     const { written, durable } = this.store;
-    this.replicator?.appended(written as Ticket, durable as Ticket, this);
+    this.replicator?.appended(written as LogPosition, durable as LogPosition, this);
   }
 
   /** The digest reflects the disk either at the request or at the response. */

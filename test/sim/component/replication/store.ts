@@ -5,7 +5,7 @@
 import type { BatchCopy, CopyOutcome } from "../../../../src/base/replica_batch.ts";
 import type { Random } from "../../../../src/base/random.ts";
 import type { Durability } from "../../../../src/base/epochs.ts";
-import type { Slot, Ticket } from "../../../../src/base/ids.ts";
+import type { Slot, LogPosition } from "../../../../src/base/ids.ts";
 import type { StoredStream } from "../../../../src/core/replication/member.ts";
 import { digestStride } from "../../../../src/core/replication/messages.ts";
 
@@ -82,23 +82,23 @@ export class ModelStore {
     this.batchesOf(copy.slot).set(keyOf(copy.epoch, copy.copy.base), copy);
   }
 
-  append(slot: Slot, epoch: number, highWatermark: number, copy: BatchCopy): Ticket | null {
+  append(slot: Slot, epoch: number, highWatermark: number, copy: BatchCopy): LogPosition | null {
     const batches = this.batchesOf(slot);
     const existing = batches.get(keyOf(epoch, copy.base));
-    if (existing !== undefined && !existing.isCorrupt) return existing.ticket as Ticket;
+    if (existing !== undefined && !existing.isCorrupt) return existing.ticket as LogPosition;
     this.last += 1;
     this.bytes += copy.batch.byteLength;
     const { base, count, checksum, batch } = copy;
     const contents = { base, count, checksum, batch };
     const rest = { ticket: this.last, isCorrupt: false, first: existing ?? null };
     this.put({ slot, epoch, highWatermark, copy: contents, ...rest });
-    return this.last as Ticket;
+    return this.last as LogPosition;
   }
 
-  fence(slot: Slot, epoch: number): Ticket | null {
+  fence(slot: Slot, epoch: number): LogPosition | null {
     this.last += 1;
     this.fences.push({ slot, epoch, ticket: this.last });
-    return this.last as Ticket;
+    return this.last as LogPosition;
   }
 
   drop(slot: Slot, epoch: number, from: number): void {

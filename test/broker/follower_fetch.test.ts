@@ -4,10 +4,17 @@ import { describe, expect, test } from "bun:test";
 import type { FetchResponse } from "../../proto/kafka/01_fetch.ts";
 import { type CopysetStrategy, copysetStrategies } from "../../src/base/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { leaderSilentMsMax } from "../../src/base/limits.ts";
+import { leaderContactTimeoutMs } from "../../src/base/limits.ts";
 import type { Slot } from "../../src/base/ids.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
-import { bases, batchOf, createTopic, fetched, fetchRequest, produced } from "./data_asks.ts";
+import {
+  baseOffsets,
+  batchOf,
+  createTopic,
+  fetchPartition,
+  fetchRequest,
+  produceBatch,
+} from "./data_requests.ts";
 
 interface Fixture {
   readonly cluster: ScriptedCluster;
@@ -39,22 +46,22 @@ function poll({ cluster }: Fixture, node: ScriptedNode, at: number, rackId: stri
 describe("follower fetch", () => {
   test("the leader redirects to a replica in the client's rack, unless it is in that rack itself", () => {
     const { leader, follower, rackId } = setUp();
-    produced(leader, batchOf(["a"]));
-    const sent = fetched(leader, 0, { rackId, maxWaitMs: 60_000 });
+    produceBatch(leader, batchOf(["a"]));
+    const sent = fetchPartition(leader, 0, { rackId, maxWaitMs: 60_000 });
     expect(sent).toMatchObject({ errorCode: 0, preferredReadReplica: follower.settings.nodeId });
     expect(sent?.records?.byteLength).toBe(0);
     for (const rack of ["", "elsewhere", `r${leader.settings.nodeId}`]) {
-      const here = fetched(leader, 0, { rackId: rack });
-      expect([here?.preferredReadReplica, bases(here?.records)]).toEqual([-1, [0]] as never);
+      const here = fetchPartition(leader, 0, { rackId: rack });
+      expect([here?.preferredReadReplica, baseOffsets(here?.records)]).toEqual([-1, [0]] as never);
     }
   });
 
   test("an offline replica is never preferred", () => {
     const { cluster, leader, follower, rackId } = setUp();
-    produced(leader, batchOf(["a"]));
+    produceBatch(leader, batchOf(["a"]));
     cluster.kill(follower.settings.nodeId);
     cluster.fence(follower.settings.nodeId);
-    expect(bases(fetched(leader, 0, { rackId })?.records)).toEqual([0]);
+    expect(baseOffsets(fetchPartition(leader, 0, { rackId })?.records)).toEqual([0]);
   });
 
   test.each([...copysetStrategies])(
@@ -63,12 +70,12 @@ describe("follower fetch", () => {
       const { cluster, leader, follower, rackId } = setUp(strategy);
       for (let i = 0; i < 20; i += 1) {
         // One block per batch, so striped strategies use a different copyset for each.
-        produced(leader, batchOf(Array.from({ length: 4096 }, () => "x")));
+        produceBatch(leader, batchOf(Array.from({ length: 4096 }, () => "x")));
       }
       cluster.tick(50);
       const found: number[] = [];
       for (let at = 0; at < 20 * 4096; ) {
-        const some = bases(
+        const some = baseOffsets(
           poll({ cluster, leader, follower, rackId }, follower, at, rackId, 50)?.records,
         );
         expect(some.length).toBeGreaterThan(0);
@@ -82,21 +89,21 @@ describe("follower fetch", () => {
 
   test("a long poll at a follower is woken by what the leader commits", () => {
     const { cluster, leader, follower, rackId } = setUp();
-    produced(leader, batchOf(["a"]));
+    produceBatch(leader, batchOf(["a"]));
     cluster.tick(20);
     const call = follower.send("Fetch", 12, fetchRequest(1, { rackId, maxWaitMs: 60_000 }));
     cluster.tick(2_000);
     expect(follower.answerTo(call)).toBeUndefined();
-    produced(leader, batchOf(["b"]));
+    produceBatch(leader, batchOf(["b"]));
     cluster.tick(20);
     const answer = follower.answerTo<FetchResponse>(call)?.responses[0]?.partitions[0];
-    expect(bases(answer?.records)).toEqual([1]);
+    expect(baseOffsets(answer?.records)).toEqual([1]);
   });
 
   test("an offset above a follower's high watermark waits and is never out of range", () => {
     const fixture = setUp();
     const { cluster, leader, follower, rackId } = fixture;
-    produced(leader, batchOf(["a"]));
+    produceBatch(leader, batchOf(["a"]));
     cluster.tick(20);
     const ahead = poll(fixture, follower, 2, rackId, 300);
     expect(ahead).toBeUndefined();
@@ -108,36 +115,36 @@ describe("follower fetch", () => {
   test("an offset below the log start is out of range at a follower too", () => {
     const fixture = setUp();
     const { cluster, leader, follower, rackId } = fixture;
-    for (const value of ["a", "b"]) produced(leader, batchOf([value]));
+    for (const value of ["a", "b"]) produceBatch(leader, batchOf([value]));
     const partitions = [{ partitionIndex: 0, offset: 1 }];
     leader.ask("DeleteRecords", 2, { topics: [{ name: "t", partitions }], timeoutMs: 1000 });
     cluster.tick(20);
     expect(poll(fixture, follower, 0, rackId, 0)?.errorCode).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);
-    expect(bases(poll(fixture, follower, 1, rackId, 0)?.records)).toEqual([1]);
+    expect(baseOffsets(poll(fixture, follower, 1, rackId, 0)?.records)).toEqual([1]);
   });
 
   test("a follower that cannot reach the leader returns an error until the network heals", () => {
     const fixture = setUp();
     const { cluster, leader, follower, rackId } = fixture;
-    produced(leader, batchOf(["a"]));
+    produceBatch(leader, batchOf(["a"]));
     cluster.tick(20);
     cluster.cut(leader.settings.nodeId, follower.settings.nodeId);
-    expect(produced(leader, batchOf(["b"]))).toMatchObject({ baseOffset: 1 });
+    expect(produceBatch(leader, batchOf(["b"]))).toMatchObject({ baseOffset: 1 });
     // It keeps serving the records that it knows are committed.
-    expect(bases(poll(fixture, follower, 0, rackId, 0)?.records)).toEqual([0]);
+    expect(baseOffsets(poll(fixture, follower, 0, rackId, 0)?.records)).toEqual([0]);
     const call = follower.send("Fetch", 12, fetchRequest(1, { rackId, maxWaitMs: 60_000 }));
-    cluster.tick(leaderSilentMsMax + 50);
+    cluster.tick(leaderContactTimeoutMs + 50);
     const answer = follower.answerTo<FetchResponse>(call)?.responses[0]?.partitions[0];
     expect(answer?.errorCode).toBe(ErrorCode.OFFSET_NOT_AVAILABLE);
     cluster.heal();
     cluster.tick(1_000);
     poll(fixture, follower, 1, rackId, 200);
-    expect(bases(poll(fixture, follower, 1, rackId, 200)?.records)).toEqual([1]);
+    expect(baseOffsets(poll(fixture, follower, 1, rackId, 200)?.records)).toEqual([1]);
   });
 
   test("a long poll at a follower continues across a failover", () => {
     const { cluster, leader, follower, rackId } = setUp();
-    produced(leader, batchOf(["a"]));
+    produceBatch(leader, batchOf(["a"]));
     cluster.tick(20);
     const call = follower.send("Fetch", 12, fetchRequest(1, { rackId, maxWaitMs: 60_000 }));
     cluster.tick(20);
@@ -146,19 +153,21 @@ describe("follower fetch", () => {
     cluster.tick(300);
     const slot = cluster.image.topicByName("t")?.slotOf(0);
     const next = cluster.node(cluster.image.leaderOf(slot ?? (-1 as never)));
-    produced(next, batchOf(["b"]));
+    produceBatch(next, batchOf(["b"]));
     cluster.tick(50);
     const answer = follower.answerTo<FetchResponse>(call)?.responses[0]?.partitions[0];
-    expect(bases(answer?.records)).toEqual([1]);
+    expect(baseOffsets(answer?.records)).toEqual([1]);
   });
 
   test("a follower serves a client that sends the current leader epoch", () => {
     const { cluster, leader, follower } = setUp();
-    produced(leader, batchOf(["a"]));
+    produceBatch(leader, batchOf(["a"]));
     cluster.tick(20);
-    expect(bases(fetched(follower, 0, { epoch: 1 })?.records)).toEqual([0]);
-    expect(fetched(follower, 0)?.errorCode).toBe(ErrorCode.NOT_LEADER_OR_FOLLOWER);
-    expect(fetched(follower, 0, { epoch: 2 })?.errorCode).toBe(ErrorCode.UNKNOWN_LEADER_EPOCH);
+    expect(baseOffsets(fetchPartition(follower, 0, { epoch: 1 })?.records)).toEqual([0]);
+    expect(fetchPartition(follower, 0)?.errorCode).toBe(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    expect(fetchPartition(follower, 0, { epoch: 2 })?.errorCode).toBe(
+      ErrorCode.UNKNOWN_LEADER_EPOCH,
+    );
   });
 
   test("max_bytes also applies to records read from other nodes", () => {
@@ -168,7 +177,7 @@ describe("follower fetch", () => {
     const slots = [...(cluster.image.topicByName("t")?.slots ?? [])];
     const batch = batchOf(["x".repeat(1000)]);
     for (const [index, slot] of slots.entries())
-      produced(cluster.node(cluster.image.leaderOf(slot as Slot)), batch, { index }); // proof: from the image
+      produceBatch(cluster.node(cluster.image.leaderOf(slot as Slot)), batch, { index }); // proof: from the image
     cluster.tick(100);
     const { topics, ...request } = fetchRequest(0, { rackId: "elsewhere", maxBytes: 3000 });
     const partitions = topics.flatMap((topic) =>

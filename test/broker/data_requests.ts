@@ -56,9 +56,9 @@ export function createTopic(
 
 export function produceRequest(
   records: Uint8Array | null,
-  over: { name?: string; index?: number; acks?: number; transactionalId?: string | null } = {},
+  overrides: { name?: string; index?: number; acks?: number; transactionalId?: string | null } = {},
 ) {
-  const { name = "t", index = 0, acks = -1, transactionalId = null } = over;
+  const { name = "t", index = 0, acks = -1, transactionalId = null } = overrides;
   return {
     transactionalId,
     acks,
@@ -67,24 +67,24 @@ export function produceRequest(
   };
 }
 
-export function produced(
+export function produceBatch(
   node: ScriptedNode,
   records: Uint8Array | null,
-  over: Parameters<typeof produceRequest>[1] & { version?: number } = {},
+  overrides: Parameters<typeof produceRequest>[1] & { version?: number } = {},
 ) {
   const response = node.ask<ProduceResponse>(
     "Produce",
-    over.version ?? 9,
-    produceRequest(records, over),
+    overrides.version ?? 9,
+    produceRequest(records, overrides),
   );
   return response?.topics[0]?.partitions[0];
 }
 
 export function fetchRequest(
   offset: number,
-  over: Partial<FetchRequest> & { index?: number; epoch?: number; name?: string } = {},
+  overrides: Partial<FetchRequest> & { index?: number; epoch?: number; name?: string } = {},
 ) {
-  const { index = 0, epoch = -1, name = "t", ...rest } = over;
+  const { index = 0, epoch = -1, name = "t", ...rest } = overrides;
   return {
     clusterId: null,
     replicaId: -1,
@@ -119,16 +119,16 @@ export function fetchRequest(
   };
 }
 
-export function fetched(
+export function fetchPartition(
   node: ScriptedNode,
   offset: number,
-  over: Parameters<typeof fetchRequest>[1] = {},
+  overrides: Parameters<typeof fetchRequest>[1] = {},
 ) {
-  return node.ask<FetchResponse>("Fetch", 12, fetchRequest(offset, over))?.responses[0]
+  return node.ask<FetchResponse>("Fetch", 12, fetchRequest(offset, overrides))?.responses[0]
     ?.partitions[0];
 }
 
-export function bases(records: Uint8Array | null | undefined): number[] {
+export function baseOffsets(records: Uint8Array | null | undefined): number[] {
   const found: number[] = [];
   if (records === null || records === undefined) return found;
   const view = new DataView(records.buffer, records.byteOffset, records.byteLength);
@@ -138,7 +138,7 @@ export function bases(records: Uint8Array | null | undefined): number[] {
 }
 
 /** ListOffsets of one partition of "t". */
-export function listed(node: ScriptedNode, timestamp: number, version = 9) {
+export function listOffset(node: ScriptedNode, timestamp: number, version = 9) {
   return node.ask<ListOffsetsResponse>("ListOffsets", version, {
     replicaId: -1,
     isolationLevel: 0,

@@ -9,15 +9,15 @@ import { nodeId, noTopicId, offset, partitionIndex, type Slot } from "../../src/
 import { lookupWaitMsMax } from "../../src/base/limits.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
 import {
-  bases,
+  baseOffsets,
   batchOf,
   createTopic,
-  fetched,
+  fetchPartition,
   fetchRequest,
-  listed,
-  produced,
+  listOffset,
+  produceBatch,
   produceRequest,
-} from "./data_asks.ts";
+} from "./data_requests.ts";
 
 function leaderOf(cluster: ScriptedCluster, name = "t", index = 0): ScriptedNode {
   const slot = cluster.image.topicByName(name)?.slotOf(index);
@@ -46,10 +46,10 @@ function others(cluster: ScriptedCluster, node: ScriptedNode): ScriptedNode[] {
 function readAll(cluster: ScriptedCluster): number[] {
   const found: number[] = [];
   for (let at = 0; ; ) {
-    const answer = fetched(leaderOf(cluster), at, { maxWaitMs: 0 });
+    const answer = fetchPartition(leaderOf(cluster), at, { maxWaitMs: 0 });
     cluster.tick(200);
     expect(answer?.errorCode).toBe(ErrorCode.NONE);
-    const some = bases(answer?.records);
+    const some = baseOffsets(answer?.records);
     const last = some.at(-1);
     if (last === undefined) return found;
     found.push(...some);
@@ -57,26 +57,26 @@ function readAll(cluster: ScriptedCluster): number[] {
   }
 }
 
-describe("broker: replication", () => {
+describe("replication", () => {
   test("a batch is acknowledged by two replicas and reaches the third", () => {
     const cluster = withTopic(3);
     const leader = leaderOf(cluster);
-    expect(produced(leader, batchOf(["a"]))).toMatchObject({ errorCode: 0, baseOffset: 0 });
-    expect(produced(leader, batchOf(["b"]))).toMatchObject({ errorCode: 0, baseOffset: 1 });
+    expect(produceBatch(leader, batchOf(["a"]))).toMatchObject({ errorCode: 0, baseOffset: 0 });
+    expect(produceBatch(leader, batchOf(["b"]))).toMatchObject({ errorCode: 0, baseOffset: 1 });
     for (const node of cluster.nodes.values()) expect(node.store.keys.length).toBe(1);
-    expect(bases(fetched(leader, 0)?.records)).toEqual([0, 1]);
+    expect(baseOffsets(fetchPartition(leader, 0)?.records)).toEqual([0, 1]);
   });
 
   test("a leader that cannot confirm its leadership does not report an out-of-order sequence", () => {
     const leader = leaderOf(withTopic(3));
     const from = (baseSequence: number) =>
       batchOf(["a"], { producerId: 7, producerEpoch: 0, baseSequence });
-    expect(produced(leader, from(0))?.errorCode).toBe(ErrorCode.NONE);
-    expect(produced(leader, from(5))?.errorCode).toBe(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER);
+    expect(produceBatch(leader, from(0))?.errorCode).toBe(ErrorCode.NONE);
+    expect(produceBatch(leader, from(5))?.errorCode).toBe(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER);
     const result = { code: ErrorCode.REQUEST_TIMED_OUT, message: null };
     leader.propose = (request) =>
       leader.post({ kind: "proposed", request, outcome: { kind: "rejected", result: result } });
-    expect(produced(leader, from(5))?.errorCode).toBe(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    expect(produceBatch(leader, from(5))?.errorCode).toBe(ErrorCode.NOT_LEADER_OR_FOLLOWER);
   });
 
   test("a follower's error includes the current leader", () => {
@@ -86,8 +86,8 @@ describe("broker: replication", () => {
     if (other === undefined) throw new Error("there are three nodes");
     const currentLeader = { leaderId: leader.settings.nodeId, leaderEpoch: 1 };
     const refused = { errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER, currentLeader };
-    expect(produced(other, batchOf(["a"]), { version: 10 })).toMatchObject(refused);
-    expect(fetched(other, 0)).toMatchObject(refused);
+    expect(produceBatch(other, batchOf(["a"]), { version: 10 })).toMatchObject(refused);
+    expect(fetchPartition(other, 0)).toMatchObject(refused);
   });
 
   test("a batch without a write quorum is acknowledged when a replica returns", () => {
@@ -96,7 +96,7 @@ describe("broker: replication", () => {
     const [one, two] = others(cluster, leader).map(({ settings }) => settings.nodeId);
     cluster.kill(one ?? 0);
     cluster.kill(two ?? 0);
-    expect(produced(leader, batchOf(["a"]))).toBeUndefined();
+    expect(produceBatch(leader, batchOf(["a"]))).toBeUndefined();
     cluster.restart(one ?? 0);
     cluster.tick(500);
     expect(leader.answers.at(-1)?.response).toMatchObject({
@@ -119,21 +119,27 @@ describe("broker: replication", () => {
     for (const id of ids) cluster.restart(id);
     cluster.tick(500);
     expect(leader.answers.length).toBe(answers);
-    expect(produced(leader, batchOf(["b"]))).toMatchObject({ errorCode: 0, baseOffset: 1 });
+    expect(produceBatch(leader, batchOf(["b"]))).toMatchObject({ errorCode: 0, baseOffset: 1 });
   });
 
   test.each([...copysetStrategies])("%s: acknowledged records survive a failover", (strategy) => {
     const cluster = withTopic(5, strategy);
     const first = leaderOf(cluster);
     for (let i = 0; i < 20; i += 1)
-      expect(produced(first, batchOf([`a${i}`]))).toMatchObject({ errorCode: 0, baseOffset: i });
+      expect(produceBatch(first, batchOf([`a${i}`]))).toMatchObject({
+        errorCode: 0,
+        baseOffset: i,
+      });
     cluster.kill(first.settings.nodeId);
     cluster.fence(first.settings.nodeId);
     cluster.tick(300);
     const second = leaderOf(cluster);
     expect(second).not.toBe(first);
     for (let i = 20; i < 30; i += 1)
-      expect(produced(second, batchOf([`b${i}`]))).toMatchObject({ errorCode: 0, baseOffset: i });
+      expect(produceBatch(second, batchOf([`b${i}`]))).toMatchObject({
+        errorCode: 0,
+        baseOffset: i,
+      });
     expect(readAll(cluster)).toEqual(Array.from({ length: 30 }, (_, i) => i));
     cluster.restart(first.settings.nodeId);
     cluster.tick(2_000);
@@ -145,7 +151,7 @@ describe("broker: replication", () => {
     const first = leaderOf(cluster);
     const batch = (baseSequence: number) =>
       batchOf(["x"], { producerId: 7, producerEpoch: 0, baseSequence });
-    expect(produced(first, batch(0))).toMatchObject({ errorCode: 0, baseOffset: 0 });
+    expect(produceBatch(first, batch(0))).toMatchObject({ errorCode: 0, baseOffset: 0 });
     cluster.kill(first.settings.nodeId);
     cluster.fence(first.settings.nodeId);
     cluster.tick(300);
@@ -158,7 +164,7 @@ describe("broker: replication", () => {
     const first = leaderOf(cluster);
     const batch = (baseSequence: number, producerId = 7) =>
       batchOf(["x"], { producerId, producerEpoch: 0, baseSequence });
-    expect(produced(first, batch(0))?.errorCode).toBe(ErrorCode.NONE);
+    expect(produceBatch(first, batch(0))?.errorCode).toBe(ErrorCode.NONE);
     // Snapshot reads fail on every node, so the next leader's load never completes.
     for (const { store } of cluster.nodes.values()) store.producerSnapshotStatus = "failed";
     cluster.kill(first.settings.nodeId);
@@ -185,8 +191,8 @@ describe("broker: replication", () => {
       partitions: [{ topic, partition: partitionIndex(0), leader: node }],
     });
     cluster.tick(300);
-    expect(produced(second, batch(1, 8))?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
-    expect(produced(second, batch(0, 8))?.errorCode).toBe(ErrorCode.NONE);
+    expect(produceBatch(second, batch(1, 8))?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
+    expect(produceBatch(second, batch(0, 8))?.errorCode).toBe(ErrorCode.NONE);
   });
 
   test.each([...copysetStrategies])(
@@ -197,7 +203,7 @@ describe("broker: replication", () => {
       const batch = (sequence: number) =>
         batchOf(["x"], { producerId: 7, producerEpoch: 0, baseSequence: sequence });
       for (let i = 0; i < 9; i += 1)
-        expect(produced(first, batch(i))).toMatchObject({ errorCode: 0, baseOffset: i });
+        expect(produceBatch(first, batch(i))).toMatchObject({ errorCode: 0, baseOffset: i });
       cluster.kill(first.settings.nodeId);
       cluster.fence(first.settings.nodeId);
       cluster.tick(300);
@@ -205,9 +211,12 @@ describe("broker: replication", () => {
       const call = leaderOf(cluster).send("Produce", 9, produceRequest(batch(8)));
       cluster.tick(300);
       expect(leaderOf(cluster).answerTo(call)).toMatchObject({ topics: [{ partitions: [again] }] });
-      expect(produced(leaderOf(cluster), batch(9))).toMatchObject({ errorCode: 0, baseOffset: 9 });
+      expect(produceBatch(leaderOf(cluster), batch(9))).toMatchObject({
+        errorCode: 0,
+        baseOffset: 9,
+      });
       const gap = { errorCode: ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER };
-      expect(produced(leaderOf(cluster), batch(11))).toMatchObject(gap);
+      expect(produceBatch(leaderOf(cluster), batch(11))).toMatchObject(gap);
     },
   );
 
@@ -225,7 +234,7 @@ describe("broker: replication", () => {
   test("a leader change fences consumers, but a placement change does not", () => {
     const cluster = withTopic(4);
     const first = leaderOf(cluster);
-    produced(first, batchOf(["a"]));
+    produceBatch(first, batchOf(["a"]));
     const topic = cluster.image.topicByName("t")?.id ?? noTopicId;
     const [one, two, three] = others(cluster, first).map(({ settings }) => settings.nodeId);
     for (const nodes of [
@@ -244,16 +253,16 @@ describe("broker: replication", () => {
       });
     cluster.settle();
     cluster.tick(100);
-    produced(first, batchOf(["b"]));
+    produceBatch(first, batchOf(["b"]));
     const epoch = cluster.image.epochOf(slotOf(cluster));
     expect(epoch).toBeGreaterThan(1);
     expect(leaderOf(cluster)).toBe(first);
-    expect(bases(fetched(first, 0, { epoch: 1 })?.records)).toEqual([0, 1]);
+    expect(baseOffsets(fetchPartition(first, 0, { epoch: 1 })?.records)).toEqual([0, 1]);
     cluster.kill(first.settings.nodeId);
     cluster.fence(first.settings.nodeId);
     cluster.tick(300);
     const fenced = { errorCode: ErrorCode.FENCED_LEADER_EPOCH };
-    expect(fetched(leaderOf(cluster), 0, { epoch })).toMatchObject(fenced);
+    expect(fetchPartition(leaderOf(cluster), 0, { epoch })).toMatchObject(fenced);
   });
 
   for (const isReassigned of [false, true])
@@ -261,7 +270,7 @@ describe("broker: replication", () => {
       const cluster = withTopic(6);
       const first = leaderOf(cluster);
       for (const letter of "abc")
-        produced(first, batchOf([`${letter}0`, `${letter}1`, `${letter}2`]));
+        produceBatch(first, batchOf([`${letter}0`, `${letter}1`, `${letter}2`]));
       const partition = { partitionIndex: 0, offset: 7 };
       const request = { topics: [{ name: "t", partitions: [partition] }], timeoutMs: 1000 };
       const deletion = first.ask<DeleteRecordsResponse>("DeleteRecords", 1, request);
@@ -281,15 +290,15 @@ describe("broker: replication", () => {
       cluster.kill(first.settings.nodeId);
       cluster.fence(first.settings.nodeId);
       cluster.tick(300);
-      expect(bases(fetched(leaderOf(cluster), 7)?.records)).toEqual([6]);
-      expect(fetched(leaderOf(cluster), 6)?.errorCode).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);
-      expect(`${produced(leaderOf(cluster), batchOf(["d"]))?.baseOffset}`).toBe("9");
+      expect(baseOffsets(fetchPartition(leaderOf(cluster), 7)?.records)).toEqual([6]);
+      expect(fetchPartition(leaderOf(cluster), 6)?.errorCode).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);
+      expect(`${produceBatch(leaderOf(cluster), batchOf(["d"]))?.baseOffset}`).toBe("9");
     });
 
   test("a recovering partition never returns OFFSET_OUT_OF_RANGE", () => {
     const cluster = withTopic(3);
     const first = leaderOf(cluster);
-    for (let i = 0; i < 5; i += 1) produced(first, batchOf([`a${i}`]));
+    for (let i = 0; i < 5; i += 1) produceBatch(first, batchOf([`a${i}`]));
     const [one, two] = others(cluster, first).map(({ settings }) => settings.nodeId);
     cluster.kill(first.settings.nodeId);
     cluster.kill(two ?? 0);
@@ -304,7 +313,7 @@ describe("broker: replication", () => {
     expect([codeOf(short), codeOf(long)]).toEqual([ErrorCode.OFFSET_NOT_AVAILABLE, undefined]);
     cluster.restart(two ?? 0);
     cluster.tick(1_000);
-    expect(produced(second, batchOf(["b"]))).toMatchObject({ errorCode: 0, baseOffset: 5 });
+    expect(produceBatch(second, batchOf(["b"]))).toMatchObject({ errorCode: 0, baseOffset: 5 });
     expect(codeOf(long)).toBe(ErrorCode.NONE);
   });
 
@@ -322,26 +331,26 @@ describe("broker: replication", () => {
     const reader = leaderOf(cluster, "stuck");
     const alive = [3, 4, 5].filter((id) => id !== reader.settings.nodeId);
     create("well", [reader.settings.nodeId, ...alive]);
-    expect(produced(reader, batchOf(["a"]), { name: "well" })?.errorCode).toBe(0);
+    expect(produceBatch(reader, batchOf(["a"]), { name: "well" })?.errorCode).toBe(0);
     const topics = ["stuck", "well"].flatMap((name) => [...fetchRequest(0, { name }).topics]);
     const request = { ...fetchRequest(0, { maxWaitMs: 60_000 }), topics };
     const parts = reader
       .ask<FetchResponse>("Fetch", 12, request)
       ?.responses.map(({ partitions }) => partitions[0]);
     expect(parts?.map((part) => part?.errorCode)).toEqual([ErrorCode.OFFSET_NOT_AVAILABLE, 0]);
-    expect(bases(parts?.[1]?.records)).toEqual([0]);
+    expect(baseOffsets(parts?.[1]?.records)).toEqual([0]);
   });
 
   test("a timestamp lookup succeeds only if unreachable nodes cannot hide an earlier record", () => {
     const cluster = withTopic(6, "per_record_coordinator");
     const leader = leaderOf(cluster);
-    for (let i = 0; i < 9; i += 1) produced(leader, batchOf([`a${i}`], {}, baseTimestamp + i));
-    expect(listed(leader, baseTimestamp + 4)).toMatchObject({ errorCode: 0, offset: 4 });
+    for (let i = 0; i < 9; i += 1) produceBatch(leader, batchOf([`a${i}`], {}, baseTimestamp + i));
+    expect(listOffset(leader, baseTimestamp + 4)).toMatchObject({ errorCode: 0, offset: 4 });
     const [one, two] = others(cluster, leader).map(({ settings }) => settings.nodeId);
     cluster.kill(one ?? 0);
-    expect(listed(leader, baseTimestamp + 5)).toMatchObject({ errorCode: 0, offset: 5 });
+    expect(listOffset(leader, baseTimestamp + 5)).toMatchObject({ errorCode: 0, offset: 5 });
     cluster.kill(two ?? 0);
-    expect(listed(leader, baseTimestamp + 6)).toBeUndefined();
+    expect(listOffset(leader, baseTimestamp + 6)).toBeUndefined();
     cluster.tick(lookupWaitMsMax);
     const partitions = [{ errorCode: ErrorCode.KAFKA_STORAGE_ERROR, offset: -1 }];
     expect(leader.answers.at(-1)?.response).toMatchObject({ topics: [{ partitions }] });
@@ -350,7 +359,7 @@ describe("broker: replication", () => {
   test("a node that may have lost its fence forces a new epoch", () => {
     const cluster = withTopic(3);
     const leader = leaderOf(cluster);
-    produced(leader, batchOf(["a"]));
+    produceBatch(leader, batchOf(["a"]));
     const epoch = cluster.image.epochOf(slotOf(cluster));
     const [other] = others(cluster, leader);
     if (other === undefined) throw new Error("there are three nodes");
@@ -359,7 +368,7 @@ describe("broker: replication", () => {
       cluster.kill(id);
       cluster.node(id).store.isCorrupt = isDamaged;
       cluster.restart(id);
-      expect(produced(leader, batchOf(["b"]))?.errorCode).toBe(0);
+      expect(produceBatch(leader, batchOf(["b"]))?.errorCode).toBe(0);
       cluster.tick(300);
       expect(cluster.image.epochOf(slotOf(cluster)) > epoch).toBe(isDamaged);
     }
@@ -368,7 +377,7 @@ describe("broker: replication", () => {
   test.each([...copysetStrategies])("%s: a wiped disk is repaired", (strategy) => {
     const cluster = withTopic(3, strategy);
     const leader = leaderOf(cluster);
-    for (let i = 0; i < 9; i += 1) produced(leader, batchOf([`a${i}`]));
+    for (let i = 0; i < 9; i += 1) produceBatch(leader, batchOf([`a${i}`]));
     const [other] = others(cluster, leader);
     if (other === undefined) throw new Error("there are three nodes");
     const id = other.settings.nodeId;
@@ -376,7 +385,7 @@ describe("broker: replication", () => {
     cluster.restart(id, { losesDisk: true });
     expect(cluster.image.nodeOf(id)?.isLimbo).toBe(true);
     for (let i = 0; i < 9; i += 1) {
-      expect(produced(leader, batchOf([`b${i}`]))?.errorCode).toBe(0);
+      expect(produceBatch(leader, batchOf([`b${i}`]))?.errorCode).toBe(0);
       cluster.tick(1000);
     }
     expect(cluster.image.nodeOf(id)?.isLimbo).toBe(false);
@@ -392,7 +401,7 @@ describe("broker: replication", () => {
     (strategy) => {
       const cluster = withTopic(5, strategy);
       const leader = leaderOf(cluster);
-      for (let i = 0; i < 9; i += 1) produced(leader, batchOf([`a${i}`]));
+      for (let i = 0; i < 9; i += 1) produceBatch(leader, batchOf([`a${i}`]));
       cluster.tick(100);
       const slot = slotOf(cluster);
       const { table } = cluster.image.placementOf(slot);
@@ -401,8 +410,8 @@ describe("broker: replication", () => {
       );
       member.post({ kind: "trim-due", slot, offset: offset(5) });
       cluster.tick(100);
-      expect(fetched(leader, 4)?.errorCode).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);
-      expect(fetched(leader, 5)).toMatchObject({ errorCode: 0, logStartOffset: 5 });
+      expect(fetchPartition(leader, 4)?.errorCode).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);
+      expect(fetchPartition(leader, 5)).toMatchObject({ errorCode: 0, logStartOffset: 5 });
     },
   );
 
@@ -410,7 +419,7 @@ describe("broker: replication", () => {
     const cluster = withTopic(7, "per_record_coordinator");
     const old = leaderOf(cluster).settings.nodeId;
     const batch = batchOf(Array.from({ length: 3000 }, () => "x"));
-    for (let i = 0; i < 6; i += 1) produced(leaderOf(cluster), batch);
+    for (let i = 0; i < 6; i += 1) produceBatch(leaderOf(cluster), batch);
     cluster.tick(100);
     // The next leader has none of these batches cached.
     cluster.kill(old);
@@ -423,7 +432,11 @@ describe("broker: replication", () => {
       const call = leader.send("Fetch", 12, fetchRequest(at));
       cluster.tick(200);
       const answer = leader.answerTo<FetchResponse>(call)?.responses[0]?.partitions[0];
-      expect([at, answer?.errorCode, bases(answer?.records)[0]]).toEqual([at, 0, at - (at % 3000)]);
+      expect([at, answer?.errorCode, baseOffsets(answer?.records)[0]]).toEqual([
+        at,
+        0,
+        at - (at % 3000),
+      ]);
     }
   });
 });
@@ -446,7 +459,7 @@ test("a produce waits for its own timeout, unless the node loses the controller"
 test("a read from slow replicas succeeds when a response finally arrives", () => {
   const cluster = withTopic(3);
   const leader = leaderOf(cluster);
-  produced(leader, batchOf(["a"]));
+  produceBatch(leader, batchOf(["a"]));
   leader.store.lose(slotOf(cluster), 1);
   const delayed: (() => void)[] = [];
   for (const replica of others(cluster, leader)) {
@@ -457,7 +470,7 @@ test("a read from slow replicas succeeds when a response finally arrives", () =>
   cluster.tick(2_000);
   delayed[0]?.();
   cluster.tick(20);
-  expect(bases(leader.answerTo<FetchResponse>(call)?.responses[0]?.partitions[0]?.records)).toEqual(
-    [0],
-  );
+  expect(
+    baseOffsets(leader.answerTo<FetchResponse>(call)?.responses[0]?.partitions[0]?.records),
+  ).toEqual([0]);
 });

@@ -7,8 +7,8 @@ import type { ListConfigResourcesResponse } from "../../proto/kafka/74_list_conf
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { brokerConfigs, ConfigSource, topicConfigs } from "../../src/core/metadata/metadata.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
-import { ask, versionsOf, withTopics } from "./admin_asks.ts";
-import { fetchRequest } from "./data_asks.ts";
+import { roundTrip, versionsOf, withTopics } from "./admin_requests.ts";
+import { fetchRequest } from "./data_requests.ts";
 
 type Entries = DescribeConfigsResponse["results"][number]["configs"];
 
@@ -24,7 +24,12 @@ function describeConfigs(
     includeSynonyms: true,
     includeDocumentation: version >= 3,
   };
-  const [result] = ask<DescribeConfigsResponse>(node, "DescribeConfigs", version, request).results;
+  const [result] = roundTrip<DescribeConfigsResponse>(
+    node,
+    "DescribeConfigs",
+    version,
+    request,
+  ).results;
   if (result === undefined) throw new Error("no result");
   return result;
 }
@@ -33,7 +38,7 @@ function find(entries: Entries, name: string): Entries[number] | undefined {
   return entries.find((each) => each.name === name);
 }
 
-describe("broker: configs", () => {
+describe("configs", () => {
   test("a reloaded static config is described with its new value", () => {
     const node = withTopics({ "max.connections": "5" });
     const shown = () => find(describeConfigs(node, 4, "1").configs, "max.connections");
@@ -140,7 +145,7 @@ describe("broker: configs", () => {
       resourceName: name,
       configs,
     }));
-    const { responses } = ask<IncrementalAlterConfigsResponse>(
+    const { responses } = roundTrip<IncrementalAlterConfigsResponse>(
       node,
       "IncrementalAlterConfigs",
       version,
@@ -290,7 +295,7 @@ describe("broker: configs", () => {
         resources: [{ resourceType: 2, resourceName: "t", configs }],
         validateOnly: false,
       };
-      const { responses } = ask<IncrementalAlterConfigsResponse>(
+      const { responses } = roundTrip<IncrementalAlterConfigsResponse>(
         node,
         "AlterConfigs",
         version,
@@ -302,7 +307,7 @@ describe("broker: configs", () => {
         configs.map((each) => [each.name, each.value]),
       );
       expect(after.every((each) => each.configSource === ConfigSource.topic)).toBe(true);
-      ask(node, "AlterConfigs", version, {
+      roundTrip(node, "AlterConfigs", version, {
         resources: [{ resourceType: 2, resourceName: "t", configs: [] }],
         validateOnly: false,
       });
@@ -348,7 +353,9 @@ describe("broker: configs", () => {
       { type: 32, name: "g", configs: [op(0, "share.isolation.level", "read_committed")] },
     ]);
     const list = (version: number, resourceTypes: readonly number[]) =>
-      ask<ListConfigResourcesResponse>(node, "ListConfigResources", version, { resourceTypes });
+      roundTrip<ListConfigResourcesResponse>(node, "ListConfigResources", version, {
+        resourceTypes,
+      });
     expect(list(0, []).configResources).toEqual([{ resourceName: "m", resourceType: 16 }]);
     expect(list(1, [32]).configResources).toEqual([{ resourceName: "g", resourceType: 32 }]);
     expect(

@@ -23,10 +23,10 @@ import { type ScriptedNode, type ScriptedOptions, startNode } from "../sim/scrip
 /** A generous test timeout for busy machines. */
 export const longMs = 120_000;
 export const offsetsTopic = "__consumer_offsets";
-export const quick = { "group.initial.rebalance.delay.ms": "0" };
+export const noRebalanceDelay = { "group.initial.rebalance.delay.ms": "0" };
 
 /** Encodes and decodes a request in this version. */
-export function overTheWire(name: ApiName, version: number, request: unknown): unknown {
+export function roundTripRequest(name: ApiName, version: number, request: unknown): unknown {
   const api: AnyApi = apis[name];
   const writer = new Writer();
   encodeRequest(api, version, writer, request as never); // proof: the test writes the request of this API
@@ -36,47 +36,52 @@ export function overTheWire(name: ApiName, version: number, request: unknown): u
   return decoded;
 }
 
-export function backOverTheWire<R>(name: ApiName, version: number, response: unknown): R {
+export function roundTripResponse<R>(name: ApiName, version: number, response: unknown): R {
   const api: AnyApi = apis[name];
   const writer = new Writer();
-  encodeResponse(api, version, writer, response as never); // proof: the broker answers with its own API's response
+  encodeResponse(api, version, writer, response as never); // proof: the response of this API
   const bytes = writer.written();
   return decodeResponse(api, version, bytes, 0, bytes.length) as R; // proof: what was encoded above
 }
 
 export function send(node: ScriptedNode, name: ApiName, version: number, request: unknown): Call {
-  const call = node.send(name, version, overTheWire(name, version, request));
+  const call = node.send(name, version, roundTripRequest(name, version, request));
   node.settle();
   return call;
 }
 
 /** Returns undefined if there is no response yet. */
-export function answer<R>(node: ScriptedNode, name: ApiName, call: Call): R | undefined {
+export function responseTo<R>(node: ScriptedNode, name: ApiName, call: Call): R | undefined {
   const response = node.answerTo(call);
-  return response === undefined ? undefined : backOverTheWire<R>(name, call.version, response);
+  return response === undefined ? undefined : roundTripResponse<R>(name, call.version, response);
 }
 
-export function ask<R>(node: ScriptedNode, name: ApiName, version: number, request: unknown): R {
-  const response = answer<R>(node, name, send(node, name, version, request));
+export function roundTrip<R>(
+  node: ScriptedNode,
+  name: ApiName,
+  version: number,
+  request: unknown,
+): R {
+  const response = responseTo<R>(node, name, send(node, name, version, request));
   if (response === undefined) throw new Error(`${name} v${version} has no answer`);
   return response;
 }
 
-export function find(
+export function findCoordinator(
   node: ScriptedNode,
   version = 4,
   keyType = 0,
   key = "g",
 ): FindCoordinatorResponse {
-  return ask(node, "FindCoordinator", version, {
+  return roundTrip(node, "FindCoordinator", version, {
     key: version < 4 ? key : "",
     keyType,
     coordinatorKeys: version < 4 ? [] : [key],
   });
 }
 
-export function started(
-  kafka: Record<string, string> = quick,
+export function startCoordinator(
+  kafka: Record<string, string> = noRebalanceDelay,
   topics: readonly string[] = ["t"],
   options: ScriptedOptions = {},
 ): ScriptedNode {
@@ -93,7 +98,7 @@ export function started(
     node.cluster.decide({ kind: "create-topics", topics: [topic], validateOnly: false });
   }
   node.settle();
-  find(node);
+  findCoordinator(node);
   return node;
 }
 
@@ -105,7 +110,7 @@ export const noBytes = new Uint8Array(0);
 /** A consumer's subscription, version 0, to topic "t". */
 export const subscription = new Uint8Array([0, 0, 0, 0, 0, 1, 0, 1, 116, 255, 255, 255, 255]);
 
-export function joinRequest(over: object = {}): object {
+export function joinRequest(overrides: object = {}): object {
   return {
     groupId: "g",
     sessionTimeoutMs: 10_000,
@@ -115,19 +120,30 @@ export function joinRequest(over: object = {}): object {
     protocolType: "consumer",
     protocols: [{ name: "range", metadata: subscription }],
     reason: null,
-    ...over,
+    ...overrides,
   };
 }
 
 /** Creates a stable group with one member. */
-export function joined(
+export function joinAndSync(
   node: ScriptedNode,
-  over: object = {},
+  overrides: object = {},
 ): { memberId: string; generationId: number } {
-  const first = ask<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest(over));
+  const first = roundTrip<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest(overrides));
   const memberId = first.memberId;
-  const second = ask<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest({ memberId, ...over }));
-  sync(node, memberId, second.generationId, [{ memberId, assignment: new Uint8Array([7]) }], over);
+  const second = roundTrip<JoinGroupResponse>(
+    node,
+    "JoinGroup",
+    9,
+    joinRequest({ memberId, ...overrides }),
+  );
+  sync(
+    node,
+    memberId,
+    second.generationId,
+    [{ memberId, assignment: new Uint8Array([7]) }],
+    overrides,
+  );
   return { memberId, generationId: second.generationId };
 }
 
@@ -135,7 +151,7 @@ export function syncRequest(
   memberId: string,
   generationId: number,
   assignments: object[] = [],
-  over: object = {},
+  overrides: object = {},
 ): object {
   return {
     groupId: "g",
@@ -145,7 +161,7 @@ export function syncRequest(
     protocolType: "consumer",
     protocolName: "range",
     assignments,
-    ...over,
+    ...overrides,
   };
 }
 
@@ -154,24 +170,29 @@ export function sync(
   memberId: string,
   generationId: number,
   assignments: object[],
-  over: object = {},
+  overrides: object = {},
 ): SyncGroupResponse {
-  const { groupId = "g" } = over as { groupId?: string }; // proof: the tests of this file write it
-  return ask(node, "SyncGroup", 5, syncRequest(memberId, generationId, assignments, { groupId }));
+  const { groupId = "g" } = overrides as { groupId?: string }; // proof: built by these tests
+  return roundTrip(
+    node,
+    "SyncGroup",
+    5,
+    syncRequest(memberId, generationId, assignments, { groupId }),
+  );
 }
 
 export function commitRequest(
   node: ScriptedNode,
   version: number,
   offset: number,
-  over: object = {},
+  overrides: object = {},
 ): object {
   const {
     topic = "t",
     partition = 0,
     metadata = "m",
     ...rest
-  } = over as { topic?: string; partition?: number; metadata?: string }; // proof: as above
+  } = overrides as { topic?: string; partition?: number; metadata?: string }; // proof: as above
   const byId = version >= 10;
   return {
     groupId: "g",
@@ -201,14 +222,14 @@ export function commit(
   node: ScriptedNode,
   version: number,
   offset: number,
-  over: object = {},
+  overrides: object = {},
 ): number | undefined {
   return codeOf(
-    ask<OffsetCommitResponse>(
+    roundTrip<OffsetCommitResponse>(
       node,
       "OffsetCommit",
       version,
-      commitRequest(node, version, offset, over),
+      commitRequest(node, version, offset, overrides),
     ),
   );
 }
@@ -217,13 +238,13 @@ export function codeOf(response: OffsetCommitResponse | undefined): number | und
   return response?.topics[0]?.partitions[0]?.errorCode;
 }
 
-export function committed(
+export function committedOffset(
   node: ScriptedNode,
   groupId = "g",
   topic = "t",
   partition = 0,
 ): number | undefined {
-  const response = ask<OffsetFetchResponse>(node, "OffsetFetch", 7, {
+  const response = roundTrip<OffsetFetchResponse>(node, "OffsetFetch", 7, {
     groupId,
     topics: [{ name: topic, partitionIndexes: [partition] }],
     groups: [],
@@ -243,7 +264,7 @@ export function describeGroup(
   version = 6,
   groupId = "g",
 ): DescribeGroupsResponse["groups"][number] {
-  const [group] = ask<DescribeGroupsResponse>(node, "DescribeGroups", version, {
+  const [group] = roundTrip<DescribeGroupsResponse>(node, "DescribeGroups", version, {
     groups: [groupId],
     includeAuthorizedOperations: version >= 3,
   }).groups;
@@ -252,8 +273,8 @@ export function describeGroup(
 }
 
 /** A node whose group "g" has committed 1, 2, ... up to `commits`, each with 4 KiB of metadata. */
-export function startedWith(commits: number): ScriptedNode {
-  const node = started();
+export function startCoordinatorWith(commits: number): ScriptedNode {
+  const node = startCoordinator();
   for (let i = 1; i <= commits; i += 1) commit(node, 9, i, { metadata: "m".repeat(4_096) });
   return node;
 }

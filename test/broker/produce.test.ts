@@ -7,17 +7,17 @@ import { ErrorCode } from "../../src/base/error_code.ts";
 import { stampCrc } from "../../src/wire/batch.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import {
-  bases,
+  baseOffsets,
   batchOf,
   createTopic,
-  fetched,
-  produced,
+  fetchPartition,
+  produceBatch,
   produceRequest,
   record,
   withTopic,
-} from "./data_asks.ts";
+} from "./data_requests.ts";
 
-describe("broker: produce", () => {
+describe("produce", () => {
   test("batches get consecutive offsets and are acknowledged once durable", () => {
     const node = withTopic();
     node.autoSync = false;
@@ -111,29 +111,31 @@ describe("broker: produce", () => {
       ErrorCode.INVALID_TIMESTAMP,
     ],
   ];
-  for (const [what, batch, over, code] of cases) {
+  for (const [what, batch, overrides, code] of cases) {
     test(`is rejected with Kafka's error code and not appended (${what} -> ${code})`, () => {
       const node = withTopic();
-      expect(produced(node, batch(), over)?.errorCode).toBe(code);
-      expect(produced(node, batchOf(["good"]))).toMatchObject({ errorCode: 0, baseOffset: 0 });
+      expect(produceBatch(node, batch(), overrides)?.errorCode).toBe(code);
+      expect(produceBatch(node, batchOf(["good"]))).toMatchObject({ errorCode: 0, baseOffset: 0 });
     });
   }
 
   test("a partition that has run out of offsets returns an error", () => {
     const node = withTopic();
-    produced(node, batchOf(["a"]));
+    produceBatch(node, batchOf(["a"]));
     node.node.broker.partitions.endOf = () => offset(Number.MAX_SAFE_INTEGER);
-    expect(produced(node, batchOf(["b"]))?.errorCode).toBe(ErrorCode.INVALID_RECORD);
+    expect(produceBatch(node, batchOf(["b"]))?.errorCode).toBe(ErrorCode.INVALID_RECORD);
   });
 
   test("topic limits are enforced (max.message.bytes, min.insync.replicas)", () => {
     const node = withTopic({}, [{ name: "max.message.bytes", value: "100" }]);
-    expect(produced(node, batchOf(["x".repeat(200)]))?.errorCode).toBe(ErrorCode.MESSAGE_TOO_LARGE);
+    expect(produceBatch(node, batchOf(["x".repeat(200)]))?.errorCode).toBe(
+      ErrorCode.MESSAGE_TOO_LARGE,
+    );
     createTopic(node, "insync", 1, [{ name: "min.insync.replicas", value: "2" }]);
-    expect(produced(node, batchOf(["x"]), { name: "insync" })?.errorCode).toBe(
+    expect(produceBatch(node, batchOf(["x"]), { name: "insync" })?.errorCode).toBe(
       ErrorCode.NOT_ENOUGH_REPLICAS,
     );
-    expect(produced(node, batchOf(["x"]), { name: "insync", acks: 1 })?.errorCode).toBe(0);
+    expect(produceBatch(node, batchOf(["x"]), { name: "insync", acks: 1 })?.errorCode).toBe(0);
   });
 
   test("min.insync.replicas above the replication factor is logged and counted", () => {
@@ -150,7 +152,7 @@ describe("broker: produce", () => {
     const batch = new Uint8Array(
       buildBatch([record("a"), record("b", 1, null), record("c"), record("d", 1, null)]),
     );
-    const result = produced(node, batch);
+    const result = produceBatch(node, batch);
     expect(result?.errorCode).toBe(ErrorCode.INVALID_RECORD);
     expect(result?.recordErrors.map((each) => each.batchIndex)).toEqual([1, 3]);
     expect(result?.errorMessage).not.toBeNull();
@@ -158,8 +160,8 @@ describe("broker: produce", () => {
 
   test("LogAppendTime is set in the stored batch and the response", () => {
     const node = withTopic({}, [{ name: "message.timestamp.type", value: "LogAppendTime" }]);
-    expect(produced(node, batchOf(["a"], {}, 5))?.logAppendTimeMs).toBe(node.wall);
-    const stored = fetched(node, 0)?.records;
+    expect(produceBatch(node, batchOf(["a"], {}, 5))?.logAppendTimeMs).toBe(node.wall);
+    const stored = fetchPartition(node, 0)?.records;
     expect(stored?.byteLength).toBeGreaterThan(0);
   });
 
@@ -176,7 +178,7 @@ describe("broker: produce", () => {
   test("an idempotent retry gets its original offset and a gap is rejected, also after a restart", () => {
     let node = withTopic();
     const send = (sequence: number, epoch = 0) =>
-      produced(
+      produceBatch(
         node,
         batchOf(["a", "b"], { producerId: 9, producerEpoch: epoch, baseSequence: sequence }),
       );
@@ -193,7 +195,7 @@ describe("broker: produce", () => {
 
   test("a duplicate of an in-flight batch waits for the original to commit", () => {
     const node = withTopic();
-    produced(node, batchOf(["open"]));
+    produceBatch(node, batchOf(["open"]));
     node.autoSync = false;
     const batch = () => batchOf(["a"], { producerId: 3, producerEpoch: 0, baseSequence: 0 });
     const first = node.send("Produce", 9, produceRequest(batch()));
@@ -213,13 +215,13 @@ describe("broker: produce", () => {
 
   test("a power failure keeps acknowledged batches and may lose the others", () => {
     let node = withTopic();
-    produced(node, batchOf(["kept"]));
+    produceBatch(node, batchOf(["kept"]));
     node.autoSync = false;
     const lost = node.send("Produce", 9, produceRequest(batchOf(["lost"])));
     node.settle();
     expect(node.answerTo(lost)).toBeUndefined();
     node = node.powerCut();
-    expect(bases(fetched(node, 0)?.records)).toEqual([0]);
-    expect(produced(node, batchOf(["next"]))?.baseOffset).toBe(1 as never);
+    expect(baseOffsets(fetchPartition(node, 0)?.records)).toEqual([0]);
+    expect(produceBatch(node, batchOf(["next"]))?.baseOffset).toBe(1 as never);
   });
 });

@@ -16,7 +16,12 @@ import { Writer } from "../../src/wire/writer.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 
 /** Sends a request and returns its response, passing both through the codec for `version`. */
-export function ask<R>(node: ScriptedNode, name: ApiName, version: number, request: object): R {
+export function roundTrip<R>(
+  node: ScriptedNode,
+  name: ApiName,
+  version: number,
+  request: object,
+): R {
   const api: AnyApi = apis[name];
   const writer = new Writer();
   encodeRequest(api, version, writer, request as never); // proof: the compiler of the codec checks the fields
@@ -36,7 +41,7 @@ export function ask<R>(node: ScriptedNode, name: ApiName, version: number, reque
   );
   if (isRejected(response))
     throw new Error(`${name} v${version}: response refused: ${response.reason}`);
-  return response as R; // proof: the table of that name
+  return response as R; // proof: the schema of that API
 }
 
 export function versionsOf(name: ApiName): number[] {
@@ -44,7 +49,7 @@ export function versionsOf(name: ApiName): number[] {
   return Array.from({ length: last - first + 1 }, (_, i) => first + i);
 }
 
-export interface Wanted {
+export interface TopicSpec {
   readonly name?: string;
   readonly numPartitions?: number;
   readonly replicationFactor?: number;
@@ -53,7 +58,7 @@ export interface Wanted {
 
 export function create(
   node: ScriptedNode,
-  topics: readonly Wanted[],
+  topics: readonly TopicSpec[],
   version = 7,
   validateOnly = false,
 ): CreateTopicsResponse["topics"] {
@@ -65,7 +70,7 @@ export function create(
     configs: [],
     ...topic,
   }));
-  return ask<CreateTopicsResponse>(node, "CreateTopics", version, {
+  return roundTrip<CreateTopicsResponse>(node, "CreateTopics", version, {
     topics: wanted,
     timeoutMs: 1000,
     validateOnly,
@@ -98,7 +103,7 @@ export function produce(node: ScriptedNode, name: string, index: number, count: 
   });
 }
 
-export interface MetadataOver {
+export interface MetadataOverrides {
   readonly topics?: readonly { readonly topicId: TopicId; readonly name: string | null }[] | null;
   readonly allowAutoTopicCreation?: boolean;
   readonly includeClusterAuthorizedOperations?: boolean;
@@ -108,17 +113,17 @@ export interface MetadataOver {
 export function metadata(
   node: ScriptedNode,
   version: number,
-  over: MetadataOver = {},
+  overrides: MetadataOverrides = {},
 ): MetadataResponse {
-  return ask(node, "Metadata", version, {
+  return roundTrip(node, "Metadata", version, {
     topics: null,
     allowAutoTopicCreation: true,
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
-    ...over,
+    ...overrides,
   });
 }
 
-export const named = (...names: string[]) => names.map((name) => ({ topicId: noTopicId, name }));
-export const withId = (...ids: TopicId[]) => ids.map((topicId) => ({ topicId, name: null }));
+export const byName = (...names: string[]) => names.map((name) => ({ topicId: noTopicId, name }));
+export const byId = (...ids: TopicId[]) => ids.map((topicId) => ({ topicId, name: null }));
 export const unknownId = "AAAAAAAAAAAAAAAAAAAABQ" as TopicId; // proof: 22 characters

@@ -8,31 +8,45 @@ import { noTopicId, partitionIndex } from "../../src/base/ids.ts";
 import { openWaitMsMax } from "../../src/base/limits.ts";
 import type { ApiName } from "../../src/wire/apis.ts";
 import { ScriptedCluster, type ScriptedNode } from "../sim/scripted.ts";
-import { createTopic } from "./data_asks.ts";
-import { backOverTheWire, offsetsTopic, overTheWire, quick } from "./group_asks.ts";
+import { createTopic } from "./data_requests.ts";
+import {
+  roundTripResponse,
+  offsetsTopic,
+  roundTripRequest,
+  noRebalanceDelay,
+} from "./group_requests.ts";
 
 const partition = partitionIndex(0);
 const tickMs = 50;
 /** Longer than a request waits for a recovering partition. */
-const answerTicksMax = (2 * openWaitMsMax) / tickMs;
+const responseTicksMax = (2 * openWaitMsMax) / tickMs;
 
 const versions: Partial<Record<ApiName, number>> = { FindCoordinator: 4, ListGroups: 5 };
 
-function ask<R>(cluster: ScriptedCluster, node: ScriptedNode, name: ApiName, request: object): R {
+function roundTrip<R>(
+  cluster: ScriptedCluster,
+  node: ScriptedNode,
+  name: ApiName,
+  request: object,
+): R {
   const version = versions[name] ?? 7;
-  const call = node.send(name, version, overTheWire(name, version, request));
+  const call = node.send(name, version, roundTripRequest(name, version, request));
   cluster.settle();
-  for (let i = 0; i < answerTicksMax && node.answerTo(call) === undefined; i += 1)
+  for (let i = 0; i < responseTicksMax && node.answerTo(call) === undefined; i += 1)
     cluster.tick(tickMs);
-  return backOverTheWire(name, version, node.answerTo(call));
+  return roundTripResponse(name, version, node.answerTo(call));
 }
 
-function started(): ScriptedCluster {
+function startCluster(): ScriptedCluster {
   const cluster = new ScriptedCluster(3, {
-    kafka: { ...quick, "offsets.topic.num.partitions": "1" },
+    kafka: { ...noRebalanceDelay, "offsets.topic.num.partitions": "1" },
   });
   createTopic(cluster.node(1), "t", 1);
-  ask(cluster, cluster.node(1), "FindCoordinator", { key: "", keyType: 0, coordinatorKeys: ["g"] });
+  roundTrip(cluster, cluster.node(1), "FindCoordinator", {
+    key: "",
+    keyType: 0,
+    coordinatorKeys: ["g"],
+  });
   return cluster;
 }
 
@@ -45,7 +59,7 @@ function coordinatorOf({ image, nodes }: ScriptedCluster): ScriptedNode {
 
 function commit(cluster: ScriptedCluster, committedOffset: number): void {
   const of = { partitionIndex: partition, committedOffset, committedLeaderEpoch: -1 };
-  ask(cluster, coordinatorOf(cluster), "OffsetCommit", {
+  roundTrip(cluster, coordinatorOf(cluster), "OffsetCommit", {
     groupId: "g",
     generationIdOrMemberEpoch: -1,
     memberId: "",
@@ -56,25 +70,25 @@ function commit(cluster: ScriptedCluster, committedOffset: number): void {
 }
 
 /** The group's committed offsets for all topics. */
-function committed(cluster: ScriptedCluster): readonly number[] {
+function committedOffset(cluster: ScriptedCluster): readonly number[] {
   const request = { groupId: "g", topics: null, groups: [], requireStable: false };
   const node = coordinatorOf(cluster);
-  const { topics } = ask<OffsetFetchResponse>(cluster, node, "OffsetFetch", request);
+  const { topics } = roundTrip<OffsetFetchResponse>(cluster, node, "OffsetFetch", request);
   return topics.flatMap(({ partitions }) => partitions.map((each) => each.committedOffset));
 }
 
 test("committed offsets survive a coordinator failover", () => {
-  const cluster = started();
+  const cluster = startCluster();
   commit(cluster, 5);
   const { nodeId: dead } = coordinatorOf(cluster).settings;
   cluster.kill(dead);
   cluster.fence(dead);
   expect(coordinatorOf(cluster).settings.nodeId).not.toBe(dead);
-  expect(committed(cluster)).toEqual([5]);
+  expect(committedOffset(cluster)).toEqual([5]);
 });
 
 test("a topic recreated during a coordinator failover does not inherit offsets", () => {
-  const cluster = started();
+  const cluster = startCluster();
   commit(cluster, 5);
   const { nodeId: dead } = coordinatorOf(cluster).settings;
   cluster.kill(dead);
@@ -82,17 +96,17 @@ test("a topic recreated during a coordinator failover does not inherit offsets",
   cluster.decide({ kind: "delete-topics", topics: [id] });
   cluster.fence(dead);
   createTopic(coordinatorOf(cluster), "t", 1);
-  expect(committed(cluster)).toEqual([]);
+  expect(committedOffset(cluster)).toEqual([]);
   commit(cluster, 1);
-  expect(committed(cluster)).toEqual([1]);
+  expect(committedOffset(cluster)).toEqual([1]);
 });
 
 test("ListGroups returns an error while the coordinator cannot load", () => {
-  const cluster = started();
+  const cluster = startCluster();
   commit(cluster, 5);
   const filters = { statesFilter: [], typesFilter: [] };
   const list = (): ListGroupsResponse =>
-    ask(cluster, coordinatorOf(cluster), "ListGroups", filters);
+    roundTrip(cluster, coordinatorOf(cluster), "ListGroups", filters);
   expect(list()).toMatchObject({ errorCode: ErrorCode.NONE, groups: [{ groupId: "g" }] });
   // With two of three replicas offline, the acknowledged end of the log is unknown.
   const { nodeId: leader } = coordinatorOf(cluster).settings;

@@ -9,7 +9,13 @@ import { snapshotRecords } from "../../src/core/metadata/image/snapshot.ts";
 import { encodeMetadata } from "../../src/wire/metadata_records.ts";
 import type { MetadataRecord } from "../../proto/records/metadata.ts";
 import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
-import { batchOf, createTopic, fetchRequest, produced, produceRequest } from "./data_asks.ts";
+import {
+  batchOf,
+  createTopic,
+  fetchRequest,
+  produceBatch,
+  produceRequest,
+} from "./data_requests.ts";
 
 type MetadataInput = Parameters<ScriptedNode["step"]>[0];
 
@@ -59,7 +65,7 @@ class ThreeNodes {
   }
 }
 
-function answerOf(node: ScriptedNode, call: ReturnType<ScriptedNode["send"]>) {
+function responseOf(node: ScriptedNode, call: ReturnType<ScriptedNode["send"]>) {
   const part = node.answerTo<ProduceResponse>(call)?.topics[0]?.partitions[0];
   return part === undefined ? null : [part.errorCode, part.baseOffset];
 }
@@ -84,7 +90,7 @@ test("a retry is not deduplicated against a truncated batch", () => {
   const fixture = new ThreeNodes();
   const { cluster, leader: old } = fixture;
   const id = old.settings.nodeId;
-  produced(old, batchOf(["a"]));
+  produceBatch(old, batchOf(["a"]));
   const [next, lagging] = fixture.others(old);
   cluster.cut(id, next.settings.nodeId);
   const batch = batchOf(["x"], first);
@@ -101,7 +107,7 @@ test("a retry is not deduplicated against a truncated batch", () => {
   fixture.isolate(lagging);
   cluster.restart(id);
   cluster.tick(500);
-  expect(produced(next, batchOf(["other"]))).toMatchObject({ errorCode: 0, baseOffset: 1 });
+  expect(produceBatch(next, batchOf(["other"]))).toMatchObject({ errorCode: 0, baseOffset: 1 });
   cluster.kill(id);
   cluster.heal();
   const call = next.send("Produce", 9, produceRequest(batch));
@@ -110,14 +116,14 @@ test("a retry is not deduplicated against a truncated batch", () => {
   deliverMetadata();
   cluster.restart(id);
   cluster.tick(2000);
-  expect(answerOf(next, call)).toEqual([ErrorCode.NONE, 2]);
+  expect(responseOf(next, call)).toEqual([ErrorCode.NONE, 2]);
 });
 
 test("a batch cannot overtake one that was rejected before this node became the leader", () => {
   const fixture = new ThreeNodes();
   const [next] = fixture.others(fixture.leader);
   const send = (baseSequence: number): number | undefined =>
-    produced(next, batchOf(["x"], { ...first, baseSequence }))?.errorCode;
+    produceBatch(next, batchOf(["x"], { ...first, baseSequence }))?.errorCode;
   expect(send(0)).toBe(ErrorCode.NOT_LEADER_OR_FOLLOWER);
   fixture.transferLeadership(next);
   expect(send(1)).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
@@ -132,7 +138,7 @@ test("a producer snapshot does not include uncommitted batches", () => {
     node.broker.partitions.producers.pace = { bytes: 1, times: 0 };
   const id = old.settings.nodeId;
   const batch = batchOf(["x"], first);
-  produced(old, batchOf(["a"]));
+  produceBatch(old, batchOf(["a"]));
   fixture.isolate(old);
   old.send("Produce", 9, produceRequest(batch));
   cluster.settle();
@@ -140,7 +146,7 @@ test("a producer snapshot does not include uncommitted batches", () => {
   cluster.fence(id);
   cluster.heal();
   cluster.tick(300);
-  for (let at = 1; at < 6; at += 1) produced(fixture.leader, batchOf([`b${at}`]));
+  for (let at = 1; at < 6; at += 1) produceBatch(fixture.leader, batchOf([`b${at}`]));
   const [one, two] = fixture.others(old);
   fixture.transferLeadership(fixture.leader === one ? two : one);
   // The trim removes the snapshot's epoch from the epoch chain.
@@ -149,21 +155,21 @@ test("a producer snapshot does not include uncommitted batches", () => {
     trims: [{ ...fixture.partition, offset: offset(6), intoBatch: 0 }],
   });
   cluster.settle();
-  produced(fixture.leader, batchOf(["c"]));
+  produceBatch(fixture.leader, batchOf(["c"]));
   const again = cluster.restart(id);
   cluster.tick(3000);
   fixture.transferLeadership(again);
   const call = again.send("Produce", 9, produceRequest(batch));
   cluster.settle();
   cluster.tick(500);
-  expect(answerOf(again, call)).toEqual([ErrorCode.NONE, 7]);
+  expect(responseOf(again, call)).toEqual([ErrorCode.NONE, 7]);
 });
 
 test("a leader that is deposed and reelected within one metadata snapshot fails its queued batches", () => {
   const fixture = new ThreeNodes();
   const { cluster, leader: old } = fixture;
   const id = old.settings.nodeId;
-  produced(old, batchOf(["a"]));
+  produceBatch(old, batchOf(["a"]));
   fixture.isolate(old);
   delayMetadata(old);
   // More than may be in flight at once.
@@ -184,14 +190,14 @@ test("a leader that is deposed and reelected within one metadata snapshot fails 
   old.post({ kind: "metadata", batches });
   cluster.heal();
   cluster.tick(2000);
-  const answers = new Set(calls.map((call) => answerOf(old, call)?.join()));
+  const answers = new Set(calls.map((call) => responseOf(old, call)?.join()));
   expect([...answers]).toEqual([`${ErrorCode.NOT_LEADER_OR_FOLLOWER},-1`]);
 });
 
 test("a queued producer snapshot read is dropped when its topic is deleted", () => {
   const fixture = new ThreeNodes();
   const { cluster, leader: old } = fixture;
-  produced(old, batchOf(["a"]));
+  produceBatch(old, batchOf(["a"]));
   const [next, replica] = fixture.others(old);
   replica.held = [];
   const send = (node: ScriptedNode, baseSequence: number): void => {
@@ -214,7 +220,7 @@ test("a queued producer snapshot read is dropped when its topic is deleted", () 
 
 test("deleting a topic during a read fails only the fetch", () => {
   const { cluster, leader, partition } = new ThreeNodes();
-  produced(leader, batchOf(["a"]));
+  produceBatch(leader, batchOf(["a"]));
   leader.held = [];
   const call = leader.send("Fetch", 12, fetchRequest(0));
   cluster.decide({ kind: "delete-topics", topics: [partition.topic] });
@@ -230,7 +236,7 @@ test("deleting a topic while a follower skips lost records fails only the fetch"
   const change = { resource: "topic", name: "t", replace: false, operations: [value] } as const;
   cluster.decide({ kind: "alter-configs", changes: [change], validateOnly: false });
   cluster.settle();
-  for (const each of ["a", "b"]) produced(leader, batchOf([each]));
+  for (const each of ["a", "b"]) produceBatch(leader, batchOf([each]));
   cluster.tick(100);
   for (const { store } of cluster.nodes.values()) store.lose(slot, 1);
   const [follower] = fixture.others(leader);
@@ -251,7 +257,7 @@ for (const [replicationFactor, writeQuorum] of [
   test(`corruption on every replica does not block producers forever (RF ${replicationFactor})`, () => {
     const fixture = new ThreeNodes({ replicationFactor, writeQuorum });
     const { cluster, leader: old } = fixture;
-    produced(old, batchOf(["a"]));
+    produceBatch(old, batchOf(["a"]));
     cluster.kill(old.settings.nodeId);
     cluster.restart(old.settings.nodeId);
     cluster.tick(3000);
@@ -259,7 +265,7 @@ for (const [replicationFactor, writeQuorum] of [
     const { leader } = fixture;
     const call = leader.send("Produce", 9, produceRequest(batchOf(["x"], first)));
     cluster.tick(3000);
-    expect(answerOf(leader, call)).toEqual([ErrorCode.NONE, 1]);
+    expect(responseOf(leader, call)).toEqual([ErrorCode.NONE, 1]);
     expect(leader.logs.map(({ event }) => event)).toContain("producers-incomplete");
   });
 
@@ -286,14 +292,14 @@ test("applying a metadata snapshot never passes a default retention to the store
 test("a partition that is assigned and unassigned while it opens is removed", () => {
   const cluster = new ScriptedCluster(4);
   createTopic(cluster.node(1), "t", 1);
-  const slot = cluster.image.topicByName("t")?.slotOf(0) as Slot; // proof: just made
+  const slot = cluster.image.topicByName("t")?.slotOf(0) as Slot; // proof: created above
   const topic = cluster.image.topicByName("t")?.id ?? noTopicId;
   const members = [...cluster.image.placementOf(slot).table.members];
   const lagging = [...cluster.nodes.values()].find(
     ({ settings }) => !members.includes(settings.nodeId),
   );
   if (lagging === undefined) throw new Error("one of four has no copy");
-  produced(cluster.node(cluster.image.leaderOf(slot)), batchOf(["a"]));
+  produceBatch(cluster.node(cluster.image.leaderOf(slot)), batchOf(["a"]));
   const deliverMetadata = delayMetadata(lagging);
   const id = lagging.settings.nodeId;
   for (const nodes of [[...members.slice(0, 2), id], members]) {
@@ -327,11 +333,11 @@ test("a producer state load completes once the unreachable range is trimmed", ()
   place([1, 2, 3]);
   cluster.tick(3000);
   transferLeadership(1);
-  produced(old, batchOf(["a"], first));
+  produceBatch(old, batchOf(["a"], first));
   for (const lost of [2, 3]) for (const to of [4, 5]) cluster.cut(lost, to);
   place([1, 4, 5]);
   cluster.tick(50);
-  produced(old, batchOf(["b"], { ...first, baseSequence: 1 }));
+  produceBatch(old, batchOf(["b"], { ...first, baseSequence: 1 }));
   for (const lost of [2, 3]) cluster.kill(lost);
   transferLeadership(4);
   const next = cluster.node(4);
@@ -341,9 +347,9 @@ test("a producer state load completes once the unreachable range is trimmed", ()
   });
   cluster.settle();
   cluster.tick(1000);
-  expect(answerOf(next, call)).toBeNull();
+  expect(responseOf(next, call)).toBeNull();
   cluster.decide({ kind: "trim", trims: [{ ...partition, offset: offset(1), intoBatch: 0 }] });
   cluster.settle();
   cluster.tick(1000);
-  expect(answerOf(next, call)).toEqual([ErrorCode.NONE, 2]);
+  expect(responseOf(next, call)).toEqual([ErrorCode.NONE, 2]);
 });
