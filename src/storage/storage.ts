@@ -258,7 +258,7 @@ function statusName(status: number): keyof typeof Status {
 export class Store {
   readonly handle: number;
   readonly #library: Library;
-  /** Above every ticket of the log: what is appended to a store that has failed gets the next ones. */
+  /** Above every real log position. Appends to a failed store get the positions after it. */
   #neverDurable = 2 ** 52;
   readonly #out = new Uint8Array(new ArrayBuffer(256));
   readonly #view = new DataView(this.#out.buffer);

@@ -65,7 +65,7 @@ export class Journal {
   #isTorn = false;
   #credit = 0;
   readonly #waiting: { readonly offset: number; readonly batch: Uint8Array }[] = [];
-  #written: { readonly offset: number; readonly ticket: number }[] = [];
+  #written: { readonly offset: number; readonly logPosition: number }[] = [];
 
   constructor(chunkBytes: number) {
     this.#chunkBytes = chunkBytes;
@@ -234,7 +234,7 @@ export class Journal {
       const cost = batch.byteLength + frameOverheadBytes;
       if (cost > this.#credit) break;
       this.#credit -= cost;
-      this.#written.push({ offset, ticket: append(offset, batch) });
+      this.#written.push({ offset, logPosition: append(offset, batch) });
       count += 1;
     }
     this.#waiting.splice(0, count);
@@ -246,7 +246,7 @@ export class Journal {
     let count = 0;
     let newest = 0;
     for (const each of this.#written) {
-      if (each.ticket > durable) break;
+      if (each.logPosition > durable) break;
       newest = each.offset;
       count += 1;
     }

@@ -20,7 +20,7 @@ const [self, leader] = [nodeId(0), nodeId(1)];
 const members = Int32Array.from([self, leader]);
 const table = { id: 1, strategy: "per_partition", width: 2, members } as const;
 const placement: Placement = { table, salt: 0, shift: 0, writeQuorum: 1 };
-const ticket = 5 as LogPosition; // proof: an arbitrary position
+const logPosition = 5 as LogPosition; // proof: an arbitrary position
 
 function open(epoch: number): PartitionEpochs {
   const current = leaderEpoch(epoch);
@@ -38,13 +38,13 @@ function memberWith(limits: Partial<typeof replicationLimits>) {
   const nothing = (): void => {};
   const effects: ReplicationEffects = {
     ...{ readCopy: nothing, readRun: nothing, drop: nothing, trim: nothing, send: nothing },
-    ...{ propose: nothing, pullMetadata: nothing, fence: () => ticket },
+    ...{ propose: nothing, pullMetadata: nothing, fence: () => logPosition },
     survey: () => {
       surveys += 1;
     },
     append: (slot, _epoch, _highWatermark, { base }) => {
       stored.push(`${slot}@${base}`);
-      return ticket;
+      return logPosition;
     },
   };
   const store = (slot: Slot, base: number, bytes: number): void => {
@@ -88,7 +88,7 @@ test("replication: removing a partition cancels its pending seal", () => {
   seal(slotOf(0));
   seal(slotOf(1));
   member.removed(slotOf(0));
-  member.appended(ticket, ticket, effects);
+  member.appended(logPosition, logPosition, effects);
   expect(surveys()).toBe(1);
 });
 

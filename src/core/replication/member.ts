@@ -45,7 +45,7 @@ export interface StoredStream {
 interface PendingSeal {
   readonly from: NodeId;
   readonly message: MessageOf<"seal">;
-  readonly ticket: LogPosition;
+  readonly logPosition: LogPosition;
 }
 
 /** A peer's request that is waiting for a disk read. */
@@ -70,7 +70,7 @@ type Asked =
 
 /** An acknowledgment that waits for the disk to reach `logPosition`. */
 interface Ack {
-  readonly ticket: LogPosition;
+  readonly logPosition: LogPosition;
   readonly kind: "stored" | "backfilled" | "recovery-stored";
   readonly slot: Slot;
   readonly to: NodeId;
@@ -95,7 +95,7 @@ export class Member {
   private fences = new Int32Array(slotsAtStart);
   /** The highest fence written to the store, and the log position after its frame. */
   private fenceFrames = new Int32Array(slotsAtStart);
-  private fenceTickets = new Float64Array(slotsAtStart);
+  private fencePositions = new Float64Array(slotsAtStart);
   private highWatermarks = new Float64Array(slotsAtStart);
   /** Batches of epochs up to this one may have been lost; 0 = not in limbo. */
   private limbos = new Int32Array(slotsAtStart);
@@ -106,8 +106,8 @@ export class Member {
   private readonly known = new Map<Slot, PartitionEpochs>();
   private readonly synced: Ack[] = [];
   private readonly written: Ack[] = [];
-  private writtenTicket = 0;
-  private durableTicket = 0;
+  private writtenPosition = 0;
+  private durablePosition = 0;
   private readonly seals = new Map<Slot, PendingSeal>();
   /** The recovering epoch whose digest is being read. A repeated `seal` starts no second read. */
   private readonly listing = new Map<Slot, number>();
@@ -217,13 +217,13 @@ export class Member {
    * synced.
    */
   appended(written: LogPosition, durable: LogPosition, effects: ReplicationEffects): void {
-    assert(durable >= this.durableTicket, "the durable position never decreases");
-    this.writtenTicket = written;
-    this.durableTicket = durable;
+    assert(durable >= this.durablePosition, "the durable position never decreases");
+    this.writtenPosition = written;
+    this.durablePosition = durable;
     this.releaseAcks(this.written, written, effects);
     this.releaseAcks(this.synced, durable, effects);
-    for (const [slot, { from, message, ticket }] of this.seals) {
-      if (ticket > durable) break;
+    for (const [slot, { from, message, logPosition }] of this.seals) {
+      if (logPosition > durable) break;
       this.seals.delete(slot);
       this.surveyTail(from, message, effects);
     }
@@ -271,12 +271,12 @@ export class Member {
     const isSole = from === this.node && epoch === fence && this.isSoleReplica(slot);
     const soleEnd = f64At(this.soleEnds, slot);
     if (isSole && base > soleEnd) return false;
-    const ticket = effects.append(slot, epoch, highWatermark, message);
+    const logPosition = effects.append(slot, epoch, highWatermark, message);
     this.adopt(slot, highWatermark);
-    if (ticket === null) return false;
+    if (logPosition === null) return false;
     if (isSole && base === soleEnd) this.soleEnds[slot] = base + count;
     const kind = epoch >= fence ? "stored" : "backfilled";
-    const ack = { ticket, kind, slot, to: from, epoch, by: leaderEpoch(0), base } as const;
+    const ack = { logPosition, kind, slot, to: from, epoch, by: leaderEpoch(0), base } as const;
     this.answerWhenDurable(ack, effects);
     return true;
   }
@@ -298,13 +298,13 @@ export class Member {
     const epochs = this.known.get(slot);
     const isOver = epochs !== undefined && epochs.current >= by;
     if (isOver && unsealedEpoch(epochs)?.epoch !== target) return;
-    const ticket =
+    const logPosition =
       this.stageFence(slot, by, effects) === null
         ? null
         : effects.append(slot, target, offset(0), message);
-    if (ticket === null) return;
+    if (logPosition === null) return;
     const kind = "recovery-stored";
-    const ack = { ticket, kind, slot, to: from, epoch: target, by, base } as const;
+    const ack = { logPosition, kind, slot, to: from, epoch: target, by, base } as const;
     this.answerWhenDurable(ack, effects);
   }
 
@@ -314,13 +314,13 @@ export class Member {
     if (this.isPreempted(from, slot, by, effects)) return;
     if (this.soleEpochs.get(slot) === message.target)
       return this.sendSealed(from, message, noDigest, true, effects);
-    const ticket = this.stageFence(slot, by, effects);
-    if (ticket === null) return;
-    if (ticket <= this.durableTicket) return this.surveyTail(from, message, effects);
+    const logPosition = this.stageFence(slot, by, effects);
+    if (logPosition === null) return;
+    if (logPosition <= this.durablePosition) return this.surveyTail(from, message, effects);
     if (this.seals.get(slot)?.message.by === by) return;
     // Reinsert to keep the map ordered by log position.
     this.seals.delete(slot);
-    this.seals.set(slot, { from, message, ticket });
+    this.seals.set(slot, { from, message, logPosition });
   }
 
   /** The fence is durable, so a batch that this digest omits will never be acknowledged. */
@@ -506,13 +506,13 @@ export class Member {
       ack.kind !== "recovery-stored" && this.known.get(ack.slot)?.durability === "os";
     const queue = isWritten ? this.written : this.synced;
     queue.push(ack);
-    this.releaseAcks(queue, isWritten ? this.writtenTicket : this.durableTicket, effects);
+    this.releaseAcks(queue, isWritten ? this.writtenPosition : this.durablePosition, effects);
   }
 
   /** Acknowledgments leave in arrival order, even if a resent batch has an older position. */
   private releaseAcks(queue: Ack[], reached: number, effects: ReplicationEffects): void {
     let count = 0;
-    while (count < queue.length && elementAt(queue, count).ticket <= reached) count += 1;
+    while (count < queue.length && elementAt(queue, count).logPosition <= reached) count += 1;
     if (count > 0) for (const ack of queue.splice(0, count)) this.answerStored(ack, effects);
   }
 
@@ -520,12 +520,12 @@ export class Member {
   private stageFence(slot: Slot, by: number, effects: ReplicationEffects): LogPosition | null {
     this.raise(slot, by);
     if (i32At(this.fenceFrames, slot) < by) {
-      const ticket = effects.fence(slot, leaderEpoch(by));
-      if (ticket === null) return null;
+      const logPosition = effects.fence(slot, leaderEpoch(by));
+      if (logPosition === null) return null;
       this.fenceFrames[slot] = by;
-      this.fenceTickets[slot] = ticket;
+      this.fencePositions[slot] = logPosition;
     }
-    return f64At(this.fenceTickets, slot) as LogPosition; // proof: only written above
+    return f64At(this.fencePositions, slot) as LogPosition; // proof: only written above
   }
 
   private isPreempted(to: NodeId, slot: Slot, by: number, effects: ReplicationEffects): boolean {
@@ -608,7 +608,7 @@ export class Member {
     this.soleEnds = grown(this.soleEnds, slot + 1);
     this.fences = grown(this.fences, slot + 1);
     this.fenceFrames = grown(this.fenceFrames, slot + 1);
-    this.fenceTickets = grown(this.fenceTickets, slot + 1);
+    this.fencePositions = grown(this.fencePositions, slot + 1);
     this.highWatermarks = grown(this.highWatermarks, slot + 1);
     this.limbos = grown(this.limbos, slot + 1);
   }

@@ -49,7 +49,7 @@ interface Job {
   isDoubtful: boolean;
   isCompared: boolean;
   /** Log position after the last pulled batch. */
-  ticket: number;
+  logPosition: number;
   turns: number;
 }
 
@@ -209,7 +209,7 @@ export class Repair {
     for (;;) {
       if (job.to <= from) this.openWindow(job, from, record.end);
       if (!this.isWindowDone(job, from, isTick, effects)) return false;
-      if (job.to === record.end) return job.ticket <= this.durable;
+      if (job.to === record.end) return job.logPosition <= this.durable;
       this.openWindow(job, job.to, record.end);
     }
   }
@@ -329,11 +329,11 @@ export class Repair {
     }
     // A sealed epoch's end offset is a valid high watermark.
     const end = this.member.epochsOf(slot)?.epochs.find((one) => one.epoch === epoch)?.end ?? 0;
-    const ticket = effects.append(slot, epoch, offset(Math.max(end, 0)), copy);
-    if (ticket === null) return;
+    const logPosition = effects.append(slot, epoch, offset(Math.max(end, 0)), copy);
+    if (logPosition === null) return;
     this.credit -= copy.batch.byteLength;
     // A batch that was already staged returns its earlier position.
-    job.ticket = Math.max(job.ticket, ticket);
+    job.logPosition = Math.max(job.logPosition, logPosition);
     job.wanted.delete(base);
     job.asked.delete(base);
     this.goOn(effects);
@@ -475,7 +475,7 @@ function newJob(slot: Slot, epoch: LeaderEpoch, source: Placement, goal: Placeme
     own: null,
     isDoubtful: false,
     isCompared: false,
-    ticket: 0,
+    logPosition: 0,
     turns: 0,
   };
 }

@@ -293,7 +293,7 @@ export class Explorer implements Registry {
   #nameOf(value: object): string | null {
     if (value === payload) return "payload";
     if (value === limits) return "limits";
-    if (Array.isArray(value) && value[0]?.by !== undefined && "ticket" in value[0])
+    if (Array.isArray(value) && value[0]?.by !== undefined && "logPosition" in value[0])
       return queueText(value);
     if (!shared.has(value)) return null;
     let name = this.#names.get(value);
@@ -355,8 +355,8 @@ export class Explorer implements Registry {
         recorder.learn(input.change);
         return;
       case "restart": {
-        const lose = (copy: { readonly copy: BatchCopy; readonly ticket: number }): void => {
-          if (copy.ticket <= machine.store.durable) machine.lost.push(copy.copy.base);
+        const lose = (copy: { readonly copy: BatchCopy; readonly logPosition: number }): void => {
+          if (copy.logPosition <= machine.store.durable) machine.lost.push(copy.copy.base);
         };
         if (input.isLossy) machine.store.lose(lose);
         else machine.store.crashToDurable();
@@ -528,7 +528,7 @@ export class Explorer implements Registry {
           state.hosts[memberAt(placement.table, copyset, position)] ?? 0,
         );
         const copy = machine.store.find(slot, 1, base);
-        const isDurable = copy !== undefined && copy.ticket <= machine.store.durable;
+        const isDurable = copy !== undefined && copy.logPosition <= machine.store.durable;
         if (isDurable || machine.lost.includes(base)) replicas += 1;
       }
       if (replicas < writeQuorum)

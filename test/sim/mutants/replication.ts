@@ -85,8 +85,8 @@ export const replicationBugs: readonly PlantedBug[] = [
       ["src/core/replication/member.ts", "if (epoch < fence)", "if (epoch < 0)"],
       [
         "src/core/replication/member.ts",
-        "if (ticket <= this.durableTicket) return this.surveyTail",
-        "if (ticket >= 0) return this.surveyTail",
+        "if (logPosition <= this.durablePosition) return this.surveyTail",
+        "if (logPosition >= 0) return this.surveyTail",
       ],
     ],
     violation: /I8|I3|I2/,
@@ -309,7 +309,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "test/sim/component/replication/store.ts",
-        "return existing.ticket as LogPosition;",
+        "return existing.logPosition as LogPosition;",
         "return this.durable as LogPosition;",
       ],
     ],
@@ -340,8 +340,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/member.ts",
-        "if (ticket <= this.durableTicket) return this.surveyTail",
-        "if (ticket >= 0) return this.surveyTail",
+        "if (logPosition <= this.durablePosition) return this.surveyTail",
+        "if (logPosition >= 0) return this.surveyTail",
       ],
       [
         "test/sim/component/replication/store.ts",
@@ -695,8 +695,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/repair.ts",
-        "return job.ticket <= this.durable;",
-        "return job.ticket >= 0;",
+        "return job.logPosition <= this.durable;",
+        "return job.logPosition >= 0;",
       ],
     ],
     violation: /I14|I2|I20/,

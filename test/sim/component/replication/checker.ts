@@ -153,7 +153,8 @@ export class Checker {
       const host = this.#nodes()[node];
       const copy = host?.store.find(slot, record.epoch, base);
       const limit = isOs ? (host?.store.written ?? 0) : (host?.store.durable ?? 0);
-      const isHeld = copy !== undefined && copy.copy.checksum === value && copy.ticket <= limit;
+      const isHeld =
+        copy !== undefined && copy.copy.checksum === value && copy.logPosition <= limit;
       const isLost = losses?.some((loss) => loss.node === node && loss.registeredAt() > learned);
       if ((isHeld && !copy.isCorrupt) || isLost === true) replicas += 1;
     }

@@ -63,7 +63,7 @@ function fail(message: string): never {
 /** The contents of a deleted partition, which can reappear until the deletion is durable. */
 interface Removed {
   readonly slot: Slot;
-  readonly ticket: number;
+  readonly logPosition: number;
   readonly batches: readonly StoredBatch[];
   readonly fences: readonly Fence[];
 }
@@ -134,10 +134,10 @@ export class EngineStore extends ModelStore {
     );
     if (status === Status.full) return null;
     if (status !== Status.ok) fail(`rejected a batch with status ${status}`);
-    const [ticket = 0, crc = 0] = out;
+    const [logPosition = 0, crc = 0] = out;
     values.set(crc, checksum);
-    const isNew = ticket > this.last;
-    this.last = Math.max(this.last, ticket);
+    const isNew = logPosition > this.last;
+    this.last = Math.max(this.last, logPosition);
     const existing = this.find(slot, epoch, base);
     if (existing === undefined || (existing.isCorrupt && isNew)) {
       const contents = { base, count, checksum, batch };
@@ -146,18 +146,18 @@ export class EngineStore extends ModelStore {
         epoch,
         highWatermark,
         copy: contents,
-        ticket,
+        logPosition,
         isCorrupt: false,
         first: existing ?? null,
       });
     } else if (isNew) this.#storedTwice.add(existing);
-    return ticket as LogPosition; // proof: returned by the engine
+    return logPosition as LogPosition; // proof: returned by the engine
   }
 
   override fence(slot: Slot, epoch: number): LogPosition | null {
-    const ticket = this.#change(fence, slot, epoch, 0);
-    if (ticket !== null) this.fences.push({ slot, epoch, ticket });
-    return ticket as LogPosition | null; // proof: returned by the engine
+    const logPosition = this.#change(fence, slot, epoch, 0);
+    if (logPosition !== null) this.fences.push({ slot, epoch, logPosition });
+    return logPosition as LogPosition | null; // proof: returned by the engine
   }
 
   #change(what: number, slot: Slot, epoch: number, at: number): number | null {
@@ -166,9 +166,9 @@ export class EngineStore extends ModelStore {
     const status = this.#engine.sim_change(this.#node, what, stream, epoch, at, out);
     if (status === Status.full) return null;
     if (status !== Status.ok) fail(`rejected change ${what} with status ${status}`);
-    const [ticket = 0] = out;
-    this.last = Math.max(this.last, ticket);
-    return ticket;
+    const [logPosition = 0] = out;
+    this.last = Math.max(this.last, logPosition);
+    return logPosition;
   }
 
   /** Retries until there is space. A production node blocks the partition in the meantime. */
@@ -190,18 +190,18 @@ export class EngineStore extends ModelStore {
   }
 
   override remove(slot: Slot): boolean {
-    const ticket = this.#change(remove, slot, 0, 0);
-    if (ticket === null) return false;
+    const logPosition = this.#change(remove, slot, 0, 0);
+    if (logPosition === null) return false;
     this.#streams.delete(slot);
     const batches = [...this.batchesOf(slot).values()];
     const fences = this.fences.filter((fence) => fence.slot === slot);
-    this.#removed.push({ slot, ticket, batches, fences });
+    this.#removed.push({ slot, logPosition, batches, fences });
     return super.remove(slot);
   }
 
   override corrupt(copy: StoredBatch): boolean {
     if (this.#storedTwice.has(copy)) return false;
-    return this.#engine.sim_damage(this.#node, copy.ticket) === 1 && super.corrupt(copy);
+    return this.#engine.sim_damage(this.#node, copy.logPosition) === 1 && super.corrupt(copy);
   }
 
   override survey(
@@ -230,8 +230,8 @@ export class EngineStore extends ModelStore {
     const limit = level === "os" ? this.written : this.durable;
     const expected = digestOf(
       [...this.batchesOf(slot).values()].filter(
-        ({ epoch: of, copy: { base }, ticket, first }) =>
-          of === epoch && base >= from && base < to && (ticket <= limit || first !== null),
+        ({ epoch: of, copy: { base }, logPosition, first }) =>
+          of === epoch && base >= from && base < to && (logPosition <= limit || first !== null),
       ),
     );
     if (isCertain && digest.join() !== expected.join())
@@ -339,14 +339,14 @@ export class EngineStore extends ModelStore {
   /** The recovered log must be a prefix of the appended log that reaches at least `promised`. */
   #retainRecovered(promised: number, lose: (copy: StoredBatch) => void): void {
     if (this.#tail < promised) fail(`lost positions ${this.#tail} to ${promised}`);
-    const isFound = (ticket: number): boolean => ticket <= this.#tail;
+    const isFound = (logPosition: number): boolean => logPosition <= this.#tail;
     this.keep(isFound, lose);
     // The earliest lost deletion determines the partition's contents.
     for (const removed of this.#removed.reverse()) {
-      if (isFound(removed.ticket)) break;
+      if (isFound(removed.logPosition)) break;
       super.remove(removed.slot);
-      for (const copy of removed.batches) if (isFound(copy.ticket)) this.put(copy);
-      this.fences.push(...removed.fences.filter(({ ticket }) => isFound(ticket)));
+      for (const copy of removed.batches) if (isFound(copy.logPosition)) this.put(copy);
+      this.fences.push(...removed.fences.filter(({ logPosition }) => isFound(logPosition)));
     }
     this.#removed = [];
   }

@@ -120,15 +120,15 @@ export class Host implements ReplicationEffects {
     highWatermark: Offset,
     copy: BatchCopy,
   ): LogPosition | null {
-    const ticket = this.store.append(slot, epoch, highWatermark, copy);
+    const logPosition = this.store.append(slot, epoch, highWatermark, copy);
     this.#disk.flush();
-    return ticket;
+    return logPosition;
   }
 
   fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null {
-    const ticket = this.store.fence(slot, epoch);
+    const logPosition = this.store.fence(slot, epoch);
     this.#disk.flush();
-    return ticket;
+    return logPosition;
   }
 
   #reportProgress(): void {

@@ -284,7 +284,7 @@ export class Simulation implements Environment {
     const registeredAt = { index: Number.MAX_SAFE_INTEGER };
     const lose = (copy: Parameters<Checker["lost"]>[1]): void => {
       const limit = isOs ? host.store.written : host.store.durable;
-      if (copy.ticket <= limit) this.#checker.lost(host.node, copy, () => registeredAt.index);
+      if (copy.logPosition <= limit) this.#checker.lost(host.node, copy, () => registeredAt.index);
     };
     if (how === "crash") host.store.crash();
     else if (how === "power") {
@@ -361,7 +361,7 @@ export class Simulation implements Environment {
     const batches = [...host.store.batchesOf(slot).values()];
     const isLast = random.chance(500);
     const copy = isLast ? batches.at(-1) : batches[random.below(Math.max(1, batches.length))];
-    if (copy === undefined || copy.ticket > host.store.durable) return;
+    if (copy === undefined || copy.logPosition > host.store.durable) return;
     if (!host.store.corrupt(copy)) return;
     // The worst case: a recovery needs the last batch while its other replicas are down.
     if (isLast)

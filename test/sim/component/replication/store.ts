@@ -14,7 +14,7 @@ export interface StoredBatch {
   readonly epoch: number;
   readonly highWatermark: number;
   readonly copy: BatchCopy;
-  readonly ticket: number;
+  readonly logPosition: number;
   isCorrupt: boolean;
   /** The corrupt batch that this one replaces. It reappears if the replacement is lost. */
   readonly first: StoredBatch | null;
@@ -23,7 +23,7 @@ export interface StoredBatch {
 export interface Fence {
   readonly slot: Slot;
   readonly epoch: number;
-  readonly ticket: number;
+  readonly logPosition: number;
 }
 
 /** Epochs and offsets are small in a simulation, so one number identifies a batch. */
@@ -85,19 +85,19 @@ export class ModelStore {
   append(slot: Slot, epoch: number, highWatermark: number, copy: BatchCopy): LogPosition | null {
     const batches = this.batchesOf(slot);
     const existing = batches.get(keyOf(epoch, copy.base));
-    if (existing !== undefined && !existing.isCorrupt) return existing.ticket as LogPosition;
+    if (existing !== undefined && !existing.isCorrupt) return existing.logPosition as LogPosition;
     this.last += 1;
     this.bytes += copy.batch.byteLength;
     const { base, count, checksum, batch } = copy;
     const contents = { base, count, checksum, batch };
-    const rest = { ticket: this.last, isCorrupt: false, first: existing ?? null };
+    const rest = { logPosition: this.last, isCorrupt: false, first: existing ?? null };
     this.put({ slot, epoch, highWatermark, copy: contents, ...rest });
     return this.last as LogPosition;
   }
 
   fence(slot: Slot, epoch: number): LogPosition | null {
     this.last += 1;
-    this.fences.push({ slot, epoch, ticket: this.last });
+    this.fences.push({ slot, epoch, logPosition: this.last });
     return this.last as LogPosition;
   }
 
@@ -141,7 +141,7 @@ export class ModelStore {
     let isCertain = true;
     for (const copy of this.batchesOf(slot).values()) {
       if (copy.epoch !== epoch) continue;
-      const isStored = copy.ticket <= limit;
+      const isStored = copy.logPosition <= limit;
       if (copy.isCorrupt || (copy.first !== null && !isStored)) isCertain = false;
       else if (copy.copy.base >= from && copy.copy.base < to && isStored) found.push(copy);
     }
@@ -159,15 +159,15 @@ export class ModelStore {
 
   /** Each unsynced write survives with probability `survives` per mille. `lose` gets the rest. */
   cutPower(random: Random, survives: number, lose: (copy: StoredBatch) => void): void {
-    const isRetained = (ticket: number): boolean =>
-      ticket <= this.durable || (ticket <= this.written && random.below(1000) < survives);
+    const isRetained = (logPosition: number): boolean =>
+      logPosition <= this.durable || (logPosition <= this.written && random.below(1000) < survives);
     this.keep(isRetained, lose);
   }
 
   /** The page cache outlives the process. */
   crash(): void {
     this.keep(
-      (ticket) => ticket <= this.written,
+      (logPosition) => logPosition <= this.written,
       () => {},
     );
   }
@@ -175,7 +175,7 @@ export class ModelStore {
   /** A power cut that loses every unsynced write. */
   crashToDurable(): void {
     this.keep(
-      (ticket) => ticket <= this.durable,
+      (logPosition) => logPosition <= this.durable,
       () => {},
     );
   }
@@ -184,16 +184,19 @@ export class ModelStore {
     this.keep(() => false, lose);
   }
 
-  protected keep(isRetained: (ticket: number) => boolean, lose: (copy: StoredBatch) => void): void {
+  protected keep(
+    isRetained: (logPosition: number) => boolean,
+    lose: (copy: StoredBatch) => void,
+  ): void {
     for (const batches of this.slots.values())
       for (const [key, copy] of batches) {
-        if (isRetained(copy.ticket)) continue;
+        if (isRetained(copy.logPosition)) continue;
         lose(copy);
         // Losing a repair exposes the corrupt batch again.
-        if (copy.first !== null && isRetained(copy.first.ticket)) batches.set(key, copy.first);
+        if (copy.first !== null && isRetained(copy.first.logPosition)) batches.set(key, copy.first);
         else batches.delete(key);
       }
-    this.fences = this.fences.filter(({ ticket }) => isRetained(ticket));
+    this.fences = this.fences.filter(({ logPosition }) => isRetained(logPosition));
   }
 
   /** Startup recovery: syncs everything on disk before reporting it. */
