@@ -251,7 +251,7 @@ export const PartitionStatesRecord = record("PartitionStatesRecord", {
 /** In snapshots, after the partition states: the reassignments in progress. */
 export const ReassignmentsRecord = record("ReassignmentsRecord", {
   topicId: uuid,
-  partitions: array({ partition: partitionIndex, since: int64, held: array(node) }),
+  partitions: array({ partition: partitionIndex, since: int64, caughtUp: array(node) }),
 });
 
 /** Ends a snapshot. A snapshot without this record is truncated. */

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import vectors from "../../test/data/copyset/rows.json";
-import { fewestOf, memberAt, negativeQuorum, positionOf, rowOf } from "./copyset.ts";
+import { fewestOf, memberAt, negativeQuorum, positionOf, copysetIndex } from "./copyset.ts";
 
 function placed(rows: readonly (readonly number[])[], salt: number, shift: number) {
   const members = Int32Array.from(rows.flat());
@@ -12,7 +12,7 @@ test("base: copysets match the cross-language test vectors", () => {
   expect(vectors.cases.length).toBeGreaterThan(50);
   for (const { rows, salt, shift, offset, row, members } of vectors.cases) {
     const placement = placed(rows, salt, shift);
-    expect(rowOf(placement, offset)).toBe(row);
+    expect(copysetIndex(placement, offset)).toBe(row);
     members.forEach((node, position) => {
       expect(Number(memberAt(placement.table, row, position))).toBe(node);
       expect(positionOf(placement.table, row, memberAt(placement.table, row, position))).toBe(

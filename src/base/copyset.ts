@@ -16,7 +16,7 @@ export const copysetStrategies = [
 ] as const;
 export type CopysetStrategy = (typeof copysetStrategies)[number];
 
-export interface Rows {
+export interface CopysetList {
   /** Nodes per copyset: the replication factor. */
   readonly width: number;
   /** The copysets, concatenated: `width` node ids each. */
@@ -24,28 +24,28 @@ export interface Rows {
 }
 
 /** Immutable. */
-export interface CopysetTable extends Rows {
+export interface CopysetTable extends CopysetList {
   /** Unique within one metadata image; 0 until the table is added to one. */
   readonly id: number;
   readonly strategy: CopysetStrategy;
 }
 
 /** The inputs of the copyset function. */
-export interface PlacedRows {
-  readonly table: Rows;
+export interface CopysetLayout {
+  readonly table: CopysetList;
   readonly salt: number;
   /** A block has 2^shift offsets. */
   readonly shift: number;
 }
 
 /** Where an epoch's batches are stored, and how many replicas commit one. */
-export interface Placement extends PlacedRows {
+export interface Placement extends CopysetLayout {
   readonly table: CopysetTable;
   /** W: the durable replicas needed to commit a batch, from 1 to `width`. */
   readonly writeQuorum: number;
 }
 
-export function rowsOf(table: Rows): number {
+export function copysetCount(table: CopysetList): number {
   return table.members.length / table.width;
 }
 
@@ -55,47 +55,47 @@ export function blockOf(shift: number, base: number): number {
 }
 
 /** Returns the table index of the copyset for the batch with this base offset. */
-export function rowOf(placement: PlacedRows, base: number): number {
-  return (blockOf(placement.shift, base) + placement.salt) % rowsOf(placement.table);
+export function copysetIndex(placement: CopysetLayout, base: number): number {
+  return (blockOf(placement.shift, base) + placement.salt) % copysetCount(placement.table);
 }
 
-export function memberAt(table: Rows, row: number, position: number): NodeId {
-  return i32At(table.members, row * table.width + position) as NodeId; // proof: tables hold node ids
+export function memberAt(table: CopysetList, copyset: number, position: number): NodeId {
+  return i32At(table.members, copyset * table.width + position) as NodeId; // proof: tables hold node ids
 }
 
 /** Returns the nodes that store the batch with this base offset. */
-export function copysetAt(placement: PlacedRows, base: number): readonly NodeId[] {
+export function copysetAt(placement: CopysetLayout, base: number): readonly NodeId[] {
   const { table } = placement;
-  const row = rowOf(placement, base);
-  return Array.from({ length: table.width }, (_, position) => memberAt(table, row, position));
+  const copyset = copysetIndex(placement, base);
+  return Array.from({ length: table.width }, (_, position) => memberAt(table, copyset, position));
 }
 
 /** Whether `node` is the only replica of every batch. */
-export function isSoleMember(table: Rows, node: NodeId): boolean {
+export function isSoleMember(table: CopysetList, node: NodeId): boolean {
   for (let i = 0; i < table.members.length; i += 1) if (table.members[i] !== node) return false;
   return true;
 }
 
 /** The fraction of a partition's batches that each node of its nodeset stores. */
-export function shareOf(table: Rows): number {
+export function shareOf(table: CopysetList): number {
   return table.width / nodesetOf(table).length;
 }
 
 /** Returns the node's position in a copyset, or -1 if it is not a member. */
-export function positionOf(table: Rows, row: number, node: NodeId): number {
-  const from = row * table.width;
+export function positionOf(table: CopysetList, copyset: number, node: NodeId): number {
+  const from = copyset * table.width;
   for (let position = 0; position < table.width; position += 1)
     if (table.members[from + position] === node) return position;
   return -1;
 }
 
 /** Whether the node is in any copyset. */
-export function hasMember(table: Rows, node: NodeId): boolean {
+export function hasMember(table: CopysetList, node: NodeId): boolean {
   return table.members.includes(node);
 }
 
 /** Returns the smallest number of `nodes` that any one copyset contains. */
-export function fewestOf(table: Rows, nodes: readonly number[]): number {
+export function fewestOf(table: CopysetList, nodes: readonly number[]): number {
   let fewest = table.width;
   for (let from = 0; from < table.members.length; from += table.width) {
     let count = 0;
@@ -106,10 +106,10 @@ export function fewestOf(table: Rows, nodes: readonly number[]): number {
   return fewest;
 }
 
-const nodesets = new WeakMap<Rows, readonly NodeId[]>();
+const nodesets = new WeakMap<CopysetList, readonly NodeId[]>();
 
 /** Returns the nodeset: the distinct nodes of all copysets, in table order. */
-export function nodesetOf(table: Rows): readonly NodeId[] {
+export function nodesetOf(table: CopysetList): readonly NodeId[] {
   let nodeset = nodesets.get(table);
   if (nodeset === undefined) {
     nodeset = [...new Set(table.members)] as NodeId[]; // proof: tables hold node ids

@@ -33,11 +33,11 @@ export type Durability = "os" | "fsync";
  * Sealed epochs are being copied to the partition's target placement. They keep their old placement
  * until every target node has its batches.
  */
-export interface Gathering {
+export interface Reassignment {
   /** Metadata index at which the target placement was set. */
   readonly since: number;
   /** Target nodes that have finished. */
-  readonly held: readonly NodeId[];
+  readonly caughtUp: readonly NodeId[];
 }
 
 export interface PartitionEpochs {
@@ -51,24 +51,24 @@ export interface PartitionEpochs {
   readonly durability: Durability;
   /** The target placement. A leader whose epoch has a different one bumps the epoch. */
   readonly placement: Placement;
-  readonly gathering: Gathering | null;
+  readonly reassignment: Reassignment | null;
   /** In ascending order, without empty sealed epochs. A batch of an unlisted epoch is an orphan. */
   readonly epochs: readonly EpochRecord[];
 }
 
 /** Whether the node is the leader, or a replica in any retained or planned epoch. */
-export function concerns(of: PartitionEpochs, node: NodeId): boolean {
+export function isAssignedTo(partition: PartitionEpochs, node: NodeId): boolean {
   const has = ({ table }: Placement): boolean => hasMember(table, node);
   return (
-    epochRecord(of, of.current)?.leader === node ||
-    has(of.placement) ||
-    of.epochs.some(({ placement }) => has(placement))
+    epochRecord(partition, partition.current)?.leader === node ||
+    has(partition.placement) ||
+    partition.epochs.some(({ placement }) => has(placement))
   );
 }
 
-export function epochRecord(of: PartitionEpochs, epoch: number): EpochRecord | undefined {
-  for (let at = of.epochs.length - 1; at >= 0; at -= 1) {
-    const record = of.epochs[at];
+export function epochRecord(partition: PartitionEpochs, epoch: number): EpochRecord | undefined {
+  for (let at = partition.epochs.length - 1; at >= 0; at -= 1) {
+    const record = partition.epochs[at];
     if (record === undefined || record.epoch < epoch) return undefined;
     if (record.epoch === epoch) return record;
   }
@@ -76,9 +76,9 @@ export function epochRecord(of: PartitionEpochs, epoch: number): EpochRecord | u
 }
 
 /** Returns the epoch whose range contains the offset. */
-export function ownerOf(of: PartitionEpochs, offset: number): EpochRecord | undefined {
-  for (let at = of.epochs.length - 1; at >= 0; at -= 1) {
-    const record = of.epochs[at];
+export function ownerOf(partition: PartitionEpochs, offset: number): EpochRecord | undefined {
+  for (let at = partition.epochs.length - 1; at >= 0; at -= 1) {
+    const record = partition.epochs[at];
     if (record === undefined || record.start < 0 || record.start > offset) continue;
     return record.end < 0 || offset < record.end ? record : undefined;
   }
@@ -86,9 +86,9 @@ export function ownerOf(of: PartitionEpochs, offset: number): EpochRecord | unde
 }
 
 /** Returns the epoch that has a start and no end, which is the one that recovery seals. */
-export function unsealedEpoch(of: PartitionEpochs): EpochRecord | undefined {
-  for (let at = of.epochs.length - 1; at >= 0; at -= 1) {
-    const record = of.epochs[at];
+export function unsealedEpoch(partition: PartitionEpochs): EpochRecord | undefined {
+  for (let at = partition.epochs.length - 1; at >= 0; at -= 1) {
+    const record = partition.epochs[at];
     if (record !== undefined && record.start >= 0) return record.end < 0 ? record : undefined;
   }
   return undefined;

@@ -255,7 +255,7 @@ export const remoteReadMsMax = 5_000;
 /** The high watermark is sent separately if no batch has carried it for this long. */
 export const releaseMs = 5;
 /** Retry interval for peer requests and proposals during recovery, repair and epoch bumps. */
-export const askAgainMs = 100;
+export const retryIntervalMs = 100;
 /** A follower sends consumers back to the leader after losing contact with it for this long. */
 export const leaderContactTimeoutMs = 500;
 /** A follower drops its state for a partition that no consumer has fetched for this long. */

@@ -6,7 +6,7 @@
 
 import type { BatchRejection } from "./batch_summary.ts";
 import type { Command, Outcome } from "./commands.ts";
-import type { CopyOutcome } from "./replica_batch.ts";
+import type { BatchOutcome } from "./replica_batch.ts";
 import type {
   LeaderEpoch,
   MetadataIndex,
@@ -86,7 +86,7 @@ export type ReadStatus =
   | "absent"
   | "out-of-range"
   /** The stored bytes fail their checksum. Never to be treated as missing data. */
-  | "damaged"
+  | "corrupt"
   /** An I/O error or overload; retriable. */
   | "failed";
 
@@ -110,14 +110,14 @@ export interface OpenedPartition {
   /** Highest high watermark stored with a batch; 0 when there is none. */
   readonly highWatermark: Offset;
   /** Some of its frames, batches or fences, are unreadable. */
-  readonly isDamaged: boolean;
+  readonly isCorrupt: boolean;
   readonly maxTimestamp: number;
 }
 
 /**
  * The newest producer snapshot of a partition. Without one, state is rebuilt from batch headers.
  */
-export interface SidecarOutcome {
+export interface ProducerSnapshotOutcome {
   readonly status: ReadStatus;
   /** The snapshot covers the batches below this offset. Valid only with status "ok". */
   readonly at: Offset;
@@ -134,7 +134,7 @@ export interface HeadersOutcome {
 }
 
 /** The stored batches of one epoch. */
-export interface SurveyOutcome {
+export interface DigestOutcome {
   /** Base offset, record count and checksum of each batch, in offset order. */
   readonly digest: Float64Array;
   /** False if corruption or an I/O error may have hidden batches. */
@@ -161,7 +161,7 @@ export type Input =
    */
   | { readonly kind: "controller-state"; readonly hasController: boolean }
   /** Reloaded broker configs, by Kafka name. Null restores the default. */
-  | { readonly kind: "configured"; readonly texts: ReadonlyMap<string, string | null> }
+  | { readonly kind: "configured"; readonly configs: ReadonlyMap<string, string | null> }
   /** Outcome of a proposal; it arrives after the metadata of its index has been applied here. */
   | { readonly kind: "proposed"; readonly request: number; readonly outcome: Outcome }
   /** Committed metadata, to be applied in order: one Kafka record batch per index range. */
@@ -182,25 +182,29 @@ export type PartitionInput =
   | { readonly kind: "opened"; readonly slot: Slot; readonly partition: OpenedPartition | null }
   | { readonly kind: "read-done"; readonly request: number; readonly parts: readonly ReadOutcome[] }
   | { readonly kind: "looked-up"; readonly request: number; readonly outcome: ReadOutcome }
-  | { readonly kind: "sidecar-read"; readonly slot: Slot; readonly outcome: SidecarOutcome }
+  | {
+      readonly kind: "producer-snapshot-read";
+      readonly slot: Slot;
+      readonly outcome: ProducerSnapshotOutcome;
+    }
   | { readonly kind: "headers-read"; readonly slot: Slot; readonly outcome: HeadersOutcome }
   /** The disk has filled up, or has space again. */
-  | { readonly kind: "disk-state"; readonly takesWrites: boolean }
+  | { readonly kind: "disk-state"; readonly isWritable: boolean }
   /** The store has found corruption in the partition. */
-  | { readonly kind: "damaged"; readonly slot: Slot }
+  | { readonly kind: "corrupt"; readonly slot: Slot }
   /** Everything below `offset` has passed its retention limit. */
   | { readonly kind: "trim-due"; readonly slot: Slot; readonly offset: Offset }
   /** A message from another node, in send order. The bytes are valid only during the step. */
   | { readonly kind: "peer"; readonly from: NodeId; readonly message: Uint8Array }
-  | { readonly kind: "surveyed"; readonly request: number; readonly outcome: SurveyOutcome }
-  | { readonly kind: "copy-read"; readonly request: number; readonly outcome: CopyOutcome };
+  | { readonly kind: "digest-read"; readonly request: number; readonly outcome: DigestOutcome }
+  | { readonly kind: "batch-read"; readonly request: number; readonly outcome: BatchOutcome };
 
 export interface Effects {
   /**
    * Stages the producer state after all batches below `at`. Uses disk credit but no offset, and
    * does not trigger a sync.
    */
-  sidecar(slot: Slot, at: Offset, state: Uint8Array): void;
+  appendProducerSnapshot(slot: Slot, at: Offset, state: Uint8Array): void;
   /**
    * Copies a batch into the log, stamps `base` and `epoch` into it, and returns the log position
    * after it. A batch that is already stored returns its existing position. Returns null if there
@@ -223,7 +227,7 @@ export interface Effects {
    * Lists the epoch's batches with base offsets in [from, to) that are written ("os") or synced
    * ("fsync"). Completed by `digest-read`.
    */
-  survey(
+  readDigest(
     request: number,
     slot: Slot,
     epoch: LeaderEpoch,
@@ -232,20 +236,20 @@ export interface Effects {
     level: "os" | "fsync",
   ): void;
   /** Reads one batch. Completed by `batch-read`. */
-  readCopy(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void;
+  readBatch(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void;
   /**
    * Reads consecutive batches from the one containing `at` up to `limit`: about `bytesMax`, and at
    * least one. Completed by `batch-read`.
    */
-  readRun(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void;
+  readBatches(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void;
   /** Permanently discards batches at or above `from` that belong to `epoch` or an older one. */
-  drop(slot: Slot, epoch: LeaderEpoch, from: Offset): void;
+  truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void;
   /** Sends a message to another node, best effort. Both buffers are copied during the call. */
   transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void;
   /** Opens or creates the partition's stream, in constant time. Completed by `opened`. */
   open(slot: Slot, topic: TopicId, partition: PartitionIndex): void;
   /** Completed by `producer-snapshot-read`. At most one per partition may be in flight. */
-  readSidecar(slot: Slot): void;
+  readProducerSnapshot(slot: Slot): void;
   /**
    * Reads one page of headers of idempotent batches, starting at `from`. Completed by
    * `headers-read`. At most one per partition may be in flight.
@@ -268,7 +272,7 @@ export interface Effects {
   /** Deletes everything below `offset`. */
   trim(slot: Slot, offset: Offset): void;
   /** Sets the partition's retention limits; -1 means unlimited. */
-  retain(slot: Slot, retentionMs: number, retentionBytes: number): void;
+  setRetention(slot: Slot, retentionMs: number, retentionBytes: number): void;
   /** Deletes the local replica. */
   remove(slot: Slot): void;
   /**

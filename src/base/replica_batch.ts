@@ -6,7 +6,7 @@ import type { Offset } from "./ids.ts";
  * A read response may hold several consecutive batches. Then `count` covers all of them, and
  * `checksum` is that of the first.
  */
-export interface BatchCopy {
+export interface ReplicaBatch {
   readonly base: Offset;
   readonly count: number;
   /** The CRC-32C from the batch header. */
@@ -15,6 +15,6 @@ export interface BatchCopy {
 }
 
 /** After corruption or an I/O error the batch may exist, so neither counts as "absent". */
-export type CopyOutcome =
-  | { readonly kind: "ok"; readonly copy: BatchCopy }
-  | { readonly kind: "absent" | "damaged" | "failed" };
+export type BatchOutcome =
+  | { readonly kind: "ok"; readonly replica: ReplicaBatch }
+  | { readonly kind: "absent" | "corrupt" | "failed" };

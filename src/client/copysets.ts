@@ -5,7 +5,14 @@
 // leader epoch is rejected, after which the consumer calls `invalidate`. A failing node is avoided
 // for a while. The leader is the fallback, and the only choice against Apache Kafka.
 
-import { blockOf, memberAt, type PlacedRows, rowOf, type Rows, rowsOf } from "../base/copyset.ts";
+import {
+  blockOf,
+  memberAt,
+  type CopysetLayout,
+  copysetIndex,
+  type CopysetList,
+  copysetCount,
+} from "../base/copyset.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { none } from "../base/ids.ts";
 import type { ResponseOf } from "../../proto/schema.ts";
@@ -20,7 +27,7 @@ export interface Source {
   readonly epoch: number;
 }
 
-interface Range extends PlacedRows {
+interface Range extends CopysetLayout {
   readonly start: number;
 }
 
@@ -41,8 +48,8 @@ const partitionsPerRequest = 50_000;
 export async function tablesOf(
   network: Network,
   topics: readonly TopicMetadata[],
-): Promise<ReadonlyMap<string, readonly (Rows | undefined)[]>> {
-  const found = new Map<string, readonly (Rows | undefined)[]>();
+): Promise<ReadonlyMap<string, readonly (CopysetList | undefined)[]>> {
+  const found = new Map<string, readonly (CopysetList | undefined)[]>();
   let names: string[] = [];
   let partitions = 0;
   for (const [i, topic] of topics.entries()) {
@@ -60,7 +67,7 @@ export async function tablesOf(
 function requestTables(
   network: Network,
   topics: readonly string[],
-): Promise<ReadonlyMap<string, readonly (Rows | undefined)[]>> {
+): Promise<ReadonlyMap<string, readonly (CopysetList | undefined)[]>> {
   return network.withRetries(async () => {
     const connection = await network.any();
     if (!connection.supports(apis.DescribeCopysets)) return new Map();
@@ -78,7 +85,7 @@ function requestTables(
 
 type TableResponse = ResponseOf<typeof apis.DescribeCopysets>["tables"][number];
 
-function tableOf({ width, members }: TableResponse): Rows {
+function tableOf({ width, members }: TableResponse): CopysetList {
   return { width, members: Int32Array.from(members) };
 }
 
@@ -119,7 +126,7 @@ export class Copysets {
 
   #pick(range: Range, position: number, leader: number): number {
     const { table, shift } = range;
-    const copyset = rowOf(range, position);
+    const copyset = copysetIndex(range, position);
     const now = performance.now();
     const members = Array.from({ length: table.width }, (_, at) => memberAt(table, copyset, at));
     const available = this.#network.nodes.filter(
@@ -128,7 +135,7 @@ export class Copysets {
     const inRack = available.filter(({ rack }) => this.#rack !== null && rack === this.#rack);
     if (inRack.some(({ id }) => id === leader)) return leader;
     // With a single copyset the leader has every record, and has new ones first.
-    const leaderHasAll = rowsOf(table) === 1 && members.some((each) => each === leader);
+    const leaderHasAll = copysetCount(table) === 1 && members.some((each) => each === leader);
     if (leaderHasAll && inRack.length === 0) return leader;
     const candidates = inRack.length > 0 ? inRack : available.filter(({ id }) => id !== leader);
     return (

@@ -55,14 +55,14 @@ export class IncompleteListError extends KafkaError {
   readonly found: readonly GroupSummary[];
 
   constructor(found: readonly GroupSummary[], missing: number, partitions: number) {
-    const message = `${missing} of ${partitions} partitions of ${groupsTopic} have no available coordinator, so their groups are missing`;
+    const message = `${missing} of ${partitions} partitions of ${offsetsTopic} have no available coordinator, so their groups are missing`;
     super(ErrorCode.COORDINATOR_NOT_AVAILABLE, "groups", message);
     this.found = found;
   }
 }
 
 /** The leader of each partition of this topic coordinates the groups stored in it. */
-const groupsTopic = "__consumer_offsets";
+const offsetsTopic = "__consumer_offsets";
 
 export class Groups {
   readonly #network: Network;
@@ -92,7 +92,7 @@ export class Groups {
         }))
         .sort((a, b) => (a.group < b.group ? -1 : 1));
       const successful = responses.filter(({ errorCode }) => errorCode === ErrorCode.NONE);
-      const { topics } = await this.#network.cluster([groupsTopic]);
+      const { topics } = await this.#network.cluster([offsetsTopic]);
       const partitions = topics.flatMap((topic) => topic.partitions);
       const missing = partitions.filter(
         ({ leader }) => !successful.some(({ id }) => id === leader),

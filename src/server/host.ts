@@ -79,16 +79,16 @@ export type HostDisk = Pick<
   | "open"
   | "read"
   | "readHeaders"
-  | "readSidecar"
+  | "readProducerSnapshot"
   | "remove"
-  | "retain"
-  | "sidecar"
+  | "setRetention"
+  | "appendProducerSnapshot"
   | "sweep"
   | "trim"
 > & {
   readonly replicas: Pick<
     ReplicaStore,
-    "append" | "drop" | "fence" | "readCopy" | "readRun" | "survey"
+    "append" | "truncate" | "fence" | "readBatch" | "readBatches" | "readDigest"
   >;
 };
 
@@ -297,7 +297,7 @@ export class Host implements Effects {
     return this.#disk.replicas.fence(slot, epoch);
   }
 
-  survey(
+  readDigest(
     request: number,
     slot: Slot,
     epoch: LeaderEpoch,
@@ -305,35 +305,35 @@ export class Host implements Effects {
     to: Offset,
     level: "os" | "fsync",
   ): void {
-    this.#disk.replicas.survey(request, slot, epoch, from, to, level);
+    this.#disk.replicas.readDigest(request, slot, epoch, from, to, level);
   }
 
-  readCopy(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void {
-    this.#disk.replicas.readCopy(request, slot, epoch, base);
+  readBatch(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void {
+    this.#disk.replicas.readBatch(request, slot, epoch, base);
   }
 
-  readRun(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void {
-    this.#disk.replicas.readRun(request, slot, at, limit, bytesMax);
+  readBatches(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void {
+    this.#disk.replicas.readBatches(request, slot, at, limit, bytesMax);
   }
 
-  drop(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
-    this.#disk.replicas.drop(slot, epoch, from);
+  truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
+    this.#disk.replicas.truncate(slot, epoch, from);
   }
 
   transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void {
     this.peers?.send(to, head, payload);
   }
 
-  sidecar(slot: Slot, at: Offset, state: Uint8Array): void {
-    this.#disk.sidecar(slot, at, state);
+  appendProducerSnapshot(slot: Slot, at: Offset, state: Uint8Array): void {
+    this.#disk.appendProducerSnapshot(slot, at, state);
   }
 
   open(slot: Slot, topic: TopicId, partition: PartitionIndex): void {
     this.#disk.open(slot, topic, partition);
   }
 
-  readSidecar(slot: Slot): void {
-    this.#disk.readSidecar(slot);
+  readProducerSnapshot(slot: Slot): void {
+    this.#disk.readProducerSnapshot(slot);
   }
 
   readHeaders(slot: Slot, from: Offset, limit: Offset): void {
@@ -375,8 +375,8 @@ export class Host implements Effects {
     this.#disk.trim(slot, offset);
   }
 
-  retain(slot: Slot, retentionMs: number, retentionBytes: number): void {
-    this.#disk.retain(slot, retentionMs, retentionBytes);
+  setRetention(slot: Slot, retentionMs: number, retentionBytes: number): void {
+    this.#disk.setRetention(slot, retentionMs, retentionBytes);
   }
 
   remove(slot: Slot): void {

@@ -328,7 +328,7 @@ class Node {
       }
       this.#config = config;
       this.#log.level(observability.log_level);
-      this.#host.input({ kind: "configured", texts });
+      this.#host.input({ kind: "configured", configs: texts });
       if (this.#listener !== null) this.#listener.limits = limitsOf(config);
       if (this.#http !== null) this.#http.idleMsMax = kafka.connections_max_idle_ms;
       this.#log.info("reloaded", {
@@ -409,7 +409,7 @@ class Node {
 
   #reportCorruption(at: Completion, slot: Slot | null): void {
     const { image } = this.#host.node.broker;
-    if (slot !== null) this.#host.input({ kind: "damaged", slot });
+    if (slot !== null) this.#host.input({ kind: "corrupt", slot });
     this.#log.error("corruption", {
       topic: (slot === null ? undefined : image.slotTopic(slot)?.name) ?? "",
       partition: slot === null ? -1 : image.slotPartition(slot),

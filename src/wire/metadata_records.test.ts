@@ -153,7 +153,7 @@ const samples: readonly MetadataRecord[] = [
   {
     kind: "reassignments",
     topicId: id,
-    partitions: [{ partition: partitionIndex(1), since: 2 ** 41, held: [nodeId(3)] }],
+    partitions: [{ partition: partitionIndex(1), since: 2 ** 41, caughtUp: [nodeId(3)] }],
   },
   { kind: "snapshot-end", records: 5 },
 ];

@@ -43,9 +43,9 @@ describe("configs", () => {
     const node = withTopics({ "max.connections": "5" });
     const shown = () => find(describeConfigs(node, 4, "1").configs, "max.connections");
     expect(shown()).toMatchObject({ value: "5", configSource: ConfigSource.staticBroker });
-    node.node.step({ kind: "configured", texts: new Map([["max.connections", "7"]]) }, node);
+    node.node.step({ kind: "configured", configs: new Map([["max.connections", "7"]]) }, node);
     expect(shown()).toMatchObject({ value: "7", configSource: ConfigSource.staticBroker });
-    node.node.step({ kind: "configured", texts: new Map([["max.connections", null]]) }, node);
+    node.node.step({ kind: "configured", configs: new Map([["max.connections", null]]) }, node);
     expect(shown()).toMatchObject({ value: "2147483647", configSource: ConfigSource.default });
   });
 
@@ -334,7 +334,7 @@ describe("configs", () => {
     const node = withTopics().powerCut();
     node.autoSync = false;
     const retentions: number[] = [];
-    node.retain = (_slot, retentionMs) => void retentions.push(retentionMs);
+    node.setRetention = (_slot, retentionMs) => void retentions.push(retentionMs);
     const configs = [{ name: "retention.ms", configOperation: 0, value: "-1" }];
     const resources = [{ resourceType: 2, resourceName: "t", configs }];
     node.send("IncrementalAlterConfigs", 1, { resources, validateOnly: false });

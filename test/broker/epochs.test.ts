@@ -6,7 +6,7 @@ import type { InitProducerIdResponse } from "../../proto/kafka/22_init_producer_
 import type { OffsetForLeaderEpochResponse } from "../../proto/kafka/23_offset_for_leader_epoch.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { offset } from "../../src/base/ids.ts";
-import { askAgainMs, proposalWaitMs } from "../../src/base/limits.ts";
+import { retryIntervalMs, proposalWaitMs } from "../../src/base/limits.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 import { roundTrip, versionsOf, create, withTopics, produce } from "./admin_requests.ts";
 import { batchOf, produceRequest } from "./data_requests.ts";
@@ -150,7 +150,7 @@ describe("producer ids, epochs and deleted records", () => {
     const retriable = [{ errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER }];
     expect(node.answerTo(call)).toMatchObject({ topics: [{ partitions: retriable }] });
     Reflect.deleteProperty(node.machine.drive.metadata, "credit");
-    for (let i = 0; i < 3; i += 1) node.tick(askAgainMs);
+    for (let i = 0; i < 3; i += 1) node.tick(retryIntervalMs);
     const taken = [{ errorCode: 0, baseOffset: 5 }];
     expect(node.ask("Produce", 9, produceRequest(batchOf(["a"])))).toMatchObject({
       topics: [{ partitions: taken }],
@@ -178,7 +178,7 @@ describe("producer ids, epochs and deleted records", () => {
         { kind: "proposed", request, outcome: { kind: "rejected", result: result } },
         node,
       );
-    node.tick(askAgainMs);
+    node.tick(retryIntervalMs);
     expect(deleteRecords(node, "t", { 0: 0 })).toEqual([[0, 3]]);
   });
 

@@ -86,7 +86,7 @@ describe("group log", () => {
     const read = again.store.read.bind(again.store);
     again.store.read = (part, ...rest) => {
       const found = read(part, ...rest);
-      return part.slot === slot ? { ...found, status: "damaged" } : found;
+      return part.slot === slot ? { ...found, status: "corrupt" } : found;
     };
     for (let i = 0; i < 10; i += 1) again.tick(1_000);
     const events = again.logs.map(({ event }) => event);
@@ -99,7 +99,7 @@ describe("group log", () => {
     const { memberId, generationId } = joinAndSync(node);
     commit(node, 9, 1, { memberId, generationIdOrMemberEpoch: generationId });
     const full = (takesWrites: boolean): void => {
-      node.node.step({ kind: "disk-state", takesWrites: !takesWrites }, node);
+      node.node.step({ kind: "disk-state", isWritable: !takesWrites }, node);
       node.settle();
     };
     full(true);
@@ -185,7 +185,7 @@ describe("group log", () => {
     const again = node.powerCut();
     const { store } = again;
     const read = store.read.bind(store);
-    for (const status of ["failed", "damaged"] as const) {
+    for (const status of ["failed", "corrupt"] as const) {
       store.read = (part) => ({ status, records: noBytes, nextOffset: part.offset });
       findCoordinator(again);
       const response = roundTrip<OffsetFetchResponse>(again, "OffsetFetch", 7, {
@@ -401,10 +401,10 @@ describe("group log", () => {
     node.tick(59_000);
     node.tick(10);
     expect(committedOffset(node)).toBe(5);
-    node.node.step({ kind: "disk-state", takesWrites: false }, node);
+    node.node.step({ kind: "disk-state", isWritable: false }, node);
     node.tick(2_000);
     expect(committedOffset(node)).toBe(5);
-    node.node.step({ kind: "disk-state", takesWrites: true }, node);
+    node.node.step({ kind: "disk-state", isWritable: true }, node);
     node.tick(2_000);
     expect(committedOffset(node)).toBe(-1);
     expect(describeGroup(node).groupState).toBe("Dead");

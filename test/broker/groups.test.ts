@@ -456,7 +456,7 @@ describe("committed offsets", () => {
     const topic = broker.image.topicByName("t");
     if (topic === undefined) throw new Error("the topic is there");
     broker.begin(node);
-    broker.groups.topicDeleted(topic);
+    broker.groups.onTopicDeleted(topic);
     broker.end();
     node.settle();
     expect([committedOffset(node), committedOffset(node, "g", "u")]).toEqual([-1, 2]);

@@ -233,7 +233,7 @@ class World {
         this.node.tick(step.ms);
         break;
       case "full":
-        this.node.node.step({ kind: "disk-state", takesWrites: step.takesWrites }, this.node);
+        this.node.node.step({ kind: "disk-state", isWritable: step.takesWrites }, this.node);
         this.node.settle();
         break;
       case "power-cut":

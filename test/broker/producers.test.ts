@@ -112,11 +112,11 @@ describe("producers over a restart", () => {
     expect(node.store.headersRead).toEqual([10, 11, 12]);
   });
 
-  for (const harm of ["newer", "gone", "damaged", "failed"] as const) {
+  for (const harm of ["newer", "gone", "corrupt", "failed"] as const) {
     test(`an unusable snapshot falls back to all batch headers (${harm})`, () => {
       let node = withSnapshot();
       node = node.powerCut();
-      if (harm === "damaged" || harm === "failed") node.store.producerSnapshotStatus = harm;
+      if (harm === "corrupt" || harm === "failed") node.store.producerSnapshotStatus = harm;
       else
         for (const stream of node.store.streams.values()) {
           if (harm === "gone") stream.producerSnapshot = null;
@@ -224,7 +224,7 @@ describe("batches that wait for producers", () => {
 
   test("do not trigger a snapshot of unloaded state", () => {
     const node = restarted();
-    node.node.broker.partitions.producers.pace = { bytes: 1, times: 0 };
+    node.node.broker.partitions.producers.snapshotInterval = { bytes: 1, times: 0 };
     node.store.headersStatus = "failed";
     send(node, batchOf(9, 0), {});
     node.settle();
@@ -247,7 +247,7 @@ describe("batches that wait for producers", () => {
 
   test("proceed when the stored batch headers are corrupt", () => {
     const node = restarted();
-    node.store.headersStatus = "damaged";
+    node.store.headersStatus = "corrupt";
     const call = send(node, batchOf(7, 9), {});
     node.settle();
     node.release();
@@ -315,10 +315,10 @@ describe("batches rejected for lack of space", () => {
 
   test("keep their order on a full disk, across an expiration scan", () => {
     const node = withTopic();
-    node.node.step({ kind: "disk-state", takesWrites: false }, node);
+    node.node.step({ kind: "disk-state", isWritable: false }, node);
     expect(produce(node, batchOf(7, 0))).toBe(-ErrorCode.KAFKA_STORAGE_ERROR);
     node.tick(600_000);
-    node.node.step({ kind: "disk-state", takesWrites: true }, node);
+    node.node.step({ kind: "disk-state", isWritable: true }, node);
     expect(produce(node, batchOf(7, 1))).toBe(-ErrorCode.KAFKA_STORAGE_ERROR);
     expect(produce(node, batchOf(7, 0))).toBe(0);
     expect(produce(node, batchOf(7, 1))).toBe(1);

@@ -30,7 +30,7 @@ function cluster(): ScriptedNode {
   // The other nodes are registered but never started. Reflecting pings makes them look reachable.
   node.transmit = (from, header) => {
     const kind = decodeMessage(header, 0 as Slot)?.kind;
-    if (kind === "word-ask" || kind === "word")
+    if (kind === "ping" || kind === "pong")
       node.post({ kind: "peer", from, message: header.slice() });
   };
   for (const other of [2, 3, 4])

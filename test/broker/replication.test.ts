@@ -463,8 +463,8 @@ test("a read from slow replicas succeeds when a response finally arrives", () =>
   leader.store.lose(slotOf(cluster), 1);
   const delayed: (() => void)[] = [];
   for (const replica of others(cluster, leader)) {
-    const readRun = replica.readRun.bind(replica);
-    replica.readRun = (...request) => void delayed.push(() => readRun(...request));
+    const readBatches = replica.readBatches.bind(replica);
+    replica.readBatches = (...request) => void delayed.push(() => readBatches(...request));
   }
   const call = leader.send("Fetch", 12, fetchRequest(0));
   cluster.tick(2_000);

@@ -36,7 +36,7 @@ function singleNode() {
 
 test("partition: idempotent producers continue after one node grows to three", () => {
   const { cluster, node, reassign } = singleNode();
-  node.node.broker.partitions.producers.pace = { bytes: 1, times: 0 };
+  node.node.broker.partitions.producers.snapshotInterval = { bytes: 1, times: 0 };
   for (const sequence of [0, 1]) produceBatch(node, idempotent(sequence));
   cluster.kill(1);
   const restarted = cluster.restart(1);

@@ -135,7 +135,7 @@ test("a producer snapshot does not include uncommitted batches", () => {
   const fixture = new ThreeNodes();
   const { cluster, leader: old } = fixture;
   for (const { node } of cluster.nodes.values())
-    node.broker.partitions.producers.pace = { bytes: 1, times: 0 };
+    node.broker.partitions.producers.snapshotInterval = { bytes: 1, times: 0 };
   const id = old.settings.nodeId;
   const batch = batchOf(["x"], first);
   produceBatch(old, batchOf(["a"]));
@@ -208,7 +208,7 @@ test("a queued producer snapshot read is dropped when its topic is deleted", () 
   send(next, 0);
   send(old, 1);
   let reads = 0;
-  replica.readSidecar = () => {
+  replica.readProducerSnapshot = () => {
     reads += 1;
   };
   cluster.decide({ kind: "delete-topics", topics: [fixture.partition.topic] });
@@ -261,7 +261,7 @@ for (const [replicationFactor, writeQuorum] of [
     cluster.kill(old.settings.nodeId);
     cluster.restart(old.settings.nodeId);
     cluster.tick(3000);
-    for (const { store } of cluster.nodes.values()) store.headersStatus = "damaged";
+    for (const { store } of cluster.nodes.values()) store.headersStatus = "corrupt";
     const { leader } = fixture;
     const call = leader.send("Produce", 9, produceRequest(batchOf(["x"], first)));
     cluster.tick(3000);
@@ -280,7 +280,7 @@ test("applying a metadata snapshot never passes a default retention to the store
   snapshotRecords(cluster.image, (record) => void records.push(record));
   const batches = encodeMetadata(records, cluster.image.index, cluster.wall);
   const retentions = new Set<number>();
-  lagging.retain = (of: Slot, retentionMs: number) => {
+  lagging.setRetention = (of: Slot, retentionMs: number) => {
     if (of === slot) retentions.add(retentionMs);
   };
   Reflect.deleteProperty(lagging, "step");

@@ -9,7 +9,7 @@ const batch = batchOf(["a", "b"]);
 const bytes = batch.byteLength;
 
 function used(node: ScriptedNode) {
-  return Object.fromEntries(node.node.broker.topicCounts.used());
+  return Object.fromEntries(node.node.broker.topicCounts.entries());
 }
 
 function diskBytes(node: ScriptedNode) {

@@ -98,7 +98,7 @@ export const faults: Readonly<Record<string, Fault>> = {
       drive.log.failsOpens = isFull;
       drive.log.failsDeletes = isFull;
       node.failsSnapshots = isFull;
-      process?.data.post({ kind: "disk-state", takesWrites: !isFull });
+      process?.data.post({ kind: "disk-state", isWritable: !isFull });
     };
     setFull(true);
     return () => setFull(false);

@@ -113,7 +113,7 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
     createDataThread: (node, settings) => {
       const thread = new DataThread(node, settings);
       // Write a producer snapshot every few batches.
-      thread.node.broker.partitions.producers.pace = { bytes: 500, times: 1 };
+      thread.node.broker.partitions.producers.snapshotInterval = { bytes: 500, times: 1 };
       return thread;
     },
   };

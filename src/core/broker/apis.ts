@@ -84,23 +84,23 @@ export const entries: readonly ApiEntry[] = [
  */
 const advertisedMin = new Map([["Produce", 0]]);
 
-function tableOf(entry: ApiEntry): AnyApi {
+function schemaOf(entry: ApiEntry): AnyApi {
   return apis[entry.name];
 }
 
 /** Indexed by API key; undefined if unsupported. */
 export const entryByKey: readonly (ApiEntry | undefined)[] = (() => {
   const byKey: (ApiEntry | undefined)[] = [];
-  for (const entry of entries) byKey[tableOf(entry).key] = entry;
+  for (const entry of entries) byKey[schemaOf(entry).key] = entry;
   return byKey;
 })();
 
 /** The version ranges in the ApiVersions response. */
 export const ranges: readonly ApiRange[] = entries.map((entry) => {
-  const table = tableOf(entry);
+  const schema = schemaOf(entry);
   return {
-    apiKey: table.key,
-    minVersion: advertisedMin.get(entry.name) ?? table.versions[0],
-    maxVersion: table.versions[1],
+    apiKey: schema.key,
+    minVersion: advertisedMin.get(entry.name) ?? schema.versions[0],
+    maxVersion: schema.versions[1],
   };
 });

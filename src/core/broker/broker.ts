@@ -16,7 +16,7 @@ import { ClusterImage, type MetadataChange } from "../metadata/metadata.ts";
 import { type Environment, type PartitionListener, Partitions } from "../partition/partition.ts";
 import { type PartitionCounts, partitionCounts } from "./api/admin.ts";
 import { Fetches } from "./fetch/fetches.ts";
-import { LostLeaders } from "./leader_probes.ts";
+import { LeaderProbes } from "./leader_probes.ts";
 import { MetadataBarrier } from "./metadata_barrier.ts";
 import { ProducerIds } from "./producer_ids.ts";
 import { TopicCounts } from "./topic_counts.ts";
@@ -59,7 +59,7 @@ export class Broker implements Environment, PartitionListener {
   readonly producerIds: ProducerIds = new ProducerIds(this);
   readonly metadataBarrier: MetadataBarrier = new MetadataBarrier(this);
   readonly topicCounts: TopicCounts;
-  readonly lostLeaders = new LostLeaders((...probe) => this.partitions.ping(...probe));
+  readonly leaderProbes = new LeaderProbes((...probe) => this.partitions.ping(...probe));
   readonly expiring = new Set<Expiring>();
   readonly random: Random;
   readonly ranges: readonly ApiRange[];
@@ -96,7 +96,7 @@ export class Broker implements Environment, PartitionListener {
   }
 
   /** Handles every input except client requests, which go to their API handler. */
-  take(input: Exclude<Input, { kind: "request" }>): void {
+  handle(input: Exclude<Input, { kind: "request" }>): void {
     switch (input.kind) {
       case "tick":
         return this.#tick(input.now, input.wall, input.intervalMs);
@@ -106,7 +106,7 @@ export class Broker implements Environment, PartitionListener {
         this.hasController = input.hasController;
         return;
       case "configured":
-        return this.image.configs.updateStatic(input.texts);
+        return this.image.configs.updateStatic(input.configs);
       case "proposed":
         return this.#proposals.complete(input.request, input.outcome);
       case "metadata":
@@ -136,15 +136,15 @@ export class Broker implements Environment, PartitionListener {
   }
 
   onAppend(slot: Slot, records: number, bytes: number): void {
-    this.topicCounts.produced(slot, records, bytes);
+    this.topicCounts.addProduced(slot, records, bytes);
   }
 
   onLeadershipLost(slot: Slot): void {
-    this.groups.ceased(slot);
+    this.groups.resign(slot);
   }
 
   onPong(from: NodeId, request: number): void {
-    this.lostLeaders.heard(from, request);
+    this.leaderProbes.onPong(from, request);
   }
 
   #tick(now: number, wall: number, intervalMs: number | undefined): void {
@@ -152,7 +152,7 @@ export class Broker implements Environment, PartitionListener {
     this.now = now;
     this.wall = wall;
     this.partitions.tick(intervalMs);
-    this.lostLeaders.tick(now);
+    this.leaderProbes.tick(now);
     for (const request of this.expiring) if (request.deadline <= now) request.expire();
     this.fetches.tick(now);
     this.groups.tick(now);
@@ -164,17 +164,17 @@ export class Broker implements Environment, PartitionListener {
     );
     assert(error === null, "committed metadata can be decoded");
     this.partitions.reserveSlots();
-    this.lostLeaders.changed();
+    this.leaderProbes.onMetadataChange();
   }
 
   readonly #onMetadataChange = (change: MetadataChange): void => {
     this.partitions.onMetadataChange(change);
     if (change.kind === "topic-deleted") {
-      this.groups.topicDeleted(change.topic);
-      this.topicCounts.deleted(change.topic);
+      this.groups.onTopicDeleted(change.topic);
+      this.topicCounts.remove(change.topic);
     } else if (change.kind === "node-changed") {
       const isFenced = this.image.nodeOf(change.node)?.state === "fenced";
-      this.lostLeaders.nodeChanged(change.node, isFenced, this.now);
+      this.leaderProbes.onNodeChange(change.node, isFenced, this.now);
     }
   };
 }

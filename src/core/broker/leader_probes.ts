@@ -12,78 +12,84 @@
 import type { NodeId, Slot } from "../../base/ids.ts";
 import { fencedNodeAdvertiseMs, leaderPingMsMax } from "../../base/limits.ts";
 
-interface Question {
+interface Probe {
   /** The leaders that the response would name now, each with one of its partitions. */
   readonly leaders: () => ReadonlyMap<NodeId, Slot>;
-  readonly answer: () => void;
-  readonly until: number;
-  readonly asked: Set<NodeId>;
-  readonly heard: Set<NodeId>;
+  readonly respond: () => void;
+  readonly deadline: number;
+  readonly pinged: Set<NodeId>;
+  readonly responded: Set<NodeId>;
 }
 
-export class LostLeaders {
-  readonly #ask: (leader: NodeId, slot: Slot, request: number) => void;
-  readonly #questions = new Map<number, Question>();
+export class LeaderProbes {
+  readonly #ping: (leader: NodeId, slot: Slot, request: number) => void;
+  readonly #probes = new Map<number, Probe>();
   #request = 0;
-  readonly #silent = new Set<NodeId>();
+  readonly #unreachable = new Set<NodeId>();
   /** When each fenced node leaves the broker list. */
-  readonly #namedUntil = new Map<NodeId, number>();
+  readonly #listedUntil = new Map<NodeId, number>();
 
-  constructor(ask: (leader: NodeId, slot: Slot, request: number) => void) {
-    this.#ask = ask;
+  constructor(ping: (leader: NodeId, slot: Slot, request: number) => void) {
+    this.#ping = ping;
   }
 
   /** Calls `respond` once every leader has responded to a new ping or timed out. */
-  confirm(leaders: Question["leaders"], now: number, answer: () => void): void {
+  confirm(leaders: Probe["leaders"], now: number, respond: () => void): void {
     this.#request += 1;
-    const until = now + leaderPingMsMax;
-    const question = { leaders, answer, until, asked: new Set<NodeId>(), heard: new Set<NodeId>() };
-    this.#questions.set(this.#request, question);
-    this.#judge(this.#request, question);
+    const deadline = now + leaderPingMsMax;
+    const probe = {
+      leaders,
+      respond,
+      deadline,
+      pinged: new Set<NodeId>(),
+      responded: new Set<NodeId>(),
+    };
+    this.#probes.set(this.#request, probe);
+    this.#advance(this.#request, probe);
   }
 
-  heard(from: NodeId, request: number): void {
-    this.#silent.delete(from);
-    const question = this.#questions.get(request);
-    if (question === undefined) return;
-    question.heard.add(from);
-    this.#judge(request, question);
+  onPong(from: NodeId, request: number): void {
+    this.#unreachable.delete(from);
+    const probe = this.#probes.get(request);
+    if (probe === undefined) return;
+    probe.responded.add(from);
+    this.#advance(request, probe);
   }
 
-  changed(): void {
-    for (const [request, question] of this.#questions) this.#judge(request, question);
+  onMetadataChange(): void {
+    for (const [request, probe] of this.#probes) this.#advance(request, probe);
   }
 
-  nodeChanged(node: NodeId, isFenced: boolean, now: number): void {
-    if (!isFenced) this.#namedUntil.delete(node);
-    else if (!this.#namedUntil.has(node)) this.#namedUntil.set(node, now + fencedNodeAdvertiseMs);
+  onNodeChange(node: NodeId, isFenced: boolean, now: number): void {
+    if (!isFenced) this.#listedUntil.delete(node);
+    else if (!this.#listedUntil.has(node)) this.#listedUntil.set(node, now + fencedNodeAdvertiseMs);
   }
 
   /** Whether the node was fenced recently enough to stay in the broker list. */
-  isNamed(node: NodeId, now: number): boolean {
-    return now < (this.#namedUntil.get(node) ?? 0);
+  isRecentlyFenced(node: NodeId, now: number): boolean {
+    return now < (this.#listedUntil.get(node) ?? 0);
   }
 
   tick(now: number): void {
-    for (const [request, question] of this.#questions) {
-      for (const leader of question.until <= now ? question.leaders().keys() : [])
-        if (!question.heard.has(leader)) this.#silent.add(leader);
+    for (const [request, probe] of this.#probes) {
+      for (const leader of probe.deadline <= now ? probe.leaders().keys() : [])
+        if (!probe.responded.has(leader)) this.#unreachable.add(leader);
       // Ping again: the connection may have come up since.
-      question.asked.clear();
-      this.#judge(request, question);
+      probe.pinged.clear();
+      this.#advance(request, probe);
     }
   }
 
-  #judge(request: number, question: Question): void {
-    let isCertain = true;
-    for (const [leader, slot] of question.leaders()) {
-      if (question.heard.has(leader)) continue;
-      if (!question.asked.has(leader)) this.#ask(leader, slot, request);
-      question.asked.add(leader);
-      if (!this.#silent.has(leader)) isCertain = false;
+  #advance(request: number, probe: Probe): void {
+    let isConfirmed = true;
+    for (const [leader, slot] of probe.leaders()) {
+      if (probe.responded.has(leader)) continue;
+      if (!probe.pinged.has(leader)) this.#ping(leader, slot, request);
+      probe.pinged.add(leader);
+      if (!this.#unreachable.has(leader)) isConfirmed = false;
     }
-    if (!isCertain) return;
-    this.#questions.delete(request);
-    question.answer();
+    if (!isConfirmed) return;
+    this.#probes.delete(request);
+    probe.respond();
   }
 }

@@ -23,24 +23,24 @@ export class TopicCounts {
     this.#partitions = partitions;
   }
 
-  produced(slot: Slot, records: number, bytes: number): void {
+  addProduced(slot: Slot, records: number, bytes: number): void {
     const counts = this.#of(slot);
     if (counts === null) return;
     counts.producedRecords += records;
     counts.producedBytes += bytes;
   }
 
-  fetched(slot: Slot, bytes: number): void {
+  addFetched(slot: Slot, bytes: number): void {
     const counts = this.#of(slot);
     if (counts !== null) counts.fetchedBytes += bytes;
   }
 
-  deleted(topic: Topic): void {
+  remove(topic: Topic): void {
     this.#counts.delete(topic);
   }
 
   /** Counters of the topics used since startup, up to `topicsMeasuredMax`. */
-  *used(): Generator<readonly [topic: string, counts: Readonly<Counts>]> {
+  *entries(): Generator<readonly [topic: string, counts: Readonly<Counts>]> {
     let left = topicsMeasuredMax;
     for (const [{ name }, counts] of this.#counts) {
       if (left === 0) return;

@@ -100,7 +100,7 @@ export class GroupLog {
 
   #state: "closed" | "loading" | "loaded" = "closed";
   /** Incremented by each load and unload. Callbacks from an older value are ignored. */
-  #life = 0;
+  #loadId = 0;
   #shard: Shard | null = null;
   /** Requests that arrived during the load. */
   #parked: Parked[] = [];
@@ -110,7 +110,7 @@ export class GroupLog {
   #appends: Append[] = [];
   #staged = 0;
   /** Since when the oldest unstaged batch has been waiting, in monotonic ms. */
-  #starvedSince = 0;
+  #blockedSince = 0;
   /** The next offset to load, and the log end offset when the load began. */
   #position = offset(0);
   #end = offset(0);
@@ -118,7 +118,7 @@ export class GroupLog {
   #awaitsCommit = false;
   #retryAt = 0;
   /** Bytes appended since the last rewrite began, and the size of that rewrite. */
-  #grown = 0;
+  #bytesSinceRewrite = 0;
   #liveBytes = 0;
   /** The node's total appended bytes when the last rewrite or load began. */
   #rewrittenAt = 0;
@@ -138,12 +138,12 @@ export class GroupLog {
   }
 
   /** Whether this node coordinates the shard's groups, or will once the partition is open. */
-  get isOurs(): boolean {
+  get isLeader(): boolean {
     return this.#host.partitions.isLeader(this.slot);
   }
 
-  ceased(): void {
-    if (this.#state !== "closed") this.#drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+  resign(): void {
+    if (this.#state !== "closed") this.#unload(ErrorCode.NOT_LEADER_OR_FOLLOWER);
   }
 
   get isLoading(): boolean {
@@ -164,12 +164,12 @@ export class GroupLog {
   }
 
   #admit(shard: Shard, waiter: Reply, plan: (shard: Shard, turn: Operation) => void): void {
-    if (this.#appends.length < groupAppendsMax) return this.#take(shard, plan);
-    this.#settle(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
+    if (this.#appends.length < groupAppendsMax) return this.#execute(shard, plan);
+    this.#complete(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
   }
 
   /** Whether a background load may start. */
-  isDue(now: number): boolean {
+  canLoad(now: number): boolean {
     return this.#state === "closed" && now >= this.#retryAt;
   }
 
@@ -179,22 +179,22 @@ export class GroupLog {
   }
 
   tick(): void {
-    if (this.#state === "loading" && this.#awaitsCommit) this.#readWhenCommitted(this.#life);
+    if (this.#state === "loading" && this.#awaitsCommit) this.#readWhenCommitted(this.#loadId);
     if (this.#shard === null || this.#state !== "loaded") return;
-    this.#take(this.#shard, (shard, turn) => shard.tick(turn));
+    this.#execute(this.#shard, (shard, turn) => shard.tick(turn));
     // Any operation may unload the shard. Offset expiry runs separately, so that a full disk
     // postpones only that.
-    if (this.#shard?.sweepDue(this.#host.now)) this.tell((shard, turn) => shard.sweep(turn));
-    if (this.#shard !== null) this.#rewriteOn(this.#shard);
+    if (this.#shard?.sweepDue(this.#host.now)) this.runInternal((shard, turn) => shard.sweep(turn));
+    if (this.#shard !== null) this.#continueRewrite(this.#shard);
     this.#stage();
   }
 
   /** Runs an operation that has no response. Does nothing unless the shard is loaded. */
-  tell(plan: (shard: Shard, turn: Operation) => void): void {
-    if (this.#shard !== null && this.#state === "loaded") this.#take(this.#shard, plan);
+  runInternal(plan: (shard: Shard, turn: Operation) => void): void {
+    if (this.#shard !== null && this.#state === "loaded") this.#execute(this.#shard, plan);
   }
 
-  #take(shard: Shard, plan: (shard: Shard, turn: Operation) => void): void {
+  #execute(shard: Shard, plan: (shard: Shard, turn: Operation) => void): void {
     const turn = new Operation(this.#host.now, this.#host.wall);
     plan(shard, turn);
     for (const note of turn.events) {
@@ -208,23 +208,23 @@ export class GroupLog {
     ) {
       // Only these offsets are rejected, so the shard can stay loaded while the disk is full.
       for (const reply of turn.replies)
-        this.#settle(reply, coordinatorCode(ErrorCode.KAFKA_STORAGE_ERROR));
+        this.#complete(reply, coordinatorCode(ErrorCode.KAFKA_STORAGE_ERROR));
       return;
     }
     for (const record of turn.records) shard.apply(record);
     this.#append(turn.records, turn.wall);
-    for (const reply of turn.replies) this.#settleWhenCommitted(reply);
+    for (const reply of turn.replies) this.#completeWhenCommitted(reply);
     this.#stage();
   }
 
   /** Completes the waiter once everything appended so far is committed. */
-  #settleWhenCommitted(waiter: Reply): void {
+  #completeWhenCommitted(waiter: Reply): void {
     const last = this.#appends.at(-1);
-    if (last === undefined) this.#settle(waiter, ErrorCode.NONE);
+    if (last === undefined) this.#complete(waiter, ErrorCode.NONE);
     else last.replies.push(waiter);
   }
 
-  #settle(waiter: Reply, code: number): void {
+  #complete(waiter: Reply, code: number): void {
     // A member can be both responded to and removed in one operation.
     if (!this.#waiting.delete(waiter)) return;
     waiter.deliver(code);
@@ -255,46 +255,46 @@ export class GroupLog {
 
   /** Appends as many queued batches as the partition accepts. */
   #stage(): void {
-    const life = this.#life;
+    const loadId = this.#loadId;
     while (this.#staged < this.#appends.length) {
       const next = this.#appends[this.#staged];
       assert(next !== undefined, "an unstaged batch is queued");
       const { partitions } = this.#host;
       if (partitions.checkAppend(this.slot, next.batch.byteLength) !== ErrorCode.NONE)
-        return this.#starve();
+        return this.#onBlocked();
       partitions.append(this.slot, next.batch, next.count, -1, {
-        committed: () => this.#committed(life, ErrorCode.NONE),
-        failed: () => this.#committed(life, ErrorCode.NOT_LEADER_OR_FOLLOWER),
+        committed: () => this.#onCommitted(loadId, ErrorCode.NONE),
+        failed: () => this.#onCommitted(loadId, ErrorCode.NOT_LEADER_OR_FOLLOWER),
       });
       this.#staged += 1;
-      this.#grown += next.batch.byteLength;
-      this.#starvedSince = this.#host.now;
+      this.#bytesSinceRewrite += next.batch.byteLength;
+      this.#blockedSince = this.#host.now;
     }
-    this.#starvedSince = this.#host.now;
+    this.#blockedSince = this.#host.now;
   }
 
   /** Backpressure clears by itself, but a full disk does not. */
-  #starve(): void {
-    if (!this.#host.partitions.disk.isWritable) return this.#drop(ErrorCode.KAFKA_STORAGE_ERROR);
-    if (this.#host.now - this.#starvedSince >= appendTimeoutMs)
-      this.#drop(ErrorCode.REQUEST_TIMED_OUT);
+  #onBlocked(): void {
+    if (!this.#host.partitions.disk.isWritable) return this.#unload(ErrorCode.KAFKA_STORAGE_ERROR);
+    if (this.#host.now - this.#blockedSince >= appendTimeoutMs)
+      this.#unload(ErrorCode.REQUEST_TIMED_OUT);
   }
 
-  #committed(life: number, code: number): void {
-    if (life !== this.#life) return;
-    if (code !== ErrorCode.NONE) return this.#drop(code);
+  #onCommitted(loadId: number, code: number): void {
+    if (loadId !== this.#loadId) return;
+    if (code !== ErrorCode.NONE) return this.#unload(code);
     const done = this.#appends.shift();
     assert(done !== undefined, "a committed batch was queued");
     this.#staged -= 1;
-    for (const reply of done.replies) this.#settle(reply, ErrorCode.NONE);
+    for (const reply of done.replies) this.#complete(reply, ErrorCode.NONE);
   }
 
   /** Discards the shard, which may hold uncommitted state, and fails every waiting request. */
-  #drop(code: number): void {
+  #unload(code: number): void {
     // Losing leadership is routine.
     if (code !== ErrorCode.NOT_LEADER_OR_FOLLOWER)
-      this.#host.effects.log("warn", "group-shard-dropped", { partition: this.#partition, code });
-    this.#life += 1;
+      this.#host.effects.log("warn", "group-shard-unloaded", { partition: this.#partition, code });
+    this.#loadId += 1;
     this.#state = "closed";
     this.#shard = null;
     this.#appends = [];
@@ -310,30 +310,30 @@ export class GroupLog {
 
   #load(): void {
     this.#state = "loading";
-    this.#life += 1;
-    const life = this.#life;
+    this.#loadId += 1;
+    const loadId = this.#loadId;
     this.#host.partitions.whenOpen(this.slot, (code) => {
-      if (life !== this.#life) return;
-      if (code !== ErrorCode.NONE) return this.#drop(code);
-      this.#readWhenCommitted(life);
+      if (loadId !== this.#loadId) return;
+      if (code !== ErrorCode.NONE) return this.#unload(code);
+      this.#readWhenCommitted(loadId);
     });
   }
 
   /** Batches appended before the last unload may still be in flight, and must be loaded too. */
-  #readWhenCommitted(life: number): void {
+  #readWhenCommitted(loadId: number): void {
     const partitions = this.#host.partitions;
     this.#end = partitions.endOf(this.slot);
     this.#awaitsCommit = partitions.highWatermarkOf(this.slot) < this.#end;
     if (this.#awaitsCommit) return;
     this.#position = partitions.logStartOf(this.slot);
-    this.#grown = 0;
+    this.#bytesSinceRewrite = 0;
     this.#liveBytes = 0;
     this.#rewrittenAt = this.#host.partitions.disk.appendedBytes;
-    this.#readOn(life, new Shard(this.#settings(), this.#random, subscribedTopics));
+    this.#readNext(loadId, new Shard(this.#settings(), this.#random, subscribedTopics));
   }
 
-  #readOn(life: number, shard: Shard): void {
-    if (this.#position >= this.#end) return this.#loaded(shard);
+  #readNext(loadId: number, shard: Shard): void {
+    if (this.#position >= this.#end) return this.#finishLoad(shard);
     const part = {
       slot: this.slot,
       offset: this.#position,
@@ -341,40 +341,40 @@ export class GroupLog {
       bytesMax: groupLoadBytes,
     };
     this.#host.partitions.reads.read([part], groupLoadBytes, ([outcome]) => {
-      if (life !== this.#life) return;
+      if (loadId !== this.#loadId) return;
       assert(outcome !== undefined, "a read returns an outcome for each part");
-      this.#readDone(life, shard, outcome);
+      this.#onRead(loadId, shard, outcome);
     });
   }
 
-  #readDone(life: number, shard: Shard, outcome: ReadOutcome): void {
+  #onRead(loadId: number, shard: Shard, outcome: ReadOutcome): void {
     switch (outcome.status) {
       case "ok":
-        if (!this.#replay(shard, outcome.records)) return this.#unreadable();
+        if (!this.#replay(shard, outcome.records)) return this.#failLoad();
         // An empty read means that nothing more is stored below the limit.
         this.#position = outcome.nextOffset > this.#position ? outcome.nextOffset : this.#end;
-        return this.#readOn(life, shard);
+        return this.#readNext(loadId, shard);
       case "out-of-range": {
         // Trimmed during the read. Only superseded records are ever trimmed.
         const start = this.#host.partitions.logStartOf(this.slot);
-        if (start <= this.#position) return this.#drop(ErrorCode.KAFKA_STORAGE_ERROR);
+        if (start <= this.#position) return this.#unload(ErrorCode.KAFKA_STORAGE_ERROR);
         this.#position = start;
-        return this.#readOn(life, shard);
+        return this.#readNext(loadId, shard);
       }
       case "absent":
-      case "damaged":
+      case "corrupt":
       case "failed":
-        return this.#unreadable();
+        return this.#failLoad();
     }
   }
 
   /** Skipping the range could rewind a group's offsets, so the whole shard stays unavailable. */
-  #unreadable(): void {
+  #failLoad(): void {
     this.#host.effects.log("error", "group-log-unreadable", {
       partition: this.#partition,
       offset: this.#position,
     });
-    this.#drop(ErrorCode.KAFKA_STORAGE_ERROR);
+    this.#unload(ErrorCode.KAFKA_STORAGE_ERROR);
   }
 
   /** Returns false if the bytes cannot be decoded. */
@@ -389,17 +389,17 @@ export class GroupLog {
         if (record !== null) shard.apply(record);
       }
       const size = batchBytes(view, at);
-      this.#grown += size;
+      this.#bytesSinceRewrite += size;
       at += size;
     }
     return true;
   }
 
-  #loaded(shard: Shard): void {
+  #finishLoad(shard: Shard): void {
     this.#shard = shard;
     this.#state = "loaded";
-    this.#starvedSince = this.#host.now;
-    this.#take(shard, (_, turn) => shard.finishLoading(turn));
+    this.#blockedSince = this.#host.now;
+    this.#execute(shard, (_, turn) => shard.finishLoading(turn));
     const parked = this.#parked;
     this.#parked = [];
     for (const each of parked) {
@@ -413,8 +413,8 @@ export class GroupLog {
    * Whether the shard's log has grown by more than both the limit and its live size, or the node's
    * log has advanced so far that a few live records pin otherwise unused segments.
    */
-  get #rewriteDue(): boolean {
-    if (this.#grown > Math.max(groupLogGrowthMax, this.#liveBytes)) return true;
+  get #isRewriteDue(): boolean {
+    if (this.#bytesSinceRewrite > Math.max(groupLogGrowthMax, this.#liveBytes)) return true;
     const { partitions, settings } = this.#host;
     const moved = partitions.disk.appendedBytes - this.#rewrittenAt;
     if (moved <= groupLogSegmentsMax * settings.segmentBytes) return false;
@@ -422,13 +422,13 @@ export class GroupLog {
   }
 
   /** Appends one batch of live records per tick. The log below them is trimmed afterward. */
-  #rewriteOn(shard: Shard): void {
+  #continueRewrite(shard: Shard): void {
     if (this.#staged < this.#appends.length || this.#appends.length > groupAppendsMax / 2) return;
     if (this.#rewrite === null) {
-      if (!this.#rewriteDue) return;
+      if (!this.#isRewriteDue) return;
       const from = this.#host.partitions.endOf(this.slot);
       this.#rewrite = { from, records: shard.liveRecords(), bytes: 0, complete: false };
-      this.#grown = 0;
+      this.#bytesSinceRewrite = 0;
       this.#rewrittenAt = this.#host.partitions.disk.appendedBytes;
     }
     const rewrite = this.#rewrite;
@@ -446,16 +446,16 @@ export class GroupLog {
     }
     rewrite.complete = true;
     const committed: Reply = {
-      deliver: (code) => (code === ErrorCode.NONE ? this.#rewritten(rewrite) : undefined),
+      deliver: (code) => (code === ErrorCode.NONE ? this.#finishRewrite(rewrite) : undefined),
     };
     this.#waiting.add(committed);
-    this.#settleWhenCommitted(committed);
+    this.#completeWhenCommitted(committed);
   }
 
-  #rewritten(rewrite: Rewrite): void {
+  #finishRewrite(rewrite: Rewrite): void {
     this.#rewrite = null;
     this.#liveBytes = rewrite.bytes;
-    this.#grown = Math.max(this.#grown - rewrite.bytes, 0);
+    this.#bytesSinceRewrite = Math.max(this.#bytesSinceRewrite - rewrite.bytes, 0);
     this.#host.partitions.trim(this.slot, rewrite.from);
   }
 }

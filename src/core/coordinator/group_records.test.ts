@@ -54,7 +54,7 @@ const vectors = {
   subscription: "000300000002000161000162ffffffff000000010001610000000100000001ffffffffffff",
 } as const;
 
-const place = { group: "grüße", topic: "orders", partition: partitionIndex(7) } as const;
+const keyFields = { group: "grüße", topic: "orders", partition: partitionIndex(7) } as const;
 const committed = {
   offset: offset(1_234_567_890_123),
   leaderEpoch: none,
@@ -99,13 +99,17 @@ test("coordinator: group records match Kafka 4.4 byte for byte", () => {
   const table: [string, GroupRecord, string, string | null][] = [
     [
       "offset with topic id",
-      { kind: "offset-commit", ...place, value: { ...committed, leaderEpoch: epoch, topicId: id } },
+      {
+        kind: "offset-commit",
+        ...keyFields,
+        value: { ...committed, leaderEpoch: epoch, topicId: id },
+      },
       offsetKey,
       vectors.offsetWithTopicId,
     ],
     [
       "offset",
-      { kind: "offset-commit", ...place, value: { ...committed, metadata: "" } },
+      { kind: "offset-commit", ...keyFields, value: { ...committed, metadata: "" } },
       offsetKey,
       vectors.offset,
     ],
@@ -113,16 +117,16 @@ test("coordinator: group records match Kafka 4.4 byte for byte", () => {
       "offset that expires",
       {
         kind: "offset-commit",
-        ...place,
+        ...keyFields,
         value: { ...committed, expireTimestamp: 1_700_000_086_400 },
       },
       offsetKey,
       vectors.offsetThatExpires,
     ],
-    ["offset tombstone", { kind: "offset-tombstone", ...place }, offsetKey, null],
+    ["offset tombstone", { kind: "offset-tombstone", ...keyFields }, offsetKey, null],
     [
       "group",
-      { kind: "group-metadata", group: place.group, value: metadata },
+      { kind: "group-metadata", group: keyFields.group, value: metadata },
       groupKey,
       vectors.group,
     ],
@@ -130,7 +134,7 @@ test("coordinator: group records match Kafka 4.4 byte for byte", () => {
       "empty group",
       {
         kind: "group-metadata",
-        group: place.group,
+        group: keyFields.group,
         value: {
           protocolType: null,
           generation: 0,
@@ -143,7 +147,7 @@ test("coordinator: group records match Kafka 4.4 byte for byte", () => {
       groupKey,
       vectors.emptyGroup,
     ],
-    ["group tombstone", { kind: "group-tombstone", group: place.group }, groupKey, null],
+    ["group tombstone", { kind: "group-tombstone", group: keyFields.group }, groupKey, null],
   ];
   for (const [name, record, key, value] of table) {
     const encoded = encodeGroupRecord(record, 42);
@@ -168,17 +172,17 @@ test("coordinator: every record version that Kafka has written can be decoded", 
   };
   const read = (value: string, key: string = offsetKey) => decodeGroupRecord(stored(key, value));
   for (const value of [vectors.offsetV0, vectors.offsetV2])
-    expect(read(value)).toEqual({ kind: "offset-commit", ...place, value: small });
+    expect(read(value)).toEqual({ kind: "offset-commit", ...keyFields, value: small });
   expect(read(vectors.offsetV3)).toMatchObject({ value: { offset: 9, leaderEpoch: 2 } });
   // Key version 0 is older than Kafka 0.8.2.
   expect(read(vectors.offsetV0, `0000${offsetKey.slice(4)}`)).toEqual({
     kind: "offset-commit",
-    ...place,
+    ...keyFields,
     value: small,
   });
   expect(read(vectors.groupV4, groupKey)).toEqual({
     kind: "group-metadata",
-    group: place.group,
+    group: keyFields.group,
     value: metadata,
   });
   const old = {
@@ -192,7 +196,7 @@ test("coordinator: every record version that Kafka has written can be decoded", 
   };
   expect(read(vectors.groupV0, groupKey)).toEqual({
     kind: "group-metadata",
-    group: place.group,
+    group: keyFields.group,
     value: old,
   });
 });
@@ -201,7 +205,7 @@ test("coordinator: a decoded record does not alias the read buffer", () => {
   const bytes = bytesOf(vectors.group);
   const record = decodeGroupRecord({ ...stored(groupKey, null), value: bytes });
   bytes.fill(0xff);
-  expect(record).toEqual({ kind: "group-metadata", group: place.group, value: metadata });
+  expect(record).toEqual({ kind: "group-metadata", group: keyFields.group, value: metadata });
 });
 
 test("coordinator: records of unknown types are skipped", () => {
@@ -293,7 +297,7 @@ test("coordinator: random group records survive an encode and decode", () => {
 });
 
 test("coordinator: random bytes never make the decoder throw", () => {
-  const near = fc
+  const mutated = fc
     .tuple(
       fc.constantFrom(offsetKey, groupKey, vectors.group, vectors.groupV4, vectors.offset),
       fc.nat(200),
@@ -304,7 +308,7 @@ test("coordinator: random bytes never make the decoder throw", () => {
       bytes[at % bytes.length] = byte;
       return bytes;
     });
-  const any = fc.oneof(fc.uint8Array({ maxLength: 60 }), near);
+  const any = fc.oneof(fc.uint8Array({ maxLength: 60 }), mutated);
   fc.assert(
     fc.property(any, any, (key, value) => {
       decodeGroupRecord({ key, value, timestamp: 0, offset: 0, headers: [] });

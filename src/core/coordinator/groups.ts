@@ -21,13 +21,13 @@ import {
 } from "./coordinator.ts";
 import { type CoordinatorHost, GroupLog } from "./group_log.ts";
 
-export const groupsTopic = "__consumer_offsets";
+export const offsetsTopic = "__consumer_offsets";
 
 type Plan = (shard: Shard, turn: Operation) => void;
 
-const shownTextMax = 255;
+const textLengthMax = 255;
 /** The random stream for member ids. */
-const randomConcern = 2;
+const randomStream = 2;
 
 export class Groups {
   readonly #host: CoordinatorHost;
@@ -39,13 +39,13 @@ export class Groups {
 
   constructor(host: CoordinatorHost) {
     this.#host = host;
-    this.#random = new Random(host.settings.seed, randomConcern);
+    this.#random = new Random(host.settings.seed, randomStream);
   }
 
   /** Creates the topic if needed, then calls `then` with NONE or COORDINATOR_NOT_AVAILABLE. */
   whenTopicExists(then: (code: number) => void): void {
     const host = this.#host;
-    if (host.image.topicByName(groupsTopic) !== undefined) return then(ErrorCode.NONE);
+    if (host.image.topicByName(offsetsTopic) !== undefined) return then(ErrorCode.NONE);
     if (this.#creating !== null) {
       if (this.#creating.length >= groupRequestsParkedMax)
         return then(ErrorCode.COORDINATOR_NOT_AVAILABLE);
@@ -54,7 +54,7 @@ export class Groups {
     }
     this.#creating = [then];
     const topic = {
-      name: groupsTopic,
+      name: offsetsTopic,
       partitions: host.image.configs.brokerNumber("offsets.topic.num.partitions"),
       replicationFactor: host.image.configs.brokerNumber("offsets.topic.replication.factor"),
       assignments: [],
@@ -67,12 +67,12 @@ export class Groups {
     host.propose({ kind: "create-topics", topics: [topic], validateOnly: false }, (outcome) => {
       const waiting = this.#creating ?? [];
       this.#creating = null;
-      const exists = host.image.topicByName(groupsTopic) !== undefined;
+      const exists = host.image.topicByName(offsetsTopic) !== undefined;
       if (!exists) {
-        const verdict = outcome.kind === "rejected" ? outcome.result : outcome.topics[0];
-        host.effects.log("warn", "groups-topic-refused", {
-          code: verdict?.code ?? 0,
-          reason: verdict?.message ?? "",
+        const result = outcome.kind === "rejected" ? outcome.result : outcome.topics[0];
+        host.effects.log("warn", "offsets-topic-creation-failed", {
+          code: result?.code ?? 0,
+          reason: result?.message ?? "",
         });
       }
       for (const each of waiting)
@@ -82,22 +82,22 @@ export class Groups {
 
   /** The partition that stores the group; undefined until the topic exists. */
   slotOf(groupId: string): Slot | undefined {
-    const topic = this.#host.image.topicByName(groupsTopic);
+    const topic = this.#host.image.topicByName(offsetsTopic);
     return topic?.slotOf(shardOf(groupId, topic.slots.length));
   }
 
   /** Runs `plan` on the group's shard. The waiter always completes exactly once. */
   run(groupId: string, waiter: Reply, plan: Plan): void {
     const log = this.#logOf(groupId);
-    if (log === undefined || !log.isOurs) return waiter.deliver(ErrorCode.NOT_COORDINATOR);
+    if (log === undefined || !log.isLeader) return waiter.deliver(ErrorCode.NOT_COORDINATOR);
     log.run(waiter, plan);
   }
 
   /** Like `run`, for a plan that returns its result directly. The result is null on an error. */
-  ask<R>(
+  execute<R>(
     groupId: string,
     plan: (shard: Shard, turn: Operation) => R,
-    done: (code: number, answer: R | null) => void,
+    done: (code: number, result: R | null) => void,
   ): void {
     const waiter = new Waiter<R>(done);
     this.run(groupId, waiter, (shard, turn) => turn.reply(waiter, plan(shard, turn)));
@@ -106,44 +106,47 @@ export class Groups {
   /**
    * Runs `plan` on every shard that this node leads. `code` is the error of any shard that failed.
    */
-  askAll<R>(plan: (shard: Shard) => R, done: (code: number, answers: readonly R[]) => void): void {
-    const answers: R[] = [];
+  executeOnAll<R>(
+    plan: (shard: Shard) => R,
+    done: (code: number, results: readonly R[]) => void,
+  ): void {
+    const results: R[] = [];
     let failed: number = ErrorCode.NONE;
-    const logs = this.#allLogs().filter(({ isOurs }) => isOurs);
-    const finished = countdown(logs.length, () => done(failed, answers));
+    const logs = this.#allLogs().filter(({ isLeader }) => isLeader);
+    const finished = countdown(logs.length, () => done(failed, results));
     for (const log of logs) {
-      const waiter = new Waiter<R>((code, answer) => {
-        if (answer !== null) answers.push(answer);
+      const waiter = new Waiter<R>((code, result) => {
+        if (result !== null) results.push(result);
         else if (code !== ErrorCode.NOT_COORDINATOR) failed = code;
         // A shard that has moved is covered by its new coordinator. One that is still here is not.
-        else if (log.isOurs) failed = ErrorCode.COORDINATOR_NOT_AVAILABLE;
+        else if (log.isLeader) failed = ErrorCode.COORDINATOR_NOT_AVAILABLE;
         finished();
       });
       log.run(waiter, (shard, turn) => turn.reply(waiter, plan(shard)));
     }
   }
 
-  ceased(slot: Slot): void {
-    for (const log of this.#logs) if (log.slot === slot) log.ceased();
+  resign(slot: Slot): void {
+    for (const log of this.#logs) if (log.slot === slot) log.resign();
   }
 
   tick(now: number): void {
     let loading = false;
     let next: GroupLog | undefined;
     for (const log of this.#allLogs()) {
-      if (!log.isOurs) continue;
+      if (!log.isLeader) continue;
       log.tick();
       if (log.isLoading) loading = true;
       // A shard whose load failed does not block the others.
-      else if (log.isDue(now)) next ??= log;
+      else if (log.canLoad(now)) next ??= log;
     }
     if (!loading) next?.loadInBackground();
   }
 
   /** Deletes the committed offsets of the topic. */
-  topicDeleted(topic: Topic): void {
+  onTopicDeleted(topic: Topic): void {
     for (const log of this.#logs)
-      log.tell((shard, turn) => shard.onTopicDeleted(turn, topic.name, topic.id));
+      log.runInternal((shard, turn) => shard.onTopicDeleted(turn, topic.name, topic.id));
   }
 
   #logOf(groupId: string): GroupLog | undefined {
@@ -152,7 +155,7 @@ export class Groups {
   }
 
   #allLogs(): readonly GroupLog[] {
-    const topic = this.#host.image.topicByName(groupsTopic);
+    const topic = this.#host.image.topicByName(offsetsTopic);
     if (topic === undefined) return [];
     while (this.#logs.length < topic.slots.length) {
       const partition = partitionIndex(this.#logs.length);
@@ -186,15 +189,15 @@ export class Groups {
 }
 
 /** Truncates a group id so that an error message containing it fits in a Kafka string. */
-export function shownGroupId(groupId: string): string {
-  return groupId.length <= shownTextMax
+export function truncateGroupId(groupId: string): string {
+  return groupId.length <= textLengthMax
     ? groupId
-    : `${groupId.slice(0, shownTextMax).toWellFormed()}...`;
+    : `${groupId.slice(0, textLengthMax).toWellFormed()}...`;
 }
 
 /** Truncates a join or leave reason for logging, to the 255 characters that Kafka clients use. */
-export function shownReason(reason: string | null): string {
-  return (reason ?? "").slice(0, shownTextMax).toWellFormed();
+export function truncateReason(reason: string | null): string {
+  return (reason ?? "").slice(0, textLengthMax).toWellFormed();
 }
 
 /**

@@ -23,7 +23,7 @@ export class DataNode {
       assert(entry !== undefined, "listeners admit only supported APIs");
       entry.plan(this.broker, input.call);
     } else {
-      this.broker.take(input);
+      this.broker.handle(input);
     }
     this.broker.end();
   }

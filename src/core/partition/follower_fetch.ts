@@ -14,7 +14,7 @@ import {
   type Offset,
   type Slot,
 } from "../../base/ids.ts";
-import { askAgainMs, leaderContactTimeoutMs, followerFetchIdleMs } from "../../base/limits.ts";
+import { retryIntervalMs, leaderContactTimeoutMs, followerFetchIdleMs } from "../../base/limits.ts";
 import type { MessageOf } from "../replication/replication.ts";
 import type { Environment } from "./environment.ts";
 import type { PeerChannel } from "./peer_channel.ts";
@@ -96,7 +96,7 @@ export class FollowerFetch {
   #probe(slot: Slot, followed: Followed): void {
     const { now, image } = this.#env;
     if (now < followed.nextProbeAt) return;
-    followed.nextProbeAt = now + askAgainMs;
+    followed.nextProbeAt = now + retryIntervalMs;
     followed.deadline = Math.min(followed.deadline, now + leaderContactTimeoutMs);
     const [epoch, highWatermark] = [image.epochOf(slot), followed.highWatermark];
     this.#peers.send(image.leaderOf(slot), { kind: "release", slot, epoch, highWatermark });
@@ -118,7 +118,7 @@ export class FollowerFetch {
     const followed = this.#followed.get(slot);
     if (followed === undefined) return;
     const { now, image } = this.#env;
-    followed.nextProbeAt = now + askAgainMs;
+    followed.nextProbeAt = now + retryIntervalMs;
     followed.deadline = Infinity;
     followed.bytes += bytes;
     const highWatermark = this.#partitions.highWatermarkOf(slot);

@@ -36,7 +36,7 @@ import type { MetadataChange } from "../metadata/metadata.ts";
 import {
   type AnyMessage,
   type Leader,
-  type Producing,
+  type AppendWaiter,
   type Proposal,
   replicationLimits,
   Replicator,
@@ -203,7 +203,7 @@ export class Partitions {
     const bytes = batch.byteLength;
     this.#listener.onAppend(slot, count, bytes);
     let copy = logAppendTime === -1 ? null : this.#withAppendTime(batch, logAppendTime);
-    const outcome: Producing = {
+    const outcome: AppendWaiter = {
       committed: (_, base, end) => {
         assert(base === assigned, "the replicator assigns the same offsets");
         this.#commit(slot, base, end, bytes, copy, waiter);
@@ -214,7 +214,7 @@ export class Partitions {
       copy ??= new Uint8Array(batch);
       const checksum = batchCrc(viewOf(copy), 0);
       const result = replicator.produce(slot, count, checksum, copy, outcome, this.#host);
-      assert(result === "taken", "a checked append is accepted");
+      assert(result === "accepted", "a checked append is accepted");
     }
     return assigned;
   }
@@ -268,7 +268,7 @@ export class Partitions {
 
   /** Checks that a leader is reachable. The response arrives as `PartitionListener.onPong`. */
   ping(leader: NodeId, slot: Slot, request: number): void {
-    this.#peers.send(leader, { kind: "word-ask", slot, request });
+    this.#peers.send(leader, { kind: "ping", slot, request });
   }
 
   handle(input: PartitionInput): void {
@@ -277,9 +277,9 @@ export class Partitions {
         this.disk.credit = input.credit;
         this.disk.written = input.written;
         this.#progress = input;
-        return this.#replicator?.appended(input.written, input.durable, this.#host);
+        return this.#replicator?.onDiskProgress(input.written, input.durable, this.#host);
       case "disk-state":
-        this.disk.isWritable = input.takesWrites;
+        this.disk.isWritable = input.isWritable;
         return;
       case "opened":
         return this.#onStreamOpened(input.slot, input.partition);
@@ -287,18 +287,18 @@ export class Partitions {
         return this.reads.local.complete(input.request, input.parts);
       case "looked-up":
         return this.timeLookups.local.complete(input.request, input.outcome);
-      case "sidecar-read":
+      case "producer-snapshot-read":
       case "headers-read":
-        return this.#loader.onDiskRead(input, this.#started.member.inLimbo(input.slot) === 0);
-      case "surveyed": {
+        return this.#loader.onDiskRead(input, this.#started.member.limboEpochOf(input.slot) === 0);
+      case "digest-read": {
         const { digest, isCertain } = input.outcome;
-        return this.#started.surveyed(input.request, digest, isCertain, this.#host);
+        return this.#started.onDigest(input.request, digest, isCertain, this.#host);
       }
-      case "copy-read":
-        return this.#started.copyRead(input.request, input.outcome, this.#host);
-      case "damaged":
+      case "batch-read":
+        return this.#started.onBatchRead(input.request, input.outcome, this.#host);
+      case "corrupt":
         // A local partition has no other replica to repair from.
-        if (!this.isLocal(input.slot)) this.#replicator?.damaged(input.slot);
+        if (!this.isLocal(input.slot)) this.#replicator?.onCorruption(input.slot);
         return;
       case "trim-due":
         if (this.#env.image.slotTopic(input.slot)?.deletes) this.trim(input.slot, input.offset);
@@ -311,24 +311,24 @@ export class Partitions {
   }
 
   readonly #receive = (from: NodeId, message: AnyMessage): void => {
-    if (message.kind === "word-ask") return this.#peers.send(from, { ...message, kind: "word" });
-    if (message.kind === "word") return this.#listener.onPong(from, message.request);
+    if (message.kind === "ping") return this.#peers.send(from, { ...message, kind: "pong" });
+    if (message.kind === "pong") return this.#listener.onPong(from, message.request);
     // The sender's metadata may be older or newer than this node's. The member buffers early batches
     // and high watermarks; all other requests are retried.
     const canBuffer = message.kind === "store" || message.kind === "release";
     if (!canBuffer && !this.isStored(message.slot)) return;
     switch (message.kind) {
-      case "read-answer":
+      case "read-response":
         return this.reads.onResponse(from, message);
-      case "sidecar":
-      case "sidecar-ask":
-      case "sidecar-told":
-      case "headers-ask":
-      case "headers-told":
+      case "producer-snapshot":
+      case "snapshot-request":
+      case "snapshot-response":
+      case "headers-request":
+      case "headers-response":
         return this.#loader.receive(from, message);
-      case "lookup-ask":
+      case "lookup-request":
         return this.timeLookups.onRequest(from, message);
-      case "lookup-told":
+      case "lookup-response":
         return this.timeLookups.onResponse(from, message);
       case "release":
         if (this.followerFetch.respondToProbe(from, message)) return;
@@ -398,13 +398,13 @@ export class Partitions {
   #onNodeChanged(node: NodeId): void {
     const { image, settings, now } = this.#env;
     const record = image.nodeOf(node);
-    if (record === undefined) return this.#replicator?.nodeGone(node);
-    if (this.#replicator !== null) return this.#replicator.nodeApplied(record, this.#host);
+    if (record === undefined) return this.#replicator?.removeNode(node);
+    if (this.#replicator !== null) return this.#replicator.applyNode(record, this.#host);
     if (node !== settings.nodeId || record.bootId !== settings.bootId) return;
     const replicator = new Replicator(record, replicationLimits, []);
     this.#replicator = replicator;
-    replicator.appended(this.#progress.written, this.#progress.durable, this.#host);
-    for (const each of image.nodes()) replicator.nodeApplied(each, this.#host);
+    replicator.onDiskProgress(this.#progress.written, this.#progress.durable, this.#host);
+    for (const each of image.nodes()) replicator.applyNode(each, this.#host);
     for (let index = 0; index < image.slotCount; index += 1) {
       const slot = slotOf(index);
       if (record.isLimbo && this.#streams.isAssigned(slot))
@@ -420,7 +420,7 @@ export class Partitions {
     this.#streams.onOpened(slot, stored);
     if (stored === null) return this.#finishOpen(slot, ErrorCode.KAFKA_STORAGE_ERROR);
     const { member } = this.#started;
-    member.recovered({
+    member.restore({
       slot,
       fence: stored.fence,
       epoch: stored.epoch,
@@ -433,11 +433,11 @@ export class Partitions {
       last.leader === settings.nodeId && isSoleMember(last.placement.table, last.leader);
     if (wasAlone && last.epoch < epochs.current) {
       // Batches of older epochs beyond `start` are orphans. A corrupt frame's epoch is unknown.
-      const hasBatches = stored.epoch >= last.epoch || stored.isDamaged;
+      const hasBatches = stored.epoch >= last.epoch || stored.isCorrupt;
       member.recoverSoleEpoch(slot, last.epoch, hasBatches ? stored.end : last.start);
-    } else if (stored.isDamaged) member.fenceLost(slot, epochs.current);
+    } else if (stored.isCorrupt) member.onFenceLost(slot, epochs.current);
     const registered = this.#registered.get(slot);
-    if (registered !== undefined) this.#started.registered(slot, registered, this.#host);
+    if (registered !== undefined) this.#started.applyRegistration(slot, registered, this.#host);
     this.#registered.delete(slot);
     this.#configureRetention(slot);
     this.#reconcile(slot);
@@ -460,14 +460,14 @@ export class Partitions {
     const isUnwritten = this.endOf(slot) === this.#env.image.targetStartOf(slot);
     if (isUnwritten && this.isLocal(slot) && this.#leaders.get(slot)?.isOpen === true) {
       this.#leaders.delete(slot);
-      this.#replicator.removed(slot);
+      this.#replicator.remove(slot);
     }
   }
 
   #applyEpochs(slot: Slot): void {
     const epochs = this.#env.image.epochsOf(slot);
     const previous = this.#leaders.get(slot);
-    this.#started.applied(slot, epochs, this.#host);
+    this.#started.applyEpochs(slot, epochs, this.#host);
     const leader = this.#started.leaderOf(slot);
     const isSame =
       previous === undefined ? leader?.currentEpoch === this.epochOf(slot) : leader === previous;
@@ -514,7 +514,7 @@ export class Partitions {
     this.#streams.remove(slot);
     this.#registered.delete(slot);
     this.#host.idempotent.delete(slot);
-    this.#replicator?.removed(slot);
+    this.#replicator?.remove(slot);
     this.#stepDown(slot, code);
     // Follower fetches also start reads, so cancel them even if this node was not the leader.
     this.reads.cancel(slot);
@@ -538,7 +538,7 @@ export class Partitions {
     assert(topic !== undefined, "a stored partition has a topic");
     const { retentionMs, retentionBytes } = topic;
     const share = shareOf(image.placementOf(slot).table);
-    effects.retain(
+    effects.setRetention(
       slot,
       retentionMs,
       retentionBytes < 0 ? none : Math.ceil(retentionBytes * share),

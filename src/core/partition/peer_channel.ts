@@ -10,7 +10,7 @@ import {
   decodeMessage,
   encodeMessage,
   envelope,
-  messageHeadBytes,
+  messageHeaderBytes,
 } from "../replication/replication.ts";
 import type { Environment } from "./environment.ts";
 
@@ -20,7 +20,7 @@ const batchCrcStart = 21;
 export class PeerChannel {
   readonly #env: Environment;
   #loopback: AnyMessage[] = [];
-  readonly #header = new Uint8Array(messageHeadBytes);
+  readonly #header = new Uint8Array(messageHeaderBytes);
   readonly #headerView = viewOf(this.#header);
 
   constructor(env: Environment) {
@@ -56,9 +56,9 @@ export class PeerChannel {
    * read before the checksum is verified. The payload is a view of `bytes`.
    */
   decode(from: NodeId, bytes: Uint8Array): AnyMessage | null {
-    if (bytes.byteLength < messageHeadBytes) return this.#reject("peer-message-malformed", from);
+    if (bytes.byteLength < messageHeaderBytes) return this.#reject("peer-message-malformed", from);
     const view = viewOf(bytes);
-    const checksum = this.#checksum(bytes, bytes.subarray(messageHeadBytes), null);
+    const checksum = this.#checksum(bytes, bytes.subarray(messageHeaderBytes), null);
     if (checksum !== view.getInt32(envelope.checksum, true))
       return this.#reject("peer-checksum-mismatch", from);
     const topic = this.#env.image.topicById(topicId(readUuid(view, envelope.topicId)));

@@ -15,7 +15,7 @@ import {
   offset,
   type Slot,
 } from "../../base/ids.ts";
-import { askAgainMs, producerSnapshotHeaderBytes } from "../../base/limits.ts";
+import { retryIntervalMs, producerSnapshotHeaderBytes } from "../../base/limits.ts";
 import type { Input } from "../../base/node_contract.ts";
 import {
   batchAttributes,
@@ -35,7 +35,7 @@ import { type Environment, logPartition } from "./environment.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 import { ProducerTable } from "./producers.ts";
 
-type Request = MessageOf<"sidecar-ask" | "headers-ask">;
+type Request = MessageOf<"snapshot-request" | "headers-request">;
 
 /** How far one replica has responded in the current phase. */
 interface Progress {
@@ -54,7 +54,7 @@ interface Load {
   readonly needsHeaders: boolean;
   readonly done: (load: Load | null) => void;
   phase: "snapshot" | "headers";
-  snapshot: MessageOf<"sidecar"> | null;
+  snapshot: MessageOf<"producer-snapshot"> | null;
   /** The state after all batches below `replayedTo`. */
   table: ProducerTable;
   replayedTo: number;
@@ -87,7 +87,7 @@ export class ProducerLoader {
   /** Sends the state after all batches below `at` to the copyset of that offset. Best effort. */
   writeSnapshot(slot: Slot, epoch: LeaderEpoch, at: Offset, state: Uint8Array): void {
     for (const to of copysetAt(this.#env.image.placementOf(slot), at))
-      this.#peers.send(to, { kind: "sidecar", slot, epoch, at, state });
+      this.#peers.send(to, { kind: "producer-snapshot", slot, epoch, at, state });
   }
 
   /**
@@ -129,7 +129,7 @@ export class ProducerLoader {
       sentAt: 0,
     };
     // Without a snapshot, the whole log counts toward writing the next one.
-    load.table.bytesSince = this.#env.effects.bytesOf(slot);
+    load.table.bytesSinceSnapshot = this.#env.effects.bytesOf(slot);
     this.#loads.set(slot, load);
     this.#sendRequests(load);
   }
@@ -146,28 +146,28 @@ export class ProducerLoader {
 
   tick(): void {
     for (const load of this.#loads.values())
-      if (this.#env.now - load.sentAt >= askAgainMs) this.#sendRequests(load);
+      if (this.#env.now - load.sentAt >= retryIntervalMs) this.#sendRequests(load);
   }
 
   receive(
     from: NodeId,
-    message: Request | MessageOf<"sidecar" | "sidecar-told" | "headers-told">,
+    message: Request | MessageOf<"producer-snapshot" | "snapshot-response" | "headers-response">,
   ): void {
-    if (message.kind === "sidecar") return this.#store(message);
-    if (message.kind === "sidecar-ask" || message.kind === "headers-ask")
+    if (message.kind === "producer-snapshot") return this.#store(message);
+    if (message.kind === "snapshot-request" || message.kind === "headers-request")
       return this.#enqueue(from, message);
     const load = this.#loads.get(message.slot);
     if (load?.request !== message.request) return;
-    if (message.kind === "headers-told") this.#onHeaders(load, from, message);
+    if (message.kind === "headers-response") this.#onHeaders(load, from, message);
     else this.#onSnapshot(load, from, message);
   }
 
-  #store({ slot, epoch, at, state }: MessageOf<"sidecar">): void {
+  #store({ slot, epoch, at, state }: MessageOf<"producer-snapshot">): void {
     const bytes = new Uint8Array(epochBytes + state.byteLength);
     viewOf(bytes).setUint32(0, epoch, true);
     bytes.set(state, epochBytes);
     if (this.#disk.take(bytes.byteLength + producerSnapshotHeaderBytes))
-      this.#env.effects.sidecar(slot, at, bytes);
+      this.#env.effects.appendProducerSnapshot(slot, at, bytes);
   }
 
   #enqueue(from: NodeId, message: Request): void {
@@ -180,13 +180,13 @@ export class ProducerLoader {
 
   #read(message: Request): void {
     const { effects } = this.#env;
-    if (message.kind === "sidecar-ask") effects.readSidecar(message.slot);
+    if (message.kind === "snapshot-request") effects.readProducerSnapshot(message.slot);
     else effects.readHeaders(message.slot, message.from, message.limit);
   }
 
   /** Responds to the oldest queued request. `isComplete` is false while this replica is in limbo. */
   onDiskRead(
-    input: Extract<Input, { kind: "sidecar-read" | "headers-read" }>,
+    input: Extract<Input, { kind: "producer-snapshot-read" | "headers-read" }>,
     isComplete: boolean,
   ): void {
     const { slot } = input;
@@ -196,14 +196,14 @@ export class ProducerLoader {
     if (queue[0] === undefined) this.#queues.delete(slot);
     else this.#read(queue[0].message);
     const { request } = served.message;
-    if (input.kind === "sidecar-read") {
+    if (input.kind === "producer-snapshot-read") {
       const { status, at, state } = input.outcome;
       const isOk = status === "ok" && state.byteLength >= epochBytes;
       const isReadable = isOk || status === "absent";
       if (!isReadable)
-        logPartition(this.#env, slot, "warn", "sidecar-unreadable", { because: status });
+        logPartition(this.#env, slot, "warn", "producer-snapshot-unreadable", { because: status });
       return this.#peers.send(served.from, {
-        kind: "sidecar-told",
+        kind: "snapshot-response",
         slot,
         request,
         isCertain: isComplete && isReadable,
@@ -216,7 +216,7 @@ export class ProducerLoader {
     const isTrimmed = status === "out-of-range";
     const next = isTrimmed ? this.#env.image.firstBatchOffsetOf(slot) : nextOffset;
     this.#peers.send(served.from, {
-      kind: "headers-told",
+      kind: "headers-response",
       slot,
       request,
       isCertain: isComplete && (status === "ok" || isTrimmed),
@@ -235,7 +235,8 @@ export class ProducerLoader {
         if (last.isCertain) continue;
         load.replicas.delete(to);
       }
-      if (load.phase === "snapshot") this.#peers.send(to, { kind: "sidecar-ask", slot, request });
+      if (load.phase === "snapshot")
+        this.#peers.send(to, { kind: "snapshot-request", slot, request });
       else this.#requestHeaders(load, to);
     }
   }
@@ -243,7 +244,7 @@ export class ProducerLoader {
   #requestHeaders(load: Load, to: NodeId): void {
     const { slot, request, limit } = load;
     const from = this.#progressOf(load, to).next;
-    this.#peers.send(to, { kind: "headers-ask", slot, request, from, limit });
+    this.#peers.send(to, { kind: "headers-request", slot, request, from, limit });
   }
 
   #progressOf({ slot, replicas, replayedTo }: Load, node: NodeId): Progress {
@@ -253,16 +254,24 @@ export class ProducerLoader {
     return progress;
   }
 
-  #onSnapshot(load: Load, from: NodeId, message: MessageOf<"sidecar-told">): void {
+  #onSnapshot(load: Load, from: NodeId, message: MessageOf<"snapshot-response">): void {
     if (load.phase !== "snapshot") return;
     const { slot, epoch, at, state, isCertain } = message;
     const { end } = this.#env.image.epochEnd(slot, epoch, load.limit);
     if (at <= Math.min(end, load.limit) && at > load.replayedTo) {
-      const table = ProducerTable.of(state, at);
+      const table = ProducerTable.fromSnapshot(state, at);
       if (table === null) {
-        logPartition(this.#env, slot, "warn", "sidecar-unreadable", { because: "unknown format" });
+        logPartition(this.#env, slot, "warn", "producer-snapshot-unreadable", {
+          because: "unknown format",
+        });
       } else {
-        load.snapshot = { kind: "sidecar", slot, epoch, at, state: new Uint8Array(state) };
+        load.snapshot = {
+          kind: "producer-snapshot",
+          slot,
+          epoch,
+          at,
+          state: new Uint8Array(state),
+        };
         load.table = table;
         load.replayedTo = at;
       }
@@ -271,7 +280,7 @@ export class ProducerLoader {
     this.#advance(load);
   }
 
-  #onHeaders(load: Load, from: NodeId, message: MessageOf<"headers-told">): void {
+  #onHeaders(load: Load, from: NodeId, message: MessageOf<"headers-response">): void {
     if (load.phase !== "headers") return;
     const epochs = this.#env.image.epochsOf(load.slot);
     const { buffer } = new Uint8Array(message.headers);
@@ -351,7 +360,7 @@ export class ProducerLoader {
 function replayHeader(table: ProducerTable, header: DataView, wall: number): void {
   const timestamp = batchMaxTimestamp(header, 0);
   const isAppendTime = (batchAttributes(header, 0) & Attribute.logAppendTime) !== 0;
-  table.remember(
+  table.recordBatch(
     batchProducerId(header, 0),
     batchProducerEpoch(header, 0),
     batchBaseSequence(header, 0),
@@ -360,5 +369,5 @@ function replayHeader(table: ProducerTable, header: DataView, wall: number): voi
     timestamp,
     isAppendTime ? Math.min(timestamp, wall) : wall,
   );
-  table.bytesSince += batchBytes(header, 0);
+  table.bytesSinceSnapshot += batchBytes(header, 0);
 }

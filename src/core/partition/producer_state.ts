@@ -37,7 +37,7 @@ const expiryIntervalMs = 600_000;
 
 export class ProducerStates {
   /** A snapshot is due after `bytes` of appends, and `times` its own size. Simulations lower both. */
-  pace = { bytes: producerSnapshotIntervalBytes, times: producerSnapshotIntervalRatio };
+  snapshotInterval = { bytes: producerSnapshotIntervalBytes, times: producerSnapshotIntervalRatio };
   /** Unexpired producers. Tests lower both. */
   limits = { partition: producersPerPartitionMax, node: producersPerNodeMax };
   /** Rows in all tables. */
@@ -120,16 +120,20 @@ export class ProducerStates {
 
   /** Records a retriable rejection, so that the producer's later batches cannot overtake the retry. */
   onRejected(slot: Slot, producerId: number, epoch: number, sequence: number): void {
-    this.#tableOf(slot).refuse(producerId, epoch, sequence, this.#env.wall);
+    this.#tableOf(slot).recordRejection(producerId, epoch, sequence, this.#env.wall);
   }
 
   /** Call after each append, once the table reflects it. Writes a snapshot when one is due. */
   onAppended(slot: Slot, bytes: number): void {
     const table = this.#tables.get(slot);
     if (table === undefined || !this.isLoaded(slot)) return;
-    table.bytesSince += bytes;
-    if (table.bytesSince < Math.max(this.pace.bytes, this.pace.times * table.stateBytesMax)) return;
-    table.bytesSince = 0;
+    table.bytesSinceSnapshot += bytes;
+    if (
+      table.bytesSinceSnapshot <
+      Math.max(this.snapshotInterval.bytes, this.snapshotInterval.times * table.snapshotBytesMax)
+    )
+      return;
+    table.bytesSinceSnapshot = 0;
     const [at, state] = [this.#logs.endOf(slot), table.snapshot()];
     this.#logs.whenCommitted(slot, at, {
       committed: () => this.#loader.writeSnapshot(slot, this.#logs.epochOf(slot), at, state),
@@ -180,7 +184,7 @@ export class ProducerStates {
   #replaceTable(slot: Slot, table: ProducerTable): void {
     const previous = this.#tables.get(slot);
     this.#count += table.count - (previous?.count ?? 0);
-    if (previous !== undefined) table.refuseAll(previous);
+    if (previous !== undefined) table.inheritRejections(previous);
     if (table.isEmpty) this.#tables.delete(slot);
     else this.#tables.set(slot, table);
   }

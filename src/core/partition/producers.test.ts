@@ -7,128 +7,122 @@ import {
   batchesPerProducerMax,
   rejectedProducersMax,
 } from "../../base/limits.ts";
-import { judgeSequence, ProducerTable } from "./producers.ts";
+import { isNextSequence, ProducerTable } from "./producers.ts";
 
 const manyProducers = 20_000;
 
 describe("partition: idempotent producers", () => {
   test("the next sequence is appended, a gap is out of order, an older epoch is fenced", () => {
     const table = new ProducerTable();
-    expect(table.judge(7, 0, 12, 3).kind).toBe("append");
-    table.remember(7, 0, 12, 3, 100, 0, 0);
-    expect(table.judge(7, 0, 15, 1).kind).toBe("append");
-    expect(table.judge(7, 0, 16, 1).kind).toBe("out-of-order");
-    expect(table.judge(7, 1, 1, 1).kind).toBe("out-of-order");
-    expect(table.judge(7, 1, 0, 1).kind).toBe("append");
-    table.remember(7, 1, 0, 1, 103, 0, 0);
-    expect(table.judge(7, 0, 15, 1).kind).toBe("fenced");
+    expect(table.validate(7, 0, 12, 3).kind).toBe("append");
+    table.recordBatch(7, 0, 12, 3, 100, 0, 0);
+    expect(table.validate(7, 0, 15, 1).kind).toBe("append");
+    expect(table.validate(7, 0, 16, 1).kind).toBe("out-of-order");
+    expect(table.validate(7, 1, 1, 1).kind).toBe("out-of-order");
+    expect(table.validate(7, 1, 0, 1).kind).toBe("append");
+    table.recordBatch(7, 1, 0, 1, 103, 0, 0);
+    expect(table.validate(7, 0, 15, 1).kind).toBe("fenced");
   });
 
   test(`a retry of any of the last ${batchesPerProducerMax} batches gets its original offset`, () => {
     const table = new ProducerTable();
-    for (let i = 0; i < 8; i += 1) table.remember(9, 2, i * 10, 10, 1000 + i * 10, i, i);
+    for (let i = 0; i < 8; i += 1) table.recordBatch(9, 2, i * 10, 10, 1000 + i * 10, i, i);
     for (let i = 8 - batchesPerProducerMax; i < 8; i += 1) {
-      const verdict = table.judge(9, 2, i * 10, 10);
-      expect(verdict).toEqual({
+      const result = table.validate(9, 2, i * 10, 10);
+      expect(result).toEqual({
         kind: "duplicate",
         baseOffset: 1000 + i * 10,
         lastOffset: 1009 + i * 10,
         timestamp: i,
       });
     }
-    expect(table.judge(9, 2, 20, 10).kind).toBe("out-of-order");
-    expect(table.judge(9, 2, 70, 9).kind).toBe("out-of-order");
+    expect(table.validate(9, 2, 20, 10).kind).toBe("out-of-order");
+    expect(table.validate(9, 2, 70, 9).kind).toBe("out-of-order");
   });
 
   test("sequences wrap from 2^31 - 1 to 0", () => {
-    expect(judgeSequence(2147483647, 0)).toBe(true);
-    expect(judgeSequence(2147483647, 1)).toBe(false);
+    expect(isNextSequence(2147483647, 0)).toBe(true);
+    expect(isNextSequence(2147483647, 1)).toBe(false);
     const table = new ProducerTable();
-    table.remember(1, 0, 2147483646, 4, 0, 0, 0);
-    expect(table.judge(1, 0, 2, 1).kind).toBe("append");
-    expect(table.judge(1, 0, 2147483646, 4).kind).toBe("duplicate");
+    table.recordBatch(1, 0, 2147483646, 4, 0, 0, 0);
+    expect(table.validate(1, 0, 2, 1).kind).toBe("append");
+    expect(table.validate(1, 0, 2147483646, 4).kind).toBe("duplicate");
   });
 
   test("idempotency keys and ordinary producers do not evict each other", () => {
     const table = new ProducerTable();
     const keyed = (n: number): number => keyedProducerIdMin + n;
-    for (let id = 0; id < manyProducers; id += 1) table.remember(id, 0, 0, 1, id, 0, id);
+    for (let id = 0; id < manyProducers; id += 1) table.recordBatch(id, 0, 0, 1, id, 0, id);
     for (let n = 0; n <= keyedProducersPerPartitionMax; n += 1)
-      table.remember(keyed(n), 0, 7, 1, n, 0, n);
+      table.recordBatch(keyed(n), 0, 7, 1, n, 0, n);
     expect(table.count).toBe(manyProducers + keyedProducersPerPartitionMax);
-    expect(table.judge(0, 0, 77, 1).kind).toBe("out-of-order");
-    expect(table.judge(keyed(0), 0, 77, 1).kind).toBe("append");
-    expect(table.judge(keyed(1), 0, 7, 1).kind).toBe("duplicate");
-    table.remember(manyProducers, 0, 0, 1, 0, 0, 9);
-    expect(table.judge(keyed(1), 0, 7, 1).kind).toBe("duplicate");
-    expect(table.judge(0, 0, 0, 1).kind).toBe("duplicate");
-    const again = ProducerTable.of(table.snapshot(), 100_000);
-    expect(again?.count).toBe(table.count);
-    expect(again?.judge(keyed(1), 0, 7, 1).kind).toBe("duplicate");
+    expect(table.validate(0, 0, 77, 1).kind).toBe("out-of-order");
+    expect(table.validate(keyed(0), 0, 77, 1).kind).toBe("append");
+    expect(table.validate(keyed(1), 0, 7, 1).kind).toBe("duplicate");
+    table.recordBatch(manyProducers, 0, 0, 1, 0, 0, 9);
+    expect(table.validate(keyed(1), 0, 7, 1).kind).toBe("duplicate");
+    expect(table.validate(0, 0, 0, 1).kind).toBe("duplicate");
+    const restored = ProducerTable.fromSnapshot(table.snapshot(), 100_000);
+    expect(restored?.count).toBe(table.count);
+    expect(restored?.validate(keyed(1), 0, 7, 1).kind).toBe("duplicate");
   });
 
   test("idle producers expire", () => {
     const table = new ProducerTable();
-    table.remember(1, 0, 0, 1, 0, 0, 100);
-    table.remember(2, 0, 0, 1, 1, 0, 200);
+    table.recordBatch(1, 0, 0, 1, 0, 0, 100);
+    table.recordBatch(2, 0, 0, 1, 1, 0, 200);
     table.expire(150);
     expect(table.count).toBe(1);
-    table.remember(3, 0, 0, 1, 2, 0, 300);
-    expect(table.judge(2, 0, 1, 1).kind).toBe("append");
-    expect(table.judge(3, 0, 0, 1).kind).toBe("duplicate");
+    table.recordBatch(3, 0, 0, 1, 2, 0, 300);
+    expect(table.validate(2, 0, 1, 1).kind).toBe("append");
+    expect(table.validate(3, 0, 0, 1).kind).toBe("duplicate");
   });
 
   test("an unknown producer's later batches cannot overtake its rejected one", () => {
     const table = new ProducerTable();
-    table.refuse(7, 3, 0, 100);
-    expect(table.judge(7, 3, 1, 1).kind).toBe("behind-refused");
-    table.refuse(7, 3, 0, 110);
-    expect(table.judge(8, 3, 1, 1).kind).toBe("append");
-    expect(table.judge(7, 3, 0, 1).kind).toBe("append");
+    table.recordRejection(7, 3, 0, 100);
+    expect(table.validate(7, 3, 1, 1).kind).toBe("awaits-retry");
+    table.recordRejection(7, 3, 0, 110);
+    expect(table.validate(8, 3, 1, 1).kind).toBe("append");
+    expect(table.validate(7, 3, 0, 1).kind).toBe("append");
     expect(table.snapshot()).toEqual(new ProducerTable().snapshot());
-    table.remember(7, 3, 0, 1, 0, 0, 120);
-    expect(table.judge(7, 3, 1, 1).kind).toBe("append");
+    table.recordBatch(7, 3, 0, 1, 0, 0, 120);
+    expect(table.validate(7, 3, 1, 1).kind).toBe("append");
     // A known producer is validated by its sequence, regardless of rejections.
-    table.refuse(7, 3, 1, 130);
-    expect(table.judge(7, 3, 2, 1).kind).toBe("out-of-order");
-    expect(table.judge(7, 3, 1, 1).kind).toBe("append");
+    table.recordRejection(7, 3, 1, 130);
+    expect(table.validate(7, 3, 2, 1).kind).toBe("out-of-order");
+    expect(table.validate(7, 3, 1, 1).kind).toBe("append");
   });
 
   test("the earliest rejected batch must be retried first, whatever the order of rejection", () => {
     const table = new ProducerTable();
     const last = 2147483647;
-    for (const sequence of [3, last, 1]) table.refuse(7, 0, sequence, 100);
-    const kinds = [last - 1, last, 0, 1, 3].map((first) => table.judge(7, 0, first, 1).kind);
-    expect(kinds).toEqual([
-      "append",
-      "append",
-      "behind-refused",
-      "behind-refused",
-      "behind-refused",
-    ]);
+    for (const sequence of [3, last, 1]) table.recordRejection(7, 0, sequence, 100);
+    const kinds = [last - 1, last, 0, 1, 3].map((first) => table.validate(7, 0, first, 1).kind);
+    expect(kinds).toEqual(["append", "append", "awaits-retry", "awaits-retry", "awaits-retry"]);
   });
 
   test("a rejection ends with its producer epoch or when it expires", () => {
     const table = new ProducerTable();
-    table.refuse(7, 0, 0, 100);
-    expect(table.judge(7, 1, 5, 1).kind).toBe("append");
-    table.refuse(7, 1, 5, 100);
-    expect(table.judge(7, 0, 1, 1).kind).toBe("append");
-    expect(table.judge(7, 1, 6, 1).kind).toBe("behind-refused");
+    table.recordRejection(7, 0, 0, 100);
+    expect(table.validate(7, 1, 5, 1).kind).toBe("append");
+    table.recordRejection(7, 1, 5, 100);
+    expect(table.validate(7, 0, 1, 1).kind).toBe("append");
+    expect(table.validate(7, 1, 6, 1).kind).toBe("awaits-retry");
     table.expire(100);
     expect(table.isEmpty).toBe(false);
     table.expire(101);
     expect(table.isEmpty).toBe(true);
-    expect(table.judge(7, 1, 6, 1).kind).toBe("append");
+    expect(table.validate(7, 1, 6, 1).kind).toBe("append");
   });
 
   test(`beyond ${rejectedProducersMax} rejections, the oldest is evicted`, () => {
     const table = new ProducerTable();
-    for (let id = 0; id < rejectedProducersMax; id += 1) table.refuse(id, 0, 0, id);
-    table.refuse(0, 0, 0, rejectedProducersMax);
-    table.refuse(rejectedProducersMax, 0, 0, rejectedProducersMax);
-    const kinds = [0, 1, 2, rejectedProducersMax].map((id) => table.judge(id, 0, 1, 1).kind);
-    expect(kinds).toEqual(["behind-refused", "append", "behind-refused", "behind-refused"]);
+    for (let id = 0; id < rejectedProducersMax; id += 1) table.recordRejection(id, 0, 0, id);
+    table.recordRejection(0, 0, 0, rejectedProducersMax);
+    table.recordRejection(rejectedProducersMax, 0, 0, rejectedProducersMax);
+    const kinds = [0, 1, 2, rejectedProducersMax].map((id) => table.validate(id, 0, 1, 1).kind);
+    expect(kinds).toEqual(["awaits-retry", "append", "awaits-retry", "awaits-retry"]);
   });
 
   test("a random table survives a snapshot and restore", () => {
@@ -143,31 +137,33 @@ describe("partition: idempotent producers", () => {
       const table = new ProducerTable();
       let end = 0;
       for (const [wall, { id, epoch, first, count, timestamp }] of batches.entries()) {
-        table.remember(id, epoch, first, count, end, timestamp, wall);
+        table.recordBatch(id, epoch, first, count, end, timestamp, wall);
         end += count;
       }
       const state = table.snapshot();
-      const again = ProducerTable.of(state, end);
-      expect(again?.snapshot()).toEqual(state);
-      expect(state.byteLength).toBeLessThanOrEqual(table.stateBytesMax);
+      const restored = ProducerTable.fromSnapshot(state, end);
+      expect(restored?.snapshot()).toEqual(state);
+      expect(state.byteLength).toBeLessThanOrEqual(table.snapshotBytesMax);
       for (const { id, epoch, first, count } of batches)
-        expect(again?.judge(id, epoch, first, count)).toEqual(table.judge(id, epoch, first, count));
-      again?.expire(batches.length - 3);
+        expect(restored?.validate(id, epoch, first, count)).toEqual(
+          table.validate(id, epoch, first, count),
+        );
+      restored?.expire(batches.length - 3);
       table.expire(batches.length - 3);
-      expect(again?.snapshot()).toEqual(table.snapshot());
+      expect(restored?.snapshot()).toEqual(table.snapshot());
     };
     fc.assert(fc.property(fc.array(batch, { maxLength: 60 }), run));
   });
 
   test("a malformed or truncated snapshot is rejected", () => {
     const table = new ProducerTable();
-    for (let i = 0; i < 20; i += 1) table.remember(i % 3, 0, i, 1, i, 5, 9);
+    for (let i = 0; i < 20; i += 1) table.recordBatch(i % 3, 0, i, 1, i, 5, 9);
     const state = table.snapshot();
     const end = 20;
-    expect(ProducerTable.of(state, end)).not.toBeNull();
+    expect(ProducerTable.fromSnapshot(state, end)).not.toBeNull();
     for (let size = 0; size < state.byteLength; size += 1)
-      expect(ProducerTable.of(state.subarray(0, size), end)).toBeNull();
-    expect(ProducerTable.of(new Uint8Array([...state, 0]), end)).toBeNull();
+      expect(ProducerTable.fromSnapshot(state.subarray(0, size), end)).toBeNull();
+    expect(ProducerTable.fromSnapshot(new Uint8Array([...state, 0]), end)).toBeNull();
     const changed = (at: number, value: number): Uint8Array => {
       const other = state.slice();
       other[at] = value;
@@ -183,24 +179,24 @@ describe("partition: idempotent producers", () => {
       [47, 255], // first sequence below 0
       [48, 0], // records
     ] as const)
-      expect(ProducerTable.of(changed(at, value), end)).toBeNull();
+      expect(ProducerTable.fromSnapshot(changed(at, value), end)).toBeNull();
     // The snapshot contains a batch at or above its own offset.
-    expect(ProducerTable.of(state, end - 1)).toBeNull();
+    expect(ProducerTable.fromSnapshot(state, end - 1)).toBeNull();
     // The same producer twice.
     const one = new ProducerTable();
-    one.remember(1, 0, 0, 1, 0, 5, 9);
+    one.recordBatch(1, 0, 0, 1, 0, 5, 9);
     const twice = new Uint8Array([...one.snapshot(), ...one.snapshot().subarray(8)]);
     twice[4] = 2;
-    expect(ProducerTable.of(twice, end)).toBeNull();
+    expect(ProducerTable.fromSnapshot(twice, end)).toBeNull();
   });
 
   test("a large table is restored completely", () => {
     const table = new ProducerTable();
     for (let i = 0; i < manyProducers * batchesPerProducerMax; i += 1)
-      table.remember(i % manyProducers, 0, i, 1, i, 5, 9);
+      table.recordBatch(i % manyProducers, 0, i, 1, i, 5, 9);
     const state = table.snapshot();
-    expect(state.byteLength).toBe(table.stateBytesMax);
+    expect(state.byteLength).toBe(table.snapshotBytesMax);
     expect(state.byteLength).toBeLessThan(batchBytesMax);
-    expect(ProducerTable.of(state, 100_000)?.count).toBe(manyProducers);
+    expect(ProducerTable.fromSnapshot(state, 100_000)?.count).toBe(manyProducers);
   });
 });

@@ -29,7 +29,7 @@ import {
   rejectedProducersMax,
 } from "../../base/limits.ts";
 
-export type SequenceVerdict =
+export type SequenceCheck =
   | { readonly kind: "append" }
   /** A retry, with the offsets of the original append. */
   | {
@@ -40,16 +40,16 @@ export type SequenceVerdict =
     }
   | { readonly kind: "out-of-order" }
   /** An earlier batch of this producer was rejected and must be retried first. Retriable. */
-  | { readonly kind: "behind-refused" }
+  | { readonly kind: "awaits-retry" }
   | { readonly kind: "fenced" };
 
-const append: SequenceVerdict = { kind: "append" };
-const outOfOrder: SequenceVerdict = { kind: "out-of-order" };
-const behindRefused: SequenceVerdict = { kind: "behind-refused" };
-const fenced: SequenceVerdict = { kind: "fenced" };
+const append: SequenceCheck = { kind: "append" };
+const outOfOrder: SequenceCheck = { kind: "out-of-order" };
+const awaitsRetry: SequenceCheck = { kind: "awaits-retry" };
+const fenced: SequenceCheck = { kind: "fenced" };
 
 /** A producer's earliest rejected batch that has not been retried successfully. */
-interface RefusedBatch {
+interface RejectedBatch {
   readonly epoch: number;
   readonly firstSequence: number;
   readonly wall: number;
@@ -57,19 +57,20 @@ interface RefusedBatch {
 
 const sequenceModulus = 2147483648;
 
-const stateVersion = 1;
-const stateHeadBytes = 8;
-const stateProducerBytes = 20;
-const stateBatchBytes = 24;
+const snapshotVersion = 1;
+const snapshotHeaderBytes = 8;
+const producerBytes = 20;
+const batchBytes = 24;
 
 /** Upper bound on the size of a snapshot. */
-function stateBytesMax(producers: number): number {
-  return (
-    stateHeadBytes + producers * (stateProducerBytes + batchesPerProducerMax * stateBatchBytes)
-  );
+function snapshotBytesMax(producers: number): number {
+  return snapshotHeaderBytes + producers * (producerBytes + batchesPerProducerMax * batchBytes);
 }
 
-assert(stateBytesMax(producersPerPartitionMax) < stagingBytes, "a snapshot must fit in the ring");
+assert(
+  snapshotBytesMax(producersPerPartitionMax) < stagingBytes,
+  "a snapshot must fit in the ring",
+);
 
 /** Sequences wrap from 2^31 - 1 to 0. */
 function sequenceAdd(sequence: number, count: number): number {
@@ -86,7 +87,7 @@ export class ProducerTable {
   #epochs = new Int32Array(4);
   #lastSeen = new Float64Array(4);
   /** Each row is a ring of up to five batches: its length, and the next index to write. */
-  #kept = new Uint8Array(4);
+  #batchCounts = new Uint8Array(4);
   #next = new Uint8Array(4);
   #firstSequence = new Int32Array(4 * batchesPerProducerMax);
   #lastSequence = new Int32Array(4 * batchesPerProducerMax);
@@ -95,10 +96,10 @@ export class ProducerTable {
   #timestamp = new Float64Array(4 * batchesPerProducerMax);
 
   /** By producer id, oldest first. Consulted only for producers without a row. */
-  readonly #refused = new Map<number, RefusedBatch>();
+  readonly #rejected = new Map<number, RejectedBatch>();
 
   /** Bytes appended to the partition since the last snapshot. May be an overestimate. */
-  bytesSince = 0;
+  bytesSinceSnapshot = 0;
 
   get count(): number {
     return this.#rows.size;
@@ -112,23 +113,23 @@ export class ProducerTable {
 
   /** Whether there are no producers and no rejected batches. */
   get isEmpty(): boolean {
-    return this.#rows.size === 0 && this.#refused.size === 0;
+    return this.#rows.size === 0 && this.#rejected.size === 0;
   }
 
   /**
    * Checks the epoch and sequence of a batch of `count` records. Source: Kafka's
    * ProducerAppendInfo.
    */
-  judge(producerId: number, epoch: number, firstSequence: number, count: number): SequenceVerdict {
+  validate(producerId: number, epoch: number, firstSequence: number, count: number): SequenceCheck {
     const row = this.#rows.get(producerId);
-    if (row === undefined) return this.#judgeUnknown(producerId, epoch, firstSequence);
+    if (row === undefined) return this.#validateUnknown(producerId, epoch, firstSequence);
     const known = i32At(this.#epochs, row);
     if (epoch < known) return fenced;
     if (epoch > known) return firstSequence === 0 ? append : outOfOrder;
     const lastSequence = sequenceAdd(firstSequence, count - 1);
-    const kept = u8At(this.#kept, row);
+    const batchCount = u8At(this.#batchCounts, row);
     const start = row * batchesPerProducerMax;
-    for (let i = 0; i < kept; i += 1) {
+    for (let i = 0; i < batchCount; i += 1) {
       if (this.#firstSequence[start + i] !== firstSequence) continue;
       if (this.#lastSequence[start + i] !== lastSequence) continue;
       return {
@@ -138,44 +139,44 @@ export class ProducerTable {
         timestamp: f64At(this.#timestamp, start + i),
       };
     }
-    if (kept === 0) return append;
+    if (batchCount === 0) return append;
     const newest =
       start + ((u8At(this.#next, row) + batchesPerProducerMax - 1) % batchesPerProducerMax);
-    return judgeSequence(i32At(this.#lastSequence, newest), firstSequence) ? append : outOfOrder;
+    return isNextSequence(i32At(this.#lastSequence, newest), firstSequence) ? append : outOfOrder;
   }
 
-  #judgeUnknown(producerId: number, epoch: number, firstSequence: number): SequenceVerdict {
-    const refused = this.#refused.get(producerId);
-    if (refused === undefined || refused.epoch !== epoch) return append;
-    return isBehind(refused.firstSequence, firstSequence) ? behindRefused : append;
+  #validateUnknown(producerId: number, epoch: number, firstSequence: number): SequenceCheck {
+    const rejected = this.#rejected.get(producerId);
+    if (rejected === undefined || rejected.epoch !== epoch) return append;
+    return isAfter(rejected.firstSequence, firstSequence) ? awaitsRetry : append;
   }
 
   /** Records a retriable rejection, keeping the producer's earliest sequence. */
-  refuse(producerId: number, epoch: number, firstSequence: number, wall: number): void {
-    const known = this.#refused.get(producerId);
+  recordRejection(producerId: number, epoch: number, firstSequence: number, wall: number): void {
+    const known = this.#rejected.get(producerId);
     // Rejections can happen in any order.
-    const isLater = known?.epoch === epoch && isBehind(known.firstSequence, firstSequence);
+    const isLater = known?.epoch === epoch && isAfter(known.firstSequence, firstSequence);
     const first = isLater ? known.firstSequence : firstSequence;
-    this.#refused.delete(producerId);
-    this.#refused.set(producerId, { epoch, firstSequence: first, wall });
-    if (this.#refused.size <= rejectedProducersMax) return;
-    for (const oldest of this.#refused.keys()) {
-      this.#refused.delete(oldest);
+    this.#rejected.delete(producerId);
+    this.#rejected.set(producerId, { epoch, firstSequence: first, wall });
+    if (this.#rejected.size <= rejectedProducersMax) return;
+    for (const oldest of this.#rejected.keys()) {
+      this.#rejected.delete(oldest);
       return;
     }
   }
 
   /** Copies the rejections in `before` of producers that this table does not know. */
-  refuseAll(before: ProducerTable): void {
-    for (const [id, { epoch, firstSequence, wall }] of before.#refused)
-      if (!this.#rows.has(id)) this.refuse(id, epoch, firstSequence, wall);
+  inheritRejections(before: ProducerTable): void {
+    for (const [id, { epoch, firstSequence, wall }] of before.#rejected)
+      if (!this.#rows.has(id)) this.recordRejection(id, epoch, firstSequence, wall);
   }
 
   /**
    * Records an appended batch. `wall` is the Unix time in ms from which the producer's expiry
    * counts.
    */
-  remember(
+  recordBatch(
     producerId: number,
     epoch: number,
     firstSequence: number,
@@ -195,10 +196,10 @@ export class ProducerTable {
       this.#rows.set(producerId, row);
     }
     this.#newestId = producerId;
-    if (this.#refused.size > 0) this.#refused.delete(producerId);
+    if (this.#rejected.size > 0) this.#rejected.delete(producerId);
     if (i32At(this.#epochs, row) !== epoch) {
       this.#epochs[row] = epoch;
-      this.#kept[row] = 0;
+      this.#batchCounts[row] = 0;
       this.#next[row] = 0;
     }
     const next = u8At(this.#next, row);
@@ -209,7 +210,8 @@ export class ProducerTable {
     this.#lastOffset[at] = baseOffset + count - 1;
     this.#timestamp[at] = timestamp;
     this.#next[row] = (next + 1) % batchesPerProducerMax;
-    if (u8At(this.#kept, row) < batchesPerProducerMax) this.#kept[row] = u8At(this.#kept, row) + 1;
+    if (u8At(this.#batchCounts, row) < batchesPerProducerMax)
+      this.#batchCounts[row] = u8At(this.#batchCounts, row) + 1;
     this.#lastSeen[row] = wall;
   }
 
@@ -221,7 +223,8 @@ export class ProducerTable {
       this.#keyed.delete(id);
       this.#free.push(row);
     }
-    for (const [id, refused] of this.#refused) if (refused.wall < wall) this.#refused.delete(id);
+    for (const [id, rejected] of this.#rejected)
+      if (rejected.wall < wall) this.#rejected.delete(id);
   }
 
   readonly #free: number[] = [];
@@ -231,7 +234,7 @@ export class ProducerTable {
     const reused = this.#free.pop();
     const row = reused ?? this.#rows.size;
     if (row >= this.#capacity) this.#grow();
-    this.#kept[row] = 0;
+    this.#batchCounts[row] = 0;
     this.#next[row] = 0;
     return row;
   }
@@ -247,25 +250,25 @@ export class ProducerTable {
     }
   }
 
-  get stateBytesMax(): number {
-    return stateBytesMax(this.#rows.size);
+  get snapshotBytesMax(): number {
+    return snapshotBytesMax(this.#rows.size);
   }
 
   snapshot(): Uint8Array {
-    const bytes = new Uint8Array(this.stateBytesMax);
+    const bytes = new Uint8Array(this.snapshotBytesMax);
     const view = new DataView(bytes.buffer);
-    view.setUint16(0, stateVersion, true);
+    view.setUint16(0, snapshotVersion, true);
     view.setUint32(4, this.#rows.size, true);
-    let at = stateHeadBytes;
+    let at = snapshotHeaderBytes;
     for (const [id, row] of this.#rows) {
-      const kept = u8At(this.#kept, row);
+      const batchCount = u8At(this.#batchCounts, row);
       view.setFloat64(at, id, true);
       view.setFloat64(at + 8, f64At(this.#lastSeen, row), true);
       view.setInt16(at + 16, i32At(this.#epochs, row), true);
-      view.setUint16(at + 18, kept, true);
-      at += stateProducerBytes;
-      const oldest = u8At(this.#next, row) + batchesPerProducerMax - kept;
-      for (let i = 0; i < kept; i += 1, at += stateBatchBytes) {
+      view.setUint16(at + 18, batchCount, true);
+      at += producerBytes;
+      const oldest = u8At(this.#next, row) + batchesPerProducerMax - batchCount;
+      for (let i = 0; i < batchCount; i += 1, at += batchBytes) {
         const batch = row * batchesPerProducerMax + ((oldest + i) % batchesPerProducerMax);
         const base = f64At(this.#baseOffset, batch);
         view.setFloat64(at, base, true);
@@ -281,12 +284,13 @@ export class ProducerTable {
    * Decodes a snapshot taken at offset `end`. Returns null if it is malformed or of another
    * version.
    */
-  static of(state: Uint8Array, end: number): ProducerTable | null {
+  static fromSnapshot(state: Uint8Array, end: number): ProducerTable | null {
     const view = new DataView(state.buffer, state.byteOffset, state.byteLength);
-    if (state.byteLength < stateHeadBytes || view.getUint16(0, true) !== stateVersion) return null;
+    if (state.byteLength < snapshotHeaderBytes || view.getUint16(0, true) !== snapshotVersion)
+      return null;
     const count = view.getUint32(4, true);
     const table = new ProducerTable();
-    let at = stateHeadBytes;
+    let at = snapshotHeaderBytes;
     for (let i = 0; i < count; i += 1) {
       at = table.#readProducer(view, at, end);
       if (at < 0) return null;
@@ -296,15 +300,15 @@ export class ProducerTable {
 
   /** Returns the position after the producer, or -1 if it is malformed. */
   #readProducer(view: DataView, start: number, end: number): number {
-    let at = start + stateProducerBytes;
+    let at = start + producerBytes;
     if (at > view.byteLength) return -1;
     const id = view.getFloat64(start, true);
     const lastSeen = view.getFloat64(start + 8, true);
-    const kept = view.getUint16(start + 18, true);
+    const batchCount = view.getUint16(start + 18, true);
     if (!Number.isSafeInteger(id) || id < 0 || !Number.isSafeInteger(lastSeen)) return -1;
-    if (kept === 0 || kept > batchesPerProducerMax) return -1;
-    if (at + kept * stateBatchBytes > view.byteLength) return -1;
-    for (let i = 0; i < kept; i += 1, at += stateBatchBytes) {
+    if (batchCount === 0 || batchCount > batchesPerProducerMax) return -1;
+    if (at + batchCount * batchBytes > view.byteLength) return -1;
+    for (let i = 0; i < batchCount; i += 1, at += batchBytes) {
       const base = view.getFloat64(at, true);
       const timestamp = view.getFloat64(at + 8, true);
       const firstSequence = view.getInt32(at + 16, true);
@@ -312,33 +316,33 @@ export class ProducerTable {
       if (!Number.isSafeInteger(base) || base < 0 || !Number.isSafeInteger(timestamp)) return -1;
       if (firstSequence < 0 || count === 0 || base + count > end) return -1;
       const epoch = view.getInt16(start + 16, true);
-      this.remember(id, epoch, firstSequence, count, base, timestamp, lastSeen);
+      this.recordBatch(id, epoch, firstSequence, count, base, timestamp, lastSeen);
     }
     return at;
   }
 
   #grow(): void {
     this.#capacity *= 2;
-    const wide = this.#capacity * batchesPerProducerMax;
+    const batchCapacity = this.#capacity * batchesPerProducerMax;
     this.#epochs = grown(this.#epochs, this.#capacity);
     this.#lastSeen = grown(this.#lastSeen, this.#capacity);
-    this.#kept = grown(this.#kept, this.#capacity);
+    this.#batchCounts = grown(this.#batchCounts, this.#capacity);
     this.#next = grown(this.#next, this.#capacity);
-    this.#firstSequence = grown(this.#firstSequence, wide);
-    this.#lastSequence = grown(this.#lastSequence, wide);
-    this.#baseOffset = grown(this.#baseOffset, wide);
-    this.#lastOffset = grown(this.#lastOffset, wide);
-    this.#timestamp = grown(this.#timestamp, wide);
+    this.#firstSequence = grown(this.#firstSequence, batchCapacity);
+    this.#lastSequence = grown(this.#lastSequence, batchCapacity);
+    this.#baseOffset = grown(this.#baseOffset, batchCapacity);
+    this.#lastOffset = grown(this.#lastOffset, batchCapacity);
+    this.#timestamp = grown(this.#timestamp, batchCapacity);
   }
 }
 
 /** Whether `sequence` is less than half the sequence space ahead of `first`. */
-function isBehind(first: number, sequence: number): boolean {
+function isAfter(first: number, sequence: number): boolean {
   const distance = sequenceAdd(sequence, sequenceModulus - first);
   return distance > 0 && distance < sequenceModulus / 2;
 }
 
 /** True when `first` follows `last` directly, with the wrap at 2^31. */
-export function judgeSequence(last: number, first: number): boolean {
+export function isNextSequence(last: number, first: number): boolean {
   return first === sequenceAdd(last, 1);
 }

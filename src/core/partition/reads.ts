@@ -10,7 +10,7 @@ import { Callbacks } from "../../base/callbacks.ts";
 import { copysetAt, nodesetOf } from "../../base/copyset.ts";
 import { ownerOf } from "../../base/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
-import { askAgainMs, recentBytesMax, remoteReadMsMax } from "../../base/limits.ts";
+import { retryIntervalMs, recentBytesMax, remoteReadMsMax } from "../../base/limits.ts";
 import type { ReadOutcome, ReadPart, ReadStatus } from "../../base/node_contract.ts";
 import { batchBaseOffset } from "../../wire/batch.ts";
 import type { MessageOf } from "../replication/replication.ts";
@@ -163,15 +163,15 @@ export class Reads {
     });
   }
 
-  onResponse(from: NodeId, { slot, request, answer }: MessageOf<"read-answer">): void {
+  onResponse(from: NodeId, { slot, request, result }: MessageOf<"read-response">): void {
     const read = this.#remote.get(request);
     if (read?.part.slot !== slot) return;
     const wasSlow = read.slow.delete(from);
     if (!wasSlow && read.replicas[0] !== from) return;
     const { part } = read;
-    if (answer.kind === "trimmed") return this.#finish(read, empty("out-of-range", part));
-    if (answer.kind === "present") {
-      const { base, count, batch } = answer.copy;
+    if (result.kind === "trimmed") return this.#finish(read, empty("out-of-range", part));
+    if (result.kind === "present") {
+      const { base, count, batch } = result.replica;
       if (base <= part.offset && part.offset < base + count) {
         this.remoteBytes += batch.byteLength;
         return this.#finish(read, {
@@ -181,14 +181,14 @@ export class Reads {
         });
       }
     }
-    if (answer.kind !== "absent" && answer.kind !== "elsewhere") read.status = "failed";
+    if (result.kind !== "absent" && result.kind !== "elsewhere") read.status = "failed";
     if (!wasSlow || read.replicas.length === 0) this.#tryNextReplica(read);
   }
 
   tick(): void {
     for (const read of this.#remote.values()) {
       const [current] = read.replicas;
-      if (this.#env.now - read.sentAt < (current === undefined ? remoteReadMsMax : askAgainMs))
+      if (this.#env.now - read.sentAt < (current === undefined ? remoteReadMsMax : retryIntervalMs))
         continue;
       if (current === undefined) read.slow.clear();
       else if (this.#env.image.nodeOf(current)?.state !== "fenced") read.slow.add(current);

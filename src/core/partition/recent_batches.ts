@@ -16,7 +16,7 @@ interface Tail {
 }
 
 /** Arrays are compacted once they have this many evicted entries. */
-const emptyPlacesMax = 1024;
+const evictedEntriesMax = 1024;
 
 const noBytes = new Uint8Array(0);
 
@@ -55,7 +55,7 @@ export class RecentBatches {
     const tail = this.#order[this.#oldest];
     assert(tail !== undefined, "every cached batch is in the eviction queue");
     this.#oldest += 1;
-    if (this.#oldest > emptyPlacesMax) {
+    if (this.#oldest > evictedEntriesMax) {
       this.#order = this.#order.slice(this.#oldest);
       this.#oldest = 0;
     }
@@ -68,7 +68,7 @@ export class RecentBatches {
     tail.batches[tail.head] = noBytes;
     tail.head += 1;
     if (tail.head === tail.batches.length) this.#tails.delete(tail.slot);
-    if (tail.head <= emptyPlacesMax) return;
+    if (tail.head <= evictedEntriesMax) return;
     tail.bases.splice(0, tail.head);
     tail.batches.splice(0, tail.head);
     tail.head = 0;
@@ -94,7 +94,7 @@ export class RecentBatches {
   ): { readonly records: Uint8Array; readonly next: number } | null {
     const tail = this.#tails.get(slot);
     if (tail === undefined || from >= tail.end) return null;
-    const first = placeOf(tail, from);
+    const first = indexOf(tail, from);
     if (first < 0) return null;
     let last = first;
     let bytes = 0;
@@ -116,7 +116,7 @@ export class RecentBatches {
 }
 
 /** Returns the index of the batch that contains the offset, or -1 if it was evicted. */
-function placeOf(tail: Tail, offset: number): number {
+function indexOf(tail: Tail, offset: number): number {
   let low = tail.head;
   let high = tail.bases.length;
   while (low < high) {

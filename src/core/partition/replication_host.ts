@@ -4,7 +4,7 @@ import type { LeaderEpoch, NodeId, Offset, Slot, LogPosition } from "../../base/
 import { creditRequiredMax } from "../../base/limits.ts";
 import { sealsPerCommandMax } from "../../base/limits.ts";
 import type { Command } from "../../base/commands.ts";
-import type { BatchCopy } from "../../base/replica_batch.ts";
+import type { ReplicaBatch } from "../../base/replica_batch.ts";
 import { hasProducer } from "../../wire/batch.ts";
 import type { PeerMessage, Proposal, ReplicationEffects } from "../replication/replication.ts";
 import type { DiskCredit } from "./disk_credit.ts";
@@ -38,7 +38,7 @@ export class ReplicationHost implements ReplicationEffects {
     slot: Slot,
     epoch: LeaderEpoch,
     highWatermark: Offset,
-    replica: BatchCopy,
+    replica: ReplicaBatch,
   ): LogPosition | null {
     const { base, count, batch } = replica;
     // A large batch can exceed any credit. The store itself decides whether it fits now.
@@ -55,21 +55,21 @@ export class ReplicationHost implements ReplicationEffects {
     return this.#env.effects.fence(slot, epoch);
   }
 
-  survey(request: number, slot: Slot, epoch: LeaderEpoch, from: Offset, to: Offset): void {
+  readDigest(request: number, slot: Slot, epoch: LeaderEpoch, from: Offset, to: Offset): void {
     const level = isSynced(this.#env, slot) ? "fsync" : "os";
-    this.#env.effects.survey(request, slot, epoch, from, to, level);
+    this.#env.effects.readDigest(request, slot, epoch, from, to, level);
   }
 
-  readCopy(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void {
-    this.#env.effects.readCopy(request, slot, epoch, base);
+  readBatch(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void {
+    this.#env.effects.readBatch(request, slot, epoch, base);
   }
 
-  readRun(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void {
-    this.#env.effects.readRun(request, slot, at, limit, bytesMax);
+  readBatches(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void {
+    this.#env.effects.readBatches(request, slot, at, limit, bytesMax);
   }
 
-  drop(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
-    this.#env.effects.drop(slot, epoch, from);
+  truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
+    this.#env.effects.truncate(slot, epoch, from);
   }
 
   trim(slot: Slot, logStart: Offset): void {

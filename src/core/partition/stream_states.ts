@@ -6,7 +6,7 @@
 
 import { f64At, grown, u8At } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
-import { concerns } from "../../base/epochs.ts";
+import { isAssignedTo } from "../../base/epochs.ts";
 import { type Offset, type Slot, slot as slotOf } from "../../base/ids.ts";
 import type { OpenedPartition } from "../../base/node_contract.ts";
 import type { Environment } from "./environment.ts";
@@ -45,7 +45,7 @@ export class StreamStates {
   isAssigned(slot: Slot): boolean {
     const { image, settings } = this.#env;
     if (image.slotTopic(slot) === undefined) return false;
-    return this.isLocal(slot) || concerns(image.epochsOf(slot), settings.nodeId);
+    return this.isLocal(slot) || isAssignedTo(image.epochsOf(slot), settings.nodeId);
   }
 
   get hasBacklog(): boolean {

@@ -4,7 +4,7 @@
 import { noBytes, viewOf } from "../../base/arrays.ts";
 import { Callbacks } from "../../base/callbacks.ts";
 import type { NodeId, Offset, Slot } from "../../base/ids.ts";
-import { askAgainMs, lookupWaitMsMax } from "../../base/limits.ts";
+import { retryIntervalMs, lookupWaitMsMax } from "../../base/limits.ts";
 import type { LookupBy, ReadOutcome } from "../../base/node_contract.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../wire/batch.ts";
 import type { MessageOf } from "../replication/replication.ts";
@@ -13,7 +13,7 @@ import type { Environment } from "./environment.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 
 interface Lookup {
-  readonly message: MessageOf<"lookup-ask">;
+  readonly message: MessageOf<"lookup-request">;
   readonly done: (outcome: ReadOutcome) => void;
   readonly startedAt: number;
   /** `reading` applies only to this node, whose requests are never lost and so never resent. */
@@ -52,7 +52,7 @@ export class TimeLookups {
     const { now } = this.#env;
     this.#lastId += 1;
     const request = this.#lastId;
-    const message = { kind: "lookup-ask", slot, request, by, value, from, limit } as const;
+    const message = { kind: "lookup-request", slot, request, by, value, from, limit } as const;
     const lookup = {
       message,
       done,
@@ -72,7 +72,7 @@ export class TimeLookups {
 
   tick(): void {
     for (const lookup of this.#lookups.values())
-      if (this.#env.now - lookup.sentAt >= askAgainMs) this.#send(lookup);
+      if (this.#env.now - lookup.sentAt >= retryIntervalMs) this.#send(lookup);
   }
 
   onRequest(to: NodeId, { slot, request, by, value, from, limit }: Lookup["message"]): void {
@@ -82,12 +82,15 @@ export class TimeLookups {
     const id = this.local.add(({ status, records }) => {
       this.#serving.delete(key);
       const isCertain = status === "ok" || status === "absent";
-      this.#peers.send(to, { kind: "lookup-told", slot, request, isCertain, batch: records });
+      this.#peers.send(to, { kind: "lookup-response", slot, request, isCertain, batch: records });
     });
     this.#env.effects.lookup(id, slot, by, value, from, limit);
   }
 
-  onResponse(from: NodeId, { slot, request, isCertain, batch }: MessageOf<"lookup-told">): void {
+  onResponse(
+    from: NodeId,
+    { slot, request, isCertain, batch }: MessageOf<"lookup-response">,
+  ): void {
     const lookup = this.#lookups.get(request);
     if (lookup?.message.slot !== slot) return;
     const hasBatch = isCertain && batch.byteLength > 0;

@@ -1,12 +1,12 @@
 // The effects and metadata proposals of the replicator. The host performs or queues them, and never
 // calls back during the same step.
 
-import type { BatchCopy } from "../../base/replica_batch.ts";
+import type { ReplicaBatch } from "../../base/replica_batch.ts";
 import type { LeaderEpoch, NodeId, Offset, Slot, LogPosition } from "../../base/ids.ts";
 import type { PeerMessage } from "./messages.ts";
 
 /** Receives the outcome of one produced batch, exactly once. */
-export interface Producing {
+export interface AppendWaiter {
   committed(slot: Slot, base: Offset, end: Offset): void;
   /** The outcome is unknown: the next leader may still recover the batch. */
   failed(slot: Slot): void;
@@ -60,7 +60,7 @@ export interface ReplicationEffects {
     slot: Slot,
     epoch: LeaderEpoch,
     highWatermark: Offset,
-    copy: BatchCopy,
+    copy: ReplicaBatch,
   ): LogPosition | null;
   /** Stages a fence after everything staged so far. Returns null if there is no space. */
   fence(slot: Slot, epoch: LeaderEpoch): LogPosition | null;
@@ -68,16 +68,16 @@ export interface ReplicationEffects {
    * Lists the epoch's durable batches with base offsets in [from, to); completed by `onDigest`.
    * Corrupt batches are omitted and make the digest uncertain.
    */
-  survey(request: number, slot: Slot, epoch: LeaderEpoch, from: Offset, to: Offset): void;
+  readDigest(request: number, slot: Slot, epoch: LeaderEpoch, from: Offset, to: Offset): void;
   /** Reads one batch; completed by `onBatchRead`. */
-  readCopy(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void;
+  readBatch(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void;
   /**
    * Reads consecutive batches from the one containing `at` up to `limit`: about `bytesMax`, and at
    * least one. Completed by `onBatchRead`.
    */
-  readRun(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void;
+  readBatches(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void;
   /** Discards orphans: batches at or above `from` that belong to `epoch` or an older one. */
-  drop(slot: Slot, epoch: LeaderEpoch, from: Offset): void;
+  truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void;
   trim(slot: Slot, logStart: Offset): void;
   propose(proposal: Proposal): void;
   /** A message referred to an epoch that is newer than this node's metadata. */

@@ -21,13 +21,13 @@ import {
   nodesetOf,
   type Placement,
   positionOf,
-  rowOf,
+  copysetIndex,
   samePlacement,
 } from "../../base/copyset.ts";
 import { type EpochRecord, epochRecord, type PartitionEpochs } from "../../base/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import { transferBytesPerMs } from "../../base/limits.ts";
-import type { Producing, ReplicationEffects } from "./effects.ts";
+import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
 import type { MessageOf } from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
@@ -39,7 +39,7 @@ interface InFlight {
   /** Null if this node is the sole replica and has already staged the batch. */
   readonly batch: Uint8Array | null;
   readonly bytes: number;
-  producing: Producing | null;
+  waiter: AppendWaiter | null;
   epoch: LeaderEpoch;
   placement: Placement;
   /** One bit per copyset position; set by `stored`, cleared when that member registers again. */
@@ -146,7 +146,7 @@ export class Leader {
     count: number,
     checksum: number,
     batch: Uint8Array | null,
-    producing: Producing | null,
+    waiter: AppendWaiter | null,
     now: number,
     effects: ReplicationEffects,
   ): void {
@@ -165,7 +165,7 @@ export class Leader {
       checksum,
       batch,
       bytes,
-      producing,
+      waiter,
       epoch,
       placement,
       acks: 0,
@@ -219,7 +219,7 @@ export class Leader {
     while (!this.isFrozen && this.committedCount < this.window.length) {
       const entry = elementAt(this.window, this.committedCount);
       if (bitCount(entry.acks) < entry.placement.writeQuorum) break;
-      const { base, end, bytes, producing } = entry;
+      const { base, end, bytes, waiter } = entry;
       assert(base === this.highWatermark, "commits leave no hole");
       assert(entry.epoch === this.epoch, "a batch commits in the current epoch");
       this.highWatermark = end;
@@ -229,8 +229,8 @@ export class Leader {
       this.bytesHeld += bytes;
       // No other member needs the high watermark, so batches staged in place cause no work in ticks.
       if (entry.batch === null) this.releasedHighWatermark = end;
-      entry.producing = null;
-      producing?.committed(this.slot, base, end);
+      entry.waiter = null;
+      waiter?.committed(this.slot, base, end);
     }
   }
 
@@ -271,7 +271,7 @@ export class Leader {
 
   tick(now: number, effects: ReplicationEffects): void {
     if (this.state === "draining") this.freeze(now, effects);
-    if (this.isFrozen && now - this.proposedAt >= this.limits.askAgainMs)
+    if (this.isFrozen && now - this.proposedAt >= this.limits.retryIntervalMs)
       this.propose(now, effects);
     this.evict(now);
     for (const entry of this.window) {
@@ -341,7 +341,7 @@ export class Leader {
   }
 
   /** Applies new metadata. Returns false if this leader has been superseded and must be closed. */
-  applied(epochs: PartitionEpochs, now: number, effects: ReplicationEffects): boolean {
+  applyEpochs(epochs: PartitionEpochs, now: number, effects: ReplicationEffects): boolean {
     if (epochs.current === this.epoch) {
       if (!samePlacement(epochs.placement, this.placement)) this.freeze(now, effects);
       return true;
@@ -369,7 +369,7 @@ export class Leader {
   }
 
   /** Discards the acknowledgments of a node that has restarted and may have lost those batches. */
-  forget(node: NodeId): void {
+  discardAcks(node: NodeId): void {
     for (const entry of this.window) {
       const position = positionIn(entry, node);
       if (position >= 0) entry.acks &= ~(1 << position);
@@ -378,7 +378,7 @@ export class Leader {
 
   /** Fails every uncommitted batch. The next leader may still recover them. */
   close(): void {
-    for (const { producing } of this.uncommitted()) producing?.failed(this.slot);
+    for (const { waiter } of this.uncommitted()) waiter?.failed(this.slot);
   }
 
   private uncommitted(): readonly InFlight[] {
@@ -401,11 +401,11 @@ export class Leader {
 }
 
 function positionIn({ placement, base }: InFlight, node: NodeId): number {
-  return positionOf(placement.table, rowOf(placement, base), node);
+  return positionOf(placement.table, copysetIndex(placement, base), node);
 }
 
 function unacknowledgedBy({ placement, base, acks }: InFlight): readonly NodeId[] {
-  const copyset = rowOf(placement, base);
+  const copyset = copysetIndex(placement, base);
   const nodes: NodeId[] = [];
   for (let position = 0; position < placement.table.width; position += 1)
     if ((acks & (1 << position)) === 0) nodes.push(memberAt(placement.table, copyset, position));

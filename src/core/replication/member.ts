@@ -7,9 +7,9 @@
 // adopted only after all earlier epochs are known.
 
 import { elementAt, f64At, grown, i32At } from "../../base/arrays.ts";
-import type { CopyOutcome } from "../../base/replica_batch.ts";
+import type { BatchOutcome } from "../../base/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
-import { isSoleMember, positionOf, rowOf } from "../../base/copyset.ts";
+import { isSoleMember, positionOf, copysetIndex } from "../../base/copyset.ts";
 import { epochRecord, ownerOf, type PartitionEpochs, unsealedEpoch } from "../../base/epochs.ts";
 import {
   leaderEpoch,
@@ -25,7 +25,7 @@ import {
   type MessageOf,
   noDigest,
   type PeerMessage,
-  type ReadAnswer,
+  type ReadResult,
   type StoreMessage,
 } from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";
@@ -49,17 +49,17 @@ interface PendingSeal {
 }
 
 /** A peer's request that is waiting for a disk read. */
-type Asked =
+type PendingRead =
   | { readonly kind: "seal"; readonly from: NodeId; readonly message: PendingSeal["message"] }
   | {
-      readonly kind: "copy-out";
+      readonly kind: "batch-request";
       readonly from: NodeId;
-      readonly message: MessageOf<"copy-out">;
+      readonly message: MessageOf<"batch-request">;
     }
   | {
-      readonly kind: "list";
+      readonly kind: "digest-request";
       readonly from: NodeId;
-      readonly message: MessageOf<"list">;
+      readonly message: MessageOf<"digest-request">;
     }
   | {
       readonly kind: "read";
@@ -80,7 +80,7 @@ interface Ack {
   readonly base: Offset;
 }
 
-const slotsAtStart = 4;
+const initialSlots = 4;
 
 interface EarlyMessage {
   readonly from: NodeId;
@@ -92,30 +92,30 @@ export class Member {
   private readonly incarnation: number;
   private readonly limits: ReplicationLimits;
   /** Epochs below the fence get no acknowledgments. Raised by `seal` and by new metadata. */
-  private fences = new Int32Array(slotsAtStart);
+  private fences = new Int32Array(initialSlots);
   /** The highest fence written to the store, and the log position after its frame. */
-  private fenceFrames = new Int32Array(slotsAtStart);
-  private fencePositions = new Float64Array(slotsAtStart);
-  private highWatermarks = new Float64Array(slotsAtStart);
+  private fenceFrames = new Int32Array(initialSlots);
+  private fencePositions = new Float64Array(initialSlots);
+  private highWatermarks = new Float64Array(initialSlots);
   /** Batches of epochs up to this one may have been lost; 0 = not in limbo. */
-  private limbos = new Int32Array(slotsAtStart);
+  private limboEpochs = new Int32Array(initialSlots);
   /** While this node leads as the sole replica: the offset up to which it has staged every batch. */
-  private soleEnds = new Float64Array(slotsAtStart);
+  private soleEnds = new Float64Array(initialSlots);
   /** Unsealed epochs that are known to end at the high watermark; see `recoverSoleEpoch`. */
   private readonly soleEpochs = new Map<Slot, LeaderEpoch>();
-  private readonly known = new Map<Slot, PartitionEpochs>();
-  private readonly synced: Ack[] = [];
-  private readonly written: Ack[] = [];
+  private readonly metadata = new Map<Slot, PartitionEpochs>();
+  private readonly syncAcks: Ack[] = [];
+  private readonly writeAcks: Ack[] = [];
   private writtenPosition = 0;
   private durablePosition = 0;
   private readonly seals = new Map<Slot, PendingSeal>();
   /** The recovering epoch whose digest is being read. A repeated `seal` starts no second read. */
-  private readonly listing = new Map<Slot, number>();
+  private readonly sealDigests = new Map<Slot, number>();
   /** Messages from epochs that this node's metadata has not opened yet. */
   private early: EarlyMessage[] = [];
   private earlyBytes = 0;
-  private readonly asked = new Map<number, Asked>();
-  private requests = 0;
+  private readonly pending = new Map<number, PendingRead>();
+  private lastRequestId = 0;
 
   constructor(node: NodeId, incarnation: number, limits: ReplicationLimits) {
     this.node = node;
@@ -124,11 +124,11 @@ export class Member {
   }
 
   /** Call once per stored partition, before applying its metadata. */
-  recovered({ slot, fence, epoch, highWatermark }: StoredStream): void {
+  restore({ slot, fence, epoch, highWatermark }: StoredStream): void {
     this.grow(slot);
-    this.raise(slot, Math.max(fence, epoch));
+    this.raiseFence(slot, Math.max(fence, epoch));
     this.fenceFrames[slot] = fence;
-    this.adopt(slot, highWatermark);
+    this.raiseHighWatermark(slot, highWatermark);
   }
 
   /**
@@ -137,7 +137,7 @@ export class Member {
    * committed. Sealing it needs no disk access and so works on a full or corrupt disk.
    */
   recoverSoleEpoch(slot: Slot, epoch: LeaderEpoch, end: number): void {
-    this.adopt(slot, end);
+    this.raiseHighWatermark(slot, end);
     this.soleEpochs.set(slot, epoch);
   }
 
@@ -147,23 +147,23 @@ export class Member {
    */
   enterLimbo(slot: Slot, current: number): void {
     this.grow(slot);
-    this.limbos[slot] = Math.max(this.inLimbo(slot), current);
-    this.raise(slot, current + 1);
+    this.limboEpochs[slot] = Math.max(this.limboEpochOf(slot), current);
+    this.raiseFence(slot, current + 1);
   }
 
   /** Corruption may have destroyed a stored fence, so epochs up to `current` are fenced. */
-  fenceLost(slot: Slot, current: number): void {
+  onFenceLost(slot: Slot, current: number): void {
     this.grow(slot);
-    this.raise(slot, current + 1);
+    this.raiseFence(slot, current + 1);
   }
 
   /** Call once the metadata records that repair has finished. */
   leaveLimbo(): void {
-    this.limbos.fill(0);
+    this.limboEpochs.fill(0);
   }
 
-  inLimbo(slot: Slot): number {
-    return i32At(this.limbos, slot);
+  limboEpochOf(slot: Slot): number {
+    return i32At(this.limboEpochs, slot);
   }
 
   fenceOf(slot: Slot): number {
@@ -175,57 +175,63 @@ export class Member {
   }
 
   epochsOf(slot: Slot): PartitionEpochs | undefined {
-    return this.known.get(slot);
+    return this.metadata.get(slot);
   }
 
-  removed(slot: Slot): void {
-    this.known.delete(slot);
+  remove(slot: Slot): void {
+    this.metadata.delete(slot);
     this.soleEpochs.delete(slot);
     this.seals.delete(slot);
-    this.listing.delete(slot);
+    this.sealDigests.delete(slot);
     this.takeEarly(slot);
   }
 
   slots(): IterableIterator<Slot> {
-    return this.known.keys();
+    return this.metadata.keys();
   }
 
   /** Applies a partition's metadata, in metadata log order. */
-  applied(slot: Slot, epochs: PartitionEpochs, effects: ReplicationEffects): void {
+  applyEpochs(slot: Slot, epochs: PartitionEpochs, effects: ReplicationEffects): void {
     this.grow(slot);
-    const before = this.known.get(slot);
-    assert(before === undefined || before.current <= epochs.current, "metadata never goes back");
-    this.known.set(slot, epochs);
+    const before = this.metadata.get(slot);
+    assert(
+      before === undefined || before.current <= epochs.current,
+      "the current epoch never decreases",
+    );
+    this.metadata.set(slot, epochs);
     for (const { epoch, start, end } of epochs.epochs) {
-      if (end >= 0) this.adopt(slot, end);
-      const had = before === undefined ? undefined : epochRecord(before, epoch);
-      assert(had === undefined || had.end < 0 || had.end === end, "an epoch's end is set once");
-      if (start < 0 || epoch === 1 || (had !== undefined && had.start >= 0)) continue;
+      if (end >= 0) this.raiseHighWatermark(slot, end);
+      const previous = before === undefined ? undefined : epochRecord(before, epoch);
+      assert(
+        previous === undefined || previous.end < 0 || previous.end === end,
+        "an epoch's end is set once",
+      );
+      if (start < 0 || epoch === 1 || (previous !== undefined && previous.start >= 0)) continue;
       this.soleEnds[slot] = start;
       // Older epochs' batches from this offset on are orphans, even if those epochs are no longer
       // listed.
-      effects.drop(slot, leaderEpoch(epoch - 1), offset(start));
+      effects.truncate(slot, leaderEpoch(epoch - 1), offset(start));
     }
     if (epochs.logStart > (before?.logStart ?? 0)) effects.trim(slot, epochs.logStart);
-    this.adopt(slot, epochs.logStart);
-    this.raise(slot, epochs.current);
-    this.readmit(slot, effects);
+    this.raiseHighWatermark(slot, epochs.logStart);
+    this.raiseFence(slot, epochs.current);
+    this.replayEarly(slot, effects);
   }
 
   /**
    * `written` is the log position that has reached the page cache, `durable` the one that is
    * synced.
    */
-  appended(written: LogPosition, durable: LogPosition, effects: ReplicationEffects): void {
+  onDiskProgress(written: LogPosition, durable: LogPosition, effects: ReplicationEffects): void {
     assert(durable >= this.durablePosition, "the durable position never decreases");
     this.writtenPosition = written;
     this.durablePosition = durable;
-    this.releaseAcks(this.written, written, effects);
-    this.releaseAcks(this.synced, durable, effects);
+    this.releaseAcks(this.writeAcks, written, effects);
+    this.releaseAcks(this.syncAcks, durable, effects);
     for (const [slot, { from, message, logPosition }] of this.seals) {
       if (logPosition > durable) break;
       this.seals.delete(slot);
-      this.surveyTail(from, message, effects);
+      this.readTailDigest(from, message, effects);
     }
   }
 
@@ -234,16 +240,16 @@ export class Member {
       case "store":
         return void this.store(from, message, effects);
       case "release":
-        if (this.isEarly(from, message, message.epoch, effects)) return;
-        return this.adopt(message.slot, message.highWatermark);
+        if (this.deferIfEarly(from, message, message.epoch, effects)) return;
+        return this.raiseHighWatermark(message.slot, message.highWatermark);
       case "seal":
         return this.seal(from, message, effects);
       case "recovery-store":
         return this.recoveryStore(from, message, effects);
-      case "copy-out":
-        return this.copyOut(from, message, effects);
-      case "list":
-        return this.list(from, message, effects);
+      case "batch-request":
+        return this.serveBatch(from, message, effects);
+      case "digest-request":
+        return this.serveDigest(from, message, effects);
       case "read":
         return this.read(from, message, true, effects);
       default:
@@ -254,8 +260,8 @@ export class Member {
   /** Returns whether the batch was staged. If not, the leader has to send it again. */
   store(from: NodeId, message: StoreMessage, effects: ReplicationEffects): boolean {
     const { slot, epoch, base, count, highWatermark } = message;
-    if (this.isEarly(from, message, epoch, effects)) return false;
-    if (this.inLimbo(slot) >= epoch) {
+    if (this.deferIfEarly(from, message, epoch, effects)) return false;
+    if (this.limboEpochOf(slot) >= epoch) {
       effects.send(from, { kind: "in-limbo", slot, epoch });
       return false;
     }
@@ -266,23 +272,23 @@ export class Member {
       effects.send(from, { kind: "fenced-off", slot, epoch, fence: leaderEpoch(fence) });
       return false;
     }
-    this.raise(slot, epoch);
+    this.raiseFence(slot, epoch);
     // `recoverSoleEpoch` relies on a log without holes.
     const isSole = from === this.node && epoch === fence && this.isSoleReplica(slot);
     const soleEnd = f64At(this.soleEnds, slot);
     if (isSole && base > soleEnd) return false;
     const logPosition = effects.append(slot, epoch, highWatermark, message);
-    this.adopt(slot, highWatermark);
+    this.raiseHighWatermark(slot, highWatermark);
     if (logPosition === null) return false;
     if (isSole && base === soleEnd) this.soleEnds[slot] = base + count;
     const kind = epoch >= fence ? "stored" : "backfilled";
     const ack = { logPosition, kind, slot, to: from, epoch, by: leaderEpoch(0), base } as const;
-    this.answerWhenDurable(ack, effects);
+    this.ackWhenDurable(ack, effects);
     return true;
   }
 
   private isSoleReplica(slot: Slot): boolean {
-    const current = this.known.get(slot)?.epochs.at(-1);
+    const current = this.metadata.get(slot)?.epochs.at(-1);
     return current !== undefined && isSoleMember(current.placement.table, this.node);
   }
 
@@ -293,11 +299,11 @@ export class Member {
   ): void {
     const { slot, by, target, base } = message;
     this.grow(slot);
-    if (this.isPreempted(from, slot, by, effects)) return;
+    if (this.rejectIfFenced(from, slot, by, effects)) return;
     // After the epoch is sealed, a late batch would be an orphan that is never truncated.
-    const epochs = this.known.get(slot);
-    const isOver = epochs !== undefined && epochs.current >= by;
-    if (isOver && unsealedEpoch(epochs)?.epoch !== target) return;
+    const epochs = this.metadata.get(slot);
+    const isRecoveryKnown = epochs !== undefined && epochs.current >= by;
+    if (isRecoveryKnown && unsealedEpoch(epochs)?.epoch !== target) return;
     const logPosition =
       this.stageFence(slot, by, effects) === null
         ? null
@@ -305,18 +311,18 @@ export class Member {
     if (logPosition === null) return;
     const kind = "recovery-stored";
     const ack = { logPosition, kind, slot, to: from, epoch: target, by, base } as const;
-    this.answerWhenDurable(ack, effects);
+    this.ackWhenDurable(ack, effects);
   }
 
   private seal(from: NodeId, message: MessageOf<"seal">, effects: ReplicationEffects): void {
     const { slot, by } = message;
     this.grow(slot);
-    if (this.isPreempted(from, slot, by, effects)) return;
+    if (this.rejectIfFenced(from, slot, by, effects)) return;
     if (this.soleEpochs.get(slot) === message.target)
       return this.sendSealed(from, message, noDigest, true, effects);
     const logPosition = this.stageFence(slot, by, effects);
     if (logPosition === null) return;
-    if (logPosition <= this.durablePosition) return this.surveyTail(from, message, effects);
+    if (logPosition <= this.durablePosition) return this.readTailDigest(from, message, effects);
     if (this.seals.get(slot)?.message.by === by) return;
     // Reinsert to keep the map ordered by log position.
     this.seals.delete(slot);
@@ -324,12 +330,16 @@ export class Member {
   }
 
   /** The fence is durable, so a batch that this digest omits will never be acknowledged. */
-  private surveyTail(from: NodeId, message: MessageOf<"seal">, effects: ReplicationEffects): void {
+  private readTailDigest(
+    from: NodeId,
+    message: MessageOf<"seal">,
+    effects: ReplicationEffects,
+  ): void {
     const { slot, by, target } = message;
-    if (this.isPreempted(from, slot, by, effects) || this.listing.get(slot) === by) return;
-    this.listing.set(slot, by);
-    const request = this.ask({ kind: "seal", from, message });
-    effects.survey(
+    if (this.rejectIfFenced(from, slot, by, effects) || this.sealDigests.get(slot) === by) return;
+    this.sealDigests.set(slot, by);
+    const request = this.startRead({ kind: "seal", from, message });
+    effects.readDigest(
       request,
       slot,
       target,
@@ -339,27 +349,27 @@ export class Member {
   }
 
   /** `isCertain` is false if any batch in the range is corrupt or unreadable. */
-  surveyed(
+  onDigest(
     request: number,
     digest: Float64Array,
     isCertain: boolean,
     effects: ReplicationEffects,
   ): void {
-    const asked = this.asked.get(request);
-    if (asked === undefined) return;
-    this.asked.delete(request);
-    if (asked.kind === "list") {
-      const { slot, epoch, from, to } = asked.message;
-      if (!this.known.has(slot)) return; // The replica was removed during the read.
-      const limbo = !isCertain || this.inLimbo(slot) >= epoch;
-      effects.send(asked.from, { kind: "listed", slot, epoch, from, to, limbo, digest });
+    const pending = this.pending.get(request);
+    if (pending === undefined) return;
+    this.pending.delete(request);
+    if (pending.kind === "digest-request") {
+      const { slot, epoch, from, to } = pending.message;
+      if (!this.metadata.has(slot)) return; // The replica was removed during the read.
+      const limbo = !isCertain || this.limboEpochOf(slot) >= epoch;
+      effects.send(pending.from, { kind: "digest-response", slot, epoch, from, to, limbo, digest });
       return;
     }
-    assert(asked.kind === "seal", "only seals and repairs read digests");
-    const { slot, by } = asked.message;
-    if (this.listing.get(slot) === by) this.listing.delete(slot);
-    if (this.isPreempted(asked.from, slot, by, effects)) return;
-    this.sendSealed(asked.from, asked.message, digest, isCertain, effects);
+    assert(pending.kind === "seal", "only seals and repairs read digests");
+    const { slot, by } = pending.message;
+    if (this.sealDigests.get(slot) === by) this.sealDigests.delete(slot);
+    if (this.rejectIfFenced(pending.from, slot, by, effects)) return;
+    this.sendSealed(pending.from, pending.message, digest, isCertain, effects);
   }
 
   private sendSealed(
@@ -376,35 +386,43 @@ export class Member {
       by,
       target,
       highWatermark: this.highWatermarkOf(slot),
-      limbo: !isCertain || this.inLimbo(slot) >= target,
+      limbo: !isCertain || this.limboEpochOf(slot) >= target,
       incarnation: this.incarnation,
       digest,
     });
   }
 
-  private copyOut(from: NodeId, message: MessageOf<"copy-out">, effects: ReplicationEffects): void {
+  private serveBatch(
+    from: NodeId,
+    message: MessageOf<"batch-request">,
+    effects: ReplicationEffects,
+  ): void {
     const { slot, epoch, base, by } = message;
     this.grow(slot);
-    if (by > 0 && this.isPreempted(from, slot, by, effects)) return;
-    const request = this.ask({ kind: "copy-out", from, message });
-    effects.readCopy(request, slot, epoch, base);
+    if (by > 0 && this.rejectIfFenced(from, slot, by, effects)) return;
+    const request = this.startRead({ kind: "batch-request", from, message });
+    effects.readBatch(request, slot, epoch, base);
   }
 
   /**
    * Serves repair, for sealed epochs only: without the end offset, the digest could list orphans.
    */
-  private list(from: NodeId, message: MessageOf<"list">, effects: ReplicationEffects): void {
+  private serveDigest(
+    from: NodeId,
+    message: MessageOf<"digest-request">,
+    effects: ReplicationEffects,
+  ): void {
     const { slot, epoch } = message;
-    const epochs = this.known.get(slot);
+    const epochs = this.metadata.get(slot);
     const record = epochs === undefined ? undefined : epochRecord(epochs, epoch);
     if (epochs === undefined || record === undefined || record.end < 0) {
       effects.pullMetadata();
       return;
     }
-    const request = this.ask({ kind: "list", from, message });
+    const request = this.startRead({ kind: "digest-request", from, message });
     const start = Math.max(record.start, epochs.logStart, message.from);
     const end = Math.min(record.end, message.to);
-    effects.survey(request, slot, epoch, offset(start), offset(Math.max(start, end)));
+    effects.readDigest(request, slot, epoch, offset(start), offset(Math.max(start, end)));
   }
 
   /** `isTrusted` is true for a peer. A client's high watermark is never adopted. */
@@ -416,71 +434,77 @@ export class Member {
   ): void {
     const { slot, offset: at, request, highWatermark, highWatermarkEpoch } = message;
     this.grow(slot);
-    if (isTrusted && this.isLearned(slot, highWatermarkEpoch)) this.adopt(slot, highWatermark);
-    const epochs = this.known.get(slot);
+    if (isTrusted && this.isEpochKnown(slot, highWatermarkEpoch))
+      this.raiseHighWatermark(slot, highWatermark);
+    const epochs = this.metadata.get(slot);
     // The requester returns these records with its own high watermark, so they must not exceed it.
     const committed = Math.min(this.highWatermarkOf(slot), highWatermark);
-    const answer = this.answerAtOnce(at, committed, epochs);
-    if (answer !== null) {
-      effects.send(from, { kind: "read-answer", request, slot, answer });
+    const result = this.resultFromMetadata(at, committed, epochs);
+    if (result !== null) {
+      effects.send(from, { kind: "read-response", request, slot, result });
       return;
     }
     const owner = epochs === undefined ? undefined : ownerOf(epochs, at);
     assert(owner !== undefined, "an offset below the high watermark has an owner");
-    const ask = this.ask({ kind: "read", from, message, epoch: owner.epoch });
+    const id = this.startRead({ kind: "read", from, message, epoch: owner.epoch });
     const end = owner.end < 0 ? Number.MAX_SAFE_INTEGER : owner.end;
-    effects.readRun(ask, slot, at, offset(Math.min(end, committed)), message.bytesMax);
+    effects.readBatches(id, slot, at, offset(Math.min(end, committed)), message.bytesMax);
   }
 
   /** Returns null if the response needs a disk read. */
-  private answerAtOnce(
+  private resultFromMetadata(
     at: Offset,
     committed: number,
     epochs: PartitionEpochs | undefined,
-  ): ReadAnswer | null {
+  ): ReadResult | null {
     if (epochs === undefined) return { kind: "behind" };
     if (at < epochs.logStart) return { kind: "trimmed", logStart: epochs.logStart };
     if (at >= committed) return { kind: "behind" };
     return ownerOf(epochs, at) === undefined ? { kind: "unknown" } : null;
   }
 
-  copyRead(request: number, outcome: CopyOutcome, effects: ReplicationEffects): void {
-    const asked = this.asked.get(request);
-    if (asked === undefined) return;
-    this.asked.delete(request);
-    const copy = outcome.kind === "ok" ? outcome.copy : null;
-    if (asked.kind === "copy-out") {
-      const { slot, epoch, base, by } = asked.message;
-      effects.send(asked.from, { kind: "copied", slot, epoch, base, by, copy });
+  onBatchRead(request: number, outcome: BatchOutcome, effects: ReplicationEffects): void {
+    const pending = this.pending.get(request);
+    if (pending === undefined) return;
+    this.pending.delete(request);
+    const replica = outcome.kind === "ok" ? outcome.replica : null;
+    if (pending.kind === "batch-request") {
+      const { slot, epoch, base, by } = pending.message;
+      effects.send(pending.from, { kind: "batch-response", slot, epoch, base, by, replica });
       return;
     }
-    assert(asked.kind === "read", "only batch requests and reads read batches");
-    const { slot } = asked.message;
-    const answer = this.judgeRead(slot, asked.epoch, asked.message.offset, outcome);
-    effects.send(asked.from, { kind: "read-answer", request: asked.message.request, slot, answer });
+    assert(pending.kind === "read", "only batch requests and reads read batches");
+    const { slot } = pending.message;
+    const result = this.resultFromDisk(slot, pending.epoch, pending.message.offset, outcome);
+    effects.send(pending.from, {
+      kind: "read-response",
+      request: pending.message.request,
+      slot,
+      result,
+    });
   }
 
-  private judgeRead(slot: Slot, epoch: number, at: Offset, outcome: CopyOutcome): ReadAnswer {
-    const epochs = this.known.get(slot);
+  private resultFromDisk(slot: Slot, epoch: number, at: Offset, outcome: BatchOutcome): ReadResult {
+    const epochs = this.metadata.get(slot);
     // The replica was removed during the read.
     if (epochs === undefined) return { kind: "unknown" };
     // The offset may have been trimmed during the read.
     if (at < epochs.logStart) return { kind: "trimmed", logStart: epochs.logStart };
     if (outcome.kind === "ok")
-      return { kind: "present", epoch: leaderEpoch(epoch), copy: outcome.copy };
-    if (outcome.kind === "absent" && !this.isInRow(epochs, at)) return { kind: "elsewhere" };
-    const mayBeLost = this.inLimbo(slot) >= epoch;
+      return { kind: "present", epoch: leaderEpoch(epoch), replica: outcome.replica };
+    if (outcome.kind === "absent" && !this.isInCopyset(epochs, at)) return { kind: "elsewhere" };
+    const mayBeLost = this.limboEpochOf(slot) >= epoch;
     return { kind: outcome.kind === "absent" && !mayBeLost ? "absent" : "unknown" };
   }
 
   /** A non-member may still have the offset, if its batch starts in the previous block. */
-  private isInRow(epochs: PartitionEpochs, at: Offset): boolean {
+  private isInCopyset(epochs: PartitionEpochs, at: Offset): boolean {
     const placement = ownerOf(epochs, at)?.placement;
     if (placement === undefined) return false;
-    return positionOf(placement.table, rowOf(placement, at), this.node) >= 0;
+    return positionOf(placement.table, copysetIndex(placement, at), this.node) >= 0;
   }
 
-  private answerStored(ack: Ack, effects: ReplicationEffects): void {
+  private sendAck(ack: Ack, effects: ReplicationEffects): void {
     const { kind, slot, to, epoch, by, base } = ack;
     const fence = this.fenceOf(slot);
     const incarnation = this.incarnation;
@@ -489,7 +513,7 @@ export class Member {
         effects.send(to, { kind, slot, epoch, base, incarnation });
         return;
       case "recovery-stored":
-        if (this.isPreempted(to, slot, by, effects)) return;
+        if (this.rejectIfFenced(to, slot, by, effects)) return;
         effects.send(to, { kind, slot, by, target: epoch, base, incarnation });
         return;
       case "stored":
@@ -501,10 +525,10 @@ export class Member {
   }
 
   /** A retry of a batch that is already durable is acknowledged without waiting for the disk. */
-  private answerWhenDurable(ack: Ack, effects: ReplicationEffects): void {
+  private ackWhenDurable(ack: Ack, effects: ReplicationEffects): void {
     const isWritten =
-      ack.kind !== "recovery-stored" && this.known.get(ack.slot)?.durability === "os";
-    const queue = isWritten ? this.written : this.synced;
+      ack.kind !== "recovery-stored" && this.metadata.get(ack.slot)?.durability === "os";
+    const queue = isWritten ? this.writeAcks : this.syncAcks;
     queue.push(ack);
     this.releaseAcks(queue, isWritten ? this.writtenPosition : this.durablePosition, effects);
   }
@@ -513,12 +537,12 @@ export class Member {
   private releaseAcks(queue: Ack[], reached: number, effects: ReplicationEffects): void {
     let count = 0;
     while (count < queue.length && elementAt(queue, count).logPosition <= reached) count += 1;
-    if (count > 0) for (const ack of queue.splice(0, count)) this.answerStored(ack, effects);
+    if (count > 0) for (const ack of queue.splice(0, count)) this.sendAck(ack, effects);
   }
 
   /** Raises the fence to `by` and stages its frame, unless that is already done. */
   private stageFence(slot: Slot, by: number, effects: ReplicationEffects): LogPosition | null {
-    this.raise(slot, by);
+    this.raiseFence(slot, by);
     if (i32At(this.fenceFrames, slot) < by) {
       const logPosition = effects.fence(slot, leaderEpoch(by));
       if (logPosition === null) return null;
@@ -528,7 +552,7 @@ export class Member {
     return f64At(this.fencePositions, slot) as LogPosition; // proof: only written above
   }
 
-  private isPreempted(to: NodeId, slot: Slot, by: number, effects: ReplicationEffects): boolean {
+  private rejectIfFenced(to: NodeId, slot: Slot, by: number, effects: ReplicationEffects): boolean {
     const fence = this.fenceOf(slot);
     if (by >= fence) return false;
     const message = { kind: "preempted", slot, by: leaderEpoch(by) } as const;
@@ -537,8 +561,8 @@ export class Member {
   }
 
   /** A recovering epoch does not count, because its start offset is not decided. */
-  private isLearned(slot: Slot, epoch: number): boolean {
-    const epochs = this.known.get(slot);
+  private isEpochKnown(slot: Slot, epoch: number): boolean {
+    const epochs = this.metadata.get(slot);
     if (epochs === undefined || epoch > epochs.current) return false;
     return epoch < epochs.current || epochRecord(epochs, epoch)?.state === "open";
   }
@@ -548,58 +572,58 @@ export class Member {
    * then, orphans of older epochs are not truncated, and the message's high watermark would expose
    * them.
    */
-  private isEarly(
+  private deferIfEarly(
     from: NodeId,
     message: PeerMessage,
     epoch: number,
     effects: ReplicationEffects,
   ): boolean {
     this.grow(message.slot);
-    if (this.isLearned(message.slot, epoch)) return false;
+    if (this.isEpochKnown(message.slot, epoch)) return false;
     // Over the limit the message is dropped, and the leader resends it.
     const bytes = this.earlyBytes + batchBytesOf(message);
     const { earlyMessagesMax, earlyBytesMax } = this.limits;
     if (this.early.length < earlyMessagesMax && bytes <= earlyBytesMax) {
-      this.early.push({ from, message: kept(message) });
+      this.early.push({ from, message: retained(message) });
       this.earlyBytes = bytes;
     }
     effects.pullMetadata();
     return true;
   }
 
-  private readmit(slot: Slot, effects: ReplicationEffects): void {
+  private replayEarly(slot: Slot, effects: ReplicationEffects): void {
     for (const { from, message } of this.takeEarly(slot)) this.receive(from, message, effects);
   }
 
   private takeEarly(slot: Slot): readonly EarlyMessage[] {
-    const taken = this.early.filter(({ message }) => message.slot === slot);
-    if (taken.length === 0) return taken;
+    const messages = this.early.filter(({ message }) => message.slot === slot);
+    if (messages.length === 0) return messages;
     this.early = this.early.filter(({ message }) => message.slot !== slot);
-    for (const { message } of taken) this.earlyBytes -= batchBytesOf(message);
-    return taken;
+    for (const { message } of messages) this.earlyBytes -= batchBytesOf(message);
+    return messages;
   }
 
-  private ask(question: Asked): number {
-    this.requests = this.asked.size === 0 ? 1 : this.requests + 1;
-    this.asked.set(this.requests, question);
-    return this.requests;
+  private startRead(read: PendingRead): number {
+    this.lastRequestId = this.pending.size === 0 ? 1 : this.lastRequestId + 1;
+    this.pending.set(this.lastRequestId, read);
+    return this.lastRequestId;
   }
 
   assertInvariants(slot: Slot): void {
-    const epochs = this.known.get(slot);
+    const epochs = this.metadata.get(slot);
     if (epochs === undefined) return;
     assert(this.fenceOf(slot) >= epochs.current, "the fence covers the current epoch");
     assert(this.fenceOf(slot) >= i32At(this.fenceFrames, slot), "the fence covers the stored one");
-    assert(this.fenceOf(slot) > this.inLimbo(slot), "epochs in limbo are fenced");
+    assert(this.fenceOf(slot) > this.limboEpochOf(slot), "epochs in limbo are fenced");
     assert(this.highWatermarkOf(slot) >= epochs.logStart, "only committed batches are trimmed");
     assert(this.early.length > 0 || this.earlyBytes === 0, "early bytes belong to early messages");
   }
 
-  private raise(slot: Slot, epoch: number): void {
+  private raiseFence(slot: Slot, epoch: number): void {
     if (epoch > this.fenceOf(slot)) this.fences[slot] = epoch;
   }
 
-  private adopt(slot: Slot, highWatermark: number): void {
+  private raiseHighWatermark(slot: Slot, highWatermark: number): void {
     if (highWatermark > f64At(this.highWatermarks, slot)) this.highWatermarks[slot] = highWatermark;
   }
 
@@ -610,12 +634,12 @@ export class Member {
     this.fenceFrames = grown(this.fenceFrames, slot + 1);
     this.fencePositions = grown(this.fencePositions, slot + 1);
     this.highWatermarks = grown(this.highWatermarks, slot + 1);
-    this.limbos = grown(this.limbos, slot + 1);
+    this.limboEpochs = grown(this.limboEpochs, slot + 1);
   }
 }
 
 /** Copies the payload, which is valid only during the step. */
-function kept(message: PeerMessage): PeerMessage {
+function retained(message: PeerMessage): PeerMessage {
   return message.kind === "store" ? { ...message, batch: new Uint8Array(message.batch) } : message;
 }
 

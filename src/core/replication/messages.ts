@@ -3,7 +3,7 @@
 //
 // `slot` is local to a process. On the wire a partition is its topic id and index.
 
-import type { BatchCopy } from "../../base/replica_batch.ts";
+import type { ReplicaBatch } from "../../base/replica_batch.ts";
 import type { LeaderEpoch, Offset, Slot } from "../../base/ids.ts";
 import type { LookupBy } from "../../base/node_contract.ts";
 
@@ -12,7 +12,7 @@ export const digestStride = 3;
 export const noDigest = new Float64Array(0);
 
 /** Leader to member: store this batch. */
-export interface StoreMessage extends BatchCopy {
+export interface StoreMessage extends ReplicaBatch {
   readonly kind: "store";
   readonly slot: Slot;
   readonly epoch: LeaderEpoch;
@@ -80,7 +80,7 @@ export type PeerMessage =
       readonly by: LeaderEpoch;
       readonly fence: LeaderEpoch;
     }
-  | (BatchCopy & {
+  | (ReplicaBatch & {
       readonly kind: "recovery-store";
       readonly slot: Slot;
       readonly by: LeaderEpoch;
@@ -96,31 +96,31 @@ export type PeerMessage =
     }
   /** Requests one batch. `by` is the recovering epoch, or 0 for repair. */
   | {
-      readonly kind: "copy-out";
+      readonly kind: "batch-request";
       readonly slot: Slot;
       readonly epoch: LeaderEpoch;
       readonly base: Offset;
       readonly by: LeaderEpoch;
     }
   | {
-      readonly kind: "copied";
+      readonly kind: "batch-response";
       readonly slot: Slot;
       readonly epoch: LeaderEpoch;
       readonly base: Offset;
       readonly by: LeaderEpoch;
       /** Null if the member has lost the batch or cannot read it. */
-      readonly copy: BatchCopy | null;
+      readonly replica: ReplicaBatch | null;
     }
   /** Requests the digest of a sealed epoch's batches with base offsets in [from, to). */
   | {
-      readonly kind: "list";
+      readonly kind: "digest-request";
       readonly slot: Slot;
       readonly epoch: LeaderEpoch;
       readonly from: Offset;
       readonly to: Offset;
     }
   | {
-      readonly kind: "listed";
+      readonly kind: "digest-response";
       readonly slot: Slot;
       readonly epoch: LeaderEpoch;
       readonly from: Offset;
@@ -140,27 +140,27 @@ export type PeerMessage =
       readonly highWatermark: Offset;
     }
   | {
-      readonly kind: "read-answer";
+      readonly kind: "read-response";
       readonly request: number;
       readonly slot: Slot;
-      readonly answer: ReadAnswer;
+      readonly result: ReadResult;
     };
 
 /** Stores and loads idempotent producer state; see `partition/producer_loader.ts`. */
 type ProducerMessage =
   /** The producer state after all batches below `at`, written by the leader of `epoch`. */
   | {
-      readonly kind: "sidecar";
+      readonly kind: "producer-snapshot";
       readonly slot: Slot;
       readonly epoch: LeaderEpoch;
       readonly at: Offset;
       readonly state: Uint8Array;
     }
   /** Requests the newest producer snapshot. */
-  | { readonly kind: "sidecar-ask"; readonly slot: Slot; readonly request: number }
+  | { readonly kind: "snapshot-request"; readonly slot: Slot; readonly request: number }
   /** `at` is 0 if there is none. Unless `isCertain`, the member may have lost a newer one. */
   | {
-      readonly kind: "sidecar-told";
+      readonly kind: "snapshot-response";
       readonly slot: Slot;
       readonly request: number;
       readonly isCertain: boolean;
@@ -170,7 +170,7 @@ type ProducerMessage =
     }
   /** Requests the headers of idempotent batches with base offsets in [from, limit). */
   | {
-      readonly kind: "headers-ask";
+      readonly kind: "headers-request";
       readonly slot: Slot;
       readonly request: number;
       readonly from: Offset;
@@ -181,7 +181,7 @@ type ProducerMessage =
    * error.
    */
   | {
-      readonly kind: "headers-told";
+      readonly kind: "headers-response";
       readonly slot: Slot;
       readonly request: number;
       readonly isCertain: boolean;
@@ -192,7 +192,7 @@ type ProducerMessage =
 /** Timestamp lookup. Each member searches the batches that it stores. */
 type LookupMessage =
   | {
-      readonly kind: "lookup-ask";
+      readonly kind: "lookup-request";
       readonly slot: Slot;
       readonly request: number;
       readonly by: LookupBy;
@@ -202,7 +202,7 @@ type LookupMessage =
     }
   /** `batch` is decompressed, or empty if nothing matches. */
   | {
-      readonly kind: "lookup-told";
+      readonly kind: "lookup-response";
       readonly slot: Slot;
       readonly request: number;
       readonly isCertain: boolean;
@@ -210,11 +210,11 @@ type LookupMessage =
     };
 
 /** Checks that a partition leader is reachable. */
-type WordMessage =
-  | { readonly kind: "word-ask"; readonly slot: Slot; readonly request: number }
-  | { readonly kind: "word"; readonly slot: Slot; readonly request: number };
+type PingMessage =
+  | { readonly kind: "ping"; readonly slot: Slot; readonly request: number }
+  | { readonly kind: "pong"; readonly slot: Slot; readonly request: number };
 
-export type AnyMessage = PeerMessage | ProducerMessage | LookupMessage | WordMessage;
+export type AnyMessage = PeerMessage | ProducerMessage | LookupMessage | PingMessage;
 
 export type MessageOf<K extends AnyMessage["kind"]> = Extract<AnyMessage, { kind: K }>;
 
@@ -224,7 +224,7 @@ export type MessageOf<K extends AnyMessage["kind"]> = Extract<AnyMessage, { kind
  * `behind`: its high watermark has not reached the offset.
  * `elsewhere`: it has no such batch and is not in the offset's copyset.
  */
-export type ReadAnswer =
-  | { readonly kind: "present"; readonly epoch: LeaderEpoch; readonly copy: BatchCopy }
+export type ReadResult =
+  | { readonly kind: "present"; readonly epoch: LeaderEpoch; readonly replica: ReplicaBatch }
   | { readonly kind: "absent" | "unknown" | "behind" | "elsewhere" }
   | { readonly kind: "trimmed"; readonly logStart: Offset };

@@ -12,9 +12,15 @@
 // replicas.
 
 import { f64At } from "../../base/arrays.ts";
-import type { BatchCopy } from "../../base/replica_batch.ts";
+import type { ReplicaBatch } from "../../base/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
-import { memberAt, negativeQuorum, nodesetOf, positionOf, rowOf } from "../../base/copyset.ts";
+import {
+  memberAt,
+  negativeQuorum,
+  nodesetOf,
+  positionOf,
+  copysetIndex,
+} from "../../base/copyset.ts";
 import { type Durability, type EpochRecord, type PartitionEpochs } from "../../base/epochs.ts";
 import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
@@ -22,29 +28,29 @@ import { digestStride, type MessageOf } from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
 type Sealed = MessageOf<"sealed">;
-type Answer = MessageOf<"sealed" | "recovery-stored" | "copied" | "preempted">;
+type Response = MessageOf<"sealed" | "recovery-stored" | "batch-response" | "preempted">;
 
 /** A batch at or above the best known high watermark. */
 interface TailBatch {
   readonly base: Offset;
   readonly count: number;
   /** Members that store the batch durably. */
-  readonly holders: Set<NodeId>;
-  copy: BatchCopy | null;
+  readonly storedOn: Set<NodeId>;
+  replica: ReplicaBatch | null;
   /** Requests for the batch that got no response. */
-  asks: number;
+  attempts: number;
 }
 
 /** After this many requests, a member's seal response is discarded. */
-const asksMax = 5;
+const attemptsMax = 5;
 
 /**
  * With `lossPossible`, no member has the next batch but too few can prove that it was never
  * committed.
  */
-type Verdict =
+type Decision =
   | { readonly kind: "undecided" }
-  | { readonly kind: "end"; readonly end: number; readonly isGivenUp: boolean };
+  | { readonly kind: "end"; readonly end: number; readonly lossPossible: boolean };
 
 export class Recovery {
   private readonly slot: Slot;
@@ -53,20 +59,20 @@ export class Recovery {
   private readonly durability: Durability;
   private readonly logStart: number;
   private readonly limits: ReplicationLimits;
-  private readonly answers = new Map<NodeId, Sealed>();
+  private readonly responses = new Map<NodeId, Sealed>();
   private tail: TailBatch[] = [];
   private end = -1;
-  private isGivenUp = false;
+  private lossPossible = false;
   private lossAccepted = false;
-  private resigns = false;
+  private isResigning = false;
   private state: "sealing" | "repairing" | "committing" = "sealing";
-  private askedAt = -Infinity;
+  private sentAt = -Infinity;
 
   constructor(
     slot: Slot,
     by: number,
     target: EpochRecord,
-    of: PartitionEpochs,
+    epochs: PartitionEpochs,
     limits: ReplicationLimits,
   ) {
     assert(target.start >= 0 && target.end < 0, "recovery targets the unsealed epoch");
@@ -74,8 +80,8 @@ export class Recovery {
     this.slot = slot;
     this.by = by;
     this.target = target;
-    this.durability = of.durability;
-    this.logStart = of.logStart;
+    this.durability = epochs.durability;
+    this.logStart = epochs.logStart;
     this.limits = limits;
   }
 
@@ -93,74 +99,74 @@ export class Recovery {
 
   /** Returns true if it sent or repeated its requests. */
   tick(now: number, effects: ReplicationEffects): boolean {
-    if (now - this.askedAt < this.limits.askAgainMs) return false;
-    this.askedAt = now;
-    if (this.resigns) {
+    if (now - this.sentAt < this.limits.retryIntervalMs) return false;
+    this.sentAt = now;
+    if (this.isResigning) {
       effects.propose({ kind: "resign", slot: this.slot, epoch: leaderEpoch(this.by) });
       return true;
     }
-    if (this.state === "sealing") this.askMembers(effects);
-    if (this.state === "repairing" && !this.passOver(effects)) this.repair(effects);
+    if (this.state === "sealing") this.sendSeals(effects);
+    if (this.state === "repairing" && !this.dropUnreachable(effects)) this.repair(effects);
     if (this.state === "committing") this.propose(effects);
     return true;
   }
 
-  private askMembers(effects: ReplicationEffects): void {
-    const question = { kind: "seal", slot: this.slot } as const;
+  private sendSeals(effects: ReplicationEffects): void {
+    const request = { kind: "seal", slot: this.slot } as const;
     const [by, target] = [leaderEpoch(this.by), this.target.epoch];
     for (const to of nodesetOf(this.target.placement.table))
-      if (!this.answers.has(to)) effects.send(to, { ...question, by, target });
+      if (!this.responses.has(to)) effects.send(to, { ...request, by, target });
   }
 
-  receive(from: NodeId, message: Answer, effects: ReplicationEffects): void {
+  receive(from: NodeId, message: Response, effects: ReplicationEffects): void {
     if (message.by !== this.by) return;
     switch (message.kind) {
       case "sealed":
         if (message.target !== this.target.epoch || this.state === "committing") return;
-        this.answers.set(from, message);
+        this.responses.set(from, message);
         return this.decide(effects);
       case "recovery-stored":
-        return this.stored(from, message.base, effects);
-      case "copied":
-        return this.copied(from, message.base, message.copy, effects);
+        return this.onStored(from, message.base, effects);
+      case "batch-response":
+        return this.onBatch(from, message.base, message.replica, effects);
       case "preempted":
         // A later recovery or a restart with data loss raised the fence. This epoch cannot finish
         // either way, so the controller has to assign a new one.
-        this.resigns = true;
+        this.isResigning = true;
         effects.propose({ kind: "resign", slot: this.slot, epoch: leaderEpoch(this.by) });
     }
   }
 
   /** Discards the responses of a node that has restarted and may have lost data. */
-  forget(node: NodeId, effects: ReplicationEffects): void {
+  discardResponses(node: NodeId, effects: ReplicationEffects): void {
     if (this.state === "committing") return;
-    const hadAnswer = this.answers.delete(node);
-    for (const batch of this.tail) batch.holders.delete(node);
-    if (hadAnswer && this.state === "repairing") this.reseal(effects);
+    const hadResponded = this.responses.delete(node);
+    for (const batch of this.tail) batch.storedOn.delete(node);
+    if (hadResponded && this.state === "repairing") this.reseal(effects);
   }
 
   private reseal(effects: ReplicationEffects): void {
     this.state = "sealing";
-    this.askMembers(effects);
+    this.sendSeals(effects);
     this.decide(effects);
   }
 
   private decide(effects: ReplicationEffects): void {
     if (this.state !== "sealing") return;
-    const from = this.lowestEnd();
-    const verdict = this.judgeTail(from);
-    if (verdict.kind === "undecided") return;
-    this.end = verdict.end;
-    this.isGivenUp = verdict.isGivenUp;
-    this.tail = this.tailFrom(from, verdict.end);
+    const from = this.committedEnd();
+    const decision = this.findEnd(from);
+    if (decision.kind === "undecided") return;
+    this.end = decision.end;
+    this.lossPossible = decision.lossPossible;
+    this.tail = this.tailFrom(from, decision.end);
     this.state = "repairing";
     this.repair(effects);
   }
 
   /** Every offset below the result is known to be committed. */
-  private lowestEnd(): number {
+  private committedEnd(): number {
     let from = Math.max(this.target.start, this.logStart);
-    for (const { highWatermark } of this.answers.values()) from = Math.max(from, highWatermark);
+    for (const { highWatermark } of this.responses.values()) from = Math.max(from, highWatermark);
     return from;
   }
 
@@ -168,52 +174,52 @@ export class Recovery {
    * Walks up the offsets, checking each against its copyset's digests. A stale leader may still
    * reach other copysets, but it commits in order, so the first proven hole stops it.
    */
-  private judgeTail(from: number): Verdict {
+  private findEnd(from: number): Decision {
     const { placement } = this.target;
     for (let at = from; ; ) {
-      const row = rowOf(placement, at);
-      let held = 0;
+      const copyset = copysetIndex(placement, at);
+      let records = 0;
       let absent = 0;
-      let answered = 0;
+      let responded = 0;
       for (let position = 0; position < placement.table.width; position += 1) {
-        const answer = this.answers.get(memberAt(placement.table, row, position));
-        if (answer === undefined) continue;
-        answered += 1;
-        const count = countAt(answer.digest, at);
-        if (count > 0) held = count;
-        else if (!answer.limbo) absent += 1;
+        const response = this.responses.get(memberAt(placement.table, copyset, position));
+        if (response === undefined) continue;
+        responded += 1;
+        const count = countAt(response.digest, at);
+        if (count > 0) records = count;
+        else if (!response.limbo) absent += 1;
       }
-      if (held > 0) {
-        at += held;
+      if (records > 0) {
+        at += records;
         continue;
       }
-      if (absent >= negativeQuorum(placement)) return { kind: "end", end: at, isGivenUp: false };
+      if (absent >= negativeQuorum(placement)) return { kind: "end", end: at, lossPossible: false };
       // If every member has responded and none has the batch, waiting cannot help.
-      const isSilent = answered < placement.table.width && !this.lossAccepted;
-      const mayGiveUp = this.durability === "os" || this.lossAccepted;
-      if (isSilent || !mayGiveUp) return { kind: "undecided" };
-      return { kind: "end", end: at, isGivenUp: true };
+      const isWaiting = responded < placement.table.width && !this.lossAccepted;
+      const canAcceptLoss = this.durability === "os" || this.lossAccepted;
+      if (isWaiting || !canAcceptLoss) return { kind: "undecided" };
+      return { kind: "end", end: at, lossPossible: true };
     }
   }
 
   private tailFrom(from: number, end: number): TailBatch[] {
     const { placement } = this.target;
-    const copies = new Map(this.tail.map((batch) => [batch.base, batch]));
+    const previous = new Map(this.tail.map((batch) => [batch.base, batch]));
     const tail: TailBatch[] = [];
     for (let at = from; at < end; ) {
-      const row = rowOf(placement, at);
-      const holders = new Set(copies.get(offset(at))?.holders);
+      const copyset = copysetIndex(placement, at);
+      const storedOn = new Set(previous.get(offset(at))?.storedOn);
       let count = 0;
-      for (const [node, { digest }] of this.answers) {
-        if (positionOf(placement.table, row, node) < 0) continue;
-        const held = countAt(digest, at);
-        if (held === 0) continue;
-        holders.add(node);
-        count = held;
+      for (const [node, { digest }] of this.responses) {
+        if (positionOf(placement.table, copyset, node) < 0) continue;
+        const records = countAt(digest, at);
+        if (records === 0) continue;
+        storedOn.add(node);
+        count = records;
       }
       assert(count > 0, "the tail has no hole below its end");
-      const copy = copies.get(offset(at))?.copy ?? null;
-      tail.push({ base: offset(at), count, holders, copy, asks: 0 });
+      const replica = previous.get(offset(at))?.replica ?? null;
+      tail.push({ base: offset(at), count, storedOn, replica, attempts: 0 });
       at += count;
     }
     return tail;
@@ -223,92 +229,94 @@ export class Recovery {
    * Returns true after discarding the responses of members that became unreachable before sending a
    * batch that only they have. It is truncated if the rest of its copyset reports it absent.
    */
-  private passOver(effects: ReplicationEffects): boolean {
-    const lost = this.tail.find(({ copy, asks }) => copy === null && asks >= asksMax);
+  private dropUnreachable(effects: ReplicationEffects): boolean {
+    const lost = this.tail.find(
+      ({ replica, attempts }) => replica === null && attempts >= attemptsMax,
+    );
     if (lost === undefined) return false;
-    for (const node of lost.holders) this.answers.delete(node);
-    lost.holders.clear();
+    for (const node of lost.storedOn) this.responses.delete(node);
+    lost.storedOn.clear();
     this.reseal(effects);
     return true;
   }
 
   private repair(effects: ReplicationEffects): void {
     let isDone = true;
-    let asked = 0;
+    let requested = 0;
     for (const batch of this.tail) {
-      if (batch.holders.size >= this.target.placement.writeQuorum) continue;
+      if (batch.storedOn.size >= this.target.placement.writeQuorum) continue;
       isDone = false;
-      if (asked === this.limits.repairsInFlightMax) break;
-      asked += 1;
-      if (batch.copy === null) this.askForCopy(batch, effects);
-      else this.storeCopy(batch, batch.copy, effects);
+      if (requested === this.limits.repairsInFlightMax) break;
+      requested += 1;
+      if (batch.replica === null) this.requestBatch(batch, effects);
+      else this.replicate(batch, batch.replica, effects);
     }
     if (!isDone) return;
     this.state = "committing";
     this.propose(effects);
   }
 
-  private askForCopy(batch: TailBatch, effects: ReplicationEffects): void {
-    const { base, holders } = batch;
-    batch.asks += 1;
+  private requestBatch(batch: TailBatch, effects: ReplicationEffects): void {
+    const { base, storedOn } = batch;
+    batch.attempts += 1;
     const { slot, by } = this;
     const { epoch } = this.target;
-    for (const to of holders)
-      effects.send(to, { kind: "copy-out", slot, epoch, base, by: leaderEpoch(by) });
+    for (const to of storedOn)
+      effects.send(to, { kind: "batch-request", slot, epoch, base, by: leaderEpoch(by) });
   }
 
-  private storeCopy(
-    { base, holders }: TailBatch,
-    copy: BatchCopy,
+  private replicate(
+    { base, storedOn }: TailBatch,
+    replica: ReplicaBatch,
     effects: ReplicationEffects,
   ): void {
     const { table } = this.target.placement;
-    const row = rowOf(this.target.placement, base);
+    const copyset = copysetIndex(this.target.placement, base);
     for (let position = 0; position < table.width; position += 1) {
-      const to = memberAt(table, row, position);
-      if (holders.has(to)) continue;
+      const to = memberAt(table, copyset, position);
+      if (storedOn.has(to)) continue;
       effects.send(to, {
         kind: "recovery-store",
         slot: this.slot,
         by: leaderEpoch(this.by),
         target: this.target.epoch,
         base,
-        count: copy.count,
-        checksum: copy.checksum,
-        batch: copy.batch,
+        count: replica.count,
+        checksum: replica.checksum,
+        batch: replica.batch,
       });
     }
   }
 
-  private copied(
+  private onBatch(
     from: NodeId,
     base: Offset,
-    copy: BatchCopy | null,
+    replica: ReplicaBatch | null,
     effects: ReplicationEffects,
   ): void {
     const batch =
-      this.state === "repairing" ? this.tail.find((one) => one.base === base) : undefined;
-    if (batch === undefined || batch.copy !== null) return;
-    if (copy !== null) {
+      this.state === "repairing" ? this.tail.find((each) => each.base === base) : undefined;
+    if (batch === undefined || batch.replica !== null) return;
+    if (replica !== null) {
       // The message's bytes are valid only during this step.
-      batch.copy = { ...copy, batch: new Uint8Array(copy.batch) };
-      this.storeCopy(batch, batch.copy, effects);
+      batch.replica = { ...replica, batch: new Uint8Array(replica.batch) };
+      this.replicate(batch, batch.replica, effects);
       return;
     }
     // The member has lost a batch that it listed, so its digest is no longer valid.
-    batch.holders.delete(from);
-    this.answers.delete(from);
+    batch.storedOn.delete(from);
+    this.responses.delete(from);
     this.reseal(effects);
   }
 
-  private stored(from: NodeId, base: Offset, effects: ReplicationEffects): void {
+  private onStored(from: NodeId, base: Offset, effects: ReplicationEffects): void {
     const batch =
-      this.state === "repairing" ? this.tail.find((one) => one.base === base) : undefined;
+      this.state === "repairing" ? this.tail.find((each) => each.base === base) : undefined;
     if (batch === undefined) return;
-    const row = rowOf(this.target.placement, base);
-    if (positionOf(this.target.placement.table, row, from) < 0) return;
-    batch.holders.add(from);
-    if (batch.holders.size >= this.target.placement.writeQuorum) this.repair(effects);
+    const copyset = copysetIndex(this.target.placement, base);
+    if (positionOf(this.target.placement.table, copyset, from) < 0) return;
+    batch.storedOn.add(from);
+    if (batch.storedOn.size >= this.target.placement.writeQuorum) this.repair(effects);
   }
 
   assertInvariants(): void {
@@ -317,7 +325,7 @@ export class Recovery {
     const last = this.tail.at(-1);
     assert(last === undefined || last.base + last.count === this.end, "the tail reaches the end");
     const canLose = this.durability === "os" || this.lossAccepted;
-    assert(canLose || !this.isGivenUp, "synced batches are abandoned only by an operator");
+    assert(canLose || !this.lossPossible, "synced batches are abandoned only by an operator");
   }
 
   private propose(effects: ReplicationEffects): void {
@@ -327,7 +335,7 @@ export class Recovery {
       target: this.target.epoch,
       by: leaderEpoch(this.by),
       end: offset(this.end),
-      lossPossible: this.isGivenUp,
+      lossPossible: this.lossPossible,
     });
   }
 }

@@ -24,52 +24,52 @@ function epochsFrom(logStart: number): PartitionEpochs {
     { ...shared, epoch: leaderEpoch(2), state: "open", start: offset(3), end: -1 },
   ];
   const [current, durability] = [leaderEpoch(2), "fsync"] as const;
-  const next = { placement, gathering: null };
+  const next = { placement, reassignment: null };
   return { current, logStart: offset(logStart), durability, ...next, epochs };
 }
 
 test("replication: repair stops requesting batches once they are trimmed", () => {
   const member = new Member(self, 1, replicationLimits);
   const repair = new Repair(self, replicationLimits, member);
-  let asked: PeerMessage[] = [];
-  const nothing = (): void => {};
+  let sent: PeerMessage[] = [];
+  const noop = (): void => {};
   const effects: ReplicationEffects = {
-    ...{ survey: nothing, readCopy: nothing, readRun: nothing, drop: nothing, trim: nothing },
-    ...{ propose: nothing, pullMetadata: nothing, append: () => null, fence: () => null },
-    send: (_, message) => void asked.push(message),
+    ...{ readDigest: noop, readBatch: noop, readBatches: noop, truncate: noop, trim: noop },
+    ...{ propose: noop, pullMetadata: noop, append: () => null, fence: () => null },
+    send: (_, message) => void sent.push(message),
   };
-  const copiesAsked = (): number[] =>
-    asked.flatMap((message) => (message.kind === "copy-out" ? [message.base] : []));
-  const learn = (logStart: number): void => {
-    member.applied(slot, epochsFrom(logStart), effects);
-    repair.applied(slot, epochsFrom(logStart));
+  const requestedBatches = (): number[] =>
+    sent.flatMap((message) => (message.kind === "batch-request" ? [message.base] : []));
+  const apply = (logStart: number): void => {
+    member.applyEpochs(slot, epochsFrom(logStart), effects);
+    repair.applyEpochs(slot, epochsFrom(logStart));
   };
   let now = 0;
   const tick = (): void => {
-    now += replicationLimits.askAgainMs;
-    asked = [];
+    now += replicationLimits.retryIntervalMs;
+    sent = [];
     repair.tick(now, effects);
   };
 
-  learn(0);
+  apply(0);
   tick();
-  repair.nodeKnown(one, true);
-  repair.nodeKnown(two, true);
-  repair.surveyed(-1, new Float64Array(0), true, effects);
+  repair.setRegistered(one, true);
+  repair.setRegistered(two, true);
+  repair.onDigest(-1, new Float64Array(0), true, effects);
   const digest = Float64Array.from([0, 1, 7, 1, 1, 7, 2, 1, 7]);
   const window = { from: offset(0), to: offset(3) };
   for (const from of [one, two])
-    repair.listed(
+    repair.onDigestResponse(
       from,
-      { kind: "listed", slot, epoch: leaderEpoch(1), ...window, limbo: false, digest },
+      { kind: "digest-response", slot, epoch: leaderEpoch(1), ...window, limbo: false, digest },
       effects,
     );
-  expect(copiesAsked()).toEqual([0, 1, 2]);
-  learn(2);
+  expect(requestedBatches()).toEqual([0, 1, 2]);
+  apply(2);
   tick();
-  expect(copiesAsked()).toEqual([2]);
-  learn(3);
+  expect(requestedBatches()).toEqual([2]);
+  apply(3);
   tick();
-  expect(copiesAsked()).toEqual([]);
+  expect(requestedBatches()).toEqual([]);
   expect(repair.jobCount).toBe(0);
 });

@@ -11,9 +11,9 @@
 // The state machines use `private` instead of `#` fields so that the state-space explorer can clone
 // and compare them.
 
-export type { Producing, Proposal, ReplicationEffects } from "./effects.ts";
+export type { AppendWaiter, Proposal, ReplicationEffects } from "./effects.ts";
 export type { Leader } from "./leader.ts";
-export { decodeMessage, encodeMessage, envelope, messageHeadBytes } from "./message_bytes.ts";
+export { decodeMessage, encodeMessage, envelope, messageHeaderBytes } from "./message_codec.ts";
 export type { AnyMessage, MessageOf, PeerMessage } from "./messages.ts";
 export { Replicator } from "./replicator.ts";
 export { replicationLimits } from "./settings.ts";

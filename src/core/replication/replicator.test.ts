@@ -22,8 +22,8 @@ import { replicationLimits } from "./settings.ts";
 const slot = slotOf(0);
 const bytes = new Uint8Array(100);
 
-function placed(rows: readonly (readonly number[])[], writeQuorum: number): Placement {
-  const [width, members] = [rows[0]?.length ?? 0, Int32Array.from(rows.flat())];
+function placementOf(copysets: readonly (readonly number[])[], writeQuorum: number): Placement {
+  const [width, members] = [copysets[0]?.length ?? 0, Int32Array.from(copysets.flat())];
   const table: CopysetTable = {
     ...{ id: 1, strategy: "per_record_coordinator", width, members },
   };
@@ -43,7 +43,7 @@ function epochsOf(placement: Placement): PartitionEpochs {
   };
   const [current, logStart] = [record.epoch, offset(0)];
   return {
-    ...{ current, logStart, durability: "fsync", placement, gathering: null },
+    ...{ current, logStart, durability: "fsync", placement, reassignment: null },
     epochs: [record],
   };
 }
@@ -51,12 +51,12 @@ function epochsOf(placement: Placement): PartitionEpochs {
 /** Nodes whose messages are queued until `deliver` is called. */
 class Cluster {
   readonly replicators: Replicator[] = [];
-  readonly copies: ModelStore[] = [];
+  readonly stores: ModelStore[] = [];
   readonly waiting: { from: NodeId; to: NodeId; message: PeerMessage }[] = [];
   readonly proposals: Proposal[] = [];
   readonly committed: number[] = [];
   failed = 0;
-  readonly silent = new Set<number>();
+  readonly unreachable = new Set<number>();
   readonly #sinks: ReplicationEffects[] = [];
   #now = 0;
 
@@ -69,44 +69,44 @@ class Cluster {
         isLimbo: false,
       } as const;
       this.replicators.push(new Replicator(record, limits, []));
-      this.copies.push(new ModelStore());
+      this.stores.push(new ModelStore());
       this.#sinks.push(this.#sink(node));
     }
     this.replicators.forEach((replicator, node) => {
       const sink = this.sink(node);
       for (let other = 0; other < count; other += 1)
-        replicator.nodeApplied(
+        replicator.applyNode(
           { node: nodeId(other), incarnation: 1, state: "active", isLimbo: false },
           sink,
         );
-      replicator.registered(slot, epochsOf(placement), sink);
+      replicator.applyRegistration(slot, epochsOf(placement), sink);
     });
   }
 
   sink(node: number): ReplicationEffects {
     const sink = this.#sinks[node];
-    if (sink === undefined) throw new Error("the node exists");
+    if (sink === undefined) throw new Error("unknown node");
     return sink;
   }
 
-  of(node: number): { readonly replicator: Replicator; readonly copies: ModelStore } {
-    const [replicator, copies] = [this.replicators[node], this.copies[node]];
-    if (replicator === undefined || copies === undefined) throw new Error("the node exists");
-    return { replicator, copies };
+  of(node: number): { readonly replicator: Replicator; readonly store: ModelStore } {
+    const [replicator, store] = [this.replicators[node], this.stores[node]];
+    if (replicator === undefined || store === undefined) throw new Error("unknown node");
+    return { replicator, store };
   }
 
   #sink(node: number): ReplicationEffects {
-    const copies = this.copies[node];
-    if (copies === undefined) throw new Error("the node exists");
+    const store = this.stores[node];
+    if (store === undefined) throw new Error("unknown node");
     return {
       send: (to, message) => this.waiting.push({ from: nodeId(node), to, message }),
-      append: (...copy) => copies.append(...copy),
-      fence: (...fence) => copies.fence(...fence),
-      survey: () => {},
-      readCopy: () => {},
-      readRun: () => {},
-      drop: (...orphans) => copies.drop(...orphans),
-      trim: (...trimmed) => copies.trim(...trimmed),
+      append: (...args) => store.append(...args),
+      fence: (...fence) => store.fence(...fence),
+      readDigest: () => {},
+      readBatch: () => {},
+      readBatches: () => {},
+      truncate: (...orphans) => store.drop(...orphans),
+      trim: (...trimmed) => store.trim(...trimmed),
       propose: (proposal) => this.proposals.push(proposal),
       pullMetadata: () => {},
     };
@@ -114,13 +114,13 @@ class Cluster {
 
   produce(checksum: number): string {
     const { replicator } = this.of(0);
-    const producing = {
+    const waiter = {
       committed: (_: unknown, base: Offset) => this.committed.push(base),
       failed: () => {
         this.failed += 1;
       },
     };
-    return replicator.produce(slot, 1, checksum, bytes, producing, this.sink(0));
+    return replicator.produce(slot, 1, checksum, bytes, waiter, this.sink(0));
   }
 
   /** Ticks the leader after `ms`, when `intervalMs` was scheduled. */
@@ -130,17 +130,17 @@ class Cluster {
   }
 
   /** Delivers messages and syncs disks until no message is left. */
-  carry(): void {
+  deliver(): void {
     for (let next = this.waiting.shift(); next !== undefined; next = this.waiting.shift()) {
       const { from, to, message } = next;
-      if (this.silent.has(to)) continue;
-      const { replicator, copies } = this.of(to);
+      if (this.unreachable.has(to)) continue;
+      const { replicator, store } = this.of(to);
       replicator.receive(from, message, this.sink(to));
-      copies.write();
-      copies.sync(copies.written);
-      replicator.appended(
-        toLogPosition(copies.written),
-        toLogPosition(copies.durable),
+      store.write();
+      store.sync(store.written);
+      replicator.onDiskProgress(
+        toLogPosition(store.written),
+        toLogPosition(store.durable),
         this.sink(to),
       );
     }
@@ -148,21 +148,21 @@ class Cluster {
 }
 
 describe("replication: many nodes", () => {
-  test("replication: a leader outside its copysets stores no records", () => {
-    const cluster = new Cluster(4, placed([[1, 2, 3]], 2));
+  test("replication: a leader outside its copysets store no records", () => {
+    const cluster = new Cluster(4, placementOf([[1, 2, 3]], 2));
     for (let i = 0; i < 10; i += 1) {
-      expect(cluster.produce(i)).toBe("taken");
-      cluster.carry();
+      expect(cluster.produce(i)).toBe("accepted");
+      cluster.deliver();
     }
     expect(cluster.committed).toEqual([0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
-    expect(cluster.copies.map((copies) => copies.bytes)).toEqual([0, 1000, 1000, 1000]);
+    expect(cluster.stores.map((store) => store.bytes)).toEqual([0, 1000, 1000, 1000]);
   });
 
   test("replication: a single node commits through a copyset of one", () => {
-    const cluster = new Cluster(1, placed([[0]], 1));
+    const cluster = new Cluster(1, placementOf([[0]], 1));
     cluster.produce(1);
     expect(cluster.committed).toEqual([]);
-    cluster.carry();
+    cluster.deliver();
     expect(cluster.committed).toEqual([0]);
   });
 
@@ -172,56 +172,56 @@ describe("replication: many nodes", () => {
     [3, 0],
   ] as const)
     test(`replication: W replicas commit a batch and fewer do not (W ${writeQuorum})`, () => {
-      const cluster = new Cluster(4, placed([[1, 2, 3]], writeQuorum));
-      for (let node = 1; node <= dead; node += 1) cluster.silent.add(node);
+      const cluster = new Cluster(4, placementOf([[1, 2, 3]], writeQuorum));
+      for (let node = 1; node <= dead; node += 1) cluster.unreachable.add(node);
       cluster.produce(1);
-      cluster.carry();
+      cluster.deliver();
       expect(cluster.committed).toEqual([0]);
-      cluster.silent.add(dead + 1);
+      cluster.unreachable.add(dead + 1);
       cluster.produce(2);
-      cluster.carry();
+      cluster.deliver();
       expect(cluster.committed).toEqual([0]);
     });
 
   test("replication: a slow copyset delays later batches, which commit in order", () => {
-    const rows = [
+    const copysets = [
       [1, 2, 3],
       [4, 5, 6],
     ];
-    const cluster = new Cluster(7, placed(rows, 2));
-    for (const node of [1, 2]) cluster.silent.add(node);
+    const cluster = new Cluster(7, placementOf(copysets, 2));
+    for (const node of [1, 2]) cluster.unreachable.add(node);
     cluster.produce(1);
     cluster.produce(2);
-    cluster.carry();
+    cluster.deliver();
     expect(cluster.committed).toEqual([]);
-    cluster.silent.clear();
+    cluster.unreachable.clear();
     cluster.tick(replicationLimits.resendMs);
-    cluster.carry();
+    cluster.deliver();
     expect(cluster.committed).toEqual([0, 1]);
   });
 
   test("replication: the buffer for a lagging member is bounded, and the member can rejoin", () => {
     const limits = { ...replicationLimits, laggingBytesMax: 300 };
-    const cluster = new Cluster(4, placed([[1, 2, 3]], 2), limits);
-    cluster.silent.add(3);
+    const cluster = new Cluster(4, placementOf([[1, 2, 3]], 2), limits);
+    cluster.unreachable.add(3);
     for (let i = 0; i < 20; i += 1) {
       cluster.produce(i);
-      cluster.carry();
+      cluster.deliver();
       expect(cluster.of(0).replicator.leaderOf(slot)?.bytesHeld).toBeLessThanOrEqual(300);
     }
     expect(cluster.committed).toHaveLength(20);
     expect(cluster.of(0).replicator.leaderOf(slot)?.laggingCount).toBe(1);
-    cluster.silent.clear();
+    cluster.unreachable.clear();
     cluster.produce(20);
-    cluster.carry();
+    cluster.deliver();
     expect(cluster.of(0).replicator.leaderOf(slot)?.laggingCount).toBe(0);
   });
 
   test("replication: a leader without a quorum resigns, not counting its own pauses", () => {
-    const cluster = new Cluster(4, placed([[1, 2, 3]], 2));
-    for (const node of [2, 3]) cluster.silent.add(node);
+    const cluster = new Cluster(4, placementOf([[1, 2, 3]], 2));
+    for (const node of [2, 3]) cluster.unreachable.add(node);
     cluster.produce(1);
-    cluster.carry();
+    cluster.deliver();
     const kinds = (): readonly string[] => cluster.proposals.map(({ kind }) => kind);
     cluster.tick(10 * replicationLimits.leaderResignAfterMs, 100);
     expect(kinds()).not.toContain("resign");
@@ -231,16 +231,16 @@ describe("replication: many nodes", () => {
 
   test("replication: a full window queues batches, and a full queue rejects them", () => {
     const limits = { ...replicationLimits, batchesInFlightMax: 1, parkedBatchesMax: 1 };
-    const cluster = new Cluster(4, placed([[1, 2, 3]], 2), limits);
+    const cluster = new Cluster(4, placementOf([[1, 2, 3]], 2), limits);
     expect([cluster.produce(1), cluster.produce(2), cluster.produce(3)]).toEqual([
-      ...["taken", "taken", "full"],
+      ...["accepted", "accepted", "full"],
     ]);
-    cluster.carry();
+    cluster.deliver();
     expect(cluster.committed).toEqual([0, 1]);
   });
 
   test("replication: a follower rejects produced batches", () => {
-    const cluster = new Cluster(4, placed([[1, 2, 3]], 2));
+    const cluster = new Cluster(4, placementOf([[1, 2, 3]], 2));
     const { replicator } = cluster.of(1);
     expect(replicator.produce(slot, 1, 1, bytes, null, cluster.sink(1))).toBe("not-leader");
   });

@@ -5,14 +5,14 @@
 // offset twice in one epoch; every produced batch commits or fails exactly once; responses from a
 // node's earlier incarnation are ignored.
 
-import type { CopyOutcome } from "../../base/replica_batch.ts";
+import type { BatchOutcome } from "../../base/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
 import { isOffline, type NodeState } from "../../base/commands.ts";
 import { hasMember, samePlacement } from "../../base/copyset.ts";
 import { epochRecord, type PartitionEpochs, unsealedEpoch } from "../../base/epochs.ts";
 import { type NodeId, type Slot, type LogPosition } from "../../base/ids.ts";
 import { tickLateMsMax } from "../../base/limits.ts";
-import type { Producing, ReplicationEffects } from "./effects.ts";
+import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
 import { Leader } from "./leader.ts";
 import { Member, type StoredStream } from "./member.ts";
 import type { PeerMessage } from "./messages.ts";
@@ -36,7 +36,7 @@ interface ParkedBatch {
   readonly count: number;
   readonly checksum: number;
   readonly batch: Uint8Array;
-  readonly producing: Producing | null;
+  readonly waiter: AppendWaiter | null;
 }
 
 /** Batches of one partition that wait for an open epoch or for space in the leader's window. */
@@ -45,15 +45,15 @@ interface Parked {
   bytes: number;
 }
 
-export type Produced = "taken" | "full" | "not-leader";
+export type ProduceResult = "accepted" | "full" | "not-leader";
 
 /** Limits epoch bumps per tick: a returning node has a gap in most of its partitions. */
-const gapsAtATime = 16;
+const gapsPerTick = 16;
 /**
  * Limits recovery retries per tick. When a node with thousands of partitions fails, unlimited
  * retries would keep the members from responding to the first requests.
  */
-const recoveriesAtATime = 256;
+const recoveriesPerTick = 256;
 
 export class Replicator {
   readonly member: Member;
@@ -61,7 +61,7 @@ export class Replicator {
   private readonly incarnation: number;
   private readonly limits: ReplicationLimits;
   private readonly incarnations = new Map<NodeId, number>();
-  private readonly away = new Set<NodeId>();
+  private readonly offline = new Set<NodeId>();
   private readonly leaders = new Map<Slot, Leader>();
   /** Leaders that may have work in the next tick. */
   private readonly busy = new Set<Slot>();
@@ -69,8 +69,8 @@ export class Replicator {
   private readonly repair: Repair;
   private readonly parked = new Map<Slot, Parked>();
   /** The highest epoch that this process has led, and recovered. Neither is repeated. */
-  private readonly ledTo = new Map<Slot, number>();
-  private readonly recoveredTo = new Map<Slot, number>();
+  private readonly leaderEpochs = new Map<Slot, number>();
+  private readonly recoveryEpochs = new Map<Slot, number>();
   private isLimbo = false;
   private readonly keptSynced: boolean;
   /**
@@ -81,8 +81,8 @@ export class Replicator {
   private tickedAt = 0;
   private repairedAt = -Infinity;
   /** Partitions being reassigned to this node for which it has not reported completion. */
-  private readonly gathering = new Set<Slot>();
-  private gatheredAt = -Infinity;
+  private readonly reassigning = new Set<Slot>();
+  private caughtUpAt = -Infinity;
 
   /** Create it only once this boot's registration is applied. `streams` is what the store holds. */
   constructor(self: NodeRecord, limits: ReplicationLimits, streams: readonly StoredStream[]) {
@@ -93,7 +93,7 @@ export class Replicator {
     this.keptSynced = self.keptSynced ?? false;
     this.member = new Member(self.node, self.incarnation, limits);
     this.repair = new Repair(self.node, limits, this.member);
-    for (const stream of streams) this.member.recovered(stream);
+    for (const stream of streams) this.member.restore(stream);
   }
 
   leaderOf(slot: Slot): Leader | undefined {
@@ -110,31 +110,31 @@ export class Replicator {
    * Applies a partition's metadata as of this node's registration; must precede any later change. A
    * node in limbo may have lost batches of every epoch up to that point.
    */
-  registered(slot: Slot, epochs: PartitionEpochs, effects: ReplicationEffects): void {
-    const isKept = this.keptSynced && epochs.durability === "fsync";
-    if (this.isLimbo && !isKept) {
+  applyRegistration(slot: Slot, epochs: PartitionEpochs, effects: ReplicationEffects): void {
+    const isIntact = this.keptSynced && epochs.durability === "fsync";
+    if (this.isLimbo && !isIntact) {
       this.member.enterLimbo(slot, epochs.current);
-      this.repair.doubted(slot, epochs.current);
+      this.repair.markSuspect(slot, epochs.current);
     }
-    this.applied(slot, epochs, effects);
+    this.applyEpochs(slot, epochs, effects);
   }
 
   /** The store has found corruption, so the partition is compared with other replicas again. */
-  damaged(slot: Slot): void {
+  onCorruption(slot: Slot): void {
     const epochs = this.member.epochsOf(slot);
     if (epochs === undefined) return;
-    this.repair.doubted(slot, epochs.current);
-    this.repair.applied(slot, epochs);
+    this.repair.markSuspect(slot, epochs.current);
+    this.repair.applyEpochs(slot, epochs);
   }
 
   /** Call when any node registers or changes state. */
-  nodeApplied(record: NodeRecord, effects: ReplicationEffects): void {
+  applyNode(record: NodeRecord, effects: ReplicationEffects): void {
     const { node, incarnation, isLimbo, state } = record;
     const before = this.incarnations.get(node);
     this.incarnations.set(node, incarnation);
-    if (isOffline(state)) this.away.add(node);
-    else this.away.delete(node);
-    this.repair.nodeKnown(node, true);
+    if (isOffline(state)) this.offline.add(node);
+    else this.offline.delete(node);
+    this.repair.setRegistered(node, true);
     if (node === this.node) {
       if (incarnation !== this.incarnation || isLimbo || !this.isLimbo) return;
       this.isLimbo = false;
@@ -142,24 +142,24 @@ export class Replicator {
       return;
     }
     if (before === undefined || before === incarnation) return;
-    for (const leader of this.leaders.values()) leader.forget(node);
-    for (const recovery of this.recoveries.values()) recovery.forget(node, effects);
+    for (const leader of this.leaders.values()) leader.discardAcks(node);
+    for (const recovery of this.recoveries.values()) recovery.discardResponses(node, effects);
   }
 
-  nodeGone(node: NodeId): void {
-    this.repair.nodeKnown(node, false);
+  removeNode(node: NodeId): void {
+    this.repair.setRegistered(node, false);
   }
 
-  applied(slot: Slot, epochs: PartitionEpochs, effects: ReplicationEffects): void {
-    this.member.applied(slot, epochs, effects);
-    this.repair.applied(slot, epochs);
-    const { gathering, placement } = epochs;
-    const isAsked = gathering !== null && hasMember(placement.table, this.node);
-    if (isAsked && !gathering.held.includes(this.node)) this.gathering.add(slot);
-    else this.gathering.delete(slot);
+  applyEpochs(slot: Slot, epochs: PartitionEpochs, effects: ReplicationEffects): void {
+    this.member.applyEpochs(slot, epochs, effects);
+    this.repair.applyEpochs(slot, epochs);
+    const { reassignment, placement } = epochs;
+    const isTarget = reassignment !== null && hasMember(placement.table, this.node);
+    if (isTarget && !reassignment.caughtUp.includes(this.node)) this.reassigning.add(slot);
+    else this.reassigning.delete(slot);
     this.busy.add(slot);
     const leader = this.leaders.get(slot);
-    if (leader !== undefined && !leader.applied(epochs, this.now, effects)) {
+    if (leader !== undefined && !leader.applyEpochs(epochs, this.now, effects)) {
       leader.close();
       this.leaders.delete(slot);
       this.dropParked(slot);
@@ -200,19 +200,19 @@ export class Replicator {
     assert(current !== undefined, "the newest epoch is in the chain");
     const leader = this.leaders.get(slot);
     if (leader !== undefined) {
-      this.ledTo.set(slot, leader.currentEpoch);
+      this.leaderEpochs.set(slot, leader.currentEpoch);
       return;
     }
-    if (current.state === "open" && current.epoch > (this.ledTo.get(slot) ?? 0)) {
-      this.ledTo.set(slot, current.epoch);
+    if (current.state === "open" && current.epoch > (this.leaderEpochs.get(slot) ?? 0)) {
+      this.leaderEpochs.set(slot, current.epoch);
       const fresh = new Leader(this.node, slot, current, this.limits, this.now);
       this.leaders.set(slot, fresh);
-      fresh.applied(epochs, this.now, effects);
+      fresh.applyEpochs(epochs, this.now, effects);
     }
-    if (current.state === "recovering" && current.epoch > (this.recoveredTo.get(slot) ?? 0)) {
+    if (current.state === "recovering" && current.epoch > (this.recoveryEpochs.get(slot) ?? 0)) {
       const target = unsealedEpoch(epochs);
       assert(target !== undefined, "a recovering epoch has an unsealed predecessor");
-      this.recoveredTo.set(slot, current.epoch);
+      this.recoveryEpochs.set(slot, current.epoch);
       const recovery = new Recovery(slot, current.epoch, target, epochs, this.limits);
       this.recoveries.set(slot, recovery);
       recovery.tick(this.now, effects);
@@ -223,17 +223,17 @@ export class Replicator {
    * Drops every role and fails pending batches. The caller may apply the same epoch again later
    * only if nothing was appended in it.
    */
-  removed(slot: Slot): void {
+  remove(slot: Slot): void {
     this.leaders.get(slot)?.close();
     this.leaders.delete(slot);
     this.recoveries.delete(slot);
     this.dropParked(slot);
     this.busy.delete(slot);
-    this.ledTo.delete(slot);
-    this.recoveredTo.delete(slot);
-    this.gathering.delete(slot);
-    this.repair.removed(slot);
-    this.member.removed(slot);
+    this.leaderEpochs.delete(slot);
+    this.recoveryEpochs.delete(slot);
+    this.reassigning.delete(slot);
+    this.repair.remove(slot);
+    this.member.remove(slot);
   }
 
   receive(from: NodeId, message: PeerMessage, effects: ReplicationEffects): void {
@@ -258,13 +258,13 @@ export class Replicator {
         return this.recoveries.get(message.slot)?.receive(from, message, effects);
       case "preempted":
         return this.recoveries.get(message.slot)?.receive(from, message, effects);
-      case "copied":
-        if (message.by === 0) this.repair.copied(from, message, effects);
+      case "batch-response":
+        if (message.by === 0) this.repair.onBatchResponse(from, message, effects);
         else this.recoveries.get(message.slot)?.receive(from, message, effects);
         return;
-      case "listed":
-        return this.repair.listed(from, message, effects);
-      case "read-answer":
+      case "digest-response":
+        return this.repair.onDigestResponse(from, message, effects);
+      case "read-response":
         return assert(false, "read responses are handled outside the replicator");
       default:
         return this.member.receive(from, message, effects);
@@ -286,7 +286,7 @@ export class Replicator {
         continue;
       }
       leader.tick(now, effects);
-      if (gaps < gapsAtATime && leader.hasGap(now, this.away)) {
+      if (gaps < gapsPerTick && leader.hasGap(now, this.offline)) {
         gaps += 1;
         leader.closeGap(now, effects);
       }
@@ -298,75 +298,75 @@ export class Replicator {
     this.recover(now, effects);
     this.repair.tick(now, effects);
     this.proposeRepaired(effects);
-    this.proposeGathered(effects);
+    this.proposeCaughtUp(effects);
   }
 
   /** Round robin: a recovery that has sent its requests moves to the back. */
   private recover(now: number, effects: ReplicationEffects): void {
-    let asks = 0;
+    let sent = 0;
     for (const [slot, recovery] of this.recoveries) {
-      if (asks === recoveriesAtATime) return;
+      if (sent === recoveriesPerTick) return;
       if (!recovery.tick(now, effects)) continue;
-      asks += 1;
+      sent += 1;
       this.recoveries.delete(slot);
       this.recoveries.set(slot, recovery);
     }
   }
 
   private proposeRepaired(effects: ReplicationEffects): void {
-    if (!this.isLimbo || this.now - this.repairedAt < this.limits.askAgainMs) return;
+    if (!this.isLimbo || this.now - this.repairedAt < this.limits.retryIntervalMs) return;
     for (const slot of this.member.slots()) {
       const epochs = this.member.epochsOf(slot);
       if (epochs === undefined) continue;
-      if (!this.repair.isWhole(slot, this.member.inLimbo(slot), epochs)) return;
+      if (!this.repair.isComplete(slot, this.member.limboEpochOf(slot), epochs)) return;
     }
     this.repairedAt = this.now;
     effects.propose({ kind: "repaired", node: this.node, incarnation: this.incarnation });
   }
 
   /** Waits until the open epoch uses the target placement, so that no later epoch needs to move. */
-  private proposeGathered(effects: ReplicationEffects): void {
-    if (this.gathering.size === 0 || this.isLimbo) return;
-    if (this.now - this.gatheredAt < this.limits.askAgainMs) return;
-    this.gatheredAt = this.now;
-    const busy = this.repair.busy();
+  private proposeCaughtUp(effects: ReplicationEffects): void {
+    if (this.reassigning.size === 0 || this.isLimbo) return;
+    if (this.now - this.caughtUpAt < this.limits.retryIntervalMs) return;
+    this.caughtUpAt = this.now;
+    const busy = this.repair.pendingSlots();
     const { node, incarnation } = this;
-    for (const slot of this.gathering) {
+    for (const slot of this.reassigning) {
       const epochs = this.member.epochsOf(slot);
       const current = epochs === undefined ? undefined : epochRecord(epochs, epochs.current);
       if (epochs === undefined || current?.state !== "open" || busy.has(slot)) continue;
-      const { gathering, placement } = epochs;
-      if (gathering === null || !samePlacement(current.placement, placement)) continue;
-      const { since } = gathering;
+      const { reassignment, placement } = epochs;
+      if (reassignment === null || !samePlacement(current.placement, placement)) continue;
+      const { since } = reassignment;
       effects.propose({ kind: "caught-up", node, incarnation, slot, since });
     }
   }
 
-  appended(written: LogPosition, durable: LogPosition, effects: ReplicationEffects): void {
-    this.repair.appended(durable, effects);
-    this.member.appended(written, durable, effects);
+  onDiskProgress(written: LogPosition, durable: LogPosition, effects: ReplicationEffects): void {
+    this.repair.onDiskProgress(durable, effects);
+    this.member.onDiskProgress(written, durable, effects);
   }
 
-  surveyed(
+  onDigest(
     request: number,
     digest: Float64Array,
     isCertain: boolean,
     effects: ReplicationEffects,
   ): void {
-    if (this.repair.surveyed(request, digest, isCertain, effects)) return;
-    this.member.surveyed(request, digest, isCertain, effects);
+    if (this.repair.onDigest(request, digest, isCertain, effects)) return;
+    this.member.onDigest(request, digest, isCertain, effects);
   }
 
-  copyRead(request: number, outcome: CopyOutcome, effects: ReplicationEffects): void {
-    this.member.copyRead(request, outcome, effects);
+  onBatchRead(request: number, outcome: BatchOutcome, effects: ReplicationEffects): void {
+    this.member.onBatchRead(request, outcome, effects);
   }
 
   /** Whether the partition's queue of waiting batches has no capacity for one of this size. */
   isFull(slot: Slot, bytes: number): boolean {
-    const line = this.parked.get(slot);
-    if (line === undefined) return false;
+    const queue = this.parked.get(slot);
+    if (queue === undefined) return false;
     const { parkedBatchesMax, parkedBytesMax } = this.limits;
-    return line.batches.length >= parkedBatchesMax || line.bytes + bytes > parkedBytesMax;
+    return queue.batches.length >= parkedBatchesMax || queue.bytes + bytes > parkedBytesMax;
   }
 
   /**
@@ -377,7 +377,7 @@ export class Replicator {
     slot: Slot,
     count: number,
     batch: Uint8Array,
-    producing: Producing,
+    waiter: AppendWaiter,
     effects: ReplicationEffects,
   ): boolean {
     const leader = this.leaders.get(slot);
@@ -395,7 +395,7 @@ export class Replicator {
       batch,
     } as const;
     if (!this.member.store(this.node, store, effects)) return false;
-    leader.append(count, checksum, null, producing, this.now, effects);
+    leader.append(count, checksum, null, waiter, this.now, effects);
     return true;
   }
 
@@ -408,45 +408,45 @@ export class Replicator {
     count: number,
     checksum: number,
     batch: Uint8Array,
-    producing: Producing | null,
+    waiter: AppendWaiter | null,
     effects: ReplicationEffects,
-  ): Produced {
+  ): ProduceResult {
     if (!this.leaders.has(slot) && !this.recoveries.has(slot)) return "not-leader";
     if (this.isFull(slot, batch.byteLength)) return "full";
     const leader = this.leaders.get(slot);
     const parked = this.parked.get(slot);
     if (leader !== undefined && parked === undefined && leader.canAppend(batch.byteLength)) {
       this.busy.add(slot);
-      leader.append(count, checksum, batch, producing, this.now, effects);
-      return "taken";
+      leader.append(count, checksum, batch, waiter, this.now, effects);
+      return "accepted";
     }
-    const line = parked ?? { batches: [], bytes: 0 };
-    this.parked.set(slot, line);
-    line.batches.push({ count, checksum, batch, producing });
-    line.bytes += batch.byteLength;
-    return "taken";
+    const queue = parked ?? { batches: [], bytes: 0 };
+    this.parked.set(slot, queue);
+    queue.batches.push({ count, checksum, batch, waiter });
+    queue.bytes += batch.byteLength;
+    return "accepted";
   }
 
   private drain(slot: Slot, effects: ReplicationEffects): void {
-    const line = this.parked.get(slot);
+    const queue = this.parked.get(slot);
     const leader = this.leaders.get(slot);
-    if (line === undefined || leader === undefined) return;
+    if (queue === undefined || leader === undefined) return;
     let sent = 0;
-    for (const { count, checksum, batch, producing } of line.batches) {
+    for (const { count, checksum, batch, waiter } of queue.batches) {
       if (!leader.canAppend(batch.byteLength)) break;
       this.busy.add(slot);
-      leader.append(count, checksum, batch, producing, this.now, effects);
-      line.bytes -= batch.byteLength;
+      leader.append(count, checksum, batch, waiter, this.now, effects);
+      queue.bytes -= batch.byteLength;
       sent += 1;
     }
-    line.batches.splice(0, sent);
-    if (line.batches.length === 0) this.parked.delete(slot);
+    queue.batches.splice(0, sent);
+    if (queue.batches.length === 0) this.parked.delete(slot);
   }
 
   private dropParked(slot: Slot): void {
-    const line = this.parked.get(slot);
-    if (line === undefined) return;
+    const queue = this.parked.get(slot);
+    if (queue === undefined) return;
     this.parked.delete(slot);
-    for (const { producing } of line.batches) producing?.failed(slot);
+    for (const { waiter } of queue.batches) waiter?.failed(slot);
   }
 }

@@ -13,7 +13,7 @@ export interface ReplicationLimits {
   readonly gapEpochMsMax: number;
   readonly resendMs: number;
   readonly releaseMs: number;
-  readonly askAgainMs: number;
+  readonly retryIntervalMs: number;
   readonly leaderResignAfterMs: number;
   readonly parkedBatchesMax: number;
   readonly parkedBytesMax: number;
@@ -34,7 +34,7 @@ export const replicationLimits: ReplicationLimits = {
   gapEpochMsMax: limits.gapEpochMsMax,
   resendMs: limits.resendMs,
   releaseMs: limits.releaseMs,
-  askAgainMs: limits.askAgainMs,
+  retryIntervalMs: limits.retryIntervalMs,
   leaderResignAfterMs: limits.leaderResignAfterMs,
   parkedBatchesMax: limits.parkedBatchesMax,
   parkedBytesMax: limits.parkedBytesMax,

@@ -115,7 +115,7 @@ export class Disk {
       const takesWrites = progress.diskState === 0;
       if (takesWrites !== this.#takesWrites) {
         this.#takesWrites = takesWrites;
-        sink.input({ kind: "disk-state", takesWrites });
+        sink.input({ kind: "disk-state", isWritable: takesWrites });
         sink.onWritableChange(takesWrites);
       }
       sink.input({
@@ -149,17 +149,17 @@ export class Disk {
         epoch,
         fence,
         highWatermark: offset(entry.highWatermark),
-        isDamaged: entry.isDamaged,
+        isCorrupt: entry.isDamaged,
         maxTimestamp,
       },
     });
   }
 
-  sidecar(slot: Slot, at: Offset, state: Uint8Array): void {
+  appendProducerSnapshot(slot: Slot, at: Offset, state: Uint8Array): void {
     this.#store.sidecar(this.#streams.of(slot), at, state);
   }
 
-  readSidecar(slot: Slot): void {
+  readProducerSnapshot(slot: Slot): void {
     const stream = this.#streams.of(slot);
     this.#submit({ kind: "sidecar", slot }, (id) => this.#store.sidecarLater(id, stream));
   }
@@ -228,7 +228,7 @@ export class Disk {
     }
   }
 
-  retain(slot: Slot, retentionMs: number, retentionBytes: number): void {
+  setRetention(slot: Slot, retentionMs: number, retentionBytes: number): void {
     this.#store.configureStream(this.#streams.of(slot), retentionMs, retentionBytes);
   }
 
@@ -434,7 +434,7 @@ export class Disk {
     const task = { ...lookup, batch };
     const result = await (tryInline(task) ?? runOnWorker(task));
     this.#lookupsInFlight -= 1;
-    if (typeof result === "string") this.#finish(lookup, "damaged", noBytes, null);
+    if (typeof result === "string") this.#finish(lookup, "corrupt", noBytes, null);
     else this.#finish(lookup, "ok", result.batch, null);
     this.#retryQueued();
     this.#sink?.onProgress();
@@ -462,7 +462,11 @@ export class Disk {
       case "sidecar": {
         const { slot } = pending;
         const at = offset(completion?.firstOffset ?? 0);
-        return this.#input({ kind: "sidecar-read", slot, outcome: { status, at, state: bytes } });
+        return this.#input({
+          kind: "producer-snapshot-read",
+          slot,
+          outcome: { status, at, state: bytes },
+        });
       }
       case "headers": {
         const { slot } = pending;
@@ -493,7 +497,7 @@ function readStatus(status: number): ReadStatus {
     case Status.out_of_range:
       return "out-of-range";
     case Status.damaged:
-      return "damaged";
+      return "corrupt";
     default:
       return "failed";
   }

@@ -16,7 +16,7 @@ import {
 } from "../../base/ids.ts";
 import { Directory, resolveLibrary } from "../../storage/storage.ts";
 import { buildBatch } from "../../wire/records.ts";
-import type { CopyOutcome } from "../../base/replica_batch.ts";
+import type { BatchOutcome } from "../../base/replica_batch.ts";
 import type { ReplicaStore } from "./replica_store.ts";
 import { Disk } from "./disk.ts";
 
@@ -39,7 +39,7 @@ let durable = 0;
 let stored: unknown;
 let testCount = 0;
 const digests = new Map<number, Digest>();
-const outcomes = new Map<number, CopyOutcome>();
+const outcomes = new Map<number, BatchOutcome>();
 let onProgress: () => void = () => {};
 let request = 0;
 
@@ -65,8 +65,8 @@ function start(): void {
     input: (input) => {
       if (input.kind === "appended") ({ durable } = input);
       if (input.kind === "opened") stored = input.partition;
-      if (input.kind === "copy-read") outcomes.set(input.request, input.outcome);
-      if (input.kind === "surveyed")
+      if (input.kind === "batch-read") outcomes.set(input.request, input.outcome);
+      if (input.kind === "digest-read")
         digests.set(input.request, { ...input.outcome, digest: [...input.outcome.digest] });
     },
     onWritableChange: () => {},
@@ -128,7 +128,7 @@ function store(
 async function digestOf(epoch: LeaderEpoch, from = 0, to = 1000): Promise<Digest> {
   request += 1;
   const id = request;
-  replicas.survey(id, slot, epoch, offset(from), offset(to), "fsync");
+  replicas.readDigest(id, slot, epoch, offset(from), offset(to), "fsync");
   await until(() => digests.has(id));
   return digests.get(id) ?? { digest: [], isCertain: false };
 }
@@ -139,7 +139,7 @@ async function basesOf(epoch: LeaderEpoch): Promise<readonly number[]> {
   return digest.filter((_, at) => at % 3 === 0);
 }
 
-async function awaitRead(submit: (id: number) => void): Promise<CopyOutcome | undefined> {
+async function awaitRead(submit: (id: number) => void): Promise<BatchOutcome | undefined> {
   request += 1;
   const id = request;
   submit(id);
@@ -149,8 +149,8 @@ async function awaitRead(submit: (id: number) => void): Promise<CopyOutcome | un
 }
 
 async function read(epoch: LeaderEpoch, at: number): Promise<string> {
-  const found = await awaitRead((id) => replicas.readCopy(id, slot, epoch, offset(at)));
-  return found?.kind === "ok" ? `${found.copy.base}+${found.copy.count}` : `${found?.kind}`;
+  const found = await awaitRead((id) => replicas.readBatch(id, slot, epoch, offset(at)));
+  return found?.kind === "ok" ? `${found.replica.base}+${found.replica.count}` : `${found?.kind}`;
 }
 
 test("replica store: a duplicate append returns the original's log position", () => {
@@ -181,7 +181,7 @@ test("replica store: out-of-order batches are readable, and a digest lists them 
 test("replica store: a range read stops at a gap, and a read of the gap is absent", async () => {
   for (const base of [0, 1, 2, 5, 6]) store(e1, base);
   const run = (from: number) => (id: number) =>
-    replicas.readRun(id, slot, offset(from), offset(100), 10_000);
+    replicas.readBatches(id, slot, offset(from), offset(100), 10_000);
   const first = await awaitRead(run(1));
   expect(first).toMatchObject({ kind: "ok", copy: { base: 1, count: 2 } });
   expect(await awaitRead(run(3))).toEqual({ kind: "absent" });
@@ -191,7 +191,7 @@ test("replica store: a range read stops at a gap, and a read of the gap is absen
 test("replica store: truncation survives a restart, and a later epoch reuses the offsets", async () => {
   for (const base of [0, 1, 2, 3]) store(e1, base);
   // The store has no batch of epoch 2.
-  replicas.drop(slot, e2, offset(2));
+  replicas.truncate(slot, e2, offset(2));
   const position = store(e3, 2);
   await until(() => durable >= position);
   for (const boot of [1, 2]) {
@@ -201,23 +201,25 @@ test("replica store: truncation survives a restart, and a later epoch reuses the
     expect(await read(e3, 2)).toBe("2+1");
     if (boot === 1) restart();
     // Replication repeats the truncation after a restart.
-    replicas.drop(slot, e2, offset(2));
+    replicas.truncate(slot, e2, offset(2));
   }
-  const run = await awaitRead((id) => replicas.readRun(id, slot, offset(0), offset(100), 10_000));
+  const run = await awaitRead((id) =>
+    replicas.readBatches(id, slot, offset(0), offset(100), 10_000),
+  );
   expect(run).toMatchObject({ kind: "ok", copy: { base: 0, count: 3 } });
 });
 
 test("replica store: an orphaned batch that spans the truncation offset stays hidden", async () => {
   store(e1, 0, 10);
-  replicas.drop(slot, e2, offset(5));
+  replicas.truncate(slot, e2, offset(5));
   disk.trim(slot, offset(5));
   const position = store(e3, 5, 2);
   await until(() => durable >= position);
-  const run = (id: number): void => replicas.readRun(id, slot, offset(5), offset(100), 1000);
+  const run = (id: number): void => replicas.readBatches(id, slot, offset(5), offset(100), 1000);
   for (const boot of [1, 2]) {
     expect(await awaitRead(run)).toMatchObject({ kind: "ok", copy: { base: 5, count: 2 } });
     if (boot === 1) restart();
-    replicas.drop(slot, e2, offset(5));
+    replicas.truncate(slot, e2, offset(5));
   }
 });
 
@@ -226,11 +228,11 @@ test("replica store: appends and reads fail while a truncation waits for disk sp
   const { log } = directory;
   const drop = log.drop.bind(log);
   log.drop = () => false;
-  replicas.drop(slot, e1, offset(1));
+  replicas.truncate(slot, e1, offset(1));
   const batch = batchOf("next", 1);
   const append = (): LogPosition | null =>
     replicas.append(slot, e2, offset(1), 1, offset(0), true, batch);
-  const run = (id: number): void => replicas.readRun(id, slot, offset(1), offset(9), 1000);
+  const run = (id: number): void => replicas.readBatches(id, slot, offset(1), offset(9), 1000);
   expect(append()).toBeNull();
   expect(await awaitRead(run)).toEqual({ kind: "failed" });
   log.drop = drop;

@@ -5,7 +5,7 @@
 // Results arrive as inputs, never during the call that requested them. A batch that might exist is
 // never reported as absent. If the store is full, the call fails and the sender retries.
 
-import type { BatchCopy, CopyOutcome } from "../../base/replica_batch.ts";
+import type { ReplicaBatch, BatchOutcome } from "../../base/replica_batch.ts";
 import {
   type LeaderEpoch,
   offset,
@@ -100,7 +100,7 @@ export class ReplicaStore {
    * Durably removes the batches at or above `from` in `epoch` and earlier epochs. Must precede any
    * append of a later epoch. Idempotent.
    */
-  drop(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
+  truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
     if (!this.hasPendingTruncation(slot) && this.#store.drop(this.#streams.of(slot), epoch, from))
       return;
     this.#truncations.push({ slot, epoch, from });
@@ -108,11 +108,13 @@ export class ReplicaStore {
 
   /** While a truncation waits for disk space, reads would return orphaned batches. */
   hasPendingTruncation(slot: Slot): boolean {
-    return this.#truncations.length > 0 && this.#truncations.some((drop) => drop.slot === slot);
+    return (
+      this.#truncations.length > 0 && this.#truncations.some((truncate) => truncate.slot === slot)
+    );
   }
 
   /** Lists the stored batches of `epoch` with base offsets in [from, to). */
-  survey(
+  readDigest(
     request: number,
     slot: Slot,
     epoch: LeaderEpoch,
@@ -126,7 +128,7 @@ export class ReplicaStore {
   }
 
   /** Reads the batch of `epoch` that contains the offset. */
-  readCopy(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void {
+  readBatch(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void {
     const stream = this.#streams.of(slot);
     this.#enqueue({ kind: "read", request, stream, epoch, at: base, limit: noLimit, bytesMax: 0 });
   }
@@ -135,7 +137,7 @@ export class ReplicaStore {
    * Reads consecutive batches, starting with the one that contains `at`, which may exceed
    * `bytesMax`.
    */
-  readRun(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void {
+  readBatches(request: number, slot: Slot, at: Offset, limit: Offset, bytesMax: number): void {
     const stream = this.#streams.of(slot);
     const query = { kind: "read", request, stream, epoch: 0, at, limit, bytesMax } as const;
     if (this.hasPendingTruncation(slot)) this.#fail(query);
@@ -145,10 +147,10 @@ export class ReplicaStore {
   /** Retries queued truncations and queries. */
   retry(): void {
     while (this.#truncations.length > 0) {
-      const [drop] = this.#truncations;
-      const stream = drop === undefined ? null : this.#streams.find(drop.slot);
-      if (drop !== undefined && stream !== null)
-        if (!this.#store.drop(stream, drop.epoch, drop.from)) break;
+      const [truncate] = this.#truncations;
+      const stream = truncate === undefined ? null : this.#streams.find(truncate.slot);
+      if (truncate !== undefined && stream !== null)
+        if (!this.#store.drop(stream, truncate.epoch, truncate.from)) break;
       this.#truncations.shift();
     }
     let count = 0;
@@ -168,7 +170,7 @@ export class ReplicaStore {
     if (query.kind === "digest") this.#addDigestPage(query, isOk ? data : null, completion);
     else
       this.#input({
-        kind: "copy-read",
+        kind: "batch-read",
         request: query.request,
         outcome: outcomeOf(completion, data),
       });
@@ -184,7 +186,7 @@ export class ReplicaStore {
       if (query.from < query.to) return this.#enqueue(query);
     }
     this.#input({
-      kind: "surveyed",
+      kind: "digest-read",
       request: query.request,
       outcome: { digest: concatenate(query.pages), isCertain: query.isCertain },
     });
@@ -226,11 +228,11 @@ export class ReplicaStore {
     setImmediate(() => {
       if (query.kind === "digest")
         this.#input({
-          kind: "surveyed",
+          kind: "digest-read",
           request: query.request,
           outcome: { digest: noDigest, isCertain: false },
         });
-      else this.#input({ kind: "copy-read", request: query.request, outcome: { kind: "failed" } });
+      else this.#input({ kind: "batch-read", request: query.request, outcome: { kind: "failed" } });
     });
   }
 }
@@ -248,23 +250,23 @@ function concatenate(pages: readonly Float64Array[]): Float64Array {
 }
 
 /** An I/O error is never reported as "absent". */
-function outcomeOf({ status, nextOffset }: Completion, batch: Uint8Array): CopyOutcome {
+function outcomeOf({ status, nextOffset }: Completion, batch: Uint8Array): BatchOutcome {
   switch (status) {
     case Status.ok:
       // The batch exists but extends beyond the limit.
       if (batch.byteLength === 0) return { kind: "failed" };
-      return { kind: "ok", copy: replicaBatchOf(batch, nextOffset) };
+      return { kind: "ok", replica: replicaBatchOf(batch, nextOffset) };
     case Status.absent:
     case Status.out_of_range:
       return { kind: "absent" };
     case Status.damaged:
-      return { kind: "damaged" };
+      return { kind: "corrupt" };
     default:
       return { kind: "failed" };
   }
 }
 
-function replicaBatchOf(batch: Uint8Array, end: number): BatchCopy {
+function replicaBatchOf(batch: Uint8Array, end: number): ReplicaBatch {
   const view = new DataView(batch.buffer, batch.byteOffset, batchHeaderBytes);
   const base = batchBaseOffset(view, 0);
   return { base: offset(base), count: end - base, checksum: batchCrc(view, 0), batch };

@@ -66,7 +66,7 @@ export function createRegistry(sources: MetricSources): Registry {
 
 function requestMetrics({ broker, counters, connections }: MetricSources): Metric[] {
   const perTopic = (name: "producedRecords" | "producedBytes" | "fetchedBytes") => () =>
-    Array.from(broker.topicCounts.used(), ([topic, counts]): Sample => [topic, counts[name]]);
+    Array.from(broker.topicCounts.entries(), ([topic, counts]): Sample => [topic, counts[name]]);
   const perRole = () =>
     Object.entries({ leader: broker.fetches.leaderBytes, follower: broker.fetches.followerBytes });
   return [

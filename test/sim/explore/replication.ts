@@ -10,9 +10,9 @@
 // node's step depends only on its state and input, so steps are memoized and a cluster state is a
 // short list of interned ids.
 
-import type { BatchCopy } from "../../../src/base/replica_batch.ts";
+import type { ReplicaBatch } from "../../../src/base/replica_batch.ts";
 import { parseArgs } from "node:util";
-import { memberAt, type Placement, rowOf } from "../../../src/base/copyset.ts";
+import { memberAt, type Placement, copysetIndex } from "../../../src/base/copyset.ts";
 import {
   type EpochRecord,
   epochRecord,
@@ -220,7 +220,7 @@ export class Explorer implements Registry {
       logStart: 0 as Offset,
       durability: "fsync",
       placement,
-      gathering: null,
+      reassignment: null,
       epochs: [first],
     };
     const log: Change[] = nodes.map((node) => {
@@ -355,7 +355,7 @@ export class Explorer implements Registry {
         recorder.learn(input.change);
         return;
       case "restart": {
-        const lose = (copy: { readonly copy: BatchCopy; readonly logPosition: number }): void => {
+        const lose = (copy: { readonly copy: ReplicaBatch; readonly logPosition: number }): void => {
           if (copy.logPosition <= machine.store.durable) machine.lost.push(copy.copy.base);
         };
         if (input.isLossy) machine.store.lose(lose);
@@ -367,11 +367,11 @@ export class Explorer implements Registry {
         machine.applied = input.log.length;
         recorder.report();
         for (const change of input.log) {
-          if (change.kind === "node") machine.replicator.nodeApplied(change.record, recorder);
+          if (change.kind === "node") machine.replicator.applyNode(change.record, recorder);
         }
         const newest = input.log.findLast(({ kind }) => kind === "partition");
         if (newest?.kind === "partition")
-          machine.replicator.registered(slot, newest.epochs, recorder);
+          machine.replicator.applyRegistration(slot, newest.epochs, recorder);
         return void node;
       }
     }
@@ -521,7 +521,7 @@ export class Explorer implements Registry {
 
   #checkReplicated(state: State, from: number, to: number, how: string): void {
     for (let base = from; base < to; base += 1) {
-      const copyset = rowOf(placement, base);
+      const copyset = copysetIndex(placement, base);
       let replicas = 0;
       for (let position = 0; position < width; position += 1) {
         const machine = this.#machines.of(

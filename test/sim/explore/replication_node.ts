@@ -1,6 +1,6 @@
 // One node in the replication explorer: the production replicator and a disk with no read latency.
 
-import type { BatchCopy, CopyOutcome } from "../../../src/base/replica_batch.ts";
+import type { ReplicaBatch, BatchOutcome } from "../../../src/base/replica_batch.ts";
 import type { LeaderEpoch, NodeId, Offset, Slot, LogPosition } from "../../../src/base/ids.ts";
 import type { Proposal, ReplicationEffects } from "../../../src/core/replication/effects.ts";
 import type { PeerMessage } from "../../../src/core/replication/messages.ts";
@@ -47,13 +47,13 @@ export class Recorder implements ReplicationEffects {
   learn(change: Change): void {
     const { replicator } = this.#machine;
     this.#machine.applied += 1;
-    if (change.kind === "node") replicator.nodeApplied(change.record, this);
-    else replicator.applied(change.slot, change.epochs, this);
+    if (change.kind === "node") replicator.applyNode(change.record, this);
+    else replicator.applyEpochs(change.slot, change.epochs, this);
   }
 
   report(): void {
     const { written, durable } = this.#machine.store;
-    this.#machine.replicator.appended(written as LogPosition, durable as LogPosition, this);
+    this.#machine.replicator.onDiskProgress(written as LogPosition, durable as LogPosition, this);
   }
 
   settle(): void {
@@ -65,7 +65,12 @@ export class Recorder implements ReplicationEffects {
     this.messages.push(this.#registry.message(this.#node, to, message));
   }
 
-  append(of: Slot, epoch: LeaderEpoch, highWatermark: Offset, copy: BatchCopy): LogPosition | null {
+  append(
+    of: Slot,
+    epoch: LeaderEpoch,
+    highWatermark: Offset,
+    copy: ReplicaBatch,
+  ): LogPosition | null {
     return this.#machine.store.append(of, epoch, highWatermark, copy);
   }
 
@@ -73,26 +78,26 @@ export class Recorder implements ReplicationEffects {
     return this.#machine.store.fence(of, epoch);
   }
 
-  survey(request: number, of: Slot, epoch: LeaderEpoch, from: Offset, to: Offset): void {
+  readDigest(request: number, of: Slot, epoch: LeaderEpoch, from: Offset, to: Offset): void {
     this.#later.push(() => {
       const { digest } = this.#machine.store.survey(of, epoch, from, to, "fsync");
-      this.#machine.replicator.surveyed(request, digest, true, this);
+      this.#machine.replicator.onDigest(request, digest, true, this);
     });
   }
 
-  readCopy(request: number, of: Slot, epoch: LeaderEpoch, base: Offset): void {
-    this.#readLater(request, () => this.#machine.store.readCopy(of, epoch, base));
+  readBatch(request: number, of: Slot, epoch: LeaderEpoch, base: Offset): void {
+    this.#readLater(request, () => this.#machine.store.readBatch(of, epoch, base));
   }
 
-  readRun(request: number, of: Slot, at: Offset, limit: Offset): void {
-    this.#readLater(request, () => this.#machine.store.readRun(of, at, limit));
+  readBatches(request: number, of: Slot, at: Offset, limit: Offset): void {
+    this.#readLater(request, () => this.#machine.store.readBatches(of, at, limit));
   }
 
-  #readLater(request: number, read: () => CopyOutcome): void {
-    this.#later.push(() => this.#machine.replicator.copyRead(request, read(), this));
+  #readLater(request: number, read: () => BatchOutcome): void {
+    this.#later.push(() => this.#machine.replicator.onBatchRead(request, read(), this));
   }
 
-  drop(of: Slot, epoch: LeaderEpoch, from: Offset): void {
+  truncate(of: Slot, epoch: LeaderEpoch, from: Offset): void {
     this.#machine.store.drop(of, epoch, from);
   }
 

@@ -8,10 +8,10 @@ export const replicationBugs: readonly PlantedBug[] = [
     name: "truncate-at-high-watermark",
     description: "recovery truncates at the replicas' high watermark (KIP-101)",
     edits: [
-      ["src/core/replication/recovery.ts", "this.end = verdict.end;", "this.end = from;"],
+      ["src/core/replication/recovery.ts", "this.end = decision.end;", "this.end = from;"],
       [
         "src/core/replication/recovery.ts",
-        "this.tailFrom(from, verdict.end)",
+        "this.tailFrom(from, decision.end)",
         "this.tailFrom(from, from)",
       ],
     ],
@@ -23,9 +23,9 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/recovery.ts",
-        "const from = this.lowestEnd();",
-        `let from = this.lowestEnd();
-    for (const { digest } of this.answers.values())
+        "const from = this.committedEnd();",
+        `let from = this.committedEnd();
+    for (const { digest } of this.responses.values())
       for (let i = 0; i < digest.length; i += digestStride)
         from = Math.max(from, (digest[i] ?? 0) + (digest[i + 1] ?? 0));`,
       ],
@@ -51,7 +51,7 @@ export const replicationBugs: readonly PlantedBug[] = [
       [
         "src/core/replication/leader.ts",
         "entry.acks |= 1 << position;",
-        "entry.acks |= 1 << position; if (!this.isFrozen && bitCount(entry.acks) >= entry.placement.writeQuorum) { entry.producing?.committed(this.slot, entry.base, entry.end); entry.producing = null; }",
+        "entry.acks |= 1 << position; if (!this.isFrozen && bitCount(entry.acks) >= entry.placement.writeQuorum) { entry.waiter?.committed(this.slot, entry.base, entry.end); entry.waiter = null; }",
       ],
     ],
     violation: /I2|I3/,
@@ -61,7 +61,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     description: "a replica responds to a seal but keeps accepting batches of the old epoch",
     edits: [
       ["src/core/replication/replicator.ts", "this.member.assertInvariants(slot);", ""],
-      ["src/core/replication/member.ts", "this.raise(slot, by);", ""],
+      ["src/core/replication/member.ts", "this.raiseFence(slot, by);", ""],
     ],
     violation: /I8|I3|I2/,
   },
@@ -72,8 +72,8 @@ export const replicationBugs: readonly PlantedBug[] = [
       ["src/core/replication/replicator.ts", "this.member.assertInvariants(slot);", ""],
       [
         "src/core/replication/member.ts",
-        "this.raise(slot, by);",
-        "if (this.node % 2 === 0) this.raise(slot, by);",
+        "this.raiseFence(slot, by);",
+        "if (this.node % 2 === 0) this.raiseFence(slot, by);",
       ],
     ],
     violation: /I8|I3|I2/,
@@ -85,8 +85,8 @@ export const replicationBugs: readonly PlantedBug[] = [
       ["src/core/replication/member.ts", "if (epoch < fence)", "if (epoch < 0)"],
       [
         "src/core/replication/member.ts",
-        "if (logPosition <= this.durablePosition) return this.surveyTail",
-        "if (logPosition >= 0) return this.surveyTail",
+        "if (logPosition <= this.durablePosition) return this.readTailDigest",
+        "if (logPosition >= 0) return this.readTailDigest",
       ],
     ],
     violation: /I8|I3|I2/,
@@ -98,7 +98,7 @@ export const replicationBugs: readonly PlantedBug[] = [
       [
         "src/core/replication/member.ts",
         `case "recovery-stored":
-        if (this.isPreempted(to, slot, by, effects)) return;`,
+        if (this.rejectIfFenced(to, slot, by, effects)) return;`,
         'case "recovery-stored":',
       ],
     ],
@@ -111,11 +111,15 @@ export const replicationBugs: readonly PlantedBug[] = [
       ["src/core/replication/replicator.ts", "this.member.assertInvariants(slot);", ""],
       [
         "src/core/replication/member.ts",
-        "this.limbos[slot] = Math.max(this.inLimbo(slot), current); this.raise(slot, current + 1);",
-        "this.limbos[slot] = Math.max(this.inLimbo(slot), current);",
+        "this.limboEpochs[slot] = Math.max(this.limboEpochOf(slot), current); this.raiseFence(slot, current + 1);",
+        "this.limboEpochs[slot] = Math.max(this.limboEpochOf(slot), current);",
       ],
-      ["src/core/replication/member.ts", "this.raise(slot, epochs.current);", ""],
-      ["src/core/replication/member.ts", "if (this.inLimbo(slot) >= epoch) {", "if (epoch < 0) {"],
+      ["src/core/replication/member.ts", "this.raiseFence(slot, epochs.current);", ""],
+      [
+        "src/core/replication/member.ts",
+        "if (this.limboEpochOf(slot) >= epoch) {",
+        "if (epoch < 0) {",
+      ],
     ],
     violation: /I8|I7|I3|I2/,
   },
@@ -125,8 +129,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/recovery.ts",
-        "if (batch.holders.size >= this.target.placement.writeQuorum) continue;",
-        "if (batch.holders.size >= 1) continue;",
+        "if (batch.storedOn.size >= this.target.placement.writeQuorum) continue;",
+        "if (batch.storedOn.size >= 1) continue;",
       ],
     ],
     violation: /I13|I2/,
@@ -166,8 +170,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/member.ts",
-        "limbo: !isCertain || this.inLimbo(slot) >= target,",
-        "limbo: this.inLimbo(slot) >= target,",
+        "limbo: !isCertain || this.limboEpochOf(slot) >= target,",
+        "limbo: this.limboEpochOf(slot) >= target,",
       ],
     ],
     violation: /I2|I6|I13|I20/,
@@ -229,7 +233,7 @@ export const replicationBugs: readonly PlantedBug[] = [
       [
         "src/core/replication/recovery.ts",
         "this.target = target;",
-        "this.target = { ...target, placement: of.placement };",
+        "this.target = { ...target, placement: epochs.placement };",
       ],
     ],
     violation: /I2|I6|I11|I13|I20/,
@@ -257,7 +261,7 @@ export const replicationBugs: readonly PlantedBug[] = [
         "if (target < 0 || by < 0) return false;",
       ],
     ],
-    violation: /set once|I2|I3|I5|never goes back|I6|I7/,
+    violation: /set once|I2|I3|I5|never decreases|I6|I7/,
   },
   {
     name: "high-watermark-without-epochs",
@@ -327,8 +331,8 @@ export const replicationBugs: readonly PlantedBug[] = [
       ],
       [
         "test/sim/component/replication/node.ts",
-        "replicator.appended(written as LogPosition, durable as LogPosition, this);",
-        "void durable; replicator.appended(written as LogPosition, written as LogPosition, this);",
+        "replicator.onDiskProgress(written as LogPosition, durable as LogPosition, this);",
+        "void durable; replicator.onDiskProgress(written as LogPosition, written as LogPosition, this);",
       ],
     ],
     violation: /I4|I13|I14|I2|I6/,
@@ -340,8 +344,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/member.ts",
-        "if (logPosition <= this.durablePosition) return this.surveyTail",
-        "if (logPosition >= 0) return this.surveyTail",
+        "if (logPosition <= this.durablePosition) return this.readTailDigest",
+        "if (logPosition >= 0) return this.readTailDigest",
       ],
       [
         "test/sim/component/replication/store.ts",
@@ -355,7 +359,11 @@ export const replicationBugs: readonly PlantedBug[] = [
     name: "acknowledge-what-is-written",
     description: "a replica acknowledges a batch before syncing it",
     edits: [
-      ["src/core/replication/member.ts", 'this.known.get(ack.slot)?.durability === "os";', "true;"],
+      [
+        "src/core/replication/member.ts",
+        'this.metadata.get(ack.slot)?.durability === "os";',
+        "true;",
+      ],
     ],
     violation: /I4/,
   },
@@ -363,7 +371,11 @@ export const replicationBugs: readonly PlantedBug[] = [
     name: "loss-unflagged",
     description: "recovery discards lost batches without flagging the loss",
     edits: [
-      ["src/core/replication/recovery.ts", "lossPossible: this.isGivenUp,", "lossPossible: false,"],
+      [
+        "src/core/replication/recovery.ts",
+        "lossPossible: this.lossPossible,",
+        "lossPossible: false,",
+      ],
     ],
     violation: /I2|I6/,
     overrides: { os: 1, powerCutAll: 30, survive: 0 },
@@ -374,8 +386,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/recovery.ts",
-        'mayGiveUp = this.durability === "os" || this.lossAccepted',
-        "mayGiveUp = this.lossAccepted",
+        'canAcceptLoss = this.durability === "os" || this.lossAccepted',
+        "canAcceptLoss = this.lossAccepted",
       ],
     ],
     violation: /I20/,
@@ -387,7 +399,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/recovery.ts",
-        `this.resigns = true;
+        `this.isResigning = true;
         effects.propose({ kind: "resign", slot: this.slot, epoch: leaderEpoch(this.by) });`,
         "return;",
       ],
@@ -401,8 +413,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/recovery.ts",
-        "copy === null && asks >= asksMax",
-        "copy === null && asks < 0",
+        "replica === null && attempts >= attemptsMax",
+        "replica === null && attempts < 0",
       ],
     ],
     violation: /I20/,
@@ -413,9 +425,9 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/recovery.ts",
-        "const verdict = this.judgeTail(from);",
-        `if (this.answers.size < nodesetOf(this.target.placement.table).length) return;
-    const verdict = this.judgeTail(from);`,
+        "const decision = this.findEnd(from);",
+        `if (this.responses.size < nodesetOf(this.target.placement.table).length) return;
+    const decision = this.findEnd(from);`,
       ],
     ],
     violation: /I20/,
@@ -481,7 +493,7 @@ export const replicationBugs: readonly PlantedBug[] = [
         "offset(partition.logStart)",
       ],
     ],
-    violation: /I2|I6|I13|I17|I20|never goes back|hole/,
+    violation: /I2|I6|I13|I17|I20|never decreases|hole/,
     overrides: { trim: 150, assign: 80, crash: 40 },
   },
   {
@@ -494,9 +506,9 @@ export const replicationBugs: readonly PlantedBug[] = [
         "let from = Math.max(this.target.start, this.logStart);",
         "let from: number = this.target.start;",
       ],
-      ["src/core/replication/member.ts", "this.adopt(slot, epochs.logStart);", ""],
+      ["src/core/replication/member.ts", "this.raiseHighWatermark(slot, epochs.logStart);", ""],
     ],
-    violation: /I2|I6|I13|I20|never goes back|hole/,
+    violation: /I2|I6|I13|I20|never decreases|hole/,
     overrides: { trim: 150, assign: 80, crash: 40 },
   },
   {
@@ -533,7 +545,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/replicator.ts",
-        "for (const { producing } of line.batches) producing?.failed(slot);",
+        "for (const { waiter } of queue.batches) waiter?.failed(slot);",
         "",
       ],
     ],
@@ -545,7 +557,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/replicator.ts",
-        "if (!this.repair.isWhole(slot, this.member.inLimbo(slot), epochs)) return;",
+        "if (!this.repair.isComplete(slot, this.member.limboEpochOf(slot), epochs)) return;",
         "",
       ],
     ],
@@ -557,7 +569,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/member.ts",
-        "effects.drop(slot, leaderEpoch(epoch - 1), offset(start));",
+        "effects.truncate(slot, leaderEpoch(epoch - 1), offset(start));",
         "void start;",
       ],
     ],
@@ -586,8 +598,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/member.ts",
-        "limbo: !isCertain || this.inLimbo(slot) >= target,",
-        "limbo: !isCertain || (this.inLimbo(slot) >= target && digest.length === 0),",
+        "limbo: !isCertain || this.limboEpochOf(slot) >= target,",
+        "limbo: !isCertain || (this.limboEpochOf(slot) >= target && digest.length === 0),",
       ],
     ],
     violation: /I2|I6/,
@@ -617,7 +629,7 @@ export const replicationBugs: readonly PlantedBug[] = [
         "let from = this.logStart;",
       ],
     ],
-    violation: /I2|I6|I13|I20|never goes back|hole/,
+    violation: /I2|I6|I13|I20|never decreases|hole/,
     overrides: { assign: 80, metadataDelay: 60, metadataStall: 40 },
   },
   {
@@ -626,8 +638,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/repair.ts",
-        "if (base < job.from || mine.has(base)) continue;",
-        "if (base <= job.from || mine.has(base)) continue;",
+        "if (base < job.from || stored.has(base)) continue;",
+        "if (base <= job.from || stored.has(base)) continue;",
       ],
     ],
     violation: /I14|I20/,
@@ -638,9 +650,9 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/repair.ts",
-        "for (const [base, holders] of job.wanted) {",
-        `job.wanted.clear();
-    for (const [base, holders] of job.wanted) {`,
+        "for (const [base, sources] of job.missing) {",
+        `job.missing.clear();
+    for (const [base, sources] of job.missing) {`,
       ],
     ],
     violation: /I14|I20/,
@@ -660,7 +672,7 @@ export const replicationBugs: readonly PlantedBug[] = [
   {
     name: "corruption-is-no-loss",
     description: "repair treats a corrupt batch as one that the node never stored",
-    edits: [["src/core/replication/repair.ts", "job.isDoubtful || this.member", "this.member"]],
+    edits: [["src/core/replication/repair.ts", "job.isCorrupt || this.member", "this.member"]],
     violation: /I14|I20/,
     overrides: { corruption: 40, drop: 200, partition: 15, delay: 80 },
   },
@@ -670,8 +682,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/replicator.ts",
-        `this.repair.doubted(slot, epochs.current);
-    this.repair.applied(slot, epochs);`,
+        `this.repair.markSuspect(slot, epochs.current);
+    this.repair.applyEpochs(slot, epochs);`,
         "",
       ],
     ],
@@ -680,13 +692,13 @@ export const replicationBugs: readonly PlantedBug[] = [
   {
     name: "gap-stays-open",
     description: "an epoch with a lagging replica stays open, so the gap is never repaired",
-    edits: [["src/core/replication/replicator.ts", "leader.hasGap(now, this.away)", "false"]],
+    edits: [["src/core/replication/replicator.ts", "leader.hasGap(now, this.offline)", "false"]],
     violation: /I20/,
   },
   {
     name: "limbo-waits-for-a-write",
     description: "a replaced disk gets the open epoch's batches only after the next write",
-    edits: [["src/core/replication/repair.ts", "this.doubts.set(slot, epoch);", ""]],
+    edits: [["src/core/replication/repair.ts", "this.suspects.set(slot, epoch);", ""]],
     violation: /I20/,
   },
   {
@@ -713,7 +725,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/repair.ts",
-        "if (isPending) return samePlacement(of.source, source) && samePlacement(of.goal, goal);",
+        "if (isPending) return samePlacement(covered.source, source) && samePlacement(covered.target, target);",
         "void isPending;",
       ],
     ],
@@ -726,7 +738,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/metadata/image/reassignments.ts",
-        "if (this.#inProgress.has(slot)) this.#inProgress.set(slot, { since: index, held: noNodes });",
+        "if (this.#inProgress.has(slot)) this.#inProgress.set(slot, { since: index, caughtUp: noNodes });",
         "void index;",
       ],
     ],

@@ -155,11 +155,11 @@ export class DataThread implements Effects {
     return this.store.fence(...args);
   }
 
-  sidecar(...args: Parameters<LogStore["writeProducerSnapshot"]>): void {
+  appendProducerSnapshot(...args: Parameters<LogStore["writeProducerSnapshot"]>): void {
     this.store.writeProducerSnapshot(...args);
   }
 
-  drop(...args: Parameters<LogStore["truncate"]>): void {
+  truncate(...args: Parameters<LogStore["truncate"]>): void {
     this.store.truncate(...args);
   }
 
@@ -167,7 +167,7 @@ export class DataThread implements Effects {
     this.store.trim(...args);
   }
 
-  retain(_slot: Slot, _retentionMs: number, _retentionBytes: number): void {
+  setRetention(_slot: Slot, _retentionMs: number, _retentionBytes: number): void {
     // The engine's retention scan is not modeled. Tests supply its `trim-due` input directly.
   }
 
@@ -203,21 +203,25 @@ export class DataThread implements Effects {
     this.readLater(() => ({ kind: "looked-up", request, outcome: this.store.lookup(...args) }));
   }
 
-  survey(request: number, ...args: Parameters<LogStore["digest"]>): void {
-    this.readLater(() => ({ kind: "surveyed", request, outcome: this.store.digest(...args) }));
+  readDigest(request: number, ...args: Parameters<LogStore["digest"]>): void {
+    this.readLater(() => ({ kind: "digest-read", request, outcome: this.store.digest(...args) }));
   }
 
-  readCopy(request: number, ...args: Parameters<LogStore["readBatch"]>): void {
-    this.readLater(() => ({ kind: "copy-read", request, outcome: this.store.readBatch(...args) }));
+  readBatch(request: number, ...args: Parameters<LogStore["readBatch"]>): void {
+    this.readLater(() => ({ kind: "batch-read", request, outcome: this.store.readBatch(...args) }));
   }
 
-  readRun(request: number, ...args: Parameters<LogStore["readRun"]>): void {
-    this.readLater(() => ({ kind: "copy-read", request, outcome: this.store.readRun(...args) }));
-  }
-
-  readSidecar(slot: Slot): void {
+  readBatches(request: number, ...args: Parameters<LogStore["readBatches"]>): void {
     this.readLater(() => ({
-      kind: "sidecar-read",
+      kind: "batch-read",
+      request,
+      outcome: this.store.readBatches(...args),
+    }));
+  }
+
+  readProducerSnapshot(slot: Slot): void {
+    this.readLater(() => ({
+      kind: "producer-snapshot-read",
       slot,
       outcome: this.store.readProducerSnapshot(slot),
     }));

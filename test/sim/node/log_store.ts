@@ -16,10 +16,10 @@ import type {
   ReadOutcome,
   ReadPart,
   ReadStatus,
-  SidecarOutcome,
-  SurveyOutcome,
+  ProducerSnapshotOutcome,
+  DigestOutcome,
 } from "../../../src/base/node_contract.ts";
-import type { CopyOutcome } from "../../../src/base/replica_batch.ts";
+import type { BatchOutcome } from "../../../src/base/replica_batch.ts";
 import {
   batchAttributes,
   batchBaseOffset,
@@ -111,7 +111,7 @@ export class LogStore extends Store {
       maxTimestamp: Math.max(-1, ...batches.map(({ view }) => batchMaxTimestamp(view, 0))),
       epoch: Math.max(-1, ...batches.map((batch) => batch.epoch)),
       fence,
-      isDamaged: this.isCorrupt,
+      isCorrupt: this.isCorrupt,
       highWatermark: offset(Math.max(0, ...batches.map((batch) => batch.highWatermark))),
     };
   }
@@ -215,7 +215,7 @@ export class LogStore extends Store {
     from: Offset,
     to: Offset,
     level: "os" | "fsync",
-  ): SurveyOutcome {
+  ): DigestOutcome {
     const stream = this.#open.get(slot);
     const limit = level === "os" ? this.written : this.durable;
     const digest = (stream?.batches ?? [])
@@ -227,13 +227,13 @@ export class LogStore extends Store {
     return { digest: Float64Array.from(digest), isCertain: stream !== undefined };
   }
 
-  readBatch(slot: Slot, epoch: LeaderEpoch, base: Offset): CopyOutcome {
+  readBatch(slot: Slot, epoch: LeaderEpoch, base: Offset): BatchOutcome {
     if (!this.#open.has(slot)) return { kind: "failed" };
     const batch = this.#find(slot, epoch, base);
     return batch === undefined ? { kind: "absent" } : found(this.#buffer([batch.bytes]), batch.end);
   }
 
-  readRun(slot: Slot, from: Offset, limit: Offset, bytesMax: number): CopyOutcome {
+  readBatches(slot: Slot, from: Offset, limit: Offset, bytesMax: number): BatchOutcome {
     const { status, records, nextOffset } = this.read(
       { slot, offset: from, limit, bytesMax },
       bytesMax,
@@ -275,7 +275,7 @@ export class LogStore extends Store {
     return { status, records: this.#buffer(chunks), nextOffset };
   }
 
-  readProducerSnapshot(slot: Slot): SidecarOutcome {
+  readProducerSnapshot(slot: Slot): ProducerSnapshotOutcome {
     const snapshot = this.#open.get(slot)?.producerSnapshot;
     const status = snapshot === undefined ? "failed" : this.producerSnapshotStatus;
     if (status === "ok" && snapshot)
@@ -287,7 +287,7 @@ export class LogStore extends Store {
     const stream = this.#open.get(slot);
     const status = stream === undefined ? "failed" : this.headersStatus;
     if (stream === undefined || status !== "ok")
-      return { status, headers: noBytes, nextOffset: status === "damaged" ? limit : from };
+      return { status, headers: noBytes, nextOffset: status === "corrupt" ? limit : from };
     if (from < stream.logStart)
       return { status: "out-of-range", headers: noBytes, nextOffset: from };
     const page = stream.batches
@@ -323,8 +323,8 @@ export class LogStore extends Store {
   }
 }
 
-function found(batch: Uint8Array, end: number): CopyOutcome {
+function found(batch: Uint8Array, end: number): BatchOutcome {
   const view = new DataView(batch.buffer);
   const base = offset(batchBaseOffset(view, 0));
-  return { kind: "ok", copy: { base, count: end - base, checksum: batchCrc(view, 0), batch } };
+  return { kind: "ok", replica: { base, count: end - base, checksum: batchCrc(view, 0), batch } };
 }

@@ -461,7 +461,7 @@ function appendBatch(
   if (producerId >= 0) {
     const verdict = broker.partitions.producers
       .tableOf(slot)
-      .judge(
+      .validate(
         producerId,
         f64At(summaries, at + BatchSummary.producerEpoch),
         f64At(summaries, at + BatchSummary.baseSequence),
@@ -481,7 +481,7 @@ function appendBatch(
         const code = ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER;
         return rejectIfStillLeader(broker, pending, slot, result, code, message);
       }
-      case "behind-refused":
+      case "awaits-retry":
         return reject(
           result,
           ErrorCode.KAFKA_STORAGE_ERROR,
@@ -525,7 +525,7 @@ function appendBatch(
   if (producerId >= 0) {
     broker.partitions.producers
       .tableOf(slot)
-      .remember(
+      .recordBatch(
         producerId,
         f64At(summaries, at + BatchSummary.producerEpoch),
         f64At(summaries, at + BatchSummary.baseSequence),

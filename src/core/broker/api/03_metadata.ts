@@ -96,7 +96,7 @@ function confirmLeaders(
   failed: ReadonlyMap<string, number>,
 ): void {
   const leaders = () => remoteLeaders(broker, call);
-  broker.lostLeaders.confirm(leaders, broker.now, () => respond(broker, call, failed));
+  broker.leaderProbes.confirm(leaders, broker.now, () => respond(broker, call, failed));
 }
 
 /** The other nodes that the response lists as leaders, each with one partition that it leads. */
@@ -158,7 +158,7 @@ function respond(broker: Broker, call: MetadataCall, failed: ReadonlyMap<string,
 function advertisedNodes(broker: Broker): readonly Node[] {
   const up = new Set(liveNodes(broker));
   return [...broker.image.nodes()].filter(
-    (each) => up.has(each) || broker.lostLeaders.isNamed(each.node, broker.now),
+    (each) => up.has(each) || broker.leaderProbes.isRecentlyFenced(each.node, broker.now),
   );
 }
 

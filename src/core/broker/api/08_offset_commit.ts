@@ -51,7 +51,7 @@ function plan(broker: Broker, call: CommitCall): void {
     supportsGroupIdNotFound: call.version >= groupIdNotFoundSince,
     topics: existing,
   };
-  broker.groups.ask(
+  broker.groups.execute(
     request.groupId,
     (shard, turn) => shard.commit(turn, commit),
     (code, codes) => reply((topic, partition) => codes?.[topic]?.[partition] ?? code),

@@ -112,7 +112,7 @@ function fetchGroup(
   done: (response: GroupResponse) => void,
 ): void {
   const { groupId, topics } = query;
-  broker.groups.ask(
+  broker.groups.execute(
     groupId,
     (shard) =>
       topics === null

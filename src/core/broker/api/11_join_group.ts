@@ -17,7 +17,7 @@ import {
   Waiter,
 } from "../../coordinator/coordinator.ts";
 import { type Broker, entry } from "../broker.ts";
-import { shownReason } from "../../coordinator/groups.ts";
+import { truncateReason } from "../../coordinator/groups.ts";
 
 const rebalanceTimeoutSince = 1;
 const memberIdRequiredSince = 4;
@@ -56,7 +56,7 @@ function joinRequest(call: JoinCall): JoinRequest {
       version >= rebalanceTimeoutSince ? request.rebalanceTimeoutMs : request.sessionTimeoutMs,
     protocolType: request.protocolType,
     protocols: [...protocols.values()],
-    reason: shownReason(request.reason),
+    reason: truncateReason(request.reason),
     requiresMemberId: version >= memberIdRequiredSince,
     canSkipAssignment: version >= skipAssignmentSince,
   };

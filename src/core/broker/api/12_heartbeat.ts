@@ -10,7 +10,7 @@ import { type Broker, entry } from "../broker.ts";
 function plan(broker: Broker, call: Call<HeartbeatRequest, HeartbeatResponse>): void {
   const { groupId, generationId, memberId, groupInstanceId } = call.request;
   const heartbeat = { groupId, generation: generationId, memberId, instanceId: groupInstanceId };
-  broker.groups.ask(
+  broker.groups.execute(
     groupId,
     (shard, turn) => shard.heartbeat(turn, heartbeat),
     (code, result) => broker.reply(call, { throttleTimeMs: 0, errorCode: result ?? code }),

@@ -13,7 +13,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import type { LeavingMember } from "../../coordinator/coordinator.ts";
 import { type Broker, entry } from "../broker.ts";
-import { shownReason } from "../../coordinator/groups.ts";
+import { truncateReason } from "../../coordinator/groups.ts";
 
 const batchedMembersSince = 3;
 
@@ -24,10 +24,10 @@ function plan(broker: Broker, call: Call<LeaveGroupRequest, LeaveGroupResponse>)
     ? members.map((each) => ({
         memberId: each.memberId,
         instanceId: each.groupInstanceId,
-        reason: shownReason(each.reason),
+        reason: truncateReason(each.reason),
       }))
     : [{ memberId, instanceId: null, reason: "" }];
-  broker.groups.ask(
+  broker.groups.execute(
     groupId,
     (shard, turn) => shard.leave(turn, { groupId, members: leaving }),
     (code, result) => {

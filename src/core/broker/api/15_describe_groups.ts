@@ -12,7 +12,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import type { DescribedGroup } from "../../coordinator/coordinator.ts";
 import { type Broker, entry } from "../broker.ts";
-import { countdown, shownGroupId } from "../../coordinator/groups.ts";
+import { countdown, truncateGroupId } from "../../coordinator/groups.ts";
 
 const notFoundSince = 6;
 /** Without access control everything is allowed: read 3, delete 6, describe 8, describe and alter configs 10, 11. */
@@ -27,7 +27,7 @@ function plan(broker: Broker, call: DescribeCall): void {
   const groups = new Array<GroupResponse>(ids.length);
   const finishOne = countdown(ids.length, () => broker.reply(call, { throttleTimeMs: 0, groups }));
   for (const [at, groupId] of ids.entries()) {
-    broker.groups.ask(
+    broker.groups.execute(
       groupId,
       (shard) => ({ group: shard.describe(groupId) }),
       (code, result) => {
@@ -52,7 +52,7 @@ function groupResponse(
       call,
       groupId,
       ErrorCode.GROUP_ID_NOT_FOUND,
-      `Group ${shownGroupId(groupId)} not found.`,
+      `Group ${truncateGroupId(groupId)} not found.`,
     );
   }
   return {

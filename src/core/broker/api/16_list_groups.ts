@@ -21,7 +21,7 @@ function plan(broker: Broker, call: Call<ListGroupsRequest, ListGroupsResponse>)
   if (types.length > 0 && !types.includes(groupType)) {
     return broker.reply(call, { throttleTimeMs: 0, errorCode: ErrorCode.NONE, groups: [] });
   }
-  broker.groups.askAll(
+  broker.groups.executeOnAll(
     (shard) => shard.list(states),
     (errorCode, results) => {
       const groups = results.flat().map(({ groupId, protocolType, state }) => ({

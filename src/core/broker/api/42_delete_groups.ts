@@ -10,7 +10,7 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, entry } from "../broker.ts";
-import { countdown, shownGroupId } from "../../coordinator/groups.ts";
+import { countdown, truncateGroupId } from "../../coordinator/groups.ts";
 
 type Result = DeleteGroupsResponse["results"][number];
 
@@ -20,7 +20,7 @@ function plan(broker: Broker, call: Call<DeleteGroupsRequest, DeleteGroupsRespon
   const results = new Array<Result>(ids.length);
   const finishOne = countdown(ids.length, () => broker.reply(call, { throttleTimeMs: 0, results }));
   for (const [at, groupId] of ids.entries()) {
-    broker.groups.ask(
+    broker.groups.execute(
       groupId,
       (shard, turn) => shard.delete(turn, groupId),
       (code, result) => {
@@ -40,9 +40,9 @@ function messageOf(groupId: string, code: number): string | null {
     case ErrorCode.NONE:
       return null;
     case ErrorCode.GROUP_ID_NOT_FOUND:
-      return `Group ${shownGroupId(groupId)} not found.`;
+      return `Group ${truncateGroupId(groupId)} not found.`;
     case ErrorCode.NON_EMPTY_GROUP:
-      return `Group ${shownGroupId(groupId)} has members.`;
+      return `Group ${truncateGroupId(groupId)} has members.`;
     default:
       return "The group coordinator is not available; retry.";
   }

@@ -31,7 +31,7 @@ function plan(broker: Broker, call: DeleteCall): void {
   const isUnknown = topics.map(({ name, partitions }) =>
     partitions.map((each) => !exists(name, each.partitionIndex)),
   );
-  broker.groups.ask(
+  broker.groups.execute(
     groupId,
     (shard, turn) => shard.deleteOffsets(turn, { groupId, topics: existing }),
     (code, result) => {

@@ -252,7 +252,7 @@ export class Fetches {
         part.code = ErrorCode.OFFSET_OUT_OF_RANGE;
         return true;
       // Fatal for consumers, which would repeat a retriable error forever.
-      case "damaged":
+      case "corrupt":
         part.code = ErrorCode.CORRUPT_MESSAGE;
         return true;
       default:
@@ -383,7 +383,7 @@ export class Fetches {
 
   #recordMetrics({ slot, records }: FetchPartition): void {
     if (records === null) return;
-    this.#broker.topicCounts.fetched(slot as Slot, records.byteLength); // proof: read from it
+    this.#broker.topicCounts.addFetched(slot as Slot, records.byteLength); // proof: read from it
     if (this.#broker.partitions.isOpen(slot as Slot))
       this.leaderBytes += records.byteLength; // proof: read from it
     else this.followerBytes += records.byteLength;

@@ -8,7 +8,7 @@ import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { type NodeState, nodeStates } from "../../../base/commands.ts";
 import { isSoleMember, nodesetOf, type Placement } from "../../../base/copyset.ts";
-import type { Gathering, PartitionEpochs } from "../../../base/epochs.ts";
+import type { Reassignment, PartitionEpochs } from "../../../base/epochs.ts";
 import {
   type LeaderEpoch,
   leaderEpoch,
@@ -291,7 +291,7 @@ export class ClusterImage {
     return this.#placements.nodes();
   }
   /** Returns the reassignment in progress, or null. */
-  reassignmentOf(slot: Slot): Gathering | null {
+  reassignmentOf(slot: Slot): Reassignment | null {
     return this.#reassignments.of(slot);
   }
   /** The placement that canceling a reassignment returns to. */
@@ -418,8 +418,8 @@ export class ClusterImage {
       case "partition-states":
         return this.#restorePartitions(record, onChange);
       case "reassignments":
-        return this.#eachPartition([record], onChange, (slot, { since, held }) => {
-          this.#reassignments.restore(slot, { since, held });
+        return this.#eachPartition([record], onChange, (slot, { since, caughtUp }) => {
+          this.#reassignments.restore(slot, { since, caughtUp });
           return true;
         });
       case "snapshot-end":

@@ -1,6 +1,11 @@
 // Converts a partition's state in the partition table to the epoch history that replication uses.
 
-import type { Durability, EpochRecord, Gathering, PartitionEpochs } from "../../../base/epochs.ts";
+import type {
+  Durability,
+  EpochRecord,
+  Reassignment,
+  PartitionEpochs,
+} from "../../../base/epochs.ts";
 import { none, offset } from "../../../base/ids.ts";
 import type { PartitionState } from "./partition_table.ts";
 import type { Placements } from "../placement/placement_table.ts";
@@ -10,7 +15,7 @@ export function partitionEpochs(
   placements: Placements,
   leaderIncarnation: number,
   durability: Durability,
-  gathering: Gathering | null,
+  reassignment: Reassignment | null,
 ): PartitionEpochs {
   const epochs: EpochRecord[] = [];
   let end = partition.targetStart;
@@ -36,7 +41,7 @@ export function partitionEpochs(
     epochs.push({ ...current, ...unsealed, state: "recovering", start: none });
   }
   const logStart = offset(partition.logStart - partition.intoBatch);
-  const next = { placement: placements.at(partition.desired), gathering };
+  const next = { placement: placements.at(partition.desired), reassignment };
   return { current: epoch, logStart, durability, ...next, epochs };
 }
 

@@ -5,7 +5,7 @@
 // Invariants: a report counts only for the incarnation that sent it and the placement that it was
 // about; the placement of an open epoch never changes.
 
-import type { Gathering } from "../../../base/epochs.ts";
+import type { Reassignment } from "../../../base/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import type { PartitionTable } from "./partition_table.ts";
 
@@ -13,26 +13,26 @@ const noNodes: readonly NodeId[] = [];
 
 export class Reassignments {
   readonly #partitions: PartitionTable;
-  readonly #inProgress = new Map<Slot, Gathering>();
+  readonly #inProgress = new Map<Slot, Reassignment>();
 
   constructor(partitions: PartitionTable) {
     this.#partitions = partitions;
   }
 
-  of(slot: Slot): Gathering | null {
+  of(slot: Slot): Reassignment | null {
     return this.#inProgress.get(slot) ?? null;
   }
 
   /** Returns false if a reassignment is already in progress or none is needed. */
   begin(slot: Slot, index: number): boolean {
     if (this.#inProgress.has(slot) || !this.#partitions.needsReassignment(slot)) return false;
-    this.#inProgress.set(slot, { since: index, held: noNodes });
+    this.#inProgress.set(slot, { since: index, caughtUp: noNodes });
     return true;
   }
 
   /** Discards the reports after the desired placement changed. */
   restart(slot: Slot, index: number): void {
-    if (this.#inProgress.has(slot)) this.#inProgress.set(slot, { since: index, held: noNodes });
+    if (this.#inProgress.has(slot)) this.#inProgress.set(slot, { since: index, caughtUp: noNodes });
   }
 
   /** Ends the reassignment if no epoch is left to move. */
@@ -48,13 +48,13 @@ export class Reassignments {
    */
   markCaughtUp(slot: Slot, since: number, node: NodeId, nodeset: readonly NodeId[]): boolean {
     const gathering = this.#inProgress.get(slot);
-    if (gathering?.since !== since || gathering.held.includes(node)) return false;
+    if (gathering?.since !== since || gathering.caughtUp.includes(node)) return false;
     if (!nodeset.includes(node) || !this.#partitions.isOpenAsDesired(slot)) return false;
-    const held = [...gathering.held, node];
-    if (nodeset.every((each) => held.includes(each))) {
+    const caughtUp = [...gathering.caughtUp, node];
+    if (nodeset.every((each) => caughtUp.includes(each))) {
       this.#partitions.completeReassignment(slot);
       this.#inProgress.delete(slot);
-    } else this.#inProgress.set(slot, { since, held });
+    } else this.#inProgress.set(slot, { since, caughtUp });
     return true;
   }
 
@@ -63,16 +63,16 @@ export class Reassignments {
    */
   discardReports(node: NodeId): readonly Slot[] {
     const slots: Slot[] = [];
-    for (const [slot, { since, held }] of this.#inProgress) {
-      if (!held.includes(node)) continue;
-      this.#inProgress.set(slot, { since, held: held.filter((each) => each !== node) });
+    for (const [slot, { since, caughtUp }] of this.#inProgress) {
+      if (!caughtUp.includes(node)) continue;
+      this.#inProgress.set(slot, { since, caughtUp: caughtUp.filter((each) => each !== node) });
       slots.push(slot);
     }
     return slots;
   }
 
   /** Sets the state from a snapshot. */
-  restore(slot: Slot, gathering: Gathering | null): void {
+  restore(slot: Slot, gathering: Reassignment | null): void {
     if (gathering === null) this.#inProgress.delete(slot);
     else this.#inProgress.set(slot, gathering);
   }

@@ -3,8 +3,8 @@ import {
   type CopysetStrategy,
   nodesetOf,
   positionOf,
-  rowOf,
-  rowsOf,
+  copysetIndex,
+  copysetCount,
 } from "../../../base/copyset.ts";
 import { nodeId } from "../../../base/ids.ts";
 import { Random } from "../../../base/random.ts";
@@ -39,13 +39,13 @@ describe("metadata: copyset tables", () => {
     });
 
   test("per_partition has one copyset, with the leader first", () => {
-    expect(rowsOf(tableOf("per_partition", 9))).toBe(1);
+    expect(copysetCount(tableOf("per_partition", 9))).toBe(1);
     expect(tableOf("per_partition", 9).members[0]).toBe(leader);
   });
 
   test("hybrid has the leader in every copyset and uses followers equally", () => {
     const table = tableOf("per_record_hybrid", 9);
-    for (let copyset = 0; copyset < rowsOf(table); copyset += 1)
+    for (let copyset = 0; copyset < copysetCount(table); copyset += 1)
       expect(positionOf(table, copyset, leader)).toBe(0);
     for (let node = 1; node < 9; node += 1)
       expect(table.members.filter((member) => member === node)).toHaveLength(2);
@@ -94,7 +94,7 @@ describe("metadata: copyset tables", () => {
       const placement = { table, salt: 5, shift: 12, writeQuorum: 2 };
       const load = new Map<number, number>();
       for (let block = 0; block < 1024; block += 1) {
-        const copyset = rowOf(placement, block * 4096);
+        const copyset = copysetIndex(placement, block * 4096);
         for (const node of table.members.slice(copyset * 3, copyset * 3 + 3))
           if (node !== leader) load.set(node, (load.get(node) ?? 0) + 1);
       }

@@ -7,7 +7,7 @@
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type { CommandResult } from "../../../base/commands.ts";
-import { type CopysetTable, type Placement, rowsOf } from "../../../base/copyset.ts";
+import { type CopysetTable, type Placement, copysetCount } from "../../../base/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, nodeId } from "../../../base/ids.ts";
 import { blockShift, replicationFactorMax } from "../../../base/limits.ts";
@@ -88,7 +88,7 @@ export class Placer {
     } else {
       // All partitions share one table and start at different copysets.
       const table = generateTable({ ...request, turn: 0 }, random);
-      this.turns = rowsOf(table);
+      this.turns = copysetCount(table);
       this.#tableAt = () => table;
     }
   }

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { type CopysetTable, rowOf } from "../../../base/copyset.ts";
+import { type CopysetTable, copysetIndex } from "../../../base/copyset.ts";
 import { blockShift } from "../../../base/limits.ts";
 import { placementOf } from "./placement_table.ts";
 
@@ -11,7 +11,7 @@ function tableOf(members: readonly number[]): CopysetTable {
 test("placement: a partition that shrank to one copyset is striped again when nodes return", () => {
   const wide = placementOf(tableOf([1, 2, 3, 2, 3, 4]), 0, blockShift, 2);
   const narrow = placementOf(tableOf([1, 2, 3]), wide.salt, wide.shift, 2);
-  expect(rowOf(narrow, 2 ** blockShift)).toBe(0);
+  expect(copysetIndex(narrow, 2 ** blockShift)).toBe(0);
   const again = placementOf(tableOf([1, 2, 3, 2, 3, 4]), narrow.salt, narrow.shift, 2);
-  expect([0, 1, 2].map((block) => rowOf(again, block * 2 ** blockShift))).toEqual([0, 1, 0]);
+  expect([0, 1, 2].map((block) => copysetIndex(again, block * 2 ** blockShift))).toEqual([0, 1, 0]);
 });

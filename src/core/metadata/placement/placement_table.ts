@@ -7,7 +7,7 @@ import {
   type CopysetTable,
   copysetStrategies,
   type Placement,
-  rowsOf,
+  copysetCount,
 } from "../../../base/copyset.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { blockShift, placementsKeptMin } from "../../../base/limits.ts";
@@ -38,7 +38,7 @@ export function placementOf(
   writeQuorum: number,
 ): Placement {
   assert(writeQuorum >= 1 && writeQuorum <= table.width, "the write quorum fits in a copyset");
-  const copysets = rowsOf(table);
+  const copysets = copysetCount(table);
   const stripedShift = shift === singleBlockShift ? blockShift : shift;
   return {
     table,

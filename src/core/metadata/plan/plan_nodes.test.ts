@@ -714,11 +714,11 @@ describe("metadata: reassignment of sealed epochs", () => {
     };
     place([leader, second, one]);
     catchUp(fixture, (node) => node !== second);
-    expect(fixture.image.reassignmentOf(slot)?.held).toEqual([leader, one] as never);
+    expect(fixture.image.reassignmentOf(slot)?.caughtUp).toEqual([leader, one] as never);
     fixture.start(one);
-    expect(fixture.image.reassignmentOf(slot)?.held).toEqual([leader] as never);
+    expect(fixture.image.reassignmentOf(slot)?.caughtUp).toEqual([leader] as never);
     place([leader, second, two]);
-    expect(fixture.image.reassignmentOf(slot)?.held).toEqual([]);
+    expect(fixture.image.reassignmentOf(slot)?.caughtUp).toEqual([]);
     const oldest = () =>
       fixture.image
         .epochsOf(slot)

@@ -90,7 +90,7 @@ export function planCaughtUp(
   const isNew = ({ topic, partition, since }: (typeof partitions)[number]): boolean => {
     const slot = image.topicById(topic)?.slotOf(partition);
     const gathering = slot === undefined ? null : image.reassignmentOf(slot);
-    return gathering?.since === since && !gathering.held.includes(node);
+    return gathering?.since === since && !gathering.caughtUp.includes(node);
   };
   const reports = partitions.filter(isNew);
   const topics = groupByTopic(reports, ({ partition, since }) => ({ partition, since }));
@@ -214,7 +214,7 @@ export function findLeaderTransfers(
 
 /** Whether the node is a replica of every epoch or has caught up in the current reassignment. */
 function hasRecords(image: ClusterImage, slot: Slot, node: NodeId): boolean {
-  if (image.reassignmentOf(slot)?.held.includes(node) === true) return true;
+  if (image.reassignmentOf(slot)?.caughtUp.includes(node) === true) return true;
   return image.epochsOf(slot).epochs.every(({ placement }) => hasMember(placement.table, node));
 }
 

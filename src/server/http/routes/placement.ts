@@ -2,7 +2,7 @@
 // the batch's base offset selects a copyset from it, so the batch has to be fetched first.
 
 import { type Static, Type } from "@sinclair/typebox";
-import { memberAt, rowOf, rowsOf } from "../../../base/copyset.ts";
+import { memberAt, copysetIndex, copysetCount } from "../../../base/copyset.ts";
 import { batchBaseOffset, batchHeaderBytes, batchLastOffsetDelta } from "../../../wire/batch.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Poll } from "../../gateway/poll.ts";
@@ -52,7 +52,7 @@ async function locateRecord(
   });
   if (epoch === null || firstOffset > params.offset) throw recordNotFound(params);
   const { table, writeQuorum } = epoch.placement;
-  const copyset = rowOf(epoch.placement, firstOffset);
+  const copyset = copysetIndex(epoch.placement, firstOffset);
   return {
     ...params,
     nodes: Array.from({ length: table.width }, (_, position) => memberAt(table, copyset, position)),
@@ -63,7 +63,7 @@ async function locateRecord(
     firstOffset,
     lastOffset: firstOffset + batchLastOffsetDelta(view, 0),
     copyset,
-    copysetCount: rowsOf(table),
+    copysetCount: copysetCount(table),
   };
 }
 

@@ -1,11 +1,11 @@
 // Checks the replication invariants against a model of what was acknowledged. The checker sees
 // every effect of every node, and draws no random numbers so that it cannot influence a run.
 
-import { memberAt, positionOf, rowOf } from "../../../../src/base/copyset.ts";
+import { memberAt, positionOf, copysetIndex } from "../../../../src/base/copyset.ts";
 import { type EpochRecord, ownerOf } from "../../../../src/base/epochs.ts";
 import type { PartitionEpochs } from "../../../../src/base/epochs.ts";
 import type { NodeId, Slot } from "../../../../src/base/ids.ts";
-import type { PeerMessage, ReadAnswer } from "../../../../src/core/replication/messages.ts";
+import type { PeerMessage, ReadResult } from "../../../../src/core/replication/messages.ts";
 import { Violation } from "../../violation.ts";
 import type { Metadata } from "./metadata.ts";
 import { type ModelStore, keyOf, type StoredBatch } from "./store.ts";
@@ -120,7 +120,7 @@ export class Checker {
   #checkPlacement(slot: Slot, epoch: number, base: number, to: NodeId): void {
     const placement = this.#metadata().opened[slot]?.get(epoch);
     if (placement === undefined) fail("I11", `epoch ${epoch} was never opened`);
-    const copyset = rowOf(placement, base);
+    const copyset = copysetIndex(placement, base);
     if (positionOf(placement.table, copyset, to) < 0)
       fail(
         "I11",
@@ -143,7 +143,7 @@ export class Checker {
   /** Counts durable replicas of a batch, plus those whose loss the leader cannot know about yet. */
   #countReplicas(slot: Slot, record: EpochRecord, base: number, learned: number): number {
     const { table } = record.placement;
-    const copyset = rowOf(record.placement, base);
+    const copyset = copysetIndex(record.placement, base);
     const value = this.#of(slot).values.get(keyOf(record.epoch, base))?.value;
     const isOs = this.#metadata().rules.durability === "os";
     const losses = this.#of(slot).lost.get(keyOf(record.epoch, base));
@@ -253,7 +253,7 @@ export class Checker {
   }
 
   /** Invariants 7, 10, 12 and 17, checked on a replica's response to a read. */
-  read(slot: Slot, node: NodeId, at: number, answer: ReadAnswer, learned: PartitionEpochs): void {
+  read(slot: Slot, node: NodeId, at: number, answer: ReadResult, learned: PartitionEpochs): void {
     const model = this.#of(slot);
     this.reads += 1;
     if (answer.kind === "trimmed" && model.logStart <= at)
@@ -281,13 +281,13 @@ export class Checker {
   }
 
   /** Checks a returned batch, including for untracked reads. */
-  checkBatch(slot: Slot, node: NodeId, answer: ReadAnswer): void {
+  checkBatch(slot: Slot, node: NodeId, answer: ReadResult): void {
     if (answer.kind !== "present") return;
-    const at = answer.copy.base;
+    const at = answer.replica.base;
     const owner = this.#metadata().history[slot]?.get(answer.epoch);
     const isOrphan = owner === undefined || (owner.end >= 0 && at >= owner.end);
     if (isOrphan) fail("I12", `node ${node} returned an orphan of epoch ${answer.epoch} at ${at}`);
-    this.#observe(slot, at, answer.copy.checksum, answer.copy.count, `read at node ${node}`);
+    this.#observe(slot, at, answer.replica.checksum, answer.replica.count, `read at node ${node}`);
   }
 
   /** Describes an acknowledged batch that is under-replicated, or returns null. */

@@ -4,7 +4,7 @@
 import type { PartitionEpochs } from "../../../../src/base/epochs.ts";
 import type { NodeId, Offset, Slot } from "../../../../src/base/ids.ts";
 import type { PeerMessage } from "../../../../src/core/replication/messages.ts";
-import { rowReader, type RowReader } from "../../../../src/core/replication/copyset_reader.ts";
+import { copysetReader, type CopysetReader } from "./copyset_reader.ts";
 import type { Host } from "./node.ts";
 import { Violation } from "../../violation.ts";
 import type { Checker } from "./checker.ts";
@@ -29,7 +29,7 @@ interface PendingBatch {
 }
 
 interface Reading {
-  readonly reader: RowReader;
+  readonly reader: CopysetReader;
   readonly at: Offset;
   readonly slot: Slot;
   readonly host: Host;
@@ -97,7 +97,7 @@ export class Clients {
       },
       host,
     );
-    if (produced === "taken" && !isComplete) this.#pending.add(pending);
+    if (produced === "accepted" && !isComplete) this.#pending.add(pending);
   }
 
   read(): void {
@@ -115,7 +115,7 @@ export class Clients {
       bases[Math.max(0, bases.length - 1 - this.#environment.random.below(Math.max(1, back)))];
     if (acked === undefined || acked.base >= highWatermark) return;
     if (this.#environment.random.chance(100)) this.#readAsClient(slot, acked.base as Offset);
-    const reader = rowReader(epochs, acked.base as Offset, this.#environment.random.below(3));
+    const reader = copysetReader(epochs, acked.base as Offset, this.#environment.random.below(3));
     if (reader === null) return;
     this.#requests += 1;
     this.#readers.set(this.#requests, { reader, at: acked.base as Offset, slot, host });
@@ -146,11 +146,11 @@ export class Clients {
     this.#environment.deliver(host.node, to, { ...message, highWatermarkEpoch });
   }
 
-  onReadResponse(message: Extract<PeerMessage, { kind: "read-answer" }>): void {
+  onReadResponse(message: Extract<PeerMessage, { kind: "read-response" }>): void {
     const job = this.#readers.get(message.request);
     if (job === undefined) return;
     const { host, slot, at, reader } = job;
-    const verdict = reader.take(message.answer);
+    const verdict = reader.onResponse(message.result);
     if (verdict !== null) {
       this.#readers.delete(message.request);
       const isExcused =

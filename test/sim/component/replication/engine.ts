@@ -3,7 +3,7 @@
 // model, and every engine response is compared with it.
 
 import { dlopen } from "bun:ffi";
-import type { BatchCopy, CopyOutcome } from "../../../../src/base/replica_batch.ts";
+import type { ReplicaBatch, BatchOutcome } from "../../../../src/base/replica_batch.ts";
 import type { Durability } from "../../../../src/base/epochs.ts";
 import { type NodeId, offset, type Slot, type LogPosition } from "../../../../src/base/ids.ts";
 import type { Random } from "../../../../src/base/random.ts";
@@ -123,7 +123,7 @@ export class EngineStore extends ModelStore {
     slot: Slot,
     epoch: number,
     highWatermark: number,
-    copy: BatchCopy,
+    copy: ReplicaBatch,
   ): LogPosition | null {
     const stream = this.#streamOf(slot);
     if (stream === null) return null;
@@ -246,21 +246,27 @@ export class EngineStore extends ModelStore {
     );
   }
 
-  override readCopy(slot: Slot, epoch: number, base: number): CopyOutcome {
+  override readBatch(slot: Slot, epoch: number, base: number): BatchOutcome {
     return this.#read(
       slot,
       epoch,
       base,
       Number.MAX_SAFE_INTEGER,
-      super.readCopy(slot, epoch, base),
+      super.readBatch(slot, epoch, base),
     );
   }
 
-  override readRun(slot: Slot, at: number, limit: number): CopyOutcome {
-    return this.#read(slot, 0, at, limit, super.readRun(slot, at, limit));
+  override readBatches(slot: Slot, at: number, limit: number): BatchOutcome {
+    return this.#read(slot, 0, at, limit, super.readBatches(slot, at, limit));
   }
 
-  #read(slot: Slot, epoch: number, at: number, limit: number, expected: CopyOutcome): CopyOutcome {
+  #read(
+    slot: Slot,
+    epoch: number,
+    at: number,
+    limit: number,
+    expected: BatchOutcome,
+  ): BatchOutcome {
     const stream = this.#streamOf(slot);
     if (stream === null) return { kind: "failed" };
     const status = this.#query(stream, epoch, at, limit, singleBatch);
@@ -271,7 +277,7 @@ export class EngineStore extends ModelStore {
     }
     if (status === Status.damaged) {
       const isUncertain = expected.kind === "absent" && this.#isNextToCorruption(slot, at);
-      if (expected.kind === "damaged" || isUncertain) return { kind: "damaged" };
+      if (expected.kind === "corrupt" || isUncertain) return { kind: "corrupt" };
     }
     const [, bytes = 0] = out;
     if (status !== Status.ok) fail(`cannot read: ${status}`);
@@ -283,9 +289,9 @@ export class EngineStore extends ModelStore {
       checksum: Number(pageView.getBigInt64(35)),
       batch: new Uint8Array(batchBytes),
     };
-    if (expected.kind !== "ok" || expected.copy.checksum !== copy.checksum)
+    if (expected.kind !== "ok" || expected.replica.checksum !== copy.checksum)
       fail(`returned an unexpected batch at slot ${slot} epoch ${epoch} offset ${at}`);
-    return { kind: "ok", copy };
+    return { kind: "ok", replica: copy };
   }
 
   /** After a restart, a corrupt batch's offset range is only bounded by its neighbors. */

@@ -1,8 +1,8 @@
 // One node of the replication simulation: the production replicator on a simulated disk and
 // network. After a crash, the next process starts when its registration is applied.
 
-import type { BatchCopy, CopyOutcome } from "../../../../src/base/replica_batch.ts";
-import { concerns, type PartitionEpochs } from "../../../../src/base/epochs.ts";
+import type { ReplicaBatch, BatchOutcome } from "../../../../src/base/replica_batch.ts";
+import { isAssignedTo, type PartitionEpochs } from "../../../../src/base/epochs.ts";
 import type { LeaderEpoch, NodeId, Offset, Slot, LogPosition } from "../../../../src/base/ids.ts";
 import type { Proposal, ReplicationEffects } from "../../../../src/core/replication/effects.ts";
 import type { StoredStream } from "../../../../src/core/replication/member.ts";
@@ -68,10 +68,10 @@ export class Host implements ReplicationEffects {
     this.isUp = true;
     this.#staleSlots = new Set(streams.map(({ slot }) => slot));
     const { written, durable } = this.store;
-    replicator.appended(written as LogPosition, durable as LogPosition, this);
-    for (const record of nodes) replicator.nodeApplied(record, this);
+    replicator.onDiskProgress(written as LogPosition, durable as LogPosition, this);
+    for (const record of nodes) replicator.applyNode(record, this);
     partitions.forEach((epochs, slot) => {
-      if (concerns(epochs, this.node)) replicator.registered(slot as Slot, epochs, this);
+      if (isAssignedTo(epochs, this.node)) replicator.applyRegistration(slot as Slot, epochs, this);
     });
   }
 
@@ -85,15 +85,15 @@ export class Host implements ReplicationEffects {
 
   learn(change: Change): void {
     this.applied += 1;
-    if (change.kind === "node") this.replicator?.nodeApplied(change.record, this);
+    if (change.kind === "node") this.replicator?.applyNode(change.record, this);
     else this.#applyEpochs(change.slot, change.epochs);
   }
 
   /** Like a production node, deletes a partition once no epoch places it here. */
   #applyEpochs(slot: Slot, epochs: PartitionEpochs): void {
-    if (concerns(epochs, this.node)) return this.replicator?.applied(slot, epochs, this);
+    if (isAssignedTo(epochs, this.node)) return this.replicator?.applyEpochs(slot, epochs, this);
     if (this.replicator?.member.epochsOf(slot) === undefined) return;
-    this.replicator.removed(slot);
+    this.replicator.remove(slot);
     if (!this.store.remove(slot)) this.#staleSlots.add(slot);
   }
 
@@ -118,7 +118,7 @@ export class Host implements ReplicationEffects {
     slot: Slot,
     epoch: LeaderEpoch,
     highWatermark: Offset,
-    copy: BatchCopy,
+    copy: ReplicaBatch,
   ): LogPosition | null {
     const logPosition = this.store.append(slot, epoch, highWatermark, copy);
     this.#disk.flush();
@@ -133,36 +133,36 @@ export class Host implements ReplicationEffects {
 
   #reportProgress(): void {
     const { written, durable } = this.store;
-    this.replicator?.appended(written as LogPosition, durable as LogPosition, this);
+    this.replicator?.onDiskProgress(written as LogPosition, durable as LogPosition, this);
   }
 
   /** The digest reflects the disk either at the request or at the response. */
-  survey(request: number, slot: Slot, epoch: LeaderEpoch, from: Offset, to: Offset): void {
+  readDigest(request: number, slot: Slot, epoch: LeaderEpoch, from: Offset, to: Offset): void {
     const level = this.replicator?.member.epochsOf(slot)?.durability ?? "fsync";
     const scan = (): ReturnType<ModelStore["survey"]> =>
       this.store.survey(slot, epoch, from, to, level);
     const early = this.#environment.coin() ? scan() : null;
     this.#environment.schedule(this, this.#environment.readDelay(), () => {
       const { digest, isCertain } = early ?? scan();
-      this.replicator?.surveyed(request, digest, isCertain, this);
+      this.replicator?.onDigest(request, digest, isCertain, this);
     });
   }
 
-  readCopy(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void {
-    this.#readLater(request, () => this.store.readCopy(slot, epoch, base));
+  readBatch(request: number, slot: Slot, epoch: LeaderEpoch, base: Offset): void {
+    this.#readLater(request, () => this.store.readBatch(slot, epoch, base));
   }
 
-  readRun(request: number, slot: Slot, at: Offset, limit: Offset): void {
-    this.#readLater(request, () => this.store.readRun(slot, at, limit));
+  readBatches(request: number, slot: Slot, at: Offset, limit: Offset): void {
+    this.#readLater(request, () => this.store.readBatches(slot, at, limit));
   }
 
-  #readLater(request: number, read: () => CopyOutcome): void {
+  #readLater(request: number, read: () => BatchOutcome): void {
     this.#environment.schedule(this, this.#environment.readDelay(), () => {
-      this.replicator?.copyRead(request, read(), this);
+      this.replicator?.onBatchRead(request, read(), this);
     });
   }
 
-  drop(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
+  truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
     this.store.drop(slot, epoch, from);
   }
 

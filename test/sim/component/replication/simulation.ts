@@ -158,13 +158,13 @@ export class Simulation implements Environment {
   send(from: Host, to: NodeId, message: PeerMessage): void {
     this.#checker.sent(from.node, to, message);
     this.#messages += 1;
-    if (message.kind === "read-answer") {
-      const { slot, request, answer } = message;
+    if (message.kind === "read-response") {
+      const { slot, request, result } = message;
       const epochs = from.replicator?.member.epochsOf(slot);
       const asked = this.#clients.requestedOffset(request);
       if (asked === undefined || epochs === undefined)
-        this.#checker.checkBatch(slot, from.node, answer);
-      else this.#checker.read(slot, from.node, asked, answer, epochs);
+        this.#checker.checkBatch(slot, from.node, result);
+      else this.#checker.read(slot, from.node, asked, result, epochs);
       this.#clock.schedule(this.#delay(), () => this.#clients.onReadResponse(message));
       return;
     }
@@ -370,7 +370,7 @@ export class Simulation implements Environment {
           this.#kill(other, "crash", random, 500 + random.below(3000));
     this.#checker.lossyFailures += 1;
     this.#checker.lost(host.node, copy, () => Number.MAX_SAFE_INTEGER);
-    this.schedule(host, random.below(3000), () => host.replicator?.damaged(slot));
+    this.schedule(host, random.below(3000), () => host.replicator?.onCorruption(slot));
   }
 
   /** Partitions a group of nodes from the rest, in one or both directions. */

@@ -2,7 +2,7 @@
 // in that order. A crash loses staged data, a power cut loses any subset of unsynced data, and a
 // disk replacement loses everything. Fields are `private`, not `#`, so the explorer can clone them.
 
-import type { BatchCopy, CopyOutcome } from "../../../../src/base/replica_batch.ts";
+import type { ReplicaBatch, BatchOutcome } from "../../../../src/base/replica_batch.ts";
 import type { Random } from "../../../../src/base/random.ts";
 import type { Durability } from "../../../../src/base/epochs.ts";
 import type { Slot, LogPosition } from "../../../../src/base/ids.ts";
@@ -13,7 +13,7 @@ export interface StoredBatch {
   readonly slot: Slot;
   readonly epoch: number;
   readonly highWatermark: number;
-  readonly copy: BatchCopy;
+  readonly copy: ReplicaBatch;
   readonly logPosition: number;
   isCorrupt: boolean;
   /** The corrupt batch that this one replaces. It reappears if the replacement is lost. */
@@ -69,12 +69,12 @@ export class ModelStore {
   }
 
   /** Reads the batch with this base offset. */
-  readCopy(slot: Slot, epoch: number, base: number): CopyOutcome {
+  readBatch(slot: Slot, epoch: number, base: number): BatchOutcome {
     return outcomeOf(this.find(slot, epoch, base));
   }
 
   /** Always returns a single batch, which is a valid run. */
-  readRun(slot: Slot, at: number, _limit: number): CopyOutcome {
+  readBatches(slot: Slot, at: number, _limit: number): BatchOutcome {
     return outcomeOf(this.findByOffset(slot, at));
   }
 
@@ -82,7 +82,7 @@ export class ModelStore {
     this.batchesOf(copy.slot).set(keyOf(copy.epoch, copy.copy.base), copy);
   }
 
-  append(slot: Slot, epoch: number, highWatermark: number, copy: BatchCopy): LogPosition | null {
+  append(slot: Slot, epoch: number, highWatermark: number, copy: ReplicaBatch): LogPosition | null {
     const batches = this.batchesOf(slot);
     const existing = batches.get(keyOf(epoch, copy.base));
     if (existing !== undefined && !existing.isCorrupt) return existing.logPosition as LogPosition;
@@ -233,7 +233,7 @@ export function digestOf(found: StoredBatch[]): Float64Array {
   return digest;
 }
 
-function outcomeOf(found: StoredBatch | undefined): CopyOutcome {
+function outcomeOf(found: StoredBatch | undefined): BatchOutcome {
   if (found === undefined) return { kind: "absent" };
-  return found.isCorrupt ? { kind: "damaged" } : { kind: "ok", copy: found.copy };
+  return found.isCorrupt ? { kind: "corrupt" } : { kind: "ok", replica: found.copy };
 }

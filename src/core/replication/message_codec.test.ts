@@ -1,33 +1,33 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { leaderEpoch, offset, type Slot } from "../../base/ids.ts";
-import { decodeMessage, encodeMessage, messageHeadBytes } from "./message_bytes.ts";
+import { decodeMessage, encodeMessage, messageHeaderBytes } from "./message_codec.ts";
 import type { AnyMessage } from "./messages.ts";
 
 const slot = 7 as Slot;
 
 function encoded(message: AnyMessage): Uint8Array {
-  const head = new Uint8Array(messageHeadBytes);
-  const payload = encodeMessage(message, new DataView(head.buffer));
+  const header = new Uint8Array(messageHeaderBytes);
+  const payload = encodeMessage(message, new DataView(header.buffer));
   // Offset by one byte: received frames are not aligned.
-  const frame = new Uint8Array(1 + messageHeadBytes + payload.byteLength);
-  frame.set(head, 1);
-  frame.set(payload, 1 + messageHeadBytes);
+  const frame = new Uint8Array(1 + messageHeaderBytes + payload.byteLength);
+  frame.set(header, 1);
+  frame.set(payload, 1 + messageHeaderBytes);
   return frame.subarray(1);
 }
 
 const epoch = fc.integer({ min: 0, max: 0x7fffffff }).map(leaderEpoch);
 const at = fc.integer({ min: 0, max: 2 ** 52 }).map(offset);
-const whole = fc.integer({ min: 0, max: 2 ** 52 });
-const copy = fc.record({
+const unsigned = fc.integer({ min: 0, max: 2 ** 52 });
+const replica = fc.record({
   base: at,
   count: fc.integer({ min: 1, max: 0xffffffff }),
   checksum: fc.integer({ min: 0, max: 0xffffffff }),
   batch: fc.uint8Array({ minLength: 1, maxLength: 99 }),
 });
 const digest = fc
-  .array(fc.tuple(whole, whole, whole), { maxLength: 9 })
-  .map((rows) => Float64Array.from(rows.flat()));
+  .array(fc.tuple(unsigned, unsigned, unsigned), { maxLength: 9 })
+  .map((entries) => Float64Array.from(entries.flat()));
 
 function kind<K extends AnyMessage["kind"]>(name: K) {
   return { kind: fc.constant(name), slot: fc.constant(slot) };
@@ -37,38 +37,43 @@ const bytes = fc.uint8Array({ maxLength: 99 });
 const by = fc.constantFrom("timestamp" as const, "max-timestamp" as const);
 
 const messages: fc.Arbitrary<AnyMessage> = fc.oneof(
-  fc.record({ ...kind("sidecar"), epoch, at, state: bytes }),
-  fc.record({ ...kind("sidecar-ask"), request: whole }),
+  fc.record({ ...kind("producer-snapshot"), epoch, at, state: bytes }),
+  fc.record({ ...kind("snapshot-request"), request: unsigned }),
   fc.record({
-    ...kind("sidecar-told"),
-    request: whole,
+    ...kind("snapshot-response"),
+    request: unsigned,
     isCertain: fc.boolean(),
     epoch,
     at,
     state: bytes,
   }),
-  fc.record({ ...kind("headers-ask"), request: whole, from: at, limit: at }),
+  fc.record({ ...kind("headers-request"), request: unsigned, from: at, limit: at }),
   fc.record({
-    ...kind("headers-told"),
-    request: whole,
+    ...kind("headers-response"),
+    request: unsigned,
     isCertain: fc.boolean(),
     next: at,
     headers: bytes,
   }),
   fc.record({
-    ...kind("lookup-ask"),
-    request: whole,
+    ...kind("lookup-request"),
+    request: unsigned,
     by,
     value: fc.integer(),
     from: at,
     limit: at,
   }),
-  fc.record({ ...kind("lookup-told"), request: whole, isCertain: fc.boolean(), batch: bytes }),
+  fc.record({
+    ...kind("lookup-response"),
+    request: unsigned,
+    isCertain: fc.boolean(),
+    batch: bytes,
+  }),
   fc
-    .tuple(fc.record({ ...kind("store"), epoch, highWatermark: at }), copy)
+    .tuple(fc.record({ ...kind("store"), epoch, highWatermark: at }), replica)
     .map(([a, b]) => ({ ...a, ...b })),
-  fc.record({ ...kind("stored"), epoch, base: at, incarnation: whole }),
-  fc.record({ ...kind("backfilled"), epoch, base: at, incarnation: whole }),
+  fc.record({ ...kind("stored"), epoch, base: at, incarnation: unsigned }),
+  fc.record({ ...kind("backfilled"), epoch, base: at, incarnation: unsigned }),
   fc.record({ ...kind("fenced-off"), epoch, fence: epoch }),
   fc.record({ ...kind("in-limbo"), epoch }),
   fc.record({ ...kind("release"), epoch, highWatermark: at }),
@@ -79,40 +84,40 @@ const messages: fc.Arbitrary<AnyMessage> = fc.oneof(
     target: epoch,
     highWatermark: at,
     limbo: fc.boolean(),
-    incarnation: whole,
+    incarnation: unsigned,
     digest,
   }),
   fc.record({ ...kind("preempted"), by: epoch, fence: epoch }),
   fc
-    .tuple(fc.record({ ...kind("recovery-store"), by: epoch, target: epoch }), copy)
+    .tuple(fc.record({ ...kind("recovery-store"), by: epoch, target: epoch }), replica)
     .map(([a, b]) => ({ ...a, ...b })),
   fc.record({
     ...kind("recovery-stored"),
     by: epoch,
     target: epoch,
     base: at,
-    incarnation: whole,
+    incarnation: unsigned,
   }),
-  fc.record({ ...kind("copy-out"), epoch, base: at, by: epoch }),
-  fc.record({ ...kind("copied"), epoch, by: epoch, base: at, copy: fc.constant(null) }),
+  fc.record({ ...kind("batch-request"), epoch, base: at, by: epoch }),
+  fc.record({ ...kind("batch-response"), epoch, by: epoch, base: at, replica: fc.constant(null) }),
   fc
-    .tuple(fc.record({ ...kind("copied"), epoch, by: epoch }), copy)
-    .map(([a, b]) => ({ ...a, base: b.base, copy: b })),
-  fc.record({ ...kind("list"), epoch, from: at, to: at }),
-  fc.record({ ...kind("listed"), epoch, from: at, to: at, limbo: fc.boolean(), digest }),
+    .tuple(fc.record({ ...kind("batch-response"), epoch, by: epoch }), replica)
+    .map(([a, b]) => ({ ...a, base: b.base, replica: b })),
+  fc.record({ ...kind("digest-request"), epoch, from: at, to: at }),
+  fc.record({ ...kind("digest-response"), epoch, from: at, to: at, limbo: fc.boolean(), digest }),
   fc.record({
     ...kind("read"),
-    request: whole,
+    request: unsigned,
     offset: at,
     bytesMax: fc.integer({ min: 0, max: 0xffffffff }),
     highWatermarkEpoch: epoch,
     highWatermark: at,
   }),
   fc.record({
-    ...kind("read-answer"),
-    request: whole,
-    answer: fc.oneof(
-      fc.record({ kind: fc.constant("present" as const), epoch, copy }),
+    ...kind("read-response"),
+    request: unsigned,
+    result: fc.oneof(
+      fc.record({ kind: fc.constant("present" as const), epoch, replica }),
       fc.record({ kind: fc.constantFrom("absent", "unknown", "behind", "elsewhere") }),
       fc.record({ kind: fc.constant("trimmed" as const), logStart: at }),
     ),
@@ -130,14 +135,14 @@ test("replication: every message survives an encode and decode", () => {
 
 test("replication: corrupt or truncated bytes never make the decoder throw", () => {
   fc.assert(
-    fc.property(messages, fc.nat(), fc.nat({ max: 255 }), (message, place, value) => {
+    fc.property(messages, fc.nat(), fc.nat({ max: 255 }), (message, position, value) => {
       const frame = encoded(message).slice();
-      frame[place % frame.byteLength] = value;
+      frame[position % frame.byteLength] = value;
       const decoded = decodeMessage(frame, slot);
       if (decoded !== null) expect(encoded(decoded).byteLength).toBeLessThanOrEqual(frame.length);
-      const cut = frame.subarray(0, place % frame.byteLength);
-      const part = decodeMessage(cut, slot);
-      if (part !== null) expect(cut.byteLength).toBeGreaterThanOrEqual(messageHeadBytes);
+      const truncated = frame.subarray(0, position % frame.byteLength);
+      const part = decodeMessage(truncated, slot);
+      if (part !== null) expect(truncated.byteLength).toBeGreaterThanOrEqual(messageHeaderBytes);
     }),
     { numRuns: 2000 },
   );
