@@ -612,7 +612,7 @@ export class ControlNode {
     this.#respond(proposer, unknownCommand, 0);
   }
 
-  #logMalformed(from: NodeId, { reason: reason }: DecodeRejection): void {
+  #logMalformed(from: NodeId, { reason }: DecodeRejection): void {
     this.#out.log("error", "peer-message-unreadable", { from, reason });
   }
 

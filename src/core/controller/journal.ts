@@ -9,6 +9,7 @@
 // Invariants: offsets are consecutive; the durable records are a prefix of the written ones; the
 // latest record is never trimmed.
 
+import { elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { type LogPosition, toLogPosition } from "../../base/ids.ts";
 import { frameOverheadBytes } from "../../base/limits.ts";
@@ -257,7 +258,7 @@ export class Journal {
 
   /** Releases the entries up to `index` and returns the first offset that is still needed. */
   trim(index: Index): number {
-    while (this.#chunks.length > 1 && (this.#chunks[0]?.maxIndex ?? 0) <= index)
+    while (this.#chunks.length > 1 && elementAt(this.#chunks, 0).maxIndex <= index)
       this.#chunks.shift();
     return this.#chunks[0]?.offset ?? 0;
   }

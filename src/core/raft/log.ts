@@ -3,6 +3,7 @@
 // Invariants: entries are contiguous from base + 1, known terms never decrease, the first
 // configuration is at or below `base`, and base <= snapshot.index <= last.
 
+import { elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import {
   type Configuration,
@@ -68,7 +69,7 @@ export class Log {
   }
   /** The index of the latest configuration. */
   get configurationIndex(): Index {
-    return this.configurations[this.configurations.length - 1]?.index ?? 0;
+    return elementAt(this.configurations, this.configurations.length - 1).index;
   }
   /** The last index before the first corrupt entry. */
   get lastIntact(): Index {

@@ -1,5 +1,6 @@
 // Quorum arithmetic for simple and joint configurations.
 
+import { elementAt } from "../../base/arrays.ts";
 import type { MemberId } from "../../base/ids.ts";
 import type { Configuration } from "./contract.ts";
 
@@ -48,7 +49,7 @@ function majorityReached(
   reached: (member: MemberId) => number,
 ): number {
   const sorted = voters.map(reached).sort((a, b) => b - a);
-  return sorted[Math.floor(sorted.length / 2)] ?? 0;
+  return elementAt(sorted, Math.floor(sorted.length / 2));
 }
 
 /** The highest number that a majority (each majority) has reached; 0 for an empty configuration. */

@@ -109,7 +109,8 @@ export class ReplicaStore {
   /** While a truncation waits for disk space, reads would return orphaned batches. */
   hasPendingTruncation(slot: Slot): boolean {
     return (
-      this.#truncations.length > 0 && this.#truncations.some((truncate) => truncate.slot === slot)
+      this.#truncations.length > 0 &&
+      this.#truncations.some((truncation) => truncation.slot === slot)
     );
   }
 
@@ -147,10 +148,10 @@ export class ReplicaStore {
   /** Retries queued truncations and queries. */
   retry(): void {
     while (this.#truncations.length > 0) {
-      const [truncate] = this.#truncations;
-      const stream = truncate === undefined ? null : this.#streams.find(truncate.slot);
-      if (truncate !== undefined && stream !== null)
-        if (!this.#store.drop(stream, truncate.epoch, truncate.from)) break;
+      const [truncation] = this.#truncations;
+      const stream = truncation === undefined ? null : this.#streams.find(truncation.slot);
+      if (truncation !== undefined && stream !== null)
+        if (!this.#store.drop(stream, truncation.epoch, truncation.from)) break;
       this.#truncations.shift();
     }
     let count = 0;

@@ -355,7 +355,10 @@ export class Explorer implements Registry {
         recorder.learn(input.change);
         return;
       case "restart": {
-        const lose = (copy: { readonly copy: ReplicaBatch; readonly logPosition: number }): void => {
+        const lose = (copy: {
+          readonly copy: ReplicaBatch;
+          readonly logPosition: number;
+        }): void => {
           if (copy.logPosition <= machine.store.durable) machine.lost.push(copy.copy.base);
         };
         if (input.isLossy) machine.store.lose(lose);

@@ -80,7 +80,7 @@ export class Recorder implements ReplicationEffects {
 
   readDigest(request: number, of: Slot, epoch: LeaderEpoch, from: Offset, to: Offset): void {
     this.#later.push(() => {
-      const { digest } = this.#machine.store.survey(of, epoch, from, to, "fsync");
+      const { digest } = this.#machine.store.readDigest(of, epoch, from, to, "fsync");
       this.#machine.replicator.onDigest(request, digest, true, this);
     });
   }

@@ -204,13 +204,13 @@ export class EngineStore extends ModelStore {
     return this.#engine.sim_damage(this.#node, copy.logPosition) === 1 && super.corrupt(copy);
   }
 
-  override survey(
+  override readDigest(
     slot: Slot,
     epoch: number,
     from: number,
     to: number,
     level: Durability,
-  ): ReturnType<ModelStore["survey"]> {
+  ): ReturnType<ModelStore["readDigest"]> {
     const stream = this.#streamOf(slot);
     const found: number[] = [];
     let isCertain = stream !== null;

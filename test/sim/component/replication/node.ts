@@ -139,8 +139,8 @@ export class Host implements ReplicationEffects {
   /** The digest reflects the disk either at the request or at the response. */
   readDigest(request: number, slot: Slot, epoch: LeaderEpoch, from: Offset, to: Offset): void {
     const level = this.replicator?.member.epochsOf(slot)?.durability ?? "fsync";
-    const scan = (): ReturnType<ModelStore["survey"]> =>
-      this.store.survey(slot, epoch, from, to, level);
+    const scan = (): ReturnType<ModelStore["readDigest"]> =>
+      this.store.readDigest(slot, epoch, from, to, level);
     const early = this.#environment.coin() ? scan() : null;
     this.#environment.schedule(this, this.#environment.readDelay(), () => {
       const { digest, isCertain } = early ?? scan();

@@ -129,7 +129,7 @@ export class ModelStore {
   /**
    * Ordered by base offset. `isCertain` is false while the epoch has an unrepaired corrupt batch.
    */
-  survey(
+  readDigest(
     slot: Slot,
     epoch: number,
     from: number,
