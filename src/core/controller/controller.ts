@@ -66,7 +66,7 @@ import { Bootstrap } from "./bootstrap.ts";
 import { Journal, type Origin } from "./journal.ts";
 import { Membership } from "./membership.ts";
 import { MetadataReplica } from "./metadata_replica.ts";
-import { type Proposer, internalRequest, type Proposal, Proposals } from "./proposals.ts";
+import { type Proposer, internalRequest, type Proposal, Proposals, timedOut } from "./proposals.ts";
 import { initialConfiguration } from "./raft_values.ts";
 import { Snapshots } from "./snapshots.ts";
 
@@ -88,6 +88,9 @@ export class ControlNode {
   readonly #replica: MetadataReplica;
   readonly #snapshots: Snapshots;
   readonly #proposals: Proposals;
+  /** Proposals waiting for Raft to confirm leadership, by read request. */
+  readonly #reads = new Map<number, Proposal>();
+  #lastRead = 0;
   /** Null until this node has bootstrapped or joined a cluster. */
   #raft: Raft | null = null;
   #bootstrap: Bootstrap | null = null;
@@ -316,8 +319,8 @@ export class ControlNode {
     trim: (index) => this.#out.trim(this.#journal.trim(index)),
     // Outcomes are delivered from `#apply`.
     outcome: () => {},
-    readable: () => {},
-    readRejected: () => {},
+    readable: (request) => this.#completeRead(request, true),
+    readRejected: (request) => this.#completeRead(request, false),
     log: (level, event, fields) => this.#out.log(level, event, fields),
   };
 
@@ -434,10 +437,13 @@ export class ControlNode {
     // Seeding with the metadata index keeps successive controllers from repeating topic IDs.
     this.#random ??= new Random(this.#settings.seed, randomStream + this.image.index);
     const { command } = proposal;
-    const { records, outcome } =
-      command.kind === "describe-quorum"
-        ? { records: [], outcome: this.#describe(raft) }
-        : plan(this.image, command, this.#random);
+    if (command.kind === "describe-quorum") {
+      // Partition leaders use this as a read barrier, so a deposed controller must not respond.
+      this.#reads.set(++this.#lastRead, proposal);
+      this.#stepRaft({ kind: "read", request: this.#lastRead });
+      return true;
+    }
+    const { records, outcome } = plan(this.image, command, this.#random);
     if (records.length > 0) {
       const base = metadataIndex(this.image.index + 1);
       const payload = encodeMetadata(records, base, this.#wall);
@@ -455,6 +461,14 @@ export class ControlNode {
     if (outcome.kind === "register" && outcome.result.code === ErrorCode.NONE)
       this.#logRegistration(proposal.command, outcome.result.message);
     return true;
+  }
+
+  #completeRead(request: number, isConfirmed: boolean): void {
+    const proposal = this.#reads.get(request);
+    assert(proposal !== undefined && this.#raft !== null, "a read completes once");
+    this.#reads.delete(request);
+    if (isConfirmed) this.#respond(proposal, this.#describe(this.#raft), this.#raft.applied);
+    else this.#respond(proposal, timedOut("the controller could not confirm its leadership"), 0);
   }
 
   #describe(raft: Raft): Outcome {
