@@ -117,7 +117,9 @@ function possibleLoss(
   const isNewDisk = existing.memberId !== command.diskId;
   if (command.isLossy || isRolledBack || wasLossy || isNewDisk) return "all";
   if (existing.isLimbo) return "unsynced";
-  return command.lostCache && hasUnsyncedTopics(image) ? "unsynced" : "nothing";
+  // Only the first boot after a power cut detects it, and that boot may have died unregistered.
+  const mayHaveLostCache = command.lostCache || command.bootCount > existing.bootCount + 1;
+  return mayHaveLostCache && hasUnsyncedTopics(image) ? "unsynced" : "nothing";
 }
 
 function hasUnsyncedTopics(image: ClusterImage): boolean {
