@@ -28,7 +28,7 @@ export function roundTrip<R>(
   const decoded = decodeRequest(api, version, writer.bytes, 0, writer.position);
   if (isRejected(decoded))
     throw new Error(`${name} v${version}: request refused: ${decoded.reason}`);
-  const answer = node.ask(name, version, decoded);
+  const answer = node.request(name, version, decoded);
   if (answer === undefined) throw new Error(`${name} v${version}: no answer`);
   writer.reset();
   encodeResponse(api, version, writer, answer as never); // proof: as above
@@ -95,7 +95,7 @@ export function produce(node: ScriptedNode, name: string, index: number, count: 
       timestamp: node.wall,
     })),
   );
-  node.ask("Produce", 9, {
+  node.request("Produce", 9, {
     transactionalId: null,
     acks: -1,
     timeoutMs: 1000,

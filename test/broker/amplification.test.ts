@@ -144,10 +144,10 @@ describe("amplification: response limits", () => {
       configurationKeys: null,
     }));
     const request = { resources, includeSynonyms: true, includeDocumentation: true };
-    expect(node.ask("DescribeConfigs", 4, request, 7)).toBeUndefined();
+    expect(node.request("DescribeConfigs", 4, request, 7)).toBeUndefined();
     expect(node.closed.map((each) => each.connection)).toEqual([7]);
     const some = { ...request, resources: resources.slice(0, 1000) };
-    expect(node.ask<DescribeConfigsResponse>("DescribeConfigs", 4, some)?.results).toHaveLength(
+    expect(node.request<DescribeConfigsResponse>("DescribeConfigs", 4, some)?.results).toHaveLength(
       1000,
     );
   });
@@ -155,7 +155,7 @@ describe("amplification: response limits", () => {
   test("a cluster of 100,000 partitions fits in one Metadata", () => {
     const node = startCoordinator();
     for (let i = 0; i < 10; i += 1) {
-      node.ask("CreateTopics", 7, {
+      node.request("CreateTopics", 7, {
         topics: [
           {
             name: `wide-${i}`,
@@ -169,7 +169,7 @@ describe("amplification: response limits", () => {
         validateOnly: false,
       });
     }
-    const answer = node.ask<MetadataResponse>("Metadata", 12, metadata(null));
+    const answer = node.request<MetadataResponse>("Metadata", 12, metadata(null));
     if (answer === undefined) throw new Error("Metadata got no response");
     const writer = new Writer();
     expect(encodeResponseFrame(apis.Metadata, 12, 1, writer, answer, responseBytesMax)).toBe(true);

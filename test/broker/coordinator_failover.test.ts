@@ -32,9 +32,9 @@ function roundTrip<R>(
   const version = versions[name] ?? 7;
   const call = node.send(name, version, roundTripRequest(name, version, request));
   cluster.settle();
-  for (let i = 0; i < responseTicksMax && node.answerTo(call) === undefined; i += 1)
+  for (let i = 0; i < responseTicksMax && node.responseTo(call) === undefined; i += 1)
     cluster.tick(tickMs);
-  return roundTripResponse(name, version, node.answerTo(call));
+  return roundTripResponse(name, version, node.responseTo(call));
 }
 
 function startCluster(): ScriptedCluster {
@@ -93,7 +93,7 @@ test("a topic recreated during a coordinator failover does not inherit offsets",
   const { nodeId: dead } = coordinatorOf(cluster).settings;
   cluster.kill(dead);
   const id = cluster.image.topicByName("t")?.id ?? noTopicId;
-  cluster.decide({ kind: "delete-topics", topics: [id] });
+  cluster.commit({ kind: "delete-topics", topics: [id] });
   cluster.fence(dead);
   createTopic(coordinatorOf(cluster), "t", 1);
   expect(committedOffset(cluster)).toEqual([]);

@@ -46,7 +46,7 @@ export function createTopic(
   partitions: number,
   configs: readonly { name: string; value: string }[] = [],
 ): void {
-  node.ask("CreateTopics", 7, {
+  node.request("CreateTopics", 7, {
     topics: [{ name, numPartitions: partitions, replicationFactor: -1, assignments: [], configs }],
     timeoutMs: 1000,
     validateOnly: false,
@@ -72,7 +72,7 @@ export function produceBatch(
   records: Uint8Array | null,
   overrides: Parameters<typeof produceRequest>[1] & { version?: number } = {},
 ) {
-  const response = node.ask<ProduceResponse>(
+  const response = node.request<ProduceResponse>(
     "Produce",
     overrides.version ?? 9,
     produceRequest(records, overrides),
@@ -124,7 +124,7 @@ export function fetchPartition(
   offset: number,
   overrides: Parameters<typeof fetchRequest>[1] = {},
 ) {
-  return node.ask<FetchResponse>("Fetch", 12, fetchRequest(offset, overrides))?.responses[0]
+  return node.request<FetchResponse>("Fetch", 12, fetchRequest(offset, overrides))?.responses[0]
     ?.partitions[0];
 }
 
@@ -139,7 +139,7 @@ export function baseOffsets(records: Uint8Array | null | undefined): number[] {
 
 /** ListOffsets of one partition of "t". */
 export function listOffset(node: ScriptedNode, timestamp: number, version = 9) {
-  return node.ask<ListOffsetsResponse>("ListOffsets", version, {
+  return node.request<ListOffsetsResponse>("ListOffsets", version, {
     replicaId: -1,
     isolationLevel: 0,
     topics: [{ name: "t", partitions: [{ partitionIndex: 0, currentLeaderEpoch: -1, timestamp }] }],

@@ -18,13 +18,13 @@ function withTopics(): ScriptedNode {
     assignments: [],
     configs: [],
   }));
-  node.ask("CreateTopics", 7, { topics, timeoutMs: 1000, validateOnly: false });
+  node.request("CreateTopics", 7, { topics, timeoutMs: 1000, validateOnly: false });
   node.tick(tickMs);
   for (const { name } of topics) {
     const record = { timestamp: 1, key: null, value: new TextEncoder().encode(name), headers: [] };
     const records = new Uint8Array(buildBatch([record]));
     const partitions = [{ index: 0, records }];
-    node.ask("Produce", 9, {
+    node.request("Produce", 9, {
       transactionalId: null,
       acks: -1,
       timeoutMs: 1000,
@@ -36,7 +36,7 @@ function withTopics(): ScriptedNode {
 }
 
 function remove(node: ScriptedNode): void {
-  node.ask("DeleteTopics", 5, { topicNames: ["gone"], topics: [], timeoutMs: 1000 });
+  node.request("DeleteTopics", 5, { topicNames: ["gone"], topics: [], timeoutMs: 1000 });
   expect(node.node.broker.image.topicByName("gone")).toBeUndefined();
 }
 
@@ -44,7 +44,7 @@ function expectKept(node: ScriptedNode): void {
   const id = node.node.broker.image.topicByName("kept")?.id ?? "";
   expect(node.store.keys.toSorted()).toEqual([0, 1, 2].map((partition) => `${id}/${partition}`));
   const partition = { partition: 0, fetchOffset: 0, partitionMaxBytes: 1000, logStartOffset: -1 };
-  const fetched = node.ask<FetchResponse>("Fetch", 11, {
+  const fetched = node.request<FetchResponse>("Fetch", 11, {
     replicaId: -1,
     maxWaitMs: 0,
     minBytes: 0,

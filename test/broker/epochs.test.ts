@@ -61,7 +61,7 @@ describe("producer ids, epochs and deleted records", () => {
       node.sync();
       node.settle();
     }
-    const ids = calls.map((call) => node.answerTo<InitProducerIdResponse>(call)?.producerId);
+    const ids = calls.map((call) => node.responseTo<InitProducerIdResponse>(call)?.producerId);
     expect(new Set(ids).size).toBe(1200);
     expect(ids.includes(undefined)).toBe(false);
   });
@@ -148,11 +148,11 @@ describe("producer ids, epochs and deleted records", () => {
     node.settle();
     node.tick(proposalWaitMs);
     const retriable = [{ errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER }];
-    expect(node.answerTo(call)).toMatchObject({ topics: [{ partitions: retriable }] });
+    expect(node.responseTo(call)).toMatchObject({ topics: [{ partitions: retriable }] });
     Reflect.deleteProperty(node.machine.drive.metadata, "credit");
     for (let i = 0; i < 3; i += 1) node.tick(retryIntervalMs);
     const taken = [{ errorCode: 0, baseOffset: 5 }];
-    expect(node.ask("Produce", 9, produceRequest(batchOf(["a"])))).toMatchObject({
+    expect(node.request("Produce", 9, produceRequest(batchOf(["a"])))).toMatchObject({
       topics: [{ partitions: taken }],
     });
   });

@@ -54,15 +54,15 @@ describe("fetch", () => {
     produceBatch(node, batchOf(["a"]));
     const poll = node.send("Fetch", 12, fetchRequest(1, { maxWaitMs: 60_000 }));
     node.settle();
-    expect(node.answerTo(poll)).toBeUndefined();
+    expect(node.responseTo(poll)).toBeUndefined();
     node.autoSync = false;
     node.send("Produce", 9, produceRequest(batchOf(["b"])));
     node.settle();
-    expect(node.answerTo(poll)).toBeUndefined();
+    expect(node.responseTo(poll)).toBeUndefined();
     node.sync();
     node.settle();
     expect(
-      baseOffsets(node.answerTo<FetchResponse>(poll)?.responses[0]?.partitions[0]?.records),
+      baseOffsets(node.responseTo<FetchResponse>(poll)?.responses[0]?.partitions[0]?.records),
     ).toEqual([1]);
   });
 
@@ -72,9 +72,9 @@ describe("fetch", () => {
     const poll = node.send("Fetch", 12, fetchRequest(1, { maxWaitMs: 100 }));
     node.settle();
     node.tick(90);
-    expect(node.answerTo(poll)).toBeUndefined();
+    expect(node.responseTo(poll)).toBeUndefined();
     node.tick(20);
-    expect(node.answerTo<FetchResponse>(poll)?.responses[0]?.partitions).toHaveLength(1);
+    expect(node.responseTo<FetchResponse>(poll)?.responses[0]?.partitions).toHaveLength(1);
   });
 
   test("a long poll is released on disconnect, and its wait is capped", () => {
@@ -86,13 +86,13 @@ describe("fetch", () => {
     node.disconnect(41);
     expect(node.node.broker.fetches.busyConnections).toBe(0);
     produceBatch(node, batchOf(["b"]));
-    expect(node.answers.some((answer) => answer.call === abandoned)).toBe(false);
+    expect(node.responses.some((answer) => answer.call === abandoned)).toBe(false);
     const long = node.send("Fetch", 12, fetchRequest(2, { maxWaitMs: 0x7fffffff }));
     node.settle();
     node.tick(fetchWaitMsMax - 100);
-    expect(node.answerTo(long)).toBeUndefined();
+    expect(node.responseTo(long)).toBeUndefined();
     node.tick(200);
-    expect(node.answerTo(long)).toBeDefined();
+    expect(node.responseTo(long)).toBeDefined();
   });
 
   test("min_bytes waits for that many bytes", () => {
@@ -101,20 +101,20 @@ describe("fetch", () => {
     const size = batchOf(["b"]).byteLength;
     const poll = node.send("Fetch", 12, fetchRequest(1, { maxWaitMs: 60_000, minBytes: size * 2 }));
     produceBatch(node, batchOf(["b"]));
-    expect(node.answerTo(poll)).toBeUndefined();
+    expect(node.responseTo(poll)).toBeUndefined();
     produceBatch(node, batchOf(["c"]));
     expect(
-      baseOffsets(node.answerTo<FetchResponse>(poll)?.responses[0]?.partitions[0]?.records),
+      baseOffsets(node.responseTo<FetchResponse>(poll)?.responses[0]?.partitions[0]?.records),
     ).toEqual([1, 2]);
   });
 
   test("an incremental response lists only changes (KIP-227)", () => {
     const node = withTopic();
     produceBatch(node, batchOf(["a"]));
-    const full = node.ask<FetchResponse>("Fetch", 12, fetchRequest(0, { sessionEpoch: 0 }));
+    const full = node.request<FetchResponse>("Fetch", 12, fetchRequest(0, { sessionEpoch: 0 }));
     expect(full?.sessionId).toBeGreaterThan(0);
     const next = (epoch: number, offset: number | null) =>
-      node.ask<FetchResponse>("Fetch", 12, {
+      node.request<FetchResponse>("Fetch", 12, {
         ...fetchRequest(offset ?? 0, { sessionId: full?.sessionId ?? 0, sessionEpoch: epoch }),
         ...(offset === null ? { topics: [] } : {}),
       });
@@ -123,8 +123,11 @@ describe("fetch", () => {
     expect(baseOffsets(next(2, null)?.responses[0]?.partitions[0]?.records)).toEqual([1]);
     expect(next(2, null)?.errorCode).toBe(ErrorCode.INVALID_FETCH_SESSION_EPOCH);
     expect(
-      node.ask<FetchResponse>("Fetch", 12, fetchRequest(0, { sessionId: 12345, sessionEpoch: 4 }))
-        ?.errorCode,
+      node.request<FetchResponse>(
+        "Fetch",
+        12,
+        fetchRequest(0, { sessionId: 12345, sessionEpoch: 4 }),
+      )?.errorCode,
     ).toBe(ErrorCode.FETCH_SESSION_ID_NOT_FOUND);
   });
 
@@ -143,8 +146,8 @@ describe("fetch", () => {
     produceBatch(node, batchOf(["a"]));
     const poll = node.send("Fetch", 12, fetchRequest(1, { maxWaitMs: 60_000 }));
     node.settle();
-    node.ask("DeleteTopics", 4, { topics: [], topicNames: ["t"], timeoutMs: 1000 });
-    expect(node.answerTo<FetchResponse>(poll)?.responses[0]?.partitions[0]?.errorCode).toBe(
+    node.request("DeleteTopics", 4, { topics: [], topicNames: ["t"], timeoutMs: 1000 });
+    expect(node.responseTo<FetchResponse>(poll)?.responses[0]?.partitions[0]?.errorCode).toBe(
       ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     );
   });
@@ -155,7 +158,7 @@ describe("fetch: response contents", () => {
     const node = withTopic();
     produceBatch(node, batchOf(["a"]));
     const poll = fetchRequest(0, { minBytes: 1 << 20, maxBytes: 50, maxWaitMs: 60_000 });
-    const answer = node.ask<FetchResponse>("Fetch", 12, poll);
+    const answer = node.request<FetchResponse>("Fetch", 12, poll);
     expect(baseOffsets(answer?.responses[0]?.partitions[0]?.records)).toEqual([0]);
   });
 
@@ -171,7 +174,7 @@ describe("fetch: response contents", () => {
     produceBatch(node, batchOf(["b"]));
     const once = fetchRequest(0);
     const twice = { ...once, topics: [...once.topics, ...fetchRequest(1).topics] };
-    const answer = node.ask<FetchResponse>("Fetch", 12, twice);
+    const answer = node.request<FetchResponse>("Fetch", 12, twice);
     expect(answer?.responses).toHaveLength(1);
     expect(answer?.responses[0]?.partitions).toHaveLength(1);
     expect(baseOffsets(answer?.responses[0]?.partitions[0]?.records)).toEqual([1]);
@@ -202,11 +205,11 @@ describe("fetch: response contents", () => {
     node.send("DeleteRecords", 2, { topics: [{ name: "t", partitions }], timeoutMs: 1000 });
     node.settle();
     node.store.lose(slot, 2);
-    node.held = [];
+    node.heldReads = [];
     const fetch = node.send("Fetch", 12, fetchRequest(0));
     node.sync();
-    node.release();
-    expect(node.answerTo<FetchResponse>(fetch)?.responses[0]?.partitions[0]?.errorCode).toBe(
+    node.releaseReads();
+    expect(node.responseTo<FetchResponse>(fetch)?.responses[0]?.partitions[0]?.errorCode).toBe(
       ErrorCode.OFFSET_OUT_OF_RANGE,
     );
     expect(node.logs.filter((line) => line.level === "error")).toEqual([]);
@@ -223,7 +226,7 @@ describe("limits of fetch sessions", () => {
     return { ...base, topics: [{ topic: name, topicId: noTopicId, partitions }] };
   }
   const openSession = (node: ScriptedNode, request: ReturnType<typeof wide>) =>
-    node.ask<FetchResponse>("Fetch", 12, request)?.sessionId ?? -1;
+    node.request<FetchResponse>("Fetch", 12, request)?.sessionId ?? -1;
 
   test("max.incremental.fetch.session.cache.slots is enforced, and idle sessions are evicted", () => {
     const node = withTopic({ "max.incremental.fetch.session.cache.slots": "1" });
@@ -232,7 +235,7 @@ describe("limits of fetch sessions", () => {
     expect(openSession(node, wide(1, 0, 0))).toBe(0);
     node.tick(fetchSessionIdleMs);
     expect(openSession(node, wide(1, 0, 0))).toBeGreaterThan(0);
-    expect(node.ask<FetchResponse>("Fetch", 12, wide(0, first, 1))?.errorCode).toBe(
+    expect(node.request<FetchResponse>("Fetch", 12, wide(0, first, 1))?.errorCode).toBe(
       ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
     );
     const none = withTopic({ "max.incremental.fetch.session.cache.slots": "0" });
@@ -246,7 +249,11 @@ describe("limits of fetch sessions", () => {
     const id = openSession(node, wide(fetchSessionPartitionsMax, 0, 0));
     expect(id).toBeGreaterThan(0);
     expect(sessions.partitions).toBe(fetchSessionPartitionsMax);
-    const grown = node.ask<FetchResponse>("Fetch", 12, wide(1, id, 1, fetchSessionPartitionsMax));
+    const grown = node.request<FetchResponse>(
+      "Fetch",
+      12,
+      wide(1, id, 1, fetchSessionPartitionsMax),
+    );
     expect(grown?.errorCode).toBe(ErrorCode.FETCH_SESSION_ID_NOT_FOUND);
     expect(grown?.responses).toEqual([]);
     expect(sessions.partitions).toBe(0);
@@ -265,7 +272,7 @@ describe("limits of fetch sessions", () => {
       ...wide(0, ids[2] ?? 0, 1),
       forgottenTopicsData: [{ topic: "none", topicId: noTopicId, partitions: [0] }],
     };
-    node.ask("Fetch", 12, forget);
+    node.request("Fetch", 12, forget);
     expect(sessions.partitions).toBe(fetchSessionsPartitionsMax - 1);
     expect(openSession(node, wide(1, 0, 0))).toBeGreaterThan(0);
     expect(openSession(node, wide(large, ids[0] ?? 0, -1))).toBe(0);
@@ -277,7 +284,7 @@ describe("limits of fetch sessions", () => {
     const long = "n".repeat(topicNameMax + 1);
     expect(openSession(node, wide(1, 0, 0, 0, long))).toBe(0);
     const id = openSession(node, wide(1, 0, 0));
-    expect(node.ask<FetchResponse>("Fetch", 12, wide(1, id, 1, 0, long))?.errorCode).toBe(
+    expect(node.request<FetchResponse>("Fetch", 12, wide(1, id, 1, 0, long))?.errorCode).toBe(
       ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
     );
     expect(node.node.broker.fetches.sessions.partitions).toBe(0);
@@ -287,15 +294,16 @@ describe("limits of fetch sessions", () => {
     const node = withTopic();
     produceBatch(node, batchOf(["a"]));
     const sessionId =
-      node.ask<FetchResponse>("Fetch", 12, fetchRequest(1, { sessionEpoch: 0 }))?.sessionId ?? 0;
+      node.request<FetchResponse>("Fetch", 12, fetchRequest(1, { sessionEpoch: 0 }))?.sessionId ??
+      0;
     const at = (offset: number, sessionEpoch: number) =>
       fetchRequest(offset, { sessionId, sessionEpoch, maxWaitMs: 60_000 });
     const first = node.send("Fetch", 12, at(1, 1), 1);
     node.settle();
-    const second = node.ask<FetchResponse>("Fetch", 12, at(0, 2), 2);
+    const second = node.request<FetchResponse>("Fetch", 12, at(0, 2), 2);
     expect(second?.errorCode).toBe(ErrorCode.INVALID_FETCH_SESSION_EPOCH);
     produceBatch(node, batchOf(["b"]));
-    const found = node.answerTo<FetchResponse>(first)?.responses[0]?.partitions[0];
+    const found = node.responseTo<FetchResponse>(first)?.responses[0]?.partitions[0];
     expect(baseOffsets(found?.records)).toEqual([1]);
     // Closing the connection releases the session.
     node.send("Fetch", 12, at(2, 2), 1);
@@ -304,7 +312,7 @@ describe("limits of fetch sessions", () => {
     const next = node.send("Fetch", 12, at(1, 3), 2);
     node.settle();
     expect(
-      baseOffsets(node.answerTo<FetchResponse>(next)?.responses[0]?.partitions[0]?.records),
+      baseOffsets(node.responseTo<FetchResponse>(next)?.responses[0]?.partitions[0]?.records),
     ).toEqual([1]);
   });
 
@@ -312,7 +320,8 @@ describe("limits of fetch sessions", () => {
     const node = withTopic();
     produceBatch(node, batchOf(["a"]));
     const sessionId =
-      node.ask<FetchResponse>("Fetch", 12, fetchRequest(1, { sessionEpoch: 0 }))?.sessionId ?? 0;
+      node.request<FetchResponse>("Fetch", 12, fetchRequest(1, { sessionEpoch: 0 }))?.sessionId ??
+      0;
     node.send(
       "Fetch",
       12,
@@ -335,7 +344,7 @@ describe("fetch: min_bytes", () => {
       for (const partition of partitions) Object.assign(partition, { partitionMaxBytes });
     const call = node.send("Fetch", 12, request);
     node.settle();
-    return () => node.answerTo<FetchResponse>(call)?.responses[0]?.partitions[0];
+    return () => node.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
   }
 
   test("a backlog satisfies it even when whole batches add up to less", () => {
@@ -378,7 +387,7 @@ describe("fetch: min_bytes", () => {
 
   test("a fetch without partitions does not wait", () => {
     const request = fetchRequest(0, { topics: [], maxWaitMs: 60_000 });
-    expect(withTopic().ask<FetchResponse>("Fetch", 12, request)?.responses).toEqual([]);
+    expect(withTopic().request<FetchResponse>("Fetch", 12, request)?.responses).toEqual([]);
   });
 });
 

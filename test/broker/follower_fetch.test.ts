@@ -40,7 +40,7 @@ function poll({ cluster }: Fixture, node: ScriptedNode, at: number, rackId: stri
   const call = node.send("Fetch", 12, fetchRequest(at, { rackId, maxWaitMs: 400 }));
   cluster.settle();
   cluster.tick(ms);
-  return node.answerTo<FetchResponse>(call)?.responses[0]?.partitions[0];
+  return node.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
 }
 
 describe("follower fetch", () => {
@@ -93,10 +93,10 @@ describe("follower fetch", () => {
     cluster.tick(20);
     const call = follower.send("Fetch", 12, fetchRequest(1, { rackId, maxWaitMs: 60_000 }));
     cluster.tick(2_000);
-    expect(follower.answerTo(call)).toBeUndefined();
+    expect(follower.responseTo(call)).toBeUndefined();
     produceBatch(leader, batchOf(["b"]));
     cluster.tick(20);
-    const answer = follower.answerTo<FetchResponse>(call)?.responses[0]?.partitions[0];
+    const answer = follower.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
     expect(baseOffsets(answer?.records)).toEqual([1]);
   });
 
@@ -117,7 +117,7 @@ describe("follower fetch", () => {
     const { cluster, leader, follower, rackId } = fixture;
     for (const value of ["a", "b"]) produceBatch(leader, batchOf([value]));
     const partitions = [{ partitionIndex: 0, offset: 1 }];
-    leader.ask("DeleteRecords", 2, { topics: [{ name: "t", partitions }], timeoutMs: 1000 });
+    leader.request("DeleteRecords", 2, { topics: [{ name: "t", partitions }], timeoutMs: 1000 });
     cluster.tick(20);
     expect(poll(fixture, follower, 0, rackId, 0)?.errorCode).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);
     expect(baseOffsets(poll(fixture, follower, 1, rackId, 0)?.records)).toEqual([1]);
@@ -128,13 +128,13 @@ describe("follower fetch", () => {
     const { cluster, leader, follower, rackId } = fixture;
     produceBatch(leader, batchOf(["a"]));
     cluster.tick(20);
-    cluster.cut(leader.settings.nodeId, follower.settings.nodeId);
+    cluster.partition(leader.settings.nodeId, follower.settings.nodeId);
     expect(produceBatch(leader, batchOf(["b"]))).toMatchObject({ baseOffset: 1 });
     // It keeps serving the records that it knows are committed.
     expect(baseOffsets(poll(fixture, follower, 0, rackId, 0)?.records)).toEqual([0]);
     const call = follower.send("Fetch", 12, fetchRequest(1, { rackId, maxWaitMs: 60_000 }));
     cluster.tick(leaderContactTimeoutMs + 50);
-    const answer = follower.answerTo<FetchResponse>(call)?.responses[0]?.partitions[0];
+    const answer = follower.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
     expect(answer?.errorCode).toBe(ErrorCode.OFFSET_NOT_AVAILABLE);
     cluster.heal();
     cluster.tick(1_000);
@@ -155,7 +155,7 @@ describe("follower fetch", () => {
     const next = cluster.node(cluster.image.leaderOf(slot ?? (-1 as never)));
     produceBatch(next, batchOf(["b"]));
     cluster.tick(50);
-    const answer = follower.answerTo<FetchResponse>(call)?.responses[0]?.partitions[0];
+    const answer = follower.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
     expect(baseOffsets(answer?.records)).toEqual([1]);
   });
 
@@ -186,7 +186,7 @@ describe("follower fetch", () => {
     const node = cluster.node(2);
     const call = node.send("Fetch", 12, { ...request, topics: [{ ...topics[0], partitions }] });
     cluster.tick(300);
-    const answers = node.answerTo<FetchResponse>(call)?.responses[0]?.partitions ?? [];
+    const answers = node.responseTo<FetchResponse>(call)?.responses[0]?.partitions ?? [];
     expect(answers.map(({ errorCode }) => errorCode)).toEqual(slots.map(() => ErrorCode.NONE));
     expect(answers.filter(({ records }) => (records?.byteLength ?? 0) > 0)).toHaveLength(2);
   });

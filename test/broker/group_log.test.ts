@@ -143,7 +143,7 @@ describe("group log", () => {
             commitRequest(node, 9, 100 + i, { metadata: "m".repeat(4_000) }),
           ),
         );
-      expect(waiting.some((call) => node.answerTo(call) !== undefined)).toBe(false);
+      expect(waiting.some((call) => node.responseTo(call) !== undefined)).toBe(false);
       node.sync();
       node.settle();
       expect(
@@ -278,7 +278,7 @@ describe("group log", () => {
       );
       again.settle();
       const codes = new Map(
-        again.answers.map(({ call, response }) => [
+        again.responses.map(({ call, response }) => [
           call,
           (response as { errorCode: number }).errorCode,
         ]),
@@ -301,8 +301,8 @@ describe("group log", () => {
         node.send("OffsetCommit", 9, request),
       );
       node.settle();
-      expect(calls.slice(0, -1).some((call) => node.answerTo(call) !== undefined)).toBe(false);
-      expect(codeOf(node.answerTo(calls.at(-1) as Call))).toBe(
+      expect(calls.slice(0, -1).some((call) => node.responseTo(call) !== undefined)).toBe(false);
+      expect(codeOf(node.responseTo(calls.at(-1) as Call))).toBe(
         ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
       ); // proof: sent above
     },
@@ -330,7 +330,7 @@ describe("group log", () => {
       node.autoSync = false;
       const waiting = send(node, "OffsetCommit", 9, request);
       expect(node.store.staged - before).toBeGreaterThan(groupBatchBytes);
-      expect(node.answerTo(waiting)).toBeUndefined();
+      expect(node.responseTo(waiting)).toBeUndefined();
       node.sync();
       node.settle();
       const response = responseTo<OffsetCommitResponse>(node, "OffsetCommit", waiting);

@@ -52,7 +52,7 @@ export function send(node: ScriptedNode, name: ApiName, version: number, request
 
 /** Returns undefined if there is no response yet. */
 export function responseTo<R>(node: ScriptedNode, name: ApiName, call: Call): R | undefined {
-  const response = node.answerTo(call);
+  const response = node.responseTo(call);
   return response === undefined ? undefined : roundTripResponse<R>(name, call.version, response);
 }
 
@@ -95,7 +95,7 @@ export function startCoordinator(
       configs: [],
       internal: false,
     };
-    node.cluster.decide({ kind: "create-topics", topics: [topic], validateOnly: false });
+    node.cluster.commit({ kind: "create-topics", topics: [topic], validateOnly: false });
   }
   node.settle();
   findCoordinator(node);

@@ -193,7 +193,7 @@ describe("members", () => {
       roundTrip(node, "Heartbeat", 0, heartbeat);
       node.tick(100);
     }
-    expect(node.answerTo(second)).toBeUndefined();
+    expect(node.responseTo(second)).toBeUndefined();
     node.tick(100);
     expect(responseTo<JoinGroupResponse>(node, "JoinGroup", second)?.errorCode).toBe(0);
   });
@@ -245,7 +245,7 @@ describe("members", () => {
     const call = node.send("JoinGroup", 9, request);
     node.settle();
     request.protocols[0]?.metadata.fill(0xff);
-    expect(node.answerTo<JoinGroupResponse>(call)?.members[0]?.metadata).toEqual(subscription);
+    expect(node.responseTo<JoinGroupResponse>(call)?.members[0]?.metadata).toEqual(subscription);
   });
 
   test("ticks alone complete a waiting join and expire a member", () => {
@@ -253,7 +253,7 @@ describe("members", () => {
     const id = roundTrip<JoinGroupResponse>(node, "JoinGroup", 9, joinRequest()).memberId;
     const waiting = send(node, "JoinGroup", 9, joinRequest({ memberId: id }));
     node.tick(2_900);
-    expect(node.answerTo(waiting)).toBeUndefined();
+    expect(node.responseTo(waiting)).toBeUndefined();
     node.tick(100);
     expect(responseTo<JoinGroupResponse>(node, "JoinGroup", waiting)?.errorCode).toBe(0);
     node.tick(10_000);
@@ -436,7 +436,10 @@ describe("committed offsets", () => {
         groups: [],
         requireStable: false,
       });
-      expect([node.answerTo(waiting), node.answerTo(offsetFetch)]).toEqual([undefined, undefined]);
+      expect([node.responseTo(waiting), node.responseTo(offsetFetch)]).toEqual([
+        undefined,
+        undefined,
+      ]);
       if (isSynced) {
         node.sync();
         node.settle();

@@ -220,7 +220,7 @@ class World {
       configs: [],
       internal: false,
     };
-    this.node.cluster.decide({ kind: "create-topics", topics: [topic], validateOnly: false });
+    this.node.cluster.commit({ kind: "create-topics", topics: [topic], validateOnly: false });
     this.node.settle();
   }
 
@@ -269,7 +269,7 @@ class World {
   member(): void {
     const { node } = this;
     const join = (memberId: string): { memberId: string; generationId: number } | undefined =>
-      node.ask("JoinGroup", 9, {
+      node.request("JoinGroup", 9, {
         groupId: "g",
         sessionTimeoutMs: 10_000,
         rebalanceTimeoutMs: 2_000,
@@ -284,11 +284,11 @@ class World {
     // Long enough to end the join phase, but shorter than the sync timeout.
     node.tick(100);
     node.tick(1_900);
-    const joined = node.answers.map(
+    const joined = node.responses.map(
       (each) => each.response as { memberId?: string; generationId?: number },
     ); // proof: read only
     const generationId = joined.findLast((each) => each.memberId === memberId)?.generationId ?? 0;
-    node.ask("SyncGroup", 5, {
+    node.request("SyncGroup", 5, {
       groupId: "g",
       generationId,
       memberId,
@@ -300,7 +300,7 @@ class World {
   }
 
   collectResponses(): void {
-    for (const { call, response } of this.node.answers.splice(0)) {
+    for (const { call, response } of this.node.responses.splice(0)) {
       const api = Object.values(apis).find((each) => each.key === call.apiKey) as AnyApi; // proof: sent above
       const writer = new Writer();
       encodeResponse(api, call.version, writer, response as never); // proof: the response of this API

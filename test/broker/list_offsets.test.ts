@@ -29,7 +29,7 @@ describe("list offsets", () => {
 
   const deleteBelow = (node: ScriptedNode, offset: number): void => {
     const partitions = [{ partitionIndex: 0, offset }];
-    node.ask("DeleteRecords", 2, { topics: [{ name: "t", partitions }], timeoutMs: 1000 });
+    node.request("DeleteRecords", 2, { topics: [{ name: "t", partitions }], timeoutMs: 1000 });
   };
   const append = (node: ScriptedNode, ...times: readonly number[]): void => {
     const records = times.map((time) => record("v", time));
@@ -75,7 +75,7 @@ describe("list offsets", () => {
         timestamp: -1,
       })),
     });
-    const answer = node.ask<ListOffsetsResponse>("ListOffsets", 9, {
+    const answer = node.request<ListOffsetsResponse>("ListOffsets", 9, {
       replicaId: -1,
       isolationLevel: 0,
       topics: [requestTopic(0, 1), requestTopic(1)],

@@ -25,16 +25,16 @@ describe("produce", () => {
     node.settle();
     node.sync();
     node.settle();
-    expect(node.answerTo<ProduceResponse>(call)?.topics[0]?.partitions[0]).toMatchObject({
+    expect(node.responseTo<ProduceResponse>(call)?.topics[0]?.partitions[0]).toMatchObject({
       errorCode: 0,
       baseOffset: 0,
     });
     const second = node.send("Produce", 9, produceRequest(batchOf(["c"])));
     node.settle();
-    expect(node.answerTo(second)).toBeUndefined();
+    expect(node.responseTo(second)).toBeUndefined();
     node.sync();
     node.settle();
-    expect(node.answerTo<ProduceResponse>(second)?.topics[0]?.partitions[0]?.baseOffset).toBe(
+    expect(node.responseTo<ProduceResponse>(second)?.topics[0]?.partitions[0]?.baseOffset).toBe(
       2 as never,
     );
   });
@@ -169,7 +169,7 @@ describe("produce", () => {
     const node = withTopic();
     const call = node.send("Produce", 9, produceRequest(batchOf(["a"]), { acks: 0 }));
     node.settle();
-    expect(node.answers.find((answer) => answer.call === call)?.response).toBeNull();
+    expect(node.responses.find((answer) => answer.call === call)?.response).toBeNull();
     node.send("Produce", 9, produceRequest(batchOf(["a"]), { acks: 0, name: "nope" }), 77);
     node.settle();
     expect(node.closed.map((each) => each.connection)).toEqual([77]);
@@ -201,14 +201,14 @@ describe("produce", () => {
     const first = node.send("Produce", 9, produceRequest(batch()));
     const again = node.send("Produce", 9, produceRequest(batch()));
     node.settle();
-    expect(node.answerTo(first)).toBeUndefined();
-    expect(node.answerTo(again)).toBeUndefined();
+    expect(node.responseTo(first)).toBeUndefined();
+    expect(node.responseTo(again)).toBeUndefined();
     node.sync();
     node.settle();
-    expect(node.answerTo<ProduceResponse>(first)?.topics[0]?.partitions[0]?.baseOffset).toBe(
+    expect(node.responseTo<ProduceResponse>(first)?.topics[0]?.partitions[0]?.baseOffset).toBe(
       1 as never,
     );
-    expect(node.answerTo<ProduceResponse>(again)?.topics[0]?.partitions[0]?.baseOffset).toBe(
+    expect(node.responseTo<ProduceResponse>(again)?.topics[0]?.partitions[0]?.baseOffset).toBe(
       1 as never,
     );
   });
@@ -219,7 +219,7 @@ describe("produce", () => {
     node.autoSync = false;
     const lost = node.send("Produce", 9, produceRequest(batchOf(["lost"])));
     node.settle();
-    expect(node.answerTo(lost)).toBeUndefined();
+    expect(node.responseTo(lost)).toBeUndefined();
     node = node.powerCut();
     expect(baseOffsets(fetchPartition(node, 0)?.records)).toEqual([0]);
     expect(produceBatch(node, batchOf(["next"]))?.baseOffset).toBe(1 as never);

@@ -36,7 +36,8 @@ function produceAll(name: string, count: number, batch: Uint8Array): () => (numb
   cluster.settle();
   return () =>
     calls.map(
-      ({ node, call }) => node.answerTo<ProduceResponse>(call)?.topics[0]?.partitions[0]?.errorCode,
+      ({ node, call }) =>
+        node.responseTo<ProduceResponse>(call)?.topics[0]?.partitions[0]?.errorCode,
     );
 }
 
@@ -52,9 +53,9 @@ function moveAll(name: string, nodes: typeof before, leader: number): void {
     topic: topic.id,
     partition: partitionIndex(index),
   }));
-  cluster.decide({ kind: "reassign", partitions: each.map((one) => ({ ...one, nodes })) });
+  cluster.commit({ kind: "reassign", partitions: each.map((one) => ({ ...one, nodes })) });
   cluster.tick(1000);
-  cluster.decide({
+  cluster.commit({
     kind: "transfer",
     partitions: each.map((one) => ({ ...one, leader: nodeId(leader) })),
   });
@@ -67,7 +68,7 @@ beforeEach(() => {
   moveAll("t", before, 1);
   expect(new Set(produceAll("t", partitions, fromProducer(0))())).toEqual(new Set([0]));
   // Two of the new replicas cannot reach the old ones, so the older records are not copied.
-  for (const node of [5, 6]) for (const old of before) cluster.cut(node, old);
+  for (const node of [5, 6]) for (const old of before) cluster.partition(node, old);
   moveAll("t", after, 4);
   expect(new Set(produceAll("t", partitions, fromProducer(1))())).toEqual(new Set([0]));
   cluster.heal();
@@ -98,7 +99,7 @@ describe("producers that cannot be loaded", () => {
       partition: partitionIndex(index),
       leader: nodeId(leaderOf("u", index) === 5 ? 6 : 5),
     }));
-    cluster.decide({ kind: "transfer", partitions: partitionsOf });
+    cluster.commit({ kind: "transfer", partitions: partitionsOf });
     cluster.tick(500);
     const codes = produceAll("u", 6, fromProducer(0, 9));
     cluster.tick(1000);
@@ -109,7 +110,7 @@ describe("producers that cannot be loaded", () => {
     const codes = produceAll("t", partitions, fromProducer(2));
     const topic = cluster.image.topicByName("t")?.id;
     if (topic === undefined) throw new Error("the topic exists");
-    cluster.decide({ kind: "delete-topics", topics: [topic] });
+    cluster.commit({ kind: "delete-topics", topics: [topic] });
     cluster.tick(500);
     expect(new Set(codes())).toEqual(new Set([ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]));
   });

@@ -14,7 +14,7 @@ const mebibyte = 1 << 20;
 function withTopic(kafka: Record<string, string> = {}, partitions = 1): ScriptedNode {
   const node = startNode(kafka);
   const topic = { name: "t", numPartitions: partitions, replicationFactor: -1 };
-  node.ask("CreateTopics", 7, {
+  node.request("CreateTopics", 7, {
     topics: [{ ...topic, assignments: [], configs: [] }],
     timeoutMs: 1000,
     validateOnly: false,
@@ -41,7 +41,7 @@ function send(
 }
 
 function responseTo(node: ScriptedNode, call: ReturnType<typeof send>) {
-  return node.answerTo<ProduceResponse>(call)?.topics[0]?.partitions[0];
+  return node.responseTo<ProduceResponse>(call)?.topics[0]?.partitions[0];
 }
 
 function produce(node: ScriptedNode, records: Uint8Array, index = 0) {
@@ -63,18 +63,18 @@ describe("producers over a restart", () => {
     let node = withTopic();
     for (let i = 0; i < 7; i += 1) produce(node, batchOf(7, i));
     node = node.powerCut();
-    node.held = [];
+    node.heldReads = [];
     for (let i = 0; i < 10; i += 1) node.tick(10);
     expect(produce(node, batchOf(-1, -1))).toBe(7);
-    expect(node.held).toEqual([]);
+    expect(node.heldReads).toEqual([]);
     expect(node.store.headersRead).toEqual([]);
   });
 
   test("a partition that never had a batch has no producers to load", () => {
     const node = withTopic();
-    node.held = [];
+    node.heldReads = [];
     expect(produce(node, batchOf(7, 0))).toBe(0);
-    expect(node.held).toEqual([]);
+    expect(node.heldReads).toEqual([]);
   });
 
   test("without a snapshot, state is rebuilt from batch headers", () => {
@@ -150,7 +150,7 @@ describe("batches that wait for producers", () => {
       for (let i = 0; i < 4; i += 1) produce(node, batchOf(7, i), index);
     }
     node = node.powerCut();
-    node.held = [];
+    node.heldReads = [];
     return node;
   }
 
@@ -170,7 +170,7 @@ describe("batches that wait for producers", () => {
     expect([...calls, late].map((call) => responseTo(node, call))).toEqual(
       new Array(7).fill(undefined),
     );
-    node.release();
+    node.releaseReads();
     const offsets = [...calls, late].map((call) => Number(responseTo(node, call)?.baseOffset));
     expect(offsets).toEqual([4, 5, 6, 7, 8, 4, 9]);
   });
@@ -182,9 +182,9 @@ describe("batches that wait for producers", () => {
       send(node, batchOf(7, 3), { index }),
     );
     node.settle();
-    expect(node.held).toHaveLength(producerLoadsMax);
+    expect(node.heldReads).toHaveLength(producerLoadsMax);
     expect(produce(node, batchOf(-1, -1), partitions - 1)).toBe(-0);
-    node.release();
+    node.releaseReads();
     expect(calls.map((call) => Number(responseTo(node, call)?.baseOffset))).toEqual(
       new Array(partitions).fill(3),
     );
@@ -196,7 +196,7 @@ describe("batches that wait for producers", () => {
     const first = send(node, batchOf(7, 3), {});
     const plain = send(node, batchOf(-1, -1), {});
     node.settle();
-    node.release();
+    node.releaseReads();
     expect(responseTo(node, first)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
     expect(Number(responseTo(node, plain)?.baseOffset)).toBe(4);
     node.store.headersStatus = "ok";
@@ -210,7 +210,7 @@ describe("batches that wait for producers", () => {
     node.store.headersStatus = "failed";
     const refused = [send(node, batchOf(9, 0), {}), send(node, batchOf(9, 1), {})];
     node.settle();
-    node.release();
+    node.releaseReads();
     expect(refused.map((call) => responseTo(node, call)?.errorCode)).toEqual([
       ErrorCode.KAFKA_STORAGE_ERROR,
       ErrorCode.KAFKA_STORAGE_ERROR,
@@ -228,7 +228,7 @@ describe("batches that wait for producers", () => {
     node.store.headersStatus = "failed";
     send(node, batchOf(9, 0), {});
     node.settle();
-    node.release();
+    node.releaseReads();
     // The table has a rejected batch but none of the stored producers.
     for (let i = 0; i < 3; i += 1) expect(produce(node, batchOf(-1, 0))).toBe(4 + i);
     node.store.headersStatus = "ok";
@@ -250,7 +250,7 @@ describe("batches that wait for producers", () => {
     node.store.headersStatus = "corrupt";
     const call = send(node, batchOf(7, 9), {});
     node.settle();
-    node.release();
+    node.releaseReads();
     expect(responseTo(node, call)?.errorCode).toBe(ErrorCode.NONE);
     expect(Number(responseTo(node, call)?.baseOffset)).toBe(4);
   });
@@ -259,12 +259,12 @@ describe("batches that wait for producers", () => {
     const node = restarted();
     const calls = [0, 1].map((index) => send(node, batchOf(7, 4), { index }));
     node.settle();
-    node.ask("DeleteTopics", 4, { topicNames: ["t"], topics: [], timeoutMs: 1000 }, 9);
+    node.request("DeleteTopics", 4, { topicNames: ["t"], topics: [], timeoutMs: 1000 }, 9);
     expect(calls.map((call) => responseTo(node, call)?.errorCode)).toEqual([
       ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
       ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ]);
-    node.release();
+    node.releaseReads();
     expect(node.store.headersRead).toEqual([]);
   });
 });

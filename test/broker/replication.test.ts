@@ -99,7 +99,7 @@ describe("replication", () => {
     expect(produceBatch(leader, batchOf(["a"]))).toBeUndefined();
     cluster.restart(one ?? 0);
     cluster.tick(500);
-    expect(leader.answers.at(-1)?.response).toMatchObject({
+    expect(leader.responses.at(-1)?.response).toMatchObject({
       topics: [{ partitions: [{ errorCode: 0, baseOffset: 0 }] }],
     });
   });
@@ -111,14 +111,14 @@ describe("replication", () => {
     for (const id of ids) cluster.kill(id);
     const call = leader.send("Produce", 9, { ...produceRequest(batchOf(["a"])), timeoutMs: 300 });
     cluster.tick(200);
-    expect(leader.answerTo(call)).toBeUndefined();
+    expect(leader.responseTo(call)).toBeUndefined();
     cluster.tick(200);
     const timedOut = { errorCode: ErrorCode.REQUEST_TIMED_OUT, baseOffset: -1 };
-    expect(leader.answerTo(call)).toMatchObject({ topics: [{ partitions: [timedOut] }] });
-    const answers = leader.answers.length;
+    expect(leader.responseTo(call)).toMatchObject({ topics: [{ partitions: [timedOut] }] });
+    const answers = leader.responses.length;
     for (const id of ids) cluster.restart(id);
     cluster.tick(500);
-    expect(leader.answers.length).toBe(answers);
+    expect(leader.responses.length).toBe(answers);
     expect(produceBatch(leader, batchOf(["b"]))).toMatchObject({ errorCode: 0, baseOffset: 1 });
   });
 
@@ -176,17 +176,17 @@ describe("replication", () => {
     cluster.fence(second.settings.nodeId);
     cluster.tick(300);
     const refused = { errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER };
-    expect(second.answerTo(call)).toMatchObject({ topics: [{ partitions: [refused] }] });
+    expect(second.responseTo(call)).toMatchObject({ topics: [{ partitions: [refused] }] });
     for (const { store } of cluster.nodes.values()) store.producerSnapshotStatus = "ok";
     const { nodeId: node } = second.settings;
     cluster.restart(first.settings.nodeId);
-    cluster.decide({
+    cluster.commit({
       kind: "unfence",
       node,
       incarnation: cluster.image.nodeOf(node)?.incarnation ?? 0,
     });
     const topic = cluster.image.topicByName("t")?.id ?? noTopicId;
-    cluster.decide({
+    cluster.commit({
       kind: "transfer",
       partitions: [{ topic, partition: partitionIndex(0), leader: node }],
     });
@@ -210,7 +210,9 @@ describe("replication", () => {
       const again = { errorCode: 0, baseOffset: 8 };
       const call = leaderOf(cluster).send("Produce", 9, produceRequest(batch(8)));
       cluster.tick(300);
-      expect(leaderOf(cluster).answerTo(call)).toMatchObject({ topics: [{ partitions: [again] }] });
+      expect(leaderOf(cluster).responseTo(call)).toMatchObject({
+        topics: [{ partitions: [again] }],
+      });
       expect(produceBatch(leaderOf(cluster), batch(9))).toMatchObject({
         errorCode: 0,
         baseOffset: 9,
@@ -225,10 +227,10 @@ describe("replication", () => {
     const leader = leaderOf(cluster);
     const call = leader.send("Fetch", 12, fetchRequest(0, { maxWaitMs: 60_000 }));
     cluster.tick(100);
-    expect(leader.answerTo(call)).toBeUndefined();
+    expect(leader.responseTo(call)).toBeUndefined();
     cluster.fence(leader.settings.nodeId);
     const partitions = [{ errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER }];
-    expect(leader.answerTo(call)).toMatchObject({ responses: [{ partitions }] });
+    expect(leader.responseTo(call)).toMatchObject({ responses: [{ partitions }] });
   });
 
   test("a leader change fences consumers, but a placement change does not", () => {
@@ -241,7 +243,7 @@ describe("replication", () => {
       [one, two],
       [two, three],
     ] as const)
-      cluster.decide({
+      cluster.commit({
         kind: "reassign",
         partitions: [
           {
@@ -273,7 +275,7 @@ describe("replication", () => {
         produceBatch(first, batchOf([`${letter}0`, `${letter}1`, `${letter}2`]));
       const partition = { partitionIndex: 0, offset: 7 };
       const request = { topics: [{ name: "t", partitions: [partition] }], timeoutMs: 1000 };
-      const deletion = first.ask<DeleteRecordsResponse>("DeleteRecords", 1, request);
+      const deletion = first.request<DeleteRecordsResponse>("DeleteRecords", 1, request);
       expect(deletion?.topics[0]?.partitions[0]).toMatchObject({ errorCode: 0, lowWatermark: 7 });
       const topic = cluster.image.topicByName("t")?.id ?? noTopicId;
       const nodes = others(cluster, first)
@@ -281,7 +283,7 @@ describe("replication", () => {
         .map(({ settings }) => settings.nodeId);
       expect(nodes.length).toBe(3);
       if (isReassigned)
-        cluster.decide({
+        cluster.commit({
           kind: "reassign",
           partitions: [{ topic, partition: partitionIndex(0), nodes }],
         });
@@ -307,7 +309,7 @@ describe("replication", () => {
     expect(leaderOf(cluster)).toBe(second);
     const ask = (maxWaitMs: number) => second.send("Fetch", 12, fetchRequest(5, { maxWaitMs }));
     const codeOf = (call: ReturnType<typeof ask>): number | undefined =>
-      second.answerTo<FetchResponse>(call)?.responses[0]?.partitions[0]?.errorCode;
+      second.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0]?.errorCode;
     const [short, long] = [ask(100), ask(60_000)];
     cluster.tick(1_000);
     expect([codeOf(short), codeOf(long)]).toEqual([ErrorCode.OFFSET_NOT_AVAILABLE, undefined]);
@@ -323,7 +325,7 @@ describe("replication", () => {
       const assignment = { assignments: [{ partitionIndex: 0, brokerIds }], configs: [] };
       const topic = { name, numPartitions: -1, replicationFactor: -1, ...assignment };
       const request = { topics: [topic], timeoutMs: 1_000, validateOnly: false };
-      cluster.node(5).ask("CreateTopics", 7, request);
+      cluster.node(5).request("CreateTopics", 7, request);
     };
     create("stuck", [1, 2, 3]);
     for (const id of [1, 2]) cluster.kill(id);
@@ -335,7 +337,7 @@ describe("replication", () => {
     const topics = ["stuck", "well"].flatMap((name) => [...fetchRequest(0, { name }).topics]);
     const request = { ...fetchRequest(0, { maxWaitMs: 60_000 }), topics };
     const parts = reader
-      .ask<FetchResponse>("Fetch", 12, request)
+      .request<FetchResponse>("Fetch", 12, request)
       ?.responses.map(({ partitions }) => partitions[0]);
     expect(parts?.map((part) => part?.errorCode)).toEqual([ErrorCode.OFFSET_NOT_AVAILABLE, 0]);
     expect(baseOffsets(parts?.[1]?.records)).toEqual([0]);
@@ -353,7 +355,7 @@ describe("replication", () => {
     expect(listOffset(leader, baseTimestamp + 6)).toBeUndefined();
     cluster.tick(lookupWaitMsMax);
     const partitions = [{ errorCode: ErrorCode.KAFKA_STORAGE_ERROR, offset: -1 }];
-    expect(leader.answers.at(-1)?.response).toMatchObject({ topics: [{ partitions }] });
+    expect(leader.responses.at(-1)?.response).toMatchObject({ topics: [{ partitions }] });
   });
 
   test("a node that may have lost its fence forces a new epoch", () => {
@@ -431,7 +433,7 @@ describe("replication", () => {
       const leader = leaderOf(cluster);
       const call = leader.send("Fetch", 12, fetchRequest(at));
       cluster.tick(200);
-      const answer = leader.answerTo<FetchResponse>(call)?.responses[0]?.partitions[0];
+      const answer = leader.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
       expect([at, answer?.errorCode, baseOffsets(answer?.records)[0]]).toEqual([
         at,
         0,
@@ -449,11 +451,11 @@ test("a produce waits for its own timeout, unless the node loses the controller"
   leader.propose = () => {};
   const call = leader.send("Produce", 9, { ...produceRequest(batchOf(["a"])), timeoutMs: 30_000 });
   cluster.tick(10_000);
-  expect(leader.answerTo(call)).toBeUndefined();
+  expect(leader.responseTo(call)).toBeUndefined();
   leader.post({ kind: "controller-state", hasController: false });
   cluster.tick(100);
   const partitions = [{ errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER }];
-  expect(leader.answerTo(call)).toMatchObject({ topics: [{ partitions }] });
+  expect(leader.responseTo(call)).toMatchObject({ topics: [{ partitions }] });
 });
 
 test("a read from slow replicas succeeds when a response finally arrives", () => {
@@ -471,6 +473,6 @@ test("a read from slow replicas succeeds when a response finally arrives", () =>
   delayed[0]?.();
   cluster.tick(20);
   expect(
-    baseOffsets(leader.answerTo<FetchResponse>(call)?.responses[0]?.partitions[0]?.records),
+    baseOffsets(leader.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0]?.records),
   ).toEqual([0]);
 });

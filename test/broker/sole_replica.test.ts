@@ -27,7 +27,7 @@ function singleNode() {
   createTopic(node, "t", 1);
   const topic = cluster.image.topicByName("t")?.id ?? noTopicId;
   const reassign = (nodes: readonly number[]) =>
-    cluster.decide({
+    cluster.commit({
       kind: "reassign",
       partitions: [{ topic, partition: partitionIndex(0), nodes }],
     });
@@ -70,7 +70,7 @@ test("partition: batches in flight survive a reassignment, although request buff
   const parked = send(1);
   cluster.tick(2000);
   const results = [staged, parked].map(
-    (call) => node.answerTo<ProduceResponse>(call)?.topics[0]?.partitions[0],
+    (call) => node.responseTo<ProduceResponse>(call)?.topics[0]?.partitions[0],
   );
   expect(results).toMatchObject([0, 1].map((baseOffset) => ({ errorCode: 0, baseOffset })));
   const part = { slot: first, offset: offset(0), limit: offset(2), bytesMax: 1000 };
@@ -94,7 +94,7 @@ test("partition: a sole replica stages the client's own bytes, once, however slo
   node.sync();
   node.settle();
   expect(staged.map((bytes) => bytes === batch)).toEqual([true]);
-  expect(node.answerTo(call)).toMatchObject({ topics: [{ partitions: [{ errorCode: 0 }] }] });
+  expect(node.responseTo(call)).toMatchObject({ topics: [{ partitions: [{ errorCode: 0 }] }] });
 });
 
 test("partition: a sole replica leaves no hole when the store rejects one batch", () => {
@@ -153,7 +153,7 @@ test("partition: a time lookup fails at once when the only replica cannot be rea
   });
   const partitions = [{ partitionIndex: 0, currentLeaderEpoch: -1, timestamp: 1 }];
   expect(
-    node.ask<unknown>("ListOffsets", 7, { topics: [{ name: "t", partitions }] }),
+    node.request<unknown>("ListOffsets", 7, { topics: [{ name: "t", partitions }] }),
   ).toMatchObject({
     topics: [{ partitions: [{ errorCode: ErrorCode.KAFKA_STORAGE_ERROR }] }],
   });

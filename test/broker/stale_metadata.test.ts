@@ -51,7 +51,7 @@ class ThreeNodes {
   transferLeadership({ settings }: ScriptedNode): void {
     const leader = settings.nodeId;
     if (this.cluster.image.leaderOf(this.slot) !== leader)
-      this.cluster.decide({
+      this.cluster.commit({
         kind: "transfer",
         partitions: [{ ...this.partition, leader }],
       });
@@ -61,12 +61,12 @@ class ThreeNodes {
 
   isolate(node: ScriptedNode): void {
     for (const { settings } of this.others(node))
-      this.cluster.cut(node.settings.nodeId, settings.nodeId);
+      this.cluster.partition(node.settings.nodeId, settings.nodeId);
   }
 }
 
 function responseOf(node: ScriptedNode, call: ReturnType<ScriptedNode["send"]>) {
-  const part = node.answerTo<ProduceResponse>(call)?.topics[0]?.partitions[0];
+  const part = node.responseTo<ProduceResponse>(call)?.topics[0]?.partitions[0];
   return part === undefined ? null : [part.errorCode, part.baseOffset];
 }
 
@@ -92,7 +92,7 @@ test("a retry is not deduplicated against a truncated batch", () => {
   const id = old.settings.nodeId;
   produceBatch(old, batchOf(["a"]));
   const [next, lagging] = fixture.others(old);
-  cluster.cut(id, next.settings.nodeId);
+  cluster.partition(id, next.settings.nodeId);
   const batch = batchOf(["x"], first);
   old.send("Produce", 9, produceRequest(batch));
   cluster.deliver();
@@ -150,7 +150,7 @@ test("a producer snapshot does not include uncommitted batches", () => {
   const [one, two] = fixture.others(old);
   fixture.transferLeadership(fixture.leader === one ? two : one);
   // The trim removes the snapshot's epoch from the epoch chain.
-  cluster.decide({
+  cluster.commit({
     kind: "trim",
     trims: [{ ...fixture.partition, offset: offset(6), intoBatch: 0 }],
   });
@@ -181,7 +181,7 @@ test("a leader that is deposed and reelected within one metadata snapshot fails 
   cluster.fence(id);
   cluster.tick(100);
   cluster.unfence(id);
-  cluster.decide({ kind: "transfer", partitions: [{ ...fixture.partition, leader: id }] });
+  cluster.commit({ kind: "transfer", partitions: [{ ...fixture.partition, leader: id }] });
   cluster.settle();
   const records: MetadataRecord[] = [];
   snapshotRecords(cluster.image, (record) => void records.push(record));
@@ -199,7 +199,7 @@ test("a queued producer snapshot read is dropped when its topic is deleted", () 
   const { cluster, leader: old } = fixture;
   produceBatch(old, batchOf(["a"]));
   const [next, replica] = fixture.others(old);
-  replica.held = [];
+  replica.heldReads = [];
   const send = (node: ScriptedNode, baseSequence: number): void => {
     fixture.transferLeadership(node);
     node.send("Produce", 9, produceRequest(batchOf(["i"], { ...first, baseSequence })));
@@ -211,9 +211,9 @@ test("a queued producer snapshot read is dropped when its topic is deleted", () 
   replica.readProducerSnapshot = () => {
     reads += 1;
   };
-  cluster.decide({ kind: "delete-topics", topics: [fixture.partition.topic] });
+  cluster.commit({ kind: "delete-topics", topics: [fixture.partition.topic] });
   cluster.settle();
-  replica.release();
+  replica.releaseReads();
   cluster.settle();
   expect(reads).toBe(0);
 });
@@ -221,12 +221,12 @@ test("a queued producer snapshot read is dropped when its topic is deleted", () 
 test("deleting a topic during a read fails only the fetch", () => {
   const { cluster, leader, partition } = new ThreeNodes();
   produceBatch(leader, batchOf(["a"]));
-  leader.held = [];
+  leader.heldReads = [];
   const call = leader.send("Fetch", 12, fetchRequest(0));
-  cluster.decide({ kind: "delete-topics", topics: [partition.topic] });
-  leader.release();
+  cluster.commit({ kind: "delete-topics", topics: [partition.topic] });
+  leader.releaseReads();
   const failed = [{ errorCode: ErrorCode.KAFKA_STORAGE_ERROR }];
-  expect(leader.answerTo(call)).toMatchObject({ responses: [{ partitions: failed }] });
+  expect(leader.responseTo(call)).toMatchObject({ responses: [{ partitions: failed }] });
 });
 
 test("deleting a topic while a follower skips lost records fails only the fetch", () => {
@@ -234,7 +234,7 @@ test("deleting a topic while a follower skips lost records fails only the fetch"
   const { cluster, leader, partition, slot } = fixture;
   const value = { name: "pyralog.durability", operation: "set", value: "os" } as const;
   const change = { resource: "topic", name: "t", replace: false, operations: [value] } as const;
-  cluster.decide({ kind: "alter-configs", changes: [change], validateOnly: false });
+  cluster.commit({ kind: "alter-configs", changes: [change], validateOnly: false });
   cluster.settle();
   for (const each of ["a", "b"]) produceBatch(leader, batchOf([each]));
   cluster.tick(100);
@@ -244,10 +244,10 @@ test("deleting a topic while a follower skips lost records fails only the fetch"
   const call = follower.send("Fetch", 12, fetchRequest(0, { rackId }));
   for (const each of cluster.nodes.values()) each.lookup = () => {};
   cluster.settle();
-  cluster.decide({ kind: "delete-topics", topics: [partition.topic] });
+  cluster.commit({ kind: "delete-topics", topics: [partition.topic] });
   cluster.tick(1000);
   const failed = [{ errorCode: ErrorCode.KAFKA_STORAGE_ERROR }];
-  expect(follower.answerTo(call)).toMatchObject({ responses: [{ partitions: failed }] });
+  expect(follower.responseTo(call)).toMatchObject({ responses: [{ partitions: failed }] });
 });
 
 for (const [replicationFactor, writeQuorum] of [
@@ -303,7 +303,7 @@ test("a partition that is assigned and unassigned while it opens is removed", ()
   const deliverMetadata = delayMetadata(lagging);
   const id = lagging.settings.nodeId;
   for (const nodes of [[...members.slice(0, 2), id], members]) {
-    cluster.decide({
+    cluster.commit({
       kind: "reassign",
       partitions: [{ topic, partition: partitionIndex(0), nodes }],
     });
@@ -322,11 +322,11 @@ test("a producer state load completes once the unreachable range is trimmed", ()
   const id = cluster.image.topicByName("t")?.id ?? noTopicId;
   const partition = { topic: id, partition: partitionIndex(0) };
   const place = (nodes: readonly number[]): void => {
-    cluster.decide({ kind: "reassign", partitions: [{ ...partition, nodes }] });
+    cluster.commit({ kind: "reassign", partitions: [{ ...partition, nodes }] });
     cluster.settle();
   };
   const transferLeadership = (leader: number): void => {
-    cluster.decide({ kind: "transfer", partitions: [{ ...partition, leader: nodeId(leader) }] });
+    cluster.commit({ kind: "transfer", partitions: [{ ...partition, leader: nodeId(leader) }] });
     cluster.settle();
     cluster.tick(300);
   };
@@ -334,7 +334,7 @@ test("a producer state load completes once the unreachable range is trimmed", ()
   cluster.tick(3000);
   transferLeadership(1);
   produceBatch(old, batchOf(["a"], first));
-  for (const lost of [2, 3]) for (const to of [4, 5]) cluster.cut(lost, to);
+  for (const lost of [2, 3]) for (const to of [4, 5]) cluster.partition(lost, to);
   place([1, 4, 5]);
   cluster.tick(50);
   produceBatch(old, batchOf(["b"], { ...first, baseSequence: 1 }));
@@ -348,7 +348,7 @@ test("a producer state load completes once the unreachable range is trimmed", ()
   cluster.settle();
   cluster.tick(1000);
   expect(responseOf(next, call)).toBeNull();
-  cluster.decide({ kind: "trim", trims: [{ ...partition, offset: offset(1), intoBatch: 0 }] });
+  cluster.commit({ kind: "trim", trims: [{ ...partition, offset: offset(1), intoBatch: 0 }] });
   cluster.settle();
   cluster.tick(1000);
   expect(responseOf(next, call)).toEqual([ErrorCode.NONE, 2]);

@@ -44,10 +44,10 @@ describe("topic metrics", () => {
     produceBatch(node, batch);
     const configs = [{ name: "retention.ms", configOperation: 0, value: "1000" }];
     const resources = [{ resourceType: 2, resourceName: "t", configs }];
-    node.ask("IncrementalAlterConfigs", 1, { resources, validateOnly: false });
+    node.request("IncrementalAlterConfigs", 1, { resources, validateOnly: false });
     expect(node.node.broker.image.topicByName("t")?.retentionMs).toBe(1000);
     expect(used(node)["t"]?.producedRecords).toBe(2);
-    node.ask("DeleteTopics", 4, { topics: [], topicNames: ["t"], timeoutMs: 1000 });
+    node.request("DeleteTopics", 4, { topics: [], topicNames: ["t"], timeoutMs: 1000 });
     expect([used(node), diskBytes(node)]).toEqual([{}, {}]);
     createTopic(node, "t", 1);
     produceBatch(node, batch);
@@ -59,7 +59,7 @@ describe("topic metrics", () => {
     const names = Array.from({ length: topicsMeasuredMax }, (_, i) => `t${i}`);
     const one = { numPartitions: 1, replicationFactor: -1, assignments: [], configs: [] };
     const topics = names.map((name) => ({ name, ...one }));
-    node.ask("CreateTopics", 7, { topics, timeoutMs: 1000, validateOnly: false });
+    node.request("CreateTopics", 7, { topics, timeoutMs: 1000, validateOnly: false });
     for (const name of names) produceBatch(node, batch, { name });
     produceBatch(node, batch);
     expect(Object.keys(used(node))).toHaveLength(topicsMeasuredMax);

@@ -89,10 +89,10 @@ describe("create and delete topics", () => {
         validateOnly: false,
       });
       node.settle();
-      expect(node.answerTo(call)).toBeUndefined();
+      expect(node.responseTo(call)).toBeUndefined();
       if (isSynced) node.sync();
       node.settle();
-      expect(node.answerTo(call) !== undefined).toBe(isSynced);
+      expect(node.responseTo(call) !== undefined).toBe(isSynced);
       expect(node.powerCut().image.topicByName("t") !== undefined).toBe(isSynced);
     }
   });

@@ -40,8 +40,8 @@ export interface Observer {
   onLog?(node: SimNode, level: string, event: string, fields: object): void;
   /** A control thread has committed metadata, or restored a snapshot, starting at this index. */
   onCommitted?(node: SimNode, batches: Uint8Array, index: number, isSnapshot: boolean): void;
-  /** A data thread has received the outcome of its proposal. */
-  onOutcome?(data: DataThread, outcome: Outcome): void;
+  /** A proposal has completed. `indexAtProposal` was the latest committed index at its start. */
+  onOutcome?(data: DataThread, outcome: Outcome, indexAtProposal: number): void;
 }
 
 export class Cluster {

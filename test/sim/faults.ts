@@ -69,6 +69,26 @@ export const faults: Readonly<Record<string, Fault>> = {
     };
   },
 
+  /** Freezes the whole machine, as a VM migration does. Its network returns a little later. */
+  suspend({ id, process }, { cluster }) {
+    const addresses = (node: number): number[] => [
+      addressOf(node, "control"),
+      addressOf(node, "data"),
+    ];
+    const heal = cluster.network.partition(
+      addresses(id),
+      cluster.nodes.flatMap((node) => addresses(node.id)),
+      "both",
+    );
+    process?.control.loop.pause();
+    process?.data.loop.pause();
+    return () => {
+      process?.control.loop.resume();
+      process?.data.loop.resume();
+      cluster.clock.schedule(200, heal);
+    };
+  },
+
   slowDisk(node, { random }) {
     node.diskDelayMs = random.pick([30, 150, 700]);
     return () => {
@@ -112,7 +132,8 @@ export const faults: Readonly<Record<string, Fault>> = {
   },
 
   addNode(_, { cluster, parameters }) {
-    if (cluster.nodes.length >= Math.min(50, parameters.nodes + 2)) return null;
+    if (cluster.nodes.length >= Math.min(50, parameters.nodes + parameters.addedNodesMax))
+      return null;
     cluster.addNode().start();
     return noRepair;
   },
@@ -128,7 +149,11 @@ function cutPower(nodes: readonly SimNode[], scenario: Scenario): (() => void) |
   }
   for (const node of nodes) node.cutPower(scenario.random.pick([0, 0, 0.3, 0.7, 1]));
   return () => {
-    for (const node of nodes) node.start();
+    for (const node of nodes.filter(({ process }) => process === null)) {
+      node.start();
+      // The first start after an outage often fails, for example because the network is not up yet.
+      if (scenario.random.chance(200)) node.exitAndRestart("startup failed");
+    }
   };
 }
 

@@ -50,6 +50,7 @@ export function drawParameters(
     strategy: oneOf("strategy", copysetStrategies),
     durability: oneOf("durability", ["fsync", "os"] as const),
     partitions: number("partitions", 1, 2, 3),
+    addedNodesMax: number("addedNodesMax", 1, 2, 4),
     racks: number("racks", 0, 0, 3),
     faults: someOf("faults", faults, 500),
     workloads: someOf("workloads", workloads, 800),

@@ -39,11 +39,11 @@ export function startNode(
 export class ScriptedNode extends DataThread {
   readonly cluster: ScriptedCluster;
   /** The response is null for a request that has none (acks=0). */
-  readonly answers: { readonly call: Call; readonly response: unknown }[] = [];
+  readonly responses: { readonly call: Call; readonly response: unknown }[] = [];
   readonly logs: { readonly level: string; readonly event: string }[] = [];
   readonly closed: { readonly connection: number; readonly reason: string }[] = [];
-  /** Set this to an array to hold back disk reads until `release`. */
-  held: (() => Input)[] | null = null;
+  /** Set this to an array to hold back disk reads until `releaseReads`. */
+  heldReads: (() => Input)[] | null = null;
   /** Makes the control thread report this thread as hung. */
   appearsHung = false;
 
@@ -83,7 +83,7 @@ export class ScriptedNode extends DataThread {
   }
 
   /** Sends a request and settles. Returns undefined if the response is still pending. */
-  ask<R = unknown>(
+  request<R = unknown>(
     name: ApiName,
     version: number,
     request: unknown,
@@ -91,11 +91,11 @@ export class ScriptedNode extends DataThread {
   ): R | undefined {
     const call = this.send(name, version, request, connection);
     this.settle();
-    return this.answerTo<R>(call);
+    return this.responseTo<R>(call);
   }
 
-  answerTo<R = unknown>(call: Call): R | undefined {
-    return this.answers.findLast((each) => each.call === call)?.response as R | undefined;
+  responseTo<R = unknown>(call: Call): R | undefined {
+    return this.responses.findLast((each) => each.call === call)?.response as R | undefined;
   }
 
   disconnect(connection: number): void {
@@ -121,10 +121,10 @@ export class ScriptedNode extends DataThread {
     return this.cluster.restart(this.machine.id);
   }
 
-  release(): void {
-    const held = this.held ?? [];
-    this.held = null;
-    for (const read of held) this.readLater(read);
+  releaseReads(): void {
+    const heldReads = this.heldReads ?? [];
+    this.heldReads = null;
+    for (const read of heldReads) this.readLater(read);
     this.settle();
   }
 
@@ -142,8 +142,8 @@ export class ScriptedNode extends DataThread {
   }
 
   protected override readLater(read: () => Input): void {
-    if (this.held === null) super.readLater(read);
-    else this.held.push(read);
+    if (this.heldReads === null) super.readLater(read);
+    else this.heldReads.push(read);
   }
 
   override transmit(to: NodeId, head: Uint8Array, payload: Uint8Array): void {
@@ -153,7 +153,7 @@ export class ScriptedNode extends DataThread {
   }
 
   override reply(call: Call, response: unknown): void {
-    this.answers.push({ call, response: structuredClone(response) });
+    this.responses.push({ call, response: structuredClone(response) });
   }
 
   override close(connection: number, reason: string): void {
@@ -224,7 +224,7 @@ export class ScriptedCluster {
   }
 
   /** Drops replication messages between two nodes until `heal`. Metadata still flows. */
-  cut(a: number, b: number): void {
+  partition(a: number, b: number): void {
     this.#cluster.network.partition([addressOf(a, "data")], [addressOf(b, "data")], "both");
   }
 
@@ -291,7 +291,7 @@ export class ScriptedCluster {
   }
 
   /** Commits a metadata command and delivers it to the nodes. */
-  decide(command: Command): Outcome | undefined {
+  commit(command: Command): Outcome | undefined {
     let result: Outcome | undefined;
     this.#running[0]?.machine.process?.control.propose(command, (outcome) => {
       result = outcome;
@@ -309,7 +309,7 @@ export class ScriptedCluster {
       configs: [],
       internal: false,
     };
-    this.decide({ kind: "create-topics", topics: [topic], validateOnly: false });
+    this.commit({ kind: "create-topics", topics: [topic], validateOnly: false });
   }
 
   /** Lets time pass for the control threads only, for elections and failure detection. */

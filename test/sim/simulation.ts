@@ -9,6 +9,7 @@
 
 import { awaitConvergence, checkUnfencing } from "./checkers/convergence.ts";
 import { checkErrorLogs } from "./checkers/error_logs.ts";
+import { checkLimbo } from "./checkers/limbo.ts";
 import { checkLogs } from "./checkers/logs.ts";
 import { checkMetadata } from "./checkers/metadata.ts";
 import type { Observer } from "./cluster.ts";
@@ -47,6 +48,7 @@ const workloads: Readonly<Record<string, Workload>> = {
 const checkers: readonly ((scenario: Scenario) => Checker)[] = [
   checkMetadata,
   checkErrorLogs,
+  checkLimbo,
   checkLogs,
 ];
 

@@ -5,13 +5,20 @@ import type { Checker } from "../simulation.ts";
 
 /** Operations that fail during a fault and are retried. */
 const transientErrors = ["snapshot-failed", "group-log-unreadable"];
+const possibleLossErrors = ["records-may-be-lost", "producers-incomplete"];
 
 export function checkErrorLogs(scenario: Scenario): Checker {
+  // After a boot that never registered, the controller must assume that the power was cut.
+  let isLossSuspected = false;
   return {
     onLog(node, level, event, fields) {
       const describe = (): string =>
         `node ${node.id} logged ${level} ${event} ${JSON.stringify(fields)}`;
       scenario.trace?.(describe());
+      if (event === "start" && scenario.parameters.durability === "os")
+        isLossSuspected ||=
+          node.drive.bootCount > (scenario.cluster.image.nodeOf(node.id)?.bootCount ?? Infinity);
+      if (isLossSuspected && possibleLossErrors.includes(event)) return;
       if (event === "peer-checksum-mismatch" && "bitFlips" in scenario.counters) return;
       scenario.checkDurable(level !== "error" || transientErrors.includes(event), describe);
     },

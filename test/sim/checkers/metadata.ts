@@ -45,7 +45,10 @@ export function checkMetadata(scenario: Scenario): Checker {
       else fail(`metadata diverged: node ${node.id} committed different records at index ${index}`);
     },
 
-    onOutcome({ machine, image }, outcome) {
+    onOutcome({ machine, image }, outcome, indexAtProposal) {
+      // Partition leaders use this command to confirm that they have not been replaced.
+      if (outcome.kind === "describe-quorum" && image.index < indexAtProposal)
+        fail(`node ${machine.id} passed a metadata barrier with stale metadata`);
       if (outcome.kind === "create-topics")
         for (const { name, code } of outcome.topics)
           if (code === 0 && image.topicByName(name) === undefined)

@@ -1,4 +1,410 @@
-// Planted bugs for the cluster simulator.
+// Planted bugs for the cluster simulator. The overrides keep each search short.
 
 import type { PlantedBug } from "./plant.ts";
-export const clusterBugs: readonly PlantedBug[] = [];
+
+export const clusterBugs: readonly PlantedBug[] = [
+  {
+    name: "acknowledge-before-sync",
+    description: "written data is reported to replication as durable",
+    edits: [
+      [
+        "src/core/partition/partition.ts",
+        "input.written, input.durable",
+        "input.written, input.written",
+      ],
+    ],
+    violation: /changed from|were lost|high watermark fell|offset fell/,
+    overrides: {
+      nodes: 1,
+      diskMsMax: 20,
+      faultIntervalMs: 100,
+      durability: "fsync",
+      faults: "powerCut",
+      workloads: "",
+    },
+  },
+  {
+    name: "producers-forgotten-at-restart",
+    description: "loading producer state ignores the batch headers",
+    edits: [
+      [
+        "src/core/partition/producer_loader.ts",
+        "replayHeader(load.table, header, this.#env.wall);",
+        "",
+      ],
+    ],
+    violation: /duplicate or reordered|as out of order/,
+    overrides: { nodes: 1, faults: "crash", workloads: "" },
+  },
+  {
+    name: "producer-snapshot-without-replay",
+    description: "batches after the producer snapshot are not replayed",
+    edits: [
+      [
+        "src/core/partition/producer_loader.ts",
+        "load.replayedTo = at;",
+        "load.replayedTo = load.limit;",
+      ],
+    ],
+    violation: /duplicate or reordered|as out of order/,
+    overrides: { nodes: 1, faults: "crash", workloads: "" },
+  },
+  {
+    name: "one-batch-per-producer",
+    description: "the leader remembers one batch per producer although five can be in flight",
+    edits: [["src/base/limits.ts", "producerBatchesKept = 5", "producerBatchesKept = 1"]],
+    violation: /duplicate or reordered|as out of order/,
+    overrides: { nodes: 1, faults: "crash,slowDisk", workloads: "" },
+  },
+  {
+    name: "fetch-above-high-watermark",
+    description: "a fetch reads up to the log end offset",
+    edits: [
+      [
+        "src/core/broker/fetch/fetches.ts",
+        "limit: offset(part.highWatermark)",
+        "limit: offset(part.highWatermark + 100)",
+      ],
+    ],
+    violation: /above the high watermark/,
+    overrides: { nodes: 1, faults: "", workloads: "consumers" },
+  },
+  {
+    name: "read-buffer-outlives-step",
+    description: "a parked fetch keeps a read buffer that is then reused",
+    edits: [
+      [
+        "src/core/broker/fetch/fetches.ts",
+        "for (const part of job.parts) part.records = null;",
+        "",
+      ],
+      [
+        "src/core/broker/fetch/fetches.ts",
+        "if (part.fetchOffset >= part.highWatermark) continue;",
+        "if (part.fetchOffset >= part.highWatermark || part.records !== null) continue;",
+      ],
+    ],
+    violation: /malformed batch|never sent/,
+    overrides: { nodes: 1, faults: "", workloads: "consumers" },
+  },
+  {
+    name: "rejected-first-batch-forgotten",
+    description: "a new producer's second batch overtakes its rejected first batch",
+    edits: [
+      [
+        "src/core/partition/producers.ts",
+        "return this.#judgeUnknown(producerId, epoch, firstSequence);",
+        "return append;",
+      ],
+    ],
+    violation: /duplicate or reordered|as out of order/,
+    overrides: {
+      nodes: 1,
+      networkMsMax: 15,
+      thinkMs: 10,
+      faultIntervalMs: 100,
+      faults: "diskFull,crash",
+      workloads: "",
+    },
+  },
+  {
+    name: "fetch-session-omits-records",
+    description: "a fetch session returns records only when the high watermark moves",
+    edits: [
+      [
+        "src/core/broker/fetch/fetches.ts",
+        "(part.records !== null && part.records.byteLength > 0) ||",
+        "",
+      ],
+    ],
+    violation: /stuck: fetch session/,
+    overrides: { nodes: 1, faults: "", workloads: "fetchSessions" },
+  },
+  {
+    name: "log-start-from-disk",
+    description: "the log start offset comes from the local disk instead of the metadata",
+    edits: [
+      [
+        "src/core/partition/stream_states.ts",
+        "trim(slot: Slot, logStart: Offset): void {",
+        "stored(slot) { return this.#logStart[slot]; } trim(slot, logStart) {",
+      ],
+      [
+        "src/core/partition/partition.ts",
+        "return this.#env.image.logStartOf(slot);",
+        "return this.#streams.stored(slot);",
+      ],
+    ],
+    violation: /log start fell/,
+    overrides: { nodes: 1, durability: "fsync", faults: "powerCut", workloads: "deleteRecords" },
+  },
+  {
+    name: "follower-forgets-rejected-batch",
+    description: "a batch overtakes one that the node rejected before it became leader",
+    edits: [
+      [
+        "src/core/broker/api/00_produce.ts",
+        "return keepPlaceOf(broker, known, summaries, at);",
+        "return;",
+      ],
+    ],
+    violation: /duplicate or reordered|as out of order/,
+    overrides: {
+      nodes: 3,
+      partitions: 1,
+      thinkMs: 10,
+      networkMsMax: 15,
+      faults: "",
+      workloads: "admin",
+    },
+  },
+  {
+    name: "producer-state-from-one-replica",
+    description: "a new leader loads producer state from the first replica that responds",
+    edits: [
+      [
+        "src/core/partition/producer_loader.ts",
+        "const hasQuorum = isCovered(",
+        "const hasQuorum = members.some(isDone) || isCovered(",
+      ],
+    ],
+    violation: /duplicate or reordered|as out of order/,
+    overrides: {
+      nodes: 5,
+      strategy: "per_record_hybrid",
+      blockShift: 1,
+      faults: "crash",
+      workloads: "",
+    },
+  },
+  {
+    name: "remote-read-of-deleted-topic",
+    description: "a read falls back to other replicas after its topic was deleted",
+    edits: [
+      [
+        "src/core/partition/reads.ts",
+        'if (image.slotTopic(part.slot) === undefined) return done(empty("failed", part));',
+        "",
+      ],
+    ],
+    violation: /AssertionError/,
+    overrides: { nodes: 1, diskMsMax: 20, thinkMs: 10, faults: "", workloads: "topicChurn" },
+  },
+  {
+    name: "deposed-leader-rejects-sequence",
+    description: "a deposed leader returns a fatal sequence error from stale state",
+    edits: [
+      [
+        "src/core/broker/api/00_produce.ts",
+        "broker.metadataBarrier.wait(",
+        "((then) => then(true))(",
+      ],
+    ],
+    violation: /as out of order/,
+    overrides: {
+      nodes: 3,
+      faults: "partition",
+      workloads: "",
+      partitions: 3,
+      thinkMs: 30,
+      faultIntervalMs: 600,
+      durationMs: 5000,
+    },
+  },
+  {
+    name: "peer-checksum-ignored",
+    description: "a corrupt replication message is accepted",
+    edits: [
+      [
+        "src/core/partition/peer_channel.ts",
+        "checksum !== view.getInt32(envelope.checksum, true)",
+        "false",
+      ],
+    ],
+    violation: /malformed|never sent|changed from/,
+    overrides: { nodes: 3, faults: "bitFlips", workloads: "" },
+  },
+  {
+    name: "sole-replica-leaves-hole",
+    description: "a sole replica stores a batch after failing to store its predecessor",
+    edits: [["src/core/replication/member.ts", "isSole && base > soleEnd", "false"]],
+    violation: /stuck|as out of order|instead of|logged error/,
+    overrides: { nodes: 1, faultIntervalMs: 100, faults: "failedAppends,crash", workloads: "" },
+  },
+  {
+    name: "bump-without-draining",
+    description: "a sole replica bumps its epoch with batches that it cannot resend",
+    edits: [["src/core/replication/leader.ts", '? "draining" : "frozen"', '? "frozen" : "frozen"']],
+    violation: /AssertionError|stuck/,
+    overrides: {
+      nodes: 3,
+      replicationFactor: 1,
+      thinkMs: 10,
+      durability: "fsync",
+      faults: "slowDisk",
+      workloads: "admin",
+    },
+  },
+  {
+    name: "zombie-commit",
+    description: "the coordinator accepts a commit from a removed member",
+    edits: [
+      [
+        "src/core/coordinator/group/offsets.ts",
+        "if (code !== ErrorCode.NONE) return code; if (generation !== group.generation) return ErrorCode.ILLEGAL_GENERATION;",
+        "return ErrorCode.NONE;",
+      ],
+    ],
+    violation: /zombie/,
+    overrides: { nodes: 1, faults: "", workloads: "groups" },
+  },
+  {
+    name: "uncommitted-metadata-kept",
+    description: "a deposed controller keeps metadata that its successor overwrote",
+    edits: [
+      [
+        "src/core/controller/metadata_replica.ts",
+        "if (hasDiverged) this.#rebuild(raft, index - 1);",
+        "",
+      ],
+    ],
+    violation: /metadata-gap|metadata diverged|snapshot/,
+    overrides: { nodes: 3, faults: "partition", workloads: "admin" },
+  },
+  {
+    name: "controller-ignores-log-tail",
+    description: "a new controller plans without the uncommitted entries that it inherited",
+    edits: [["src/core/controller/metadata_replica.ts", "index <= raft.last;", "index < 0;"]],
+    violation: /gap|metadata diverged|twice/,
+    overrides: { nodes: 3, faults: "crash", workloads: "admin" },
+  },
+  {
+    name: "outcome-before-apply",
+    description: "a forwarded proposal completes before its node has applied it",
+    edits: [["src/core/controller/proposals.ts", "outcome !== null && index > applied", "false"]],
+    violation: /before applying it/,
+    overrides: { nodes: 3, faults: "", workloads: "topicChurn" },
+  },
+  {
+    name: "journal-trimmed-too-far",
+    description: "the journal is trimmed past the snapshot",
+    edits: [
+      ["src/core/controller/journal.ts", "(this.#chunks[0]?.maxIndex ?? 0) <= index", "index > 0"],
+    ],
+    violation: /./,
+    overrides: {
+      nodes: 1,
+      snapshotAfterBytes: 1500,
+      diskMsMax: 20,
+      thinkMs: 10,
+      faultIntervalMs: 100,
+      durability: "fsync",
+      faults: "clusterPowerCut",
+      workloads: "admin,topicChurn",
+    },
+  },
+  {
+    name: "lost-disk-keeps-its-vote",
+    description: "a replaced disk stays in the Raft configuration",
+    edits: [
+      ["src/core/controller/controller.ts", "this.#removeOldMember(raft, proposal)", "false"],
+    ],
+    violation: /lost disk is still a voter/,
+    overrides: { nodes: 3, faults: "diskLoss", workloads: "" },
+  },
+  {
+    name: "joining-node-not-redirected",
+    description: "a joining node is not told where the controller is",
+    edits: [
+      ["src/core/controller/controller.ts", "return this.#redirectToController(from);", "return;"],
+    ],
+    violation: /node \d is not ready/,
+    overrides: {
+      nodes: 1,
+      durationMs: 6000,
+      addedNodesMax: 5,
+      faultIntervalMs: 600,
+      thinkMs: 500,
+      faults: "addNode,crash",
+      workloads: "",
+    },
+  },
+  {
+    name: "fenced-node-stays-fenced",
+    description: "the controller never unfences a node",
+    edits: [
+      [
+        "src/core/controller/failure_detector.ts",
+        "isAlive && now - stableSince >= rejoinHoldMs",
+        "false",
+      ],
+    ],
+    violation: /is still fenced/,
+    overrides: { nodes: 3, faults: "pause", workloads: "" },
+  },
+  {
+    name: "flapping-node-stays-fenced",
+    description: "the leadership backoff for a flapping node also delays unfencing",
+    edits: [
+      [
+        "src/core/controller/failure_detector.ts",
+        "isAlive && now - stableSince >= rejoinHoldMs",
+        "this.isStable(node, now)",
+      ],
+    ],
+    violation: /is still fenced/,
+    overrides: {
+      nodes: 3,
+      durationMs: 10000,
+      faultIntervalMs: 250,
+      thinkMs: 500,
+      faults: "crash,pause",
+      workloads: "",
+    },
+  },
+  {
+    name: "snapshot-of-uncommitted-metadata",
+    description: "a metadata snapshot includes uncommitted entries",
+    edits: [
+      [
+        "src/core/controller/controller.ts",
+        "!this.#replica.isCommitted || !this.#snapshots",
+        "!this.#snapshots",
+      ],
+    ],
+    violation: /snapshot/,
+    overrides: { nodes: 3, snapshotAfterBytes: 1500, faults: "", workloads: "admin,topicChurn" },
+  },
+  {
+    name: "barrier-without-quorum",
+    description: "a deposed controller confirms that stale metadata is current",
+    edits: [
+      [
+        "src/core/controller/controller.ts",
+        'this.#stepRaft({ kind: "read", request: this.#lastRead });',
+        "this.#proposals.addPlanned(proposal, this.#describe(raft), raft.last, raft.term, raft.applied);",
+      ],
+    ],
+    violation: /barrier with stale metadata/,
+    overrides: {
+      faults: "suspend",
+      workloads: "admin",
+      nodes: 3,
+      faultIntervalMs: 1000,
+      durationMs: 4000,
+    },
+  },
+  {
+    name: "power-cut-forgotten",
+    description: "a power cut is forgotten if the next boot dies before it registers",
+    edits: [
+      [
+        "src/core/metadata/plan/plan_nodes.ts",
+        "command.bootCount > existing.bootCount + 1",
+        "false",
+      ],
+    ],
+    violation: /skipped limbo/,
+    overrides: { faults: "powerCut", workloads: "", nodes: 3, durability: "os" },
+  },
+];

@@ -70,7 +70,12 @@ export class ControlThread implements ControlEffects {
   /** `done` runs on the data thread, after the metadata that the command produced. */
   propose(command: Command, done: (outcome: Outcome) => void): void {
     const request = this.#nextRequest++;
-    this.#proposals.set(request, done);
+    const { image, observers } = this.#node.cluster;
+    const { index } = image;
+    this.#proposals.set(request, (outcome) => {
+      for (const observer of observers) observer.onOutcome?.(this.#data, outcome, index);
+      done(outcome);
+    });
     this.loop.schedule(0, () => this.#step({ kind: "propose", request, command }));
   }
 
@@ -156,11 +161,7 @@ export class ControlThread implements ControlEffects {
   outcome(request: number, outcome: Outcome): void {
     const done = this.#proposals.get(request) ?? fail(`proposal ${request} completed twice`);
     this.#proposals.delete(request);
-    this.#data.loop.schedule(0, () => {
-      for (const observer of this.#node.cluster.observers)
-        observer.onOutcome?.(this.#data, outcome);
-      done(outcome);
-    });
+    this.#data.loop.schedule(0, () => done(outcome));
   }
 
   snapshot(index: number, bytes: Uint8Array): void {

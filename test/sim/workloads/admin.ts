@@ -11,6 +11,16 @@ const topicResource = 2;
 
 export function admin(scenario: Scenario): void {
   scenario.spawn("admin", run(scenario));
+  scenario.spawn("quorum monitor", monitorQuorum(scenario));
+}
+
+function* monitorQuorum(scenario: Scenario): Task {
+  while (scenario.isActive) {
+    for (const { id, isReady, process } of scenario.cluster.nodes)
+      if (isReady && process?.control.core.leader === id)
+        process.control.propose({ kind: "describe-quorum" }, () => {});
+    yield* scenario.think();
+  }
 }
 
 function* run(scenario: Scenario): Task {

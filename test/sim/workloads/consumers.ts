@@ -104,7 +104,7 @@ export function deleteRecords(scenario: Scenario): void {
           scenario.allowsStaleReads,
           () => `offset ${offset} was reported as out of range`,
         );
-      else if (result && isOk(result)) partition.logStart = Math.max(logStart, result.lowWatermark);
+      else if (result && isOk(result)) partition.logStart = Math.max(offset, result.lowWatermark);
       yield* scenario.think(8);
     }
   }

@@ -1,0 +1,83 @@
+// The cluster simulator on fixed seeds. `bun run test:long` runs many more.
+
+import { expect, setDefaultTimeout, test } from "bun:test";
+import { copysetStrategies } from "../../src/base/copyset.ts";
+import { faults } from "./faults.ts";
+import { simulate } from "./simulation.ts";
+
+setDefaultTimeout(300_000);
+
+test("cluster: 60 seeds pass, and cover every strategy, durability mode, fault and workload", () => {
+  const covered = new Set<string>();
+  for (let seed = 1; seed <= 60; seed += 1) {
+    try {
+      const run = simulate(seed);
+      covered.add(`${run.strategy} ${run.durability}`);
+      for (const counter of Object.keys(run)) covered.add(counter);
+    } catch (cause) {
+      throw new Error(`reproduce: bun run sim --seed ${seed} --trace`, { cause });
+    }
+  }
+  const expected = [
+    ...copysetStrategies.flatMap((strategy) => [`${strategy} fsync`, `${strategy} os`]),
+    ...Object.keys(faults),
+    ...[
+      "recordsAcknowledged",
+      "recordsFetched",
+      "produceRetries",
+      "rebalances",
+      "offsetCommits",
+      "adminOperations",
+      "snapshotsRestored",
+    ],
+  ];
+  expect(expected.filter((name) => !covered.has(name))).toEqual([]);
+});
+
+test("cluster: 50 nodes survive crashes and partitions", () => {
+  const overrides = {
+    nodes: 50,
+    faults: "crash,partition",
+    durationMs: 1000,
+    faultIntervalMs: 200,
+  };
+  expect(simulate(1, overrides).traffic.filter(({ control }) => control.bytesIn > 0)).toHaveLength(
+    50,
+  );
+});
+
+test("cluster: the trace hash depends only on the seed, not on tracing or the process", () => {
+  const run = simulate(7, { nodes: 3 });
+  expect(simulate(7, { nodes: 3 }, () => {})).toEqual(run);
+  expect(simulate(8, { nodes: 3 }).traceHash).not.toBe(run.traceHash);
+  const child = Bun.spawnSync([
+    process.execPath,
+    `${import.meta.dir}/main.ts`,
+    "--seed",
+    "7",
+    "--set",
+    "nodes=3",
+  ]);
+  expect(JSON.parse(child.stdout.toString())).toMatchObject(run);
+});
+
+test("cluster: the counters show that a leader sends each batch to both followers", () => {
+  const { traffic } = simulate(1, {
+    nodes: 3,
+    replicationFactor: 3,
+    partitions: 1,
+    strategy: "per_partition",
+    faults: "",
+    workloads: "",
+  });
+  const [leader, ...followers] = traffic
+    .map(({ data }) => data)
+    .sort((a, b) => b.bytesOut - a.bytesOut);
+  for (const { bytesIn } of followers)
+    expect(bytesIn / (leader?.bytesOut ?? 0)).toBeCloseTo(0.5, 1);
+});
+
+test("cluster: an unknown parameter or fault is rejected", () => {
+  expect(() => simulate(1, { node: 3 })).toThrow("unknown parameter node");
+  expect(() => simulate(1, { faults: "flood" })).toThrow("faults must be one of");
+});
