@@ -520,7 +520,7 @@ describe("group administration", () => {
           : {
               errorCode: ErrorCode.GROUP_ID_NOT_FOUND,
               groupState: "Dead",
-              errorMessage: "Group nobody not found.",
+              errorMessage: "Group unknown not found.",
               authorizedOperations: -2147483648,
             },
       );
@@ -549,7 +549,7 @@ describe("group administration", () => {
       ).toEqual([
         ["g", ErrorCode.NON_EMPTY_GROUP, hasMessages ? "Group g has members." : null],
         ["offsets", 0, null],
-        ["unknown", ErrorCode.GROUP_ID_NOT_FOUND, hasMessages ? "Group nobody not found." : null],
+        ["unknown", ErrorCode.GROUP_ID_NOT_FOUND, hasMessages ? "Group unknown not found." : null],
       ]);
       expect(committedOffset(node, "offsets")).toBe(-1);
     }
