@@ -52,8 +52,8 @@ export class ControlThread implements ControlPort {
             return host.flush();
           case "log":
             return log[received.level](received.event, {
-              ...received.fields,
               logger: "kafka.controller",
+              ...received.fields,
             });
           case "failed":
             return fail(ExitCode.diskFailed, received.message);
