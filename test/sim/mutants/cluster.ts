@@ -52,7 +52,7 @@ export const clusterBugs: readonly PlantedBug[] = [
   {
     name: "one-batch-per-producer",
     description: "the leader remembers one batch per producer although five can be in flight",
-    edits: [["src/base/limits.ts", "producerBatchesKept = 5", "producerBatchesKept = 1"]],
+    edits: [["src/base/limits.ts", "batchesPerProducerMax = 5", "batchesPerProducerMax = 1"]],
     violation: /duplicate or reordered|as out of order/,
     overrides: { nodes: 1, faults: "crash,slowDisk", workloads: "" },
   },
