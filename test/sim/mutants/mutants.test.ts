@@ -33,7 +33,7 @@ for (const name of [
   "seal-lists-what-is-staged",
 ])
   test(`replication explorer: finds ${name}`, async () => {
-    const command = "test/sim/explore/replication.ts --states 1000 --walks 400 --lossy 0";
+    const command = "test/sim/explore/replication.ts --states 1000 --walks 4000 --lossy 0";
     const { exitCode, stderr } = await runWithBug(name, command.split(" "));
     expect(stderr).toMatch(/\d was acknowledged|is sealed with/);
     expect(exitCode).toBe(1);

@@ -258,7 +258,7 @@ export const replicationBugs: readonly PlantedBug[] = [
       [
         "src/core/metadata/image/partition_table.ts",
         "if (current !== this.#epoch[at] || target !== this.#target[at] || this.isOpen(at)) return false;",
-        "if (target < 0 || by < 0) return false;",
+        "if (target < 0 || current < 0) return false;",
       ],
     ],
     violation: /set once|I2|I3|I5|never decreases|I6|I7/,
