@@ -27,19 +27,20 @@ export function render(file: string, values: Values = new Map()): string {
   });
 }
 
-const editors = /^# For editors: .*\n#\s+(#:schema .*)\n/m;
+/** The commented-out schema directive and the line that introduces it. */
+const schemaHint = /^# .*\n#\s+(#:schema .*)\n/m;
 
 /** The output of `pyralog config init`, with the editor schema directive enabled. */
 function nodeConfiguration(): string {
   const text = template();
-  const line = editors.exec(text)?.[1];
-  if (line === undefined) throw new Error("the configuration's template no longer names a schema");
-  return `${line}\n${text.replace(editors, "")}`;
+  const line = schemaHint.exec(text)?.[1];
+  if (line === undefined) throw new Error("the configuration template has no #:schema line");
+  return `${line}\n${text.replace(schemaHint, "")}`;
 }
 
 /** The user documentation. Links between these files must resolve inside the archive. */
 const documents = [
-  ...["LICENSE", "CHANGELOG.md", "SECURITY.md"],
+  ...["LICENSE", "CHANGELOG.md", "SECURITY.md", "docs/kafka_compatibility.md"],
   ...["docs/operating", "docs/http.md", "docs/http_api.png", "docs/rpc.md", "proto/pyralog"],
 ];
 

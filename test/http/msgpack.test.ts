@@ -49,6 +49,11 @@ test("[system] http: MessagePack preserves binary keys, values and headers", asy
 });
 
 test("http: a MessagePack page can be produced unchanged", async () => {
+  await send(`${node.base()}/v1/topics`, "POST", { name: "echo" });
+  const url = `${node.base()}/v1/topics/echo/records`;
+  const bytes = Buffer.from([0, 0xff]);
+  const record = { key: bytes, value: bytes, headers: [{ key: "h", value: bytes }] };
+  await send(url, "POST", packr.pack(record), packed);
   const page = await fetch(`${url}?limit=1`, { headers: { accept: "application/msgpack" } });
   const sent = await send(
     url,

@@ -91,14 +91,16 @@ test("[system] http: Redpanda's proxy: base64 to three partitions, and back from
 
 test("http: Redpanda's proxy: JSON is stored and read as it was written, keys and strings too", async () => {
   const body = '{"records":[{"key":null,"value":{"n": 1.0}},{"key":"k","value":"s"}]}';
-  const path = "/topics/wide/partitions/2";
+  await send(`${base}/v1/topics`, "POST", { name: "raw", partitions: 3 });
+  const path = "/topics/raw/partitions/2";
+  await request("POST", path, { "content-type": json }, '{"records":[{"value":0}]}');
   const produced = await request("POST", path, { "content-type": json }, body);
   expect(JSON.parse(produced.text).offsets.map((each: object) => Object.values(each)[1])).toEqual([
     1, 2,
   ]);
   const read = `${path}/records?offset=1&max_bytes=1024&timeout=100`;
   expect((await request("GET", read, { accept: json })).text).toBe(
-    '[{"topic":"wide","key":null,"value":{"n": 1.0},"partition":2,"offset":1},{"topic":"wide","key":"k","value":"s","partition":2,"offset":2}]',
+    '[{"topic":"raw","key":null,"value":{"n": 1.0},"partition":2,"offset":1},{"topic":"raw","key":"k","value":"s","partition":2,"offset":2}]',
   );
 });
 

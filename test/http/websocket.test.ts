@@ -96,14 +96,15 @@ test("[system] http: one WebSocket produces and consumes, byte for byte and in o
 });
 
 test("http: an invalid message gets an error and the WebSocket stays open", async () => {
+  await send(`${base}/v1/topics`, "POST", { name: "strict", partitions: 1 });
   const client = await SocketClient.open();
   for (const message of [
     "no json",
     '{"op":"produce","id":1,"topic":"absent","record":{"value":1}}',
-    '{"op":"consume","id":2,"topic":"talk","form":"earliest"}',
-    '{"op":"produce","id":3,"topic":"talk","record":{"valu":1}}',
+    '{"op":"consume","id":2,"topic":"strict","form":"earliest"}',
+    '{"op":"produce","id":3,"topic":"strict","record":{"valu":1}}',
     '{"op":"fly","id":4}',
-    `{"op":"produce","id":5,"topic":"talk","record":{"value":${"[".repeat(31)}${"]".repeat(31)}}}`,
+    `{"op":"produce","id":5,"topic":"strict","record":{"value":${"[".repeat(31)}${"]".repeat(31)}}}`,
     `"${"x".repeat(1_100_000)}"`,
   ])
     client.send(message);
@@ -119,9 +120,9 @@ test("http: an invalid message gets an error and the WebSocket stays open", asyn
       [null, 413],
     ],
   ]);
-  client.send({ op: "produce", id: 9, topic: "talk", record: { value: 9 } });
+  client.send({ op: "produce", id: 9, topic: "strict", record: { value: 9 } });
   await client.until(() => client.received.length === 8);
-  expect(client.received[7]?.["offset"]).toBeGreaterThan(0);
+  expect(client.received[7]?.["offset"]).toBe(0);
   client.close();
 });
 
@@ -145,9 +146,10 @@ test("http: reusing a subscription id is an error that leaves the subscription r
 });
 
 test("http: shutdown closes WebSockets with code 1001", async () => {
+  await send(`${base}/v1/topics`, "POST", { name: "last" });
   const client = await SocketClient.open();
-  client.send({ op: "consume", id: 1, topic: "talk", from: "latest" });
-  client.send({ op: "produce", id: 2, topic: "talk", record: { value: "last" } });
+  client.send({ op: "consume", id: 1, topic: "last", from: "latest" });
+  client.send({ op: "produce", id: 2, topic: "last", record: { value: "last" } });
   await client.until(() => client.received.some(({ id }) => id === 2));
   await node.server.stop();
   expect(await client.closed).toBe(1001);

@@ -132,7 +132,7 @@ function copy(path: string, as: string, change: (text: string) => string): strin
   return target;
 }
 
-const good = /^$|is good\n$/;
+const good = /^$|is valid\n$/;
 
 for (const { path, lint, typo } of cases) {
   test(
