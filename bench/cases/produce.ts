@@ -51,7 +51,7 @@ export function loadOf(shape: Shape, idempotent: boolean): Omit<ProduceLoad, "ad
   };
 }
 
-export function produceSide({ name, system }: Server, shape: Shape, idempotent = false): Side {
+function produceSide({ name, system }: Server, shape: Shape, idempotent = false): Side {
   const { address } = system;
   let topic: string | undefined;
   return {

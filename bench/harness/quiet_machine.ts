@@ -9,7 +9,7 @@ import {
 } from "../../test/harness/process/proc.ts";
 
 /** A run waits while tasks are stalled on CPU for more than this fraction of the time. */
-export const pressureShareMax = 0.08;
+const pressureShareMax = 0.08;
 /** A run is contended if other processes used more than this many CPUs. */
 export const foreignShareMax = 0.12;
 const sampleMs = 800;

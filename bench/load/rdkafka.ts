@@ -8,8 +8,8 @@ import { Child, output, removeScratchDir, scratchDir } from "../../test/harness/
 import { needSystemTier } from "../../test/harness/tier.ts";
 import { cached, needTool, run } from "../../test/harness/tools/tools.ts";
 
-export const nodeRdkafkaVersion = "3.6.1";
-export const librdkafkaVersion = "2.12.0";
+const nodeRdkafkaVersion = "3.6.1";
+const librdkafkaVersion = "2.12.0";
 
 /** Returns the program's path. The first call builds it, which takes about a minute. */
 export function rdkafkaPerformance(): string {

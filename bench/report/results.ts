@@ -31,7 +31,7 @@ export function parseLines(text: string): ResultLine[] {
     .filter(isObject);
 }
 
-export function at(line: ResultLine, ...path: readonly string[]): unknown {
+function at(line: ResultLine, ...path: readonly string[]): unknown {
   let found: unknown = line;
   for (const name of path) found = isObject(found) ? found[name] : undefined;
   return found;

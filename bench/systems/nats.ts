@@ -8,7 +8,7 @@ import { NatsClient } from "../load/nats_client.ts";
 import { cached, needTool, run } from "../../test/harness/tools/tools.ts";
 import type { LaunchConfig, NodeConfig } from "./system.ts";
 
-export const natsVersion = "2.15.1";
+const natsVersion = "2.15.1";
 const toolVersion = "v0.5.1";
 
 /** Path of the server: the one executable in the wheel. */
@@ -28,7 +28,7 @@ function natsServer(): string {
 }
 
 /** Returns the path of the NATS CLI, building it on first use. */
-export function natsTool(): string {
+function natsTool(): string {
   return cached(`nats-tool-${toolVersion}`, (scratch) => {
     const go = needTool("go", "golang-go");
     const module = `github.com/nats-io/natscli/nats@${toolVersion}`;

@@ -9,7 +9,7 @@ const member = string.as<MemberId>();
 const flat = { versions: [0, 0], flexible: 0 } as const;
 
 /** Sent by a node that knows no controller, with the address at which it can be reached. */
-export const Greeting = message("Greeting", {
+const Greeting = message("Greeting", {
   ...flat,
   fields: {
     host: string,
@@ -24,19 +24,19 @@ export const Greeting = message("Greeting", {
 });
 
 /** Admits a new node, or informs an initial member that bootstrap has completed. */
-export const Invitation = message("Invitation", {
+const Invitation = message("Invitation", {
   ...flat,
   fields: { clusterId: string, configuration: ConfigurationField },
 });
 
 /** Redirects a joining node to the controller. */
-export const Redirect = message("Redirect", {
+const Redirect = message("Redirect", {
   ...flat,
   fields: { node: int32.as<NodeId>(), host: string, port: int32 },
 });
 
 /** Forwards a command to the controller. */
-export const CommandRequest = message("CommandRequest", {
+const CommandRequest = message("CommandRequest", {
   ...flat,
   fields: {
     /** Identifies the sending process, so that it can discard responses from before a restart. */
@@ -50,13 +50,13 @@ export const CommandRequest = message("CommandRequest", {
  * The outcome is valid once entry `index` is applied. It is null if the sender is not the
  * controller.
  */
-export const CommandResponse = message("CommandResponse", {
+const CommandResponse = message("CommandResponse", {
   ...flat,
   fields: { bootId: int64, request: int64, index: int64, outcome: bytes.nullable() },
 });
 
 /** Sent by every node to all voters, for failure detection. */
-export const NodeHeartbeat = message("NodeHeartbeat", {
+const NodeHeartbeat = message("NodeHeartbeat", {
   ...flat,
   fields: {
     /** Identifies the process. Its heartbeats do not unfence the node until it has registered. */

@@ -76,19 +76,19 @@ const registration = {
 };
 
 /** The first record of every cluster. */
-export const ClusterRecord = record("ClusterRecord", { clusterId: string });
+const ClusterRecord = record("ClusterRecord", { clusterId: string });
 
 /** Selects the formats and messages that the cluster may use, like Kafka's metadata.version. */
-export const FeatureLevelRecord = record("FeatureLevelRecord", { level: int16 });
+const FeatureLevelRecord = record("FeatureLevelRecord", { level: int16 });
 
 /**
  * A node has started and is active. The index of this record is its incarnation. Every partition
  * that it leads implicitly moves to a new, recovering epoch.
  */
-export const RegisterRecord = record("RegisterRecord", registration);
+const RegisterRecord = record("RegisterRecord", registration);
 
 /** Changes the state of a node, unless it has registered again since `incarnation`. */
-export const NodeStateRecord = record("NodeStateRecord", {
+const NodeStateRecord = record("NodeStateRecord", {
   node,
   incarnation: int64,
   /** Index in `nodeStates`. */
@@ -96,19 +96,19 @@ export const NodeStateRecord = record("NodeStateRecord", {
   isLimbo: bool,
 });
 
-export const UnregisterRecord = record("UnregisterRecord", { node });
+const UnregisterRecord = record("UnregisterRecord", { node });
 
 /**
  * Reassigns any number of partitions. Those with this `leader` and the desired placement `from` are
  * distributed round-robin over `to`, in topic and partition order. A new leader starts a recovering
  * epoch; an unchanged leader adopts the new placement with a soft bump.
  */
-export const MovesRecord = record("MovesRecord", {
+const MovesRecord = record("MovesRecord", {
   ...placementList,
   moves: array({ leader: node, from: int32, to: array(assignment) }),
 });
 
-export const TopicRecord = record("TopicRecord", {
+const TopicRecord = record("TopicRecord", {
   topicId: uuid,
   name: string,
   partitions: int32,
@@ -120,7 +120,7 @@ export const TopicRecord = record("TopicRecord", {
 });
 
 /** Increases the partition count of a topic to `count`. */
-export const PartitionsRecord = record("PartitionsRecord", {
+const PartitionsRecord = record("PartitionsRecord", {
   topicId: uuid,
   count: int32,
   ...placementList,
@@ -128,10 +128,10 @@ export const PartitionsRecord = record("PartitionsRecord", {
   assignments: array(assignment),
 });
 
-export const DeleteTopicRecord = record("DeleteTopicRecord", { topicId: uuid });
+const DeleteTopicRecord = record("DeleteTopicRecord", { topicId: uuid });
 
 /** Changes the configs of one resource. */
-export const ConfigsRecord = record("ConfigsRecord", {
+const ConfigsRecord = record("ConfigsRecord", {
   /**
    * 2 = topic, 4 = broker (an empty name is the cluster default), 16 = client metrics, 32 = group.
    */
@@ -142,10 +142,10 @@ export const ConfigsRecord = record("ConfigsRecord", {
 });
 
 /** Allocates the producer IDs [first, first + count). */
-export const ProducerIdsRecord = record("ProducerIdsRecord", { first: int64, count: int32 });
+const ProducerIdsRecord = record("ProducerIdsRecord", { first: int64, count: int32 });
 
 /** Completes recoveries: epoch `target` ends and `epoch` opens at `end`. */
-export const SealsRecord = record("SealsRecord", {
+const SealsRecord = record("SealsRecord", {
   topics: array({
     topicId: uuid,
     partitions: array({
@@ -160,7 +160,7 @@ export const SealsRecord = record("SealsRecord", {
 });
 
 /** Soft bumps: the same leader continues at `end` in a new epoch with the desired placement. */
-export const BumpsRecord = record("BumpsRecord", {
+const BumpsRecord = record("BumpsRecord", {
   topics: array({
     topicId: uuid,
     partitions: array({ partition: partitionIndex, epoch, incarnation: int64, end: offset }),
@@ -168,7 +168,7 @@ export const BumpsRecord = record("BumpsRecord", {
 });
 
 /** Leader changes: if `epoch` is current, the next epoch starts recovering under this leader. */
-export const AssignsRecord = record("AssignsRecord", {
+const AssignsRecord = record("AssignsRecord", {
   ...placementList,
   topics: array({
     topicId: uuid,
@@ -177,7 +177,7 @@ export const AssignsRecord = record("AssignsRecord", {
 });
 
 /** Sets desired placements. The leader adopts one with a soft bump. */
-export const PlacementsRecord = record("PlacementsRecord", {
+const PlacementsRecord = record("PlacementsRecord", {
   ...placementList,
   topics: array({
     topicId: uuid,
@@ -190,7 +190,7 @@ export const PlacementsRecord = record("PlacementsRecord", {
  * partition that has data on one of `nodes` but no longer includes that node in its desired
  * placement.
  */
-export const StartReassignmentRecord = record("StartReassignmentRecord", {
+const StartReassignmentRecord = record("StartReassignmentRecord", {
   nodes: array(node),
   topics: array({ topicId: uuid, partitions: array({ partition: partitionIndex }) }),
 });
@@ -199,14 +199,14 @@ export const StartReassignmentRecord = record("StartReassignmentRecord", {
  * The node has caught up on the reassignments that began at the index `since`. A reassignment
  * completes when every node of the desired placement has caught up.
  */
-export const CaughtUpRecord = record("CaughtUpRecord", {
+const CaughtUpRecord = record("CaughtUpRecord", {
   node,
   incarnation: int64,
   topics: array({ topicId: uuid, partitions: array({ partition: partitionIndex, since: int64 }) }),
 });
 
 /** Raises log start offsets. */
-export const TrimsRecord = record("TrimsRecord", {
+const TrimsRecord = record("TrimsRecord", {
   topics: array({
     topicId: uuid,
     partitions: array({ partition: partitionIndex, offset, intoBatch }),
@@ -214,10 +214,10 @@ export const TrimsRecord = record("TrimsRecord", {
 });
 
 /** Begins a snapshot of the image at `index`. All records of the snapshot share that index. */
-export const SnapshotRecord = record("SnapshotRecord", { index: int64 });
+const SnapshotRecord = record("SnapshotRecord", { index: int64 });
 
 /** In snapshots: a registered node. */
-export const NodeRecord = record("NodeRecord", {
+const NodeRecord = record("NodeRecord", {
   ...registration,
   incarnation: int64,
   /** Index in `nodeStates`. */
@@ -225,7 +225,7 @@ export const NodeRecord = record("NodeRecord", {
 });
 
 /** In snapshots: the states of consecutive partitions, starting at `first`. */
-export const PartitionStatesRecord = record("PartitionStatesRecord", {
+const PartitionStatesRecord = record("PartitionStatesRecord", {
   topicId: uuid,
   first: partitionIndex,
   ...placementList,
@@ -249,13 +249,13 @@ export const PartitionStatesRecord = record("PartitionStatesRecord", {
 });
 
 /** In snapshots, after the partition states: the reassignments in progress. */
-export const ReassignmentsRecord = record("ReassignmentsRecord", {
+const ReassignmentsRecord = record("ReassignmentsRecord", {
   topicId: uuid,
   partitions: array({ partition: partitionIndex, since: int64, caughtUp: array(node) }),
 });
 
 /** Ends a snapshot. A snapshot without this record is truncated. */
-export const SnapshotEndRecord = record("SnapshotEndRecord", {
+const SnapshotEndRecord = record("SnapshotEndRecord", {
   /** The number of records between the first record and this one. */
   records: int32,
 });

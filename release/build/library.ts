@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { Glob } from "bun";
 import { runStep, root, logLine, seconds } from "./progress.ts";
 
-export const libraryName = process.platform === "darwin" ? "libpyralog.dylib" : "libpyralog.so";
+const libraryName = process.platform === "darwin" ? "libpyralog.dylib" : "libpyralog.so";
 
 /** The flags of build.zig's `lib` step, without the cache and output paths. */
 export function libraryFlags(source = "zig/lib.zig"): readonly string[] {

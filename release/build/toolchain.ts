@@ -35,7 +35,7 @@ function manifest(): { readonly bun: string } {
 }
 
 /** Requires the exact version, because older ones crash in features the native library uses. */
-export function checkBun(): void {
+function checkBun(): void {
   const expected = manifest().bun;
   if (Bun.version === expected) return;
   throw new SetupError(

@@ -51,10 +51,6 @@ export function offset(value: number): Offset {
   return value as Offset; // proof: the two lines above
 }
 
-export function offsetAdd(start: Offset, count: number): Offset {
-  return offset(start + count);
-}
-
 export function leaderEpoch(value: number): LeaderEpoch {
   assert(Number.isInteger(value), "leader epoch is an integer");
   assert(value >= 0 && value <= 0x7fffffff, "leader epoch fits int32");

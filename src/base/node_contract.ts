@@ -9,7 +9,6 @@ import type { Command, Outcome } from "./commands.ts";
 import type { BatchOutcome } from "./replica_batch.ts";
 import type {
   LeaderEpoch,
-  MetadataIndex,
   NodeId,
   None,
   Offset,
@@ -295,5 +294,3 @@ export interface Effects {
     fields: Readonly<Record<string, string | number>>,
   ): void;
 }
-
-export type { MetadataIndex };

@@ -2,7 +2,6 @@
 
 import type { CliDependencies } from "./program.ts";
 
-export type { ConfigService, Origin } from "./config.ts";
 export type { CliDependencies } from "./program.ts";
 
 const versionWords = new Set(["version", "--version", "-v"]);

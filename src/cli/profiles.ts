@@ -30,7 +30,7 @@ function home(): string {
   }
 }
 
-export function profilesPath(): string {
+function profilesPath(): string {
   const base = process.env["XDG_CONFIG_HOME"] || join(home(), ".config");
   return join(base, "pyralog", "profiles.toml");
 }

@@ -31,7 +31,7 @@ export interface ConsumedRecord {
 
 const encoder = new TextEncoder();
 
-export function bytesOf(value: Bytes | undefined): Uint8Array | null {
+function bytesOf(value: Bytes | undefined): Uint8Array | null {
   if (value === undefined || value === null) return null;
   return typeof value === "string" ? encoder.encode(value) : value;
 }

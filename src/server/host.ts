@@ -99,7 +99,7 @@ interface QueuedRead {
 }
 
 /** Counters that are read when metrics are scraped. */
-export class Counters {
+class Counters {
   requests = 0;
   bytesIn = 0;
   steps = 0;

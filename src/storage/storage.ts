@@ -729,7 +729,7 @@ const statsU32: Readonly<Record<string, true>> = {
 };
 
 /** A status that the caller could not expect. */
-export class StorageError extends Error {
+class StorageError extends Error {
   override readonly name = "StorageError";
   readonly status: number;
   constructor(status: number, message: string) {

@@ -285,7 +285,7 @@ class DecoderGenerator {
 }
 
 /** Returns a default value as JavaScript source. */
-export function literal(field: FieldSpec, value: unknown): string {
+function literal(field: FieldSpec, value: unknown): string {
   if (value === null) return "null";
   switch (field.kind) {
     case "uuid":

@@ -8,7 +8,7 @@ import { batchBaseOffset, batchBytes } from "../../src/wire/batch.ts";
 import { type BatchOptions, buildBatch, type NewRecord } from "../../src/wire/records.ts";
 import { type ScriptedNode, startNode } from "../sim/scripted.ts";
 
-export const text = (value: string): Uint8Array => new TextEncoder().encode(value);
+const text = (value: string): Uint8Array => new TextEncoder().encode(value);
 
 export function record(
   value: string,

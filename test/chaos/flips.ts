@@ -39,7 +39,7 @@ export interface FlipsReport {
   readonly torn: number;
 }
 
-export class Violation extends Error {
+class Violation extends Error {
   override readonly name = "Violation";
 }
 

@@ -14,7 +14,7 @@ import { poll, Session, type Target } from "./session.ts";
 const dayMs = 86_400_000;
 
 /** Turns off what happens by the clock, which the servers cannot do at the same moment. */
-export const serverOptions: ServerOptions = {
+const serverOptions: ServerOptions = {
   kafka: {
     "group.initial.rebalance.delay.ms": 0,
     "log.retention.check.interval.ms": dayMs,

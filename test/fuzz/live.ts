@@ -136,7 +136,7 @@ async function expectServing(server: Server, name: string): Promise<void> {
     );
 }
 
-export class LiveFinding extends Error {
+class LiveFinding extends Error {
   override readonly name = "LiveFinding";
 }
 

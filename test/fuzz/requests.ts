@@ -19,7 +19,7 @@ import { Finding } from "./response_checker.ts";
 import { FuzzRun, type Step } from "./run.ts";
 import { shrink } from "./shrink.ts";
 
-export const stepsPerRun = 2000;
+const stepsPerRun = 2000;
 /** Steps between progress messages. */
 const progressSteps = 1_000_000;
 const hangMs = 100;
@@ -48,7 +48,7 @@ export interface Failure {
 }
 
 /** Any exception is a failure, not just a `Finding`. */
-export function describeError(error: unknown): string {
+function describeError(error: unknown): string {
   if (error instanceof Finding) return error.message;
   if (error instanceof NodeCrash) return `the node crashed: ${error.message}`;
   return error instanceof Error ? `thrown: ${error.stack ?? error.message}` : String(error);

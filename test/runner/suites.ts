@@ -91,7 +91,12 @@ export const suites: readonly Suite[] = [
   plain.command("abi", "generated ABI files are current", "bun run abi --check", zigBuild),
   plain.files("toolchain", "flags of build.zig", "test/toolchain", zigBuild),
 
-  system.files("chaos", "power loss, kill -9 and full disks", "test/chaos/node test/chaos/{cluster,volume}.test.ts", machine),
+  system.files(
+    "chaos",
+    "power loss, kill -9 and full disks",
+    "test/chaos/node test/chaos/{cluster,volume}.test.ts",
+    machine,
+  ),
   system.files("differential", "generated requests against Apache Kafka", "test/differential", {
     needs: ["build", "kafka-jars"],
   }),
@@ -105,7 +110,12 @@ export const suites: readonly Suite[] = [
   plain.files("cli", "command line", "test/cli", executable),
   plain.files("client", "client library", "test/client", executable),
   plain.files("fuzz", "malformed input", "test/fuzz", executable),
-  plain.files("corruption", "bit flips and the history checker", "test/chaos/{flips,history}.test.ts", library),
+  plain.files(
+    "corruption",
+    "bit flips and the history checker",
+    "test/chaos/{flips,history}.test.ts",
+    library,
+  ),
   plain.files("server", "startup, shutdown, reload and TLS", "test/server", executable),
   system.files("release", "archive and packaging", "test/release", {
     ...machine,

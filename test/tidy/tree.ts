@@ -4,7 +4,7 @@ import { existsSync, readFileSync, statSync } from "node:fs";
 import { join, resolve } from "node:path";
 import type { Tree } from "./documents.ts";
 
-export const top = resolve(import.meta.dir, "../..");
+const top = resolve(import.meta.dir, "../..");
 
 function list(): readonly string[] {
   const command = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "-z"];

@@ -11,8 +11,6 @@ type NonRaftMessage = Exclude<ControlFields, { kind: Message["kind"] }>;
 export type Greeting = Extract<NonRaftMessage, { kind: "greeting" }>;
 export type Invitation = Extract<NonRaftMessage, { kind: "invitation" }>;
 export type CommandRequest = Extract<NonRaftMessage, { kind: "command-request" }>;
-export type CommandResponse = Extract<NonRaftMessage, { kind: "command-response" }>;
-export type NodeHeartbeat = Extract<NonRaftMessage, { kind: "node-heartbeat" }>;
 export type ControlMessage = Message | NonRaftMessage;
 
 const tagged = new UnionCodec<ControlFields>(controlTables);

@@ -65,8 +65,8 @@ import {
 } from "./group/state.ts";
 import type { Operation, Waiter } from "./group/operation.ts";
 
-export type { GroupState, JoinResult, JoinedMember, Protocol, SyncResult } from "./group/group.ts";
-export type { DescribedGroup, DescribedMember, ListedGroup } from "./group/admin.ts";
+export type { JoinResult, Protocol, SyncResult } from "./group/group.ts";
+export type { DescribedGroup, ListedGroup } from "./group/admin.ts";
 export type { JoinRequest } from "./group/join.ts";
 export type {
   HeartbeatRequest,
@@ -76,7 +76,6 @@ export type {
   SyncRequest,
 } from "./group/membership.ts";
 export type {
-  CommitPartition,
   CommitRequest,
   CommitTopic,
   OffsetDeleteResult,
@@ -86,10 +85,9 @@ export type {
   CommittedOffset,
   GroupMetadata,
   GroupRecord,
-  MemberMetadata,
 } from "./group/records.ts";
 export type { GroupSettings, SubscribedTopics } from "./group/state.ts";
-export { type GroupEvent, type Reply, Operation, Waiter } from "./group/operation.ts";
+export { type Reply, Operation, Waiter } from "./group/operation.ts";
 
 /**
  * The group's `__consumer_offsets` partition, from the absolute value of Java's String.hashCode.

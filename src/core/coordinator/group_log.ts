@@ -77,7 +77,7 @@ const appendTimeoutMs = 5_000;
 const loadRetryMs = 5_000;
 
 /** Maps a partition error to the code that group clients expect. */
-export function coordinatorCode(code: number): number {
+function coordinatorCode(code: number): number {
   switch (code) {
     case ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
     case ErrorCode.NOT_ENOUGH_REPLICAS:

@@ -21,7 +21,7 @@ import {
 } from "./coordinator.ts";
 import { type CoordinatorHost, GroupLog } from "./group_log.ts";
 
-export const offsetsTopic = "__consumer_offsets";
+const offsetsTopic = "__consumer_offsets";
 
 type Plan = (shard: Shard, turn: Operation) => void;
 

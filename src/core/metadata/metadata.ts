@@ -20,13 +20,10 @@
 // recovery found and opens the new one there.
 
 export {
-  booleanOf,
   type ConfigSpec,
-  type ConfigType,
   configTypeCodes,
   documentationOf,
   formatValue,
-  listOf,
   numberOf,
 } from "./configs/config_spec.ts";
 export { brokerConfigByName, brokerConfigs } from "./configs/broker_configs.ts";
@@ -37,24 +34,17 @@ export {
   brokerConfigNames,
   validateStaticBrokerConfig,
   type SourcedValue,
-  specOf,
   specsOf,
-  type TopicConfigs,
 } from "./configs/configs.ts";
-export { type Candidate, generateTable, type TableRequest } from "./placement/copyset_tables.ts";
 export {
-  type ApplyResult,
   ClusterImage,
   type MetadataChange,
   type Node,
-  type OnChange,
 } from "./image/image.ts";
-export type { EpochEnd, EpochStart, PartitionState } from "./image/partition_table.ts";
 export { plan } from "./plan/plan.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export { featureLevelMax, validateUnregister } from "./plan/plan_nodes.ts";
 export { snapshotRecords } from "./image/snapshot.ts";
-export { topicConfigByName, topicConfigs } from "./configs/topic_configs.ts";
+export { topicConfigs } from "./configs/topic_configs.ts";
 export { isInternalTopic, validateTopicName } from "./image/topic_names.ts";
 export { Topic } from "./image/topics.ts";
-export type { Plan } from "./plan/plan_result.ts";

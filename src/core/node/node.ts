@@ -11,7 +11,6 @@ export {
   controlLimits,
   ControlNode,
   type PeerEndpoint,
-  type ControlOptions,
 } from "../controller/controller.ts";
 export { DataNode } from "./data.ts";
 export { type GatewayApis, gatewayApiKeys } from "../broker/apis.ts";

@@ -115,7 +115,7 @@ export function onVoteRequest(raft: Machine, request: VoteRequest): void {
 }
 
 /** Rejects a candidate from an older term, which also informs it of the current term. */
-export function rejectVote(raft: Machine, request: VoteRequest): void {
+function rejectVote(raft: Machine, request: VoteRequest): void {
   reply(raft, request, false);
 }
 

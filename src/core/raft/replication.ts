@@ -188,7 +188,7 @@ function onAppendRejected(raft: Machine, reply: AppendReply, progress: Progress)
 }
 
 /** Returns the sender's progress, or null if this is not the leader or the sender is no member. */
-export function markActive(raft: Machine, from: MemberId): Progress | null {
+function markActive(raft: Machine, from: MemberId): Progress | null {
   const progress = raft.leaderState?.progress.get(from) ?? null;
   if (progress !== null) progress.isRecentlyActive = true;
   return progress;

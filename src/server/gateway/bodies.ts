@@ -59,7 +59,7 @@ export class BodyBudget {
   }
 }
 
-export function slowBody(): Problem {
+function slowBody(): Problem {
   return new Problem(
     "slow-body",
     `the request body did not arrive within ${receiveTimeoutMs} ms. Send it faster, or in smaller requests.`,

@@ -27,7 +27,7 @@ function asText(bytes: Uint8Array | null): Uint8Array | null {
   return /^[^\0-\x1f\ufffd]+$/.test(asString(bytes)) ? bytes : Buffer.from(`bytes ${bytes.length}`);
 }
 
-export function kcatShape(record: PartitionRecord): PartitionRecord {
+function kcatShape(record: PartitionRecord): PartitionRecord {
   return {
     ...record,
     key: asText(record.key),

@@ -125,7 +125,7 @@ function keyOf(index: number): Uint8Array | null {
 }
 
 /** Records of every shape, assigned to partitions round-robin. */
-export function scenarioRecords(count: number, run: string): PartitionRecord[] {
+function scenarioRecords(count: number, run: string): PartitionRecord[] {
   return Array.from({ length: count }, (_, index) => ({
     partition: index % partitions,
     key: keyOf(index),
@@ -151,7 +151,7 @@ function format(record: PartitionRecord, timestamps: boolean): unknown {
 }
 
 /** Same records, in order within each partition, at consecutive offsets from `start` on. */
-export function expectSame(
+function expectSame(
   actual: readonly ConsumedRecord[],
   expected: readonly PartitionRecord[],
   options: { timestamps: boolean; start?: (partition: number) => number },

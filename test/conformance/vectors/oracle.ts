@@ -97,7 +97,7 @@ export interface Forms {
   readonly nullIsEmpty: boolean;
 }
 
-export function theirName(path: string, forms: Forms): string {
+function theirName(path: string, forms: Forms): string {
   return forms.names[path] ?? kafkaName(path);
 }
 

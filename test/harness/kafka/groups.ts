@@ -26,7 +26,7 @@ export interface JoinOptions {
 }
 
 /** Kafka's consumer subscription, version 0. */
-export function subscription(topics: readonly string[]): Buffer {
+function subscription(topics: readonly string[]): Buffer {
   const body = new BodyWriter().int16(0).int32(topics.length);
   for (const topic of topics) body.string(topic);
   return Buffer.from(body.int32(-1).done());

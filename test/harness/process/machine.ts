@@ -25,7 +25,7 @@ function git(...args: readonly string[]): string {
 }
 
 /** Type of the file system that holds `folder`, from the longest mount point above it. */
-export function fileSystemOf(folder: string): string {
+function fileSystemOf(folder: string): string {
   let found = "unknown";
   let longest = -1;
   for (const line of readFileSync("/proc/mounts", "utf8").split("\n")) {

@@ -34,8 +34,7 @@ export interface Launcher {
   readonly cleanExits: readonly number[];
 }
 
-export const kindUnderTest: ServerKind =
-  process.env["PYRALOG_TEST_BROKER"] === "kafka" ? broker : node;
+const kindUnderTest: ServerKind = process.env["PYRALOG_TEST_BROKER"] === "kafka" ? broker : node;
 export const testsKafka = kindUnderTest === broker;
 
 const startMsMax = 120_000;

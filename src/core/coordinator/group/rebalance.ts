@@ -155,7 +155,7 @@ function onJoinTimeout(state: ShardState, operation: Operation, group: Group): v
  * Starts the next generation. Dynamic members that have not rejoined are removed. Static members
  * stay until their session expires.
  */
-export function completeJoin(state: ShardState, operation: Operation, group: Group): void {
+function completeJoin(state: ShardState, operation: Operation, group: Group): void {
   assert(group.state === "PreparingRebalance", "a join phase completes once");
   state.timers.cancel(group.joinTimer);
   for (const member of [...group.members.values()]) {

@@ -42,14 +42,7 @@ const throttledReplicas: ValueRule = {
   expected: "'*' or a list of partition:broker pairs",
 };
 
-export const compressionTypes = [
-  "uncompressed",
-  "zstd",
-  "lz4",
-  "snappy",
-  "gzip",
-  "producer",
-] as const;
+const compressionTypes = ["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"] as const;
 
 /** Sorted by name, which is the order of the DescribeConfigs response. */
 export const topicConfigs: readonly ConfigSpec[] = [

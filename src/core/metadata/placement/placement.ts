@@ -24,10 +24,7 @@ export type Assignments = PlacementList & Pick<MetadataRecordOf<"topic">, "assig
 export type PlacementNode = Pick<Node, "node" | "rack" | "state" | "isLimbo">;
 
 /** Returns the active nodes, plus as many inactive ones as are needed to reach `width`. */
-export function candidatesFor(
-  nodes: readonly PlacementNode[],
-  width: number,
-): readonly Candidate[] {
+function candidatesFor(nodes: readonly PlacementNode[], width: number): readonly Candidate[] {
   const active = nodes.filter(({ state }) => state === "active");
   const inactive = nodes.filter(({ state }) => state !== "active");
   const chosen = [...active, ...inactive.slice(0, Math.max(0, width - active.length))];

@@ -77,7 +77,7 @@ const termsMax = 12;
 const messagesPerSecondMax = 12_000;
 const identityMax = 12;
 
-export function knobsOf(random: Random): Knobs {
+function knobsOf(random: Random): Knobs {
   const some = (most: number): number => (random.below(2) === 0 ? 0 : 1 + random.below(most));
   const tiny = random.below(2) === 0;
   return {
@@ -130,7 +130,7 @@ function hasHeader(entry: Entry): boolean {
   return entry.term !== unknownTerm;
 }
 
-export class Simulation implements Environment {
+class Simulation implements Environment {
   readonly random: Random;
   readonly #faults: Random;
   readonly #network: Network<MemberId>;

@@ -22,7 +22,7 @@ export interface SavedSnapshot {
 }
 
 /** The state that results from applying writes in order. */
-export class Image {
+class Image {
   term: Term = 0;
   vote: MemberId | null = null;
   commit: Index = 0;
