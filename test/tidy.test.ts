@@ -19,6 +19,7 @@ import { checkModule, importedPaths, modules } from "./tidy/modules.ts";
 import { checkCode, checkFileName, checkWording } from "./tidy/text.ts";
 import { checkTraps } from "./tidy/traps.ts";
 import { files, typescript } from "./tidy/tree.ts";
+import { checkVocabulary } from "./tidy/vocabulary.ts";
 
 const sources = typescript("src", "proto");
 const shipped = new Map(
@@ -72,6 +73,12 @@ test("tidy: no unfinished work, machine-specific paths or tracker references", (
   expect([...texts, ...scripts].flatMap((path) => checkWording(path, files.read(path)))).toEqual(
     [],
   );
+});
+
+test("tidy: text, identifiers and file names use standard terms", () => {
+  const exempt = /^(LICENSE|bun\.lock|release\/licenses\/|test\/tidy\/vocabulary\.)|\.(png|bin)$/;
+  const texts = files.list.filter((path) => !exempt.test(path));
+  expect(texts.flatMap((path) => checkVocabulary(path, files.read(path)))).toEqual([]);
 });
 
 test("tidy: file names are descriptive and in snake_case", () => {
