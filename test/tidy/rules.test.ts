@@ -35,7 +35,7 @@ describe("tidy: modules", () => {
     ],
     [
       "src/core/broker/a.ts",
-      'import { x } from "../replication/row.ts";',
+      'import { x } from "../metadata/image/image.ts";',
       "through its entry file",
     ],
     ["src/server/a.ts", 'import "../core/node/control.ts";', "through its entry file"],
@@ -57,8 +57,8 @@ describe("tidy: modules", () => {
 
   const good: readonly (readonly [string, string])[] = [
     ["src/core/broker/a.ts", 'import type { X } from "../../../proto/kafka/00_produce.ts";'],
-    ["src/core/broker/a.ts", 'import { X } from "../../../proto/records/offsets.ts";'],
-    ["src/core/broker/a.ts", 'import { x } from "../replication/replication.ts";'],
+    ["src/core/coordinator/a.ts", 'import { X } from "../../../proto/records/offsets.ts";'],
+    ["src/core/broker/a.ts", 'import { x } from "../metadata/metadata.ts";'],
     ["src/core/broker/a.ts", 'import { x } from "../../wire/writer.ts";'],
     ["src/core/broker/a.test.ts", 'import { test } from "bun:test";\nawait 0;'],
     ["src/core/node/data.ts", 'import { entries } from "../broker/apis.ts";'],

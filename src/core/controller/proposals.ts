@@ -161,6 +161,6 @@ export class Proposals {
 const unknownOutcome =
   "the controller changed or did not respond; the command may have been applied";
 
-function timedOut(message: string): Outcome {
+export function timedOut(message: string): Outcome {
   return { kind: "rejected", result: { code: ErrorCode.REQUEST_TIMED_OUT, message } };
 }
