@@ -93,7 +93,7 @@ export const clusterBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/partition/producers.ts",
-        "return this.#judgeUnknown(producerId, epoch, firstSequence);",
+        "return this.#validateUnknown(producerId, epoch, firstSequence);",
         "return append;",
       ],
     ],
@@ -144,8 +144,8 @@ export const clusterBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/broker/api/00_produce.ts",
-        "return keepPlaceOf(broker, known, summaries, at);",
-        "return;",
+        "rejectNotLeader(broker, pending, slot, result); return reserveSequenceOf(broker, slot, summaries, at);",
+        "rejectNotLeader(broker, pending, slot, result); return;",
       ],
     ],
     violation: /duplicate or reordered|as out of order/,
