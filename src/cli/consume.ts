@@ -44,8 +44,8 @@ type Print = (
 ) => string | Uint8Array;
 type PrintOne = (topic: string, partition: number, record: ConsumedRecord) => string;
 
-/** The `--format` placeholders, which match kcat's. */
-const placeholders: ReadonlyMap<string, PrintOne> = new Map<string, PrintOne>([
+/** The `--format` specifiers, which match kcat's. */
+const specifiers: ReadonlyMap<string, PrintOne> = new Map<string, PrintOne>([
   ["%t", (topic) => topic],
   ["%p", (_topic, partition) => String(partition)],
   ["%o", (_topic, _partition, { offset }) => String(offset)],
@@ -66,12 +66,12 @@ function template(text: string): PrintOne {
     .replaceAll("\\t", "\t")
     .split(/(%[a-zA-Z%])/)
     .map((part, index): PrintOne => {
-      // `split` puts the captured placeholders at odd indexes.
-      const isPlaceholder = index % 2 === 1;
-      const print = isPlaceholder ? placeholders.get(part) : () => part;
+      // `split` puts the captured specifiers at odd indexes.
+      const isSpecifier = index % 2 === 1;
+      const print = isSpecifier ? specifiers.get(part) : () => part;
       if (print !== undefined) return print;
-      const known = [...placeholders.keys()].join(", ");
-      throw usageError(`unknown --format placeholder "${part}"`, `use one of ${known}`);
+      const known = [...specifiers.keys()].join(", ");
+      throw usageError(`unknown --format specifier "${part}"`, `use one of ${known}`);
     });
   return (...of) => parts.map((print) => print(...of)).join("");
 }

@@ -253,10 +253,10 @@ const cases: readonly FailureCase[] = [
     messages: ['invalid --from value "latest:10"', "offset:1234, last:10"],
   },
   {
-    name: "an unknown format placeholder",
+    name: "an unknown format specifier",
     args: () => ["consume", "orders", "--format", "%o %q\\n", ...bootstrap()],
     code: 2,
-    messages: ['unknown --format placeholder "%q"', "use one of %t, %p, %o, %k, %s, %T, %h, %%"],
+    messages: ['unknown --format specifier "%q"', "use one of %t, %p, %o, %k, %s, %T, %h, %%"],
   },
   {
     name: "a shell without completion",

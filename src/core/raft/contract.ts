@@ -39,7 +39,7 @@ export type Entry =
       readonly term: Term;
       readonly configuration: Configuration;
     }
-  /** A placeholder for an entry that failed its checksum at startup. Never sent or applied. */
+  /** Stands in for an entry that failed its checksum at startup. Never sent or applied. */
   | { readonly kind: "corrupt"; readonly index: Index; readonly term: Term };
 
 /** Describes a snapshot, which covers the log up to and including `index`. */

@@ -21,7 +21,7 @@ function asString(bytes: Uint8Array | null): string {
   return bytes === null ? "" : Buffer.from(bytes).toString("utf8");
 }
 
-/** Replaces anything other than single-line text with a placeholder. */
+/** Replaces anything other than single-line text with plain text. */
 function asText(bytes: Uint8Array | null): Uint8Array | null {
   if (bytes === null) return null;
   return /^[^\0-\x1f\ufffd]+$/.test(asString(bytes)) ? bytes : Buffer.from(`bytes ${bytes.length}`);
