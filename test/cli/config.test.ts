@@ -78,5 +78,5 @@ test("cli: config schema is JSON on standard output", async () => {
 test("cli: config check warns about settings without effect", async () => {
   const checked = await run(["config", "check", "--set", "cluster.name=x"]);
   expect(checked.code).toBe(0);
-  expect(checked.err).toContain("warning: cluster.name (--set) changes nothing");
+  expect(checked.err).toContain("warning: cluster.name (--set) has no effect");
 });
