@@ -14,9 +14,9 @@ test("cli: an internal topic gets different advice than an invalid topic name", 
 
 test("cli: a delivery timeout caused by NOT_ENOUGH_REPLICAS is a rejection, not an unreachable node", () => {
   const late = new UnreachableError("t/0", "not delivered", "NOT_ENOUGH_REPLICAS");
-  const refused = toCommandError(new KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS, "t/0"));
-  expect(toCommandError(late)).toMatchObject({ code: 4, next: refused?.next });
-  expect(refused?.next).toMatch(/pyralog health .*min\.insync\.replicas/);
+  const rejected = toCommandError(new KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS, "t/0"));
+  expect(toCommandError(late)).toMatchObject({ code: 4, next: rejected?.next });
+  expect(rejected?.next).toMatch(/pyralog health .*min\.insync\.replicas/);
   expect(toCommandError(new UnreachableError("h:1", "connection refused"))).toMatchObject({
     code: 5,
   });

@@ -55,12 +55,12 @@ test("cli: produce reports the error that it is retrying, while waiting and when
 });
 
 test("cli: an invalid line stops produce, and earlier lines are stored", async () => {
-  await runOk(["topic", "create", "refused", "-p", "1"]);
-  const typing = new RunningCli(["produce", "refused", "-K", ":", "-b", server.address]);
+  await runOk(["topic", "create", "invalid-line", "-p", "1"]);
+  const typing = new RunningCli(["produce", "invalid-line", "-K", ":", "-b", server.address]);
   await typing.type("a:1\nb:2\nc\nd:4\n");
   expect(await typing.waitForExit()).toBe(1);
   expect(typing.err).toContain('2 of 3 records were stored\npyralog: line 3 has no ":"');
-  expect(await runOk(["consume", "refused", "--raw"])).toBe("1\n2\n");
+  expect(await runOk(["consume", "invalid-line", "--raw"])).toBe("1\n2\n");
 });
 
 test("cli: tail beyond the end warns and shows only new records", async () => {

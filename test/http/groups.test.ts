@@ -18,7 +18,7 @@ afterAll(() => node.server.dispose());
 
 test("http: an unknown group or topic is 404, even before any group exists", async () => {
   for (const path of ["", "/lag"]) {
-    const reply = await get(`${base}/v1/groups/nobody${path}`);
+    const reply = await get(`${base}/v1/groups/absent${path}`);
     expect([reply.status, slugOf(reply)]).toEqual([404, "unknown-group"]);
   }
   const offsets = [{ topic: "absent", partition: 0, offset: 1 }];

@@ -60,7 +60,10 @@ function correctDocument(key: string, value: unknown): unknown {
   if ("multipart/form-data" in value) return { "application/json": value["multipart/form-data"] };
   if (!("mediaTypes" in value && "content" in value)) return value;
   const { description, mediaTypes, content } = value as GeneratedResponse; // proof: only responses have both fields
-  const entries = mediaTypes.map((type, i) => [type, i === 0 ? content?.["application/json"] : {}]);
+  const entries = mediaTypes.map((type, i): [string, unknown] => [
+    type,
+    i === 0 ? content?.["application/json"] : {},
+  ]);
   return { description, content: Object.fromEntries(entries) };
 }
 

@@ -14,7 +14,7 @@ import {
 import type { Gateway } from "../../gateway/gateway.ts";
 import { timeOf } from "../../gateway/positions.ts";
 import { Problem } from "../../gateway/problems.ts";
-import { ProduceResults, sendRecords, RecordBatcher } from "../../gateway/record_batcher.ts";
+import { type ProduceResults, sendRecords, RecordBatcher } from "../../gateway/record_batcher.ts";
 import { partitionOf, type Session } from "../../gateway/session.ts";
 import { withBody } from "../body.ts";
 import { Coalescer } from "../ingest/coalescer.ts";
