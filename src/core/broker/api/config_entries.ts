@@ -31,9 +31,9 @@ export const allEntries: EntryOptions = { keys: null, synonyms: false, documenta
 
 /** Kafka omits the synonyms that precede the first value set under `name` itself. */
 function brokerSynonyms(configs: Configs, name: string): SourcedValue[] {
-  const texts = configs.brokerValues(name);
-  const first = texts.findIndex((each) => each.name === name);
-  return first < 0 ? [] : texts.slice(first);
+  const values = configs.brokerValues(name);
+  const first = values.findIndex((each) => each.name === name);
+  return first < 0 ? [] : values.slice(first);
 }
 
 function isRequested(options: EntryOptions, name: string): boolean {
@@ -44,7 +44,7 @@ function entryOf(
   spec: ConfigSpec,
   value: string | null,
   readOnly: boolean,
-  texts: readonly SourcedValue[],
+  values: readonly SourcedValue[],
   options: EntryOptions,
 ): ConfigEntry {
   const isSensitive = spec.type === "password";
@@ -52,16 +52,19 @@ function entryOf(
     name: spec.name,
     value: value === null || isSensitive ? null : formatValue(spec, value),
     readOnly,
-    configSource: texts[0]?.source ?? ConfigSource.default,
+    configSource: values[0]?.source ?? ConfigSource.default,
     isSensitive,
-    synonyms: options.synonyms ? synonymsOf(texts, isSensitive) : [],
+    synonyms: options.synonyms ? synonymsOf(values, isSensitive) : [],
     configType: configTypeCodes[spec.type],
     documentation: options.documentation ? documentationOf(spec) : null,
   };
 }
 
-function synonymsOf(texts: readonly SourcedValue[], isSensitive: boolean): ConfigEntry["synonyms"] {
-  return texts.map(({ name, text, source }) => ({
+function synonymsOf(
+  values: readonly SourcedValue[],
+  isSensitive: boolean,
+): ConfigEntry["synonyms"] {
+  return values.map(({ name, text, source }) => ({
     name,
     value: isSensitive ? null : text,
     source,
@@ -76,11 +79,15 @@ export function topicEntries(
   const entries: ConfigEntry[] = [];
   for (const spec of topicConfigs) {
     if (!isRequested(options, spec.name)) continue;
-    const texts = brokerSynonyms(configs, spec.synonyms[0]?.name ?? "");
+    const values = brokerSynonyms(configs, spec.synonyms[0]?.name ?? "");
     const text = overrides.get(spec.name);
     if (text !== undefined)
-      texts.unshift({ name: spec.name, text: formatValue(spec, text), source: ConfigSource.topic });
-    entries.push(entryOf(spec, configs.topicValue(overrides, spec), false, texts, options));
+      values.unshift({
+        name: spec.name,
+        text: formatValue(spec, text),
+        source: ConfigSource.topic,
+      });
+    entries.push(entryOf(spec, configs.topicValue(overrides, spec), false, values, options));
   }
   return entries;
 }
@@ -94,12 +101,12 @@ export function brokerEntries(
   const entries: ConfigEntry[] = [];
   for (const spec of brokerConfigs) {
     if (!isRequested(options, spec.name)) continue;
-    const texts = brokerSynonyms(configs, spec.name);
-    // Kafka lists its replication quotas only while they are set.
-    if (/throttled\.rate$|^replica\.alter/.test(spec.name) && texts.length === 0) continue;
-    entries.push(
-      entryOf(spec, configs.brokerValue(spec.name), spec.update === "read-only", texts, options),
-    );
+    const values = brokerSynonyms(configs, spec.name);
+    const value = configs.brokerValue(spec.name);
+    const entry = entryOf(spec, value, spec.update === "read-only", values, options);
+    // Kafka lists its replication quotas only while they are set, and does not parse them.
+    if (!/throttled\.rate$|^replica\.alter/.test(spec.name)) entries.push(entry);
+    else if (value !== null) entries.push({ ...entry, value });
   }
   const dynamicNames = new Set([
     ...configs.of(ConfigResource.broker, node).keys(),
@@ -129,12 +136,12 @@ export function clusterDefaultEntries(configs: Configs, options: EntryOptions): 
   const entries: ConfigEntry[] = [];
   for (const [name, text] of configs.of(ConfigResource.broker, "")) {
     if (!isRequested(options, name)) continue;
-    const texts = configs
+    const values = configs
       .brokerValues(name)
       .filter((each) => each.source === ConfigSource.dynamicDefaultBroker);
     const spec = brokerConfigByName.get(name);
-    if (spec === undefined) entries.push(unknownEntry(name, texts, options));
-    else entries.push({ ...entryOf(spec, text, false, texts, options), value: text });
+    if (spec === undefined) entries.push(unknownEntry(name, values, options));
+    else entries.push({ ...entryOf(spec, text, false, values, options), value: text });
   }
   return entries;
 }
@@ -142,16 +149,16 @@ export function clusterDefaultEntries(configs: Configs, options: EntryOptions): 
 /** A config with an unknown name might be a secret, so, as in Kafka, its value is withheld. */
 function unknownEntry(
   name: string,
-  texts: readonly SourcedValue[],
+  values: readonly SourcedValue[],
   options: EntryOptions,
 ): ConfigEntry {
   return {
     name,
     value: null,
     readOnly: true,
-    configSource: texts[0]?.source ?? ConfigSource.default,
+    configSource: values[0]?.source ?? ConfigSource.default,
     isSensitive: true,
-    synonyms: options.synonyms ? synonymsOf(texts, true) : [],
+    synonyms: options.synonyms ? synonymsOf(values, true) : [],
     configType: 0,
     documentation: null,
   };
@@ -174,13 +181,13 @@ export function plainEntries(
   for (const spec of specsOf(resource)) {
     if (!isRequested(options, spec.name)) continue;
     const text = set.get(spec.name);
-    const texts: SourcedValue[] = [];
-    if (text !== undefined) texts.push({ name: spec.name, text: formatValue(spec, text), source });
+    const values: SourcedValue[] = [];
+    if (text !== undefined) values.push({ name: spec.name, text: formatValue(spec, text), source });
     const name = spec.synonyms[0]?.name ?? spec.name;
-    if (brokerConfigByName.has(name)) texts.push(...configs.brokerValues(name));
+    if (brokerConfigByName.has(name)) values.push(...configs.brokerValues(name));
     else if (isGroup && spec.default !== null)
-      texts.push({ name, text: spec.default, source: ConfigSource.default });
-    entries.push(entryOf(spec, texts[0]?.text ?? spec.default, false, texts, options));
+      values.push({ name, text: spec.default, source: ConfigSource.default });
+    entries.push(entryOf(spec, values[0]?.text ?? spec.default, false, values, options));
   }
   return entries;
 }

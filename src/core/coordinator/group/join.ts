@@ -25,7 +25,6 @@ import {
   failPendingRequests,
   removeMember,
   startRebalance,
-  subscribedTopicsOf,
   resetSessionTimer,
 } from "./rebalance.ts";
 import { fitsInRecord, removeIfUnused, logEvent, type ShardState, store } from "./state.ts";
@@ -301,7 +300,7 @@ function replaceStatic(
       // A new assignment may be smaller. If it is not, SyncGroup fails.
       if (!fitsInRecord(state, operation, group, value))
         return startRebalance(state, operation, group, reason);
-      group.subscribed = subscribedTopicsOf(state, group);
+      // The assignment stays, so its topics count as subscribed until the next rebalance.
       group.setJoinWaiter(member, null);
       store(operation, group, value);
       const result = joinResult(group, memberId);

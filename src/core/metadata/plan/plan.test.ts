@@ -533,7 +533,11 @@ describe("metadata: alter configs", () => {
     let errorCode = 0;
     for (let i = 0; i < 2000 && errorCode === 0; i += 1) {
       errorCode = alter(fixture, {
-        operations: set("leader.replication.throttled.replicas", `${i}:1`, "append"),
+        operations: set(
+          "leader.replication.throttled.replicas",
+          `${i}:${"1".repeat(1000)}`,
+          "append",
+        ),
       });
     }
     expect(errorCode).toBe(ErrorCode.INVALID_CONFIG);
