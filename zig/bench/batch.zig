@@ -1,4 +1,4 @@
-//! The rate of the batch check over uncompressed batches of records of several sizes.
+//! Benchmarks batch validation on uncompressed batches with several record sizes.
 
 const std = @import("std");
 const batch = @import("../codec/batch.zig");

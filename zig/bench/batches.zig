@@ -1,10 +1,10 @@
-//! Record batches for benches, right in everything that the batch check looks at.
+//! Builds record batches that pass full validation, for benchmarks.
 
 const std = @import("std");
 const batch = @import("../codec/batch.zig");
 const crc32c = @import("../codec/crc32c.zig").crc32c;
 
-/// A batch of `count` records without key whose value has `value_size` bytes.
+/// Writes a batch of `count` records with null keys and `value_size`-byte values into `buffer`.
 pub fn build(buffer: []u8, value_size: u32, count: u32) []u8 {
     var len: usize = batch.header_size;
     for (0..count) |i| {

@@ -1,4 +1,4 @@
-//! A store in a folder of its own, over the real file system, for benches of the engine.
+//! Benchmark fixture: a store in a temporary directory on the real file system.
 
 const std = @import("std");
 const abi = @import("../abi/abi_types.zig");
@@ -51,7 +51,7 @@ pub const Bed = struct {
         if (bed.dir.open(bed.place.path(), &bed.options, &opened) != .ok) return error.BenchStore;
     }
 
-    /// The next open has to look for the end.
+    /// Shuts down uncleanly, so the next open must recover the log.
     pub fn close_dirty(bed: *Bed) void {
         _ = bed.dir.close(false);
     }
@@ -74,7 +74,7 @@ pub const Bed = struct {
         return entry.stream;
     }
 
-    /// False when the ring is full: the writer has to catch up.
+    /// Returns false if the write ring is full; retry after the writer has caught up.
     pub fn append(bed: *Bed, id: u32, base: i64, count: u32, bytes: []const u8) !bool {
         var appended: abi.Appended = undefined;
         const status = Store.Append.append(bed.log(), .{
@@ -91,7 +91,7 @@ pub const Bed = struct {
         return true;
     }
 
-    /// Everything that is staged goes to the file, in this thread.
+    /// Writes all staged frames on the calling thread.
     pub fn write(bed: *Bed) void {
         while (Store.Writer.step(bed.log()) == .worked) {}
     }

@@ -1,4 +1,4 @@
-//! The time that this thread had a processor: a shared machine's other work is not the bench's cost.
+//! Thread CPU time. Unlike wall time, it excludes other load on a shared machine.
 
 const std = @import("std");
 const assert = std.debug.assert;

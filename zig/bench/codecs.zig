@@ -1,4 +1,4 @@
-//! The rate of LZ4 and Snappy over a batch of lines, in bytes of content.
+//! Benchmarks LZ4 and Snappy on mixed content. Throughput is in uncompressed bytes.
 
 const std = @import("std");
 const content = @import("../testing/content.zig");

@@ -1,4 +1,4 @@
-//! The rate of CRC-32C over sizes that batches and blocks have.
+//! Benchmarks CRC-32C on typical batch and block sizes.
 
 const std = @import("std");
 const crc32c = @import("../codec/crc32c.zig").crc32c;
@@ -36,7 +36,7 @@ fn rate(bytes: []const u8) f64 {
     var total: u64 = 0;
     const start = cpu_ns();
     while (true) {
-        // Each call depends on the last, so none can be left out or overlapped.
+        // Each call depends on the previous one, so none is optimized away or overlapped.
         for (0..rounds) |_| state = crc32c(state, bytes);
         total += rounds * bytes.len;
         const elapsed = cpu_ns() - start;

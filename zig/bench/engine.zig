@@ -1,8 +1,9 @@
-//! What one thread gets out of the store: appends of batches of several sizes, each with its whole
-//! check, and reads of one batch at random offsets from the ring. Beside them what the machine allows:
-//! a pwrite of the same bytes for each batch, and a copy of as many bytes from random places of a
-//! mapping. The store's own threads write meanwhile, as in a node. Rates are of the time that the one
-//! thread had a processor; waiting for room in the ring counts in `append_N_wall_records_per_s`.
+//! Benchmarks single-threaded store throughput: validated appends at several batch sizes, and
+//! random single-batch reads from the write ring. The baselines are one pwrite per batch and a
+//! memcpy from a random position in a mapped file.
+//!
+//! The store's background threads run as in production. Rates use the calling thread's CPU time,
+//! except `append_N_wall_records_per_s`, which includes waiting for ring space.
 
 const std = @import("std");
 const abi = @import("../abi/abi_types.zig");
@@ -15,7 +16,7 @@ const Store = @import("bed.zig").Store;
 
 const value_size = 100;
 const bytes_max = 1 << 18;
-/// Enough for the ring to be overwritten several times, and for a file to stay in the page cache.
+/// Large enough to wrap the ring several times, small enough to stay in the page cache.
 const append_bytes = 512 << 20;
 const streams_count = 100;
 const read_batches = 200_000;
@@ -29,7 +30,7 @@ pub fn run(io: *Io, allocator: std.mem.Allocator, out: *std.Io.Writer) !void {
     try out.print("{{\"bench\":\"engine\",\"value\":{d}", .{value_size});
     inline for (.{ 1, 10, 1000 }) |count| {
         const bytes = batches.build(buffer, value_size, count);
-        // Small batches are bounded by their number, or one bench would take minutes.
+        // Cap the batch count, or the small sizes would take minutes.
         const rounds = @min(append_bytes / bytes.len, 1_000_000);
         const appended = try append_rate(io, bytes, count, rounds);
         const written = try write_rate(io, bytes, count, rounds);
@@ -44,7 +45,7 @@ pub fn run(io: *Io, allocator: std.mem.Allocator, out: *std.Io.Writer) !void {
     try out.print(",\"reads_per_s\":{d:.0},\"reads_to_mmap\":{d:.2}}}\n", .{ read.cpu, ratio });
 }
 
-/// Of the same work: per second of the clock, and per second that this thread had a processor.
+/// Operations per second of wall time and of thread CPU time.
 const Rate = struct { wall: f64, cpu: f64 };
 
 const Watch = struct {
@@ -79,7 +80,7 @@ fn append_rate(io: *Io, bytes: []const u8, count: u32, rounds: u64) !Rate {
     return watch.rate(io, rounds * count);
 }
 
-/// One system call for each batch, over and over in as much file as the store has ring.
+/// Baseline: one pwrite per batch, cycling through a file the size of the store's ring.
 fn write_rate(io: *Io, bytes: []const u8, count: u32, rounds: u64) !Rate {
     var file: Scratch = try .init(io, 64 << 20);
     defer file.deinit(io);
@@ -142,7 +143,7 @@ fn map_rate(io: *Io, allocator: std.mem.Allocator, bytes: []const u8) !Rate {
     return watch.rate(io, reads);
 }
 
-/// A file that is gone when it is closed.
+/// A temporary file that is deleted on close.
 const Scratch = struct {
     file: @import("../os/io.zig").File,
     size: usize,

@@ -1,6 +1,6 @@
-//! Instructions of the engine's parts, counted by callgrind: the same on every run, whatever else the
-//! machine does. `instructions` runs this program under valgrind once for each piece; only what
-//! happens inside the function `measured_NAME` is counted.
+//! Counts the instructions of engine operations with callgrind, which is unaffected by machine
+//! load. This program reruns itself under valgrind once per case and counts only the instructions
+//! executed inside `measured_NAME`.
 
 const std = @import("std");
 const builtin = @import("builtin");
@@ -12,7 +12,7 @@ const frame = @import("../store/format/frame.zig");
 
 const Piece = struct {
     name: [:0]const u8,
-    /// Operations of one call.
+    /// Operations per call to `run`.
     count: u32,
     prepare: *const fn () anyerror!void,
     run: *const fn () callconv(.c) void,
@@ -48,7 +48,7 @@ fn prepare_append() anyerror!void {
     bytes = batches.build(&batch_buffer, value_size, records);
 }
 
-/// The least that taking a batch can cost: its checksum and one copy.
+/// Baseline for an append: one checksum and one memcpy.
 export fn measured_loop() callconv(.c) void {
     for (0..appends) |_| {
         std.mem.doNotOptimizeAway(crc32c(0, bytes[batch.crc_start..]));
@@ -57,21 +57,21 @@ export fn measured_loop() callconv(.c) void {
     }
 }
 
-/// The whole check at the door: header, checksum, and every record.
+/// Full produce validation: header, checksum and every record.
 export fn measured_check() callconv(.c) void {
     for (0..appends) |_| {
         var summary: batch.Summary = undefined;
         batch.check(bytes, &summary);
-        if (summary.errors != 0) @panic("the batch is refused");
+        if (summary.errors != 0) @panic("batch validation failed");
     }
 }
 
-/// What the loop does, and everything that makes it a log.
+/// The baseline's work plus framing and indexing.
 export fn measured_append() callconv(.c) void {
     for (0..appends) |index| {
         std.mem.doNotOptimizeAway(crc32c(0, bytes[batch.crc_start..]));
         const taken = bed.append(stream, @intCast(index * records), records, bytes) catch false;
-        if (!taken) @panic("the batch is not taken");
+        if (!taken) @panic("append failed");
     }
 }
 
@@ -82,7 +82,7 @@ export fn measured_crc() callconv(.c) void {
 const lookup_streams = 100;
 const lookup_batches = 20_000;
 
-/// Runs of many streams, interleaved, so that a lookup has a chain to go down.
+/// Interleaves many streams, so that a lookup must walk a chain of index runs.
 fn fill_small() !void {
     bytes = batches.build(&batch_buffer, small_bytes, 1);
     var ids: [lookup_streams]u32 = undefined;
@@ -99,15 +99,15 @@ fn prepare_lookup() anyerror!void {
     try fill_small();
 }
 
-/// From the name of a partition to the run that holds an offset.
+/// Resolves a topic ID, partition and offset to the index run that contains the offset.
 export fn measured_lookup() callconv(.c) void {
     const store = bed.log();
     for (0..1000) |index| {
         const partition: u32 = @intCast(index % lookup_streams);
-        const id = store.streams.find(&@splat(9), partition) orelse @panic("a stream is gone");
+        const id = store.streams.find(&@splat(9), partition) orelse @panic("stream not found");
         const offset: i64 = @intCast(index * 71 % (lookup_batches / lookup_streams));
         const place = store.directory.floor(store.streams.get(id).?, offset);
-        if (place == null) @panic("a run is gone");
+        if (place == null) @panic("index run not found");
         std.mem.doNotOptimizeAway(&place);
     }
 }
@@ -128,7 +128,7 @@ fn prepare_header() anyerror!void {
 
 export fn measured_header() callconv(.c) void {
     for (&headers, 0..) |*header, index| {
-        if (!header.valid(header_seed, 1, @intCast(index * 64))) @panic("a header is refused");
+        if (!header.valid(header_seed, 1, @intCast(index * 64))) @panic("invalid frame header");
     }
 }
 
@@ -140,10 +140,10 @@ fn prepare_recovery() anyerror!void {
 }
 
 export fn measured_recovery() callconv(.c) void {
-    bed.open() catch @panic("the store does not open");
+    bed.open() catch @panic("cannot open the store");
 }
 
-/// The body of `piece NAME`, which valgrind runs.
+/// Runs one case. This is the entry point of the child process under valgrind.
 pub fn run_piece(name: []const u8) !void {
     for (&pieces) |*piece| {
         if (!std.mem.eql(u8, piece.name, name)) continue;
@@ -166,7 +166,7 @@ pub fn run(io: std.Io, allocator: std.mem.Allocator, out: *std.Io.Writer) !void 
     try out.print(",\"append_to_loop\":{d:.3}}}\n", .{counts[1] / counts[0]});
 }
 
-/// Instructions inside `measured_NAME`.
+/// Returns the number of instructions executed inside `measured_NAME`.
 fn count_piece(io: std.Io, allocator: std.mem.Allocator, name: []const u8) !u64 {
     const self = try std.process.executablePathAlloc(io, allocator);
     defer allocator.free(self);

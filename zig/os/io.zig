@@ -1,9 +1,9 @@
-//! The file layer. Every file of the engine takes `comptime IO: type` and `io: *IO`; production
-//! passes `Real`, tests pass `Faulty` of testing/io.zig, which has the same methods.
+//! The file I/O layer. Engine code takes `comptime IO: type` and `io: *IO`. Production passes
+//! `Real`; tests pass `Faulty` from testing/io.zig, which has the same methods.
 //!
-//! Calls block. An interrupted call is always retried, short reads and writes are completed here.
-//! After any failed `sync` or `sync_data` the content of that file since the last successful one
-//! is unknown (the kernel may have marked lost pages clean), so the caller must never retry it.
+//! All calls block, retry on EINTR, and complete short reads and writes. Never retry a failed
+//! `sync` or `sync_data`: the kernel may have marked the lost pages clean, so the state of
+//! everything written since the last successful sync is unknown.
 
 const std = @import("std");
 const builtin = @import("builtin");
@@ -25,13 +25,13 @@ pub const Error = error{
 /// An open file.
 pub const File = struct {
     fd: i32,
-    /// One call writes and syncs. Some file systems ignore the wish and report success.
+    /// Whether the file system honors RWF_DSYNC. Some ignore the flag and report success.
     syncs_writes: bool = false,
 };
 
 pub const Mode = enum {
     read,
-    /// Past the page cache, where the file system can. Positions, lengths and places in memory are
+    /// Direct I/O, if the file system supports it. Positions, lengths and buffer addresses must be
     /// multiples of `direct_bytes`.
     read_direct,
     read_write,
@@ -40,14 +40,14 @@ pub const Mode = enum {
 };
 
 pub const direct_bytes: u32 = 4096;
-/// Of one `pwrite_pieces`.
+/// Maximum number of buffers in one vectored write.
 pub const pieces_max = 3;
 
-/// How far a write has come when it returns.
+/// What a write guarantees when it returns.
 pub const Reach = enum {
-    /// The system has the bytes.
+    /// The operating system has the data, but a power failure may lose it.
     cache,
-    /// The medium has them, and what it takes to read them back. Of earlier writes it says nothing.
+    /// The data and the metadata needed to read it are durable. Earlier writes are not covered.
     medium,
 };
 
@@ -59,8 +59,8 @@ pub const Space = struct {
 
 pub const Mapping = []align(std.heap.page_size_min) const u8;
 
-/// Stops the build where a file layer lacks a method of `Real`: generic code is only analysed
-/// where it is used, so a missing method would otherwise show up late.
+/// Fails the build if `IO` lacks a method of `Real`. Zig analyzes generic code lazily, so a missing
+/// method would otherwise go unnoticed until its first use.
 pub fn assert_surface(comptime IO: type) void {
     for (.{
         "open",      "close",         "pread",      "pwrite",      "sync_data", "sync",   "allocate",
@@ -76,15 +76,14 @@ comptime {
     assert_surface(Real);
 }
 
-/// ext2 to ext4, XFS and btrfs, by their numbers in linux/magic.h.
+/// Magic numbers of ext2/3/4, XFS and btrfs, from linux/magic.h.
 const kinds_that_sync_writes = [_]u64{ 0xef53, 0x58465342, 0x9123683e };
 
-/// One read or write call moves at most this much: macOS refuses 2 GiB and more.
+/// Maximum bytes per read or write system call; macOS rejects 2 GiB or more.
 const chunk_size_max: usize = 1 << 30;
 
 pub const Real = struct {
-    /// The system's number of the last failure of any thread, for reports only: another thread
-    /// may have failed since.
+    /// The most recent errno on any thread. For diagnostics only: another thread may overwrite it.
     errno_last: std.atomic.Value(i32) = .init(0),
 
     pub fn open(io: *Real, path: [:0]const u8, mode: Mode) Error!File {
@@ -117,7 +116,7 @@ pub const Real = struct {
 
     fn syncs_writes(fd: c.fd_t) bool {
         if (builtin.os.tag != .linux) return false;
-        // struct statfs begins with the kind of the file system.
+        // The first field of struct statfs is f_type.
         var status: [32]u64 = @splat(0);
         const linux = std.os.linux;
         const rc = linux.syscall2(.fstatfs, @as(u32, @bitCast(fd)), @intFromPtr(&status));
@@ -125,18 +124,18 @@ pub const Real = struct {
         return std.mem.findScalar(u64, &kinds_that_sync_writes, status[0]) != null;
     }
 
-    /// A system that cannot only caches what it reads.
+    /// Best effort: on failure, reads go through the page cache.
     fn no_cache(fd: c.fd_t) void {
         _ = c.fcntl(fd, c.F.NOCACHE, @as(c_int, 1));
     }
 
-    /// An error of close is no news: what matters was synced before.
+    /// Ignores errors, because callers sync anything that must be durable before closing.
     pub fn close(_: *Real, file: File) void {
         assert(file.fd >= 0);
         _ = c.close(file.fd);
     }
 
-    /// Fewer bytes than asked for only at the end of the file.
+    /// Returns the number of bytes read, which is less than `buffer.len` only at end of file.
     pub fn pread(io: *Real, file: File, buffer: []u8, position: u64) Error!usize {
         var done: usize = 0;
         while (done < buffer.len) {
@@ -164,22 +163,22 @@ pub const Real = struct {
                 try io.check(rc);
                 continue;
             }
-            // No progress without an error: POSIX leaves it open, a loop would never end.
+            // POSIX allows a write to return 0 without an error. Retrying could loop forever.
             if (rc == 0) return error.Io;
             done += @intCast(rc);
         }
     }
 
-    /// What is written through `file` from now on goes past the page cache: positions, lengths and
-    /// places in memory are multiples of `direct_bytes`. False: not here, and nothing has changed.
-    /// `block` is as long and as aligned; its content is lost.
+    /// Switches `file` to O_DIRECT, after which positions, lengths and buffer addresses must be
+    /// multiples of `direct_bytes`. Returns false and leaves the file unchanged if unsupported.
+    /// `block` is an aligned scratch buffer of `direct_bytes` bytes.
     pub fn go_direct(io: *Real, file: File, block: []u8) Error!bool {
         assert(block.len == direct_bytes and @intFromPtr(block.ptr) % direct_bytes == 0);
         if (builtin.os.tag != .linux) return false;
         const flags = c.fcntl(file.fd, c.F.GETFL, @as(c_int, 0));
         const direct: c_int = @bitCast(c.O{ .DIRECT = true });
         if (c.fcntl(file.fd, c.F.SETFL, flags | direct) != 0) return false;
-        // A medium with larger blocks refuses reads as it would writes.
+        // Probe with a read: a device with larger blocks rejects it just as it would a write.
         while (true) {
             const rc = c.pread(file.fd, block.ptr, block.len, 0);
             if (rc >= 0) return true;
@@ -190,7 +189,7 @@ pub const Real = struct {
         return false;
     }
 
-    /// The pieces one behind the other, as one write.
+    /// Writes the buffers consecutively at `position`, in one system call if possible.
     pub fn pwrite_pieces(
         io: *Real,
         file: File,
@@ -218,14 +217,14 @@ pub const Real = struct {
                         break;
                     },
                     .INTR => {},
-                    // A file system or sandbox that cannot: two calls do the same.
+                    // Unsupported by the file system or sandbox: fall back to write, then sync.
                     .OPNOTSUPP, .NOSYS => break,
                     else => |code| return io.error_of(code),
                 }
             }
             if (done == total and in_one) return;
         }
-        // What one call did not take.
+        // Write whatever pwritev2 did not.
         var start: usize = 0;
         for (pieces) |piece| {
             const skipped = @min(done -| start, piece.len);
@@ -237,7 +236,7 @@ pub const Real = struct {
         if (reach == .medium) try io.sync_data(file);
     }
 
-    /// Content, and the metadata needed to read it back, are on the medium.
+    /// Makes the file's data, and the metadata needed to read it, durable.
     pub fn sync_data(io: *Real, file: File) Error!void {
         if (builtin.os.tag.isDarwin()) return io.sync(file);
         while (true) {
@@ -249,8 +248,8 @@ pub const Real = struct {
 
     pub fn sync(io: *Real, file: File) Error!void {
         while (true) {
-            // fsync of macOS stops at the drive's cache; F_FULLFSYNC does not. Network file
-            // systems lack it.
+            // On macOS, only F_FULLFSYNC flushes the drive's cache. Network file systems do not
+            // support it, so fall back to fsync.
             if (builtin.os.tag.isDarwin()) {
                 const rc = c.fcntl(file.fd, c.F.FULLFSYNC, @as(c_int, 0));
                 if (rc == 0) return;
@@ -268,8 +267,8 @@ pub const Real = struct {
         }
     }
 
-    /// Reserves blocks up to `size_new` and extends the file to it; never shrinks it. Where the
-    /// file system cannot reserve, the file only grows and a later write may find no space.
+    /// Preallocates blocks and extends the file to `size_new` bytes; never shrinks it. If the file
+    /// system cannot preallocate, the file is sparse and later writes may fail with `NoSpace`.
     pub fn allocate(io: *Real, file: File, size_new: u64) Error!void {
         if (builtin.os.tag == .linux) {
             while (true) {
@@ -288,7 +287,7 @@ pub const Real = struct {
     }
 
     pub fn size(io: *Real, file: File) Error!u64 {
-        // The position that this moves is never used: all access is positioned.
+        // Moving the file position is harmless because all I/O is positional.
         const rc = c.lseek(file.fd, 0, c.SEEK.END);
         if (rc < 0) {
             try io.check(rc);
@@ -328,8 +327,8 @@ pub const Real = struct {
         }
     }
 
-    /// Two files take each other's names, in one step. False: not here, or there is only one.
-    /// Durable only after `sync_dir` of the directory.
+    /// Atomically swaps two file names. Returns false if that is unsupported or either file is
+    /// missing. Durable only after `sync_dir` of the directory.
     pub fn exchange(io: *Real, one: [:0]const u8, two: [:0]const u8) Error!bool {
         if (builtin.os.tag != .linux) return false;
         const linux = std.os.linux;
@@ -361,7 +360,7 @@ pub const Real = struct {
         }
     }
 
-    /// Names created, renamed and removed in `path` are on the medium.
+    /// Makes file creations, renames and deletions in directory `path` durable.
     pub fn sync_dir(io: *Real, path: [:0]const u8) Error!void {
         const flags: c.O = .{ .ACCMODE = .RDONLY, .DIRECTORY = true, .CLOEXEC = true };
         while (true) {
@@ -376,8 +375,8 @@ pub const Real = struct {
         }
     }
 
-    /// One process per file, until it is closed or the process ends; `error.Locked` if another
-    /// open file holds it.
+    /// Takes an exclusive lock, held until the file is closed or the process exits. Fails with
+    /// `error.Locked` if another descriptor holds it.
     pub fn lock(io: *Real, file: File) Error!void {
         while (true) {
             const rc = c.flock(file.fd, c.LOCK.EX | c.LOCK.NB);
@@ -387,9 +386,9 @@ pub const Real = struct {
         }
     }
 
-    /// Calls `callback(context, name: [:0]const u8)` for each name in the directory, in no
-    /// order. The name lives as long as the call. Names that are created or removed meanwhile
-    /// may or may not be seen, so the callback should only collect.
+    /// Calls `callback` for each directory entry, in unspecified order. The name is valid only
+    /// during the call. Entries created or removed during the listing may or may not appear, so the
+    /// callback should not modify the directory.
     pub fn list(
         io: *Real,
         path: [:0]const u8,
@@ -403,7 +402,7 @@ pub const Real = struct {
         defer _ = c.closedir(dir);
 
         while (true) {
-            c._errno().* = 0; // the only way to tell an error from the end
+            c._errno().* = 0; // readdir returns null both on error and at the end
             const entry = c.readdir(dir) orelse {
                 if (c._errno().* == 0) return;
                 try io.check(-1);
@@ -427,8 +426,8 @@ pub const Real = struct {
         }
     }
 
-    /// A shared read-only view of the first `len` bytes. Only over files that are never truncated
-    /// while it lives: a read behind the end of the file is a signal that ends the process.
+    /// Maps the first `len` bytes read-only. The file must not be truncated while it is mapped:
+    /// reading past the end of the file raises SIGBUS.
     pub fn map_read(io: *Real, file: File, len: usize) Error!Mapping {
         assert(len > 0);
         const address = c.mmap(null, len, .{ .READ = true }, .{ .TYPE = .SHARED }, file.fd, 0);
@@ -446,10 +445,10 @@ pub const Real = struct {
         assert(rc == 0);
     }
 
-    /// Unpredictable bytes.
+    /// Fills `buffer` with cryptographically secure random bytes.
     pub fn random(_: *Real, buffer: []u8) void {
         if (builtin.os.tag != .linux) return c.arc4random_buf(buffer.ptr, buffer.len);
-        // By number: the name is younger than the oldest glibc that we support.
+        // Use the raw system call: the oldest supported glibc has no getrandom wrapper.
         const linux = std.os.linux;
         var done: usize = 0;
         while (done < buffer.len) {
@@ -457,12 +456,12 @@ pub const Real = struct {
             switch (linux.errno(rc)) {
                 .SUCCESS => done += rc,
                 .INTR => {},
-                else => @panic("the kernel has no getrandom"),
+                else => @panic("getrandom failed"),
             }
         }
     }
 
-    /// Since some moment before the start of the process; never falls.
+    /// Returns monotonic time in nanoseconds.
     pub fn now_ns(_: *Real) u64 {
         var time: c.timespec = undefined;
         const rc = c.clock_gettime(.MONOTONIC, &time);
@@ -470,8 +469,7 @@ pub const Real = struct {
         return @as(u64, @intCast(time.sec)) * std.time.ns_per_s + @as(u64, @intCast(time.nsec));
     }
 
-    /// Differs from one start of the operating system to the next; zeros where it has no such
-    /// number.
+    /// Gets an ID that changes on every operating system boot, or zeros if none is available.
     pub fn boot_id(io: *Real, out: *[16]u8) void {
         var text: [64]u8 = @splat(0);
         var len: usize = 0;
@@ -490,7 +488,7 @@ pub const Real = struct {
     }
 
     fn preallocate(io: *Real, file: File, size_more: u64) Error!void {
-        // fstore_t of <sys/fcntl.h>: all of it or nothing, from the physical end of the file.
+        // fstore_t from <sys/fcntl.h>, with F_ALLOCATEALL and F_PEOFPOSMODE.
         var request: extern struct {
             flags: c_uint = 4,
             position_mode: c_int = 3,
@@ -508,7 +506,7 @@ pub const Real = struct {
         }
     }
 
-    /// Returns where the call was interrupted and is to be repeated.
+    /// Converts errno to an error. Returns normally only on EINTR, so that the caller retries.
     fn check(io: *Real, rc: anytype) Error!void {
         assert(rc == -1);
         const code = c.errno(rc);
@@ -553,7 +551,7 @@ fn volume_status(path: [:0]const u8, out: *VolumeStatus) c_int {
     return rc;
 }
 
-/// The common head of glibc's and musl's 64-bit struct statvfs; what follows is not read.
+/// The prefix of the 64-bit struct statvfs that glibc and musl have in common.
 const Statvfs = extern struct {
     block_size: c_ulong,
     fragment_size: c_ulong,
@@ -563,7 +561,7 @@ const Statvfs = extern struct {
     rest: [128]u8,
 };
 
-/// The head of struct statfs with 64-bit inodes. (Its statvfs counts blocks in 32 bits.)
+/// The prefix of macOS's 64-bit-inode struct statfs. Its statvfs has only 32-bit block counts.
 const DarwinStatfs = extern struct {
     block_size: u32,
     transfer_size: i32,
@@ -587,8 +585,7 @@ comptime {
     assert(@sizeOf(DarwinStatfs) == 2168);
 }
 
-/// The 32 hexadecimal digits of `text` as bytes, whatever stands between them; zeros if there
-/// are not 32.
+/// Parses a UUID, ignoring separators. Yields zeros unless `text` has exactly 32 hex digits.
 fn uuid_bytes(text: []const u8, out: *[16]u8) void {
     out.* = @splat(0);
     var bytes: [16]u8 = @splat(0);
@@ -604,7 +601,7 @@ fn uuid_bytes(text: []const u8, out: *[16]u8) void {
 
 const testing = std.testing;
 
-test "io: the boot id is stable and the clock never falls" {
+test "io: the boot ID is stable and the clock is monotonic" {
     var io: Real = .{};
     var ids: [2][16]u8 = undefined;
     io.boot_id(&ids[0]);

@@ -1,4 +1,4 @@
-//! The file layer on real files of this machine: what it writes is there, past the page cache or not.
+//! Tests the I/O layer on real files, with buffered and direct I/O.
 
 const std = @import("std");
 const testing = std.testing;
@@ -31,7 +31,7 @@ const TestDirectory = struct {
     }
 };
 
-test "io: content, size and names come back (real files)" {
+test "io: file contents, sizes and names round-trip (real files)" {
     var io: Real = .{};
     var directory: TestDirectory = .{};
     var buffers: [3][512]u8 = undefined;
@@ -92,7 +92,7 @@ test "io: content, size and names come back (real files)" {
     try testing.expect(space.total > 0 and space.free <= space.total);
 }
 
-test "io: what is written past the page cache is read through it (real files)" {
+test "io: direct writes are visible to buffered reads (real files)" {
     var io: Real = .{};
     var directory: TestDirectory = .{};
     var buffers: [2][512]u8 = undefined;
@@ -118,12 +118,12 @@ test "io: what is written past the page cache is read through it (real files)" {
         try testing.expectEqual(read.len, try io.pread(reader, &read, 0));
         const seen = [_]u8{ 0, 3, 1, 2, 3 };
         for (seen, 0..) |value, nth| try testing.expectEqual(value, read[nth * direct_bytes]);
-        // The second time past the page cache, where the file system can.
+        // The second iteration uses direct I/O if the file system supports it.
         if (!try io.go_direct(file, &blocks[3])) break;
     }
 }
 
-test "io: a locked file refuses a second holder (real files)" {
+test "io: a file lock is exclusive (real files)" {
     var io: Real = .{};
     var directory: TestDirectory = .{};
     var buffers: [2][512]u8 = undefined;

@@ -1,12 +1,12 @@
-//! Memory that is reserved when a store opens and becomes resident page by page when touched:
-//! ring, tables, read slots. Fresh pages are zero.
+//! Virtual memory for the write ring, tables and read slots. It is reserved when a store opens,
+//! reads as zeros, and becomes resident as pages are touched.
 
 const std = @import("std");
 const builtin = @import("builtin");
 const assert = std.debug.assert;
 
-/// `std.mem.Allocator.alloc` writes a pattern over what it returns, which would make every page
-/// resident; the raw call does not.
+/// Reserves `count` zeroed items. Uses `rawAlloc` because `std.mem.Allocator.alloc` fills the
+/// memory with a debug pattern, which would make every page resident.
 pub fn reserve(comptime T: type, count: usize) error{OutOfMemory}![]T {
     assert(count > 0);
     comptime assert(@alignOf(T) <= std.heap.page_size_min);
@@ -17,14 +17,14 @@ pub fn reserve(comptime T: type, count: usize) error{OutOfMemory}![]T {
     return items[0..count];
 }
 
-/// For memory that the medium reads from and that is used up to its end: a write past the page cache
-/// names every page of it.
+/// Requests transparent huge pages, so that a direct write has fewer pages to pin. Use it only for
+/// buffers that become fully resident anyway.
 pub fn prefer_large_pages(bytes: []u8) void {
     if (builtin.os.tag != .linux) return;
     const page_size_large = 2 << 20;
     const start = std.mem.alignForward(usize, @intFromPtr(bytes.ptr), page_size_large);
     const end = std.mem.alignBackward(usize, @intFromPtr(bytes.ptr) + bytes.len, page_size_large);
-    // Refused, it is as it was.
+    // Best effort: on failure the memory keeps its normal pages.
     if (start < end) _ = std.os.linux.madvise(@ptrFromInt(start), end - start, std.os.linux.MADV.HUGEPAGE);
 }
 
@@ -36,7 +36,7 @@ pub fn release(comptime T: type, items: []T) void {
 
 const page_alignment = std.mem.Alignment.fromByteUnits(std.heap.page_size_min);
 
-test "memory: a reservation is zero and given back" {
+test "memory: reserved memory is zeroed and writable" {
     const words = try reserve(u64, 1 << 20);
     defer release(u64, words);
 

@@ -1,19 +1,19 @@
-//! Bytes between a socket of the event loop and memory of ours, without the copies that the loop's own
-//! calls make. The socket stays the loop's: it alone waits for it, and it alone learns of its end.
-//! Where this is not possible nothing is moved, and the loop's calls do it all.
+//! Non-blocking socket I/O that avoids the extra copies made by Bun's socket API. The event loop
+//! still owns the socket: it polls for readiness and detects disconnects. On errors and on
+//! platforms other than Linux, nothing is transferred and the caller falls back to Bun's API.
 
 const std = @import("std");
 const builtin = @import("builtin");
 const c = std.c;
 
-/// How many bytes came. 0: none are there now, or the loop has to look itself.
+/// Returns the number of bytes received, or 0 if there is no data, on EOF, or on error.
 pub fn receive(socket: i32, target: []u8) u32 {
     if (builtin.os.tag != .linux) return 0;
     const rc = c.recv(socket, target.ptr, @min(target.len, bytes_max), c.MSG.DONTWAIT);
     return if (rc > 0) @intCast(rc) else 0;
 }
 
-/// How many bytes the socket has taken of the pieces, one behind the other.
+/// Sends the buffers in order and returns the number of bytes that the socket accepted.
 pub fn send(socket: i32, pieces: *const [3][]const u8) u32 {
     if (builtin.os.tag != .linux) return 0;
     var vectors: [pieces.len]std.posix.iovec_const = undefined;
@@ -33,8 +33,8 @@ pub fn send(socket: i32, pieces: *const [3][]const u8) u32 {
     return if (rc > 0) @intCast(rc) else 0;
 }
 
-/// From now on the socket breaks when the other side has not taken for so long what was sent to it.
-/// Without that the system tries for a quarter of an hour, with pauses of up to two minutes.
+/// Sets TCP_USER_TIMEOUT: the connection fails if sent data stays unacknowledged for this long. By
+/// default, Linux retransmits for about 15 minutes, with a backoff of up to two minutes.
 pub fn limit_silence(socket: i32, silent_ms: u32) void {
     if (builtin.os.tag != .linux) return;
     const value: c_int = @intCast(silent_ms);
@@ -42,12 +42,12 @@ pub fn limit_silence(socket: i32, silent_ms: u32) void {
     _ = c.setsockopt(socket, c.IPPROTO.TCP, option, &value, @sizeOf(c_int));
 }
 
-/// Of one piece: the sum of all fits in the answer.
+/// Per-buffer limit, which keeps the total within the return type.
 const bytes_max = 1 << 29;
 
 const testing = std.testing;
 
-test "sockets: bytes go out in pieces and come in, an empty socket gives none" {
+test "sockets: a vectored send round-trips, and an empty or closed socket returns 0" {
     if (builtin.os.tag != .linux) return;
     var ends: [2]c.fd_t = undefined;
     try testing.expectEqual(0, c.socketpair(c.AF.UNIX, c.SOCK.STREAM, 0, &ends));
@@ -63,7 +63,7 @@ test "sockets: bytes go out in pieces and come in, an empty socket gives none" {
     _ = c.close(ends[1]);
 }
 
-test "sockets: a limit of silence is the system's from then on" {
+test "sockets: TCP_USER_TIMEOUT is applied to the socket" {
     if (builtin.os.tag != .linux) return;
     const socket = c.socket(c.AF.INET, c.SOCK.STREAM, 0);
     defer _ = c.close(socket);

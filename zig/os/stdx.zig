@@ -1,12 +1,12 @@
-//! What the engine needs of threads and memory and the standard library lacks: locks without
-//! `std.Io`, the start of a thread, copies that check their lengths, an allocator with an end.
+//! Extensions to the standard library: locks that do not need `std.Io`, thread setup, checked
+//! copies, and an allocator that forbids allocation after startup.
 
 const std = @import("std");
 const builtin = @import("builtin");
 const assert = std.debug.assert;
 const c = std.c;
 
-/// Not recursive. Zero-initialised, never moved once used.
+/// A non-recursive mutex. It needs no `init` and must not be moved after first use.
 pub const Mutex = struct {
     raw: c.pthread_mutex_t = .{},
 
@@ -19,15 +19,15 @@ pub const Mutex = struct {
     }
 };
 
-/// `init` before the first use: only there can the clock of `timedwait` be chosen. Wake-ups may
-/// be spurious, so every wait stands in a loop over its condition.
+/// A condition variable. Call `init` first; it selects the clock for `timedwait`. Wakeups may be
+/// spurious, so always wait in a loop.
 pub const Condition = struct {
     raw: c.pthread_cond_t = .{},
 
     pub fn init(condition: *Condition) void {
         condition.raw = .{};
         if (builtin.os.tag != .linux) return;
-        // The default clock is the wall clock, which people set.
+        // The default is the wall clock, which can jump.
         var attributes: libc.Attributes = undefined;
         assert(libc.pthread_condattr_init(&attributes) == 0);
         assert(libc.pthread_condattr_setclock(&attributes, c.CLOCK.MONOTONIC) == 0);
@@ -44,8 +44,7 @@ pub const Condition = struct {
         assert(c.pthread_cond_wait(&condition.raw, &mutex.raw) == .SUCCESS);
     }
 
-    /// Returns after a signal or after `timeout_ns`; which of the two, only the caller's own
-    /// condition tells.
+    /// Returns after a signal or after `timeout_ns`. The caller must recheck its predicate.
     pub fn timedwait(condition: *Condition, mutex: *Mutex, timeout_ns: u64) void {
         if (builtin.os.tag.isDarwin()) {
             const relative = timespec_of(timeout_ns);
@@ -81,11 +80,11 @@ fn timespec_of(ns: u64) c.timespec {
     };
 }
 
-/// What Linux keeps of a name.
+/// Linux truncates longer thread names.
 const thread_name_bytes_max = 15;
 
-/// First line of every thread that we start: signals belong to the thread of the event loop, and
-/// tools and metrics tell threads apart by their names.
+/// Call first in every engine thread. Blocks all signals, which the event loop thread handles, and
+/// names the thread for profilers and metrics.
 pub fn thread_begin(comptime name: [:0]const u8) void {
     comptime assert(name.len <= thread_name_bytes_max);
     var all: c.sigset_t = undefined;
@@ -103,7 +102,7 @@ pub fn thread_begin(comptime name: [:0]const u8) void {
     }
 }
 
-/// For a person who looks for the process that holds a file.
+/// Returns the PID, which lets an operator find the holder of a lock file.
 pub fn process_id() u32 {
     return @intCast(c.getpid());
 }
@@ -125,14 +124,14 @@ const libc = struct {
     ) c.E;
 };
 
-/// `target` and `source` have one length and do not overlap.
+/// `target` and `source` must have the same length and must not overlap.
 pub fn copy(target: []u8, source: []const u8) void {
     assert(target.len == source.len);
     assert(disjoint(target, source));
     @memcpy(target, source);
 }
 
-/// Copies to the start of `target` and returns what is left of it.
+/// Copies `source` to the start of `target` and returns the rest of `target`.
 pub fn copy_prefix(target: []u8, source: []const u8) []u8 {
     copy(target[0..source.len], source);
     return target[source.len..];
@@ -144,8 +143,8 @@ pub fn disjoint(a: []const u8, b: []const u8) bool {
     return a_start + a.len <= b_start or b_start + b.len <= a_start;
 }
 
-/// Memory is taken while a store opens and given back while it closes. In between an allocation
-/// is a bug and stops the process: it would make a limit depend on traffic.
+/// Allows allocation only while a store opens. A later allocation fails an assertion, because it
+/// would make memory use depend on traffic.
 pub const StaticAllocator = struct {
     parent: std.mem.Allocator,
     state: State = .init,
@@ -191,7 +190,7 @@ pub const StaticAllocator = struct {
         return static.parent.rawRemap(memory, alignment, len, at);
     }
 
-    /// Also while opening: an open that fails half-way gives back what it took.
+    /// Also allowed during initialization, so that a failed open can clean up.
     fn free(raw: *anyopaque, memory: []u8, alignment: Alignment, address: usize) void {
         const static: *StaticAllocator = @ptrCast(@alignCast(raw));
         assert(static.state != .static);
@@ -201,7 +200,7 @@ pub const StaticAllocator = struct {
 
 const testing = std.testing;
 
-test "stdx: a signalled condition wakes its waiter, a timed one ends alone" {
+test "stdx: a condition wait ends on a signal or a timeout" {
     var shared: struct {
         mutex: Mutex = .{},
         condition: Condition = .{},
@@ -223,7 +222,7 @@ test "stdx: a signalled condition wakes its waiter, a timed one ends alone" {
     const options: std.Thread.SpawnConfig = .{ .stack_size = 1 << 20 };
     const thread = try std.Thread.spawn(options, @TypeOf(shared).run, .{&shared});
     shared.mutex.lock();
-    // Nobody signals yet, so only the timeout can end this.
+    // The other thread does not signal yet, so this wait times out.
     shared.condition.timedwait(&shared.mutex, 1000);
     shared.turn = 1;
     shared.condition.signal();
@@ -233,7 +232,7 @@ test "stdx: a signalled condition wakes its waiter, a timed one ends alone" {
     try testing.expectEqual(2, shared.turn);
 }
 
-test "stdx: the static allocator gives and takes back in its states" {
+test "stdx: the static allocator allocates during init and frees during init and deinit" {
     var static: StaticAllocator = .{ .parent = testing.allocator };
     const allocator = static.allocator();
     const kept = try allocator.alloc(u8, 100);
@@ -243,7 +242,7 @@ test "stdx: the static allocator gives and takes back in its states" {
     allocator.free(kept);
 }
 
-test "stdx: copies fill the target and return its rest" {
+test "stdx: copy_prefix returns the rest of the target, and disjoint detects overlap" {
     var target: [5]u8 = @splat('-');
     const rest = copy_prefix(&target, "abc");
     try testing.expectEqual(2, rest.len);

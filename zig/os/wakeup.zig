@@ -1,9 +1,8 @@
-//! A sleeping thread and those who wake it. Ringing costs one atomic exchange while the thread
-//! works; only a sleeper costs a system call.
+//! Wakes a sleeping background thread. A notification costs one atomic operation while the thread
+//! is busy, and a system call only while it sleeps.
 //!
-//! No ring is lost: the sleeper says that it sleeps and then looks once more for work; the ringer
-//! publishes its work and then asks whether somebody sleeps. Both orders need sequential
-//! consistency.
+//! No wakeup is lost: the waiter sets `asleep` and then checks for work once more, while the
+//! notifier publishes its work and then reads `asleep`. Both sides need sequential consistency.
 
 const std = @import("std");
 const stdx = @import("stdx.zig");
@@ -33,7 +32,7 @@ pub const Bell = struct {
         bell.mutex.unlock();
     }
 
-    /// Before the last look for work. With work found: `cancel`, else: `sleep`.
+    /// Call before the final check for work, then `cancel` if there is work or `sleep` if not.
     pub fn prepare(bell: *Bell) void {
         bell.asleep.store(true, .seq_cst);
     }
@@ -58,7 +57,7 @@ pub const Bell = struct {
     }
 };
 
-test "bell: a ring between the last look and the sleep is not lost" {
+test "wakeup: a notification between prepare and sleep is not lost" {
     var bell: Bell = undefined;
     bell.init();
     defer bell.deinit();

@@ -1,4 +1,4 @@
-//! The wall clock, for retention. Nothing that must be safe looks at it.
+//! The wall clock, used for retention. No safety property depends on it.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -12,6 +12,6 @@ pub fn now_ms() i64 {
     return @as(i64, time.sec) * 1000 + @divFloor(@as(i64, time.nsec), 1_000_000);
 }
 
-test "wall_clock: it is later than this was written" {
+test "wall_clock: returns a plausible Unix time in milliseconds" {
     try std.testing.expect(now_ms() > 1_700_000_000_000);
 }

@@ -1,5 +1,5 @@
-//! Record batches for tests: right in everything that the engine looks at, with a body of bytes
-//! that no one decodes.
+//! Builds record batches for tests. The header and CRC are valid; the body is random bytes, because
+//! the store does not decode records.
 
 const std = @import("std");
 const crc32c = @import("../codec/crc32c.zig").crc32c;
@@ -9,13 +9,13 @@ pub const Shape = struct {
     body: u32 = 32,
     max_timestamp: i64 = 1000,
     seed: u64 = 0,
-    /// -1: not of an idempotent producer.
+    /// -1 for a non-idempotent producer.
     producer_id: i64 = -1,
     /// Bit 5 of the attributes.
     control: bool = false,
 };
 
-/// Fills the start of `buffer` and returns it.
+/// Writes a batch at the start of `buffer` and returns that slice.
 pub fn batch(buffer: []u8, shape: Shape) []u8 {
     const bytes = buffer[0 .. 61 + shape.body];
     @memset(bytes[0..61], 0);

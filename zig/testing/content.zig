@@ -1,4 +1,4 @@
-//! Bytes as records have them, from a seed, for the tests of the codecs.
+//! Generates record-like data from a seed, for compression tests and benchmarks.
 
 const std = @import("std");
 

@@ -1,6 +1,6 @@
-//! What a member of replicated partitions is asked to keep, for the model: batches of an epoch that
-//! has one value for each offset, with gaps, late, and again; the end of an epoch, which drops what
-//! lies behind it, before the next one begins; and all ends once more after a start.
+//! A model workload that writes like a replica. Batches arrive with gaps, late or more than once,
+//! but an epoch has only one value per offset. Sealing an epoch truncates the batches past its end
+//! before the next epoch begins, and all truncations are replayed after a restart.
 
 const std = @import("std");
 const testing = std.testing;
@@ -17,11 +17,11 @@ const epochs_max = 64;
 const Epoch = struct {
     number: u32,
     start: i64,
-    /// Null: it is open.
+    /// End offset (exclusive), or null until the epoch is sealed.
     end: ?i64 = null,
-    /// Of each of its batches.
+    /// Records per batch.
     count: u32,
-    /// Behind the highest batch that its leader has written.
+    /// The leader's log end offset.
     next: i64,
 
     fn batches_below(epoch: *const Epoch, offset: i64) i64 {
@@ -29,7 +29,7 @@ const Epoch = struct {
     }
 };
 
-/// The metadata of one partition: no disk that fails takes it back.
+/// A partition's cluster metadata, which survives local disk failures.
 const Partition = struct {
     topic: u32 = 0,
     epochs: [epochs_max]Epoch = undefined,
@@ -42,7 +42,7 @@ const Partition = struct {
 
 pub const Copies = struct {
     partitions: [model_zig.streams_max]Partition = @splat(.{}),
-    /// What happened, so that a run which proves little is seen.
+    /// Coverage counters. Tests assert that each case occurred.
     late: u32 = 0,
     again: u32 = 0,
     dropped: u32 = 0,
@@ -68,7 +68,7 @@ pub const Copies = struct {
         const partition = copies.partition_of(model, stream);
         const epoch = partition.newest();
         switch (random.uintLessThan(u8, 40)) {
-            // Others keep the rows between.
+            // Leave a gap: these batches belong to copysets on other nodes.
             0...2 => epoch.next += epoch.count * random.uintLessThan(u8, 8),
             3...7 => {
                 const chosen = &partition.epochs[random.uintLessThan(u32, partition.count)];
@@ -89,7 +89,7 @@ pub const Copies = struct {
         }
     }
 
-    /// The one value that an epoch has at an offset.
+    /// Derives a batch from its topic, epoch and offset, so that duplicates are identical.
     fn op_of(stream: *const model_zig.Stream, epoch: *const Epoch, base: i64) Op {
         var prng = std.Random.DefaultPrng.init((@as(u64, stream.topic) << 40) + (@as(u64, epoch.number) << 32) + @as(u64, @intCast(base)));
         const random = prng.random();
@@ -106,7 +106,7 @@ pub const Copies = struct {
         };
     }
 
-    /// Everything that its disk has lost comes again from others.
+    /// Appends each unreadable batch of the epoch again, as if fetched from another replica.
     pub fn repair(copies: *Copies, model: *Model, stream: *model_zig.Stream, epoch: *const Epoch) !void {
         for (stream.frames.items) |*frame| {
             if (frame.hidden or frame.op.epoch != epoch.number or frame.op.base < stream.log_start) continue;
@@ -136,7 +136,7 @@ pub const Copies = struct {
             return model.record(op);
         }
         copies.again += 1;
-        // The ticket is that of a copy which is there.
+        // The append was deduplicated, so the returned position must cover an existing batch.
         for (stream.frames.items) |*frame| {
             const same = frame.op.epoch == op.epoch and frame.op.base == base;
             if (same and !frame.hidden and frame.op.ticket <= op.ticket) return;
@@ -166,7 +166,7 @@ pub const Copies = struct {
         return @trunc(appended.ticket);
     }
 
-    /// Decided by the metadata, at or above everything that was acknowledged and trimmed.
+    /// Seals the current epoch at a batch boundary at or above the log start, and opens the next.
     fn seal(copies: *Copies, model: *Model, stream: *model_zig.Stream, partition: *Partition) !void {
         const random = model.prng.random();
         if (partition.count == epochs_max) return;
@@ -177,7 +177,7 @@ pub const Copies = struct {
         const near = @max(lowest, highest - 6);
         const end = epoch.start + epoch.count * random.intRangeAtMost(i64, near, highest);
         const number = epoch.number + 1 + random.uintLessThan(u8, 2);
-        // Until the drop is taken the metadata is not applied here, and nothing newer is stored.
+        // The new epoch takes effect only after the store has accepted the truncation.
         if (!try copies.drop(model, stream, number, end)) return;
         epoch.end = end;
         partition.epochs[partition.count] = .{
@@ -189,7 +189,7 @@ pub const Copies = struct {
         partition.count += 1;
     }
 
-    /// What older epochs have from the start of this one on.
+    /// Truncates batches of earlier epochs from `start` on. Returns false if the store rejects it.
     fn drop(copies: *Copies, model: *Model, stream: *model_zig.Stream, epoch: u32, start: i64) !bool {
         var appended: abi.Appended = undefined;
         const staged = model.log().staged.load(.seq_cst);
@@ -199,7 +199,7 @@ pub const Copies = struct {
             const orphan = frame.op.epoch < epoch and frame.op.base >= start;
             copies.dropped += @intFromBool(orphan and !frame.hidden);
         }
-        // Where nothing was written nothing of it may be seen: the reads will tell.
+        // Record it even if the store wrote no frame; reads then verify that none was needed.
         try model.record(.{
             .ticket = @trunc(appended.ticket),
             .stream = stream.id,
@@ -226,7 +226,7 @@ pub const Copies = struct {
         });
     }
 
-    /// The metadata is applied again from its start.
+    /// Repeats every truncation, as a node does when it replays its metadata after a restart.
     pub fn restarted(copies: *Copies, model: *Model) !void {
         for (&model.streams) |*stream| {
             if (!stream.live) continue;
@@ -246,7 +246,7 @@ pub const Copies = struct {
         if (random.boolean()) return check_copy(model, stream, epoch, from);
         const to = random.intRangeAtMost(i64, from, highest + 10);
         const certain = try copies.check_digest(model, stream, epoch, from, to);
-        // Nothing is damaged: only what is not synced leaves room for doubt.
+        // Without corruption, only unsynced writes can make a digest uncertain.
         if (!certain and !model.tolerant) try testing.expect(model.unsynced);
     }
 
@@ -278,8 +278,8 @@ pub const Copies = struct {
         return testing.expectEqual(.absent, status);
     }
 
-    /// All that was stored before the question is listed, and nothing that is not there. Returns whether
-    /// the answer is certain.
+    /// Checks that the digest of [from, to) lists only stored batches and, where it is certain,
+    /// every durable one. Returns whether the whole digest is certain.
     pub fn check_digest(
         copies: *Copies,
         model: *Model,
@@ -336,7 +336,7 @@ pub const Copies = struct {
     fn expect_none(stream: *model_zig.Stream, epoch: *const Epoch, from: i64, to: i64, durable: u64) !void {
         for (stream.frames.items) |*frame| {
             if (frame.hidden or frame.op.epoch != epoch.number or frame.op.ticket > durable) continue;
-            // A copy belongs to the range that it starts in.
+            // A batch belongs to the range that contains its base offset.
             const inside = frame.op.base >= from and frame.op.base < to;
             if (inside and frame.op.base >= stream.log_start) return error.DeniedThoughStored;
         }

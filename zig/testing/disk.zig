@@ -1,50 +1,49 @@
-//! A disk in memory that knows what a power cut takes away: for every file what was written and
-//! what was synced, for every directory the names that were not synced yet.
+//! An in-memory file system that models power failure. It tracks the current and the durable state
+//! of every file and directory.
 //!
-//! Content is lost or kept in pieces of one sector, any subset of those written since the last
-//! successful sync. Names are lost from the end: file systems journal them in order.
+//! Any subset of the sectors written since the last successful sync may survive. Of a directory's
+//! unsynced changes, only a prefix survives, because file systems journal them in order.
 
 const std = @import("std");
 const assert = std.debug.assert;
 const Allocator = std.mem.Allocator;
 
 pub const block_size = 4096;
-/// A disk writes a sector whole or not at all.
+/// Sector writes are atomic.
 pub const sector_size = 512;
 const sectors_per_block = block_size / sector_size;
 
 const Bytes = [block_size]u8;
 
-/// A block that was never written has no memory and reads as zeros. Both sides share memory until
-/// a write separates them.
+/// An unwritten block is null and reads as zeros. `now` and `durable` share memory, copy-on-write.
 const Block = struct {
     now: ?*Bytes = null,
     durable: ?*Bytes = null,
     /// One bit per sector that was written since the last sync.
     dirty: u8 = 0,
-    /// In the page cache.
+    /// Whether the block is in the page cache.
     cached: bool = false,
 };
 
 pub const View = enum { now, durable };
 
-/// Positions in a file; a block that it touches counts as a whole.
+/// A byte range in a file, rounded outward to whole blocks.
 pub const Range = struct { start: u64 = 0, end: u64 = std.math.maxInt(u64) };
 
 pub const Inode = struct {
     allocator: Allocator,
-    /// The name it was created under; plans of faults select by its end.
+    /// The path at creation. Scheduled faults match on its suffix.
     name: []const u8,
     blocks: std.ArrayList(Block) = .empty,
     size_now: u64 = 0,
     size_durable: u64 = 0,
     /// The descriptor that holds the lock.
     locked_by: ?i32 = null,
-    /// What is written now goes past the page cache.
+    /// Whether writes use direct I/O.
     is_direct: bool = false,
-    /// Blocks that were written in part and had to be read first.
+    /// Number of partial writes to uncached blocks, each of which needs a read-modify-write.
     reads_before_writes: u64 = 0,
-    /// A block that the medium does not give any more.
+    /// Index of a block that fails every read.
     refused: ?u64 = null,
 
     pub fn deinit(inode: *Inode) void {
@@ -62,7 +61,7 @@ pub const Inode = struct {
         block.* = .{};
     }
 
-    /// Whether the block that is refused lies in a read.
+    /// Returns whether the range overlaps the bad block.
     pub fn refuses(inode: *const Inode, position: u64, count: usize) bool {
         const block = inode.refused orelse return false;
         return block >= position / block_size and block * block_size < position + count;
@@ -112,12 +111,12 @@ pub const Inode = struct {
         }
     }
 
-    /// The system needs the memory for something else. What is not synced stays.
+    /// Evicts clean blocks from the page cache.
     pub fn evict(inode: *Inode) void {
         for (inode.blocks.items) |*block| block.cached = block.dirty != 0;
     }
 
-    /// Changes one bit as a failing medium does, whatever was synced.
+    /// Simulates bit rot: flips one bit in both the current and the durable content.
     pub fn flip_bit(inode: *Inode, position: u64, bit: u3) Allocator.Error!void {
         assert(position < inode.size_now);
         const block = &inode.blocks.items[@intCast(position / block_size)];
@@ -138,7 +137,7 @@ pub const Inode = struct {
 
     pub fn resize(inode: *Inode, size: u64) Allocator.Error!void {
         if (size >= inode.size_now) return inode.grow(size);
-        // What is cut off reads as zeros if the file grows again.
+        // The truncated range must read as zeros if the file grows again.
         const first: usize = @intCast(size / block_size);
         for (inode.blocks.items[first..], first..) |*block, i| {
             if (block.now == null) continue;
@@ -176,7 +175,7 @@ pub const Inode = struct {
         for (blocks[first..@max(first, @min(blocks.len, end))]) |*block| inode.settle(block, .now);
     }
 
-    /// Both sides become one of them.
+    /// Makes `view` both the current and the durable content of the block.
     fn settle(inode: *Inode, block: *Block, view: View) void {
         block.dirty = 0;
         if (block.now == block.durable) return;
@@ -189,13 +188,13 @@ pub const Inode = struct {
         block.durable = kept;
     }
 
-    /// A sync that fails: some sectors reached the medium, the rest will never be written, since
-    /// the kernel forgets that they were dirty. From then on reads tell what the medium holds.
+    /// Simulates a failed sync. Some sectors reach the disk; the rest are lost because the kernel
+    /// marks them clean. Later reads return what is on disk.
     pub fn sync_failed(inode: *Inode, random: std.Random) void {
         inode.cut(.subset, random);
     }
 
-    /// What a power cut leaves.
+    /// Simulates a power failure, discarding unsynced data according to `keep`.
     pub fn cut(inode: *Inode, keep: Keep, random: std.Random) void {
         const size_now = inode.size_now;
         const size = switch (keep) {
@@ -218,7 +217,7 @@ pub const Inode = struct {
         inode.clear_behind(size);
     }
 
-    /// Replaces a random half of the dirty sectors by what the medium had.
+    /// Reverts each dirty sector to its durable content with probability 1/2.
     fn mix(_: *Inode, block: *Block, random: std.Random) void {
         const now = block.now orelse return;
         for (0..sectors_per_block) |sector| {
@@ -258,24 +257,24 @@ pub const Inode = struct {
     }
 };
 
+/// Which unsynced changes survive a power failure.
 pub const Keep = enum {
-    /// Nothing that was not synced.
     none,
-    /// Any subset of the sectors, any prefix of the names of each directory.
+    /// A random subset of the sectors and a random prefix of each directory's changes.
     subset,
-    /// Everything: what the end of a process leaves, or a cut right behind a flush.
+    /// Everything, as if writeback had just completed.
     all,
 };
 
 pub const Name = struct {
     path: []const u8,
-    /// Null: a directory.
+    /// Null for a directory.
     inode: ?*Inode,
 };
 
-/// A change of names that its directory has not synced.
+/// An unsynced change to a directory.
 const Change = struct {
-    /// The directory; both names of a rename lie in it.
+    /// The containing directory. Renames across directories are not supported.
     parent: []const u8,
     kind: union(enum) {
         add: Name,
@@ -285,7 +284,7 @@ const Change = struct {
     },
 };
 
-/// Names with what they stand for. All strings live in the arena.
+/// Maps paths to inodes. The arena owns all strings.
 pub const Namespace = struct {
     arena: std.heap.ArenaAllocator,
     now: std.ArrayList(Name) = .empty,
@@ -344,7 +343,7 @@ pub const Namespace = struct {
             .add => |name| try list.append(names.arena.allocator(), name),
             .remove => |path| _ = take(list, path),
             .rename => |paths| {
-                // The name may be gone: then a later change was synced with another directory.
+                // The source may be missing if a later change was synced with another directory.
                 const name = take(list, paths.from) orelse return;
                 _ = take(list, paths.to);
                 const renamed: Name = .{ .path = paths.to, .inode = name.inode };
@@ -371,7 +370,7 @@ pub const Namespace = struct {
         try names.settle(directory, std.math.maxInt(usize));
     }
 
-    /// The first `count` changes of a directory become durable.
+    /// Makes the first `count` pending changes of `directory` durable.
     fn settle(names: *Namespace, directory: []const u8, count: usize) Allocator.Error!void {
         var left = count;
         var index: usize = 0;
@@ -414,7 +413,7 @@ pub const Namespace = struct {
         names.drop_orphans();
     }
 
-    /// A name whose directory was lost is lost too.
+    /// Removes entries whose parent directory was lost.
     fn drop_orphans(names: *Namespace) void {
         for ([_]*std.ArrayList(Name){ &names.now, &names.durable }) |list| {
             var index: usize = 0;
@@ -445,7 +444,7 @@ pub const Namespace = struct {
     }
 
     pub fn hash(names: *const Namespace) u64 {
-        // Names in the order of their paths: the order of creation is not part of a disk.
+        // Sum the hashes so that the result does not depend on creation order.
         var total: u64 = 0;
         for ([_][]const Name{ names.now.items, names.durable.items }, 1..) |list, seed| {
             for (list) |name| {
@@ -461,7 +460,7 @@ pub fn is_root(path: []const u8) bool {
     return path.len == 0 or std.mem.eql(u8, path, "/");
 }
 
-/// "" for a name without a directory.
+/// Returns the parent directory, or "" if `path` has no slash.
 pub fn parent(path: []const u8) []const u8 {
     const slash = std.mem.findScalarLast(u8, path, '/') orelse return "";
     return if (slash == 0) "/" else path[0..slash];

@@ -1,14 +1,14 @@
-//! The file layer of the tests: a disk in memory that fails, lies and loses power as a seed says.
-//! Same methods as `Real` of ../io.zig. The disk outlives what is opened on it:
+//! A fault-injecting I/O layer on a simulated disk, with the same methods as `Real` in
+//! ../os/io.zig. The disk outlives the stores that are opened on it:
 //!
 //!     var disk = Disk.init(allocator, .{ .seed = 42 });
 //!     var io: Faulty = .{ .disk = &disk };
 //!     disk.plan(.{ .site = .pwrite, .nth = 3, .fault = .no_space });
-//!     ... open a store over io, use it, end its threads ...
+//!     ... open a store on io, use it, stop its threads ...
 //!     disk.power_cut(.subset);
-//!     ... open it again, look ...
+//!     ... reopen the store and verify it ...
 //!
-//! One seed and the same calls in the same order give the same disk, byte for byte.
+//! The same seed and call sequence always produce the same disk contents.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -22,6 +22,7 @@ const Inode = model.Inode;
 
 pub const Keep = model.Keep;
 
+/// An I/O call into which faults can be injected.
 pub const Site = enum {
     open,
     pread,
@@ -42,18 +43,18 @@ pub const Site = enum {
 };
 
 pub const Fault = enum {
-    /// The call fails. A failed sync leaves any subset of the sectors, for good.
+    /// The call fails. A failed sync permanently loses a random subset of the dirty sectors.
     io,
     no_space,
-    /// A part is written, then the call fails.
+    /// A prefix is written, then the call fails.
     short_write,
-    /// One bit of what is written or read is wrong.
+    /// One bit of the data written or read is flipped.
     bit_flip,
     /// The bytes land elsewhere in the same file.
     misdirected,
     /// The call succeeds and nothing is written.
     lost,
-    /// What was durable before the last sync is read.
+    /// The read returns the content as of the last sync.
     stale,
     /// From now on every call fails, until `power_cut`.
     power_off,
@@ -72,13 +73,13 @@ pub const Fault = enum {
     }
 };
 
-/// A fault that strikes once.
+/// A fault that fires once.
 pub const Plan = struct {
     site: Site,
     fault: Fault,
-    /// How many calls that match pass before.
+    /// Number of matching calls to skip first.
     nth: u64 = 0,
-    /// Matches only files that were created under a name with this end; "" = all.
+    /// Matches only files whose original path has this suffix. Empty matches every file.
     suffix: []const u8 = "",
 };
 
@@ -86,9 +87,9 @@ pub const Count = struct { calls: u64 = 0, faults: u64 = 0 };
 
 pub const Options = struct {
     seed: u64,
-    /// Bytes that all files together may have.
+    /// Disk capacity in bytes.
     capacity: u64 = 1 << 30,
-    /// Files take writes through the page cache only.
+    /// Simulates a file system without direct I/O.
     refuses_direct: bool = false,
 };
 
@@ -107,7 +108,7 @@ pub const Disk = struct {
     prng: std.Random.DefaultPrng,
     names: model.Namespace,
     inodes: std.ArrayList(*Inode) = .empty,
-    /// By descriptor; null = closed, also by a power cut. Descriptors are never used again.
+    /// Indexed by descriptor; null once closed. Descriptors are never reused.
     descriptors: std.ArrayList(?*Inode) = .empty,
     /// Faults per million calls.
     rates: std.EnumArray(Site, Rates) = .initFill(.initFill(0)),
@@ -116,7 +117,7 @@ pub const Disk = struct {
     counts: std.EnumArray(Site, Count) = .initFill(.{}),
     power: bool = true,
     power_cuts: u32 = 0,
-    /// Called before a thread waits for the medium: what others do in the meantime.
+    /// Called before each read, write and sync, so that tests can interleave other threads' work.
     meanwhile: ?Meanwhile = null,
     clock_ns: u64 = std.time.ns_per_s,
     /// The modification time that every file reports.
@@ -149,14 +150,14 @@ pub const Disk = struct {
         disk.rates.getPtr(site).set(fault, per_million);
     }
 
-    /// No fault from here on; what is damaged stays so.
+    /// Stops injecting faults. Existing corruption remains.
     pub fn heal(disk: *Disk) void {
         disk.rates = .initFill(.initFill(0));
         disk.plans_count = 0;
     }
 
-    /// The machine stops and starts again: descriptors and locks are gone, and of what was not
-    /// synced only what `keep` says is left. Nothing may be using the disk.
+    /// Simulates a power failure and reboot: closes all descriptors, releases all locks, and
+    /// discards unsynced changes according to `keep`. The disk must not be in use.
     pub fn power_cut(disk: *Disk, keep: Keep) void {
         disk.mutex.lock();
         defer disk.mutex.unlock();
@@ -169,7 +170,7 @@ pub const Disk = struct {
         disk.power_cuts += 1;
     }
 
-    /// The process ends without a word: the page cache and so every write survives.
+    /// Simulates SIGKILL. Descriptors are closed, but all writes survive in the page cache.
     pub fn process_kill(disk: *Disk) void {
         disk.mutex.lock();
         defer disk.mutex.unlock();
@@ -183,7 +184,7 @@ pub const Disk = struct {
         disk.collect();
     }
 
-    /// Changes one bit of a file, as if the medium had.
+    /// Simulates bit rot in a file.
     pub fn flip_bit(disk: *Disk, path: []const u8, position: u64, bit: u3) void {
         disk.mutex.lock();
         defer disk.mutex.unlock();
@@ -192,7 +193,7 @@ pub const Disk = struct {
         inode.flip_bit(position, bit) catch @panic("out of memory");
     }
 
-    /// One block of a file cannot be read any more; null: all can.
+    /// Makes the block at `position` unreadable. Null makes the whole file readable again.
     pub fn refuse_block(disk: *Disk, path: []const u8, position: ?u64) void {
         disk.mutex.lock();
         defer disk.mutex.unlock();
@@ -208,7 +209,7 @@ pub const Disk = struct {
         return disk.names.hash();
     }
 
-    /// The page cache loses what is synced.
+    /// Evicts clean blocks from the page cache.
     pub fn evict(disk: *Disk) void {
         disk.mutex.lock();
         defer disk.mutex.unlock();
@@ -216,7 +217,7 @@ pub const Disk = struct {
         for (disk.inodes.items) |inode| inode.evict();
     }
 
-    /// Blocks of files with such names that had to be read because they were written in part.
+    /// Returns the number of read-modify-writes on files whose names end in `suffix`.
     pub fn reads_before_writes(disk: *Disk, suffix: []const u8) u64 {
         disk.mutex.lock();
         defer disk.mutex.unlock();
@@ -234,7 +235,7 @@ pub const Disk = struct {
         return total;
     }
 
-    /// Frees files that no name and no descriptor knows any more.
+    /// Frees inodes that have no directory entry and no open descriptor.
     fn collect(disk: *Disk) void {
         var index: usize = 0;
         while (index < disk.inodes.items.len) {
@@ -249,7 +250,8 @@ pub const Disk = struct {
         }
     }
 
-    /// Counts a call and says what goes wrong with it; the call itself fails where it is an error.
+    /// Counts a call and selects its fault, if any. Plain failures are returned as errors; the
+    /// caller must simulate any other returned fault.
     fn enter(disk: *Disk, site: Site, name: []const u8) Error!?Fault {
         if (!disk.power) return error.Io;
         const count = disk.counts.getPtr(site);
@@ -339,7 +341,7 @@ pub const Faulty = struct {
         const disk = io.enter();
         defer disk.mutex.unlock();
 
-        const inode = disk.inode_of(file) catch return; // closed by a power cut
+        const inode = disk.inode_of(file) catch return; // already closed by a simulated crash
         disk.descriptors.items[@intCast(file.fd)] = null;
         if (inode.locked_by == file.fd) inode.locked_by = null;
     }
@@ -399,7 +401,7 @@ pub const Faulty = struct {
         }
     }
 
-    /// The model has no page cache of its own: only what is written is held to the rules.
+    /// Simulated direct I/O only enforces the alignment rules on writes.
     pub fn go_direct(io: *Faulty, file: File, block: []u8) Error!bool {
         assert(block.len == layer.direct_bytes);
         const disk = io.enter();
@@ -424,7 +426,8 @@ pub const Faulty = struct {
         position: u64,
         reach: layer.Reach,
     ) Error!void {
-        // Whoever changes the bytes before they are taken changes what is written.
+        // Yield before copying, so that a race on the buffers corrupts the write as it really
+        // would.
         io.wait();
         const allocator = io.disk.allocator;
         const whole = std.mem.concat(allocator, u8, pieces) catch @panic("out of memory");
@@ -589,7 +592,7 @@ pub const Faulty = struct {
         return .{ .free = capacity -| disk.used(), .total = capacity };
     }
 
-    /// A copy: mapped files are sealed, so nobody can tell.
+    /// Returns a copy, which is equivalent because only sealed, immutable files are mapped.
     pub fn map_read(io: *Faulty, file: File, len: usize) Error!layer.Mapping {
         const disk = io.enter();
         defer disk.mutex.unlock();
@@ -617,7 +620,7 @@ pub const Faulty = struct {
         disk.prng.random().bytes(buffer);
     }
 
-    /// A microsecond passes with every look; tests move `clock_ns` for more.
+    /// Each call advances the clock by 1 microsecond. Tests change `clock_ns` to skip ahead.
     pub fn now_ns(io: *Faulty) u64 {
         const disk = io.enter();
         defer disk.mutex.unlock();

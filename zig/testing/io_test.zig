@@ -1,4 +1,4 @@
-//! Tests of the disk that fails: a fault that does nothing would let every test of the engine pass.
+//! Tests the fault injector itself: a fault without effect would let engine tests pass vacuously.
 
 const std = @import("std");
 const faulty = @import("io.zig");
@@ -25,7 +25,7 @@ fn make_file(io: *Faulty, path: [:0]const u8, bytes: []const u8) !File {
     return file;
 }
 
-test "disk: a power cut takes what was not synced, content and names" {
+test "disk: a power failure discards unsynced data and directory changes" {
     var disk: Disk = .init(testing.allocator, .{ .seed = 1 });
     defer disk.deinit();
 
@@ -50,7 +50,7 @@ test "disk: a power cut takes what was not synced, content and names" {
     try testing.expectEqualStrings("first", try content(&io, "d/kept", &buffer));
 }
 
-test "disk: a power cut may keep any subset of the sectors (200 seeds)" {
+test "disk: a power failure may keep any subset of the sectors (200 seeds)" {
     const sectors = 24;
     var seen: [sectors][2]bool = @splat(@splat(false));
     for (0..200) |seed| {
@@ -71,7 +71,7 @@ test "disk: a power cut may keep any subset of the sectors (200 seeds)" {
             const piece = after[sector * model.sector_size ..][0..model.sector_size];
             const last = piece[piece.len - 1];
             try testing.expect(last == 'a' or last == 'b');
-            // Whole or not at all; the first sector was written from byte 100 on.
+            // Sector writes are atomic. In the first sector, the write began at byte 100.
             const start: usize = if (sector == 0) 100 else 0;
             try testing.expect(std.mem.allEqual(u8, piece[start..], last));
             seen[sector][@intFromBool(last == 'b')] = true;
@@ -80,7 +80,7 @@ test "disk: a power cut may keep any subset of the sectors (200 seeds)" {
     for (seen) |both| try testing.expect(both[0] and both[1]);
 }
 
-test "disk: the end of a process keeps what was written and frees its locks" {
+test "disk: a process kill keeps written data and releases locks" {
     var disk: Disk = .init(testing.allocator, .{ .seed = 1 });
     defer disk.deinit();
 
@@ -102,7 +102,7 @@ test "disk: the end of a process keeps what was written and frees its locks" {
     try testing.expect(!std.mem.eql(u8, &ids[0], &ids[1]));
 }
 
-test "disk: a failed sync loses sectors for good, a later one cannot save them (100 seeds)" {
+test "disk: retrying a failed sync does not recover the lost sectors (100 seeds)" {
     var lost: u32 = 0;
     for (0..100) |seed| {
         var disk: Disk = .init(testing.allocator, .{ .seed = seed });
@@ -122,7 +122,7 @@ test "disk: a failed sync loses sectors for good, a later one cannot save them (
     try testing.expect(lost > 50);
 }
 
-test "disk: each fault of a write and a read does what it says" {
+test "disk: each read and write fault has its documented effect" {
     var disk: Disk = .init(testing.allocator, .{ .seed = 3, .capacity = 64 * 1024 });
     defer disk.deinit();
 
@@ -168,7 +168,7 @@ test "disk: each fault of a write and a read does what it says" {
     try testing.expectError(error.Io, io.open("f", .read));
 }
 
-test "disk: a mapping shows the file, a flipped bit is on the medium" {
+test "disk: a flipped bit is visible in a mapping and survives a power failure" {
     var disk: Disk = .init(testing.allocator, .{ .seed = 9 });
     defer disk.deinit();
 
@@ -186,7 +186,7 @@ test "disk: a mapping shows the file, a flipped bit is on the medium" {
     try testing.expectEqualStrings("accd", try content(&io, "f", &buffer));
 }
 
-/// Random use of a few files with random faults; what it does depends on the seed alone.
+/// Runs seeded random operations and faults on a few files, and returns the disk's hash.
 fn storm(seed: u64) !u64 {
     var disk: Disk = .init(testing.allocator, .{ .seed = seed, .capacity = 1 << 20 });
     defer disk.deinit();
@@ -225,7 +225,7 @@ fn storm(seed: u64) !u64 {
     return disk.hash();
 }
 
-test "disk: one seed gives one disk, another seed another (20 seeds)" {
+test "disk: the seed determines the disk contents (20 seeds)" {
     for (0..20) |seed| {
         const first = try storm(seed);
         try testing.expectEqual(first, try storm(seed));

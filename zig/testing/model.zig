@@ -1,11 +1,11 @@
-//! The store beside plain arrays that say what it holds: random appends, trims, cuts, deletions and
-//! reads over the disk that a seed drives. No threads: the steps of writer, flusher, settler and
-//! readers run in the order of the seed, and where one of them waits for the medium others run
-//! meanwhile, and appends go on.
+//! A reference model of the store. It applies random appends, trims, truncations and deletions both
+//! to a store on a simulated disk and to plain arrays, and compares reads.
 //!
-//! What must hold after any end of a process: the log that is found is a prefix of what was
-//! appended, at least up to what was called durable, and every read gives exactly what the arrays
-//! say for that prefix.
+//! There are no real threads. The seed orders the steps of the writer, flusher, maintenance and
+//! reader threads. While one of them is blocked in I/O, other steps and appends may run.
+//!
+//! Invariant: after any shutdown or crash, the recovered log is a prefix of what was appended,
+//! includes everything reported durable, and reads exactly as the model does for that prefix.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -57,31 +57,32 @@ pub const Frame = struct {
     op: Op,
     hidden: bool = false,
 
-    /// Position of the first byte; the ticket is that behind the last.
+    /// Returns the log position of the frame's first byte. `op` holds its end position.
     pub fn start(frame: *const Frame) u64 {
         return frame.op.ticket - Store.Append.cost(61 + frame.op.body);
     }
 };
 
 pub const Stream = struct {
-    /// Number of the topic; the store's id; live.
+    /// The number from which the topic ID is derived.
     topic: u32 = 0,
+    /// The stream ID assigned by the store.
     id: u32 = 0,
     live: bool = false,
     epoch: u32 = 1,
     log_start: i64 = 0,
     end: i64 = 0,
     fence: u32 = 0,
-    /// The highest epoch of a frame.
+    /// The highest epoch of any appended batch.
     top: u32 = 0,
     frames: std.ArrayList(Frame) = .empty,
-    /// Those that no cut has made void; the newest counts.
+    /// Producer snapshots since the last truncation, oldest first.
     sidecars: std.ArrayList(Op) = .empty,
 };
 
 pub const streams_max = 6;
 
-/// Those of the engine.
+/// The engine's background threads.
 const Thread = enum { writer, flusher, settler, reader };
 
 pub const Model = struct {
@@ -93,35 +94,35 @@ pub const Model = struct {
     topics: u32 = 0,
     wall: std.atomic.Value(i64) = .init(0),
     open: bool = false,
-    /// Highest position that the store called durable.
+    /// The highest log position that the store has reported durable.
     durable: u64 = 0,
     sync_always: bool = true,
     sparse: bool = false,
     opens: u32 = 0,
-    /// Reads may fail or find damage; wrong bytes are wrong all the same.
+    /// Allows reads to report I/O errors or corruption. Wrong bytes still fail the test.
     tolerant: bool = false,
-    /// No changes but appends, and no reads while it runs: frames that are lost on the way
-    /// leave the arrays and the store with different ends.
+    /// Restricts the workload to appends. Needed when writes are silently lost, because the model
+    /// and the store then disagree about end offsets.
     appends_only: bool = false,
-    /// The scrub is at work, in the settler's steps.
+    /// Enables the scrubber, which runs on the maintenance thread.
     scrubbed: bool = false,
     ring_bytes: f64 = options.log_ring_bytes,
-    /// Sealed segments are read through maps.
+    /// Reads sealed segments through mmap.
     mapped: bool = false,
-    /// Appends are those of a member of replicated partitions.
+    /// If set, this workload generates the appends, trims and truncations.
     copies: ?*Copies = null,
-    /// Something was staged and not synced at the last question for copies.
+    /// Whether any staged frame was unsynced at the last digest request.
     unsynced: bool = false,
-    /// While a thread waits for the medium, others run.
+    /// Runs other threads while one is blocked in I/O.
     interleaved: bool = false,
     order: std.Random.DefaultPrng,
-    /// Threads within a step, the outermost of which runs for the model.
+    /// Threads that are in the middle of a step. Interleaved steps nest on the call stack.
     busy: std.EnumSet(Thread) = .empty,
-    /// The model itself is within a call, or compares.
+    /// True while the model calls the store or compares results; no append may interleave then.
     calling: bool = true,
-    /// Steps that ran while another thread waited.
+    /// Number of steps that ran while another thread was blocked.
     switches: u64 = 0,
-    /// What went wrong meanwhile.
+    /// An error from an interleaved append, which `step` returns.
     wrong: ?anyerror = null,
     opened: abi.Opened = .{},
 
@@ -165,7 +166,7 @@ pub const Model = struct {
         chosen.log_ring_bytes = model.ring_bytes;
         if (model.scrubbed) chosen.scrub_bytes_per_s = 1 << 20;
         if (model.mapped) chosen.flags |= 1;
-        // Each open may choose another way to write.
+        // Alternate between direct and buffered writes across restarts.
         if ((model.disk.options.seed + model.opens) % 2 == 0) chosen.flags |= 2;
         model.disk.meanwhile = .{ .context = model, .call = meanwhile };
         const status = model.dir.open("/data", &chosen, &model.opened);
@@ -174,13 +175,13 @@ pub const Model = struct {
         return status;
     }
 
-    /// Opens and compares everything with the arrays.
+    /// Opens the store and compares all of its contents with the model.
     pub fn start_and_check(model: *Model) !void {
         try testing.expectEqual(.ok, model.start());
         try model.begin();
     }
 
-    /// A life begins with what the last one left.
+    /// Checks that recovery lost nothing durable, rewinds the model to match, and compares them.
     pub fn begin(model: *Model) !void {
         const tail: u64 = @trunc(model.opened.log_tail);
         if (tail < model.durable) {
@@ -189,7 +190,7 @@ pub const Model = struct {
         }
         if (model.opened.damaged_ranges > 0) {
             const damage = &model.log().damage;
-            std.debug.print("kind {d} damage {any}\n", .{
+            std.debug.print("boot kind {d} corrupt ranges {any}\n", .{
                 model.opened.boot_kind,
                 damage.ranges[0..damage.count],
             });
@@ -201,7 +202,7 @@ pub const Model = struct {
         try model.check_all();
     }
 
-    /// What lay behind the tail that was found never was.
+    /// Discards the operations after log position `tail` and rebuilds the model from the rest.
     pub fn rewind(model: *Model, tail: u64) !void {
         var kept: usize = 0;
         while (kept < model.ops.items.len and model.ops.items[kept].ticket <= tail) kept += 1;
@@ -256,7 +257,7 @@ pub const Model = struct {
             },
             .sidecar => try stream.sidecars.append(testing.allocator, op),
             .drop => {
-                // Without anything to hide there is no frame.
+                // A truncation that removes nothing writes no frame, so snapshots stay valid.
                 if (op.count > 0) stream.sidecars.clearRetainingCapacity();
                 for (stream.frames.items) |*frame| {
                     if (frame.op.epoch <= op.epoch and frame.op.base >= op.base) frame.hidden = true;
@@ -275,17 +276,17 @@ pub const Model = struct {
         try model.apply(op);
     }
 
-    /// A thread waits: up to a few steps of others, and appends if nobody is within a call.
+    /// Runs while a thread is blocked in I/O: steps other threads, and appends if that is allowed.
     fn meanwhile(context: *anyopaque) void {
         const model: *Model = @ptrCast(@alignCast(context));
         if (!model.interleaved or model.busy.count() == 0) return;
         const store = model.log();
         model.durable = @max(model.durable, store.durable.load(.seq_cst));
-        // The writer would wait for the piece that is being filled.
+        // The writer could block on the chunk being prezeroed, which would deadlock this thread.
         if (store.fill.busy.load(.seq_cst)) return;
         const random = model.order.random();
         if (random.uintLessThan(u8, 3) > 0) return;
-        // A sync may take as long as others need for a whole segment.
+        // Sometimes simulate I/O so slow that other threads fill a whole segment.
         const long = model.busy.count() == 1 and random.uintLessThan(u8, 8) == 0;
         const steps: usize = if (long) 150 else random.uintLessThan(usize, 10);
         for (0..steps) |_| {
@@ -295,7 +296,7 @@ pub const Model = struct {
                 model.calling = true;
                 defer model.calling = false;
 
-                // Now and then more than the ring has room for.
+                // Occasionally append more than the ring can hold.
                 const appends: usize = if (random.uintLessThan(u8, 32) == 0) 150 else 1;
                 for (0..appends) |_| model.append_one() catch |failure| {
                     model.wrong = failure;
@@ -304,7 +305,7 @@ pub const Model = struct {
         }
     }
 
-    /// One step, unless the thread is within one.
+    /// Runs one step of `thread`, unless it is already in the middle of one.
     pub fn run_thread(model: *Model, thread: Thread) void {
         if (model.busy.contains(thread)) return;
         model.switches += @intFromBool(model.busy.count() > 0);
@@ -319,7 +320,7 @@ pub const Model = struct {
         }
     }
 
-    /// The model waits for nothing.
+    /// Steps the writer, flusher and maintenance threads, allowing appends to interleave.
     fn run_threads(model: *Model, rounds: u32) void {
         model.calling = false;
         defer model.calling = true;
@@ -340,7 +341,7 @@ pub const Model = struct {
         const random = model.prng.random();
         const what = random.uintLessThan(u8, 100);
         const other = (what >= 42 and what < 56) or (what >= 85 and what < 95);
-        // Copies are dropped and trimmed as their epochs are.
+        // The replica workload issues its own trims and truncations.
         const own = model.copies != null and what >= 45 and what < 53;
         switch (if (own or (model.appends_only and other)) 0 else what) {
             0...41 => try model.append_one(),
@@ -368,7 +369,7 @@ pub const Model = struct {
         if (stream.live) return stream;
         var entry: abi.StreamEntry = undefined;
         var topic_id: [16]u8 = @splat(1);
-        // What was deleted may come back under its name.
+        // Half of the time, recreate a deleted stream with the same topic ID.
         if (random.boolean()) {
             model.topics += 1;
             stream.topic = model.topics;
@@ -411,7 +412,7 @@ pub const Model = struct {
         var base = stream.end;
         const count = 1 + random.uintLessThan(u32, 5);
         if (model.sparse and random.boolean()) {
-            // A gap, or a gap that is filled later.
+            // Leave an offset gap, or fill an earlier one.
             base += random.uintLessThan(u8, 20);
             if (random.uintLessThan(u8, 3) == 0) base = model.gap(stream, count) orelse base;
         }
@@ -449,9 +450,9 @@ pub const Model = struct {
             }),
         }, &appended);
         const cost: f64 = @floatFromInt(Store.Append.cost(61 + op.body));
-        // The frame that named the stream may be among those that were lost.
+        // The frame that created the stream may have been lost.
         if (model.appends_only and status == .stale) return;
-        // An append within the credit cannot be refused.
+        // An append within the write credit must be accepted.
         if (credit >= cost) try testing.expect(status == .ok or model.log().failed());
         if (!try model.expect_append(status)) return;
         var done = op;
@@ -489,7 +490,7 @@ pub const Model = struct {
         return buffer[0..op.body];
     }
 
-    /// The newest sidecar is found as it was written, unless its segment is gone.
+    /// Checks that the latest producer snapshot reads back intact, unless its segment was recycled.
     pub fn check_sidecar(model: *Model, stream: *Stream) !void {
         var bytes: [20 << 10]u8 = undefined;
         const answer = try model.read_sidecar(stream, &bytes);
@@ -501,7 +502,7 @@ pub const Model = struct {
         const want = state_of(newest, &buffer);
         const position = newest.ticket - 64 - std.mem.alignForward(u64, 16 + want.len, 8);
         const is_live = model.log().segment_at(position) != null;
-        // Recycled behind the reader's back.
+        // The segment may have been recycled just after the read.
         const raced = !is_live and model.interleaved and status == .ok;
         if (!is_live and !raced) return testing.expectEqual(.absent, status);
         try testing.expectEqual(.ok, status);
@@ -509,7 +510,7 @@ pub const Model = struct {
         try testing.expectEqualSlices(u8, want, bytes[0..answer.bytes]);
     }
 
-    /// After damage: one of those that were written, or none; never other bytes.
+    /// After corruption, a read may fail or return an older snapshot, but never wrong bytes.
     fn check_sidecar_wild(model: *Model, stream: *Stream) !void {
         var bytes: [20 << 10]u8 = undefined;
         const answer = try model.read_sidecar(stream, &bytes);
@@ -534,7 +535,7 @@ pub const Model = struct {
         }, .timestamp, 0, bytes);
     }
 
-    /// A hole in the offsets with room for `count`.
+    /// Returns the start of an offset gap that fits `count` records, if there is one.
     fn gap(_: *Model, stream: *Stream, count: u32) ?i64 {
         for (stream.frames.items) |*frame| {
             const end = frame.op.base + frame.op.count;
@@ -564,7 +565,7 @@ pub const Model = struct {
         });
     }
 
-    /// Whatever is sealed is dead then, but for what the open segment says.
+    /// Trims every stream to its end offset, so that sealed segments can be recycled.
     pub fn trim_all(model: *Model) !void {
         for (&model.streams) |*stream| {
             if (!stream.live) continue;
@@ -580,7 +581,7 @@ pub const Model = struct {
         }
     }
 
-    /// Cuts at the base of a frame of the newest epoch.
+    /// Truncates a stream at the base offset of a random batch in its latest epoch.
     fn drop_one(model: *Model) !void {
         const random = model.prng.random();
         const stream = try model.pick() orelse return;
@@ -647,7 +648,8 @@ pub const Model = struct {
                 if (frame.hidden or frame.op.base + frame.op.count <= stream.log_start) continue;
                 bytes_min += bytes;
             }
-            // Fewer would let retention by bytes keep too much, more take too much.
+            // Size-based retention keeps too much if this is low, and deletes too much if it is
+            // high.
             try testing.expect(entry.bytes >= @as(f64, @floatFromInt(bytes_min)));
             try testing.expect(entry.bytes <= @as(f64, @floatFromInt(bytes_max)));
             try model.check_from(stream, stream.log_start, std.math.maxInt(usize));
@@ -655,7 +657,8 @@ pub const Model = struct {
         }
     }
 
-    /// Everything is right but for at most `lost_max` batches, whose offsets answer damage.
+    /// Checks that the store matches the model, except that up to `lost_max` batches may be
+    /// corrupt.
     pub fn check_damaged(model: *Model, lost_max: u32) !void {
         var lost: u32 = 0;
         for (&model.streams) |*stream| {
@@ -701,19 +704,19 @@ pub const Model = struct {
         try testing.expect(lost <= lost_max);
     }
 
-    /// After any damage: right bytes or the answer that they are damaged; the end may only be
-    /// lower where the store knows of damage.
+    /// Checks the guarantees that hold after arbitrary corruption: a read returns correct bytes or
+    /// an error, and an end offset regresses only if the store has detected corruption.
     pub fn check_wild(model: *Model) !void {
         for (&model.streams) |*stream| {
             if (!stream.live) continue;
             var entry: abi.StreamEntry = undefined;
             const known = model.log().stream_read(stream.id, &entry);
             if (known == .stale) {
-                // Its name is lost: something must say so.
+                // The whole stream was lost, so the store must have detected corruption.
                 if (model.log().damage.count == 0) {
                     model.dump_segments();
-                    std.debug.print("stream {d} kind {d} life {d} streams {any}\n", .{ stream.id, model.opened.boot_kind, model.opens, model.log().streams.streams[stream.id] });
-                    for (stream.frames.items) |frame| std.debug.print("  {d}+{d} epoch {d} ticket {d}\n", .{ frame.op.base, frame.op.count, frame.op.epoch, frame.op.ticket });
+                    std.debug.print("stream {d} kind {d} boot {d} streams {any}\n", .{ stream.id, model.opened.boot_kind, model.opens, model.log().streams.streams[stream.id] });
+                    for (stream.frames.items) |frame| std.debug.print("  {d}+{d} epoch {d} position {d}\n", .{ frame.op.base, frame.op.count, frame.op.epoch, frame.op.ticket });
                     for (model.ops.items) |op| if (op.kind == .create) std.debug.print("create {any}\n", .{op});
                 }
                 try testing.expect(model.log().damage.count > 0);
@@ -723,7 +726,7 @@ pub const Model = struct {
             const end: i64 = @trunc(entry.end);
             if (end < stream.end and model.log().damage.count == 0) {
                 model.dump(stream, end);
-                std.debug.print("kind {d} life {d} end {d} want {d} stream {d}\n", .{ model.opened.boot_kind, model.opens, end, stream.end, stream.id });
+                std.debug.print("kind {d} boot {d} end {d} want {d} stream {d}\n", .{ model.opened.boot_kind, model.opens, end, stream.end, stream.id });
             }
             if (end < stream.end) try testing.expect(model.log().damage.count > 0);
             try model.check_sidecar_wild(stream);
@@ -768,7 +771,7 @@ pub const Model = struct {
         }
     }
 
-    /// The visible frame that holds the offset, or the next one.
+    /// Returns the untruncated frame that contains `offset`, or else the next one.
     fn expected(_: *Model, stream: *Stream, offset: i64) ?*Frame {
         var best: ?*Frame = null;
         for (stream.frames.items) |*frame| {
@@ -778,8 +781,8 @@ pub const Model = struct {
         return best;
     }
 
-    /// Nothing holds the offset, and a read says so instead of passing on to what comes next; where
-    /// damage is known something may have been there. Returns where the next batch starts.
+    /// If `offset` is in a gap, checks that the read reported `absent` or an error instead of
+    /// skipping ahead, and returns the next batch's base offset. Otherwise returns null.
     fn gap_behind(next: ?*const Frame, offset: i64, got: Got) !?i64 {
         const frame = next orelse return null;
         if (frame.op.base <= offset) return null;
@@ -819,7 +822,7 @@ pub const Model = struct {
             model.opened.boot_kind, offset, entry.log_start, entry.end, entry.flag(),
         });
         for (stream.frames.items) |frame| {
-            std.debug.print("  {d}+{d} epoch {d} ticket {d} hidden {any}\n", .{
+            std.debug.print("  {d}+{d} epoch {d} position {d} truncated {any}\n", .{
                 frame.op.base, frame.op.count, frame.op.epoch, frame.op.ticket, frame.hidden,
             });
         }
@@ -876,7 +879,7 @@ pub const Model = struct {
         const store = model.log();
         try testing.expectEqual(.ok, Store.Reader.submit(store, kind, 5, want, by, value));
         if (model.interleaved) {
-            // The request waits for its turn.
+            // Run random threads until the reader has served the request.
             const random = model.order.random();
             while (store.reader.queue_count > 0) model.run_thread(random.enumValue(Thread));
         } else try testing.expect(Store.Reader.step(store, 0));
@@ -902,7 +905,7 @@ pub const Model = struct {
             const want = bytes_of(frame, &buffer);
             const rest = bytes[at..];
             if (rest.len < want.len or !std.mem.eql(u8, want, rest[0..want.len])) {
-                std.debug.print("wanted {d}, got {d}\n", .{
+                std.debug.print("expected base offset {d}, got {d}\n", .{
                     frame.op.base, std.mem.readInt(i64, rest[0..8], .big),
                 });
                 model.dump(stream, offset);
@@ -928,8 +931,8 @@ pub const Model = struct {
         return want;
     }
 
-    /// The headers of a page: all batches of producers that start at or behind the offset, as they
-    /// are served, and where the next page starts.
+    /// Checks one page of a header scan: the header of every idempotent, non-control batch that
+    /// starts at or after `from`, and the offset of the next page.
     fn check_headers(model: *Model, stream: *Stream, from: i64) !void {
         var bytes: [20 << 10]u8 = undefined;
         const answer = try model.later(.headers, .{
@@ -949,7 +952,7 @@ pub const Model = struct {
         while (model.expected(stream, offset)) |frame| {
             if (frame.op.base >= next) break;
             offset = frame.op.base + frame.op.count;
-            // One that only holds the offset starts before it.
+            // A batch that straddles `from` is not included.
             if (frame.op.base < from or frame.op.producer_id < 0 or frame.op.control) continue;
             var buffer: [16 << 10]u8 = undefined;
             const want = bytes_of(frame, &buffer);
@@ -959,7 +962,7 @@ pub const Model = struct {
         try testing.expectEqual(at, answer.bytes);
     }
 
-    /// The first batch at or above a time, and the one with the highest.
+    /// Checks a lookup by timestamp or by maximum timestamp.
     fn check_lookup(model: *Model, stream: *Stream) !void {
         const random = model.prng.random();
         const by_time = random.boolean();
@@ -999,7 +1002,7 @@ pub const Model = struct {
         }
     }
 
-    /// The process ends, one way or another.
+    /// Stops the store in a random way: clean shutdown, process kill or power failure.
     pub fn crash(model: *Model) !void {
         const random = model.prng.random();
         switch (random.uintLessThan(u8, 4)) {
@@ -1023,13 +1026,13 @@ pub const Model = struct {
         model.open = false;
     }
 
-    /// After a clean stop everything that was appended is there.
+    /// Returns the log position after the last operation, which a clean shutdown makes durable.
     fn ops_end(model: *Model) u64 {
         if (model.ops.items.len == 0) return model.durable;
         return @max(model.durable, model.ops.items[model.ops.items.len - 1].ticket);
     }
 
-    /// What a process leaves that is gone: nothing is written any more.
+    /// Frees the stores without writing anything, as a crash would.
     pub fn abandon(model: *Model) void {
         model.open = false;
         model.dir.log.deinit();
@@ -1037,7 +1040,7 @@ pub const Model = struct {
     }
 };
 
-/// `PYRALOG_SEEDS=first:count` runs others than the ones that every run takes.
+/// Returns the seed range [start, end). `PYRALOG_SEEDS=first:count` overrides the arguments.
 pub fn seeds(first: u64, count: u64) [2]u64 {
     const text = std.mem.span(std.c.getenv("PYRALOG_SEEDS") orelse return .{ first, first + count });
     var parts = std.mem.splitScalar(u8, text, ':');

@@ -1,6 +1,7 @@
-//! The engine as the simulator of replication uses it (`test/sim/component/replication/engine.ts`): one store a
-//! node, over a disk in memory that a seed drives, without threads. Its caller owns time: nothing is
-//! written, synced or read but within a call.
+//! Exposes the storage engine to the replication simulator
+//! (`test/sim/component/replication/engine.ts`). Each node has one store on a seeded, simulated
+//! disk. There are no threads, so I/O happens only during these calls. Functions that return `i32`
+//! return a `Status`.
 
 const std = @import("std");
 const abi = @import("../abi/abi_types.zig");
@@ -15,7 +16,7 @@ const Want = @import("../store/read/tail.zig").Want;
 const DataDir = data_dir.DataDirType(faulty.Faulty);
 const Store = DataDir.Store;
 
-/// So small that segments roll, seal and recycle within a run.
+/// Small enough that segments roll, seal and are recycled within one run.
 const options: abi.OpenOptions = .{
     .log_segment_bytes = 64 << 10,
     .meta_segment_bytes = 64 << 10,
@@ -46,11 +47,11 @@ fn log_of(node: u32) *Store {
     return &nodes[node].?.dir.log;
 }
 
-/// An empty disk; what the node had is gone.
+/// Replaces the node's disk with an empty one.
 export fn sim_disk_new(node: u32, seed: u32) void {
     sim_disk_free(node);
-    const new = allocator.create(Node) catch @panic("no memory for a node");
-    const dirs = memory.reserve(DataDir, 1) catch @panic("no memory for a store");
+    const new = allocator.create(Node) catch @panic("out of memory allocating a node");
+    const dirs = memory.reserve(DataDir, 1) catch @panic("out of memory allocating a store");
     new.* = .{ .disk = .init(allocator, .{ .seed = seed }), .dir = &dirs[0] };
     nodes[node] = new;
 }
@@ -63,7 +64,7 @@ export fn sim_disk_free(node: u32) void {
     nodes[node] = null;
 }
 
-/// `out`: the tail that was found, and damaged ranges.
+/// Opens the store. `out`: recovered log end position, number of corrupt ranges.
 export fn sim_start(node: u32, out: [*]f64) i32 {
     const self = nodes[node].?;
     self.dir.io = .{ .disk = &self.disk };
@@ -76,7 +77,8 @@ export fn sim_start(node: u32, out: [*]f64) i32 {
     return @backingInt(status);
 }
 
-/// How: 0 the process dies, 1 the power fails and some unsynced writes survive, 2 none does.
+/// Crashes the node: 0 = process kill, 1 = power failure that loses some unsynced writes, 2 = power
+/// failure that loses all of them.
 export fn sim_stop(node: u32, how: u32) void {
     const self = nodes[node].?;
     self.dir.log.deinit();
@@ -88,7 +90,7 @@ export fn sim_stop(node: u32, how: u32) void {
     }
 }
 
-/// `out`: id, fence, epoch, high watermark, 1 if it is new.
+/// Opens a stream. `out`: stream ID, fence, epoch, high watermark, 1 if newly created.
 export fn sim_stream(node: u32, partition: u32, out: [*]f64) i32 {
     var entry: abi.StreamEntry = undefined;
     const status = Store.Append.open_stream(log_of(node), &@splat(7), partition, &entry);
@@ -101,7 +103,7 @@ export fn sim_stream(node: u32, partition: u32, out: [*]f64) i32 {
     return 0;
 }
 
-/// A batch that is made of its value. `out`: ticket, checksum.
+/// Appends a batch derived from `value`. `out`: log position, batch CRC.
 export fn sim_append(
     node: u32,
     stream: u32,
@@ -136,7 +138,7 @@ export fn sim_append(
     return @backingInt(status);
 }
 
-/// What: 0 fence, 1 drop, 2 trim, 3 delete.
+/// Applies an operation: 0 = fence, 1 = truncate, 2 = trim, 3 = delete. `out`: log position.
 export fn sim_change(node: u32, what: u32, stream: u32, epoch: u32, offset: f64, out: [*]f64) i32 {
     const log = log_of(node);
     var appended: abi.Appended = undefined;
@@ -150,7 +152,7 @@ export fn sim_change(node: u32, what: u32, stream: u32, epoch: u32, offset: f64,
     return @backingInt(status);
 }
 
-/// Everybody but the readers has a turn. `out`: written, durable.
+/// Steps the writer, flusher and maintenance threads. `out`: written and durable log positions.
 export fn sim_work(node: u32, out: [*]f64) void {
     const log = log_of(node);
     _ = Store.Writer.step(log);
@@ -161,8 +163,9 @@ export fn sim_work(node: u32, out: [*]f64) void {
     out[1] = @floatFromInt(log.durable.load(.seq_cst));
 }
 
-/// One bit of the batch that ends at the ticket changes. Not while it is served from memory, and not at
-/// the end of the log, where a start takes it for torn. 1: it is done.
+/// Flips a bit in the batch that ends at the given log position and returns 1. Returns 0 if the
+/// batch is still served from the ring, or is in an unsealed segment, where recovery could treat it
+/// as a torn write.
 export fn sim_damage(node: u32, ticket: f64) u32 {
     const position = @as(u64, @trunc(ticket)) - 8;
     const log = log_of(node);
@@ -176,7 +179,8 @@ export fn sim_damage(node: u32, ticket: f64) u32 {
     return 1;
 }
 
-/// A digest (`level` 0 fsync, 1 os) or, with another level, one copy. `out`: next offset, bytes.
+/// Reads a digest (`level` 0 = fsync, 1 = os) or, for any other level, one batch into `target`.
+/// `out`: next offset, byte count.
 export fn sim_ask(
     node: u32,
     stream: u32,

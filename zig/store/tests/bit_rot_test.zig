@@ -1,6 +1,6 @@
-//! Rot: one bit of a file changes, while the store is closed or while it is open. Of a single bit
-//! at most one batch is lost, and the answer for its offsets is damage: never other bytes, never
-//! "nothing stored". Everything else reads as before.
+//! Corrupts files while the store is closed or open. A single flipped bit may lose at most one
+//! batch. Reading that batch must report corruption, never wrong bytes or `absent`, and all other
+//! batches must remain readable.
 
 const std = @import("std");
 const testing = std.testing;
@@ -10,7 +10,7 @@ const Model = model_zig.Model;
 
 const Chosen = struct { path: []const u8, position: u64, bit: u3 };
 
-/// A bit that means something: of a file that the store reads, within what it wrote there.
+/// Picks a random bit in the written part of a file that the store reads. The caller frees `path`.
 fn choose(model: *Model, random: std.Random) !?Chosen {
     var total: u64 = 0;
     for (model.disk.names.now.items) |name| total += weight(&name);
@@ -33,7 +33,7 @@ fn weight(name: anytype) u64 {
     for ([_][]const u8{ ".new", "LOCK", "reserve" }) |other| {
         if (std.mem.endsWith(u8, name.path, other)) return 0;
     }
-    // Behind the last block that was ever written there are zeros that nobody reads.
+    // Skip the trailing zeros after the last written block; the store never reads them.
     var blocks = inode.blocks.items.len;
     while (blocks > 0 and inode.blocks.items[blocks - 1].now == null) blocks -= 1;
     return @min(inode.size_now, blocks * 4096);
@@ -48,7 +48,7 @@ fn build(model: *Model, seed: u64, steps: u32) !void {
     for (0..steps) |_| try model.step();
 }
 
-/// Directories that were found damaged are built again in the background.
+/// Runs the background threads long enough to rebuild corrupt segment indexes.
 fn settle(model: *Model) void {
     for (0..40) |_| {
         _ = model_zig.Store.Writer.step(&model.dir.log);
@@ -58,8 +58,7 @@ fn settle(model: *Model) void {
     }
 }
 
-/// A sorted directory that cannot be read answers damage for all that it speaks of, until it is
-/// built again.
+/// Until a corrupt segment index is rebuilt, every batch that it covers may read as corrupt.
 fn check_before_rebuild(model: *Model, path: []const u8) !void {
     const lost_max: u32 = if (std.mem.endsWith(u8, path, ".dir")) std.math.maxInt(u32) else 1;
     try model.check_damaged(lost_max);
@@ -84,7 +83,7 @@ fn rot_closed(seed: u64) !void {
     try check_before_rebuild(&model, chosen.path);
     settle(&model);
     try model.check_damaged(1);
-    // What was found is known over another start.
+    // The result must be the same after another restart.
     try testing.expectEqual(.ok, model.dir.close(true));
     try testing.expectEqual(.ok, model.start());
     try model.check_damaged(1);
@@ -110,7 +109,7 @@ fn rot_open(seed: u64) !void {
 
 const Harm = enum { sector, block, tail, file };
 
-/// Larger harm: sectors that read as zeros, files cut short, files that are gone.
+/// Injects larger faults: zeroed sectors or blocks, truncated files and deleted files.
 fn harm_closed(seed: u64) !void {
     var model: Model = undefined;
     try build(&model, seed, 300);
@@ -146,7 +145,7 @@ fn harm_closed(seed: u64) !void {
     const status = model.start();
     switch (status) {
         .ok => {},
-        // A directory that lost what only one file knew is not opened as another, or as empty.
+        // If irreplaceable state is lost, open must fail instead of starting fresh.
         .damaged_directory => return,
         else => try testing.expectEqual(.ok, status),
     }
@@ -158,13 +157,13 @@ fn harm_closed(seed: u64) !void {
     try model.check_wild();
 }
 
-test "rot: lost sectors, ends and files are damage, never other bytes (seeds 0 to 149)" {
+test "bit rot: zeroed sectors and truncated or missing files never yield wrong bytes (seeds 0 to 149)" {
     const range = model_zig.seeds(0, 150);
     for (range[0]..range[1]) |seed| try harm_closed(seed);
 }
 
-/// Writes to segments that land elsewhere, nowhere, or with a bit changed, and the disk says that
-/// all is well; reads that bring what was there before.
+/// Injects segment faults that the disk does not report: misdirected, lost or bit-flipped writes,
+/// and stale or bit-flipped reads.
 fn lies(seed: u64) !void {
     var model: Model = undefined;
     try model.init(seed);
@@ -177,7 +176,7 @@ fn lies(seed: u64) !void {
     for (0..3) |_| {
         switch (model.start()) {
             .ok => {},
-            // Recovery may find less than the record of the last start promises.
+            // Recovery may find less data than the boot record guarantees.
             .damaged_directory, .io => return,
             else => |status| try testing.expectEqual(.ok, status),
         }
@@ -206,7 +205,7 @@ fn lies(seed: u64) !void {
     }
 }
 
-test "rot: a disk that lies about writes is found out (seeds 0 to 149, 2326, 4681)" {
+test "bit rot: lost, misdirected and bit-flipped writes are detected (seeds 0 to 149, 2326, 4681)" {
     const range = model_zig.seeds(0, 150);
     for (range[0]..range[1]) |seed| try lies(seed);
     for ([_]u64{ 2326, 4681 }) |seed| try lies(seed);
@@ -214,9 +213,10 @@ test "rot: a disk that lies about writes is found out (seeds 0 to 149, 2326, 468
 
 const Overwritten = enum { base, epoch, all };
 
-/// A frame in the open segment is lost with its header. The batch's own checksum holds although its
-/// base offset or its epoch is another one; or it filled an older gap, of which its place in the
-/// log says nothing.
+/// Destroys a frame header in the active segment, along with something that recovery might use to
+/// infer the frame's offsets:
+/// - `base`, `epoch`: that field of the batch, which the batch CRC does not cover.
+/// - `all`: the whole of a frame that filled an earlier gap, so its log position is misleading.
 fn overwrite(seed: u64, what: Overwritten) !void {
     var model: Model = undefined;
     try model.init(seed);
@@ -235,7 +235,7 @@ fn overwrite(seed: u64, what: Overwritten) !void {
     const open = &store.segments.segments[store.open_slot];
     const first = open.first_position;
     const frame = lost: {
-        // Not the last one: a frame behind it must say that there was one.
+        // Skip the last frame: only a later frame proves that the lost one existed.
         const end = store.written.load(.seq_cst);
         var kept: usize = 0;
         var lost: ?model_zig.Frame = null;
@@ -284,24 +284,25 @@ fn overwrite(seed: u64, what: Overwritten) !void {
     }
 }
 
-test "rot: what no checksum proves of a lost frame is not believed (seeds 0 to 49)" {
+test "bit rot: recovery does not trust unchecksummed fields of a lost frame (seeds 0 to 49)" {
     const range = model_zig.seeds(0, 50);
     for (range[0]..range[1]) |seed| {
         for (std.enums.values(Overwritten)) |what| try overwrite(seed, what);
     }
 }
 
-test "rot: a bit of a closed store costs at most one batch (seeds 0 to 149)" {
+test "bit rot: a bit flip in a closed store loses at most one batch (seeds 0 to 149)" {
     const range = model_zig.seeds(0, 150);
     for (range[0]..range[1]) |seed| try rot_closed(seed);
 }
 
-test "rot: a bit of an open store costs at most one batch (seeds 0 to 149)" {
+test "bit rot: a bit flip in an open store loses at most one batch (seeds 0 to 149)" {
     const range = model_zig.seeds(0, 150);
     for (range[0]..range[1]) |seed| try rot_open(seed);
 }
 
-/// A bit below what marks prove, and then the power goes: damage, and never a torn tail.
+/// Crashes and flips a bit below the durable mark. Recovery must treat it as corruption instead of
+/// truncating it as a torn write.
 fn rot_cut(seed: u64) !void {
     var model: Model = undefined;
     try build(&model, seed, 200);
@@ -310,11 +311,11 @@ fn rot_cut(seed: u64) !void {
     var prng = std.Random.DefaultPrng.init(seed ^ 0xb17);
     const random = prng.random();
     const store = &model.dir.log;
-    // Marks of frames that no sync covered may be gone as well.
+    // The crash may also lose durable marks carried by unsynced frames.
     const synced = store.durable.load(.seq_cst) == store.written.load(.seq_cst);
-    // The mark frame that proves the last group is proven by none itself.
+    // Exclude the final mark frame, which no later mark covers.
     const proven = store.writer.proven -| 64;
-    // In the open segment: others have their directories, and no walk.
+    // Use the active segment: recovery does not scan sealed segments, which have indexes.
     const open = &store.segments.segments[store.open_slot];
     const first = open.first_position + 4096;
     var path_buffer: [64]u8 = undefined;
@@ -333,7 +334,7 @@ fn rot_cut(seed: u64) !void {
     try model.check_damaged(1);
 }
 
-test "rot: below the durable mark nothing is cut, whatever the boot (seeds 0 to 149)" {
+test "bit rot: recovery never truncates below the durable mark (seeds 0 to 149)" {
     const range = model_zig.seeds(0, 150);
     for (range[0]..range[1]) |seed| try rot_cut(seed);
 }

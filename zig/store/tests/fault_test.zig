@@ -1,5 +1,6 @@
-//! The store when calls fail: each kind of call, at each place in a short life. Whatever fails, the
-//! next start finds what was durable and nothing else, and a read is right or says that it failed.
+//! Injects a failure into each kind of I/O call at several points of a short run. After any
+//! failure, recovery must find all durable data and invent none, and every read must return either
+//! correct data or an error.
 
 const std = @import("std");
 const testing = std.testing;
@@ -12,10 +13,10 @@ const Site = faulty.Site;
 const lives = 2;
 const steps = 120;
 
-/// How often each fault struck each kind of call.
+/// Number of injected faults, by I/O call and fault type.
 const Struck = std.EnumArray(Site, std.EnumArray(Fault, u32));
 
-/// One life with the fault, and one behind it.
+/// Runs with one scheduled fault, then verifies a fault-free boot. Returns whether the fault fired.
 fn run(seed: u64, site: Site, fault: Fault, nth: u64) !bool {
     var model: Model = undefined;
     try model.init(seed);
@@ -30,7 +31,7 @@ fn run(seed: u64, site: Site, fault: Fault, nth: u64) !bool {
         if (model.start() == .ok) {
             try model.begin();
             try live(&model, site);
-            // The failure is written down before the process ends.
+            // Let the maintenance thread record the failure before the crash.
             for (0..4) |_| model.run_thread(.settler);
             model.abandon();
         }
@@ -52,7 +53,7 @@ fn run(seed: u64, site: Site, fault: Fault, nth: u64) !bool {
 fn live(model: *Model, site: Site) !void {
     for (0..steps) |_| try model.step();
     if (site != .unlink) return;
-    // Names go when segments do, and segments when a checkpoint has followed their last trim.
+    // Unlink is called only when a segment is recycled, which takes a trim and then a checkpoint.
     for (0..6) |_| {
         try model.trim_all();
         model.disk.clock_ns += 61 * std.time.ns_per_s;
@@ -63,7 +64,7 @@ fn live(model: *Model, site: Site) !void {
 fn sweep(fault: Fault, seed_first: u64, places: u64, struck: *Struck) !void {
     for (std.enums.values(Site)) |site| {
         if (!fault.applies(site)) continue;
-        // Early calls belong to the start, later ones to the life.
+        // Small values of `nth` hit startup; larger ones hit normal operation.
         var nth: u64 = 0;
         for (0..places) |place| {
             if (try run(seed_first + place, site, fault, nth)) {
@@ -74,18 +75,18 @@ fn sweep(fault: Fault, seed_first: u64, places: u64, struck: *Struck) !void {
     }
 }
 
-test "fault: every kind of call meets every fault, and what was acknowledged is there" {
+test "fault: acknowledged data survives every failure of every I/O call" {
     var struck: Struck = .initFill(.initFill(0));
     try sweep(.power_off, 1000, 14, &struck);
     try sweep(.io, 2000, 14, &struck);
     try sweep(.no_space, 3000, 14, &struck);
     try sweep(.short_write, 4000, 20, &struck);
     if (std.c.getenv("PYRALOG_FAULTS") != null) print(&struck);
-    // A fault that never struck would prove nothing.
+    // Check coverage: every applicable fault must have fired.
     for (std.enums.values(Site)) |site| {
         for (swept) |fault| {
             if (!fault.applies(site)) continue;
-            errdefer std.debug.print("{any} never met {any}\n", .{ site, fault });
+            errdefer std.debug.print("{any} was never injected with {any}\n", .{ site, fault });
             try testing.expect(struck.get(site).get(fault) > 0);
         }
     }
@@ -93,7 +94,7 @@ test "fault: every kind of call meets every fault, and what was acknowledged is 
 
 const swept = [_]Fault{ .power_off, .io, .no_space, .short_write };
 
-/// The table of sites and faults, for `PYRALOG_FAULTS=1`.
+/// Prints the coverage table. Enabled by `PYRALOG_FAULTS=1`.
 fn print(struck: *const Struck) void {
     std.debug.print("\n{s:<12}", .{"call"});
     for (swept) |fault| std.debug.print("{s:>12}", .{@tagName(fault)});
@@ -110,7 +111,8 @@ fn print(struck: *const Struck) void {
     std.debug.print("\n", .{});
 }
 
-/// A file that a roll has made and not yet given a header is nobody's, but only when it was seen.
+/// An interrupted segment roll leaves a file without a header. Recovery may reuse that file only
+/// after successfully reading it and finding it blank.
 fn cannot_look(site: Site) !void {
     var model: Model = undefined;
     try model.init(5);
@@ -128,10 +130,10 @@ fn cannot_look(site: Site) !void {
 
         try io.allocate(file, 64 << 10);
     }
-    // It is opened, and read, once for each question: its header, its first frame, its zeros.
+    // Recovery opens and reads the file three times: header, first frame, and zero check.
     for (0..3) |nth| {
         model.disk.plan(.{ .site = site, .fault = .io, .nth = nth, .suffix = "77.seg" });
-        // Reads know a file by the name it was made under, opens by the one that is asked for.
+        // The suffix matches the file's original name for reads, and the given path for opens.
         try testing.expectEqual(.io, model.start());
         try testing.expectEqual(0, model.disk.plans_count);
     }
@@ -140,7 +142,7 @@ fn cannot_look(site: Site) !void {
     try testing.expect(state == .free or state == .ready);
 }
 
-test "fault: a file that cannot be looked at is not taken for a blank one" {
+test "fault: an unreadable segment file is not treated as blank" {
     try cannot_look(.open);
     try cannot_look(.pread);
 }

@@ -1,4 +1,4 @@
-//! Files of another version or of another node: never read as ours, never changed, never removed.
+//! Files from another format version or another node must never be loaded, modified or deleted.
 
 const std = @import("std");
 const testing = std.testing;
@@ -8,7 +8,7 @@ const model_zig = @import("../../testing/model.zig");
 const Model = model_zig.Model;
 const Status = @import("../../abi/status.zig").Status;
 
-/// A store with a few segments, closed.
+/// Builds a store with a few segments and closes it.
 fn build(model: *Model) !void {
     try model.init(11);
     errdefer model.deinit();
@@ -22,12 +22,12 @@ fn build(model: *Model) !void {
 
 const Patch = struct {
     path: [:0]const u8,
-    /// Where the version stands, and what the checksum covers and where it lies.
+    /// File position of each copy of the record. The version is at byte 8 and the CRC is last.
     starts: []const u64,
     record_bytes: usize,
 };
 
-/// Raises the version in each copy of a record, with the checksum that goes with it.
+/// Raises the version in each copy of a record and recomputes its checksum.
 fn raise_version(model: *Model, patch: Patch) !void {
     const io = &model.dir.io;
     const file = try io.open(patch.path, .read_write);
@@ -45,7 +45,7 @@ fn raise_version(model: *Model, patch: Patch) !void {
     try io.sync(file);
 }
 
-test "format: a newer version of any file is refused, and nothing is changed" {
+test "format: a file with a newer version is rejected and left in place" {
     for ([_]Patch{
         .{ .path = "/data/identity", .starts = &.{ 0, 4096 }, .record_bytes = 64 },
         .{ .path = "/data/boot", .starts = &.{ 0, 4096 }, .record_bytes = 80 },
@@ -63,7 +63,7 @@ test "format: a newer version of any file is refused, and nothing is changed" {
     }
 }
 
-test "format: a segment of another disk is set aside" {
+test "format: a segment from another disk is ignored and left unchanged" {
     var model: Model = undefined;
     try build(&model);
     defer model.deinit();
@@ -102,7 +102,7 @@ test "format: a segment of another disk is set aside" {
     try testing.expectEqualSlices(u8, std.mem.asBytes(&header), &bytes);
 }
 
-test "format: a store without its identity is not taken for a new one" {
+test "format: a data directory with a missing identity file is not treated as new" {
     var model: Model = undefined;
     try build(&model);
     defer model.deinit();

@@ -1,8 +1,8 @@
-//! A store of format 1 that was written once and never again: test/golden/store.bin holds its files
-//! and what it serves. Every version reads it, and finds out every byte of a segment that is
-//! changed, every end that is cut off, and the same of its other files at places close to each
-//! other. With PYRALOG_GOLDEN=record in the environment the first test writes the file anew: for a
-//! new version of the format, under a new name.
+//! On-disk format regression tests. test/golden/store.bin contains the files of a recorded store
+//! and the batches that it must serve. The tests also flip a bit in, and truncate at, every header
+//! and frame byte of the segments and sampled positions in the other files.
+//!
+//! After a format version change, set PYRALOG_GOLDEN=record to regenerate the file.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -38,14 +38,15 @@ const options: abi.OpenOptions = .{
 const streams_count = 3;
 const batches_count = 14;
 
-/// In the file, before the bytes of each: a file of the directory, or a batch that it serves.
+/// Header of an entry in the golden file: either a data directory file or an expected batch.
 const Item = extern struct {
     kind: enum(u32) { file, batch },
-    /// Of a file: bytes of its name, and of its content up to the last that is not zero.
+    /// Length of the file name. The name is followed by `bytes` bytes of content, without a file's
+    /// trailing zeros.
     name_bytes: u32 = 0,
     bytes: u32,
     stream: u32 = 0,
-    /// Size of a file; first offset of a batch.
+    /// The file's size, or the batch's base offset.
     value: u64,
 };
 
@@ -87,7 +88,7 @@ const Golden = struct {
     }
 };
 
-/// A life of the golden store on a disk of its own.
+/// An instance of the golden store on its own simulated disk.
 const Life = struct {
     disk: faulty.Disk,
     dir: *DataDir,
@@ -163,7 +164,7 @@ const Life = struct {
 
     const Harm = struct { lost: u32 = 0, missing: u32 = 0, stale: bool = false };
 
-    /// Reads all that the golden store serves. Bytes that it does not serve are an error.
+    /// Reads every expected batch and counts the losses. Fails if a read returns wrong bytes.
     fn compare(life: *Life, golden: *const Golden) !Harm {
         var harm: Harm = .{};
         for (golden.parts) |part| {
@@ -209,7 +210,8 @@ fn recording() bool {
     return std.mem.eql(u8, std.mem.span(value), "record");
 }
 
-/// Two lives, a clean stop behind each; a few segments, of which the last is open.
+/// Records the golden file: two boots with clean shutdowns, leaving a few sealed segments and an
+/// active one.
 fn record(dir: *DataDir) !void {
     var served: std.ArrayList(u8) = .empty;
     defer served.deinit(testing.allocator);
@@ -289,7 +291,7 @@ fn record_one(life: *Life, served: *std.ArrayList(u8), ends: []i64, nth: usize) 
     if (nth % 3 == 2) life.work();
 }
 
-test "golden: a store of format 1 serves what it was given" {
+test "golden: the recorded store serves every expected batch" {
     const dirs = try open_dir();
     defer memory.release(DataDir, dirs);
     if (recording()) try record(&dirs[0]);
@@ -306,22 +308,22 @@ test "golden: a store of format 1 serves what it was given" {
     try testing.expectEqual(Life.Harm{}, try life.compare(&golden));
 }
 
-/// The next place after `position` that is changed; null: it is no file of the log. The blocks of
-/// directory and checkpoint have one checksum each, and between the copies of a segment's header
-/// nothing lies, so their bytes are all alike.
+/// Returns the next position to corrupt, or null if the entry is a batch or a metadata store file.
+/// Sampling is enough for index and checkpoint blocks, which have one checksum each, and for the
+/// padding between the two copies of a segment header.
 fn next_place(part: Part, position: usize) ?usize {
     if (part.item.kind != .file or std.mem.startsWith(u8, part.name, "/data/meta")) return null;
     const header = position < 80 or (position >= 2048 and position < 2128);
     const frames = position >= 4096;
     const each = std.mem.endsWith(u8, part.name, ".seg") and (header or frames);
     if (each) return position + 1;
-    // No step jumps over the start of what is looked at byte by byte.
+    // Do not skip the start of a region that is tested byte by byte.
     const step = position + 41;
     for ([_]usize{ 2048, 4096 }) |stop| if (position < stop and step > stop) return stop;
     return step;
 }
 
-test "golden: one bit of any byte costs at most the batch that it lies in" {
+test "golden: a bit flip in any byte loses at most the batch that contains it" {
     const dirs = try open_dir();
     defer memory.release(DataDir, dirs);
     var golden = try Golden.load();
@@ -344,7 +346,7 @@ test "golden: one bit of any byte costs at most the batch that it lies in" {
             try testing.expectEqual(.ok, life.start());
             var harm = try life.compare(&golden);
             if (harm.lost > 1) {
-                // A sorted directory that is damaged answers damage until it is built again.
+                // Reads through a corrupt segment index fail until it is rebuilt.
                 try testing.expect(std.mem.endsWith(u8, part.name, ".dir"));
                 for (0..4) |_| life.work();
                 harm = try life.compare(&golden);
@@ -360,7 +362,7 @@ test "golden: one bit of any byte costs at most the batch that it lies in" {
     try testing.expect(lost > 2000);
 }
 
-test "golden: any end that is cut off is damage, and never other bytes" {
+test "golden: a truncated file never causes silent data loss or wrong bytes" {
     const dirs = try open_dir();
     defer memory.release(DataDir, dirs);
     var golden = try Golden.load();
@@ -370,7 +372,7 @@ test "golden: any end that is cut off is damage, and never other bytes" {
         var size: usize = 0;
         while (size < part.bytes.len) : (size = next_place(part, size).?) {
             if (next_place(part, size) == null) break;
-            errdefer std.debug.print("{s} cut at {d}\n", .{ part.name, size });
+            errdefer std.debug.print("{s} truncated at {d}\n", .{ part.name, size });
             var life: Life = undefined;
             life.init(&dirs[0]);
             defer life.deinit();
@@ -385,7 +387,7 @@ test "golden: any end that is cut off is damage, and never other bytes" {
             }
             switch (life.start()) {
                 .ok => {},
-                // What only one file knew is gone: not opened as another, or as empty.
+                // If irreplaceable state is lost, open must fail instead of starting fresh.
                 .damaged_directory => continue,
                 else => |status| try testing.expectEqual(.ok, status),
             }

@@ -1,4 +1,4 @@
-//! The store against its model, over clean stops, kills and power cuts.
+//! Compares the store with its reference model across clean shutdowns, kills and power failures.
 
 const std = @import("std");
 const testing = std.testing;
@@ -30,7 +30,8 @@ fn run(seed: u64, lives: u32, steps: u32) !History {
     return history;
 }
 
-/// Half of the lives end with the power, at some call; no later than the others.
+/// Runs one boot of at most `steps` steps. Half of the boots schedule a power failure at a random
+/// I/O call.
 fn live(model: *Model, steps: u32, history: *History) !void {
     const random = model.order.random();
     const sites = [_]faulty.Site{ .pwrite, .sync_data, .sync, .rename, .unlink, .sync_dir };
@@ -58,7 +59,7 @@ fn live(model: *Model, steps: u32, history: *History) !void {
     try model.crash();
 }
 
-test "model: the store is what the arrays are, over stops, kills and power cuts (seeds 0 to 39)" {
+test "model: the store matches the model across shutdowns, kills and power failures (seeds 0 to 39)" {
     const range = seeds(0, 40);
     var scrubbed_bytes: u64 = 0;
     var switches: u64 = 0;
@@ -68,12 +69,12 @@ test "model: the store is what the arrays are, over stops, kills and power cuts 
         switches += history.switches;
     }
     if (range[1] - range[0] < 40) return;
-    // A run without either would prove less than it says.
+    // Check coverage: the runs must have scrubbed data and interleaved threads.
     try testing.expect(scrubbed_bytes > 0);
     try testing.expect(switches > 100 * (range[1] - range[0]));
 }
 
-test "model: one seed has one history, whatever runs beside it" {
+test "model: the same seed produces the same history" {
     for (0..4) |seed| {
         const history = try run(seed, 3, 150);
         try testing.expectEqual(history, try run(seed, 3, 150));

@@ -1,5 +1,5 @@
-//! Sidecars from their frame to what a start finds of them: in the ring, in files, behind
-//! checkpoints, after crashes, cuts, deletions and recycling.
+//! Tests that producer snapshots are read correctly from the write ring and from segments, and
+//! after checkpoints, crashes, truncation, stream deletion and segment recycling.
 
 const std = @import("std");
 const testing = std.testing;
@@ -143,7 +143,7 @@ const Node = struct {
         return done;
     }
 
-    /// What is found, with the offset that it speaks up to.
+    /// Expects the latest producer snapshot to contain `state` and to cover offsets below `at`.
     fn expect(node: *Node, at: i64, state: []const u8) !void {
         var bytes: [20 << 10]u8 = undefined;
         const found = try node.later(.sidecar, 0, &bytes);
@@ -160,7 +160,7 @@ const Node = struct {
         try testing.expectEqual(0, found.bytes);
     }
 
-    /// Everything that was appended lies in sealed segments under a checkpoint.
+    /// Appends until all earlier frames are in sealed segments covered by a checkpoint.
     fn age(node: *Node) !void {
         for (0..300) |_| try node.append(-1, 1000, true);
         node.disk.clock_ns += 61 * std.time.ns_per_s;
@@ -169,7 +169,7 @@ const Node = struct {
     }
 };
 
-test "sidecar: the newest is found in the ring, in the file, and after every kind of start" {
+test "producer snapshot: the latest is read from the ring, from disk, and after a restart" {
     var node: Node = undefined;
     try node.init();
     defer node.deinit();
@@ -179,7 +179,7 @@ test "sidecar: the newest is found in the ring, in the file, and after every kin
     try node.sidecar("first");
     try node.expect(10, "first");
     for (0..5) |_| try node.append(7, 100, true);
-    // Larger than a slot of the readers.
+    // Larger than a read slot.
     const large: [9000]u8 = @splat(3);
     try node.sidecar(&large);
     try node.expect(15, &large);
@@ -196,7 +196,7 @@ test "sidecar: the newest is found in the ring, in the file, and after every kin
     try node.expect(15, &large);
 }
 
-test "sidecar: one that was torn away leaves the one before, and what that speaks of" {
+test "producer snapshot: losing an unsynced snapshot falls back to the previous one" {
     var node: Node = undefined;
     try node.init();
     defer node.deinit();
@@ -210,7 +210,7 @@ test "sidecar: one that was torn away leaves the one before, and what that speak
     try node.sidecar("torn");
     const synced = node.log().durable.load(.seq_cst);
     _ = Store.Writer.step(node.log());
-    // It asks for no sync, and so it made nobody wait for one.
+    // Writing a snapshot must not trigger a sync.
     try testing.expectEqual(synced, node.log().durable.load(.seq_cst));
     try node.expect(5, "torn");
     try node.power_cut();
@@ -218,7 +218,7 @@ test "sidecar: one that was torn away leaves the one before, and what that speak
     try node.expect(3, "kept");
 }
 
-test "sidecar: it keeps no segment, and goes with the one that holds it" {
+test "producer snapshot: does not pin its segment and is dropped when that is recycled" {
     var node: Node = undefined;
     try node.init();
     defer node.deinit();
@@ -237,7 +237,7 @@ test "sidecar: it keeps no segment, and goes with the one that holds it" {
         if (stats.segments_recycled > 0) break;
     }
     try testing.expect(stats.segments_recycled > 0);
-    // The file still holds its bytes: nobody has written over them.
+    // The snapshot must be absent even though its bytes have not been overwritten yet.
     try node.expect_none(.absent);
     node.disk.clock_ns += 61 * std.time.ns_per_s;
     node.work();
@@ -247,7 +247,7 @@ test "sidecar: it keeps no segment, and goes with the one that holds it" {
     try node.expect(node.end, "new");
 }
 
-test "sidecar: a cut makes it void, and a stream that is gone has none" {
+test "producer snapshot: is invalidated by truncation and by stream deletion" {
     var node: Node = undefined;
     try node.init();
     defer node.deinit();
@@ -269,7 +269,7 @@ test "sidecar: a cut makes it void, and a stream that is gone has none" {
     try node.expect_none(.absent);
 }
 
-test "sidecar: a bit of its header is put right, a lost header leaves the one before" {
+test "producer snapshot: a header bit flip is repaired; a lost header falls back to the previous one" {
     const Rot = enum { bit_of_header, header, state };
     for (std.enums.values(Rot)) |rot| {
         var node: Node = undefined;
@@ -300,7 +300,7 @@ test "sidecar: a bit of its header is put right, a lost header leaves the one be
     }
 }
 
-test "sidecar: it is taken within the credit, and refused when no frame could hold it" {
+test "producer snapshot: is accepted within the write credit and rejected if oversized" {
     var node: Node = undefined;
     try node.init();
     defer node.deinit();
@@ -325,7 +325,7 @@ test "sidecar: it is taken within the credit, and refused when no frame could ho
     }, &appended));
 }
 
-test "sidecar: headers are those of producers, page by page, and a page ends within its walk" {
+test "producer snapshot: a header scan returns only idempotent batches, in bounded pages" {
     var node: Node = undefined;
     try node.init();
     defer node.deinit();
@@ -349,7 +349,7 @@ test "sidecar: headers are those of producers, page by page, and a page ends wit
     }
     try testing.expectEqual(100, count);
     try testing.expectEqual(2, pages);
-    // Nothing to tell for long: others get the thread meanwhile.
+    // A long scan without matches returns early, so that it does not hog the reader thread.
     while (node.end < 1500) try node.append(-1, 14 << 10, true);
     const page = try node.later(.headers, from, &bytes);
     try testing.expectEqual(0, page.status);
@@ -360,7 +360,7 @@ test "sidecar: headers are those of producers, page by page, and a page ends wit
     try testing.expectEqual(@as(f64, @floatFromInt(node.end)), last.next_offset);
 }
 
-test "sidecar: headers in front of damage are a page, and the next page is damage" {
+test "producer snapshot: a header scan stops before corruption and reports it on the next page" {
     var node: Node = undefined;
     try node.init();
     defer node.deinit();

@@ -1,4 +1,4 @@
-//! Copies of several epochs, late, again and dropped, against arrays that say what is there.
+//! Model-based tests of replica writes: multiple epochs, late and duplicate batches, truncation.
 
 const std = @import("std");
 const testing = std.testing;
@@ -30,7 +30,7 @@ fn run(seed: u64, lives: u32, steps: u32, copies: *Copies) !void {
     try model.start_and_check();
 }
 
-test "copies: epochs, gaps, late copies and drops, over stops, kills and power cuts (seeds 0 to 29)" {
+test "replica: epochs, gaps, late batches and truncations survive crashes (seeds 0 to 29)" {
     const range = model_zig.seeds(0, 30);
     var sum: Copies = .{};
     for (range[0]..range[1]) |seed| {
@@ -41,13 +41,13 @@ test "copies: epochs, gaps, late copies and drops, over stops, kills and power c
         }
     }
     if (range[1] - range[0] < 30) return;
-    // A run without these would prove less than it says.
+    // Check coverage: each of these cases must have occurred.
     inline for (.{ "late", "again", "dropped", "listed" }) |name| {
         try testing.expect(@field(sum, name) > 30);
     }
 }
 
-/// Two bits of a header, which is lost then, or one of a payload.
+/// Corrupts a frame beyond local repair (two header bits or one payload bit), then rewrites it.
 fn rot(seed: u64, sum: *Copies) !void {
     var model: Model = undefined;
     var copies: Copies = .{};
@@ -75,7 +75,7 @@ fn rot(seed: u64, sum: *Copies) !void {
 
     try testing.expectEqual(.ok, model.start());
     model.tolerant = true;
-    // Nothing is denied that was stored, also where the question has no end.
+    // A digest must never report a stored batch as absent, even for an open-ended range.
     for (&model.streams) |*stream| {
         if (!stream.live) continue;
         const partition = copies.partition_of(&model, stream);
@@ -85,7 +85,7 @@ fn rot(seed: u64, sum: *Copies) !void {
             try copies.repair(&model, stream, epoch);
         }
     }
-    // What came again is good, and the doubt about what lies below it is gone.
+    // After the repair, the digest of that batch's range is certain again.
     const partition = copies.partition_of(&model, harmed);
     for (partition.epochs[0..partition.count]) |*epoch| {
         if (epoch.number == hit.op.epoch) {
@@ -96,7 +96,7 @@ fn rot(seed: u64, sum: *Copies) !void {
     sum.repaired += copies.repaired;
 }
 
-test "copies: a damaged one is never denied, and is good again when it comes again (seeds 0 to 59)" {
+test "replica: a corrupt batch is never reported absent and can be repaired (seeds 0 to 59)" {
     const range = model_zig.seeds(0, 60);
     var sum: Copies = .{};
     for (range[0]..range[1]) |seed| try rot(seed, &sum);

@@ -1,5 +1,5 @@
-//! The scrub over the disk in memory: what it says of a sound store, of one bit that is wrong, of
-//! a block that the medium refuses, and when a segment is recycled under it.
+//! Tests the scrubber against a healthy store, bit flips, unreadable blocks, and segments that are
+//! recycled during a pass.
 
 const std = @import("std");
 const testing = std.testing;
@@ -32,7 +32,7 @@ fn build(model: *Model, seed: u64) !*Store {
     return &model.dir.log;
 }
 
-/// Everything but the scrub.
+/// Runs the background threads with the scrubber paused.
 fn settle(model: *Model, steps: u32) void {
     model.dir.log.scrub.next_ns = limits.never_ns;
     for (0..steps) |_| {
@@ -43,7 +43,7 @@ fn settle(model: *Model, steps: u32) void {
     }
 }
 
-/// The rest of a pass.
+/// Runs the scrubber until the current pass completes.
 fn finish(store: *Store) !void {
     const before = store.counters.scrub_passes.load(.monotonic);
     for (0..10_000) |_| {
@@ -84,7 +84,7 @@ fn path_of(buffer: []u8, slot: u32, comptime end: []const u8) ![:0]u8 {
     return std.fmt.bufPrintSentinel(buffer, "/data/log/{d:0>10}." ++ end, .{slot}, 0);
 }
 
-/// Some batch in a sealed segment.
+/// Picks a random batch in a sealed segment.
 fn sealed_frame(model: *Model, random: std.Random) ?struct { slot: u32, offset: u32, stream: u32, base: i64, end: i64, bytes: u32 } {
     const store = &model.dir.log;
     var met: usize = 0;
@@ -110,7 +110,7 @@ fn sealed_frame(model: *Model, random: std.Random) ?struct { slot: u32, offset: 
     };
 }
 
-test "scrub: a sound store is read to its end, and nothing is told (seeds 0 to 19)" {
+test "scrub: a healthy store is read completely and reports nothing (seeds 0 to 19)" {
     for (0..20) |seed| {
         var model: Model = undefined;
         const store = try build(&model, seed);
@@ -127,12 +127,12 @@ test "scrub: a sound store is read to its end, and nothing is told (seeds 0 to 1
         }
         try testing.expect(used > 0);
         try testing.expect(counted(store, "scrubbed_bytes") >= used);
-        // The next one is not due before a day has passed.
+        // The next pass is due a day later.
         try testing.expect(store.scrub.next_ns > model.disk.clock_ns + 23 * std.time.ns_per_hour);
     }
 }
 
-test "scrub: a bit of a sealed segment that nobody reads is found where it is (seeds 0 to 59)" {
+test "scrub: a bit flip in a sealed segment is reported with its location (seeds 0 to 59)" {
     for (0..60) |seed| {
         var model: Model = undefined;
         const store = try build(&model, seed);
@@ -163,7 +163,7 @@ test "scrub: a bit of a sealed segment that nobody reads is found where it is (s
     }
 }
 
-test "scrub: a frame whose header is lost is told with its stream (seeds 0 to 29)" {
+test "scrub: a frame with a destroyed header is reported with its stream (seeds 0 to 29)" {
     for (0..30) |seed| {
         var model: Model = undefined;
         const store = try build(&model, seed);
@@ -185,7 +185,7 @@ test "scrub: a frame whose header is lost is told with its stream (seeds 0 to 29
     }
 }
 
-test "scrub: a segment's header is told, and a directory is built again" {
+test "scrub: a corrupt segment header is reported, and a corrupt index is rebuilt" {
     for ([_]u32{ 0, frame.segment_header_copy }) |copy| {
         var model: Model = undefined;
         const store = try build(&model, 3);
@@ -207,7 +207,7 @@ test "scrub: a segment's header is told, and a directory is built again" {
         store.scrub = .{};
         try finish(store);
         try reports.take(store);
-        // The header was told just before.
+        // The header was just reported, so that duplicate is suppressed.
         const told_now = try reports.only();
         try testing.expectEqual(@backingInt(abi.DamagedFile.directory), told_now.file);
         try testing.expectEqual(4096, told_now.file_offset);
@@ -221,7 +221,7 @@ test "scrub: a segment's header is told, and a directory is built again" {
     }
 }
 
-test "scrub: a block that the medium refuses is an I/O error, and never clean (seeds 0 to 29)" {
+test "scrub: an unreadable block is reported as an I/O error (seeds 0 to 29)" {
     for (0..30) |seed| {
         var model: Model = undefined;
         const store = try build(&model, seed);
@@ -242,7 +242,7 @@ test "scrub: a block that the medium refuses is an I/O error, and never clean (s
         }
         try testing.expect(counted(store, "scrub_errors") >= reports.count);
         try testing.expectEqual(0, counted(store, "scrub_damage"));
-        // One that nothing lies in any more is nobody's.
+        // Once the block is readable again, the next pass reports nothing.
         model.disk.refuse_block(try path_of(&buffer, hit.slot, "seg"), null);
         store.scrub = .{};
         try finish(store);
@@ -251,7 +251,7 @@ test "scrub: a block that the medium refuses is an I/O error, and never clean (s
     }
 }
 
-test "scrub: files that cannot be read or are gone are told, and the pass goes on" {
+test "scrub: unreadable or missing files are reported, and the pass continues" {
     for ([_][]const u8{ "seg", "dir" }) |end| {
         for ([_]?u64{ 0, null }) |block| {
             var model: Model = undefined;
@@ -280,7 +280,7 @@ test "scrub: files that cannot be read or are gone are told, and the pass goes o
     }
 }
 
-test "scrub: a bit that only one read has wrong is no damage" {
+test "scrub: a transient bit flip in one read causes at most one report" {
     for (0..20) |nth| {
         var model: Model = undefined;
         const store = try build(&model, 5);
@@ -289,13 +289,13 @@ test "scrub: a bit that only one read has wrong is no damage" {
         model.disk.plan(.{ .site = .pread, .fault = .bit_flip, .nth = 3 * nth + 1, .suffix = ".seg" });
         try finish(store);
         try testing.expectEqual(0, counted(store, "scrub_errors"));
-        // Of headers there is only one look.
+        // Frames are reread before they are reported, but segment headers are read only once.
         try testing.expect(counted(store, "scrub_damage") <= 1);
         model.disk.heal();
     }
 }
 
-test "scrub: a segment that is recycled under it is left alone (seeds 0 to 19)" {
+test "scrub: a segment that is recycled during a pass is skipped (seeds 0 to 19)" {
     var recycled: u32 = 0;
     for (0..20) |seed| {
         var model: Model = undefined;
@@ -303,7 +303,7 @@ test "scrub: a segment that is recycled under it is left alone (seeds 0 to 19)" 
         defer model.deinit();
 
         errdefer std.debug.print("seed {d}\n", .{seed});
-        // Its headers are read, and perhaps its frames.
+        // Stop partway through a segment: after its headers, and sometimes after its frames.
         for (0..1 + seed % 3) |_| {
             store.scrub.next_ns = 1;
             _ = try Scrub.step(store);
@@ -316,13 +316,13 @@ test "scrub: a segment that is recycled under it is left alone (seeds 0 to 19)" 
             while (Store.Append.trim(store, stream.id, stream.end, &appended) == .full) settle(&model, 10);
             stream.log_start = stream.end;
         }
-        // Checkpoints keep a distance.
+        // Advance past the minimum interval between checkpoints.
         for (0..4) |_| {
             settle(&model, 60);
             model.disk.clock_ns += std.time.ns_per_min;
         }
         recycled += @intFromBool(store.segments.by_generation(generation) == null);
-        // The files are written again.
+        // Overwrite the recycled files.
         for (0..150) |_| try model.step();
         settle(&model, 40);
         try finish(store);
@@ -334,7 +334,7 @@ test "scrub: a segment that is recycled under it is left alone (seeds 0 to 19)" 
     try testing.expect(recycled > 10);
 }
 
-test "scrub: reads and writes go first, for a while" {
+test "scrub: yields to foreground I/O for a bounded time" {
     var model: Model = undefined;
     const store = try build(&model, 3);
     defer model.deinit();
@@ -357,12 +357,12 @@ test "scrub: reads and writes go first, for a while" {
     try testing.expectEqual(0, counted(store, "scrubbed_bytes"));
     model.disk.clock_ns += limits.scrub_patience_ns;
     try testing.expect(try Scrub.step(store));
-    // One piece, and the rate holds.
+    // After one chunk, the rate limit applies.
     try testing.expect(!try Scrub.step(store));
     try testing.expect(Store.Reader.step(store, 0));
 }
 
-test "scrub: it is at rest after a start, and off without a rate" {
+test "scrub: is delayed after startup and disabled by a rate of 0" {
     var model: Model = undefined;
     const store = try build(&model, 3);
     defer model.deinit();
@@ -380,7 +380,7 @@ test "scrub: it is at rest after a start, and off without a rate" {
 
 const RealDir = data_dir.DataDirType(io_zig.Real);
 
-test "scrub: reads past the page cache find a bit (real files)" {
+test "scrub: direct reads detect a bit flip (real files)" {
     var place: store_test.Place = .{};
     try place.init();
     defer place.remove();
@@ -424,7 +424,7 @@ test "scrub: reads past the page cache find a bit (real files)" {
     try testing.expect(completions[0].file_offset <= 700_000 and completions[0].file_offset > 600_000);
 }
 
-/// Four segments of 1 MiB.
+/// Fills four 1 MiB segments and returns the stream ID.
 fn fill_real(dir: *RealDir) !u32 {
     const store = &dir.log;
     var entry: abi.StreamEntry = undefined;

@@ -1,5 +1,5 @@
-//! Room on the disk: retention, recycling, a disk that fills up and is freed again, a start on a
-//! full one, the reserve. Over the disk in memory, step by step.
+//! Disk space tests: retention, segment recycling, running and starting on a full disk, and the
+//! reserve file. They run single-threaded on the simulated disk.
 
 const std = @import("std");
 const testing = std.testing;
@@ -65,7 +65,7 @@ const Node = struct {
         node.disk.deinit();
     }
 
-    /// The process is killed and started again.
+    /// Simulates a process kill and reopens the store.
     fn restart(node: *Node) !void {
         node.dir.log.deinit();
         node.dir.meta.deinit();
@@ -73,7 +73,7 @@ const Node = struct {
         try testing.expectEqual(.ok, node.open());
     }
 
-    /// Somebody else takes all the room that is left.
+    /// Simulates another process using up all free space.
     fn fill_disk(node: *Node) !void {
         const file = try node.dir.io.open("/hog", .create_or_open);
         defer node.dir.io.close(file);
@@ -157,7 +157,7 @@ const Node = struct {
         return out;
     }
 
-    /// The trim point that retention reports for the stream; -1: none.
+    /// Returns the trim offset that retention reports for the stream, or -1 if there is none.
     fn trim_due(node: *Node, id: u32) !i64 {
         var due: i64 = -1;
         for (0..10) |_| {
@@ -184,7 +184,7 @@ const Node = struct {
     }
 };
 
-test "space: retention by time takes whole old runs, the open segment's too" {
+test "space: time-based retention expires whole index runs, including in the active segment" {
     var node: Node = undefined;
     try node.init(1 << 30);
     defer node.deinit();
@@ -198,7 +198,7 @@ test "space: retention by time takes whole old runs, the open segment's too" {
     try testing.expectEqual(-1, try node.trim_due(id));
     try testing.expectEqual(.ok, node.log().stream_configure(id, 60_000, -1));
     try testing.expectEqual(200, try node.trim_due(id));
-    // Told again until it is done, then no more.
+    // The offset is reported repeatedly until the trim is applied.
     try testing.expectEqual(200, try node.trim_due(id));
     try node.trim(id, 200);
     try testing.expectEqual(-1, try node.trim_due(id));
@@ -242,7 +242,7 @@ test "space: sealed records without a timestamp expire by file time on the first
     try testing.expect(due > 0 and due < 300);
 }
 
-test "space: retention by bytes keeps at least what the limit says, bytes follow trims" {
+test "space: size-based retention keeps at least the limit, and trims update the stream size" {
     var node: Node = undefined;
     try node.init(1 << 30);
     defer node.deinit();
@@ -264,7 +264,7 @@ test "space: retention by bytes keeps at least what the limit says, bytes follow
     try testing.expectEqual(-1, try node.trim_due(id));
 }
 
-test "space: trimmed and deleted segments are recycled, the disk stays flat" {
+test "space: trimmed and deleted segments are recycled, so disk usage stays flat" {
     var node: Node = undefined;
     try node.init(1 << 30);
     defer node.deinit();
@@ -281,7 +281,7 @@ test "space: trimmed and deleted segments are recycled, the disk stays flat" {
         if (round > 3) try testing.expect(stats.disk_bytes <= bytes_before + 2 * segment_bytes);
     }
     try testing.expect((try node.stats()).segments_recycled > 20);
-    // One live batch keeps its segment, and its topic's end frees it.
+    // A single live batch pins its segment until its stream is deleted.
     try node.append_all(keeper, 1, 100, 1);
     try node.append_all(id, 300, 1500, 1);
     try node.trim(id, node.next[id]);
@@ -294,7 +294,7 @@ test "space: trimmed and deleted segments are recycled, the disk stays flat" {
     try testing.expect((try node.stats()).segments_live < kept);
 }
 
-test "space: nothing is read to write a segment again that the page cache has lost" {
+test "space: overwriting an uncached recycled segment causes no read-modify-write" {
     var node: Node = undefined;
     try node.init(1 << 30);
     defer node.deinit();
@@ -310,11 +310,11 @@ test "space: nothing is read to write a segment again that the page cache has lo
     node.disk.evict();
     const before = node.disk.reads_before_writes(".seg");
     for (0..200) |_| try node.append_all(id, 1, 1500, 1);
-    // The block in which the last group had ended.
+    // Allow one read, for the partial block at the end of the previous write.
     try testing.expect(node.disk.reads_before_writes(".seg") <= before + 1);
 }
 
-test "space: the first sync of a segment covers a header that was only written" {
+test "space: the first sync of a segment also covers its unsynced header" {
     var node: Node = undefined;
     try node.init(1 << 30);
     defer node.deinit();
@@ -323,7 +323,7 @@ test "space: the first sync of a segment covers a header that was only written" 
     try node.append_all(id, 10, 1500, 1);
     const store = node.log();
     const slot = store.next_slot.?;
-    // As a process leaves it that is killed between write and sync: the medium calls it free.
+    // Simulate a kill between the header write and its sync: the durable header still says free.
     const Slots = slots.SlotsType(Store);
     try Slots.write_free(store, slot);
     const segment = &store.segments.segments[slot];
@@ -343,7 +343,7 @@ test "space: the first sync of a segment covers a header that was only written" 
     try testing.expectEqual(@as(f64, @floatFromInt(ends)), entry.end);
 }
 
-test "space: a partition that was deleted and comes back is there after a kill" {
+test "space: a deleted and recreated partition survives a kill" {
     var node: Node = undefined;
     try node.init(1 << 30);
     defer node.deinit();
@@ -352,7 +352,7 @@ test "space: a partition that was deleted and comes back is there after a kill" 
     try node.append_all(gone, 5, 1500, 1);
     try testing.expectEqual(.ok, Store.Append.delete_stream(node.log(), gone));
     const back = try node.stream(0);
-    // So many that the segment is sealed, and so few that no checkpoint covers it.
+    // Enough batches to seal the segment, but too few to trigger a checkpoint.
     try node.append_all(back, 60, 1500, 1);
     try testing.expectEqual(0, node.log().checkpoint.count);
     try node.restart();
@@ -363,12 +363,12 @@ test "space: a partition that was deleted and comes back is there after a kill" 
     try testing.expectEqual(60, entry.end);
 }
 
-test "space: a partition may be deleted and come back while a checkpoint is written" {
+test "space: a partition can be deleted and recreated during a checkpoint" {
     var node: Node = undefined;
     try node.init(1 << 30);
     defer node.deinit();
 
-    // More than the checkpoint writes at once.
+    // More streams than fit in one checkpoint write.
     for (0..2500) |partition| {
         if (partition % 100 == 0) node.work();
         _ = try node.stream(@intCast(partition));
@@ -404,7 +404,7 @@ test "space: a partition may be deleted and come back while a checkpoint is writ
     }
 }
 
-test "space: a full disk refuses batches, keeps trims, and recovers by itself" {
+test "space: a full disk rejects appends, accepts trims, and recovers automatically" {
     var node: Node = undefined;
     try node.init(2 << 20);
     defer node.deinit();
@@ -416,7 +416,7 @@ test "space: a full disk refuses batches, keeps trims, and recovers by itself" {
     try testing.expectEqual(1, out.disk_state);
     try testing.expectEqual(0, out.failure);
     try testing.expectEqual(out.tail, out.durable);
-    // Reads go on, and so do trims; then there is room again.
+    // Reads and trims still work, and the trim frees space.
     var bytes: [16 << 10]u8 = undefined;
     var result: abi.ReadResult = undefined;
     try testing.expectEqual(.ok, Store.Tail.read(node.log(), .{
@@ -433,7 +433,7 @@ test "space: a full disk refuses batches, keeps trims, and recovers by itself" {
     try node.append_all(id, 100, 1500, 1);
 }
 
-test "space: the metadata store takes the reserve when the disk is full, and gives it back" {
+test "space: the metadata store uses the reserve on a full disk, and it is restored later" {
     var node: Node = undefined;
     try node.init(64 << 20);
     defer node.deinit();
@@ -467,7 +467,7 @@ test "space: the metadata store takes the reserve when the disk is full, and giv
     try testing.expect(node.disk.names.find("/data/reserve") != null);
 }
 
-test "space: a start on a full disk reads and deletes, and what it deletes makes room" {
+test "space: the store starts on a full disk, and deleting a stream frees space" {
     var node: Node = undefined;
     try node.init(1 << 30);
     defer node.deinit();
@@ -497,7 +497,7 @@ test "space: a start on a full disk reads and deletes, and what it deletes makes
     try node.append_all(keeper, 100, 1500, 1);
 }
 
-test "space: a start on a full disk without a reserve waits for room from elsewhere" {
+test "space: after starting on a full disk without a reserve, writes resume once space is freed" {
     var node: Node = undefined;
     try node.init(1 << 30);
     defer node.deinit();
@@ -518,7 +518,7 @@ test "space: a start on a full disk without a reserve waits for room from elsewh
     try testing.expect(node.disk.names.find("/data/reserve") != null);
 }
 
-test "space: on a full disk without a reserve a deletion makes room all the same" {
+test "space: deleting a stream frees space on a full disk even without a reserve" {
     var node: Node = undefined;
     try node.init(1 << 30);
     defer node.deinit();
@@ -549,7 +549,7 @@ test "space: on a full disk without a reserve a deletion makes room all the same
     try node.append_all(keeper, 10, 1500, 1);
 }
 
-test "space: names that a dead process has exchanged are synced before the spare is written (seeds 0 to 19)" {
+test "space: a checkpoint swap left unsynced by a kill is synced before the spare is reused (seeds 0 to 19)" {
     for (0..20) |seed| {
         var node: Node = undefined;
         try node.init(1 << 30);
@@ -562,7 +562,7 @@ test "space: names that a dead process has exchanged are synced before the spare
             node.disk.clock_ns += 61 * std.time.ns_per_s;
             node.work();
         }
-        // Both files are sound here, so it does not matter which of them a start reads.
+        // Both checkpoints are valid here, so recovery may read either one.
         try testing.expect(try node.dir.io.exchange("/data/log/checkpoint.new", "/data/log/checkpoint"));
         try node.restart();
         node.disk.plan(.{ .site = .sync, .fault = .power_off, .suffix = "checkpoint.new" });
@@ -574,14 +574,14 @@ test "space: names that a dead process has exchanged are synced before the spare
         node.dir.meta.deinit();
         node.disk.power_cut(.subset);
         try testing.expectEqual(.ok, node.open());
-        // Blocks of two checkpoints in one file would hide what lies between them.
+        // A file that mixed blocks of two checkpoints would lose the appends between them.
         var entry: abi.StreamEntry = undefined;
         try testing.expectEqual(.ok, node.log().stream_read(id, &entry));
         try testing.expectEqual(node.next[id], @as(i64, @trunc(entry.end)));
     }
 }
 
-test "space: a reserve that cannot be removed is no reserve that is not there" {
+test "space: a failure to delete the reserve is an I/O error, not a missing reserve" {
     var node: Node = undefined;
     try node.init(1 << 30);
     defer node.deinit();
@@ -592,7 +592,7 @@ test "space: a reserve that cannot be removed is no reserve that is not there" {
         node.disk.plan(.{ .site = site, .fault = .io });
         try testing.expectError(error.Io, reserve.release());
         try testing.expectEqual(0, node.disk.plans_count);
-        // Looked at again a second later, and made again if it is gone.
+        // The reserve is rechecked after a second and recreated if it is missing.
         node.disk.clock_ns += 2 * std.time.ns_per_s;
         try testing.expect(try reserve.restore());
     }
@@ -600,12 +600,12 @@ test "space: a reserve that cannot be removed is no reserve that is not there" {
     try testing.expect(!try reserve.release());
 }
 
-test "space: a start that may not remove the reserve fails for that, and not for room" {
+test "space: startup reports an I/O error, not a full disk, if it cannot delete the reserve" {
     var node: Node = undefined;
     try node.place(1 << 30);
     defer node.deinit();
 
-    // The log has its segment and the reserve is made: the metadata has no room.
+    // Run out of space at the metadata segment, after the log segment and reserve are created.
     node.disk.plan(.{ .site = .allocate, .fault = .no_space, .nth = 1, .suffix = ".seg" });
     node.disk.plan(.{ .site = .unlink, .fault = .io, .suffix = "reserve" });
     try testing.expectEqual(.io, node.open());
@@ -613,7 +613,7 @@ test "space: a start that may not remove the reserve fails for that, and not for
     try testing.expectEqual(.ok, node.open());
 }
 
-test "space: the streams of a store are listed page by page" {
+test "space: listing streams is paginated" {
     var node: Node = undefined;
     try node.init(1 << 30);
     defer node.deinit();
@@ -634,7 +634,7 @@ test "space: the streams of a store are listed page by page" {
     try testing.expectEqual([_]bool{ false, true, true, false, true, true, true, true }, found);
 }
 
-test "space: a snapshot is replaced whole, and a damaged one has a predecessor" {
+test "space: a metadata snapshot replaces older ones, and a corrupt one falls back to the previous" {
     var node: Node = undefined;
     try node.init(1 << 30);
     defer node.deinit();

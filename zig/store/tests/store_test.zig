@@ -1,4 +1,4 @@
-//! The store over real files: what a node does with it from start to restart.
+//! End-to-end store test on real files: open, append, read and restart.
 
 const std = @import("std");
 const testing = std.testing;
@@ -70,7 +70,7 @@ const Node = struct {
     dir: *DataDir,
     opened: abi.Opened,
 
-    /// `direct`: past the page cache, where the file system of the tests can.
+    /// `direct` enables direct I/O if the file system supports it.
     fn open(place: *const Place, direct: bool) !Node {
         const dirs = try memory.reserve(DataDir, 1);
         dirs[0].io = .{};
@@ -167,7 +167,7 @@ fn expect_batches(bytes: []const u8, first: i64, body: u32) !u32 {
     return @intCast(base - first);
 }
 
-test "store: appended batches are durable, readable, and there after a restart" {
+test "store: appended batches become durable and are readable after a restart" {
     var place: Place = .{};
     try place.init();
     defer place.remove();
@@ -213,7 +213,7 @@ test "store: appended batches are durable, readable, and there after a restart" 
         const again = try node.stream(3);
         try testing.expectEqual(0, again.flags);
         try testing.expectEqual(count, @as(i64, @trunc(again.end)));
-        // Behind a block that is half full.
+        // Resume appending in a partially filled block.
         for (0..300) |_| {
             ticket = try node.append(entry.stream, count, 1000);
             count += 1;

@@ -1,6 +1,6 @@
-//! All threads at once, over real files: two loops append, a third reads everything behind them
-//! from ring and files, a fourth trims, while writer, readers and settlers run. Made for the
-//! thread sanitizer as well.
+//! Concurrency test on real files. Two threads append, a third reads everything back from the ring
+//! and from segments, and a fourth trims, while the store's background threads run. Also intended
+//! for use with ThreadSanitizer.
 
 const std = @import("std");
 const testing = std.testing;
@@ -33,8 +33,8 @@ const Shared = struct {
         var buffer: [1024]u8 = undefined;
         var base: i64 = 0;
         while (base < count) {
-            // The ring must not lose what the reader has to compare in the ring as well as in
-            // files: any distance will do.
+            // Appends never wait for the reader, which must see the same bytes at any lag, whether
+            // they come from the ring or from a segment.
             const batch = batches.batch(&buffer, .{
                 .body = body,
                 .seed = @as(u64, @intCast(base)) * 2 + which,
@@ -86,7 +86,7 @@ const Shared = struct {
             .first_always = true,
         };
         var result: abi.ReadResult = undefined;
-        // Every third time from the readers, wherever the bytes lie.
+        // Send about a third of the reads to the reader threads, even if the data is in the ring.
         if (@rem(offset, 3) != 0) {
             const status = Store.Tail.read(shared.log(), want, bytes, &result);
             if (status == .ok) return shared.compare(which, offset, bytes[0..result.bytes]);
@@ -145,7 +145,7 @@ const Shared = struct {
     }
 };
 
-test "stress: appends, reads and trims of several threads keep every byte" {
+test "stress: concurrent appends, reads and trims preserve every byte" {
     var place: place_zig.Place = .{};
     try place.init();
     defer place.remove();
@@ -192,7 +192,7 @@ test "stress: appends, reads and trims of several threads keep every byte" {
     try testing.expectEqual(.ok, dirs[0].close(true));
 }
 
-test "stress: a second process is told who holds the directory" {
+test "stress: opening a locked data directory reports the PID of the lock holder" {
     var place: place_zig.Place = .{};
     try place.init();
     defer place.remove();
