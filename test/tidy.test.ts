@@ -3,7 +3,7 @@
 
 import { expect, test } from "bun:test";
 import { apis } from "../src/wire/apis.ts";
-import { entries, ranges } from "../src/core/broker/apis.ts";
+import { handlers, ranges } from "../src/core/broker/apis.ts";
 import {
   configurationDocument,
   configurationPath,
@@ -101,7 +101,7 @@ test("tidy: every Kafka schema has a handler, a registry entry and an advertised
     (path) => !files.paths.has(path.replace("proto/kafka/", "src/core/broker/api/")),
   );
   expect(without).toEqual([]);
-  const registered = entries.map(({ name }): string => name).sort();
+  const registered = handlers.map(({ name }): string => name).sort();
   expect(registered).toEqual(Object.keys(apis).sort());
   expect(registered).toHaveLength(tables.length);
   const advertised = ranges.map(({ apiKey }) => apiKey).sort((a, b) => a - b);

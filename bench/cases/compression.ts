@@ -40,7 +40,7 @@ function writeEvents(path: string, count: number): void {
       type: ["page_view", "search", "add_to_cart", "checkout"][draw("type", 4)],
       user: { id: draw("user", 1e6), country: ["US", "DE", "BR", "IN", "JP"][draw("country", 5)] },
       url: `https://shop.example.com/products/${draw("product", 20_000)}`,
-      price: draw("price", 50_000) / 100,
+      cost: draw("price", 50_000) / 100,
       quantity: 1 + draw("quantity", 5),
       mobile: draw("mobile", 2) === 0,
     };

@@ -39,31 +39,31 @@ function sideOf(
   name: SystemName,
   options: Options,
   shape: Shape,
-  launchConfig: LaunchConfig[],
+  launchConfigs: LaunchConfig[],
 ): Side {
   const { durability, settings } = options;
   return {
     name,
     prepare() {
-      launchConfig.push(prepareSystem(name, { durability, settings }, true));
+      launchConfigs.push(prepareSystem(name, { durability, settings }, true));
       return Promise.resolve();
     },
     async measure(): Promise<Figures> {
-      const now = launchConfig.at(-1);
-      if (now === undefined) throw new Error("call prepare before measure");
-      const { child, address } = await startUntilAcknowledged(now);
+      const config = launchConfigs.at(-1);
+      if (config === undefined) throw new Error("call prepare before measure");
+      const { child, address } = await startUntilAcknowledged(config);
       try {
         await Bun.sleep(pauseMs);
         const idle = treeRssBytes(child.pid);
         const client = await KafkaClient.connect(address);
-        await client.createTopic(topic, shape.partitions, now.topicConfigs);
+        await client.createTopic(topic, shape.partitions, config.topicConfigs);
         client.close();
         const load = { ...loadOf(shape, options.idempotent), address, topic };
         const peak = await peakBytes(child.pid, produceInParallel(load, shape.producers));
         return { idle_rss_mb: idle / 1e6, load_rss_mb: peak / 1e6 };
       } finally {
         await child.stop(stopDeadlineMs);
-        removeScratchDir(now.folder);
+        removeScratchDir(config.folder);
       }
     },
   };
@@ -72,11 +72,11 @@ function sideOf(
 export async function benchMemory(options: Options, command: string): Promise<void> {
   const shape = shapeOf(options);
   const names = [options.subject, ...options.systems];
-  const launchConfig = new Map<SystemName, LaunchConfig[]>(names.map((name) => [name, []]));
-  const sides = names.map((name) => sideOf(name, options, shape, launchConfig.get(name) ?? []));
+  const launchConfigs = new Map<SystemName, LaunchConfig[]>(names.map((name) => [name, []]));
+  const sides = names.map((name) => sideOf(name, options, shape, launchConfigs.get(name) ?? []));
   const runs = await runRounds(sides, options);
   const [ours, ...others] = names.map((name) => {
-    const system = launchConfig.get(name)?.at(-1);
+    const system = launchConfigs.get(name)?.at(-1);
     if (system === undefined) throw new Error(`${name} was not prepared`);
     return { ...sideReport({ name, system }, runs), folder: system.folder };
   });

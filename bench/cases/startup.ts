@@ -13,9 +13,9 @@ import { type Figures, runRounds, type Side } from "../harness/rounds.ts";
 const stopDeadlineMs = 20_000;
 
 async function startOnce(
-  launchConfig: LaunchConfig,
+  launchConfigs: LaunchConfig,
 ): Promise<{ millis: number; rssBytes: number }> {
-  const { child, millis } = await startUntilAcknowledged(launchConfig);
+  const { child, millis } = await startUntilAcknowledged(launchConfigs);
   try {
     return { millis, rssBytes: treeRssBytes(child.pid) };
   } finally {
@@ -24,20 +24,20 @@ async function startOnce(
 }
 
 function sideOf(name: SystemName, options: Options, systems: Map<string, LaunchConfig>): Side {
-  let launchConfig: LaunchConfig | undefined;
+  let launchConfigs: LaunchConfig | undefined;
   return {
     name,
     prepare() {
       const { durability, settings } = options;
-      launchConfig = prepareSystem(name, { durability, settings }, true);
-      systems.set(name, launchConfig);
+      launchConfigs = prepareSystem(name, { durability, settings }, true);
+      systems.set(name, launchConfigs);
       return Promise.resolve();
     },
     async measure(): Promise<Figures> {
-      if (launchConfig === undefined) throw new Error("call prepare before measure");
-      const empty = await startOnce(launchConfig);
-      const existing = await startOnce(launchConfig);
-      removeScratchDir(launchConfig.folder);
+      if (launchConfigs === undefined) throw new Error("call prepare before measure");
+      const empty = await startOnce(launchConfigs);
+      const existing = await startOnce(launchConfigs);
+      removeScratchDir(launchConfigs.folder);
       return { empty_ms: empty.millis, existing_ms: existing.millis, rss_mb: empty.rssBytes / 1e6 };
     },
   };

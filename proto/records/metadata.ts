@@ -72,7 +72,7 @@ const registration = {
   /** The node may have lost replicas and has not finished repairing them. */
   isLimbo: bool,
   /** In limbo, but synced data survived: only topics with durability "os" are affected. */
-  keptSynced: bool,
+  isSyncedDataIntact: bool,
 };
 
 /** The first record of every cluster. */

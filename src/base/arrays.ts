@@ -30,7 +30,7 @@ export function elementAt<T>(array: ArrayLike<T>, index: number): T {
 }
 
 /** Returns `array` if it has `length` elements, or else a zero-padded copy at least twice as long. */
-export function grown<T extends Float64Array | Int32Array | Uint8Array>(
+export function ensureCapacity<T extends Float64Array | Int32Array | Uint8Array>(
   array: T,
   length: number,
 ): T {

@@ -1,6 +1,12 @@
 import { expect, test } from "bun:test";
 import vectors from "../../test/data/copyset/rows.json";
-import { fewestOf, memberAt, negativeQuorum, positionOf, copysetIndex } from "./copyset.ts";
+import {
+  minCopysetOverlap,
+  memberAt,
+  negativeQuorum,
+  positionOf,
+  copysetIndex,
+} from "./copyset.ts";
 
 function placed(rows: readonly (readonly number[])[], salt: number, shift: number) {
   const members = Int32Array.from(rows.flat());
@@ -22,14 +28,14 @@ test("base: copysets match the cross-language test vectors", () => {
   }
 });
 
-test("base: fewestOf returns the minimum over all copysets", () => {
+test("base: minCopysetOverlap returns the minimum over all copysets", () => {
   const rows = [
     [1, 2, 3],
     [3, 4, 5],
   ];
   const { table } = placed(rows, 0, 0);
   const counted = [[], [3], [1, 2, 3], [2, 3, 4, 5], [1, 2, 3, 4, 5]];
-  expect(counted.map((nodes) => fewestOf(table, nodes))).toEqual([0, 1, 1, 2, 3]);
+  expect(counted.map((nodes) => minCopysetOverlap(table, nodes))).toEqual([0, 1, 1, 2, 3]);
 });
 
 test("base: a negative quorum leaves fewer than W members", () => {

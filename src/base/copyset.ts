@@ -77,7 +77,7 @@ export function isSoleMember(table: CopysetList, node: NodeId): boolean {
 }
 
 /** The fraction of a partition's batches that each node of its nodeset stores. */
-export function shareOf(table: CopysetList): number {
+export function storedFraction(table: CopysetList): number {
   return table.width / nodesetOf(table).length;
 }
 
@@ -95,7 +95,7 @@ export function hasMember(table: CopysetList, node: NodeId): boolean {
 }
 
 /** Returns the smallest number of `nodes` that any one copyset contains. */
-export function fewestOf(table: CopysetList, nodes: readonly number[]): number {
+export function minCopysetOverlap(table: CopysetList, nodes: readonly number[]): number {
   let fewest = table.width;
   for (let from = 0; from < table.members.length; from += table.width) {
     let count = 0;

@@ -98,8 +98,8 @@ export const proposalsMax = 4096;
  * Topics with their own metrics, and partitions whose disk usage is measured. A scrape runs on the
  * data thread and delays every request.
  */
-export const topicsMeasuredMax = 1000;
-export const partitionsMeasuredMax = 10_000;
+export const topicMetricsMax = 1000;
+export const partitionMetricsMax = 10_000;
 /** Configs per resource. */
 export const configsPerResourceMax = 1000;
 /** Groups, and client metrics subscriptions, that may have their own configs. */
@@ -191,7 +191,7 @@ export const raftInflightBytesMax = 16 * 1024 * 1024;
 /** Uncommitted bytes at the Raft leader. Further proposals are rejected. */
 export const raftUncommittedBytesMax = 64 * 1024 * 1024;
 /** Messages held until the disk syncs. The oldest is dropped, which Raft tolerates. */
-export const raftHeldMax = 1024;
+export const raftHeldMessagesMax = 1024;
 /** Reads waiting for a heartbeat round. Further ones are rejected. */
 export const raftReadsMax = 4096;
 /** Bytes of a snapshot in one message. */
@@ -253,7 +253,7 @@ export const transferBytesPerMs = 50_000;
 /** Timeout for reading from other replicas. */
 export const remoteReadMsMax = 5_000;
 /** The high watermark is sent separately if no batch has carried it for this long. */
-export const releaseMs = 5;
+export const highWatermarkDelayMs = 5;
 /** Retry interval for peer requests and proposals during recovery, repair and epoch bumps. */
 export const retryIntervalMs = 100;
 /** A follower sends consumers back to the leader after losing contact with it for this long. */
@@ -343,12 +343,12 @@ export const missedHeartbeatsMax = 5;
  */
 export const leaderlessTimeoutsMax = 6;
 /** A data thread that makes no progress for this long is hung, and its partitions fail over. */
-export const dataHungMs = 2000;
+export const dataThreadHangMs = 2000;
 /** How long a fenced node must send heartbeats before it is unfenced. */
 export const rejoinHoldMs = 1000;
 /** Delay before an unfenced node regains leadership. It doubles each time the node flaps. */
-export const leadHoldMsMin = 1000;
-export const leadHoldMsMax = 600_000;
+export const leadershipBackoffMsMin = 1000;
+export const leadershipBackoffMsMax = 600_000;
 /** Being fenced this soon after being unfenced counts as flapping. */
 export const flapWindowMs = 600_000;
 /** Retry interval for the controller's proposals about a node. */

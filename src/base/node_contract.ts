@@ -52,7 +52,7 @@ export interface Call<Q = unknown, R = unknown> extends Caller {
    * Results for the batches whose records the host validated, keyed by the start of their summary;
    * null means valid. The core cannot decompress, so it rejects a compressed batch without one.
    */
-  readonly verdicts?: ReadonlyMap<number, BatchRejection | null>;
+  readonly validationResults?: ReadonlyMap<number, BatchRejection | null>;
   /**
    * Produce only: fail with OFFSET_OUT_OF_RANGE unless this is the log end offset. -1 disables it.
    */
@@ -137,7 +137,7 @@ export interface DigestOutcome {
   /** Base offset, record count and checksum of each batch, in offset order. */
   readonly digest: Float64Array;
   /** False if corruption or an I/O error may have hidden batches. */
-  readonly isCertain: boolean;
+  readonly isConclusive: boolean;
 }
 
 export type Input =

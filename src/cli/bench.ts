@@ -1,7 +1,7 @@
 // `pyralog bench`: produces fixed-size records for a set time, and reports throughput and latency.
 
 import { type Client, KafkaError } from "../client/client.ts";
-import { deliveryMs, type Target, withClient } from "./connect.ts";
+import { deliveryTimeoutMs, type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes, count, milliseconds, parseCount, parseDuration, parseSize } from "./format.ts";
 import { Latencies } from "./histogram.ts";
@@ -86,7 +86,7 @@ async function run(client: Client, load: Load, options: BenchOptions): Promise<B
     acks: parseAcks(options.acks),
     compression: parseCompression(options.compression),
     lingerMs: 1,
-    deliveryMs,
+    deliveryTimeoutMs,
   });
   const value = createPayload(load.size);
   const latencies = new Latencies();

@@ -25,7 +25,7 @@ const defaultAddress = "127.0.0.1:9092";
 const connectTimeoutMs = 3000;
 const retryMs = 3000;
 /** Delivery timeout for produced records. */
-export const deliveryMs = 20_000;
+export const deliveryTimeoutMs = 20_000;
 
 /** How to connect to the chosen cluster. */
 export interface Endpoints {

@@ -194,20 +194,20 @@ export class DevNodes {
     closeSync(log);
     this.#children.set(node, child);
     this.#states.set(node, "running");
-    child.send({ cut: [...(this.#blockedPeers.get(node) ?? [])] });
+    child.send({ blockedPeers: [...(this.#blockedPeers.get(node) ?? [])] });
   }
 
   /** Drops all traffic between the node and `others` until `heal`. */
   partition(node: number, others: readonly number[]): void {
-    const cut = new Set([...(this.#blockedPeers.get(node) ?? []), ...others]);
-    this.#blockedPeers.set(node, cut);
-    this.#children.get(node)?.send({ cut: [...cut] });
+    const blockedPeers = new Set([...(this.#blockedPeers.get(node) ?? []), ...others]);
+    this.#blockedPeers.set(node, blockedPeers);
+    this.#children.get(node)?.send({ blockedPeers: [...blockedPeers] });
   }
 
   /** Removes all simulated partitions. */
   heal(): void {
     this.#blockedPeers.clear();
-    for (const child of this.#children.values()) child.send({ cut: [] });
+    for (const child of this.#children.values()) child.send({ blockedPeers: [] });
   }
 
   #settings({ node, kafka, http, peer }: NodePorts): readonly string[] {

@@ -2,7 +2,7 @@
 // record.
 
 import { type Client, type Compression, compressions, type Delivered } from "../client/client.ts";
-import { deliveryMs, type Target, withClient } from "./connect.ts";
+import { deliveryTimeoutMs, type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes, count, milliseconds, parseCount, parsePair } from "./format.ts";
 import { splitLines } from "./lines.ts";
@@ -70,7 +70,7 @@ export async function produce(
     const { partitions } = await client.admin.topic(topic);
     notice.pause();
     if (partition !== null) requirePartition(topic, partitions.length, partition);
-    const producer = client.producer({ acks, compression, deliveryMs });
+    const producer = client.producer({ acks, compression, deliveryTimeoutMs });
     const source = new Source(values);
     const report = new DeliveryReport(format, options.quiet ?? false, (error) =>
       source.stop(error),

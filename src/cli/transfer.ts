@@ -4,7 +4,7 @@
 import { createReadStream, createWriteStream, statSync } from "node:fs";
 import { finished } from "node:stream/promises";
 import { assignmentsOf, parseStartPosition } from "./start_position.ts";
-import { deliveryMs, type Target, withClient } from "./connect.ts";
+import { deliveryTimeoutMs, type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { bytes, count, parseCount } from "./format.ts";
 import { formatLine, splitLines, parseLine } from "./lines.ts";
@@ -125,7 +125,7 @@ export async function importTopic(
     async (client, notice) => {
       const { partitions } = await client.admin.topic(topic);
       notice.pause();
-      const producer = client.producer({ compression, deliveryMs });
+      const producer = client.producer({ compression, deliveryTimeoutMs });
       const bar = progress(source.bytes);
       const startedMs = performance.now();
       let readBytes = 0;

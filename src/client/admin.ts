@@ -4,7 +4,7 @@
 import { ErrorCode } from "../base/error_code.ts";
 import { none, offset as offsetId, partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
-import { check, checkTopic, only } from "./responses.ts";
+import { check, checkTopic, firstEntry } from "./responses.ts";
 import { tablesOf } from "./copysets.ts";
 import { KafkaError } from "./errors.ts";
 import { Groups } from "./groups.ts";
@@ -130,7 +130,7 @@ export class Admin {
         timeoutMs: this.#timeoutMs,
         validateOnly: topic.dryRun ?? false,
       });
-      const result = only(response.topics, `topic ${topic.name}`);
+      const result = firstEntry(response.topics, `topic ${topic.name}`);
       check(result.errorCode, `topic ${topic.name}`, result.errorMessage);
       this.#network.invalidate(topic.name);
       return {
@@ -152,7 +152,7 @@ export class Admin {
         timeoutMs: this.#timeoutMs,
       });
       this.#network.invalidate(name);
-      const result = only(response.responses, `topic ${name}`);
+      const result = firstEntry(response.responses, `topic ${name}`);
       checkTopic(result.errorCode, `topic ${name}`, result.errorMessage);
     });
   }
@@ -167,7 +167,7 @@ export class Admin {
         validateOnly: false,
       });
       this.#network.invalidate(name);
-      const result = only(response.results, `topic ${name}`);
+      const result = firstEntry(response.results, `topic ${name}`);
       checkTopic(result.errorCode, `topic ${name}`, result.errorMessage);
     });
     await this.waitForTopic(name, count);
@@ -200,7 +200,7 @@ export class Admin {
         includeSynonyms: false,
         includeDocumentation: true,
       });
-      const result = only(response.results, `topic ${name}`);
+      const result = firstEntry(response.results, `topic ${name}`);
       checkTopic(result.errorCode, `topic ${name}`, result.errorMessage);
       return result.configs.map(({ name: key, value, configSource, readOnly, documentation }) => ({
         name: key,
@@ -233,7 +233,7 @@ export class Admin {
         ],
         validateOnly: false,
       });
-      const result = only(response.responses, `topic ${name}`);
+      const result = firstEntry(response.responses, `topic ${name}`);
       checkTopic(result.errorCode, `topic ${name}`, result.errorMessage);
     });
   }
@@ -259,7 +259,7 @@ export class Admin {
       });
       check(response.errorCode, keyOf(id), response.errorMessage);
       this.#network.invalidate(topic);
-      const result = only(only(response.responses, keyOf(id)).partitions, keyOf(id));
+      const result = firstEntry(firstEntry(response.responses, keyOf(id)).partitions, keyOf(id));
       checkTopic(result.errorCode, keyOf(id), result.errorMessage);
     });
   }
@@ -309,7 +309,7 @@ export class Admin {
         ],
         timeoutMs: this.#timeoutMs,
       });
-      const result = only(only(response.topics, keyOf(id)).partitions, keyOf(id));
+      const result = firstEntry(firstEntry(response.topics, keyOf(id)).partitions, keyOf(id));
       if (result.errorCode === ErrorCode.NOT_LEADER_OR_FOLLOWER) this.#network.invalidate(topic);
       check(result.errorCode, keyOf(id));
       return result.lowWatermark;

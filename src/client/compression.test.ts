@@ -28,10 +28,10 @@ describe("client: compression", () => {
   });
 
   test("client: rubbish is refused, whatever the codec", () => {
-    const rubbish = Uint8Array.from({ length: 300 }, (_, i) => (i * 7919 + 200) % 251);
+    const garbage = Uint8Array.from({ length: 300 }, (_, i) => (i * 7919 + 200) % 251);
     for (const codec of [1, 2, 3, 4, 5, 6, 7]) {
-      for (let size = 1; size < rubbish.length; size += 13) {
-        expect(() => decompressSection(rubbish.subarray(0, size), codec)).toThrow(
+      for (let size = 1; size < garbage.length; size += 13) {
+        expect(() => decompressSection(garbage.subarray(0, size), codec)).toThrow(
           CorruptBatchError,
         );
       }

@@ -5,7 +5,7 @@ import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId, none, offset as offsetId, partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
 import { assignmentOf } from "../wire/assignment.ts";
-import { check, only } from "./responses.ts";
+import { check, firstEntry } from "./responses.ts";
 import { KafkaError } from "./errors.ts";
 import type { Network } from "./network.ts";
 import { keyOf, listOffsets, type PartitionId, Time } from "./offsets.ts";
@@ -111,7 +111,7 @@ export class Groups {
         groups: [group],
         includeAuthorizedOperations: false,
       });
-      const found = only(response.groups, `group ${group}`);
+      const found = firstEntry(response.groups, `group ${group}`);
       check(found.errorCode, `group ${group}`, found.errorMessage);
       if (found.groupState === "Dead") {
         throw new KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, `group ${group}`);
@@ -143,7 +143,7 @@ export class Groups {
         groups: single ? [] : [{ groupId: group, memberId: null, memberEpoch: -1, topics: null }],
         requireStable: false,
       });
-      const found = single ? response : only(response.groups, `group ${group}`);
+      const found = single ? response : firstEntry(response.groups, `group ${group}`);
       check(found.errorCode, `group ${group}`);
       return found.topics.flatMap(({ name, partitions }) =>
         partitions
@@ -245,7 +245,7 @@ export class Groups {
       const response = await connection.request(apis.DeleteGroups, version, {
         groupsNames: [group],
       });
-      const result = only(response.results, `group ${group}`);
+      const result = firstEntry(response.results, `group ${group}`);
       check(result.errorCode, `group ${group}`, result.errorMessage);
     });
   }

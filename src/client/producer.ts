@@ -43,7 +43,7 @@ export interface ProducerOptions {
   /** Maximum bytes of unacknowledged records; `send` waits for capacity. Default 64 MiB. */
   readonly bufferBytes?: number;
   /** Kafka's delivery.timeout.ms. Default 120 s. */
-  readonly deliveryMs?: number;
+  readonly deliveryTimeoutMs?: number;
 }
 
 /** The position of an acknowledged record. */
@@ -135,7 +135,7 @@ export class Producer {
       lingerMs: options.lingerMs ?? 5,
       batchBytes: options.batchBytes ?? 1_000_000,
       bufferBytes: options.bufferBytes ?? 64 * 1024 * 1024,
-      deliveryMs: options.deliveryMs ?? 120_000,
+      deliveryTimeoutMs: options.deliveryTimeoutMs ?? 120_000,
     };
     this.#needsIdentity = this.#options.acks === "all";
   }
@@ -340,8 +340,8 @@ export class Producer {
       for (const queue of topic.queues.values()) {
         const oldest = queue.oldest;
         if (oldest === null) continue;
-        this.#expire(queue, now - this.#options.deliveryMs);
-        next = Math.min(next, Math.max(now + 100, oldest + this.#options.deliveryMs + 1));
+        this.#expire(queue, now - this.#options.deliveryTimeoutMs);
+        next = Math.min(next, Math.max(now + 100, oldest + this.#options.deliveryTimeoutMs + 1));
         const until = queue.openUntil(this.#flushing > 0 ? 0 : this.#options.lingerMs);
         if (until !== null && until <= now) queue.seal(this.#options.compression);
         else if (until !== null) next = Math.min(next, until);

@@ -15,7 +15,7 @@ export function checkTopic(code: number, subject: string, message: string | null
   check(code, subject, message);
 }
 
-export function only<T>(entries: readonly T[], subject: string): T {
+export function firstEntry<T>(entries: readonly T[], subject: string): T {
   const [first] = entries;
   if (first === undefined) {
     throw new KafkaError(

@@ -32,7 +32,7 @@ const registration = {
   bootCount: 7,
   logPosition: toLogPosition(2 ** 40),
   isLimbo: true,
-  keptSynced: false,
+  isSyncedDataIntact: false,
 };
 const placementList = {
   tables: [{ strategy: 1, width: 2, members: [1, 2, 1, 3].map(nodeId) }],

@@ -165,9 +165,9 @@ export class BatchBuilder {
   #reserve(count: number): void {
     const needed = this.position + count;
     if (needed <= this.bytes.length) return;
-    const grown = new Uint8Array(Math.max(needed, this.bytes.length * 2));
-    grown.set(this.bytes.subarray(0, this.position));
-    this.bytes = grown;
+    const larger = new Uint8Array(Math.max(needed, this.bytes.length * 2));
+    larger.set(this.bytes.subarray(0, this.position));
+    this.bytes = larger;
   }
 }
 

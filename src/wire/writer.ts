@@ -56,10 +56,10 @@ export class Writer {
     const needed = position + count;
     if (needed <= this.bytes.length) return;
     if (needed > this.limit) throw new WriterFull();
-    const grown = new Uint8Array(Math.min(this.limit, Math.max(needed, this.bytes.length * 2)));
-    grown.set(this.bytes.subarray(0, position));
-    this.bytes = grown;
-    this.view = new DataView(grown.buffer);
+    const larger = new Uint8Array(Math.min(this.limit, Math.max(needed, this.bytes.length * 2)));
+    larger.set(this.bytes.subarray(0, position));
+    this.bytes = larger;
+    this.view = new DataView(larger.buffer);
   }
 
   /** Unsigned varint of at most 32 bits. */

@@ -28,10 +28,10 @@ export function roundTrip<R>(
   const decoded = decodeRequest(api, version, writer.bytes, 0, writer.position);
   if (isRejected(decoded))
     throw new Error(`${name} v${version}: request refused: ${decoded.reason}`);
-  const answer = node.request(name, version, decoded);
-  if (answer === undefined) throw new Error(`${name} v${version}: no answer`);
+  const result = node.request(name, version, decoded);
+  if (result === undefined) throw new Error(`${name} v${version}: no answer`);
   writer.reset();
-  encodeResponse(api, version, writer, answer as never); // proof: as above
+  encodeResponse(api, version, writer, result as never); // proof: as above
   const response = decodeResponse(
     api,
     version,
@@ -62,7 +62,7 @@ export function create(
   version = 7,
   validateOnly = false,
 ): CreateTopicsResponse["topics"] {
-  const wanted = topics.map((topic) => ({
+  const requested = topics.map((topic) => ({
     name: "t",
     numPartitions: 1,
     replicationFactor: 1,
@@ -71,7 +71,7 @@ export function create(
     ...topic,
   }));
   return roundTrip<CreateTopicsResponse>(node, "CreateTopics", version, {
-    topics: wanted,
+    topics: requested,
     timeoutMs: 1000,
     validateOnly,
   }).topics;

@@ -42,7 +42,7 @@ describe("amplification: repeated entries get one response", () => {
     const topicId = idOf(node, "t");
     const byName = { topicId: noTopicId, name: "t" };
     const none = { topicId: noTopicId, name: "none" };
-    const answer = roundTrip<MetadataResponse>(
+    const response = roundTrip<MetadataResponse>(
       node,
       "Metadata",
       12,
@@ -53,7 +53,7 @@ describe("amplification: repeated entries get one response", () => {
         byName,
       ]),
     );
-    expect(answer.topics.map((topic) => [topic.name, topic.partitions.length])).toEqual([
+    expect(response.topics.map((topic) => [topic.name, topic.partitions.length])).toEqual([
       ["t", 3],
       ["none", 0],
     ]);
@@ -126,12 +126,12 @@ describe("amplification: repeated entries get one response", () => {
 
   test("resources (DescribeConfigs)", () => {
     const resource = { resourceType: 4, resourceName: "1", configurationKeys: null };
-    const answer = roundTrip<DescribeConfigsResponse>(startCoordinator(), "DescribeConfigs", 4, {
+    const response = roundTrip<DescribeConfigsResponse>(startCoordinator(), "DescribeConfigs", 4, {
       resources: [...repeated(resource), ...repeated({ ...resource, resourceName: "" })],
       includeSynonyms: true,
       includeDocumentation: true,
     });
-    expect(answer.results.map((each) => each.resourceName)).toEqual(["1", ""]);
+    expect(response.results.map((each) => each.resourceName)).toEqual(["1", ""]);
   });
 });
 
@@ -169,10 +169,12 @@ describe("amplification: response limits", () => {
         validateOnly: false,
       });
     }
-    const answer = node.request<MetadataResponse>("Metadata", 12, metadata(null));
-    if (answer === undefined) throw new Error("Metadata got no response");
+    const response = node.request<MetadataResponse>("Metadata", 12, metadata(null));
+    if (response === undefined) throw new Error("Metadata got no response");
     const writer = new Writer();
-    expect(encodeResponseFrame(apis.Metadata, 12, 1, writer, answer, responseBytesMax)).toBe(true);
+    expect(encodeResponseFrame(apis.Metadata, 12, 1, writer, response, responseBytesMax)).toBe(
+      true,
+    );
     expect(writer.position).toBeGreaterThan(100_000 * 20);
   });
 });

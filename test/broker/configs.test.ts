@@ -338,11 +338,11 @@ describe("configs", () => {
     const configs = [{ name: "retention.ms", configOperation: 0, value: "-1" }];
     const resources = [{ resourceType: 2, resourceName: "t", configs }];
     node.send("IncrementalAlterConfigs", 1, { resources, validateOnly: false });
-    node.settle();
+    node.runUntilIdle();
     node.send("Fetch", 12, fetchRequest(0));
-    node.settle();
+    node.runUntilIdle();
     node.sync();
-    node.settle();
+    node.runUntilIdle();
     expect(retentions.at(-1)).toBe(-1);
   });
 

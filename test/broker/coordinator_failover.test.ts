@@ -31,7 +31,7 @@ function roundTrip<R>(
 ): R {
   const version = versions[name] ?? 7;
   const call = node.send(name, version, roundTripRequest(name, version, request));
-  cluster.settle();
+  cluster.runUntilIdle();
   for (let i = 0; i < responseTicksMax && node.responseTo(call) === undefined; i += 1)
     cluster.tick(tickMs);
   return roundTripResponse(name, version, node.responseTo(call));

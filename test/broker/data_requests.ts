@@ -51,7 +51,7 @@ export function createTopic(
     timeoutMs: 1000,
     validateOnly: false,
   });
-  node.settle();
+  node.runUntilIdle();
 }
 
 export function produceRequest(

@@ -56,24 +56,24 @@ describe("producer ids, epochs and deleted records", () => {
       producerEpoch: -1,
     };
     const calls = Array.from({ length: 1200 }, () => node.send("InitProducerId", 4, request));
-    node.settle();
+    node.runUntilIdle();
     for (let i = 0; i < 2; i += 1) {
       node.sync();
-      node.settle();
+      node.runUntilIdle();
     }
     const ids = calls.map((call) => node.responseTo<InitProducerIdResponse>(call)?.producerId);
     expect(new Set(ids).size).toBe(1200);
     expect(ids.includes(undefined)).toBe(false);
   });
 
-  const refused: readonly (readonly [string, Record<string, unknown>, number])[] = [
+  const rejected: readonly (readonly [string, Record<string, unknown>, number])[] = [
     ["transactions are off", { transactionalId: "tx" }, ErrorCode.UNSUPPORTED_VERSION],
     ["an empty transactional id", { transactionalId: "" }, ErrorCode.INVALID_REQUEST],
     ["an id without epoch", { producerId: 5 }, ErrorCode.INVALID_REQUEST],
     ["an epoch without id", { producerEpoch: 5 }, ErrorCode.INVALID_REQUEST],
   ];
-  for (const [why, overrides, code] of refused) {
-    test(`InitProducerId fails (${why})`, () => {
+  for (const [reason, overrides, code] of rejected) {
+    test(`InitProducerId fails (${reason})`, () => {
       expect(init(startNode(), 4, overrides)).toMatchObject({ errorCode: code, producerId: -1 });
     });
   }
@@ -100,10 +100,10 @@ describe("producer ids, epochs and deleted records", () => {
         { topic, partitions: [{ partition, currentLeaderEpoch: current, leaderEpoch: epoch }] },
       ],
     };
-    const [answer] =
+    const [response] =
       roundTrip<OffsetForLeaderEpochResponse>(node, "OffsetForLeaderEpoch", version, request)
         .topics[0]?.partitions ?? [];
-    return [answer?.errorCode, answer?.leaderEpoch, answer?.endOffset];
+    return [response?.errorCode, response?.leaderEpoch, response?.endOffset];
   }
 
   for (const version of versionsOf("OffsetForLeaderEpoch")) {
@@ -145,7 +145,7 @@ describe("producer ids, epochs and deleted records", () => {
     Object.defineProperty(node.machine.drive.metadata, "credit", { value: 0, configurable: true });
     node.tick(1);
     const call = node.send("Produce", 9, produceRequest(batchOf(["a"])));
-    node.settle();
+    node.runUntilIdle();
     node.tick(proposalWaitMs);
     const retriable = [{ errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER }];
     expect(node.responseTo(call)).toMatchObject({ topics: [{ partitions: retriable }] });
@@ -170,14 +170,11 @@ describe("producer ids, epochs and deleted records", () => {
     node.tick(1);
     Reflect.deleteProperty(node, "propose");
     node.node.step({ kind: "trim-due", slot, offset: offset(3) }, node);
-    node.settle();
+    node.runUntilIdle();
     expect(trims).toEqual([3]);
     const result = { code: ErrorCode.REQUEST_TIMED_OUT, message: null };
     for (const request of seals)
-      node.node.step(
-        { kind: "proposed", request, outcome: { kind: "rejected", result: result } },
-        node,
-      );
+      node.node.step({ kind: "proposed", request, outcome: { kind: "rejected", result } }, node);
     node.tick(retryIntervalMs);
     expect(deleteRecords(node, "t", { 0: 0 })).toEqual([[0, 3]]);
   });
@@ -193,10 +190,10 @@ describe("producer ids, epochs and deleted records", () => {
       offset,
     }));
     const request = { topics: [{ name: topic, partitions }], timeoutMs: 1000 };
-    const answers =
+    const responses =
       roundTrip<DeleteRecordsResponse>(node, "DeleteRecords", version, request).topics[0]
         ?.partitions ?? [];
-    return answers.map((each) => [each.errorCode, each.lowWatermark]);
+    return responses.map((each) => [each.errorCode, each.lowWatermark]);
   }
 
   for (const version of versionsOf("DeleteRecords")) {

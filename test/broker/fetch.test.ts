@@ -53,14 +53,14 @@ describe("fetch", () => {
     const node = withTopic();
     produceBatch(node, batchOf(["a"]));
     const poll = node.send("Fetch", 12, fetchRequest(1, { maxWaitMs: 60_000 }));
-    node.settle();
+    node.runUntilIdle();
     expect(node.responseTo(poll)).toBeUndefined();
     node.autoSync = false;
     node.send("Produce", 9, produceRequest(batchOf(["b"])));
-    node.settle();
+    node.runUntilIdle();
     expect(node.responseTo(poll)).toBeUndefined();
     node.sync();
-    node.settle();
+    node.runUntilIdle();
     expect(
       baseOffsets(node.responseTo<FetchResponse>(poll)?.responses[0]?.partitions[0]?.records),
     ).toEqual([1]);
@@ -70,7 +70,7 @@ describe("fetch", () => {
     const node = withTopic();
     produceBatch(node, batchOf(["a"]));
     const poll = node.send("Fetch", 12, fetchRequest(1, { maxWaitMs: 100 }));
-    node.settle();
+    node.runUntilIdle();
     node.tick(90);
     expect(node.responseTo(poll)).toBeUndefined();
     node.tick(20);
@@ -81,14 +81,14 @@ describe("fetch", () => {
     const node = withTopic();
     produceBatch(node, batchOf(["a"]));
     const abandoned = node.send("Fetch", 12, fetchRequest(1, { maxWaitMs: 0x7fffffff }), 41);
-    node.settle();
+    node.runUntilIdle();
     expect(node.node.broker.fetches.busyConnections).toBe(1);
     node.disconnect(41);
     expect(node.node.broker.fetches.busyConnections).toBe(0);
     produceBatch(node, batchOf(["b"]));
-    expect(node.responses.some((answer) => answer.call === abandoned)).toBe(false);
+    expect(node.responses.some((response) => response.call === abandoned)).toBe(false);
     const long = node.send("Fetch", 12, fetchRequest(2, { maxWaitMs: 0x7fffffff }));
-    node.settle();
+    node.runUntilIdle();
     node.tick(fetchWaitMsMax - 100);
     expect(node.responseTo(long)).toBeUndefined();
     node.tick(200);
@@ -145,7 +145,7 @@ describe("fetch", () => {
     const node = withTopic();
     produceBatch(node, batchOf(["a"]));
     const poll = node.send("Fetch", 12, fetchRequest(1, { maxWaitMs: 60_000 }));
-    node.settle();
+    node.runUntilIdle();
     node.request("DeleteTopics", 4, { topics: [], topicNames: ["t"], timeoutMs: 1000 });
     expect(node.responseTo<FetchResponse>(poll)?.responses[0]?.partitions[0]?.errorCode).toBe(
       ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
@@ -158,8 +158,8 @@ describe("fetch: response contents", () => {
     const node = withTopic();
     produceBatch(node, batchOf(["a"]));
     const poll = fetchRequest(0, { minBytes: 1 << 20, maxBytes: 50, maxWaitMs: 60_000 });
-    const answer = node.request<FetchResponse>("Fetch", 12, poll);
-    expect(baseOffsets(answer?.responses[0]?.partitions[0]?.records)).toEqual([0]);
+    const response = node.request<FetchResponse>("Fetch", 12, poll);
+    expect(baseOffsets(response?.responses[0]?.partitions[0]?.records)).toEqual([0]);
   });
 
   test("fetch.max.bytes overrides a larger max_bytes", () => {
@@ -174,10 +174,10 @@ describe("fetch: response contents", () => {
     produceBatch(node, batchOf(["b"]));
     const once = fetchRequest(0);
     const twice = { ...once, topics: [...once.topics, ...fetchRequest(1).topics] };
-    const answer = node.request<FetchResponse>("Fetch", 12, twice);
-    expect(answer?.responses).toHaveLength(1);
-    expect(answer?.responses[0]?.partitions).toHaveLength(1);
-    expect(baseOffsets(answer?.responses[0]?.partitions[0]?.records)).toEqual([1]);
+    const response = node.request<FetchResponse>("Fetch", 12, twice);
+    expect(response?.responses).toHaveLength(1);
+    expect(response?.responses[0]?.partitions).toHaveLength(1);
+    expect(baseOffsets(response?.responses[0]?.partitions[0]?.records)).toEqual([1]);
   });
 
   test("records missing below the high watermark return an error and are logged once", () => {
@@ -203,7 +203,7 @@ describe("fetch: response contents", () => {
     node.autoSync = false;
     const partitions = [{ partitionIndex: 0, offset: 2 }];
     node.send("DeleteRecords", 2, { topics: [{ name: "t", partitions }], timeoutMs: 1000 });
-    node.settle();
+    node.runUntilIdle();
     node.store.lose(slot, 2);
     node.heldReads = [];
     const fetch = node.send("Fetch", 12, fetchRequest(0));
@@ -299,7 +299,7 @@ describe("limits of fetch sessions", () => {
     const at = (offset: number, sessionEpoch: number) =>
       fetchRequest(offset, { sessionId, sessionEpoch, maxWaitMs: 60_000 });
     const first = node.send("Fetch", 12, at(1, 1), 1);
-    node.settle();
+    node.runUntilIdle();
     const second = node.request<FetchResponse>("Fetch", 12, at(0, 2), 2);
     expect(second?.errorCode).toBe(ErrorCode.INVALID_FETCH_SESSION_EPOCH);
     produceBatch(node, batchOf(["b"]));
@@ -307,10 +307,10 @@ describe("limits of fetch sessions", () => {
     expect(baseOffsets(found?.records)).toEqual([1]);
     // Closing the connection releases the session.
     node.send("Fetch", 12, at(2, 2), 1);
-    node.settle();
+    node.runUntilIdle();
     node.disconnect(1);
     const next = node.send("Fetch", 12, at(1, 3), 2);
-    node.settle();
+    node.runUntilIdle();
     expect(
       baseOffsets(node.responseTo<FetchResponse>(next)?.responses[0]?.partitions[0]?.records),
     ).toEqual([1]);
@@ -327,7 +327,7 @@ describe("limits of fetch sessions", () => {
       12,
       fetchRequest(0, { sessionId, sessionEpoch: 1, minBytes: 10_000, maxWaitMs: 60_000 }),
     );
-    node.settle();
+    node.runUntilIdle();
     expect(node.node.broker.fetches.busyConnections).toBe(1);
     const parts = [...(node.node.broker.fetches.sessions.get(sessionId)?.parts.values() ?? [])];
     expect(parts.map((part) => part.records)).toEqual([null]);
@@ -343,7 +343,7 @@ describe("fetch: min_bytes", () => {
     for (const { partitions } of request.topics)
       for (const partition of partitions) Object.assign(partition, { partitionMaxBytes });
     const call = node.send("Fetch", 12, request);
-    node.settle();
+    node.runUntilIdle();
     return () => node.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
   }
 
@@ -381,7 +381,7 @@ describe("fetch: min_bytes", () => {
     produceBatch(node, batch);
     node.read = read;
     for (const request of delayed) read(...request);
-    node.settle();
+    node.runUntilIdle();
     expect(baseOffsets(response()?.records)).toEqual([0, 1]);
   });
 
@@ -396,7 +396,7 @@ test("fetch: a fetch is released when it fails, completes or loses its connectio
   const { fetches } = node.node.broker;
   for (const [i, target] of [{ name: "unknown" }, { index: 0 }, { index: 1 }].entries())
     node.send("Fetch", 12, fetchRequest(0, { ...target, maxWaitMs: 60_000 }), 10 + i);
-  node.settle();
+  node.runUntilIdle();
   expect(fetches.parkedCount).toBe(2);
   produceBatch(node, batchOf(["a"]));
   node.disconnect(12);

@@ -38,7 +38,7 @@ function setUp(strategy: CopysetStrategy = "per_partition"): Fixture {
 /** Starts a fetch, advances the clock by `ms`, and returns the response if there is one. */
 function poll({ cluster }: Fixture, node: ScriptedNode, at: number, rackId: string, ms: number) {
   const call = node.send("Fetch", 12, fetchRequest(at, { rackId, maxWaitMs: 400 }));
-  cluster.settle();
+  cluster.runUntilIdle();
   cluster.tick(ms);
   return node.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
 }
@@ -96,8 +96,8 @@ describe("follower fetch", () => {
     expect(follower.responseTo(call)).toBeUndefined();
     produceBatch(leader, batchOf(["b"]));
     cluster.tick(20);
-    const answer = follower.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
-    expect(baseOffsets(answer?.records)).toEqual([1]);
+    const response = follower.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
+    expect(baseOffsets(response?.records)).toEqual([1]);
   });
 
   test("an offset above a follower's high watermark waits and is never out of range", () => {
@@ -134,8 +134,8 @@ describe("follower fetch", () => {
     expect(baseOffsets(poll(fixture, follower, 0, rackId, 0)?.records)).toEqual([0]);
     const call = follower.send("Fetch", 12, fetchRequest(1, { rackId, maxWaitMs: 60_000 }));
     cluster.tick(leaderContactTimeoutMs + 50);
-    const answer = follower.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
-    expect(answer?.errorCode).toBe(ErrorCode.OFFSET_NOT_AVAILABLE);
+    const response = follower.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
+    expect(response?.errorCode).toBe(ErrorCode.OFFSET_NOT_AVAILABLE);
     cluster.heal();
     cluster.tick(1_000);
     poll(fixture, follower, 1, rackId, 200);
@@ -155,8 +155,8 @@ describe("follower fetch", () => {
     const next = cluster.node(cluster.image.leaderOf(slot ?? (-1 as never)));
     produceBatch(next, batchOf(["b"]));
     cluster.tick(50);
-    const answer = follower.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
-    expect(baseOffsets(answer?.records)).toEqual([1]);
+    const response = follower.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
+    expect(baseOffsets(response?.records)).toEqual([1]);
   });
 
   test("a follower serves a client that sends the current leader epoch", () => {
@@ -186,8 +186,8 @@ describe("follower fetch", () => {
     const node = cluster.node(2);
     const call = node.send("Fetch", 12, { ...request, topics: [{ ...topics[0], partitions }] });
     cluster.tick(300);
-    const answers = node.responseTo<FetchResponse>(call)?.responses[0]?.partitions ?? [];
-    expect(answers.map(({ errorCode }) => errorCode)).toEqual(slots.map(() => ErrorCode.NONE));
-    expect(answers.filter(({ records }) => (records?.byteLength ?? 0) > 0)).toHaveLength(2);
+    const responses = node.responseTo<FetchResponse>(call)?.responses[0]?.partitions ?? [];
+    expect(responses.map(({ errorCode }) => errorCode)).toEqual(slots.map(() => ErrorCode.NONE));
+    expect(responses.filter(({ records }) => (records?.byteLength ?? 0) > 0)).toHaveLength(2);
   });
 });

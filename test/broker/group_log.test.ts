@@ -98,9 +98,9 @@ describe("group log", () => {
     const node = startCoordinator();
     const { memberId, generationId } = joinAndSync(node);
     commit(node, 9, 1, { memberId, generationIdOrMemberEpoch: generationId });
-    const full = (takesWrites: boolean): void => {
-      node.node.step({ kind: "disk-state", isWritable: !takesWrites }, node);
-      node.settle();
+    const full = (isWritable: boolean): void => {
+      node.node.step({ kind: "disk-state", isWritable: !isWritable }, node);
+      node.runUntilIdle();
     };
     full(true);
     expect(commit(node, 9, 2, { memberId, generationIdOrMemberEpoch: generationId })).toBe(
@@ -145,7 +145,7 @@ describe("group log", () => {
         );
       expect(waiting.some((call) => node.responseTo(call) !== undefined)).toBe(false);
       node.sync();
-      node.settle();
+      node.runUntilIdle();
       expect(
         codeOf(responseTo<OffsetCommitResponse>(node, "OffsetCommit", waiting[0] as Call)),
       ).toBe(0); // proof: pushed above
@@ -276,7 +276,7 @@ describe("group log", () => {
       const calls = Array.from({ length: groupRequestsParkedMax + 1 }, () =>
         again.send("Heartbeat", 4, beat),
       );
-      again.settle();
+      again.runUntilIdle();
       const codes = new Map(
         again.responses.map(({ call, response }) => [
           call,
@@ -300,7 +300,7 @@ describe("group log", () => {
       const calls = Array.from({ length: groupAppendsMax + 1 }, () =>
         node.send("OffsetCommit", 9, request),
       );
-      node.settle();
+      node.runUntilIdle();
       expect(calls.slice(0, -1).some((call) => node.responseTo(call) !== undefined)).toBe(false);
       expect(codeOf(node.responseTo(calls.at(-1) as Call))).toBe(
         ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
@@ -332,7 +332,7 @@ describe("group log", () => {
       expect(node.store.staged - before).toBeGreaterThan(groupBatchBytes);
       expect(node.responseTo(waiting)).toBeUndefined();
       node.sync();
-      node.settle();
+      node.runUntilIdle();
       const response = responseTo<OffsetCommitResponse>(node, "OffsetCommit", waiting);
       expect(response?.topics[0]?.partitions.map((each) => each.errorCode)).toEqual(
         partitions.map(() => 0),

@@ -46,7 +46,7 @@ export function roundTripResponse<R>(name: ApiName, version: number, response: u
 
 export function send(node: ScriptedNode, name: ApiName, version: number, request: unknown): Call {
   const call = node.send(name, version, roundTripRequest(name, version, request));
-  node.settle();
+  node.runUntilIdle();
   return call;
 }
 
@@ -97,7 +97,7 @@ export function startCoordinator(
     };
     node.cluster.commit({ kind: "create-topics", topics: [topic], validateOnly: false });
   }
-  node.settle();
+  node.runUntilIdle();
   findCoordinator(node);
   return node;
 }

@@ -119,21 +119,26 @@ describe("members", () => {
     for (let version = 0; version <= 9; version += 1) {
       const node = startCoordinator();
       const v = (newest: number): number => Math.min(version, newest);
-      let answer = roundTrip<JoinGroupResponse>(node, "JoinGroup", version, joinRequest());
+      let response = roundTrip<JoinGroupResponse>(node, "JoinGroup", version, joinRequest());
       if (version >= 4) {
-        expect([version, answer.errorCode]).toEqual([version, ErrorCode.MEMBER_ID_REQUIRED]);
-        expect(answer.protocolName).toBe(version >= 7 ? null : "");
-        answer = roundTrip(node, "JoinGroup", version, joinRequest({ memberId: answer.memberId }));
+        expect([version, response.errorCode]).toEqual([version, ErrorCode.MEMBER_ID_REQUIRED]);
+        expect(response.protocolName).toBe(version >= 7 ? null : "");
+        response = roundTrip(
+          node,
+          "JoinGroup",
+          version,
+          joinRequest({ memberId: response.memberId }),
+        );
       }
-      const { memberId, generationId } = answer;
+      const { memberId, generationId } = response;
       expect([
         version,
-        answer.errorCode,
-        answer.leader,
-        answer.protocolName,
-        answer.members.length,
+        response.errorCode,
+        response.leader,
+        response.protocolName,
+        response.members.length,
       ]).toEqual([version, 0, memberId, "range", 1]);
-      expect(answer.members[0]?.metadata).toEqual(subscription);
+      expect(response.members[0]?.metadata).toEqual(subscription);
       const assignment = new Uint8Array([1, 2, 3]);
       const synced = roundTrip<SyncGroupResponse>(
         node,
@@ -243,7 +248,7 @@ describe("members", () => {
       joinRequest({ memberId, protocols: [{ name: "range", metadata }] }),
     ) as { protocols: { metadata: Uint8Array }[] }; // proof: encoded here
     const call = node.send("JoinGroup", 9, request);
-    node.settle();
+    node.runUntilIdle();
     request.protocols[0]?.metadata.fill(0xff);
     expect(node.responseTo<JoinGroupResponse>(call)?.members[0]?.metadata).toEqual(subscription);
   });
@@ -442,7 +447,7 @@ describe("committed offsets", () => {
       ]);
       if (isSynced) {
         node.sync();
-        node.settle();
+        node.runUntilIdle();
         expect(codeOf(responseTo<OffsetCommitResponse>(node, "OffsetCommit", waiting))).toBe(0);
       }
       const restarted = node.powerCut();
@@ -461,7 +466,7 @@ describe("committed offsets", () => {
     broker.begin(node);
     broker.groups.onTopicDeleted(topic);
     broker.end();
-    node.settle();
+    node.runUntilIdle();
     expect([committedOffset(node), committedOffset(node, "g", "u")]).toEqual([-1, 2]);
     const again = node.powerCut();
     findCoordinator(again);

@@ -176,7 +176,7 @@ interface RequestSeed {
 type Step =
   | { readonly kind: "ask"; readonly sendRequest: RequestSeed }
   | { readonly kind: "tick"; readonly ms: number }
-  | { readonly kind: "full"; readonly takesWrites: boolean }
+  | { readonly kind: "full"; readonly isWritable: boolean }
   | { readonly kind: "power-cut" }
   /** A well-behaved member joins, and submits an assignment if it is the leader. */
   | { readonly kind: "member" };
@@ -196,7 +196,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   },
   {
     weight: 1,
-    arbitrary: fc.boolean().map((takesWrites): Step => ({ kind: "full", takesWrites })),
+    arbitrary: fc.boolean().map((isWritable): Step => ({ kind: "full", isWritable })),
   },
   { weight: 1, arbitrary: fc.constant<Step>({ kind: "power-cut" }) },
   { weight: 2, arbitrary: fc.constant<Step>({ kind: "member" }) },
@@ -221,7 +221,7 @@ class World {
       internal: false,
     };
     this.node.cluster.commit({ kind: "create-topics", topics: [topic], validateOnly: false });
-    this.node.settle();
+    this.node.runUntilIdle();
   }
 
   run(step: Step): void {
@@ -233,8 +233,8 @@ class World {
         this.node.tick(step.ms);
         break;
       case "full":
-        this.node.node.step({ kind: "disk-state", isWritable: step.takesWrites }, this.node);
-        this.node.settle();
+        this.node.node.step({ kind: "disk-state", isWritable: step.isWritable }, this.node);
+        this.node.runUntilIdle();
         break;
       case "power-cut":
         this.node = this.node.powerCut();
@@ -263,7 +263,7 @@ class World {
     if (isRejected(request))
       throw new Error(`${name} v${version} was drawn badly: ${request.reason}`);
     this.node.send(name, version, request, 1);
-    this.node.settle();
+    this.node.runUntilIdle();
   }
 
   member(): void {

@@ -75,15 +75,14 @@ describe("list offsets", () => {
         timestamp: -1,
       })),
     });
-    const answer = node.request<ListOffsetsResponse>("ListOffsets", 9, {
+    const response = node.request<ListOffsetsResponse>("ListOffsets", 9, {
       replicaId: -1,
       isolationLevel: 0,
       topics: [requestTopic(0, 1), requestTopic(1)],
       timeoutMs: 0,
     });
-    expect(answer?.topics.map((topic) => topic.partitions.map((each) => each.errorCode))).toEqual([
-      [ErrorCode.NONE, ErrorCode.INVALID_REQUEST],
-      [ErrorCode.INVALID_REQUEST],
-    ]);
+    expect(response?.topics.map((topic) => topic.partitions.map((each) => each.errorCode))).toEqual(
+      [[ErrorCode.NONE, ErrorCode.INVALID_REQUEST], [ErrorCode.INVALID_REQUEST]],
+    );
   });
 });

@@ -17,23 +17,23 @@ describe("metadata", () => {
   for (const version of versionsOf("Metadata")) {
     test(`all topics with leader, epoch and this connection's address (v${version})`, () => {
       const node = withTopics();
-      const answer = metadata(node, version, { topics: version === 0 ? [] : null });
-      expect(answer.brokers).toMatchObject([{ nodeId: 1, host: "127.0.0.1", port: 9092 }]);
-      expect(answer.topics.map((topic) => [topic.name, topic.partitions.length])).toEqual([
+      const response = metadata(node, version, { topics: version === 0 ? [] : null });
+      expect(response.brokers).toMatchObject([{ nodeId: 1, host: "127.0.0.1", port: 9092 }]);
+      expect(response.topics.map((topic) => [topic.name, topic.partitions.length])).toEqual([
         ["t", 3],
         ["other", 1],
       ]);
-      expect(answer.topics[0]?.partitions[2]).toMatchObject({
+      expect(response.topics[0]?.partitions[2]).toMatchObject({
         errorCode: 0,
         partitionIndex: 2,
         leaderId: 1,
         replicaNodes: [1],
         isrNodes: [1],
       });
-      if (version >= 1) expect(answer.controllerId).toBe(1 as never);
-      if (version >= 2) expect(answer.clusterId).toBe("AAAAAAAAAAAAAAAAAAAAAQ");
-      if (version >= 7) expect(answer.topics[0]?.partitions[0]?.leaderEpoch).toBe(1 as never);
-      if (version >= 10) expect(answer.topics[0]?.topicId).toBe(idOf(node, "t"));
+      if (version >= 1) expect(response.controllerId).toBe(1 as never);
+      if (version >= 2) expect(response.clusterId).toBe("AAAAAAAAAAAAAAAAAAAAAQ");
+      if (version >= 7) expect(response.topics[0]?.partitions[0]?.leaderEpoch).toBe(1 as never);
+      if (version >= 10) expect(response.topics[0]?.topicId).toBe(idOf(node, "t"));
     });
   }
 
@@ -43,9 +43,9 @@ describe("metadata", () => {
 
   test("an unknown topic is auto-created with the defaults and included in the response", () => {
     const node = withTopics({ "num.partitions": "4" });
-    const answer = metadata(node, 4, { topics: byName("new", "new", "t") });
+    const response = metadata(node, 4, { topics: byName("new", "new", "t") });
     expect(
-      answer.topics.map((topic) => [topic.errorCode, topic.name, topic.partitions.length]),
+      response.topics.map((topic) => [topic.errorCode, topic.name, topic.partitions.length]),
     ).toEqual([
       [0, "new", 4],
       [0, "t", 3],
@@ -53,29 +53,30 @@ describe("metadata", () => {
     expect(metadata(node, 0, { topics: byName("old-client") }).topics[0]?.errorCode).toBe(0);
   });
 
-  const refused: readonly (readonly [string, Record<string, string>, boolean, string, number])[] = [
-    ["request forbids it", {}, false, "new", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION],
+  const rejected: readonly (readonly [string, Record<string, string>, boolean, string, number])[] =
     [
-      "node forbids it",
-      { "auto.create.topics.enable": "false" },
-      true,
-      "new",
-      ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-    ],
-    ["bad name", {}, true, "a/b", ErrorCode.INVALID_TOPIC_EXCEPTION],
-    ["bad name without auto-creation", {}, false, "a/b", ErrorCode.INVALID_TOPIC_EXCEPTION],
-    ["internal name", {}, true, "__transaction_state", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION],
-    [
-      "more replicas than nodes",
-      { "default.replication.factor": "3" },
-      true,
-      "new",
-      ErrorCode.INVALID_REPLICATION_FACTOR,
-    ],
-    ["collision", {}, true, "o.ther_", ErrorCode.INVALID_TOPIC_EXCEPTION],
-  ];
-  for (const [why, kafka, allowAutoTopicCreation, name, code] of refused) {
-    test(`an unknown topic is not created (${why})`, () => {
+      ["request forbids it", {}, false, "new", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION],
+      [
+        "node forbids it",
+        { "auto.create.topics.enable": "false" },
+        true,
+        "new",
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+      ],
+      ["bad name", {}, true, "a/b", ErrorCode.INVALID_TOPIC_EXCEPTION],
+      ["bad name without auto-creation", {}, false, "a/b", ErrorCode.INVALID_TOPIC_EXCEPTION],
+      ["internal name", {}, true, "__transaction_state", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION],
+      [
+        "more replicas than nodes",
+        { "default.replication.factor": "3" },
+        true,
+        "new",
+        ErrorCode.INVALID_REPLICATION_FACTOR,
+      ],
+      ["collision", {}, true, "o.ther_", ErrorCode.INVALID_TOPIC_EXCEPTION],
+    ];
+  for (const [reason, kafka, allowAutoTopicCreation, name, code] of rejected) {
+    test(`an unknown topic is not created (${reason})`, () => {
       const node = withTopics(kafka);
       create(node, [{ name: "o_ther." }]);
       const [topic] = metadata(node, 9, { topics: byName(name), allowAutoTopicCreation }).topics;

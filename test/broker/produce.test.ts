@@ -22,18 +22,18 @@ describe("produce", () => {
     const node = withTopic();
     node.autoSync = false;
     const call = node.send("Produce", 9, produceRequest(batchOf(["a", "b"])));
-    node.settle();
+    node.runUntilIdle();
     node.sync();
-    node.settle();
+    node.runUntilIdle();
     expect(node.responseTo<ProduceResponse>(call)?.topics[0]?.partitions[0]).toMatchObject({
       errorCode: 0,
       baseOffset: 0,
     });
     const second = node.send("Produce", 9, produceRequest(batchOf(["c"])));
-    node.settle();
+    node.runUntilIdle();
     expect(node.responseTo(second)).toBeUndefined();
     node.sync();
-    node.settle();
+    node.runUntilIdle();
     expect(node.responseTo<ProduceResponse>(second)?.topics[0]?.partitions[0]?.baseOffset).toBe(
       2 as never,
     );
@@ -168,10 +168,10 @@ describe("produce", () => {
   test("acks=0 gets no response, and an error closes the connection", () => {
     const node = withTopic();
     const call = node.send("Produce", 9, produceRequest(batchOf(["a"]), { acks: 0 }));
-    node.settle();
-    expect(node.responses.find((answer) => answer.call === call)?.response).toBeNull();
+    node.runUntilIdle();
+    expect(node.responses.find((response) => response.call === call)?.response).toBeNull();
     node.send("Produce", 9, produceRequest(batchOf(["a"]), { acks: 0, name: "nope" }), 77);
-    node.settle();
+    node.runUntilIdle();
     expect(node.closed.map((each) => each.connection)).toEqual([77]);
   });
 
@@ -200,11 +200,11 @@ describe("produce", () => {
     const batch = () => batchOf(["a"], { producerId: 3, producerEpoch: 0, baseSequence: 0 });
     const first = node.send("Produce", 9, produceRequest(batch()));
     const again = node.send("Produce", 9, produceRequest(batch()));
-    node.settle();
+    node.runUntilIdle();
     expect(node.responseTo(first)).toBeUndefined();
     expect(node.responseTo(again)).toBeUndefined();
     node.sync();
-    node.settle();
+    node.runUntilIdle();
     expect(node.responseTo<ProduceResponse>(first)?.topics[0]?.partitions[0]?.baseOffset).toBe(
       1 as never,
     );
@@ -218,7 +218,7 @@ describe("produce", () => {
     produceBatch(node, batchOf(["kept"]));
     node.autoSync = false;
     const lost = node.send("Produce", 9, produceRequest(batchOf(["lost"])));
-    node.settle();
+    node.runUntilIdle();
     expect(node.responseTo(lost)).toBeUndefined();
     node = node.powerCut();
     expect(baseOffsets(fetchPartition(node, 0)?.records)).toEqual([0]);

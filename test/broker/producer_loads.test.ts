@@ -33,7 +33,7 @@ function produceAll(name: string, count: number, batch: Uint8Array): () => (numb
     const request = { ...produceRequest(batch, { name, index }), timeoutMs: 5000 };
     return { node, call: node.send("Produce", 9, request) };
   });
-  cluster.settle();
+  cluster.runUntilIdle();
   return () =>
     calls.map(
       ({ node, call }) =>

@@ -46,7 +46,7 @@ function responseTo(node: ScriptedNode, call: ReturnType<typeof send>) {
 
 function produce(node: ScriptedNode, records: Uint8Array, index = 0) {
   const call = send(node, records, { index });
-  node.settle();
+  node.runUntilIdle();
   const result = responseTo(node, call);
   return result?.errorCode === 0 ? Number(result.baseOffset) : -(result?.errorCode ?? 0);
 }
@@ -112,14 +112,14 @@ describe("producers over a restart", () => {
     expect(node.store.headersRead).toEqual([10, 11, 12]);
   });
 
-  for (const harm of ["newer", "gone", "corrupt", "failed"] as const) {
-    test(`an unusable snapshot falls back to all batch headers (${harm})`, () => {
+  for (const fault of ["newer", "gone", "corrupt", "failed"] as const) {
+    test(`an unusable snapshot falls back to all batch headers (${fault})`, () => {
       let node = withSnapshot();
       node = node.powerCut();
-      if (harm === "corrupt" || harm === "failed") node.store.producerSnapshotStatus = harm;
+      if (fault === "corrupt" || fault === "failed") node.store.producerSnapshotStatus = fault;
       else
         for (const stream of node.store.streams.values()) {
-          if (harm === "gone") stream.producerSnapshot = null;
+          if (fault === "gone") stream.producerSnapshot = null;
           // The format version follows the four-byte leader epoch.
           else stream.producerSnapshot?.state.set([2], 4);
         }
@@ -164,9 +164,9 @@ describe("batches that wait for producers", () => {
       send(node, batchOf(-1, -1), { connection: 2 }),
       send(node, batchOf(7, 4), { connection: 3 }),
     ];
-    node.settle();
+    node.runUntilIdle();
     const late = send(node, batchOf(-1, -1), { connection: 4 });
-    node.settle();
+    node.runUntilIdle();
     expect([...calls, late].map((call) => responseTo(node, call))).toEqual(
       new Array(7).fill(undefined),
     );
@@ -181,7 +181,7 @@ describe("batches that wait for producers", () => {
     const calls = Array.from({ length: partitions }, (_, index) =>
       send(node, batchOf(7, 3), { index }),
     );
-    node.settle();
+    node.runUntilIdle();
     expect(node.heldReads).toHaveLength(producerLoadsMax);
     expect(produce(node, batchOf(-1, -1), partitions - 1)).toBe(-0);
     node.releaseReads();
@@ -195,7 +195,7 @@ describe("batches that wait for producers", () => {
     node.store.headersStatus = "failed";
     const first = send(node, batchOf(7, 3), {});
     const plain = send(node, batchOf(-1, -1), {});
-    node.settle();
+    node.runUntilIdle();
     node.releaseReads();
     expect(responseTo(node, first)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
     expect(Number(responseTo(node, plain)?.baseOffset)).toBe(4);
@@ -208,10 +208,10 @@ describe("batches that wait for producers", () => {
   test("keep their order when the load fails", () => {
     const node = restarted();
     node.store.headersStatus = "failed";
-    const refused = [send(node, batchOf(9, 0), {}), send(node, batchOf(9, 1), {})];
-    node.settle();
+    const rejected = [send(node, batchOf(9, 0), {}), send(node, batchOf(9, 1), {})];
+    node.runUntilIdle();
     node.releaseReads();
-    expect(refused.map((call) => responseTo(node, call)?.errorCode)).toEqual([
+    expect(rejected.map((call) => responseTo(node, call)?.errorCode)).toEqual([
       ErrorCode.KAFKA_STORAGE_ERROR,
       ErrorCode.KAFKA_STORAGE_ERROR,
     ]);
@@ -227,7 +227,7 @@ describe("batches that wait for producers", () => {
     node.node.broker.partitions.producers.snapshotInterval = { bytes: 1, times: 0 };
     node.store.headersStatus = "failed";
     send(node, batchOf(9, 0), {});
-    node.settle();
+    node.runUntilIdle();
     node.releaseReads();
     // The table has a rejected batch but none of the stored producers.
     for (let i = 0; i < 3; i += 1) expect(produce(node, batchOf(-1, 0))).toBe(4 + i);
@@ -249,7 +249,7 @@ describe("batches that wait for producers", () => {
     const node = restarted();
     node.store.headersStatus = "corrupt";
     const call = send(node, batchOf(7, 9), {});
-    node.settle();
+    node.runUntilIdle();
     node.releaseReads();
     expect(responseTo(node, call)?.errorCode).toBe(ErrorCode.NONE);
     expect(Number(responseTo(node, call)?.baseOffset)).toBe(4);
@@ -258,7 +258,7 @@ describe("batches that wait for producers", () => {
   test("are rejected when their topic is deleted, and the load is abandoned", () => {
     const node = restarted();
     const calls = [0, 1].map((index) => send(node, batchOf(7, 4), { index }));
-    node.settle();
+    node.runUntilIdle();
     node.request("DeleteTopics", 4, { topicNames: ["t"], topics: [], timeoutMs: 1000 }, 9);
     expect(calls.map((call) => responseTo(node, call)?.errorCode)).toEqual([
       ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
@@ -273,26 +273,26 @@ describe("batches rejected for lack of space", () => {
   const large = 4 * mebibyte;
 
   /** The ring takes what is small and not what is large, until it is synced. */
-  function crowded(): ScriptedNode {
+  function withNearlyFullRing(): ScriptedNode {
     const node = withTopic({ "message.max.bytes": String(8 * mebibyte) });
     node.autoSync = false;
     while (node.store.credit > large) {
       send(node, batchOf(-1, -1, large - mebibyte), {});
-      node.settle();
+      node.runUntilIdle();
     }
     return node;
   }
 
   test("must be retried before their producer's later batches", () => {
-    const node = crowded();
+    const node = withNearlyFullRing();
     const first = send(node, batchOf(7, 0, large), {});
     const second = send(node, batchOf(7, 1), {});
     const other = send(node, batchOf(8, 1), {});
-    node.settle();
+    node.runUntilIdle();
     expect(responseTo(node, first)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
     expect(responseTo(node, second)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
     node.autoSync = true;
-    node.settle();
+    node.runUntilIdle();
     expect(responseTo(node, other)?.errorCode).toBe(0);
     expect(produce(node, batchOf(7, 1))).toBe(-ErrorCode.KAFKA_STORAGE_ERROR);
     const at = Number(responseTo(node, other)?.baseOffset);
@@ -302,12 +302,12 @@ describe("batches rejected for lack of space", () => {
   });
 
   test("stop blocking when the producer bumps its epoch", () => {
-    const node = crowded();
+    const node = withNearlyFullRing();
     const first = send(node, batchOf(7, 0, large), {});
-    node.settle();
+    node.runUntilIdle();
     expect(responseTo(node, first)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
     node.autoSync = true;
-    node.settle();
+    node.runUntilIdle();
     expect(produce(node, batchOf(7, 0, 10, 1))).toBeGreaterThan(0);
     expect(produce(node, batchOf(7, 1, 10, 1))).toBeGreaterThan(0);
     expect(produce(node, batchOf(7, 0, large))).toBe(-ErrorCode.INVALID_PRODUCER_EPOCH);

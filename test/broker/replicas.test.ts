@@ -21,7 +21,7 @@ function command(node: ScriptedNode, of: Command): void {
   broker.begin(node);
   broker.propose(of, () => {});
   broker.end();
-  node.settle();
+  node.runUntilIdle();
 }
 
 /** Nodes 1 to 4, and a topic with four partitions and replication factor 3. */
@@ -214,19 +214,19 @@ describe("replicas", () => {
   for (const version of versionsOf("DescribeQuorum"))
     test(`DescribeQuorum describes only the metadata partition (v${version})`, () => {
       const node = cluster();
-      const answer = roundTrip<DescribeQuorumResponse>(node, "DescribeQuorum", version, {
+      const response = roundTrip<DescribeQuorumResponse>(node, "DescribeQuorum", version, {
         topics: [
           { topicName: "__cluster_metadata", partitions: [{ partitionIndex: 0 }] },
           { topicName: "t", partitions: [{ partitionIndex: 0 }] },
         ],
       });
-      const [quorum, other] = answer.topics.map(({ partitions: [first] }) => first);
+      const [quorum, other] = response.topics.map(({ partitions: [first] }) => first);
       expect(quorum).toMatchObject({ errorCode: 0, leaderId: 1, observers: [] });
       expect(quorum?.currentVoters).toMatchObject([
         { replicaId: 1, logEndOffset: quorum?.highWatermark ?? 0 },
       ]);
       expect(quorum?.highWatermark).toBeGreaterThan(4);
       expect(other).toMatchObject({ errorCode: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION });
-      if (version >= 2) expect(answer.nodes).toMatchObject([{ nodeId: 1 }]);
+      if (version >= 2) expect(response.nodes).toMatchObject([{ nodeId: 1 }]);
     });
 });

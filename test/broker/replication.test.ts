@@ -46,10 +46,10 @@ function others(cluster: ScriptedCluster, node: ScriptedNode): ScriptedNode[] {
 function readAll(cluster: ScriptedCluster): number[] {
   const found: number[] = [];
   for (let at = 0; ; ) {
-    const answer = fetchPartition(leaderOf(cluster), at, { maxWaitMs: 0 });
+    const response = fetchPartition(leaderOf(cluster), at, { maxWaitMs: 0 });
     cluster.tick(200);
-    expect(answer?.errorCode).toBe(ErrorCode.NONE);
-    const some = baseOffsets(answer?.records);
+    expect(response?.errorCode).toBe(ErrorCode.NONE);
+    const some = baseOffsets(response?.records);
     const last = some.at(-1);
     if (last === undefined) return found;
     found.push(...some);
@@ -75,7 +75,7 @@ describe("replication", () => {
     expect(produceBatch(leader, from(5))?.errorCode).toBe(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER);
     const result = { code: ErrorCode.REQUEST_TIMED_OUT, message: null };
     leader.propose = (request) =>
-      leader.post({ kind: "proposed", request, outcome: { kind: "rejected", result: result } });
+      leader.post({ kind: "proposed", request, outcome: { kind: "rejected", result } });
     expect(produceBatch(leader, from(5))?.errorCode).toBe(ErrorCode.NOT_LEADER_OR_FOLLOWER);
   });
 
@@ -85,9 +85,9 @@ describe("replication", () => {
     const [other] = others(cluster, leader);
     if (other === undefined) throw new Error("there are three nodes");
     const currentLeader = { leaderId: leader.settings.nodeId, leaderEpoch: 1 };
-    const refused = { errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER, currentLeader };
-    expect(produceBatch(other, batchOf(["a"]), { version: 10 })).toMatchObject(refused);
-    expect(fetchPartition(other, 0)).toMatchObject(refused);
+    const rejected = { errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER, currentLeader };
+    expect(produceBatch(other, batchOf(["a"]), { version: 10 })).toMatchObject(rejected);
+    expect(fetchPartition(other, 0)).toMatchObject(rejected);
   });
 
   test("a batch without a write quorum is acknowledged when a replica returns", () => {
@@ -115,10 +115,10 @@ describe("replication", () => {
     cluster.tick(200);
     const timedOut = { errorCode: ErrorCode.REQUEST_TIMED_OUT, baseOffset: -1 };
     expect(leader.responseTo(call)).toMatchObject({ topics: [{ partitions: [timedOut] }] });
-    const answers = leader.responses.length;
+    const responses = leader.responses.length;
     for (const id of ids) cluster.restart(id);
     cluster.tick(500);
-    expect(leader.responses.length).toBe(answers);
+    expect(leader.responses.length).toBe(responses);
     expect(produceBatch(leader, batchOf(["b"]))).toMatchObject({ errorCode: 0, baseOffset: 1 });
   });
 
@@ -172,11 +172,11 @@ describe("replication", () => {
     cluster.tick(300);
     const second = leaderOf(cluster);
     const call = second.send("Produce", 9, produceRequest(batch(0, 8)));
-    second.settle();
+    second.runUntilIdle();
     cluster.fence(second.settings.nodeId);
     cluster.tick(300);
-    const refused = { errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER };
-    expect(second.responseTo(call)).toMatchObject({ topics: [{ partitions: [refused] }] });
+    const rejected = { errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER };
+    expect(second.responseTo(call)).toMatchObject({ topics: [{ partitions: [rejected] }] });
     for (const { store } of cluster.nodes.values()) store.producerSnapshotStatus = "ok";
     const { nodeId: node } = second.settings;
     cluster.restart(first.settings.nodeId);
@@ -253,7 +253,7 @@ describe("replication", () => {
           },
         ],
       });
-    cluster.settle();
+    cluster.runUntilIdle();
     cluster.tick(100);
     produceBatch(first, batchOf(["b"]));
     const epoch = cluster.image.epochOf(slotOf(cluster));
@@ -287,7 +287,7 @@ describe("replication", () => {
           kind: "reassign",
           partitions: [{ topic, partition: partitionIndex(0), nodes }],
         });
-      cluster.settle();
+      cluster.runUntilIdle();
       if (isReassigned) cluster.tick(5000);
       cluster.kill(first.settings.nodeId);
       cluster.fence(first.settings.nodeId);
@@ -307,10 +307,10 @@ describe("replication", () => {
     cluster.fence(first.settings.nodeId);
     const second = cluster.node(one ?? 0);
     expect(leaderOf(cluster)).toBe(second);
-    const ask = (maxWaitMs: number) => second.send("Fetch", 12, fetchRequest(5, { maxWaitMs }));
-    const codeOf = (call: ReturnType<typeof ask>): number | undefined =>
+    const request = (maxWaitMs: number) => second.send("Fetch", 12, fetchRequest(5, { maxWaitMs }));
+    const codeOf = (call: ReturnType<typeof request>): number | undefined =>
       second.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0]?.errorCode;
-    const [short, long] = [ask(100), ask(60_000)];
+    const [short, long] = [request(100), request(60_000)];
     cluster.tick(1_000);
     expect([codeOf(short), codeOf(long)]).toEqual([ErrorCode.OFFSET_NOT_AVAILABLE, undefined]);
     cluster.restart(two ?? 0);
@@ -433,8 +433,8 @@ describe("replication", () => {
       const leader = leaderOf(cluster);
       const call = leader.send("Fetch", 12, fetchRequest(at));
       cluster.tick(200);
-      const answer = leader.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
-      expect([at, answer?.errorCode, baseOffsets(answer?.records)[0]]).toEqual([
+      const response = leader.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0];
+      expect([at, response?.errorCode, baseOffsets(response?.records)[0]]).toEqual([
         at,
         0,
         at - (at % 3000),

@@ -92,7 +92,7 @@ test("partition: a sole replica stages the client's own bytes, once, however slo
   const call = node.send("Produce", 9, produceRequest(batch));
   node.tick(60_000);
   node.sync();
-  node.settle();
+  node.runUntilIdle();
   expect(staged.map((bytes) => bytes === batch)).toEqual([true]);
   expect(node.responseTo(call)).toMatchObject({ topics: [{ partitions: [{ errorCode: 0 }] }] });
 });

@@ -55,7 +55,7 @@ class ThreeNodes {
         kind: "transfer",
         partitions: [{ ...this.partition, leader }],
       });
-    this.cluster.settle();
+    this.cluster.runUntilIdle();
     this.cluster.tick(300);
   }
 
@@ -111,7 +111,7 @@ test("a retry is not deduplicated against a truncated batch", () => {
   cluster.kill(id);
   cluster.heal();
   const call = next.send("Produce", 9, produceRequest(batch));
-  cluster.settle();
+  cluster.runUntilIdle();
   cluster.tick(500);
   deliverMetadata();
   cluster.restart(id);
@@ -141,7 +141,7 @@ test("a producer snapshot does not include uncommitted batches", () => {
   produceBatch(old, batchOf(["a"]));
   fixture.isolate(old);
   old.send("Produce", 9, produceRequest(batch));
-  cluster.settle();
+  cluster.runUntilIdle();
   cluster.kill(id);
   cluster.fence(id);
   cluster.heal();
@@ -154,13 +154,13 @@ test("a producer snapshot does not include uncommitted batches", () => {
     kind: "trim",
     trims: [{ ...fixture.partition, offset: offset(6), intoBatch: 0 }],
   });
-  cluster.settle();
+  cluster.runUntilIdle();
   produceBatch(fixture.leader, batchOf(["c"]));
   const again = cluster.restart(id);
   cluster.tick(3000);
   fixture.transferLeadership(again);
   const call = again.send("Produce", 9, produceRequest(batch));
-  cluster.settle();
+  cluster.runUntilIdle();
   cluster.tick(500);
   expect(responseOf(again, call)).toEqual([ErrorCode.NONE, 7]);
 });
@@ -177,12 +177,12 @@ test("a leader that is deposed and reelected within one metadata snapshot fails 
     const batch = batchOf([`v${baseSequence}`], { ...first, baseSequence });
     return old.send("Produce", 9, { ...produceRequest(batch), timeoutMs: 60_000 });
   });
-  cluster.settle();
+  cluster.runUntilIdle();
   cluster.fence(id);
   cluster.tick(100);
   cluster.unfence(id);
   cluster.commit({ kind: "transfer", partitions: [{ ...fixture.partition, leader: id }] });
-  cluster.settle();
+  cluster.runUntilIdle();
   const records: MetadataRecord[] = [];
   snapshotRecords(cluster.image, (record) => void records.push(record));
   const batches = encodeMetadata(records, cluster.image.index, cluster.wall);
@@ -190,8 +190,8 @@ test("a leader that is deposed and reelected within one metadata snapshot fails 
   old.post({ kind: "metadata", batches });
   cluster.heal();
   cluster.tick(2000);
-  const answers = new Set(calls.map((call) => responseOf(old, call)?.join()));
-  expect([...answers]).toEqual([`${ErrorCode.NOT_LEADER_OR_FOLLOWER},-1`]);
+  const responses = new Set(calls.map((call) => responseOf(old, call)?.join()));
+  expect([...responses]).toEqual([`${ErrorCode.NOT_LEADER_OR_FOLLOWER},-1`]);
 });
 
 test("a queued producer snapshot read is dropped when its topic is deleted", () => {
@@ -203,7 +203,7 @@ test("a queued producer snapshot read is dropped when its topic is deleted", () 
   const send = (node: ScriptedNode, baseSequence: number): void => {
     fixture.transferLeadership(node);
     node.send("Produce", 9, produceRequest(batchOf(["i"], { ...first, baseSequence })));
-    cluster.settle();
+    cluster.runUntilIdle();
   };
   send(next, 0);
   send(old, 1);
@@ -212,9 +212,9 @@ test("a queued producer snapshot read is dropped when its topic is deleted", () 
     reads += 1;
   };
   cluster.commit({ kind: "delete-topics", topics: [fixture.partition.topic] });
-  cluster.settle();
+  cluster.runUntilIdle();
   replica.releaseReads();
-  cluster.settle();
+  cluster.runUntilIdle();
   expect(reads).toBe(0);
 });
 
@@ -235,7 +235,7 @@ test("deleting a topic while a follower skips lost records fails only the fetch"
   const value = { name: "pyralog.durability", operation: "set", value: "os" } as const;
   const change = { resource: "topic", name: "t", replace: false, operations: [value] } as const;
   cluster.commit({ kind: "alter-configs", changes: [change], validateOnly: false });
-  cluster.settle();
+  cluster.runUntilIdle();
   for (const each of ["a", "b"]) produceBatch(leader, batchOf([each]));
   cluster.tick(100);
   for (const { store } of cluster.nodes.values()) store.lose(slot, 1);
@@ -243,7 +243,7 @@ test("deleting a topic while a follower skips lost records fails only the fetch"
   const rackId = `r${follower.settings.nodeId}`;
   const call = follower.send("Fetch", 12, fetchRequest(0, { rackId }));
   for (const each of cluster.nodes.values()) each.lookup = () => {};
-  cluster.settle();
+  cluster.runUntilIdle();
   cluster.commit({ kind: "delete-topics", topics: [partition.topic] });
   cluster.tick(1000);
   const failed = [{ errorCode: ErrorCode.KAFKA_STORAGE_ERROR }];
@@ -285,7 +285,7 @@ test("applying a metadata snapshot never passes a default retention to the store
   };
   Reflect.deleteProperty(lagging, "step");
   lagging.post({ kind: "metadata", batches });
-  cluster.settle();
+  cluster.runUntilIdle();
   expect([...retentions]).toEqual([-1]);
 });
 
@@ -323,11 +323,11 @@ test("a producer state load completes once the unreachable range is trimmed", ()
   const partition = { topic: id, partition: partitionIndex(0) };
   const place = (nodes: readonly number[]): void => {
     cluster.commit({ kind: "reassign", partitions: [{ ...partition, nodes }] });
-    cluster.settle();
+    cluster.runUntilIdle();
   };
   const transferLeadership = (leader: number): void => {
     cluster.commit({ kind: "transfer", partitions: [{ ...partition, leader: nodeId(leader) }] });
-    cluster.settle();
+    cluster.runUntilIdle();
     cluster.tick(300);
   };
   place([1, 2, 3]);
@@ -345,11 +345,11 @@ test("a producer state load completes once the unreachable range is trimmed", ()
     ...produceRequest(batchOf(["c"], { ...first, baseSequence: 2 })),
     timeoutMs: 60_000,
   });
-  cluster.settle();
+  cluster.runUntilIdle();
   cluster.tick(1000);
   expect(responseOf(next, call)).toBeNull();
   cluster.commit({ kind: "trim", trims: [{ ...partition, offset: offset(1), intoBatch: 0 }] });
-  cluster.settle();
+  cluster.runUntilIdle();
   cluster.tick(1000);
   expect(responseOf(next, call)).toEqual([ErrorCode.NONE, 2]);
 });

@@ -1,7 +1,7 @@
 // Per-topic metrics: which topics are reported, and when their counters reset.
 
 import { describe, expect, test } from "bun:test";
-import { partitionsMeasuredMax, topicsMeasuredMax } from "../../src/base/limits.ts";
+import { partitionMetricsMax, topicMetricsMax } from "../../src/base/limits.ts";
 import type { ScriptedNode } from "../sim/scripted.ts";
 import { batchOf, createTopic, fetchPartition, produceBatch, withTopic } from "./data_requests.ts";
 
@@ -56,21 +56,21 @@ describe("topic metrics", () => {
 
   test("topics beyond the limit are not reported", () => {
     const node = withTopic();
-    const names = Array.from({ length: topicsMeasuredMax }, (_, i) => `t${i}`);
+    const names = Array.from({ length: topicMetricsMax }, (_, i) => `t${i}`);
     const one = { numPartitions: 1, replicationFactor: -1, assignments: [], configs: [] };
     const topics = names.map((name) => ({ name, ...one }));
     node.request("CreateTopics", 7, { topics, timeoutMs: 1000, validateOnly: false });
     for (const name of names) produceBatch(node, batch, { name });
     produceBatch(node, batch);
-    expect(Object.keys(used(node))).toHaveLength(topicsMeasuredMax);
+    expect(Object.keys(used(node))).toHaveLength(topicMetricsMax);
     expect(used(node)["t"]).toBeUndefined();
-    expect(Object.keys(diskBytes(node))).toHaveLength(topicsMeasuredMax);
+    expect(Object.keys(diskBytes(node))).toHaveLength(topicMetricsMax);
     expect(diskBytes(node)["t"]).toBe(bytes);
   });
 
   test("disk usage is measured for a limited number of partitions", () => {
     const node = withTopic();
-    createTopic(node, "wide", partitionsMeasuredMax - 2);
+    createTopic(node, "wide", partitionMetricsMax - 2);
     createTopic(node, "late", 1);
     for (const name of ["t", "wide", "late"]) produceBatch(node, batch, { name });
     expect(diskBytes(node)).toEqual({ t: bytes, wide: bytes });

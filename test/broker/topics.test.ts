@@ -88,10 +88,10 @@ describe("create and delete topics", () => {
         timeoutMs: 1,
         validateOnly: false,
       });
-      node.settle();
+      node.runUntilIdle();
       expect(node.responseTo(call)).toBeUndefined();
       if (isSynced) node.sync();
-      node.settle();
+      node.runUntilIdle();
       expect(node.responseTo(call) !== undefined).toBe(isSynced);
       expect(node.powerCut().image.topicByName("t") !== undefined).toBe(isSynced);
     }

@@ -158,8 +158,8 @@ test("[system] cli: a three-node dev cluster stays available when one node is is
   const before: readonly number[] = (await placed()).partitions[0].replicas;
   const to = [1, 2, 3].filter((node) => !before.includes(node));
   const move = ["topic", "move", "m/0", "--to", to.join(), ...all];
-  const unsure = await run(move);
-  expect([unsure.code, unsure.err]).toEqual([
+  const unconfirmed = await run(move);
+  expect([unconfirmed.code, unconfirmed.err]).toEqual([
     2,
     expect.stringContaining("replication factor of m/0 from 2 to 1"),
   ]);

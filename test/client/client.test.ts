@@ -356,7 +356,7 @@ test("client: groups are listed, described with lag, and deleted", async () => {
 test("client: a delivery timeout reports the last broker error", async () => {
   const configs = { "min.insync.replicas": "2" };
   await client.admin.createTopic({ name: "wary", partitions: 1, configs });
-  const producer = client.producer({ deliveryMs: 500 });
+  const producer = client.producer({ deliveryTimeoutMs: 500 });
   const failure = await rejectionOf(producer.send({ topic: "wary", value: "x" }));
   expect(failure).toBeInstanceOf(UnreachableError);
   expect(failure).toMatchObject({ lastError: "NOT_ENOUGH_REPLICAS" });

@@ -129,7 +129,7 @@ describe("client: an idempotent producer", () => {
     const cluster = new FakeCluster(2, 1, () => 0.5);
     const client = new Client({ bootstrap: cluster.addresses });
     try {
-      const producer = client.producer({ lingerMs: 0, deliveryMs: 300 });
+      const producer = client.producer({ lingerMs: 0, deliveryTimeoutMs: 300 });
       await producer.send({ topic: "t", value: "first" });
       cluster.faults = { ...noFaults, loseLeadership: 1 };
       const expired = producer.send({ topic: "t", value: "expired" });
@@ -153,7 +153,7 @@ describe("client: an idempotent producer", () => {
     cluster.faults = { ...noFaults, reject: 1 };
     const client = new Client({ bootstrap: cluster.addresses });
     try {
-      const producer = client.producer({ lingerMs: 0, deliveryMs: 300 });
+      const producer = client.producer({ lingerMs: 0, deliveryTimeoutMs: 300 });
       const message = await producer.send({ topic: "t", value: "x" }).catch(String);
       expect(message).toContain("not delivered in time; they were not appended");
       expect(cluster.partitions.map(({ end }) => end)).toEqual([0, 0, 0]);
@@ -209,7 +209,7 @@ test("client: the client moves on from a bootstrap node with stale metadata", as
   cluster.isolated.add(0);
   const client = new Client({ bootstrap: cluster.addresses, retryMs: 2_000 });
   try {
-    const producer = client.producer({ lingerMs: 0, deliveryMs: 2_000 });
+    const producer = client.producer({ lingerMs: 0, deliveryTimeoutMs: 2_000 });
     expect((await producer.send({ topic: "t", partition: 0, value: "x" })).offset).toBe(0);
     cluster.isolated.add(1);
     expect((await client.admin.cluster()).controller).toBe(0);

@@ -171,7 +171,7 @@ export class InProcessNode {
   runUntilIdle(): void {
     for (let steps = -1; steps !== this.#host.counters.steps || this.#soon.length > 0; ) {
       steps = this.#host.counters.steps;
-      this.#node.settle();
+      this.#node.runUntilIdle();
       this.#host.onDiskProgress();
       for (const run of this.#soon.splice(0)) run();
     }

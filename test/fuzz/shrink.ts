@@ -35,14 +35,14 @@ export function shrink(
 ): readonly Step[] {
   const expected = signature(message);
   let tries = 0;
-  const failsAlike = (candidate: readonly Step[]): boolean => {
+  const failsTheSameWay = (candidate: readonly Step[]): boolean => {
     tries += 1;
     const failure = failureOf(candidate);
     return failure !== null && signature(failure) === expected;
   };
   let minimal = steps;
   const last = steps.slice(-1);
-  if (failsAlike(last)) minimal = last;
+  if (failsTheSameWay(last)) minimal = last;
   for (
     let size = Math.ceil(minimal.length / 2);
     size >= 1 && tries < triesMax;
@@ -50,12 +50,16 @@ export function shrink(
   ) {
     for (let at = 0; at < minimal.length && minimal.length > 1 && tries < triesMax; ) {
       const fewer = [...minimal.slice(0, at), ...minimal.slice(at + size)];
-      if (fewer.length > 0 && failsAlike(fewer)) minimal = fewer;
+      if (fewer.length > 0 && failsTheSameWay(fewer)) minimal = fewer;
       else at += size;
     }
   }
   for (let i = minimal.length - 1; i >= 0; i -= 1) {
-    minimal = shrinkBytes(minimal, i, (candidate) => tries < triesMax && failsAlike(candidate));
+    minimal = shrinkBytes(
+      minimal,
+      i,
+      (candidate) => tries < triesMax && failsTheSameWay(candidate),
+    );
   }
   return minimal;
 }
@@ -64,7 +68,7 @@ export function shrink(
 function shrinkBytes(
   steps: readonly Step[],
   i: number,
-  failsAlike: (steps: readonly Step[]) => boolean,
+  failsTheSameWay: (steps: readonly Step[]) => boolean,
 ): readonly Step[] {
   let minimal = steps;
   const step = steps[i];
@@ -72,12 +76,12 @@ function shrinkBytes(
   let bytes = new Uint8Array(Buffer.concat([...step.chunks]));
   const put = (chunk: Uint8Array): readonly Step[] =>
     minimal.map((each, at) => (at === i ? { ...each, chunks: [chunk] } : each));
-  if (!isFrame(bytes) || !failsAlike(put(bytes))) return minimal;
+  if (!isFrame(bytes) || !failsTheSameWay(put(bytes))) return minimal;
   minimal = put(bytes);
   for (let size = bytes.length >> 1; size >= 1; size >>= 1) {
     for (let at = 4; at + size <= bytes.length; ) {
       const fewer = new Uint8Array(reframed(without(bytes, at, size)));
-      if (fewer.length > 4 && failsAlike(put(fewer))) {
+      if (fewer.length > 4 && failsTheSameWay(put(fewer))) {
         bytes = fewer;
         minimal = put(bytes);
       } else at += size;

@@ -21,12 +21,13 @@ export interface ZigRun {
 
 /** Returns the signs that a run failed. Empty means that the fuzzer ran and found nothing. */
 export function failuresOf({ exitCode, output, crashed }: ZigRun): readonly string[] {
-  const found: string[] = [];
-  if (exitCode !== 0) found.push(`exit code ${exitCode}`);
-  if (crashed) found.push(`an input in ${crashPath}`);
-  if (!output.includes("FUZZING REPORT")) found.push("no report: the fuzzer did not run");
-  if (/\b(panic|error:|failed|crashed)\b/.test(output)) found.push("the output reports a failure");
-  return found;
+  const failures: string[] = [];
+  if (exitCode !== 0) failures.push(`exit code ${exitCode}`);
+  if (crashed) failures.push(`an input in ${crashPath}`);
+  if (!output.includes("FUZZING REPORT")) failures.push("no report: the fuzzer did not run");
+  if (/\b(panic|error:|failed|crashed)\b/.test(output))
+    failures.push("the output reports a failure");
+  return failures;
 }
 
 async function search(count: string): Promise<ZigRun> {
@@ -48,9 +49,9 @@ if (import.meta.main) {
   const count = at < 0 ? "1M" : (process.argv[at + 1] ?? "1M");
   const started = performance.now();
   const run = await search(count);
-  const found = failuresOf(run);
-  if (found.length > 0) console.log(run.output.slice(-8000));
+  const failures = failuresOf(run);
+  if (failures.length > 0) console.log(run.output.slice(-8000));
   const seconds = Math.round((performance.now() - started) / 1000);
-  console.log(JSON.stringify({ fuzz: "zig", count, found, seconds }));
-  process.exit(found.length === 0 ? 0 : 1);
+  console.log(JSON.stringify({ fuzz: "zig", count, failures, seconds }));
+  process.exit(failures.length === 0 ? 0 : 1);
 }

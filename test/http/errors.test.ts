@@ -88,9 +88,9 @@ test("http: a wrong method is 405 with Allow, and an unknown path is 404", async
 });
 
 test("http: an unknown field or parameter is 422 with a spelling suggestion", async () => {
-  const member = await send(records, "POST", { value: 1, partitoin: 0 });
-  expect([member.status, slugOf(member)]).toEqual([422, "validation"]);
-  expect(member.body.detail).toContain('Did you mean "partition"?');
+  const field = await send(records, "POST", { value: 1, partitoin: 0 });
+  expect([field.status, slugOf(field)]).toEqual([422, "validation"]);
+  expect(field.body.detail).toContain('Did you mean "partition"?');
   const parameter = await get(`${records}?form=earliest`);
   expect(parameter.status).toBe(422);
   expect(parameter.body.detail).toContain('Did you mean "from"?');
@@ -150,8 +150,8 @@ test("http: the node serves the description of each problem type", async () => {
   const reply = await get(`${base}/v1/topics/nowhere`);
   const { type, title, status } = reply.body;
   const path = new URL(type).pathname;
-  const meaning = await get(`${base}${path}`);
-  expect(meaning.body).toEqual({ type, title, status, kafkaCodes: [3, 100], retryable: false });
+  const description = await get(`${base}${path}`);
+  expect(description.body).toEqual({ type, title, status, kafkaCodes: [3, 100], retryable: false });
   const none = await get(`${base}/problems/nothing`);
   expect([none.status, slugOf(none)]).toEqual([404, "not-found"]);
 });

@@ -53,8 +53,8 @@ test("[system] http: a Kafka consumer's group can be listed, described, reset an
     const busy = await send(`${base}/v1/groups/readers`, "DELETE");
     expect([busy.status, slugOf(busy)]).toEqual([409, "group-not-empty"]);
     const offsets = [{ topic: "t", partition: 1, offset: 0 }];
-    const held = await send(`${base}/v1/groups/readers/offsets`, "PUT", { offsets });
-    expect([held.status, slugOf(held)]).toEqual([409, "group-not-empty"]);
+    const rejected = await send(`${base}/v1/groups/readers/offsets`, "PUT", { offsets });
+    expect([rejected.status, slugOf(rejected)]).toEqual([409, "group-not-empty"]);
   } finally {
     consumer.kill();
     await consumer.exited;
@@ -65,8 +65,8 @@ test("[system] http: a Kafka consumer's group can be listed, described, reset an
   const lag = await get(`${base}/v1/groups/readers/lag`);
   expect(lag.body.items).toEqual([{ topic: "t", partition: 1, committed: 3, end: 3, lag: 0 }]);
   const offsets = [{ topic: "t", partition: 1, offset: 1 }];
-  const back = await send(`${base}/v1/groups/readers/offsets`, "PUT", { offsets });
-  expect([back.body.lag, back.body.items[0].committed]).toEqual([2, 1]);
+  const rewound = await send(`${base}/v1/groups/readers/offsets`, "PUT", { offsets });
+  expect([rewound.body.lag, rewound.body.items[0].committed]).toEqual([2, 1]);
   expect((await get(`${base}/v1/groups?prefix=read`)).body.items).toEqual([
     { group: "readers", state: "Empty", type: "classic", protocol: "consumer" },
   ]);

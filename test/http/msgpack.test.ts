@@ -69,7 +69,7 @@ test("http: a MessagePack page can be produced unchanged", async () => {
 test("http: invalid MessagePack records are rejected and nothing is stored", async () => {
   const before = (await get(url)).body.next;
   const value = Buffer.from("x");
-  const wrong: readonly (readonly [string, Uint8Array])[] = [
+  const invalidBodies: readonly (readonly [string, Uint8Array])[] = [
     ["nothing", Buffer.alloc(0)],
     ["truncated", packr.pack({ value }).subarray(0, -1)],
     ["more than one", Buffer.concat([packr.pack({ value }), packr.pack({ value })])],
@@ -90,9 +90,9 @@ test("http: invalid MessagePack records are rejected and nothing is stored", asy
     // msgpackr's proprietary record extension.
     ["a private type", Buffer.from("d4724091a576616c756501", "hex")],
   ];
-  for (const [what, body] of wrong) {
+  for (const [label, body] of invalidBodies) {
     const rejected = await send(url, "POST", body, packed);
-    expect([what, rejected.status, slugOf(rejected)]).toEqual([what, 422, "validation"]);
+    expect([label, rejected.status, slugOf(rejected)]).toEqual([label, 422, "validation"]);
   }
   expect((await get(url)).body.next).toBe(before);
 });

@@ -56,7 +56,8 @@ async function drain(): Promise<void> {
 }
 
 const order = () => submitted.map((call) => call.order);
-const verdicts = () => submitted.flatMap((call) => [...(call.verdicts?.values() ?? [])]);
+const validationResults = () =>
+  submitted.flatMap((call) => [...(call.validationResults?.values() ?? [])]);
 
 test("validator: a large batch delays later requests for its partition and no others", async () => {
   send([0], large);
@@ -66,7 +67,7 @@ test("validator: a large batch delays later requests for its partition and no ot
   expect(order()).toEqual([3]);
   await drain();
   expect(order()).toEqual([3, 0, 1, 2]);
-  expect(verdicts()).toEqual([null, null, null]);
+  expect(validationResults()).toEqual([null, null, null]);
   send([0, 1], batchOf(10));
   expect(submitted).toHaveLength(5);
 });
@@ -74,7 +75,7 @@ test("validator: a large batch delays later requests for its partition and no ot
 test("validator: batches for unknown partitions are not decompressed", () => {
   send([0], large, "missing");
   send([99], large);
-  expect(verdicts()).toMatchObject(
+  expect(validationResults()).toMatchObject(
     new Array(2).fill({ code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION }),
   );
 });
@@ -84,7 +85,7 @@ test("validator: many medium batches do not all run in one event loop turn", asy
   await Promise.resolve();
   expect(submitted).toEqual([]);
   await drain();
-  expect(verdicts()).toEqual(new Array(20).fill(null));
+  expect(validationResults()).toEqual(new Array(20).fill(null));
 });
 
 test("validator: a request stops at its budget, and others take turns with it", async () => {
@@ -92,8 +93,8 @@ test("validator: a request stops at its budget, and others take turns with it", 
   send([1], large);
   await drain();
   expect(order()).toEqual([1, 0]);
-  expect(verdicts().filter((verdict) => verdict === null)).toHaveLength(1 + 256);
-  expect(verdicts().at(-1)?.code).toBe(ErrorCode.MESSAGE_TOO_LARGE);
+  expect(validationResults().filter((result) => result === null)).toHaveLength(1 + 256);
+  expect(validationResults().at(-1)?.code).toBe(ErrorCode.MESSAGE_TOO_LARGE);
 }, 120_000);
 
 test("validator: deferred requests count against the memory limit until submitted", async () => {
@@ -114,7 +115,7 @@ test("validator: the invalid records of a compressed batch are all listed", () =
     zstd(buildBatch([valid, { ...valid, key: null }, valid, { ...valid, timestamp: 1e12 }])),
     "compacted",
   );
-  expect(verdicts()).toMatchObject([
+  expect(validationResults()).toMatchObject([
     { code: ErrorCode.INVALID_TIMESTAMP, recordErrors: [{ batchIndex: 1 }, { batchIndex: 3 }] },
   ]);
 });

@@ -82,9 +82,9 @@ export class Scenario {
     return this.sleep(1 + this.random.below(2 * factor * this.parameters.thinkMs));
   }
 
-  /** Waits until `obstacle` returns null. Otherwise it describes what is missing. */
-  *waitFor(obstacle: () => string | null): Task {
-    for (let status = obstacle(); status !== null; status = obstacle()) {
+  /** Waits until `unmetCondition` returns null. Otherwise it describes what is missing. */
+  *waitFor(unmetCondition: () => string | null): Task {
+    for (let status = unmetCondition(); status !== null; status = unmetCondition()) {
       this.#current.status = ` (${status})`;
       yield* this.sleep(20);
     }

@@ -90,7 +90,7 @@ export class ScriptedNode extends DataThread {
     connection = 1,
   ): R | undefined {
     const call = this.send(name, version, request, connection);
-    this.settle();
+    this.runUntilIdle();
     return this.responseTo<R>(call);
   }
 
@@ -100,11 +100,11 @@ export class ScriptedNode extends DataThread {
 
   disconnect(connection: number): void {
     this.post({ kind: "closed", connection });
-    this.settle();
+    this.runUntilIdle();
   }
 
-  settle(): void {
-    this.cluster.settle();
+  runUntilIdle(): void {
+    this.cluster.runUntilIdle();
   }
 
   /** Advances both threads of a single node by `ms` in one tick. */
@@ -125,7 +125,7 @@ export class ScriptedNode extends DataThread {
     const heldReads = this.heldReads ?? [];
     this.heldReads = null;
     for (const read of heldReads) this.readLater(read);
-    this.settle();
+    this.runUntilIdle();
   }
 
   override start(): void {
@@ -138,7 +138,7 @@ export class ScriptedNode extends DataThread {
   }
 
   protected override flush(): void {
-    // `settle` and `sync` do the writing.
+    // `runUntilIdle` and `sync` do the writing.
   }
 
   protected override readLater(read: () => Input): void {
@@ -250,7 +250,7 @@ export class ScriptedCluster {
   #setFenced(id: number, isFenced: boolean): void {
     this.node(id).appearsHung = isFenced;
     this.#runUntil(() => isOffline(this.image.nodeOf(nodeId(id))?.state ?? "fenced") === isFenced);
-    this.settle();
+    this.runUntilIdle();
   }
 
   /** Restarts the node after a power cut, or on an empty disk. */
@@ -287,7 +287,7 @@ export class ScriptedCluster {
           peers.every((peer) => isLinked(node, peer)),
       ),
     );
-    this.settle();
+    this.runUntilIdle();
   }
 
   /** Commits a metadata command and delivers it to the nodes. */
@@ -327,7 +327,7 @@ export class ScriptedCluster {
   }
 
   /** Delivers and syncs until the cluster is idle. */
-  settle(): void {
+  runUntilIdle(): void {
     for (;;) {
       this.deliver();
       const unsynced = this.#running.filter(
@@ -348,7 +348,7 @@ export class ScriptedCluster {
         node.post(this.currentTick);
         node.loop.schedule(0, () => node.step(node.store.progress));
       }
-      this.settle();
+      this.runUntilIdle();
     } while (this.#elapsedMs < endMs);
   }
 }

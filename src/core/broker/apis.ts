@@ -36,11 +36,11 @@ import { unregisterBroker } from "./api/64_unregister_broker.ts";
 import { listConfigResources } from "./api/74_list_config_resources.ts";
 import { describeTopicPartitions } from "./api/75_describe_topic_partitions.ts";
 import { describeCopysets } from "./api/1000_describe_copysets.ts";
-import type { ApiEntry, ApiRange } from "./broker.ts";
+import type { ApiHandler, ApiRange } from "./broker.ts";
 
 export { type GatewayApis, gatewayApiKeys, handleGatewayApi } from "./api/gateway_apis.ts";
 
-export const entries: readonly ApiEntry[] = [
+export const handlers: readonly ApiHandler[] = [
   produce,
   fetchApi,
   listOffsets,
@@ -84,23 +84,23 @@ export const entries: readonly ApiEntry[] = [
  */
 const advertisedMin = new Map([["Produce", 0]]);
 
-function schemaOf(entry: ApiEntry): AnyApi {
-  return apis[entry.name];
+function schemaOf(handler: ApiHandler): AnyApi {
+  return apis[handler.name];
 }
 
 /** Indexed by API key; undefined if unsupported. */
-export const entryByKey: readonly (ApiEntry | undefined)[] = (() => {
-  const byKey: (ApiEntry | undefined)[] = [];
-  for (const entry of entries) byKey[schemaOf(entry).key] = entry;
+export const handlerByKey: readonly (ApiHandler | undefined)[] = (() => {
+  const byKey: (ApiHandler | undefined)[] = [];
+  for (const handler of handlers) byKey[schemaOf(handler).key] = handler;
   return byKey;
 })();
 
 /** The version ranges in the ApiVersions response. */
-export const ranges: readonly ApiRange[] = entries.map((entry) => {
-  const schema = schemaOf(entry);
+export const ranges: readonly ApiRange[] = handlers.map((handler) => {
+  const schema = schemaOf(handler);
   return {
     apiKey: schema.key,
-    minVersion: advertisedMin.get(entry.name) ?? schema.versions[0],
+    minVersion: advertisedMin.get(handler.name) ?? schema.versions[0],
     maxVersion: schema.versions[1],
   };
 });

@@ -22,18 +22,18 @@ import { ProducerIds } from "./producer_ids.ts";
 import { TopicCounts } from "./topic_counts.ts";
 
 /** The handler of one Kafka API. ApiVersions advertises those registered in `apis.ts`. */
-export interface ApiEntry {
+export interface ApiHandler {
   /** Name of the schema in proto/kafka, which defines the API key and versions. */
   readonly name: ApiName;
-  plan(broker: Broker, call: Call): void;
+  handle(broker: Broker, call: Call): void;
 }
 
 /** Binds a typed handler to the name of its schema. */
-export function entry<Q, R>(
+export function defineHandler<Q, R>(
   name: ApiName,
-  plan: (broker: Broker, call: Call<Q, R>) => void,
-): ApiEntry {
-  return { name, plan: (broker, call) => plan(broker, call as Call<Q, R>) }; // proof: the server decodes by this name
+  handle: (broker: Broker, call: Call<Q, R>) => void,
+): ApiHandler {
+  return { name, handle: (broker, call) => handle(broker, call as Call<Q, R>) }; // proof: the server decodes by this name
 }
 
 /** One entry of the ApiVersions response. */

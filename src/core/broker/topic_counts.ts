@@ -2,7 +2,7 @@
 // Kafka.
 
 import type { Slot } from "../../base/ids.ts";
-import { partitionsMeasuredMax, topicsMeasuredMax } from "../../base/limits.ts";
+import { partitionMetricsMax, topicMetricsMax } from "../../base/limits.ts";
 import type { ClusterImage, Topic } from "../metadata/metadata.ts";
 import type { Partitions } from "../partition/partition.ts";
 
@@ -39,9 +39,9 @@ export class TopicCounts {
     this.#counts.delete(topic);
   }
 
-  /** Counters of the topics used since startup, up to `topicsMeasuredMax`. */
+  /** Counters of the topics used since startup, up to `topicMetricsMax`. */
   *entries(): Generator<readonly [topic: string, counts: Readonly<Counts>]> {
-    let left = topicsMeasuredMax;
+    let left = topicMetricsMax;
     for (const [{ name }, counts] of this.#counts) {
       if (left === 0) return;
       left -= 1;
@@ -51,7 +51,7 @@ export class TopicCounts {
 
   /** Disk usage of the topics stored on this node, oldest topic first. */
   *diskBytes(bytesOf: (slot: Slot) => number): Generator<readonly [topic: string, bytes: number]> {
-    let [topicsLeft, partitionsLeft] = [topicsMeasuredMax, partitionsMeasuredMax];
+    let [topicsLeft, partitionsLeft] = [topicMetricsMax, partitionMetricsMax];
     for (const { name, slots } of this.#image.topics()) {
       // Skip the topic rather than report a partial sum.
       if (slots.length > partitionsLeft) continue;

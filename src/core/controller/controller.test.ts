@@ -203,12 +203,12 @@ class ControllerFixture {
       offset: offset(1),
       intoBatch: 0,
     }));
-    let grown = 0;
-    while (grown < bytes) {
+    let addedBytes = 0;
+    while (addedBytes < bytes) {
       this.propose(1_000_000, { kind: "trim", trims });
       const length = this.log.at(-1)?.batch.byteLength ?? 0;
-      grown += length;
-      if (grown < bytes) this.progress();
+      addedBytes += length;
+      if (addedBytes < bytes) this.progress();
     }
   }
 }

@@ -202,8 +202,8 @@ export class ControlNode {
         if (this.#startupSnapshot !== null) this.#journal.snapshot = this.#startupSnapshot;
         return;
       case "replay": {
-        const refusal = this.#journal.replay(input.batches);
-        return refusal === null ? undefined : this.#fatal("journal-unreadable", refusal.reason);
+        const rejection = this.#journal.replay(input.batches);
+        return rejection === null ? undefined : this.#fatal("journal-unreadable", rejection.reason);
       }
       case "replay-corrupt":
         return this.#journal.markCorrupt(input.offset);

@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { nodeId } from "../../base/ids.ts";
-import { dataHungMs, leadHoldMsMin, rejoinHoldMs } from "../../base/limits.ts";
+import { dataThreadHangMs, leadershipBackoffMsMin, rejoinHoldMs } from "../../base/limits.ts";
 import { FailureDetector } from "./failure_detector.ts";
 
 const node = nodeId(1);
@@ -31,9 +31,9 @@ test("failure detector: a refused connection fences a node unless a heartbeat fo
 
 test("failure detector: fences a node whose data thread is stalled", () => {
   const detector = new FailureDetector(timeoutMs, lostAfterMs);
-  sendHeartbeats(detector, 0, 1000, dataHungMs);
+  sendHeartbeats(detector, 0, 1000, dataThreadHangMs);
   expect(detector.nextCommand(node, "active", 1000)).toBeNull();
-  sendHeartbeats(detector, 1050, 3000, dataHungMs + 1);
+  sendHeartbeats(detector, 1050, 3000, dataThreadHangMs + 1);
   expect(detector.nextCommand(node, "active", 3000)).toBe("fence");
   expect(detector.nextCommand(node, "fenced", 3000)).toBeNull();
 });
@@ -58,7 +58,7 @@ test("failure detector: a flapping node is unfenced but regains leadership with 
     detector.onHeartbeat(node, 0, now + rejoinHoldMs);
     expect(detector.nextCommand(node, "fenced", now + rejoinHoldMs)).toBe("unfence");
     detector.onStateChange(node, "active", now + rejoinHoldMs);
-    const leadsAt = now + times * leadHoldMsMin;
+    const leadsAt = now + times * leadershipBackoffMsMin;
     sendHeartbeats(detector, now + rejoinHoldMs, leadsAt);
     expect(detector.isStable(node, leadsAt - 1)).toBe(false);
     expect(detector.isStable(node, leadsAt)).toBe(true);
@@ -73,6 +73,6 @@ test("failure detector: declares an unreachable node lost, but not a drained or 
   expect(detector.nextCommand(node, "fenced", 1000 + lostAfterMs)).toBe("declare-lost");
   for (const state of ["retired", "lost"] as const)
     expect(detector.nextCommand(node, state, 1000 + lostAfterMs)).toBeNull();
-  sendHeartbeats(detector, 1050, 1000 + lostAfterMs, dataHungMs + 1);
+  sendHeartbeats(detector, 1050, 1000 + lostAfterMs, dataThreadHangMs + 1);
   expect(detector.nextCommand(node, "fenced", 1000 + lostAfterMs)).toBeNull();
 });

@@ -15,10 +15,10 @@
 import { isOffline, type NodeState } from "../../base/commands.ts";
 import type { NodeId } from "../../base/ids.ts";
 import {
-  dataHungMs,
+  dataThreadHangMs,
   flapWindowMs,
-  leadHoldMsMax,
-  leadHoldMsMin,
+  leadershipBackoffMsMax,
+  leadershipBackoffMsMin,
   rejoinHoldMs,
 } from "../../base/limits.ts";
 
@@ -65,7 +65,7 @@ export class FailureDetector {
 
   onHeartbeat(node: NodeId, dataAgeMs: number, now: number): void {
     const health = this.#healthOf(node, now);
-    if (!this.isAlive(node, now) || dataAgeMs > dataHungMs) health.stableSince = now;
+    if (!this.isAlive(node, now) || dataAgeMs > dataThreadHangMs) health.stableSince = now;
     health.lastHeartbeatAt = now;
     health.isDead = false;
     health.dataAgeMs = dataAgeMs;
@@ -105,14 +105,16 @@ export class FailureDetector {
     return (
       !health.isDead &&
       now - health.lastHeartbeatAt < this.#timeoutMs &&
-      health.dataAgeMs <= dataHungMs
+      health.dataAgeMs <= dataThreadHangMs
     );
   }
 
   failureReason(node: NodeId): string {
     const health = this.#health.get(node);
     if (health?.isDead === true) return "connection refused";
-    return (health?.dataAgeMs ?? 0) > dataHungMs ? "data thread stalled" : "heartbeat timeout";
+    return (health?.dataAgeMs ?? 0) > dataThreadHangMs
+      ? "data thread stalled"
+      : "heartbeat timeout";
   }
 
   heartbeatAgeMs(node: NodeId, now: number): number {
@@ -135,7 +137,7 @@ export class FailureDetector {
   /** Whether the node has been stable for long enough to regain its leaderships. */
   isStable(node: NodeId, now: number): boolean {
     const { stableSince, flaps } = this.#healthOf(node, now);
-    const holdMs = Math.min(leadHoldMsMin * 2 ** flaps, leadHoldMsMax);
+    const holdMs = Math.min(leadershipBackoffMsMin * 2 ** flaps, leadershipBackoffMsMax);
     return this.isAlive(node, now) && now - stableSince >= holdMs;
   }
 }

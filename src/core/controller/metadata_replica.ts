@@ -90,10 +90,10 @@ export class MetadataReplica {
     const image = new ClusterImage(this.#settings);
     this.image = image;
     this.#uncommitted = [];
-    const refusal = isRejected(snapshot)
+    const rejection = isRejected(snapshot)
       ? snapshot
       : readMetadata(snapshot.state, (record, at) => void image.apply(record, at, this.#changed));
-    if (refusal !== null) this.#fatal("snapshot-unreadable", refusal.reason);
+    if (rejection !== null) this.#fatal("snapshot-unreadable", rejection.reason);
     else if (image.isLoadingSnapshot) this.#fatal("snapshot-truncated", `index ${image.index}`);
     else this.#checkLevel();
     return this.#hasFailed || isRejected(snapshot) ? null : snapshot;
@@ -161,12 +161,12 @@ export class MetadataReplica {
   /** Applies a command's records to the image. */
   #applyPayload(payload: Uint8Array): void {
     let missing = -1;
-    const refusal = readMetadata(payload, (record, at) => {
+    const rejection = readMetadata(payload, (record, at) => {
       const applied = this.image.apply(record, at, this.#changed);
       if (applied === "gap" && missing < 0) missing = at;
     });
     this.bytes += payload.byteLength;
-    if (refusal !== null) return this.#fatal("metadata-unreadable", refusal.reason);
+    if (rejection !== null) return this.#fatal("metadata-unreadable", rejection.reason);
     if (missing >= 0) return this.#fatal("metadata-gap", `the next record has index ${missing}`);
     this.#checkLevel();
   }

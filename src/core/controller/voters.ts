@@ -29,9 +29,9 @@ export function chooseMembers(
   let count = Math.min(voters.length + Math.max(0, missing), voters.length + spares.length);
   if (count % 2 === 0 && count > voters.length) count -= 1;
   if (count === voters.length && replaced.length === 0) return null;
-  const staying = voters.filter((voter) => !replaced.some(({ member }) => member === voter));
-  const added = spares.slice(0, count - staying.length).map(({ member }) => member);
-  const next = [...staying, ...added];
+  const remaining = voters.filter((voter) => !replaced.some(({ member }) => member === voter));
+  const added = spares.slice(0, count - remaining.length).map(({ member }) => member);
+  const next = [...remaining, ...added];
   const nextLearners = [...voters, ...learners].filter((member) => !next.includes(member));
   return { voters: next, learners: nextLearners };
 }

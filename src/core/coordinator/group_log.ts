@@ -68,7 +68,7 @@ interface Rewrite {
 
 interface Parked {
   readonly waiter: Reply;
-  readonly plan: (shard: Shard, turn: Operation) => void;
+  readonly plan: (shard: Shard, operation: Operation) => void;
 }
 
 /** How long a batch may wait to be appended (Kafka: offsets.commit.timeout.ms). */
@@ -151,7 +151,7 @@ export class GroupLog {
   }
 
   /** Runs `plan` once the shard is loaded. The waiter always completes exactly once. */
-  run(waiter: Reply, plan: (shard: Shard, turn: Operation) => void): void {
+  run(waiter: Reply, plan: (shard: Shard, operation: Operation) => void): void {
     if (this.#shard !== null && this.#state === "loaded") {
       this.#waiting.add(waiter);
       return this.#admit(this.#shard, waiter, plan);
@@ -163,7 +163,7 @@ export class GroupLog {
     if (this.#state === "closed") this.#load();
   }
 
-  #admit(shard: Shard, waiter: Reply, plan: (shard: Shard, turn: Operation) => void): void {
+  #admit(shard: Shard, waiter: Reply, plan: (shard: Shard, operation: Operation) => void): void {
     if (this.#appends.length < groupAppendsMax) return this.#execute(shard, plan);
     this.#complete(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
   }
@@ -181,39 +181,40 @@ export class GroupLog {
   tick(): void {
     if (this.#state === "loading" && this.#awaitsCommit) this.#readWhenCommitted(this.#loadId);
     if (this.#shard === null || this.#state !== "loaded") return;
-    this.#execute(this.#shard, (shard, turn) => shard.tick(turn));
+    this.#execute(this.#shard, (shard, operation) => shard.tick(operation));
     // Any operation may unload the shard. Offset expiry runs separately, so that a full disk
     // postpones only that.
-    if (this.#shard?.sweepDue(this.#host.now)) this.runInternal((shard, turn) => shard.sweep(turn));
+    if (this.#shard?.sweepDue(this.#host.now))
+      this.runInternal((shard, operation) => shard.sweep(operation));
     if (this.#shard !== null) this.#continueRewrite(this.#shard);
     this.#stage();
   }
 
   /** Runs an operation that has no response. Does nothing unless the shard is loaded. */
-  runInternal(plan: (shard: Shard, turn: Operation) => void): void {
+  runInternal(plan: (shard: Shard, operation: Operation) => void): void {
     if (this.#shard !== null && this.#state === "loaded") this.#execute(this.#shard, plan);
   }
 
-  #execute(shard: Shard, plan: (shard: Shard, turn: Operation) => void): void {
-    const turn = new Operation(this.#host.now, this.#host.wall);
-    plan(shard, turn);
-    for (const note of turn.events) {
+  #execute(shard: Shard, plan: (shard: Shard, operation: Operation) => void): void {
+    const operation = new Operation(this.#host.now, this.#host.wall);
+    plan(shard, operation);
+    for (const note of operation.events) {
       const { event, group, generation, members, reason } = note;
       this.#host.effects.log("info", event, { group, generation, members, reason });
     }
     if (
       !this.#host.partitions.disk.isWritable &&
-      turn.records.length > 0 &&
-      turn.records.every(isOffset)
+      operation.records.length > 0 &&
+      operation.records.every(isOffset)
     ) {
       // Only these offsets are rejected, so the shard can stay loaded while the disk is full.
-      for (const reply of turn.replies)
+      for (const reply of operation.replies)
         this.#complete(reply, coordinatorCode(ErrorCode.KAFKA_STORAGE_ERROR));
       return;
     }
-    for (const record of turn.records) shard.apply(record);
-    this.#append(turn.records, turn.wall);
-    for (const reply of turn.replies) this.#completeWhenCommitted(reply);
+    for (const record of operation.records) shard.apply(record);
+    this.#append(operation.records, operation.wall);
+    for (const reply of operation.replies) this.#completeWhenCommitted(reply);
     this.#stage();
   }
 
@@ -399,7 +400,7 @@ export class GroupLog {
     this.#shard = shard;
     this.#state = "loaded";
     this.#blockedSince = this.#host.now;
-    this.#execute(shard, (_, turn) => shard.finishLoading(turn));
+    this.#execute(shard, (_, operation) => shard.finishLoading(operation));
     const parked = this.#parked;
     this.#parked = [];
     for (const each of parked) {

@@ -23,7 +23,7 @@ import { type CoordinatorHost, GroupLog } from "./group_log.ts";
 
 const offsetsTopic = "__consumer_offsets";
 
-type Plan = (shard: Shard, turn: Operation) => void;
+type Plan = (shard: Shard, operation: Operation) => void;
 
 const textLengthMax = 255;
 /** The random stream for member ids. */
@@ -96,11 +96,13 @@ export class Groups {
   /** Like `run`, for a plan that returns its result directly. The result is null on an error. */
   execute<R>(
     groupId: string,
-    plan: (shard: Shard, turn: Operation) => R,
+    plan: (shard: Shard, operation: Operation) => R,
     done: (code: number, result: R | null) => void,
   ): void {
     const waiter = new Waiter<R>(done);
-    this.run(groupId, waiter, (shard, turn) => turn.reply(waiter, plan(shard, turn)));
+    this.run(groupId, waiter, (shard, operation) =>
+      operation.reply(waiter, plan(shard, operation)),
+    );
   }
 
   /**
@@ -122,7 +124,7 @@ export class Groups {
         else if (log.isLeader) failed = ErrorCode.COORDINATOR_NOT_AVAILABLE;
         finished();
       });
-      log.run(waiter, (shard, turn) => turn.reply(waiter, plan(shard)));
+      log.run(waiter, (shard, operation) => operation.reply(waiter, plan(shard)));
     }
   }
 
@@ -146,7 +148,7 @@ export class Groups {
   /** Deletes the committed offsets of the topic. */
   onTopicDeleted(topic: Topic): void {
     for (const log of this.#logs)
-      log.runInternal((shard, turn) => shard.onTopicDeleted(turn, topic.name, topic.id));
+      log.runInternal((shard, operation) => shard.onTopicDeleted(operation, topic.name, topic.id));
   }
 
   #logOf(groupId: string): GroupLog | undefined {

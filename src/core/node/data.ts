@@ -5,7 +5,7 @@ import { assert } from "../../base/assert.ts";
 import type { Effects, Input } from "../../base/node_contract.ts";
 import type { Settings } from "../../base/settings.ts";
 import { Broker } from "../broker/broker.ts";
-import { entryByKey, handleGatewayApi, ranges } from "../broker/apis.ts";
+import { handlerByKey, handleGatewayApi, ranges } from "../broker/apis.ts";
 
 export class DataNode {
   readonly broker: Broker;
@@ -19,9 +19,9 @@ export class DataNode {
     if (input.kind === "request" && input.call.apiKey < 0) {
       handleGatewayApi(this.broker, input.call);
     } else if (input.kind === "request") {
-      const entry = entryByKey[input.call.apiKey];
-      assert(entry !== undefined, "listeners admit only supported APIs");
-      entry.plan(this.broker, input.call);
+      const handler = handlerByKey[input.call.apiKey];
+      assert(handler !== undefined, "listeners admit only supported APIs");
+      handler.handle(this.broker, input.call);
     } else {
       this.broker.handle(input);
     }

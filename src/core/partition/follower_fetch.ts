@@ -5,7 +5,7 @@
 // consumer is caught up, the follower probes the leader with a `release` message, and the leader
 // responds with its own. If the leader stays unreachable, the consumer gets an error and moves on.
 
-import { nodesetOf, shareOf } from "../../base/copyset.ts";
+import { nodesetOf, storedFraction } from "../../base/copyset.ts";
 import {
   type LeaderEpoch,
   type NodeId,
@@ -125,7 +125,7 @@ export class FollowerFetch {
     if (highWatermark <= followed.highWatermark) return;
     followed.highWatermark = highWatermark;
     // This node receives only its share of a striped partition.
-    const estimate = Math.ceil(followed.bytes / shareOf(image.placementOf(slot).table));
+    const estimate = Math.ceil(followed.bytes / storedFraction(image.placementOf(slot).table));
     followed.bytes = 0;
     this.#listener.fetches.wake(slot, Math.max(1, estimate));
   }

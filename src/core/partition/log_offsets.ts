@@ -4,7 +4,7 @@
 // Invariants while a partition is open: high watermark <= log end offset; neither decreases; offsets
 // are assigned without gaps. The leader epoch never decreases.
 
-import { f64At, grown, i32At, u8At } from "../../base/arrays.ts";
+import { f64At, ensureCapacity, i32At, u8At } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { type LeaderEpoch, leaderEpoch, type Offset, offset, type Slot } from "../../base/ids.ts";
 
@@ -16,10 +16,10 @@ export class LogOffsets {
 
   /** Makes the slots below `count` addressable. */
   reserve(count: number): void {
-    this.#isOpen = grown(this.#isOpen, count);
-    this.#epoch = grown(this.#epoch, count);
-    this.#end = grown(this.#end, count);
-    this.#highWatermark = grown(this.#highWatermark, count);
+    this.#isOpen = ensureCapacity(this.#isOpen, count);
+    this.#epoch = ensureCapacity(this.#epoch, count);
+    this.#end = ensureCapacity(this.#end, count);
+    this.#highWatermark = ensureCapacity(this.#highWatermark, count);
   }
 
   isOpen(slot: Slot): boolean {

@@ -14,7 +14,7 @@
 
 import { viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
-import { hasMember, isSoleMember, shareOf } from "../../base/copyset.ts";
+import { hasMember, isSoleMember, storedFraction } from "../../base/copyset.ts";
 import { type PartitionEpochs, unsealedEpoch } from "../../base/epochs.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import {
@@ -291,8 +291,8 @@ export class Partitions {
       case "headers-read":
         return this.#loader.onDiskRead(input, this.#started.member.limboEpochOf(input.slot) === 0);
       case "digest-read": {
-        const { digest, isCertain } = input.outcome;
-        return this.#started.onDigest(input.request, digest, isCertain, this.#host);
+        const { digest, isConclusive } = input.outcome;
+        return this.#started.onDigest(input.request, digest, isConclusive, this.#host);
       }
       case "batch-read":
         return this.#started.onBatchRead(input.request, input.outcome, this.#host);
@@ -429,9 +429,9 @@ export class Partitions {
     const epochs = image.epochsOf(slot);
     const last = unsealedEpoch(epochs);
     assert(last !== undefined, "a partition has an unsealed epoch");
-    const wasAlone =
+    const wasSoleReplica =
       last.leader === settings.nodeId && isSoleMember(last.placement.table, last.leader);
-    if (wasAlone && last.epoch < epochs.current) {
+    if (wasSoleReplica && last.epoch < epochs.current) {
       // Batches of older epochs beyond `start` are orphans. A corrupt frame's epoch is unknown.
       const hasBatches = stored.epoch >= last.epoch || stored.isCorrupt;
       member.recoverSoleEpoch(slot, last.epoch, hasBatches ? stored.end : last.start);
@@ -537,7 +537,7 @@ export class Partitions {
     const topic = image.slotTopic(slot);
     assert(topic !== undefined, "a stored partition has a topic");
     const { retentionMs, retentionBytes } = topic;
-    const share = shareOf(image.placementOf(slot).table);
+    const share = storedFraction(image.placementOf(slot).table);
     effects.setRetention(
       slot,
       retentionMs,

@@ -42,7 +42,7 @@ interface Progress {
   /** Start of its next page; the load's limit once it has finished. */
   next: Offset;
   /** False if it has skipped corrupt data or may have lost some. */
-  isCertain: boolean;
+  isConclusive: boolean;
   /** Its last read ended in an I/O error. */
   hasFailed: boolean;
 }
@@ -206,7 +206,7 @@ export class ProducerLoader {
         kind: "snapshot-response",
         slot,
         request,
-        isCertain: isComplete && isReadable,
+        isConclusive: isComplete && isReadable,
         epoch: leaderEpoch(isOk ? viewOf(state).getUint32(0, true) & 0x7fffffff : 0),
         at: isOk ? at : offset(0),
         state: state.subarray(epochBytes),
@@ -219,7 +219,7 @@ export class ProducerLoader {
       kind: "headers-response",
       slot,
       request,
-      isCertain: isComplete && (status === "ok" || isTrimmed),
+      isConclusive: isComplete && (status === "ok" || isTrimmed),
       next: status === "failed" ? offset(0) : next,
       headers: status === "ok" ? headers : noBytes,
     });
@@ -232,7 +232,7 @@ export class ProducerLoader {
       // An uncertain replica may have repaired itself since it finished.
       const last = load.replicas.get(to);
       if (last !== undefined && last.next >= limit) {
-        if (last.isCertain) continue;
+        if (last.isConclusive) continue;
         load.replicas.delete(to);
       }
       if (load.phase === "snapshot")
@@ -249,14 +249,14 @@ export class ProducerLoader {
 
   #progressOf({ slot, replicas, replayedTo }: Load, node: NodeId): Progress {
     const next = offset(Math.max(this.#env.image.firstBatchOffsetOf(slot), replayedTo));
-    const progress = replicas.get(node) ?? { next, isCertain: true, hasFailed: false };
+    const progress = replicas.get(node) ?? { next, isConclusive: true, hasFailed: false };
     replicas.set(node, progress);
     return progress;
   }
 
   #onSnapshot(load: Load, from: NodeId, message: MessageOf<"snapshot-response">): void {
     if (load.phase !== "snapshot") return;
-    const { slot, epoch, at, state, isCertain } = message;
+    const { slot, epoch, at, state, isConclusive } = message;
     const { end } = this.#env.image.epochEnd(slot, epoch, load.limit);
     if (at <= Math.min(end, load.limit) && at > load.replayedTo) {
       const table = ProducerTable.fromSnapshot(state, at);
@@ -276,7 +276,7 @@ export class ProducerLoader {
         load.replayedTo = at;
       }
     }
-    load.replicas.set(from, { next: load.limit, isCertain, hasFailed: false });
+    load.replicas.set(from, { next: load.limit, isConclusive, hasFailed: false });
     this.#advance(load);
   }
 
@@ -293,7 +293,7 @@ export class ProducerLoader {
     progress.hasFailed = message.next === 0;
     if (message.next > progress.next) {
       progress.next = message.next;
-      progress.isCertain &&= message.isCertain;
+      progress.isConclusive &&= message.isConclusive;
       if (progress.next < load.limit) this.#requestHeaders(load, from);
     }
     this.#advance(load);
@@ -310,7 +310,7 @@ export class ProducerLoader {
     const isDone = (node: NodeId): boolean => (replicas.get(node)?.next ?? -1) >= limit;
     const hasQuorum = isCovered(
       epochs,
-      (node) => isDone(node) && replicas.get(node)?.isCertain === true,
+      (node) => isDone(node) && replicas.get(node)?.isConclusive === true,
     );
     const isDecided = hasQuorum || members.every(isDone);
     if (load.phase === "snapshot") {

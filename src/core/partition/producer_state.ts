@@ -4,7 +4,7 @@
 // No batch overtakes another. During a load, idempotent batches wait, and so does every batch that
 // arrives after one. All are released in arrival order within one step.
 
-import { grown, u8At } from "../../base/arrays.ts";
+import { ensureCapacity, u8At } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { LeaderEpoch, Offset, Slot } from "../../base/ids.ts";
@@ -62,7 +62,7 @@ export class ProducerStates {
   }
 
   reserve(count: number): void {
-    this.#isLoaded = grown(this.#isLoaded, count);
+    this.#isLoaded = ensureCapacity(this.#isLoaded, count);
   }
 
   isLoaded(slot: Slot): boolean {
@@ -110,7 +110,7 @@ export class ProducerStates {
    */
   admit(slot: Slot, producerId: number): string | null {
     const table = this.tableOf(slot);
-    if (!table.isGrownBy(producerId)) return null;
+    if (!table.wouldAddRow(producerId)) return null;
     const scope = table.count >= this.limits.partition ? "partition" : "node";
     if (scope === "partition" || this.#count >= this.limits.node)
       return `the ${scope} has reached its limit of ${this.limits[scope]} idempotent producers; reuse producers or lower producer.id.expiration.ms`;

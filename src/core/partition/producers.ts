@@ -18,7 +18,7 @@
 //
 // Any other version or a malformed snapshot is ignored, and state is rebuilt from batch headers.
 
-import { f64At, grown, i32At, u8At } from "../../base/arrays.ts";
+import { f64At, ensureCapacity, i32At, u8At } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { keyedProducerIdMin } from "../../base/ids.ts";
 import {
@@ -106,7 +106,7 @@ export class ProducerTable {
   }
 
   /** Whether appending a batch of this producer adds a row. */
-  isGrownBy(producerId: number): boolean {
+  wouldAddRow(producerId: number): boolean {
     if (this.#rows.has(producerId)) return false;
     return producerId < keyedProducerIdMin || this.#keyed.size < keyedProducersPerPartitionMax;
   }
@@ -324,15 +324,15 @@ export class ProducerTable {
   #grow(): void {
     this.#capacity *= 2;
     const batchCapacity = this.#capacity * batchesPerProducerMax;
-    this.#epochs = grown(this.#epochs, this.#capacity);
-    this.#lastSeen = grown(this.#lastSeen, this.#capacity);
-    this.#batchCounts = grown(this.#batchCounts, this.#capacity);
-    this.#next = grown(this.#next, this.#capacity);
-    this.#firstSequence = grown(this.#firstSequence, batchCapacity);
-    this.#lastSequence = grown(this.#lastSequence, batchCapacity);
-    this.#baseOffset = grown(this.#baseOffset, batchCapacity);
-    this.#lastOffset = grown(this.#lastOffset, batchCapacity);
-    this.#timestamp = grown(this.#timestamp, batchCapacity);
+    this.#epochs = ensureCapacity(this.#epochs, this.#capacity);
+    this.#lastSeen = ensureCapacity(this.#lastSeen, this.#capacity);
+    this.#batchCounts = ensureCapacity(this.#batchCounts, this.#capacity);
+    this.#next = ensureCapacity(this.#next, this.#capacity);
+    this.#firstSequence = ensureCapacity(this.#firstSequence, batchCapacity);
+    this.#lastSequence = ensureCapacity(this.#lastSequence, batchCapacity);
+    this.#baseOffset = ensureCapacity(this.#baseOffset, batchCapacity);
+    this.#lastOffset = ensureCapacity(this.#lastOffset, batchCapacity);
+    this.#timestamp = ensureCapacity(this.#timestamp, batchCapacity);
   }
 }
 

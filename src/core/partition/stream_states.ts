@@ -4,7 +4,7 @@
 // opens on first use, or in the background so that retention reaches it. That keeps startup time
 // independent of the number of local partitions.
 
-import { f64At, grown, u8At } from "../../base/arrays.ts";
+import { f64At, ensureCapacity, u8At } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { isAssignedTo } from "../../base/epochs.ts";
 import { type Offset, type Slot, slot as slotOf } from "../../base/ids.ts";
@@ -28,8 +28,8 @@ export class StreamStates {
   }
 
   reserve(count: number): void {
-    this.#state = grown(this.#state, count);
-    this.#logStart = grown(this.#logStart, count);
+    this.#state = ensureCapacity(this.#state, count);
+    this.#logStart = ensureCapacity(this.#logStart, count);
   }
 
   isOpen(slot: Slot): boolean {

@@ -81,23 +81,29 @@ export class TimeLookups {
     this.#serving.add(key);
     const id = this.local.add(({ status, records }) => {
       this.#serving.delete(key);
-      const isCertain = status === "ok" || status === "absent";
-      this.#peers.send(to, { kind: "lookup-response", slot, request, isCertain, batch: records });
+      const isConclusive = status === "ok" || status === "absent";
+      this.#peers.send(to, {
+        kind: "lookup-response",
+        slot,
+        request,
+        isConclusive,
+        batch: records,
+      });
     });
     this.#env.effects.lookup(id, slot, by, value, from, limit);
   }
 
   onResponse(
     from: NodeId,
-    { slot, request, isCertain, batch }: MessageOf<"lookup-response">,
+    { slot, request, isConclusive, batch }: MessageOf<"lookup-response">,
   ): void {
     const lookup = this.#lookups.get(request);
     if (lookup?.message.slot !== slot) return;
-    const hasBatch = isCertain && batch.byteLength > 0;
+    const hasBatch = isConclusive && batch.byteLength > 0;
     // An orphan may hide that replica's real match, so the request is repeated.
     if (hasBatch && isOrphan(this.#env.image.epochsOf(slot), viewOf(batch), 0))
       return void lookup.replicas.delete(from);
-    lookup.replicas.set(from, isCertain ? "ok" : "failed");
+    lookup.replicas.set(from, isConclusive ? "ok" : "failed");
     if (hasBatch && isBetter(lookup.message.by, batch, lookup.best)) lookup.best = batch;
     if (this.#advance(lookup).length > 0 && lookup.best === batch)
       lookup.best = new Uint8Array(batch);

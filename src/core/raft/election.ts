@@ -7,11 +7,11 @@
 import { assert } from "../../base/assert.ts";
 import type { MemberId } from "../../base/ids.ts";
 import type { Message, TimeoutNow, VoteReply, VoteRequest } from "./contract.ts";
-import type { Machine } from "./machine.ts";
+import type { RaftState } from "./machine.ts";
 import { isVoter, votersOf } from "./quorum.ts";
 import { beginTerm } from "./replication.ts";
 
-export function electionTick(raft: Machine): void {
+export function electionTick(raft: RaftState): void {
   if (raft.leaderState !== null) return;
   if (raft.now < raft.electionAt) return;
   if (canCampaign(raft)) return campaign(raft, true, false);
@@ -23,7 +23,7 @@ export function electionTick(raft: Machine): void {
  * Skips the election timeout when the leader's process has exited. All followers notice at the same
  * time, so they campaign one heartbeat interval apart to avoid a split vote.
  */
-export function onMemberExit(raft: Machine, member: MemberId): void {
+export function onMemberExit(raft: RaftState, member: MemberId): void {
   if (raft.leader !== member || member === raft.self) return;
   raft.becomeFollower(raft.term, null);
   const others = votersOf(raft.log.configuration).filter((voter) => voter !== member);
@@ -31,7 +31,7 @@ export function onMemberExit(raft: Machine, member: MemberId): void {
 }
 
 /** A stalled disk would delay the vote requests, and a leader needs an intact log. */
-function canCampaign(raft: Machine): boolean {
+function canCampaign(raft: RaftState): boolean {
   return isEligible(raft) && raft.log.corrupt.length === 0 && !raft.isDiskStalled;
 }
 
@@ -39,14 +39,14 @@ function canCampaign(raft: Machine): boolean {
  * True for a voter, and for a member whose removal is uncommitted, because it may have the only
  * electable log. In that case its own vote does not count (Raft thesis, 4.2.2).
  */
-function isEligible(raft: Machine): boolean {
+function isEligible(raft: RaftState): boolean {
   const { log, self, commit } = raft;
   if (isVoter(log.configuration, self)) return true;
   return log.configurationIndex > commit && isVoter(log.configurationAt(commit), self);
 }
 
 /** Requests votes, or PreVotes, from all voters. */
-function campaign(raft: Machine, pre: boolean, transfer: boolean): void {
+function campaign(raft: RaftState, pre: boolean, transfer: boolean): void {
   if (!pre) raft.setTerm(raft.term + 1, raft.self);
   raft.role = pre ? "follower" : "candidate";
   raft.leader = null;
@@ -72,7 +72,7 @@ function campaign(raft: Machine, pre: boolean, transfer: boolean): void {
 }
 
 /** A candidate's own vote counts when it is durable. */
-export function countOwnVote(raft: Machine): void {
+export function countOwnVote(raft: RaftState): void {
   const { election, journal } = raft;
   if (election === null || election.votes.has(raft.self)) return;
   if (!election.pre && (!journal.isStateDurable || journal.stable < raft.log.last)) return;
@@ -80,7 +80,7 @@ export function countOwnVote(raft: Machine): void {
   countVotes(raft);
 }
 
-function countVotes(raft: Machine): void {
+function countVotes(raft: RaftState): void {
   const { election } = raft;
   assert(election !== null, "votes are counted only during a campaign");
   const { pre, transfer, votes } = election;
@@ -94,13 +94,13 @@ function countVotes(raft: Machine): void {
 }
 
 /** The election restriction (Raft paper, 5.4.1). */
-function isUpToDate(raft: Machine, request: VoteRequest): boolean {
+function isUpToDate(raft: RaftState, request: VoteRequest): boolean {
   const { lastTermBound, log } = raft;
   if (request.lastTerm !== lastTermBound) return request.lastTerm > lastTermBound;
   return request.lastIndex >= log.last;
 }
 
-export function onVoteRequest(raft: Machine, request: VoteRequest): void {
+export function onVoteRequest(raft: RaftState, request: VoteRequest): void {
   const { pre, campaign: electionTerm } = request;
   const canVote = pre
     ? electionTerm > raft.term && !raft.hasRecentLeader
@@ -115,17 +115,17 @@ export function onVoteRequest(raft: Machine, request: VoteRequest): void {
 }
 
 /** Rejects a candidate from an older term, which also informs it of the current term. */
-function rejectVote(raft: Machine, request: VoteRequest): void {
+function rejectVote(raft: RaftState, request: VoteRequest): void {
   reply(raft, request, false);
 }
 
-function reply(raft: Machine, request: VoteRequest, granted: boolean): void {
+function reply(raft: RaftState, request: VoteRequest, granted: boolean): void {
   const { from, pre, campaign: electionTerm } = request;
   const vote = { pre, campaign: electionTerm, granted };
   raft.send({ kind: "vote-reply", ...raft.header(from), ...vote });
 }
 
-export function onVoteReply(raft: Machine, reply: VoteReply): void {
+export function onVoteReply(raft: RaftState, reply: VoteReply): void {
   const { election } = raft;
   if (election === null || election.pre !== reply.pre) return;
   if (reply.campaign !== (reply.pre ? raft.term + 1 : raft.term)) return;
@@ -134,7 +134,7 @@ export function onVoteReply(raft: Machine, reply: VoteReply): void {
 }
 
 /** Starts the election of a leadership transfer. */
-export function onTimeoutNow(raft: Machine, message: TimeoutNow): void {
+export function onTimeoutNow(raft: RaftState, message: TimeoutNow): void {
   if (raft.leader !== message.from || !canCampaign(raft)) return;
   campaign(raft, false, true);
 }
@@ -143,7 +143,7 @@ export function onTimeoutNow(raft: Machine, message: TimeoutNow): void {
  * Compares a message's term with the current term, and steps down if it is higher. Returns false if
  * the message must be dropped.
  */
-export function checkTerm(raft: Machine, message: Message): boolean {
+export function checkTerm(raft: RaftState, message: Message): boolean {
   if (message.term > raft.term) return onHigherTerm(raft, message);
   if (message.term === raft.term) return true;
   switch (message.kind) {
@@ -171,7 +171,7 @@ export function checkTerm(raft: Machine, message: Message): boolean {
   }
 }
 
-function onHigherTerm(raft: Machine, message: Message): boolean {
+function onHigherTerm(raft: RaftState, message: Message): boolean {
   if (message.kind === "vote-request") {
     if (message.pre) return true;
     if (!message.transfer && raft.hasRecentLeader) return false;
@@ -186,7 +186,7 @@ export function leaderOf(message: Message): MemberId | null {
 }
 
 /** Steps down and returns false if the leader has lost its quorum or its disk has stalled. */
-export function checkQuorum(raft: Machine): boolean {
+export function checkQuorum(raft: RaftState): boolean {
   const { leaderState } = raft;
   assert(leaderState !== null, "only a leader checks its quorum");
   // A sole voter has no successor.

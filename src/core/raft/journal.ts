@@ -21,7 +21,7 @@ interface Outgoing {
   readonly lastIndex: Index;
 }
 
-interface Held {
+interface HeldMessage {
   readonly message: Message;
   readonly position: number;
 }
@@ -30,7 +30,7 @@ export class Journal {
   /** Everything in the log up to here is durable. */
   stable: Index;
   pending: Pending[] = [];
-  held: Held[] = [];
+  held: HeldMessage[] = [];
   /** Position of the last write that changed the term or vote. */
   statePosition = 0;
   durable = 0;

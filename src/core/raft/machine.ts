@@ -95,7 +95,7 @@ export type Role = "follower" | "candidate" | "leader";
 /** Separates Raft's random stream from the node's other streams. */
 const randomStream = 0x20000;
 
-export class Machine {
+export class RaftState {
   readonly settings: RaftSettings;
   readonly random: Random;
   readonly log: Log;

@@ -6,7 +6,7 @@
 
 import type { MemberId } from "../../base/ids.ts";
 import type { Configuration, Index, Rejection } from "./contract.ts";
-import { type LeaderState, type Machine, pendingCount } from "./machine.ts";
+import { type LeaderState, type RaftState, pendingCount } from "./machine.ts";
 import { isJoint, membersOf } from "./quorum.ts";
 import { bestSuccessor, sendTimeoutNow } from "./transfer.ts";
 
@@ -15,7 +15,7 @@ interface Target {
   readonly learners: readonly MemberId[];
 }
 
-export function change(raft: Machine, request: number, target: Target): void {
+export function change(raft: RaftState, request: number, target: Target): void {
   const { leaderState, log } = raft;
   if (leaderState === null) return raft.reject(request, "not-leader");
   const rejection = validateChange(raft, leaderState, target);
@@ -39,7 +39,11 @@ function sameMembers(one: readonly MemberId[], other: readonly MemberId[]): bool
   return one.length === other.length && one.every((member) => other.includes(member));
 }
 
-function validateChange(raft: Machine, leaderState: LeaderState, target: Target): Rejection | null {
+function validateChange(
+  raft: RaftState,
+  leaderState: LeaderState,
+  target: Target,
+): Rejection | null {
   const { log, settings, commit } = raft;
   if (leaderState.transfer !== null) return "transfer";
   const isCommitted = commit >= leaderState.firstIndex && log.configurationIndex <= commit;
@@ -57,7 +61,7 @@ function validateChange(raft: Machine, leaderState: LeaderState, target: Target)
 }
 
 /** A learner can be promoted only when it has nearly caught up. */
-function canBeVoter(raft: Machine, leaderState: LeaderState, member: MemberId): boolean {
+function canBeVoter(raft: RaftState, leaderState: LeaderState, member: MemberId): boolean {
   const { log, settings } = raft;
   if (log.configuration.voters.includes(member)) return true;
   const progress = leaderState.progress.get(member);
@@ -67,7 +71,7 @@ function canBeVoter(raft: Machine, leaderState: LeaderState, member: MemberId): 
 
 /** Adds members that leave the group to `removed`. */
 function nextConfiguration(
-  raft: Machine,
+  raft: RaftState,
   old: Configuration,
   { voters, learners, outgoing }: Omit<Configuration, "removed">,
 ): Configuration {
@@ -77,7 +81,7 @@ function nextConfiguration(
   return { voters, outgoing, learners, removed };
 }
 
-function propose(raft: Machine, configuration: Configuration): Index {
+function propose(raft: RaftState, configuration: Configuration): Index {
   const index = raft.log.last + 1;
   raft.appendAsLeader({ kind: "configuration", index, term: raft.term, configuration });
   raft.syncProgress();
@@ -85,7 +89,7 @@ function propose(raft: Machine, configuration: Configuration): Index {
 }
 
 /** After a configuration commits, leaves joint consensus, or steps down if no longer a voter. */
-export function advanceChange(raft: Machine, leaderState: LeaderState): void {
+export function advanceChange(raft: RaftState, leaderState: LeaderState): void {
   const { log } = raft;
   if (log.configurationIndex > raft.commit || raft.commit < leaderState.firstIndex) return;
   const old = log.configuration;

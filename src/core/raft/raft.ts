@@ -25,7 +25,7 @@ import {
   proposalsMax,
   raftAppendBytes,
   raftChunkBytes,
-  raftHeldMax,
+  raftHeldMessagesMax,
   raftInflightBytesMax,
   raftInflightMax,
   raftRetainedBytes,
@@ -58,7 +58,7 @@ import {
   onVoteRequest,
   countOwnVote,
 } from "./election.ts";
-import { Machine, type RaftLimits, type RaftSettings, type Role } from "./machine.ts";
+import { RaftState, type RaftLimits, type RaftSettings, type Role } from "./machine.ts";
 import { change, advanceChange } from "./membership.ts";
 import { advanceReads, read } from "./reads.ts";
 import { onRepairReply, onRepairRequest, repairTick } from "./repair.ts";
@@ -96,7 +96,7 @@ export const raftLimits: RaftLimits = {
   inflightBytesMax: raftInflightBytesMax,
   uncommittedBytesMax: raftUncommittedBytesMax,
   requestsMax: proposalsMax,
-  heldMax: raftHeldMax,
+  heldMax: raftHeldMessagesMax,
   readsMax: raftReadsMax,
   chunkBytes: raftChunkBytes,
   retainedBytes: raftRetainedBytes,
@@ -105,10 +105,10 @@ export const raftLimits: RaftLimits = {
 
 export class Raft {
   /** Exposed for tests only. */
-  readonly machine: Machine;
+  readonly machine: RaftState;
 
   constructor(settings: RaftSettings, stored: Stored) {
-    this.machine = new Machine(settings, stored);
+    this.machine = new RaftState(settings, stored);
   }
 
   get role(): Role {
@@ -173,7 +173,7 @@ export class Raft {
   }
 }
 
-function dispatch(raft: Machine, input: RaftInput): void {
+function dispatch(raft: RaftState, input: RaftInput): void {
   switch (input.kind) {
     case "tick":
       return tick(raft, input.now);
@@ -203,7 +203,7 @@ function dispatch(raft: Machine, input: RaftInput): void {
   }
 }
 
-function tick(raft: Machine, now: number): void {
+function tick(raft: RaftState, now: number): void {
   assert(now >= raft.now, "monotonic time does not fall");
   raft.now = now;
   raft.applyCommitted();
@@ -213,7 +213,7 @@ function tick(raft: Machine, now: number): void {
   if (now >= raft.leaderState.heartbeatAt) heartbeatAll(raft);
 }
 
-function receive(raft: Machine, message: Message): void {
+function receive(raft: RaftState, message: Message): void {
   // A message may be addressed to a previous disk at this address.
   if (message.to !== raft.self || !checkTerm(raft, message)) return;
   const leader = leaderOf(message);
@@ -246,7 +246,7 @@ function receive(raft: Machine, message: Message): void {
 }
 
 /** Resets the election timer. Returns false if the term already has a different leader. */
-function onLeaderContact(raft: Machine, leader: MemberId): boolean {
+function onLeaderContact(raft: RaftState, leader: MemberId): boolean {
   if (raft.role === "leader" || (raft.leader !== null && raft.leader !== leader)) {
     raft.out.log("error", "raft-two-leaders", { term: raft.term, one: raft.leader ?? "", leader });
     return false;
@@ -258,7 +258,7 @@ function onLeaderContact(raft: Machine, leader: MemberId): boolean {
 }
 
 /** The leader's work at the end of every step. */
-function advanceLeader(raft: Machine): void {
+function advanceLeader(raft: RaftState): void {
   if (raft.leaderState !== null) advanceChange(raft, raft.leaderState);
   if (raft.leaderState === null) return;
   advanceTransfer(raft, raft.leaderState);

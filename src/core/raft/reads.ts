@@ -4,9 +4,9 @@
 // Reads also wait for an entry of the current term to commit, because until then the leader's
 // commit index may be stale.
 
-import type { LeaderState, Machine } from "./machine.ts";
+import type { LeaderState, RaftState } from "./machine.ts";
 
-export function read(raft: Machine, request: number): void {
+export function read(raft: RaftState, request: number): void {
   const { leaderState } = raft;
   if (leaderState === null) return raft.rejectRead(request, "not-leader");
   if (leaderState.reads.length + leaderState.earlyReads.length >= raft.settings.limits.readsMax)
@@ -15,7 +15,7 @@ export function read(raft: Machine, request: number): void {
 }
 
 /** Completes confirmed reads. Returns true if a new heartbeat round should start. */
-export function advanceReads(raft: Machine, leaderState: LeaderState): boolean {
+export function advanceReads(raft: RaftState, leaderState: LeaderState): boolean {
   if (leaderState.earlyReads.length > 0 && raft.commit >= leaderState.firstIndex) {
     for (const request of leaderState.earlyReads)
       leaderState.reads.push({ request, index: raft.commit, round: leaderState.round + 1 });
@@ -27,13 +27,13 @@ export function advanceReads(raft: Machine, leaderState: LeaderState): boolean {
   return needsRound && isRoundComplete;
 }
 
-function isConfirmed(raft: Machine, leaderState: LeaderState, round: number): boolean {
+function isConfirmed(raft: RaftState, leaderState: LeaderState, round: number): boolean {
   return raft.hasQuorum(
     (member) => member === raft.self || (leaderState.progress.get(member)?.round ?? 0) >= round,
   );
 }
 
-function completeReads(raft: Machine, leaderState: LeaderState): void {
+function completeReads(raft: RaftState, leaderState: LeaderState): void {
   let count = 0;
   for (const each of leaderState.reads) {
     if (each.round > leaderState.round || each.index > raft.applied) break;

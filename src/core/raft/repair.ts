@@ -10,11 +10,11 @@
 
 import type { Entry, Index, RepairReply, RepairRequest, Term } from "./contract.ts";
 import { unknownTerm } from "./contract.ts";
-import type { Machine } from "./machine.ts";
+import type { RaftState } from "./machine.ts";
 import { isQuorum, membersOf } from "./quorum.ts";
 import { sendChunkAt } from "./snapshots.ts";
 
-export function repairTick(raft: Machine): void {
+export function repairTick(raft: RaftState): void {
   const [index] = raft.log.corrupt;
   if (index === undefined || raft.now < raft.repairAt) return;
   raft.repairAt = raft.now + raft.settings.heartbeatMs;
@@ -31,7 +31,11 @@ export function repairTick(raft: Machine): void {
  * lost, `entries` must include the next entry with a known term, so that the rest of the log is
  * verified.
  */
-export function repairFromLeader(raft: Machine, entry: Entry, entries: readonly Entry[]): boolean {
+export function repairFromLeader(
+  raft: RaftState,
+  entry: Entry,
+  entries: readonly Entry[],
+): boolean {
   const { log } = raft;
   if (entry.index !== log.lastIntact + 1) return false;
   const local = log.termAt(entry.index);
@@ -46,14 +50,14 @@ export function repairFromLeader(raft: Machine, entry: Entry, entries: readonly 
   return true;
 }
 
-function replaceEntry(raft: Machine, entry: Entry): void {
+function replaceEntry(raft: RaftState, entry: Entry): void {
   raft.log.repair(entry);
   raft.journal.markRepaired(entry);
   raft.syncProgress();
 }
 
 /** Handles a repair request on a non-leader. */
-export function onRepairRequest(raft: Machine, request: RepairRequest): void {
+export function onRepairRequest(raft: RaftState, request: RepairRequest): void {
   const { from, index, entryTerm } = request;
   const { log } = raft;
   const local = log.at(index);
@@ -71,7 +75,7 @@ export function onRepairRequest(raft: Machine, request: RepairRequest): void {
   raft.send({ ...head, entry: null, prevTerm: 0, nextTerm: 0, committed: false });
 }
 
-export function onRepairReply(raft: Machine, reply: RepairReply): void {
+export function onRepairReply(raft: RaftState, reply: RepairReply): void {
   const { log } = raft;
   const { index, entryTerm, entry, from } = reply;
   if (log.corrupt[0] !== index || log.termAt(index) !== entryTerm) return;
@@ -92,7 +96,7 @@ export function onRepairReply(raft: Machine, reply: RepairReply): void {
  * next entries match (log matching). An uncommitted last entry may also be replaced by a different,
  * committed entry with the same predecessor.
  */
-function isSame({ log, commit }: Machine, entry: Entry, reply: RepairReply): boolean {
+function isSame({ log, commit }: RaftState, entry: Entry, reply: RepairReply): boolean {
   const { index, entryTerm, prevTerm, nextTerm, committed } = reply;
   if (entryTerm !== unknownTerm) return entry.term === entryTerm;
   if (committed && index <= commit) return true;
@@ -105,7 +109,7 @@ function isSame({ log, commit }: Machine, entry: Entry, reply: RepairReply): boo
  * after a majority of those has the log up to the change. `bound` is the entry's highest possible
  * term.
  */
-function truncateIfUncommitted(raft: Machine, index: Index, bound: Term): void {
+function truncateIfUncommitted(raft: RaftState, index: Index, bound: Term): void {
   const { lacking, log } = raft;
   const voters = { ...log.configurationAt(index - 1), outgoing: [] };
   // A joining member may not know the voters yet.
@@ -117,7 +121,7 @@ function truncateIfUncommitted(raft: Machine, index: Index, bound: Term): void {
     raft.becomeFollower(bound + 1, null);
 }
 
-function truncate(raft: Machine, index: Index): void {
+function truncate(raft: RaftState, index: Index): void {
   raft.out.log("warn", "raft-corrupt-tail-truncated", { index });
   raft.log.truncateFrom(index);
   raft.journal.markChanged(index);

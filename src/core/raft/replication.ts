@@ -15,19 +15,19 @@ import {
   unknownTerm,
 } from "./contract.ts";
 import { entryBytes } from "./log.ts";
-import { type LeaderState, type Machine, pendingCount } from "./machine.ts";
+import { type LeaderState, type RaftState, pendingCount } from "./machine.ts";
 import type { Progress } from "./progress.ts";
 import { reachedByQuorum } from "./quorum.ts";
 import { repairFromLeader } from "./repair.ts";
 import { continueSnapshot, startSnapshot } from "./snapshots.ts";
 
 /** Appends the no-op that commits the entries of earlier terms. */
-export function beginTerm(raft: Machine): void {
+export function beginTerm(raft: RaftState): void {
   raft.appendAsLeader({ kind: "no-op", index: raft.log.last + 1, term: raft.term });
   heartbeatAll(raft);
 }
 
-export function propose(raft: Machine, request: number, payload: Uint8Array): void {
+export function propose(raft: RaftState, request: number, payload: Uint8Array): void {
   const { leaderState, log, settings } = raft;
   if (leaderState === null) return raft.reject(request, "not-leader");
   if (leaderState.transfer !== null) return raft.reject(request, "transfer");
@@ -41,7 +41,7 @@ export function propose(raft: Machine, request: number, payload: Uint8Array): vo
 }
 
 /** Fills each follower's window, and sends a new commit index to caught-up followers. */
-export function sendAll(raft: Machine, leaderState: LeaderState): void {
+export function sendAll(raft: RaftState, leaderState: LeaderState): void {
   for (const [member, progress] of leaderState.progress) {
     sendTo(raft, member, progress);
     const idle = progress.state === "replicate" && progress.match === raft.log.last;
@@ -49,7 +49,7 @@ export function sendAll(raft: Machine, leaderState: LeaderState): void {
   }
 }
 
-function sendTo(raft: Machine, member: MemberId, progress: Progress): void {
+function sendTo(raft: RaftState, member: MemberId, progress: Progress): void {
   switch (progress.state) {
     case "snapshot":
       return;
@@ -64,13 +64,13 @@ function sendTo(raft: Machine, member: MemberId, progress: Progress): void {
   }
 }
 
-function hasWindowSpace(raft: Machine, progress: Progress): boolean {
+function hasWindowSpace(raft: RaftState, progress: Progress): boolean {
   const { inflightMax, inflightBytesMax } = raft.settings.limits;
   return progress.inFlight.length < inflightMax && progress.inFlightBytes < inflightBytesMax;
 }
 
 /** Returns false and starts a snapshot transfer if the entries are compacted. */
-function sendAppend(raft: Machine, to: MemberId, progress: Progress, full: boolean): boolean {
+function sendAppend(raft: RaftState, to: MemberId, progress: Progress, full: boolean): boolean {
   const entries = full ? raft.log.slice(progress.next, raft.settings.limits.appendBytes) : [];
   if (!sendEntries(raft, to, progress.next, entries)) {
     startSnapshot(raft, to, progress);
@@ -87,7 +87,12 @@ function sendAppend(raft: Machine, to: MemberId, progress: Progress, full: boole
 }
 
 /** Returns false if the previous entry is compacted. */
-function sendEntries(raft: Machine, to: MemberId, next: Index, entries: readonly Entry[]): boolean {
+function sendEntries(
+  raft: RaftState,
+  to: MemberId,
+  next: Index,
+  entries: readonly Entry[],
+): boolean {
   const prevTerm = raft.log.termAt(next - 1);
   if (prevTerm === undefined) return false;
   const indexes = { prevIndex: next - 1, prevTerm, commit: raft.commit };
@@ -96,7 +101,7 @@ function sendEntries(raft: Machine, to: MemberId, next: Index, entries: readonly
 }
 
 /** Serves a repair request on the leader, including the next entries for verification. */
-export function resend(raft: Machine, to: MemberId, index: Index): void {
+export function resend(raft: RaftState, to: MemberId, index: Index): void {
   const progress = raft.leaderState?.progress.get(to);
   if (progress === undefined || index > raft.log.last) return;
   const entries = raft.log.slice(index, raft.settings.limits.appendBytes);
@@ -104,7 +109,7 @@ export function resend(raft: Machine, to: MemberId, index: Index): void {
     startSnapshot(raft, to, progress);
 }
 
-export function onAppend(raft: Machine, message: Append): void {
+export function onAppend(raft: RaftState, message: Append): void {
   const { log } = raft;
   const { from, prevIndex, entries } = message;
   // Committed entries always match the leader's.
@@ -120,7 +125,7 @@ export function onAppend(raft: Machine, message: Append): void {
  * Appends new entries and returns the last index that is intact and matches the leader. Only a
  * conflict truncates, because a delayed append can be shorter than the log.
  */
-function appendEntries(raft: Machine, prevIndex: Index, entries: readonly Entry[]): Index {
+function appendEntries(raft: RaftState, prevIndex: Index, entries: readonly Entry[]): Index {
   const { log, journal } = raft;
   let matches = prevIndex;
   for (const entry of entries) {
@@ -142,24 +147,24 @@ function appendEntries(raft: Machine, prevIndex: Index, entries: readonly Entry[
 }
 
 /** A corrupt entry with a lost term is a conflict only if it is the last entry. */
-function isConflict({ log, commit }: Machine, local: Entry, entry: Entry): boolean {
+function isConflict({ log, commit }: RaftState, local: Entry, entry: Entry): boolean {
   if (local.term === entry.term || local.index <= commit) return false;
   return local.term !== unknownTerm || local.index === log.last;
 }
 
-function accept(raft: Machine, to: MemberId, index: Index): void {
+function accept(raft: RaftState, to: MemberId, index: Index): void {
   const reply = { accepted: true, index, hintIndex: 0, hintTerm: 0 };
   raft.send({ kind: "append-reply", ...raft.header(to), ...reply }, index);
 }
 
-function reject(raft: Machine, { from, prevIndex, prevTerm }: Append): void {
+function reject(raft: RaftState, { from, prevIndex, prevTerm }: Append): void {
   const { log } = raft;
   const hint = log.findMatchByTerm(Math.min(prevIndex, log.lastIntact), prevTerm);
   const reply = { accepted: false, index: prevIndex, hintIndex: hint.index, hintTerm: hint.term };
   raft.send({ kind: "append-reply", ...raft.header(from), ...reply });
 }
 
-export function onAppendReply(raft: Machine, reply: AppendReply): void {
+export function onAppendReply(raft: RaftState, reply: AppendReply): void {
   const progress = markActive(raft, reply.from);
   if (progress === null || reply.index > raft.log.last) return;
   if (!reply.accepted) return onAppendRejected(raft, reply, progress);
@@ -169,7 +174,7 @@ export function onAppendReply(raft: Machine, reply: AppendReply): void {
   advanceCommit(raft);
 }
 
-function onAppendRejected(raft: Machine, reply: AppendReply, progress: Progress): void {
+function onAppendRejected(raft: RaftState, reply: AppendReply, progress: Progress): void {
   // Either a stale reply, or the follower has a corrupt entry and will request a repair.
   if (reply.index <= progress.match) return;
   switch (progress.state) {
@@ -188,14 +193,14 @@ function onAppendRejected(raft: Machine, reply: AppendReply, progress: Progress)
 }
 
 /** Returns the sender's progress, or null if this is not the leader or the sender is no member. */
-function markActive(raft: Machine, from: MemberId): Progress | null {
+function markActive(raft: RaftState, from: MemberId): Progress | null {
   const progress = raft.leaderState?.progress.get(from) ?? null;
   if (progress !== null) progress.isRecentlyActive = true;
   return progress;
 }
 
 /** Commits the entries that are durable on a quorum. */
-export function advanceCommit(raft: Machine): void {
+export function advanceCommit(raft: RaftState): void {
   const { leaderState, log, journal } = raft;
   if (leaderState === null) return;
   const reached = reachedByQuorum(log.configuration, (member) =>
@@ -204,7 +209,7 @@ export function advanceCommit(raft: Machine): void {
   if (reached > raft.commit && log.termAt(reached) === raft.term) raft.commitTo(reached);
 }
 
-export function heartbeatAll(raft: Machine): void {
+export function heartbeatAll(raft: RaftState): void {
   const { leaderState } = raft;
   assert(leaderState !== null, "a leader sends heartbeats");
   leaderState.round += 1;
@@ -217,13 +222,13 @@ export function heartbeatAll(raft: Machine): void {
   }
 }
 
-export function onHeartbeat(raft: Machine, message: Heartbeat): void {
+export function onHeartbeat(raft: RaftState, message: Heartbeat): void {
   const { from, commit, round } = message;
   raft.commitTo(Math.max(raft.commit, Math.min(commit, raft.log.lastIntact)));
   raft.send({ kind: "heartbeat-reply", ...raft.header(from), round });
 }
 
-export function onHeartbeatReply(raft: Machine, reply: HeartbeatReply): void {
+export function onHeartbeatReply(raft: RaftState, reply: HeartbeatReply): void {
   const progress = markActive(raft, reply.from);
   if (progress === null) return;
   progress.round = Math.max(progress.round, reply.round);

@@ -12,11 +12,11 @@ import {
   type SnapshotReply,
   unknownTerm,
 } from "./contract.ts";
-import type { IncomingSnapshot, Machine } from "./machine.ts";
+import type { IncomingSnapshot, RaftState } from "./machine.ts";
 import type { Progress } from "./progress.ts";
 
 /** The state as of `index` is durable. */
-export function onSnapshotSaved(raft: Machine, index: Index, bytes: number): void {
+export function onSnapshotSaved(raft: RaftState, index: Index, bytes: number): void {
   const { log } = raft;
   if (index <= log.snapshot.index) return;
   assert(index <= raft.applied, "a snapshot covers only applied entries");
@@ -28,7 +28,7 @@ export function onSnapshotSaved(raft: Machine, index: Index, bytes: number): voi
 }
 
 /** Retains some entries so that a slightly lagging follower does not need the snapshot. */
-function compactLog(raft: Machine): void {
+function compactLog(raft: RaftState): void {
   const { log, settings } = raft;
   let upTo = log.snapshot.index;
   for (let bytes = 0; upTo > log.base; upTo -= 1) {
@@ -39,18 +39,18 @@ function compactLog(raft: Machine): void {
   raft.out.trim(log.base);
 }
 
-export function startSnapshot(raft: Machine, to: MemberId, progress: Progress): void {
+export function startSnapshot(raft: RaftState, to: MemberId, progress: Progress): void {
   progress.becomeSnapshot(raft.log.snapshot.index);
   sendChunk(raft, to, progress);
 }
 
-function sendChunk(raft: Machine, to: MemberId, progress: Progress): void {
+function sendChunk(raft: RaftState, to: MemberId, progress: Progress): void {
   progress.chunkSentAt = raft.now;
   sendChunkAt(raft, to, progress.position);
 }
 
 /** Followers can send chunks too, since a snapshot is committed. A skipped chunk is retried. */
-export function sendChunkAt(raft: Machine, to: MemberId, position: number): void {
+export function sendChunkAt(raft: RaftState, to: MemberId, position: number): void {
   const { snapshot } = raft.log;
   if (!raft.journal.isStateDurable) return;
   assert(snapshot.index > 0, "compacted entries are covered by a snapshot");
@@ -59,13 +59,13 @@ export function sendChunkAt(raft: Machine, to: MemberId, position: number): void
 }
 
 /** Called on each heartbeat. Retries a lost chunk, or restarts with a newer snapshot. */
-export function continueSnapshot(raft: Machine, to: MemberId, progress: Progress): void {
+export function continueSnapshot(raft: RaftState, to: MemberId, progress: Progress): void {
   if (progress.snapshotIndex !== raft.log.snapshot.index) return startSnapshot(raft, to, progress);
   const { electionTimeoutMs } = raft.settings;
   if (raft.now - progress.chunkSentAt >= electionTimeoutMs) sendChunk(raft, to, progress);
 }
 
-export function onSnapshotReply(raft: Machine, reply: SnapshotReply): void {
+export function onSnapshotReply(raft: RaftState, reply: SnapshotReply): void {
   if (raft.leaderState === null) {
     const { snapshot } = raft.log;
     const more = snapshot.index === reply.index && reply.position < snapshot.bytes;
@@ -81,7 +81,7 @@ export function onSnapshotReply(raft: Machine, reply: SnapshotReply): void {
   if (progress.position < raft.log.snapshot.bytes) sendChunk(raft, reply.from, progress);
 }
 
-export function onSnapshotChunk(raft: Machine, message: SnapshotChunk): void {
+export function onSnapshotChunk(raft: RaftState, message: SnapshotChunk): void {
   const { snapshot, chunk, from } = message;
   if (commitIfPresent(raft, snapshot)) return acknowledge(raft, from, snapshot.index);
   const incoming = incomingFor(raft, message);
@@ -96,7 +96,7 @@ export function onSnapshotChunk(raft: Machine, message: SnapshotChunk): void {
 }
 
 /** Returns null while a different snapshot transfer is still active. */
-function incomingFor(raft: Machine, { snapshot, from }: SnapshotChunk): IncomingSnapshot | null {
+function incomingFor(raft: RaftState, { snapshot, from }: SnapshotChunk): IncomingSnapshot | null {
   const { incoming, now } = raft;
   if (incoming !== null) {
     if (incoming.from === from && incoming.snapshot.index === snapshot.index) {
@@ -112,7 +112,7 @@ function incomingFor(raft: Machine, { snapshot, from }: SnapshotChunk): Incoming
 }
 
 /** If the log already covers the snapshot, commits up to its index and returns true. */
-function commitIfPresent(raft: Machine, snapshot: SnapshotMetadata): boolean {
+function commitIfPresent(raft: RaftState, snapshot: SnapshotMetadata): boolean {
   if (snapshot.index <= raft.applied) return true;
   const { log } = raft;
   if (snapshot.index > log.lastIntact || log.termAt(snapshot.index) !== snapshot.term) return false;
@@ -120,13 +120,13 @@ function commitIfPresent(raft: Machine, snapshot: SnapshotMetadata): boolean {
   return true;
 }
 
-function acknowledge(raft: Machine, to: MemberId, index: Index): void {
+function acknowledge(raft: RaftState, to: MemberId, index: Index): void {
   const reply = { accepted: true, index, hintIndex: 0, hintTerm: 0 };
   raft.send({ kind: "append-reply", ...raft.header(to), ...reply }, index);
 }
 
 /** Installs a received snapshot, which is now durable. */
-export function onSnapshotInstalled(raft: Machine, index: Index): void {
+export function onSnapshotInstalled(raft: RaftState, index: Index): void {
   const { incoming } = raft;
   if (incoming === null || incoming.snapshot.index !== index) return;
   assert(incoming.position === incoming.snapshot.bytes, "an installed snapshot is complete");
@@ -141,11 +141,11 @@ export function onSnapshotInstalled(raft: Machine, index: Index): void {
 }
 
 /** Abandons a received snapshot that failed validation or could not be written. */
-export function onSnapshotRejected(raft: Machine, index: Index): void {
+export function onSnapshotRejected(raft: RaftState, index: Index): void {
   if (raft.incoming?.snapshot.index === index) raft.incoming = null;
 }
 
-function restoreSnapshot(raft: Machine, snapshot: SnapshotMetadata): void {
+function restoreSnapshot(raft: RaftState, snapshot: SnapshotMetadata): void {
   const { log, journal } = raft;
   if (raft.role !== "follower") raft.becomeFollower(raft.term, null);
   const localTerm = log.termAt(snapshot.index);

@@ -2,9 +2,9 @@
 // catch up, and sends it TimeoutNow. The transfer is abandoned after one election timeout.
 
 import type { MemberId } from "../../base/ids.ts";
-import type { LeaderState, Machine } from "./machine.ts";
+import type { LeaderState, RaftState } from "./machine.ts";
 
-export function transfer(raft: Machine, to: MemberId): void {
+export function transfer(raft: RaftState, to: MemberId): void {
   const { leaderState } = raft;
   if (leaderState === null || to === raft.self || leaderState.transfer !== null) return;
   if (!raft.log.configuration.voters.includes(to)) return;
@@ -15,7 +15,7 @@ export function transfer(raft: Machine, to: MemberId): void {
   };
 }
 
-export function advanceTransfer(raft: Machine, leaderState: LeaderState): void {
+export function advanceTransfer(raft: RaftState, leaderState: LeaderState): void {
   const { transfer: pending } = leaderState;
   if (pending === null) return;
   const { to, deadline, isTimeoutNowSent } = pending;
@@ -28,12 +28,12 @@ export function advanceTransfer(raft: Machine, leaderState: LeaderState): void {
   leaderState.transfer = { to, deadline, isTimeoutNowSent: true };
 }
 
-export function sendTimeoutNow(raft: Machine, to: MemberId): void {
+export function sendTimeoutNow(raft: RaftState, to: MemberId): void {
   raft.send({ kind: "timeout-now", ...raft.header(to) });
 }
 
 /** The voter with the highest match index. */
-export function bestSuccessor(raft: Machine, leaderState: LeaderState): MemberId | null {
+export function bestSuccessor(raft: RaftState, leaderState: LeaderState): MemberId | null {
   let found: MemberId | null = null;
   let match = -1;
   for (const voter of raft.log.configuration.voters) {

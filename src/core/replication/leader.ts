@@ -320,7 +320,7 @@ export class Leader {
   private release(now: number, effects: ReplicationEffects): void {
     const { slot, epoch, highWatermark } = this;
     if (highWatermark === this.releasedHighWatermark) return;
-    if (now - this.releasedAt < this.limits.releaseMs) return;
+    if (now - this.releasedAt < this.limits.highWatermarkDelayMs) return;
     this.releasedHighWatermark = highWatermark;
     this.releasedAt = now;
     for (const to of nodesetOf(this.placement.table))

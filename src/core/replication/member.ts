@@ -6,7 +6,7 @@
 // acknowledged; a batch that may have been lost is never reported absent; a high watermark is
 // adopted only after all earlier epochs are known.
 
-import { elementAt, f64At, grown, i32At } from "../../base/arrays.ts";
+import { elementAt, f64At, ensureCapacity, i32At } from "../../base/arrays.ts";
 import type { BatchOutcome } from "../../base/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
 import { isSoleMember, positionOf, copysetIndex } from "../../base/copyset.ts";
@@ -348,11 +348,11 @@ export class Member {
     );
   }
 
-  /** `isCertain` is false if any batch in the range is corrupt or unreadable. */
+  /** `isConclusive` is false if any batch in the range is corrupt or unreadable. */
   onDigest(
     request: number,
     digest: Float64Array,
-    isCertain: boolean,
+    isConclusive: boolean,
     effects: ReplicationEffects,
   ): void {
     const pending = this.pending.get(request);
@@ -361,7 +361,7 @@ export class Member {
     if (pending.kind === "digest-request") {
       const { slot, epoch, from, to } = pending.message;
       if (!this.metadata.has(slot)) return; // The replica was removed during the read.
-      const limbo = !isCertain || this.limboEpochOf(slot) >= epoch;
+      const limbo = !isConclusive || this.limboEpochOf(slot) >= epoch;
       effects.send(pending.from, { kind: "digest-response", slot, epoch, from, to, limbo, digest });
       return;
     }
@@ -369,14 +369,14 @@ export class Member {
     const { slot, by } = pending.message;
     if (this.sealDigests.get(slot) === by) this.sealDigests.delete(slot);
     if (this.rejectIfFenced(pending.from, slot, by, effects)) return;
-    this.sendSealed(pending.from, pending.message, digest, isCertain, effects);
+    this.sendSealed(pending.from, pending.message, digest, isConclusive, effects);
   }
 
   private sendSealed(
     to: NodeId,
     { slot, by, target }: MessageOf<"seal">,
     digest: Float64Array,
-    isCertain: boolean,
+    isConclusive: boolean,
     effects: ReplicationEffects,
   ): void {
     assert(target < by, "an epoch is sealed by a later one");
@@ -386,7 +386,7 @@ export class Member {
       by,
       target,
       highWatermark: this.highWatermarkOf(slot),
-      limbo: !isCertain || this.limboEpochOf(slot) >= target,
+      limbo: !isConclusive || this.limboEpochOf(slot) >= target,
       incarnation: this.incarnation,
       digest,
     });
@@ -629,12 +629,12 @@ export class Member {
 
   private grow(slot: Slot): void {
     if (slot < this.fences.length) return;
-    this.soleEnds = grown(this.soleEnds, slot + 1);
-    this.fences = grown(this.fences, slot + 1);
-    this.fenceFrames = grown(this.fenceFrames, slot + 1);
-    this.fencePositions = grown(this.fencePositions, slot + 1);
-    this.highWatermarks = grown(this.highWatermarks, slot + 1);
-    this.limboEpochs = grown(this.limboEpochs, slot + 1);
+    this.soleEnds = ensureCapacity(this.soleEnds, slot + 1);
+    this.fences = ensureCapacity(this.fences, slot + 1);
+    this.fenceFrames = ensureCapacity(this.fenceFrames, slot + 1);
+    this.fencePositions = ensureCapacity(this.fencePositions, slot + 1);
+    this.highWatermarks = ensureCapacity(this.highWatermarks, slot + 1);
+    this.limboEpochs = ensureCapacity(this.limboEpochs, slot + 1);
   }
 }
 

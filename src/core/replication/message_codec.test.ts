@@ -42,7 +42,7 @@ const messages: fc.Arbitrary<AnyMessage> = fc.oneof(
   fc.record({
     ...kind("snapshot-response"),
     request: unsigned,
-    isCertain: fc.boolean(),
+    isConclusive: fc.boolean(),
     epoch,
     at,
     state: bytes,
@@ -51,7 +51,7 @@ const messages: fc.Arbitrary<AnyMessage> = fc.oneof(
   fc.record({
     ...kind("headers-response"),
     request: unsigned,
-    isCertain: fc.boolean(),
+    isConclusive: fc.boolean(),
     next: at,
     headers: bytes,
   }),
@@ -66,7 +66,7 @@ const messages: fc.Arbitrary<AnyMessage> = fc.oneof(
   fc.record({
     ...kind("lookup-response"),
     request: unsigned,
-    isCertain: fc.boolean(),
+    isConclusive: fc.boolean(),
     batch: bytes,
   }),
   fc

@@ -182,7 +182,7 @@ export function encodeMessage(message: AnyMessage, header: DataView): Uint8Array
       return noPayload;
     case "snapshot-response":
       putEpochs(header, message.epoch, 0);
-      header.setUint8(at.flag, message.isCertain ? 1 : 0);
+      header.setUint8(at.flag, message.isConclusive ? 1 : 0);
       header.setFloat64(at.base, message.at, true);
       header.setFloat64(at.id, message.request, true);
       return message.state;
@@ -192,7 +192,7 @@ export function encodeMessage(message: AnyMessage, header: DataView): Uint8Array
       header.setFloat64(at.id, message.request, true);
       return noPayload;
     case "headers-response":
-      header.setUint8(at.flag, message.isCertain ? 1 : 0);
+      header.setUint8(at.flag, message.isConclusive ? 1 : 0);
       header.setFloat64(at.base, message.next, true);
       header.setFloat64(at.id, message.request, true);
       return message.headers;
@@ -203,7 +203,7 @@ export function encodeMessage(message: AnyMessage, header: DataView): Uint8Array
       header.setFloat64(at.id, message.request, true);
       return numberBytes(message.value);
     case "lookup-response":
-      header.setUint8(at.flag, message.isCertain ? 1 : 0);
+      header.setUint8(at.flag, message.isConclusive ? 1 : 0);
       header.setFloat64(at.id, message.request, true);
       return message.batch;
   }
@@ -320,14 +320,14 @@ export function decodeMessage(bytes: Uint8Array, slot: Slot): AnyMessage | null 
     case "pong":
       return { kind, slot, request: id };
     case "snapshot-response": {
-      const isCertain = flag === 1;
-      return { kind, slot, request: id, isCertain, epoch, at: base, state: payload };
+      const isConclusive = flag === 1;
+      return { kind, slot, request: id, isConclusive, epoch, at: base, state: payload };
     }
     case "headers-request":
       return { kind, slot, request: id, from: base, limit: highWatermark };
     case "headers-response": {
-      const isCertain = flag === 1;
-      return { kind, slot, request: id, isCertain, next: base, headers: payload };
+      const isConclusive = flag === 1;
+      return { kind, slot, request: id, isConclusive, next: base, headers: payload };
     }
     case "lookup-request": {
       if (payload.byteLength !== 8) return null;
@@ -337,7 +337,7 @@ export function decodeMessage(bytes: Uint8Array, slot: Slot): AnyMessage | null 
       return { kind, slot, request: id, by, value, from: base, limit: highWatermark };
     }
     case "lookup-response":
-      return { kind, slot, request: id, isCertain: flag === 1, batch: payload };
+      return { kind, slot, request: id, isConclusive: flag === 1, batch: payload };
   }
 }
 

@@ -158,12 +158,12 @@ type ProducerMessage =
     }
   /** Requests the newest producer snapshot. */
   | { readonly kind: "snapshot-request"; readonly slot: Slot; readonly request: number }
-  /** `at` is 0 if there is none. Unless `isCertain`, the member may have lost a newer one. */
+  /** `at` is 0 if there is none. Unless `isConclusive`, the member may have lost a newer one. */
   | {
       readonly kind: "snapshot-response";
       readonly slot: Slot;
       readonly request: number;
-      readonly isCertain: boolean;
+      readonly isConclusive: boolean;
       readonly epoch: LeaderEpoch;
       readonly at: Offset;
       readonly state: Uint8Array;
@@ -184,7 +184,7 @@ type ProducerMessage =
       readonly kind: "headers-response";
       readonly slot: Slot;
       readonly request: number;
-      readonly isCertain: boolean;
+      readonly isConclusive: boolean;
       readonly next: Offset;
       readonly headers: Uint8Array;
     };
@@ -205,7 +205,7 @@ type LookupMessage =
       readonly kind: "lookup-response";
       readonly slot: Slot;
       readonly request: number;
-      readonly isCertain: boolean;
+      readonly isConclusive: boolean;
       readonly batch: Uint8Array;
     };
 

@@ -152,8 +152,8 @@ export class Repair {
   tick(now: number, effects: ReplicationEffects): void {
     const { repairBytesPerMs, retryIntervalMs } = this.limits;
     const wasSpent = this.credit <= 0;
-    const earned = this.credit + (now - this.now) * repairBytesPerMs;
-    this.credit = Math.min(earned, retryIntervalMs * repairBytesPerMs);
+    const accrued = this.credit + (now - this.now) * repairBytesPerMs;
+    this.credit = Math.min(accrued, retryIntervalMs * repairBytesPerMs);
     this.now = now;
     if (this.suspects.size > 0 && now - this.bumpsRequestedAt >= this.limits.gapEpochMsMin)
       this.requestBumps(effects);
@@ -284,13 +284,13 @@ export class Repair {
   onDigest(
     request: number,
     digest: Float64Array,
-    isCertain: boolean,
+    isConclusive: boolean,
     effects: ReplicationEffects,
   ): boolean {
     if (request >= 0) return false;
     if (this.digestRead?.request !== request) return true;
     this.digestRead.job.localDigest = digest;
-    this.digestRead.job.isCorrupt = !isCertain;
+    this.digestRead.job.isCorrupt = !isConclusive;
     this.digestRead = null;
     this.onProgress(effects);
     return true;

@@ -29,7 +29,7 @@ export interface NodeRecord {
   /** The node may have lost batches and has not repaired them yet. */
   readonly isLimbo: boolean;
   /** In limbo, only topics with durability "os" are affected. Defaults to false. */
-  readonly keptSynced?: boolean;
+  readonly isSyncedDataIntact?: boolean;
 }
 
 interface ParkedBatch {
@@ -72,7 +72,7 @@ export class Replicator {
   private readonly leaderEpochs = new Map<Slot, number>();
   private readonly recoveryEpochs = new Map<Slot, number>();
   private isLimbo = false;
-  private readonly keptSynced: boolean;
+  private readonly isSyncedDataIntact: boolean;
   /**
    * The clock for all timeouts, in milliseconds. It excludes time in which this process was paused,
    * so that a local pause does not make peers look unresponsive.
@@ -90,7 +90,7 @@ export class Replicator {
     this.incarnation = self.incarnation;
     this.limits = limits;
     this.isLimbo = self.isLimbo;
-    this.keptSynced = self.keptSynced ?? false;
+    this.isSyncedDataIntact = self.isSyncedDataIntact ?? false;
     this.member = new Member(self.node, self.incarnation, limits);
     this.repair = new Repair(self.node, limits, this.member);
     for (const stream of streams) this.member.restore(stream);
@@ -111,7 +111,7 @@ export class Replicator {
    * node in limbo may have lost batches of every epoch up to that point.
    */
   applyRegistration(slot: Slot, epochs: PartitionEpochs, effects: ReplicationEffects): void {
-    const isIntact = this.keptSynced && epochs.durability === "fsync";
+    const isIntact = this.isSyncedDataIntact && epochs.durability === "fsync";
     if (this.isLimbo && !isIntact) {
       this.member.enterLimbo(slot, epochs.current);
       this.repair.markSuspect(slot, epochs.current);
@@ -172,8 +172,9 @@ export class Replicator {
       (recovery.epoch !== current.epoch || current.state !== "recovering")
     )
       this.recoveries.delete(slot);
-    const isMine = current.leader === this.node && current.leaderIncarnation === this.incarnation;
-    if (!isMine) this.dropParked(slot);
+    const isLocalLeader =
+      current.leader === this.node && current.leaderIncarnation === this.incarnation;
+    if (!isLocalLeader) this.dropParked(slot);
     else this.takeRole(slot, epochs, effects);
     this.drain(slot, effects);
     this.assertInvariants(slot);
@@ -350,11 +351,11 @@ export class Replicator {
   onDigest(
     request: number,
     digest: Float64Array,
-    isCertain: boolean,
+    isConclusive: boolean,
     effects: ReplicationEffects,
   ): void {
-    if (this.repair.onDigest(request, digest, isCertain, effects)) return;
-    this.member.onDigest(request, digest, isCertain, effects);
+    if (this.repair.onDigest(request, digest, isConclusive, effects)) return;
+    this.member.onDigest(request, digest, isConclusive, effects);
   }
 
   onBatchRead(request: number, outcome: BatchOutcome, effects: ReplicationEffects): void {

@@ -12,7 +12,7 @@ export interface ReplicationLimits {
   readonly gapEpochMsMin: number;
   readonly gapEpochMsMax: number;
   readonly resendMs: number;
-  readonly releaseMs: number;
+  readonly highWatermarkDelayMs: number;
   readonly retryIntervalMs: number;
   readonly leaderResignAfterMs: number;
   readonly parkedBatchesMax: number;
@@ -33,7 +33,7 @@ export const replicationLimits: ReplicationLimits = {
   gapEpochMsMin: limits.gapEpochMsMin,
   gapEpochMsMax: limits.gapEpochMsMax,
   resendMs: limits.resendMs,
-  releaseMs: limits.releaseMs,
+  highWatermarkDelayMs: limits.highWatermarkDelayMs,
   retryIntervalMs: limits.retryIntervalMs,
   leaderResignAfterMs: limits.leaderResignAfterMs,
   parkedBatchesMax: limits.parkedBatchesMax,

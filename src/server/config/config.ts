@@ -165,25 +165,28 @@ class ConfigBuilder {
   }
 
   /** `source` is a name such as "node.toml" or "--set". */
-  set(given: string, raw: unknown, fromText: boolean, source: string, location: Location): void {
-    const path = aliases.get(given) ?? given;
+  set(rawPath: string, raw: unknown, fromText: boolean, source: string, location: Location): void {
+    const path = aliases.get(rawPath) ?? rawPath;
     const kafkaName = kafkaPaths.get(path);
     if (kafkaName !== undefined) {
-      this.#setKafka(given, kafkaName, raw, location);
-      this.origins.set(path, { source, key: given });
+      this.#setKafka(rawPath, kafkaName, raw, location);
+      this.origins.set(path, { source, key: rawPath });
       return;
     }
     const key = keyByPath.get(path);
     if (key === undefined)
-      throw new ConfigError(`unknown setting "${given}"${hint(given)}`, location);
+      throw new ConfigError(`unknown setting "${rawPath}"${hint(rawPath)}`, location);
     const read = key.read(fromText && typeof raw === "string" ? key.fromText(raw) : raw);
     if (read.kind === "invalid") {
-      throw new ConfigError(`${given} must be ${read.expected}, not ${formatValue(raw)}`, location);
+      throw new ConfigError(
+        `${rawPath} must be ${read.expected}, not ${formatValue(raw)}`,
+        location,
+      );
     }
     if (key.noEffectReason !== null)
-      this.#warn(`${given} (${source}) has no effect: ${key.noEffectReason}`);
+      this.#warn(`${rawPath} (${source}) has no effect: ${key.noEffectReason}`);
     this.values.set(path, read.value);
-    this.origins.set(path, { source, key: given });
+    this.origins.set(path, { source, key: rawPath });
   }
 
   /** Fills in the replication factor and write quorum if they are unset. */
@@ -204,15 +207,15 @@ class ConfigBuilder {
       );
   }
 
-  #setKafka(given: string, name: string, raw: unknown, location: Location): void {
+  #setKafka(rawPath: string, name: string, raw: unknown, location: Location): void {
     const replacement = replacedKafkaConfigs.get(name);
     if (replacement !== undefined)
-      throw new ConfigError(`${given} must be set through ${replacement}`, location);
+      throw new ConfigError(`${rawPath} must be set through ${replacement}`, location);
     const text = kafkaText(raw);
     if (text === null)
-      throw new ConfigError(`${given} must be a string, a number or a list`, location);
+      throw new ConfigError(`${rawPath} must be a string, a number or a list`, location);
     const problem = validateStaticBrokerConfig(name, text);
-    if (problem !== null) throw new ConfigError(`${given}: ${problem}`, location);
+    if (problem !== null) throw new ConfigError(`${rawPath}: ${problem}`, location);
     const warning = configWarning(name, text);
     if (warning !== null) this.#warn(warning);
     this.kafka.set(name, text);
@@ -239,17 +242,17 @@ function formatValue(raw: unknown): string {
   return typeof raw === "bigint" ? raw.toString() : (JSON.stringify(raw) ?? String(raw));
 }
 
-function hint(given: string): string {
-  const dotted = given.replace(
+function hint(rawPath: string): string {
+  const dotted = rawPath.replace(
     /^kafka\.(.*)$/s,
     (_, name: string) => `kafka.${name.replaceAll(".", "_")}`,
   );
-  const last = given.slice(given.lastIndexOf(".") + 1);
+  const last = rawPath.slice(rawPath.lastIndexOf(".") + 1);
   // Other systems have a section per listener, such as [http]. Here they are in [server].
-  const listener = `server.${given.slice(0, given.indexOf("."))}_addr`;
+  const listener = `server.${rawPath.slice(0, rawPath.indexOf("."))}_addr`;
   const isListener = /addr|port|listen/.test(last) && paths.includes(listener);
   const moved = paths.find((path) => path.endsWith(`.${last}`));
-  const near = nearest(given, paths) ?? nearest(given, sections);
+  const near = nearest(rawPath, paths) ?? nearest(rawPath, sections);
   const other = isListener ? listener : (near ?? moved ?? null);
   const best = paths.includes(dotted) ? dotted : other;
   return best === null
@@ -324,7 +327,7 @@ function syntaxError(file: string, text: string, error: TomlError): ConfigError 
   return new ConfigError(`${message}\n\n${error.codeblock.trimEnd()}\n\n${next}`, location);
 }
 
-function readToml(file: string, input: ConfigInput, given: ConfigBuilder): void {
+function readToml(file: string, input: ConfigInput, rawPath: ConfigBuilder): void {
   let text: string;
   try {
     text = input.readFile(file);
@@ -340,7 +343,7 @@ function readToml(file: string, input: ConfigInput, given: ConfigBuilder): void 
   }
   for (const [path, raw] of leaves(table, [])) {
     try {
-      given.set(path.join("."), raw, false, file, noLocation);
+      rawPath.set(path.join("."), raw, false, file, noLocation);
     } catch (error) {
       // Locating a key is slow, so do it only for errors.
       if (error instanceof ConfigError)
@@ -350,7 +353,7 @@ function readToml(file: string, input: ConfigInput, given: ConfigBuilder): void 
   }
 }
 
-function readEnvironment(input: ConfigInput, given: ConfigBuilder): void {
+function readEnvironment(input: ConfigInput, rawPath: ConfigBuilder): void {
   for (const [name, text] of Object.entries(input.env)) {
     if (!name.startsWith("PYRALOG_") || otherVariables.has(name)) continue;
     if (text === undefined || text === "") continue;
@@ -361,7 +364,7 @@ function readEnvironment(input: ConfigInput, given: ConfigBuilder): void {
       continue;
     }
     try {
-      given.set(path, text, true, name, noLocation);
+      rawPath.set(path, text, true, name, noLocation);
     } catch (error) {
       if (error instanceof ConfigError) throw new ConfigError(`${name}: ${error.message}`);
       throw error;
@@ -369,12 +372,12 @@ function readEnvironment(input: ConfigInput, given: ConfigBuilder): void {
   }
 }
 
-function readArguments(input: ConfigInput, given: ConfigBuilder): void {
+function readArguments(input: ConfigInput, rawPath: ConfigBuilder): void {
   for (const argument of input.set) {
     const at = argument.indexOf("=");
     if (at <= 0) throw new ConfigError(`--set ${argument}: expected section.key=value`);
     try {
-      given.set(
+      rawPath.set(
         argument.slice(0, at).trim(),
         argument.slice(at + 1).trim(),
         true,
@@ -408,8 +411,8 @@ export function advertisedAddress({
 }
 
 /** Validates constraints between settings. */
-function validate(given: Sections, kafka: ReadonlyMap<string, string>): void {
-  const { cluster, replication, raft, security } = given;
+function validate(rawPath: Sections, kafka: ReadonlyMap<string, string>): void {
+  const { cluster, replication, raft, security } = rawPath;
   const replicas: readonly (readonly [string, number])[] = [
     ["replication.replication_factor", replication.replication_factor],
     [
@@ -439,8 +442,8 @@ function validate(given: Sections, kafka: ReadonlyMap<string, string>): void {
       `replication.read_quorum must be replication_factor - write_quorum + 1, which is ${derived}, not ${replication.read_quorum}; remove it`,
     );
   }
-  rejectPortConflicts(given);
-  if (security.tls.cert === null) rejectInsecureListeners(given);
+  rejectPortConflicts(rawPath);
+  if (security.tls.cert === null) rejectInsecureListeners(rawPath);
 }
 
 /** Returns the replication listener's address. The default is the peer port + 1. */
@@ -578,12 +581,12 @@ function readProblem(error: unknown): string {
 }
 
 /** Kafka configs that are derived from Pyralog settings, so that Kafka's tools can show them. */
-function derivedKafka(given: Sections): readonly (readonly [string, string])[] {
-  const { bind_addr, data_dir } = given.server;
-  const protocol = given.security.tls.cert === null ? "PLAINTEXT" : "SSL";
+function derivedKafka(rawPath: Sections): readonly (readonly [string, string])[] {
+  const { bind_addr, data_dir } = rawPath.server;
+  const protocol = rawPath.security.tls.cert === null ? "PLAINTEXT" : "SSL";
   return [
     ["listeners", `${protocol}://${bind_addr}`],
-    ["advertised.listeners", `${protocol}://${formatAddress(advertisedAddress(given.server))}`],
+    ["advertised.listeners", `${protocol}://${formatAddress(advertisedAddress(rawPath.server))}`],
     ["log.dirs", data_dir],
   ];
 }
@@ -597,17 +600,17 @@ export function explainConfig(input: ConfigInput): {
   readonly config: Config;
   readonly origins: ReadonlyMap<string, Origin>;
 } {
-  const given = new ConfigBuilder(input.warn);
-  if (input.file !== null) readToml(input.file, input, given);
-  readEnvironment(input, given);
-  readArguments(input, given);
-  given.applyReplicationDefaults();
-  const values = sectionsOf(given.values);
-  validate(values, given.kafka);
-  for (const [name, text] of derivedKafka(values)) given.kafka.set(name, text);
+  const rawPath = new ConfigBuilder(input.warn);
+  if (input.file !== null) readToml(input.file, input, rawPath);
+  readEnvironment(input, rawPath);
+  readArguments(input, rawPath);
+  rawPath.applyReplicationDefaults();
+  const values = sectionsOf(rawPath.values);
+  validate(values, rawPath.kafka);
+  for (const [name, text] of derivedKafka(values)) rawPath.kafka.set(name, text);
   const number = (snake: string): number => {
     const name = kafkaPaths.get(`kafka.${snake}`) ?? "";
-    return numberOf(given.kafka.get(name) ?? brokerConfigByName.get(name)?.default ?? "");
+    return numberOf(rawPath.kafka.get(name) ?? brokerConfigByName.get(name)?.default ?? "");
   };
   const config = {
     ...values,
@@ -618,7 +621,7 @@ export function explainConfig(input: ConfigInput): {
       log_retention_check_interval_ms: number("log_retention_check_interval_ms"),
       socket_request_max_bytes: number("socket_request_max_bytes"),
     },
-    kafkaSettings: given.kafka,
+    kafkaSettings: rawPath.kafka,
   };
-  return { config, origins: given.origins };
+  return { config, origins: rawPath.origins };
 }

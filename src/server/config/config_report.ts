@@ -141,7 +141,7 @@ function isObject(value: unknown): value is { readonly properties: Schema } {
   return typeof value === "object" && value !== null && "properties" in value;
 }
 
-export interface OriginOfValue {
+export interface ValueOrigin {
   readonly path: string;
   readonly value: unknown;
   readonly origin: string;
@@ -152,7 +152,7 @@ export function origins(
   file: string | null,
   set: readonly string[],
   warn: (line: string) => void,
-): readonly OriginOfValue[] {
+): readonly ValueOrigin[] {
   const readFile = (path: string): string => readFileSync(path, "utf8");
   const input = { file, set, env: process.env, readFile, warn };
   const { config, origins: found } = explainConfig(input);
@@ -165,11 +165,11 @@ export function origins(
   const kafka = [...kafkaPaths]
     .filter(([, name]) => !replacedKafkaConfigs.has(name))
     .map(([path, name]) => {
-      const given = config.kafkaSettings.get(name);
+      const configured = config.kafkaSettings.get(name);
       const inherited = inheritedDefaults.get(path);
-      if (given === undefined && inherited !== undefined)
+      if (configured === undefined && inherited !== undefined)
         return { path, value: valueAt(config, inherited), origin: origin(inherited) };
-      const value = kafkaValue(given ?? brokerConfigByName.get(name)?.default);
+      const value = kafkaValue(configured ?? brokerConfigByName.get(name)?.default);
       return { path, value, origin: origin(path) };
     });
   return [...own, ...kafka];

@@ -58,7 +58,7 @@ export interface DiskSink {
   input(input: Input): void;
   isStepping(): boolean;
   /** The disk became full, or writable again. */
-  onWritableChange(takesWrites: boolean): void;
+  onWritableChange(isWritable: boolean): void;
   /** Called after a round of completions has been delivered. */
   onProgress(): void;
   /** A write or sync failed with this errno. The process must not acknowledge anything more. */
@@ -90,7 +90,7 @@ export class Disk {
   #needsSweep = true;
   #nextRequest = 1;
   #buffer = new Uint8Array(readBufferBytes);
-  #takesWrites = true;
+  #isWritable = true;
 
   constructor(store: Store) {
     this.#store = store;
@@ -112,11 +112,11 @@ export class Disk {
       const progress = this.#store.poll();
       more = progress.more;
       if (progress.failure !== 0) return sink.onFailure(progress.failure);
-      const takesWrites = progress.diskState === 0;
-      if (takesWrites !== this.#takesWrites) {
-        this.#takesWrites = takesWrites;
-        sink.input({ kind: "disk-state", isWritable: takesWrites });
-        sink.onWritableChange(takesWrites);
+      const isWritable = progress.diskState === 0;
+      if (isWritable !== this.#isWritable) {
+        this.#isWritable = isWritable;
+        sink.input({ kind: "disk-state", isWritable });
+        sink.onWritableChange(isWritable);
       }
       sink.input({
         kind: "appended",

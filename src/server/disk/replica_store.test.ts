@@ -29,7 +29,7 @@ const e3 = leaderEpoch(3);
 
 interface Digest {
   readonly digest: readonly number[];
-  readonly isCertain: boolean;
+  readonly isConclusive: boolean;
 }
 
 let directory: Directory;
@@ -130,12 +130,12 @@ async function digestOf(epoch: LeaderEpoch, from = 0, to = 1000): Promise<Digest
   const id = request;
   replicas.readDigest(id, slot, epoch, offset(from), offset(to), "fsync");
   await until(() => digests.has(id));
-  return digests.get(id) ?? { digest: [], isCertain: false };
+  return digests.get(id) ?? { digest: [], isConclusive: false };
 }
 
 async function basesOf(epoch: LeaderEpoch): Promise<readonly number[]> {
-  const { digest, isCertain } = await digestOf(epoch);
-  expect(isCertain).toBe(true);
+  const { digest, isConclusive } = await digestOf(epoch);
+  expect(isConclusive).toBe(true);
   return digest.filter((_, at) => at % 3 === 0);
 }
 
@@ -264,8 +264,8 @@ test("replica store: a digest that spans several pages is complete", async () =>
   }
   const last = store(e1, count);
   await until(() => durable >= last);
-  const { digest, isCertain } = await digestOf(e1, 0, count + 1);
-  expect(isCertain).toBe(true);
+  const { digest, isConclusive } = await digestOf(e1, 0, count + 1);
+  expect(isConclusive).toBe(true);
   expect(digest.length).toBe((count + 1) * 3);
   for (let at = 0; at <= count; at += 1) if (digest[at * 3] !== at) throw new Error(`${at}`);
 }, 60_000);

@@ -33,7 +33,7 @@ interface DigestQuery {
   readonly to: Offset;
   readonly level: Durability;
   from: Offset;
-  isCertain: boolean;
+  isConclusive: boolean;
   readonly pages: Float64Array[];
 }
 
@@ -124,7 +124,7 @@ export class ReplicaStore {
     level: Durability,
   ): void {
     const stream = this.#streams.of(slot);
-    const initial = { isCertain: true, pages: [] };
+    const initial = { isConclusive: true, pages: [] };
     this.#enqueue({ kind: "digest", request, stream, epoch, from, to, level, ...initial });
   }
 
@@ -178,10 +178,10 @@ export class ReplicaStore {
   }
 
   #addDigestPage(query: DigestQuery, page: Uint8Array | null, completion: Completion): void {
-    if (page === null) query.isCertain = false;
+    if (page === null) query.isConclusive = false;
     else {
       const numbers = new Float64Array(page.buffer, page.byteOffset, page.byteLength / 8);
-      if (numbers[0] !== 1) query.isCertain = false;
+      if (numbers[0] !== 1) query.isConclusive = false;
       if (numbers.length > 1) query.pages.push(numbers.subarray(1));
       query.from = offset(completion.nextOffset);
       if (query.from < query.to) return this.#enqueue(query);
@@ -189,7 +189,7 @@ export class ReplicaStore {
     this.#input({
       kind: "digest-read",
       request: query.request,
-      outcome: { digest: concatenate(query.pages), isCertain: query.isCertain },
+      outcome: { digest: concatenate(query.pages), isConclusive: query.isConclusive },
     });
   }
 
@@ -231,7 +231,7 @@ export class ReplicaStore {
         this.#input({
           kind: "digest-read",
           request: query.request,
-          outcome: { digest: noDigest, isCertain: false },
+          outcome: { digest: noDigest, isConclusive: false },
         });
       else this.#input({ kind: "batch-read", request: query.request, outcome: { kind: "failed" } });
     });

@@ -15,9 +15,9 @@ export class Streams {
     if (slot >= this.#streams.length) {
       let capacity = this.#streams.length;
       while (capacity <= slot) capacity *= 2;
-      const grown = new Uint32Array(capacity).fill(none);
-      grown.set(this.#streams);
-      this.#streams = grown;
+      const larger = new Uint32Array(capacity).fill(none);
+      larger.set(this.#streams);
+      this.#streams = larger;
     }
     this.#streams[slot] = stream;
     this.#slots.set(stream, slot);

@@ -195,12 +195,12 @@ export class KafkaListener {
 
   /** Stops starting requests. Returns true once every accepted Produce has its response. */
   finish(): boolean {
-    let owes = false;
+    let hasPendingWork = false;
     for (const connection of this.#connections) {
       connection.finish();
-      owes ||= connection.hasPendingWork;
+      hasPendingWork ||= connection.hasPendingWork;
     }
-    return !owes;
+    return !hasPendingWork;
   }
 
   closeAll(): void {

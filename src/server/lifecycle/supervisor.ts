@@ -13,9 +13,10 @@ export interface Supervised {
 export function attachSupervisor(node: Supervised): void {
   if (process.send === undefined) return;
   process.on("message", (message: unknown) => {
-    if (typeof message !== "object" || message === null || !("cut" in message)) return;
-    const { cut } = message;
-    if (Array.isArray(cut)) node.isolate(new Set(cut.map((each) => nodeId(Number(each)))));
+    if (typeof message !== "object" || message === null || !("blockedPeers" in message)) return;
+    const { blockedPeers } = message;
+    if (Array.isArray(blockedPeers))
+      node.isolate(new Set(blockedPeers.map((each) => nodeId(Number(each)))));
   });
   process.on("disconnect", () => void node.stop());
 }

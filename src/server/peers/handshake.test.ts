@@ -32,11 +32,11 @@ test("server: the handshake authenticates both sides in four messages of at most
 });
 
 test("server: a proof relayed from another handshake is rejected", () => {
-  const honest = new ClientHandshake(one, "s", "control");
+  const validClient = new ClientHandshake(one, "s", "control");
   const server = new ServerHandshake(two, "s", "control");
   // The attacker has no secret. It opens its own connection and relays the challenge and proof.
   const challenge = messageOf(server.receive(new ClientHandshake(one, "", "control").hello));
-  const proof = messageOf(honest.receive(challenge));
+  const proof = messageOf(validClient.receive(challenge));
   expect(server.receive(proof)).toMatchObject({ kind: "rejected", reason: "secret" });
 });
 
@@ -45,9 +45,9 @@ test("server: a welcome signed with the wrong secret is rejected", () => {
   const impostor = new ServerHandshake(two, "guess", "control");
   client.receive(messageOf(impostor.receive(client.hello)));
   const other = new ClientHandshake(one, "guess", "control");
-  const accomplice = new ServerHandshake(two, "guess", "control");
+  const rogueServer = new ServerHandshake(two, "guess", "control");
   const welcome = messageOf(
-    accomplice.receive(messageOf(other.receive(messageOf(accomplice.receive(other.hello))))),
+    rogueServer.receive(messageOf(other.receive(messageOf(rogueServer.receive(other.hello))))),
   );
   expect(client.receive(welcome)).toMatchObject({ kind: "rejected", reason: "secret" });
 });

@@ -49,7 +49,7 @@ interface Entry {
   task: ValidateTask | null;
 }
 
-type Verdicts = Map<number, BatchRejection | null>;
+type ValidationResults = Map<number, BatchRejection | null>;
 
 const mebibyte = 1024 * 1024;
 /** zstd's limit, the highest of all codecs: four bytes encode a block of 128 KiB. */
@@ -95,21 +95,21 @@ export class ProduceValidator {
 
   /** Takes over `call.request`. Its batches only need to stay valid until this returns. */
   validate(call: Omit<Call<ProduceRequest>, "summaries">): void {
-    const verdicts: Verdicts = new Map();
-    const entries = this.#summarize(call.request, verdicts);
+    const validationResults: ValidationResults = new Map();
+    const entries = this.#summarize(call.request, validationResults);
     let isDeferred = false;
     for (const entry of entries) {
       const result = entry.task === null ? null : this.tryInline(entry.task);
-      if (result !== null) applyResult(entry, result, this.#summaries, verdicts);
+      if (result !== null) applyResult(entry, result, this.#summaries, validationResults);
       isDeferred ||= entry.task !== null || this.#tails.has(entry.slot);
     }
     if (!isDeferred)
-      return this.#submit({ ...call, summaries: this.#summaries, verdicts }, entries);
+      return this.#submit({ ...call, summaries: this.#summaries, validationResults }, entries);
     const summaries = this.#summaries.slice(0, batchCount(call.request) * summaryStride);
-    void this.#defer({ ...call, summaries, verdicts }, entries, verdicts);
+    void this.#defer({ ...call, summaries, validationResults }, entries, validationResults);
   }
 
-  #summarize(request: ProduceRequest, verdicts: Verdicts): Entry[] {
+  #summarize(request: ProduceRequest, validationResults: ValidationResults): Entry[] {
     const { image, wall: now } = this.#host.broker;
     const length = batchCount(request) * summaryStride;
     if (length > this.#summaries.length) this.#summaries = new Float64Array(length);
@@ -124,7 +124,7 @@ export class ProduceValidator {
         summarizeBatch(batch, this.#summaries, at);
         const slot = topic?.slots[partition.index];
         if (topic === undefined || slot === undefined) {
-          verdicts.set(at, rejections["unknown-partition"]);
+          validationResults.set(at, rejections["unknown-partition"]);
           continue;
         }
         const entry: Entry = { partition, slot, at, batch, task: null };
@@ -142,7 +142,11 @@ export class ProduceValidator {
     return entries;
   }
 
-  async #defer(call: Call, entries: readonly Entry[], verdicts: Verdicts): Promise<void> {
+  async #defer(
+    call: Call,
+    entries: readonly Entry[],
+    validationResults: ValidationResults,
+  ): Promise<void> {
     const submitted = Promise.withResolvers<void>();
     const predecessors = new Set(entries.flatMap(({ slot }) => this.#tails.get(slot) ?? []));
     const allEarlier = this.#allSubmitted;
@@ -160,7 +164,7 @@ export class ProduceValidator {
     for (const entry of entries) {
       if (entry.task === null) continue;
       if (budget <= 0) {
-        verdicts.set(entry.at, rejections["over-budget"]);
+        validationResults.set(entry.at, rejections["over-budget"]);
         continue;
       }
       // Conversion can make a request grow, so only the oldest proceeds while memory is short.
@@ -171,7 +175,7 @@ export class ProduceValidator {
       const result = this.tryInline(task) ?? (await runOnWorker(task));
       const worstCase = Math.min(decompressedBatchBytesMax, batch.length * compressionRatioMax);
       budget -= typeof result === "string" ? worstCase : result.decompressedBytes;
-      applyResult(entry, result, call.summaries, verdicts);
+      applyResult(entry, result, call.summaries, validationResults);
       bytes += entry.batch.length - batch.length;
       this.#deferredBytes += entry.batch.length - batch.length;
     }
@@ -187,7 +191,7 @@ export class ProduceValidator {
   }
 
   #submit(call: Call, entries: readonly Entry[]): void {
-    const { summaries, verdicts } = call;
+    const { summaries, validationResults } = call;
     for (const { partition, batch, at } of entries) {
       partition.records = batch;
       const maxTimestamp = Math.max(-1, f64At(summaries, at + BatchSummary.highestTimestamp));
@@ -196,7 +200,7 @@ export class ProduceValidator {
         summaries[at + BatchSummary.errors] !== 0
       )
         continue;
-      if (batchCodec(batch) !== Codec.none && verdicts?.get(at) !== null) continue;
+      if (batchCodec(batch) !== Codec.none && validationResults?.get(at) !== null) continue;
       summaries[at + BatchSummary.maxTimestamp] = maxTimestamp;
       stampMaxTimestamp(batch, maxTimestamp, nativeCrc32c);
     }
@@ -212,10 +216,13 @@ function applyResult(
   entry: Entry,
   result: TaskResult<ValidateTask>,
   summaries: Float64Array,
-  verdicts: Verdicts,
+  validationResults: ValidationResults,
 ): void {
   entry.task = null;
-  verdicts.set(entry.at, typeof result === "string" ? rejections[result] : result.rejection);
+  validationResults.set(
+    entry.at,
+    typeof result === "string" ? rejections[result] : result.rejection,
+  );
   if (typeof result === "string") return;
   summaries.set(result.summary, entry.at);
   entry.batch = result.converted ?? entry.batch;

@@ -367,8 +367,8 @@ class ControlServer implements ControlEffects, PeerSink {
       this.#registration = "none";
       return this.#logNotRegistered(outcome.result.message ?? "");
     }
-    const verdict = outcome.kind === "register" ? outcome.result.message : null;
-    const message = `this node could not be registered: ${verdict ?? outcome.kind}`;
+    const result = outcome.kind === "register" ? outcome.result.message : null;
+    const message = `this node could not be registered: ${result ?? outcome.kind}`;
     post({ kind: "rejected", message });
   }
 

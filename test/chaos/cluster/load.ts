@@ -39,7 +39,7 @@ export class ClusterLoad {
       next: 0,
       inFlight: 0,
     }));
-    this.#producer = client.producer({ lingerMs: 2, deliveryMs: timeoutMs });
+    this.#producer = client.producer({ lingerMs: 2, deliveryTimeoutMs: timeoutMs });
     this.#consumer = client.consumer([{ topic }], { maxWaitMs: 100, retryMs: timeoutMs });
     this.#loops = [this.#write(), this.#read()].map((loop) =>
       loop.catch((error: unknown) => {

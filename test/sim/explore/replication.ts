@@ -315,7 +315,7 @@ export class Explorer implements Registry {
     const machine = deepClone(this.#machines.of(host), (value) => shared.has(value));
     const recorder = new Recorder(this, node as NodeId, machine);
     this.#perform(recorder, machine, node as NodeId, input);
-    recorder.settle();
+    recorder.runUntilIdle();
     const leader = machine.replicator.leaderOf(slot);
     const committed = leader?.currentEpoch === 1 ? leader.committedTo : -1;
     const { messages, proposals } = recorder;

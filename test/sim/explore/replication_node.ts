@@ -56,7 +56,7 @@ export class Recorder implements ReplicationEffects {
     this.#machine.replicator.onDiskProgress(written as LogPosition, durable as LogPosition, this);
   }
 
-  settle(): void {
+  runUntilIdle(): void {
     for (let next = this.#later.shift(); next !== undefined; next = this.#later.shift()) next();
   }
 

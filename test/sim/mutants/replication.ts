@@ -170,7 +170,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/member.ts",
-        "limbo: !isCertain || this.limboEpochOf(slot) >= target,",
+        "limbo: !isConclusive || this.limboEpochOf(slot) >= target,",
         "limbo: this.limboEpochOf(slot) >= target,",
       ],
     ],
@@ -598,8 +598,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/member.ts",
-        "limbo: !isCertain || this.limboEpochOf(slot) >= target,",
-        "limbo: !isCertain || (this.limboEpochOf(slot) >= target && digest.length === 0),",
+        "limbo: !isConclusive || this.limboEpochOf(slot) >= target,",
+        "limbo: !isConclusive || (this.limboEpochOf(slot) >= target && digest.length === 0),",
       ],
     ],
     violation: /I2|I6/,

@@ -224,7 +224,7 @@ export class LogStore extends Store {
           each.epoch === epoch && each.base >= from && each.base < to && each.position <= limit,
       )
       .flatMap(({ base, end, view }) => [base, end - base, batchCrc(view, 0)]);
-    return { digest: Float64Array.from(digest), isCertain: stream !== undefined };
+    return { digest: Float64Array.from(digest), isConclusive: stream !== undefined };
   }
 
   readBatch(slot: Slot, epoch: LeaderEpoch, base: Offset): BatchOutcome {

@@ -31,7 +31,7 @@ import {
   frameOverheadBytes,
 } from "../../../base/limits.ts";
 import { validateRecords } from "../../../wire/record_validation.ts";
-import { type Broker, entry, type Expiring } from "../broker.ts";
+import { type Broker, defineHandler, type Expiring } from "../broker.ts";
 import { endpointsOf, hintOf, noHint } from "./leader_hints.ts";
 
 /** Topics are named by id from this version on (KIP-516). */
@@ -84,8 +84,8 @@ class PendingProduce implements Expiring {
   get request(): ProduceRequest {
     return this.#call.request;
   }
-  get verdicts(): Call["verdicts"] {
-    return this.#call.verdicts;
+  get validationResults(): Call["validationResults"] {
+    return this.#call.validationResults;
   }
   get version(): number {
     return this.#call.version;
@@ -219,7 +219,7 @@ function rejectNotLeader(
   pending.hasLeaderHint = true;
 }
 
-function plan(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): void {
+function handle(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): void {
   const request = call.request;
   const byId = call.version >= topicIdsSince;
   const pending = new PendingProduce(broker, call);
@@ -425,11 +425,11 @@ function validateBatch(
   ) {
     return fail(result, invalid, "a batch with a producer id needs a base sequence");
   }
-  const verdict = pending.verdicts?.get(at);
+  const outcome = pending.validationResults?.get(at);
   const rejection =
-    verdict === undefined
+    outcome === undefined
       ? validateRecords(batch, summaries, at, topic.configs, broker.wall)
-      : verdict;
+      : outcome;
   if (rejection !== null) {
     result.recordErrors = rejection.recordErrors ?? noRecordErrors;
     return fail(result, rejection.code, rejection.message);
@@ -459,7 +459,7 @@ function appendBatch(
   const producerId = f64At(summaries, at + BatchSummary.producerId);
   const waiter = new PendingBatch(broker, pending, result, summaries, at);
   if (producerId >= 0) {
-    const verdict = broker.partitions.producers
+    const outcome = broker.partitions.producers
       .tableOf(slot)
       .validate(
         producerId,
@@ -467,7 +467,7 @@ function appendBatch(
         f64At(summaries, at + BatchSummary.baseSequence),
         count,
       );
-    switch (verdict.kind) {
+    switch (outcome.kind) {
       case "append":
         break;
       case "fenced":
@@ -488,10 +488,10 @@ function appendBatch(
           "an earlier batch of this producer must be retried first",
         );
       case "duplicate": {
-        result.baseOffset = verdict.baseOffset as Offset; // proof: an assigned offset
-        result.logAppendTimeMs = topic.logAppendTime ? verdict.timestamp : -1;
+        result.baseOffset = outcome.baseOffset as Offset; // proof: an assigned offset
+        result.logAppendTimeMs = topic.logAppendTime ? outcome.timestamp : -1;
         result.logStartOffset = broker.partitions.logStartOf(slot);
-        const end = (verdict.lastOffset + 1) as Offset; // proof: follows an assigned offset
+        const end = (outcome.lastOffset + 1) as Offset; // proof: follows an assigned offset
         if (end > broker.partitions.highWatermarkOf(slot)) {
           waiter.markPending();
           broker.partitions.whenCommitted(slot, end, waiter);
@@ -611,4 +611,4 @@ function validateCapacity(
   return fail(result, code, message);
 }
 
-export const produce = entry<ProduceRequest, ProduceResponse>("Produce", plan);
+export const produce = defineHandler<ProduceRequest, ProduceResponse>("Produce", handle);

@@ -9,7 +9,7 @@ import type { FetchRequest, FetchResponse } from "../../../../proto/kafka/01_fet
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
 import { topicNameMax } from "../../../base/limits.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 import { FetchPartition, type FetchSession, partKey } from "../fetch/fetch_sessions.ts";
 import type { FetchCall } from "../fetch/fetches.ts";
 
@@ -18,7 +18,7 @@ const topicIdsSince = 13;
 const sessionless = -1;
 const newSession = 0;
 
-function plan(broker: Broker, call: FetchCall): void {
+function handle(broker: Broker, call: FetchCall): void {
   const { sessionId, sessionEpoch } = call.request;
   const { fetches, now } = broker;
   const { sessions } = fetches;
@@ -110,4 +110,4 @@ function reject(broker: Broker, call: FetchCall, code: number): void {
   });
 }
 
-export const fetchApi = entry<FetchRequest, FetchResponse>("Fetch", plan);
+export const fetchApi = defineHandler<FetchRequest, FetchResponse>("Fetch", handle);

@@ -31,7 +31,7 @@ import {
 } from "../../../wire/batch.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import { findRecord, type OffsetAndTimestamp } from "../../../wire/records.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 import { PartitionSet } from "./partition_set.ts";
 
 const Time = {
@@ -59,7 +59,7 @@ function partitionResponse(
   return { partitionIndex, errorCode, timestamp, offset: at, leaderEpoch: epoch };
 }
 
-function plan(broker: Broker, call: ListCall): void {
+function handle(broker: Broker, call: ListCall): void {
   const topics = call.request.topics.map((topic) => ({
     name: topic.name,
     partitions: new Array<PartitionResponse>(topic.partitions.length),
@@ -137,8 +137,8 @@ function bySpecialTimestamp(
   epoch: LeaderEpoch,
   done: (found: PartitionResponse) => void,
 ): void {
-  const found = (at: Offset | None, of: LeaderEpoch | None): void =>
-    done(partitionResponse(query.partitionIndex, ErrorCode.NONE, at, -1, of));
+  const found = (at: Offset | None, leaderEpoch: LeaderEpoch | None): void =>
+    done(partitionResponse(query.partitionIndex, ErrorCode.NONE, at, -1, leaderEpoch));
   switch (query.timestamp) {
     case Time.latest:
       return found(broker.partitions.highWatermarkOf(slot), epoch);
@@ -272,4 +272,7 @@ function epochAt(broker: Broker, slot: Slot, at: Offset): LeaderEpoch {
   return owner;
 }
 
-export const listOffsets = entry<ListOffsetsRequest, ListOffsetsResponse>("ListOffsets", plan);
+export const listOffsets = defineHandler<ListOffsetsRequest, ListOffsetsResponse>(
+  "ListOffsets",
+  handle,
+);

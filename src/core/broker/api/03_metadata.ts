@@ -27,7 +27,7 @@ import {
   topicOperations,
   liveNodes,
 } from "./admin.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
 type TopicResponse = MetadataResponse["topics"][number];
 type MetadataCall = Call<MetadataRequest, MetadataResponse>;
@@ -36,7 +36,7 @@ type MetadataCall = Call<MetadataRequest, MetadataResponse>;
 const allIsNullSince = 1;
 const topicsByIdSince = 12;
 
-function plan(broker: Broker, call: MetadataCall): void {
+function handle(broker: Broker, call: MetadataCall): void {
   const missing = topicsToCreate(broker, call);
   if (missing.length === 0) return confirmLeaders(broker, call, new Map());
   const topics = missing.map(newTopic);
@@ -248,4 +248,4 @@ function describe(
   };
 }
 
-export const metadata = entry("Metadata", plan);
+export const metadata = defineHandler("Metadata", handle);

@@ -15,7 +15,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, type PartitionIndex } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import type { CommitTopic } from "../../coordinator/coordinator.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
 /** Topics are named by id from this version on (KIP-848). */
 const topicIdsSince = 10;
@@ -26,7 +26,7 @@ type RequestTopic = OffsetCommitRequest["topics"][number];
 type CommitCall = Call<OffsetCommitRequest, OffsetCommitResponse>;
 type ErrorCodeLookup = (topic: number, partition: number) => number;
 
-function plan(broker: Broker, call: CommitCall): void {
+function handle(broker: Broker, call: CommitCall): void {
   const { request } = call;
   const byId = call.version >= topicIdsSince;
   // Only existing partitions go to the coordinator. `indexes` maps request topics to `existing`.
@@ -53,7 +53,7 @@ function plan(broker: Broker, call: CommitCall): void {
   };
   broker.groups.execute(
     request.groupId,
-    (shard, turn) => shard.commit(turn, commit),
+    (shard, operation) => shard.commit(operation, commit),
     (code, codes) => reply((topic, partition) => codes?.[topic]?.[partition] ?? code),
   );
 }
@@ -117,4 +117,7 @@ function response(
   };
 }
 
-export const offsetCommit = entry<OffsetCommitRequest, OffsetCommitResponse>("OffsetCommit", plan);
+export const offsetCommit = defineHandler<OffsetCommitRequest, OffsetCommitResponse>(
+  "OffsetCommit",
+  handle,
+);

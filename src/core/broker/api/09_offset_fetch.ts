@@ -15,7 +15,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { none, noTopicId, type PartitionIndex, type TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import type { CommittedOffset, Shard } from "../../coordinator/coordinator.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 import { countdown } from "../../coordinator/groups.ts";
 import { PartitionSet } from "./partition_set.ts";
 
@@ -45,7 +45,7 @@ interface GroupQuery {
   readonly topics: readonly TopicQuery[] | null;
 }
 
-function plan(broker: Broker, call: FetchCall): void {
+function handle(broker: Broker, call: FetchCall): void {
   const { request, version } = call;
   if (version < groupsSince) {
     const seen = new PartitionSet();
@@ -210,4 +210,7 @@ function batchedResponse(groups: readonly GroupResponse[]): OffsetFetchResponse 
   };
 }
 
-export const offsetFetch = entry<OffsetFetchRequest, OffsetFetchResponse>("OffsetFetch", plan);
+export const offsetFetch = defineHandler<OffsetFetchRequest, OffsetFetchResponse>(
+  "OffsetFetch",
+  handle,
+);

@@ -14,13 +14,16 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, offset, type Slot } from "../../../base/ids.ts";
 import { responseEntriesMax } from "../../../base/limits.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
 type Topic = DescribeCopysetsResponse["topics"][number];
 type Range = Topic["partitions"][number]["ranges"][number];
 type NumberOf = (table: CopysetTable) => number;
 
-function plan(broker: Broker, call: Call<DescribeCopysetsRequest, DescribeCopysetsResponse>): void {
+function handle(
+  broker: Broker,
+  call: Call<DescribeCopysetsRequest, DescribeCopysetsResponse>,
+): void {
   const { image } = broker;
   const numbers = new Map<CopysetTable, number>();
   const numberOf: NumberOf = (table) => {
@@ -65,7 +68,7 @@ function rangesOf({ epochs }: PartitionEpochs, numberOf: NumberOf): readonly Ran
   return ranges;
 }
 
-export const describeCopysets = entry<DescribeCopysetsRequest, DescribeCopysetsResponse>(
+export const describeCopysets = defineHandler<DescribeCopysetsRequest, DescribeCopysetsResponse>(
   "DescribeCopysets",
-  plan,
+  handle,
 );

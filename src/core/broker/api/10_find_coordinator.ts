@@ -12,7 +12,7 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, nodeId, type NodeId, type None } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
 const batchedKeysSince = 4;
 const shareGroupsSince = 6;
@@ -23,7 +23,7 @@ const KeyType = { group: 0, transaction: 1, share: 2 } as const;
 type FindCall = Call<FindCoordinatorRequest, FindCoordinatorResponse>;
 type Coordinator = FindCoordinatorResponse["coordinators"][number];
 
-function plan(broker: Broker, call: FindCall): void {
+function handle(broker: Broker, call: FindCall): void {
   // Drop duplicates, because a response entry is much larger than its key.
   const keys =
     call.version >= batchedKeysSince
@@ -119,7 +119,7 @@ function response(version: number, entries: readonly Coordinator[]): FindCoordin
   };
 }
 
-export const findCoordinator = entry<FindCoordinatorRequest, FindCoordinatorResponse>(
+export const findCoordinator = defineHandler<FindCoordinatorRequest, FindCoordinatorResponse>(
   "FindCoordinator",
-  plan,
+  handle,
 );

@@ -16,7 +16,7 @@ import {
   type Protocol,
   Waiter,
 } from "../../coordinator/coordinator.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 import { truncateReason } from "../../coordinator/groups.ts";
 
 const rebalanceTimeoutSince = 1;
@@ -27,14 +27,16 @@ const skipAssignmentSince = 9;
 
 type JoinCall = Call<JoinGroupRequest, JoinGroupResponse>;
 
-function plan(broker: Broker, call: JoinCall): void {
+function handle(broker: Broker, call: JoinCall): void {
   const request = joinRequest(call);
   const waiter = new Waiter<JoinResult>((code, result) => {
     broker.reply(call, result === null ? errorResponse(call, code) : response(call, result));
   });
   broker.groups.whenTopicExists((code) => {
     if (code !== ErrorCode.NONE) return waiter.deliver(code);
-    broker.groups.run(request.groupId, waiter, (shard, turn) => shard.join(turn, waiter, request));
+    broker.groups.run(request.groupId, waiter, (shard, operation) =>
+      shard.join(operation, waiter, request),
+    );
   });
 }
 
@@ -93,4 +95,4 @@ function errorResponse(call: JoinCall, code: number): JoinGroupResponse {
   });
 }
 
-export const joinGroup = entry<JoinGroupRequest, JoinGroupResponse>("JoinGroup", plan);
+export const joinGroup = defineHandler<JoinGroupRequest, JoinGroupResponse>("JoinGroup", handle);

@@ -5,16 +5,16 @@
 
 import type { HeartbeatRequest, HeartbeatResponse } from "../../../../proto/kafka/12_heartbeat.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
-function plan(broker: Broker, call: Call<HeartbeatRequest, HeartbeatResponse>): void {
+function handle(broker: Broker, call: Call<HeartbeatRequest, HeartbeatResponse>): void {
   const { groupId, generationId, memberId, groupInstanceId } = call.request;
   const heartbeat = { groupId, generation: generationId, memberId, instanceId: groupInstanceId };
   broker.groups.execute(
     groupId,
-    (shard, turn) => shard.heartbeat(turn, heartbeat),
+    (shard, operation) => shard.heartbeat(operation, heartbeat),
     (code, result) => broker.reply(call, { throttleTimeMs: 0, errorCode: result ?? code }),
   );
 }
 
-export const heartbeat = entry<HeartbeatRequest, HeartbeatResponse>("Heartbeat", plan);
+export const heartbeat = defineHandler<HeartbeatRequest, HeartbeatResponse>("Heartbeat", handle);

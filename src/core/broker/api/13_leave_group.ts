@@ -12,12 +12,12 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import type { LeavingMember } from "../../coordinator/coordinator.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 import { truncateReason } from "../../coordinator/groups.ts";
 
 const batchedMembersSince = 3;
 
-function plan(broker: Broker, call: Call<LeaveGroupRequest, LeaveGroupResponse>): void {
+function handle(broker: Broker, call: Call<LeaveGroupRequest, LeaveGroupResponse>): void {
   const { groupId, memberId, members } = call.request;
   const isBatched = call.version >= batchedMembersSince;
   const leaving: readonly LeavingMember[] = isBatched
@@ -29,7 +29,7 @@ function plan(broker: Broker, call: Call<LeaveGroupRequest, LeaveGroupResponse>)
     : [{ memberId, instanceId: null, reason: "" }];
   broker.groups.execute(
     groupId,
-    (shard, turn) => shard.leave(turn, { groupId, members: leaving }),
+    (shard, operation) => shard.leave(operation, { groupId, members: leaving }),
     (code, result) => {
       const groupCode = result?.code ?? code;
       const codes = result?.codes ?? [];
@@ -55,4 +55,7 @@ function memberResponse(
   return { memberId: member.memberId, groupInstanceId: member.instanceId, errorCode };
 }
 
-export const leaveGroup = entry<LeaveGroupRequest, LeaveGroupResponse>("LeaveGroup", plan);
+export const leaveGroup = defineHandler<LeaveGroupRequest, LeaveGroupResponse>(
+  "LeaveGroup",
+  handle,
+);

@@ -9,14 +9,14 @@ import type { SyncGroupRequest, SyncGroupResponse } from "../../../../proto/kafk
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type SyncResult, type SyncRequest, Waiter } from "../../coordinator/coordinator.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
 const protocolSince = 5;
 const noBytes = new Uint8Array(0);
 
 type SyncCall = Call<SyncGroupRequest, SyncGroupResponse>;
 
-function plan(broker: Broker, call: SyncCall): void {
+function handle(broker: Broker, call: SyncCall): void {
   const request = syncRequest(call);
   const waiter = new Waiter<SyncResult>((code, result) => {
     broker.reply(
@@ -30,7 +30,9 @@ function plan(broker: Broker, call: SyncCall): void {
   ) {
     return waiter.deliver(ErrorCode.INCONSISTENT_GROUP_PROTOCOL);
   }
-  broker.groups.run(request.groupId, waiter, (shard, turn) => shard.sync(turn, waiter, request));
+  broker.groups.run(request.groupId, waiter, (shard, operation) =>
+    shard.sync(operation, waiter, request),
+  );
 }
 
 /** Copies the assignments, which outlive the request buffer. */
@@ -53,4 +55,4 @@ function response({ code, protocolType, protocol, assignment }: SyncResult): Syn
   return { throttleTimeMs: 0, errorCode: code, protocolType, protocolName: protocol, assignment };
 }
 
-export const syncGroup = entry<SyncGroupRequest, SyncGroupResponse>("SyncGroup", plan);
+export const syncGroup = defineHandler<SyncGroupRequest, SyncGroupResponse>("SyncGroup", handle);

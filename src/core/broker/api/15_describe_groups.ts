@@ -11,7 +11,7 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import type { DescribedGroup } from "../../coordinator/coordinator.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 import { countdown, truncateGroupId } from "../../coordinator/groups.ts";
 
 const notFoundSince = 6;
@@ -22,7 +22,7 @@ const operationsOmitted = -2147483648;
 type DescribeCall = Call<DescribeGroupsRequest, DescribeGroupsResponse>;
 type GroupResponse = DescribeGroupsResponse["groups"][number];
 
-function plan(broker: Broker, call: DescribeCall): void {
+function handle(broker: Broker, call: DescribeCall): void {
   const ids = [...new Set(call.request.groups)];
   const groups = new Array<GroupResponse>(ids.length);
   const finishOne = countdown(ids.length, () => broker.reply(call, { throttleTimeMs: 0, groups }));
@@ -99,7 +99,7 @@ function operations(call: DescribeCall): number {
   return call.request.includeAuthorizedOperations ? allOperations : operationsOmitted;
 }
 
-export const describeGroups = entry<DescribeGroupsRequest, DescribeGroupsResponse>(
+export const describeGroups = defineHandler<DescribeGroupsRequest, DescribeGroupsResponse>(
   "DescribeGroups",
-  plan,
+  handle,
 );

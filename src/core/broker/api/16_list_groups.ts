@@ -10,12 +10,12 @@ import type {
 } from "../../../../proto/kafka/16_list_groups.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
 /** The only supported group type. */
 const groupType = "classic";
 
-function plan(broker: Broker, call: Call<ListGroupsRequest, ListGroupsResponse>): void {
+function handle(broker: Broker, call: Call<ListGroupsRequest, ListGroupsResponse>): void {
   const states = new Set(call.request.statesFilter.map((state) => state.toLowerCase()));
   const types = call.request.typesFilter.map((type) => type.toLowerCase());
   if (types.length > 0 && !types.includes(groupType)) {
@@ -35,4 +35,7 @@ function plan(broker: Broker, call: Call<ListGroupsRequest, ListGroupsResponse>)
   );
 }
 
-export const listGroups = entry<ListGroupsRequest, ListGroupsResponse>("ListGroups", plan);
+export const listGroups = defineHandler<ListGroupsRequest, ListGroupsResponse>(
+  "ListGroups",
+  handle,
+);

@@ -11,13 +11,13 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
 /** Valid client software names and versions (KIP-511). */
 const softwareName = /^[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?$/;
 const latestVersion = 5;
 
-function plan(broker: Broker, call: Call<ApiVersionsRequest, ApiVersionsResponse>): void {
+function handle(broker: Broker, call: Call<ApiVersionsRequest, ApiVersionsResponse>): void {
   const { ranges } = broker;
   if (call.version > latestVersion) {
     return broker.reply(
@@ -57,4 +57,7 @@ function response(errorCode: number, apiKeys: ApiVersionsResponse["apiKeys"]): A
   };
 }
 
-export const apiVersions = entry<ApiVersionsRequest, ApiVersionsResponse>("ApiVersions", plan);
+export const apiVersions = defineHandler<ApiVersionsRequest, ApiVersionsResponse>(
+  "ApiVersions",
+  handle,
+);

@@ -15,7 +15,7 @@ import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { duplicatesOf, warnAboutConfig } from "./admin.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 import { allEntries, topicEntries } from "./config_entries.ts";
 
 type RequestTopic = CreateTopicsRequest["topics"][number];
@@ -24,15 +24,15 @@ type TopicResponse = CreateTopicsResponse["topics"][number];
 /** Reserved for Kafka's metadata log. */
 const metadataTopic = "__cluster_metadata";
 
-function plan(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsResponse>): void {
+function handle(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsResponse>): void {
   const { topics, validateOnly } = call.request;
   const duplicates = duplicatesOf(topics.map((topic) => topic.name));
   const errors = new Map<string, TopicResponse>();
   const requested: RequestTopic[] = [];
   for (const topic of topics) {
-    const verdict = validateName(topic.name, duplicates);
-    if (verdict === null) requested.push(topic);
-    else errors.set(topic.name, errorResponse(topic.name, verdict));
+    const error = validateName(topic.name, duplicates);
+    if (error === null) requested.push(topic);
+    else errors.set(topic.name, errorResponse(topic.name, error));
   }
   const reply = (responses: readonly TopicResponse[]): void => {
     broker.reply(call, { throttleTimeMs: 0, topics: [...errors.values(), ...responses] });
@@ -74,12 +74,12 @@ function toCreate(topic: RequestTopic): TopicToCreate {
   };
 }
 
-function errorResponse(name: string, verdict: CommandResult): TopicResponse {
+function errorResponse(name: string, error: CommandResult): TopicResponse {
   return {
     name,
     topicId: noTopicId,
-    errorCode: verdict.code,
-    errorMessage: truncateMessage(verdict.message),
+    errorCode: error.code,
+    errorMessage: truncateMessage(error.message),
     topicConfigErrorCode: ErrorCode.NONE,
     numPartitions: -1,
     replicationFactor: -1,
@@ -117,4 +117,4 @@ function topicResponse(
   };
 }
 
-export const createTopics = entry("CreateTopics", plan);
+export const createTopics = defineHandler("CreateTopics", handle);

@@ -14,7 +14,7 @@ import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, type TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { duplicatesOf, mergeResults } from "./admin.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
 type TopicResponse = DeleteTopicsResponse["responses"][number];
 
@@ -26,15 +26,15 @@ interface RequestTopic {
 const namesOnlyUntil = 5;
 const deletionDisabledSince = 3;
 
-function plan(broker: Broker, call: Call<DeleteTopicsRequest, DeleteTopicsResponse>): void {
+function handle(broker: Broker, call: Call<DeleteTopicsRequest, DeleteTopicsResponse>): void {
   const { request, version } = call;
   const requested: RequestTopic[] =
     version <= namesOnlyUntil
       ? request.topicNames.map((name) => ({ name, id: noTopicId }))
       : request.topics.map((topic) => ({ name: topic.name, id: topic.topicId }));
   const resolved = distinct(resolve(broker, requested));
-  const reply = (verdicts: readonly CommandResult[]): void => {
-    const responses = resolved.map((topic, i) => topicResponse(topic, verdicts[i]));
+  const reply = (results: readonly CommandResult[]): void => {
+    const responses = resolved.map((topic, i) => topicResponse(topic, results[i]));
     broker.reply(call, { throttleTimeMs: 0, responses });
   };
   if (!broker.image.configs.brokerBoolean("delete.topic.enable")) {
@@ -44,8 +44,8 @@ function plan(broker: Broker, call: Call<DeleteTopicsRequest, DeleteTopicsRespon
         : ErrorCode.TOPIC_DELETION_DISABLED;
     return reply(resolved.map(() => ({ code, message: "delete.topic.enable is false" })));
   }
-  const errors = resolved.map((topic) => topic.verdict);
-  const topics = resolved.filter((topic) => topic.verdict === null).map((topic) => topic.id);
+  const errors = resolved.map((topic) => topic.error);
+  const topics = resolved.filter((topic) => topic.error === null).map((topic) => topic.id);
   if (topics.length === 0) return reply(mergeResults(errors, []));
   broker.propose({ kind: "delete-topics", topics }, (outcome) => {
     const results = outcome.kind === "rejected" ? topics.map(() => outcome.result) : outcome.topics;
@@ -55,7 +55,7 @@ function plan(broker: Broker, call: Call<DeleteTopicsRequest, DeleteTopicsRespon
 
 interface Resolved extends RequestTopic {
   /** Null if the deletion is valid and will be proposed. */
-  readonly verdict: CommandResult | null;
+  readonly error: CommandResult | null;
 }
 
 function resolve(broker: Broker, requested: readonly RequestTopic[]): Resolved[] {
@@ -73,8 +73,8 @@ function resolve(broker: Broker, requested: readonly RequestTopic[]): Resolved[]
 /** Keeps one response for identical entries. */
 function distinct(all: readonly Resolved[]): Resolved[] {
   const seen = new Set<string>();
-  return all.filter(({ name, id, verdict }) => {
-    if (verdict?.code !== ErrorCode.INVALID_REQUEST || (name === null && id === noTopicId))
+  return all.filter(({ name, id, error }) => {
+    if (error?.code !== ErrorCode.INVALID_REQUEST || (name === null && id === noTopicId))
       return true;
     const key = `${name} ${id}`;
     if (seen.has(key)) return false;
@@ -96,7 +96,7 @@ function resolveOne(
 ): Resolved {
   const reject = (code: number, message: string): Resolved => ({
     ...requested,
-    verdict: { code, message },
+    error: { code, message },
   });
   const { name, id } = requested;
   const invalid = ErrorCode.INVALID_REQUEST;
@@ -110,21 +110,21 @@ function resolveOne(
     return reject(invalid, "duplicate topic in the request");
   if (name !== null) {
     const topic = broker.image.topicByName(name);
-    if (topic !== undefined) return { name, id: topic.id, verdict: null };
+    if (topic !== undefined) return { name, id: topic.id, error: null };
     return reject(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, `topic ${name} does not exist`);
   }
   const topic = broker.image.topicById(id);
-  if (topic !== undefined) return { name: topic.name, id, verdict: null };
+  if (topic !== undefined) return { name: topic.name, id, error: null };
   return reject(ErrorCode.UNKNOWN_TOPIC_ID, "topic id ${id} does not exist");
 }
 
-function topicResponse(topic: Resolved, verdict: CommandResult | undefined): TopicResponse {
+function topicResponse(topic: Resolved, error: CommandResult | undefined): TopicResponse {
   return {
     name: topic.name,
     topicId: topic.id,
-    errorCode: verdict?.code ?? ErrorCode.NONE,
-    errorMessage: truncateMessage(verdict?.message ?? null),
+    errorCode: error?.code ?? ErrorCode.NONE,
+    errorMessage: truncateMessage(error?.message ?? null),
   };
 }
 
-export const deleteTopics = entry("DeleteTopics", plan);
+export const deleteTopics = defineHandler("DeleteTopics", handle);

@@ -17,7 +17,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { none, offset, type Offset, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { batchBaseOffset } from "../../../wire/batch.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
 type PartitionResponse = DeleteRecordsResponse["topics"][number]["partitions"][number];
 type RequestPartition = DeleteRecordsRequest["topics"][number]["partitions"][number];
@@ -37,7 +37,7 @@ interface Job {
   intoBatch: number;
 }
 
-function plan(broker: Broker, call: DeleteCall): void {
+function handle(broker: Broker, call: DeleteCall): void {
   // Each job may read a batch, so a repeated partition counts once. The last entry wins, as in Kafka.
   const jobsBySlot = new Map<number, Job>();
   for (const [topic, { name, partitions }] of call.request.topics.entries()) {
@@ -143,4 +143,4 @@ function respond(broker: Broker, call: DeleteCall, jobs: readonly Job[]): void {
   broker.reply(call, { throttleTimeMs: 0, topics });
 }
 
-export const deleteRecords = entry("DeleteRecords", plan);
+export const deleteRecords = defineHandler("DeleteRecords", handle);

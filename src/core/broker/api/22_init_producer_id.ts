@@ -11,11 +11,11 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, type None, type ProducerId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
 const noEpoch = -1;
 
-function plan(broker: Broker, call: Call<InitProducerIdRequest, InitProducerIdResponse>): void {
+function handle(broker: Broker, call: Call<InitProducerIdRequest, InitProducerIdResponse>): void {
   const reply = (errorCode: number, producerId: ProducerId | None, producerEpoch: number): void => {
     broker.reply(call, { throttleTimeMs: 0, errorCode, producerId, producerEpoch });
   };
@@ -29,4 +29,4 @@ function plan(broker: Broker, call: Call<InitProducerIdRequest, InitProducerIdRe
   });
 }
 
-export const initProducerId = entry("InitProducerId", plan);
+export const initProducerId = defineHandler("InitProducerId", handle);

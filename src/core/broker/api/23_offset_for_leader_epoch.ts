@@ -12,12 +12,12 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type LeaderEpoch, none, type None, type Offset } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
 type RequestPartition = OffsetForLeaderEpochRequest["topics"][number]["partitions"][number];
 type PartitionResponse = OffsetForLeaderEpochResponse["topics"][number]["partitions"][number];
 
-function plan(
+function handle(
   broker: Broker,
   call: Call<OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse>,
 ): void {
@@ -71,4 +71,4 @@ function findEpochEnd(
   });
 }
 
-export const offsetForLeaderEpoch = entry("OffsetForLeaderEpoch", plan);
+export const offsetForLeaderEpoch = defineHandler("OffsetForLeaderEpoch", handle);

@@ -16,7 +16,7 @@ import { responseEntriesMax } from "../../../base/limits.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { ConfigResource, validateTopicName } from "../../metadata/metadata.ts";
 import { ResourceType } from "./admin.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 import {
   brokerEntries,
   clusterDefaultEntries,
@@ -32,11 +32,11 @@ type Result = DescribeConfigsResponse["results"][number];
 
 type Description =
   | { readonly kind: "entries"; readonly entries: readonly ConfigEntry[] }
-  | { readonly kind: "rejected"; readonly verdict: CommandResult };
+  | { readonly kind: "rejected"; readonly error: CommandResult };
 
 const documentationSince = 3;
 
-function plan(broker: Broker, call: Call<DescribeConfigsRequest, DescribeConfigsResponse>): void {
+function handle(broker: Broker, call: Call<DescribeConfigsRequest, DescribeConfigsResponse>): void {
   const { resources, includeSynonyms, includeDocumentation } = call.request;
   const results: Result[] = [];
   let rows = 0;
@@ -46,14 +46,14 @@ function plan(broker: Broker, call: Call<DescribeConfigsRequest, DescribeConfigs
       synonyms: includeSynonyms,
       documentation: includeDocumentation && call.version >= documentationSince,
     });
-    const verdict = description.kind === "rejected" ? description.verdict : null;
+    const error = description.kind === "rejected" ? description.error : null;
     const configs = description.kind === "entries" ? description.entries : [];
     for (const each of configs) rows += 1 + each.synonyms.length;
     if (rows > responseEntriesMax)
       return broker.effects.close(call.connection, "response larger than the limit");
     results.push({
-      errorCode: verdict?.code ?? ErrorCode.NONE,
-      errorMessage: truncateMessage(verdict?.message ?? null),
+      errorCode: error?.code ?? ErrorCode.NONE,
+      errorMessage: truncateMessage(error?.message ?? null),
       resourceType: resource.resourceType,
       resourceName: resource.resourceName,
       configs,
@@ -72,7 +72,7 @@ function distinct(resources: readonly Resource[]): Iterable<Resource> {
 }
 
 function reject(code: number, message: string): Description {
-  return { kind: "rejected", verdict: { code, message } };
+  return { kind: "rejected", error: { code, message } };
 }
 
 function entries(of: readonly ConfigEntry[]): Description {
@@ -124,4 +124,4 @@ function describeTopic(broker: Broker, name: string, options: EntryOptions): Des
   );
 }
 
-export const describeConfigs = entry("DescribeConfigs", plan);
+export const describeConfigs = defineHandler("DescribeConfigs", handle);

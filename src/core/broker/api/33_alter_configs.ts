@@ -7,9 +7,9 @@ import type {
 } from "../../../../proto/kafka/33_alter_configs.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { alter } from "./alter.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
-function plan(broker: Broker, call: Call<AlterConfigsRequest, AlterConfigsResponse>): void {
+function handle(broker: Broker, call: Call<AlterConfigsRequest, AlterConfigsResponse>): void {
   const { resources, validateOnly } = call.request;
   const requested = resources.map(({ resourceType, resourceName, configs }) => ({
     resourceType,
@@ -21,4 +21,4 @@ function plan(broker: Broker, call: Call<AlterConfigsRequest, AlterConfigsRespon
   });
 }
 
-export const alterConfigs = entry("AlterConfigs", plan);
+export const alterConfigs = defineHandler("AlterConfigs", handle);

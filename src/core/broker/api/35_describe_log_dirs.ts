@@ -10,14 +10,14 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import type { Topic } from "../../metadata/metadata.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 import { PartitionSet } from "./partition_set.ts";
 
 type TopicResponse = DescribeLogDirsResponse["results"][number]["topics"][number];
 
 const unknownBytes = -1;
 
-function plan(broker: Broker, call: Call<DescribeLogDirsRequest, DescribeLogDirsResponse>): void {
+function handle(broker: Broker, call: Call<DescribeLogDirsRequest, DescribeLogDirsResponse>): void {
   const { topics: requested } = call.request;
   const topics: TopicResponse[] = [];
   if (requested === null) {
@@ -58,4 +58,4 @@ function describe(broker: Broker, topic: Topic, partitions: Iterable<number>): T
   return { name: topic.name, partitions: responses };
 }
 
-export const describeLogDirs = entry("DescribeLogDirs", plan);
+export const describeLogDirs = defineHandler("DescribeLogDirs", handle);

@@ -13,24 +13,27 @@ import type { CommandResult } from "../../../base/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { duplicatesOf, mergeResults } from "./admin.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
 const duplicateError: CommandResult = {
   code: ErrorCode.INVALID_REQUEST,
   message: "duplicate topic name in the request",
 };
 
-function plan(broker: Broker, call: Call<CreatePartitionsRequest, CreatePartitionsResponse>): void {
+function handle(
+  broker: Broker,
+  call: Call<CreatePartitionsRequest, CreatePartitionsResponse>,
+): void {
   const { validateOnly } = call.request;
   const duplicates = duplicatesOf(call.request.topics.map((topic) => topic.name));
   // One result for each name, as in Kafka.
   const requested = [...new Map(call.request.topics.map((topic) => [topic.name, topic])).values()];
   const errors = requested.map((topic) => (duplicates.has(topic.name) ? duplicateError : null));
-  const reply = (verdicts: readonly CommandResult[]): void => {
+  const reply = (commandResults: readonly CommandResult[]): void => {
     const results = requested.map(({ name }, i) => ({
       name,
-      errorCode: verdicts[i]?.code ?? ErrorCode.NONE,
-      errorMessage: truncateMessage(verdicts[i]?.message ?? null),
+      errorCode: commandResults[i]?.code ?? ErrorCode.NONE,
+      errorMessage: truncateMessage(commandResults[i]?.message ?? null),
     }));
     broker.reply(call, { throttleTimeMs: 0, results });
   };
@@ -48,4 +51,4 @@ function plan(broker: Broker, call: Call<CreatePartitionsRequest, CreatePartitio
   });
 }
 
-export const createPartitions = entry("CreatePartitions", plan);
+export const createPartitions = defineHandler("CreatePartitions", handle);

@@ -9,12 +9,12 @@ import type {
 } from "../../../../proto/kafka/42_delete_groups.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 import { countdown, truncateGroupId } from "../../coordinator/groups.ts";
 
 type Result = DeleteGroupsResponse["results"][number];
 
-function plan(broker: Broker, call: Call<DeleteGroupsRequest, DeleteGroupsResponse>): void {
+function handle(broker: Broker, call: Call<DeleteGroupsRequest, DeleteGroupsResponse>): void {
   // A repeated group is deleted once.
   const ids = [...new Set(call.request.groupsNames)];
   const results = new Array<Result>(ids.length);
@@ -22,7 +22,7 @@ function plan(broker: Broker, call: Call<DeleteGroupsRequest, DeleteGroupsRespon
   for (const [at, groupId] of ids.entries()) {
     broker.groups.execute(
       groupId,
-      (shard, turn) => shard.delete(turn, groupId),
+      (shard, operation) => shard.delete(operation, groupId),
       (code, result) => {
         results[at] = {
           groupId,
@@ -48,4 +48,7 @@ function messageOf(groupId: string, code: number): string | null {
   }
 }
 
-export const deleteGroups = entry<DeleteGroupsRequest, DeleteGroupsResponse>("DeleteGroups", plan);
+export const deleteGroups = defineHandler<DeleteGroupsRequest, DeleteGroupsResponse>(
+  "DeleteGroups",
+  handle,
+);

@@ -13,21 +13,21 @@ import type { CommandResult } from "../../../base/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 import { type RequestedPartition, byTopic, proposeFor } from "./partition_commands.ts";
 
-function plan(broker: Broker, call: Call<ElectLeadersRequest, ElectLeadersResponse>): void {
+function handle(broker: Broker, call: Call<ElectLeadersRequest, ElectLeadersResponse>): void {
   const { topicPartitions } = call.request;
   const requested =
     topicPartitions?.flatMap(({ topic, partitions }) =>
       partitions.map((partition) => ({ topic, partition })),
     ) ?? allPartitions(broker);
-  const reply = (verdicts: readonly CommandResult[]): void => {
+  const reply = (commandResults: readonly CommandResult[]): void => {
     const results = requested.map((target, i) => ({
       ...target,
       partitionId: target.partition,
-      errorCode: verdicts[i]?.code ?? ErrorCode.NONE,
-      errorMessage: verdicts[i]?.message ?? null,
+      errorCode: commandResults[i]?.code ?? ErrorCode.NONE,
+      errorMessage: commandResults[i]?.message ?? null,
     }));
     const reported =
       topicPartitions === null
@@ -63,4 +63,4 @@ function allPartitions({ image }: Broker): readonly RequestedPartition[] {
   return requested;
 }
 
-export const electLeaders = entry("ElectLeaders", plan);
+export const electLeaders = defineHandler("ElectLeaders", handle);

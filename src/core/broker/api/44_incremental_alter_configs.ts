@@ -7,12 +7,12 @@ import type {
 } from "../../../../proto/kafka/44_incremental_alter_configs.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { alter } from "./alter.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
 /** Indexed by Kafka's operation code. */
 const operations = ["set", "delete", "append", "subtract"] as const;
 
-function plan(
+function handle(
   broker: Broker,
   call: Call<IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse>,
 ): void {
@@ -31,4 +31,4 @@ function plan(
   });
 }
 
-export const incrementalAlterConfigs = entry("IncrementalAlterConfigs", plan);
+export const incrementalAlterConfigs = defineHandler("IncrementalAlterConfigs", handle);

@@ -11,7 +11,7 @@ import type {
 } from "../../../../proto/kafka/45_alter_partition_reassignments.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 import { type RequestedPartition, byTopic, proposeFor } from "./partition_commands.ts";
 
 type AlterCall = Call<AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse>;
@@ -20,7 +20,7 @@ interface Reassignment extends RequestedPartition {
   readonly nodes: readonly number[] | null;
 }
 
-function plan(broker: Broker, call: AlterCall): void {
+function handle(broker: Broker, call: AlterCall): void {
   const { allowReplicationFactorChange, topics } = call.request;
   const requested = topics.flatMap(({ name, partitions }) =>
     partitions.map(
@@ -44,12 +44,12 @@ function plan(broker: Broker, call: AlterCall): void {
       kind: "reassign",
       partitions: existing.map(({ name, nodes }) => ({ ...name, nodes })),
     }),
-    (verdicts) => {
-      const resultByTarget = new Map(allowed.map((target, i) => [target, verdicts[i]]));
+    (commandResults) => {
+      const resultByTarget = new Map(allowed.map((target, i) => [target, commandResults[i]]));
       const results = requested.map((target) => {
-        const verdict = resized.has(target) ? replicationFactorError : resultByTarget.get(target);
-        const errorCode = verdict?.code ?? ErrorCode.NONE;
-        const errorMessage = truncateMessage(verdict?.message ?? null);
+        const result = resized.has(target) ? replicationFactorError : resultByTarget.get(target);
+        const errorCode = result?.code ?? ErrorCode.NONE;
+        const errorMessage = truncateMessage(result?.message ?? null);
         return { ...target, partitionIndex: target.partition, errorCode, errorMessage };
       });
       broker.reply(call, {
@@ -77,4 +77,4 @@ function isReplicationFactorChanged(
   return nodes.length !== image.placementOf(slot).table.width;
 }
 
-export const alterPartitionReassignments = entry("AlterPartitionReassignments", plan);
+export const alterPartitionReassignments = defineHandler("AlterPartitionReassignments", handle);

@@ -9,12 +9,12 @@ import { nodesetOf } from "../../../base/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
 type ListCall = Call<ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse>;
 type Reassignment = ListPartitionReassignmentsResponse["topics"][number]["partitions"][number];
 
-function plan(broker: Broker, call: ListCall): void {
+function handle(broker: Broker, call: ListCall): void {
   const { image } = broker;
   const { topics: requested } = call.request;
   const candidates =
@@ -48,4 +48,4 @@ function describeReassignment({ image }: Broker, slot: Slot): Reassignment {
   };
 }
 
-export const listPartitionReassignments = entry("ListPartitionReassignments", plan);
+export const listPartitionReassignments = defineHandler("ListPartitionReassignments", handle);

@@ -11,12 +11,12 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 import { PartitionSet } from "./partition_set.ts";
 
 type DeleteCall = Call<OffsetDeleteRequest, OffsetDeleteResponse>;
 
-function plan(broker: Broker, call: DeleteCall): void {
+function handle(broker: Broker, call: DeleteCall): void {
   const { groupId, topics } = call.request;
   const exists = (name: string, partition: PartitionIndex): boolean =>
     broker.image.topicByName(name)?.slotOf(partition) !== undefined;
@@ -33,7 +33,7 @@ function plan(broker: Broker, call: DeleteCall): void {
   );
   broker.groups.execute(
     groupId,
-    (shard, turn) => shard.deleteOffsets(turn, { groupId, topics: existing }),
+    (shard, operation) => shard.deleteOffsets(operation, { groupId, topics: existing }),
     (code, result) => {
       const groupCode = result?.code ?? code;
       const responses = topics.map((topic, t) => ({
@@ -54,4 +54,7 @@ function plan(broker: Broker, call: DeleteCall): void {
   );
 }
 
-export const offsetDelete = entry<OffsetDeleteRequest, OffsetDeleteResponse>("OffsetDelete", plan);
+export const offsetDelete = defineHandler<OffsetDeleteRequest, OffsetDeleteResponse>(
+  "OffsetDelete",
+  handle,
+);

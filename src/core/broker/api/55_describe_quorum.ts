@@ -12,7 +12,7 @@ import type { OutcomeOf, QuorumMember } from "../../../base/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { leaderEpoch, none, topicId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
 /** Kafka's name for the metadata log. */
 const metadataTopic = "__cluster_metadata";
@@ -20,7 +20,7 @@ const metadataTopic = "__cluster_metadata";
 type Topic = DescribeQuorumResponse["topics"][number];
 type Quorum = Exclude<OutcomeOf<{ readonly kind: "describe-quorum" }>, { kind: "rejected" }>;
 
-function plan(broker: Broker, call: Call<DescribeQuorumRequest, DescribeQuorumResponse>): void {
+function handle(broker: Broker, call: Call<DescribeQuorumRequest, DescribeQuorumResponse>): void {
   broker.propose({ kind: "describe-quorum" }, (outcome) => {
     if (outcome.kind === "rejected") {
       const { code, message } = outcome.result;
@@ -87,4 +87,4 @@ function addresses({ image }: Broker, { voters }: Quorum): DescribeQuorumRespons
   });
 }
 
-export const describeQuorum = entry("DescribeQuorum", plan);
+export const describeQuorum = defineHandler("DescribeQuorum", handle);

@@ -11,11 +11,11 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { none } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { addressOf, clusterOperations, operationsNotRequested, liveNodes } from "./admin.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
 const EndpointType = { brokers: 1, controllers: 2 } as const;
 
-function plan(broker: Broker, call: Call<DescribeClusterRequest, DescribeClusterResponse>): void {
+function handle(broker: Broker, call: Call<DescribeClusterRequest, DescribeClusterResponse>): void {
   const { endpointType, includeClusterAuthorizedOperations, includeFencedBrokers } = call.request;
   if (endpointType !== EndpointType.brokers) return reject(broker, call, endpointType);
   const { image } = broker;
@@ -59,4 +59,4 @@ function reject(
   });
 }
 
-export const describeCluster = entry("DescribeCluster", plan);
+export const describeCluster = defineHandler("DescribeCluster", handle);

@@ -10,9 +10,12 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import { nodeId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
-function plan(broker: Broker, call: Call<UnregisterBrokerRequest, UnregisterBrokerResponse>): void {
+function handle(
+  broker: Broker,
+  call: Call<UnregisterBrokerRequest, UnregisterBrokerResponse>,
+): void {
   const { brokerId } = call.request;
   const reply = (errorCode: number, errorMessage: string | null): void =>
     broker.reply(call, { throttleTimeMs: 0, errorCode, errorMessage });
@@ -23,4 +26,4 @@ function plan(broker: Broker, call: Call<UnregisterBrokerRequest, UnregisterBrok
   );
 }
 
-export const unregisterBroker = entry("UnregisterBroker", plan);
+export const unregisterBroker = defineHandler("UnregisterBroker", handle);

@@ -11,11 +11,11 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { ConfigResource } from "../../metadata/metadata.ts";
 import { ResourceType } from "./admin.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
 const supportedTypes: readonly number[] = Object.values(ResourceType);
 
-function plan(
+function handle(
   broker: Broker,
   call: Call<ListConfigResourcesRequest, ListConfigResourcesResponse>,
 ): void {
@@ -55,4 +55,4 @@ function namesOf(broker: Broker, type: number): readonly string[] {
   }
 }
 
-export const listConfigResources = entry("ListConfigResources", plan);
+export const listConfigResources = defineHandler("ListConfigResources", handle);

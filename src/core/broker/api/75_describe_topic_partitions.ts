@@ -14,12 +14,12 @@ import { noTopicId, partitionIndex, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { isInternalTopic, type Topic, validateTopicName } from "../../metadata/metadata.ts";
 import { noNodes, operationsNotRequested, ReplicaStates, topicOperations } from "./admin.ts";
-import { type Broker, entry } from "../broker.ts";
+import { type Broker, defineHandler } from "../broker.ts";
 
 type TopicResponse = DescribeTopicPartitionsResponse["topics"][number];
 type Cursor = DescribeTopicPartitionsResponse["nextCursor"];
 
-function plan(
+function handle(
   broker: Broker,
   call: Call<DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse>,
 ): void {
@@ -134,4 +134,4 @@ function describe(
   };
 }
 
-export const describeTopicPartitions = entry("DescribeTopicPartitions", plan);
+export const describeTopicPartitions = defineHandler("DescribeTopicPartitions", handle);

@@ -2,7 +2,7 @@
 // states.
 
 import { isOffline, type CommandResult } from "../../../base/commands.ts";
-import { fewestOf, nodesetOf, type Placement } from "../../../base/copyset.ts";
+import { minCopysetOverlap, nodesetOf, type Placement } from "../../../base/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, type None, none, type Slot } from "../../../base/ids.ts";
 import { topicConfigWarning } from "../../../base/ineffective_configs.ts";
@@ -155,7 +155,7 @@ export function partitionCounts(broker: Environment): PartitionCounts {
     if (isrNodes.length < replicaNodes.length) counts.under_replicated += 1;
     let inSync = inSyncByPlacement.get(placement);
     if (inSync === undefined) {
-      inSync = fewestOf(placement.table, isrNodes);
+      inSync = minCopysetOverlap(placement.table, isrNodes);
       inSyncByPlacement.set(placement, inSync);
     }
     if (inSync < topic.minInsyncReplicas(placement.table.width)) counts.under_min_isr += 1;
@@ -186,8 +186,8 @@ export function mergeResults(
 ): CommandResult[] {
   const missing: CommandResult = { code: -1, message: "the controller returned no result" };
   let next = 0;
-  return errors.map((verdict) => {
-    if (verdict !== null) return verdict;
+  return errors.map((error) => {
+    if (error !== null) return error;
     const outcome = results[next] ?? missing;
     next += 1;
     return outcome;

@@ -55,8 +55,8 @@ export function alter(
     changes.push(change);
     return null;
   });
-  const respond = (verdicts: readonly CommandResult[]): void => {
-    reply(requested.map((resource, i) => responseOf(resource, verdicts[i])));
+  const respond = (results: readonly CommandResult[]): void => {
+    reply(requested.map((resource, i) => responseOf(resource, results[i])));
   };
   if (changes.length === 0) return respond(mergeResults(localResults, []));
   broker.propose({ kind: "alter-configs", changes, validateOnly }, (outcome) => {
@@ -137,11 +137,11 @@ function toChange(requested: ResourceToAlter, replace: boolean): ConfigChange | 
 
 function responseOf(
   requested: ResourceToAlter,
-  verdict: CommandResult | undefined,
+  result: CommandResult | undefined,
 ): AlteredResource {
   return {
-    errorCode: verdict?.code ?? ErrorCode.NONE,
-    errorMessage: truncateMessage(verdict?.message ?? null),
+    errorCode: result?.code ?? ErrorCode.NONE,
+    errorMessage: truncateMessage(result?.message ?? null),
     resourceType: requested.resourceType,
     resourceName: requested.resourceName,
   };

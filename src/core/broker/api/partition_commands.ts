@@ -19,7 +19,7 @@ export function proposeFor<T extends RequestedPartition>(
   broker: Broker,
   requested: readonly T[],
   commandOf: (existing: readonly (T & { readonly name: PartitionName })[]) => PartitionCommand,
-  reply: (verdicts: readonly CommandResult[]) => void,
+  reply: (results: readonly CommandResult[]) => void,
 ): void {
   const existing: (T & { readonly name: PartitionName })[] = [];
   const errors = requested.map((target): CommandResult | null => {

@@ -207,7 +207,7 @@ export class Fetches {
     this.#unpark(job);
     job.newBytes = 0;
     job.availableBytes = 0;
-    const wanted: FetchPartition[] = [];
+    const requested: FetchPartition[] = [];
     const reads: ReadPart[] = [];
     let failed = false;
     for (const part of job.parts) {
@@ -219,7 +219,7 @@ export class Fetches {
         continue;
       }
       if (part.fetchOffset >= part.highWatermark) continue;
-      wanted.push(part);
+      requested.push(part);
       reads.push({
         slot: part.slot as Slot, // proof: a validated partition
         offset: offset(part.fetchOffset),
@@ -233,9 +233,10 @@ export class Fetches {
     const found = (outcomes: readonly ReadOutcome[]): void => {
       // The session's partitions may already belong to another fetch.
       if (job.isDone) return;
-      for (const [i, part] of wanted.entries()) failed = this.#onRead(part, outcomes[i]) || failed;
-      job.availableBytes = availableBytes(wanted, outcomes);
-      limitRecords(wanted, job.bytesMax);
+      for (const [i, part] of requested.entries())
+        failed = this.#onRead(part, outcomes[i]) || failed;
+      job.availableBytes = availableBytes(requested, outcomes);
+      limitRecords(requested, job.bytesMax);
       this.#completeOrPark(job, failed);
     };
     broker.partitions.reads.read(reads, job.bytesMax, found, job.call.connection);
@@ -276,12 +277,12 @@ export class Fetches {
       return;
     }
     if (!partitions.isOpen(slot)) {
-      const isLed = this.#broker.partitions.isLeader(slot);
+      const isLeader = this.#broker.partitions.isLeader(slot);
       // A client that sends neither a rack nor a leader epoch did not mean to fetch from a
       // follower.
-      const isMeant = rackId !== "" || part.currentLeaderEpoch >= 0;
-      if (isLed || !isMeant || !partitions.isStored(slot)) {
-        part.code = isLed ? ErrorCode.KAFKA_STORAGE_ERROR : ErrorCode.NOT_LEADER_OR_FOLLOWER;
+      const allowsFollower = rackId !== "" || part.currentLeaderEpoch >= 0;
+      if (isLeader || !allowsFollower || !partitions.isStored(slot)) {
+        part.code = isLeader ? ErrorCode.KAFKA_STORAGE_ERROR : ErrorCode.NOT_LEADER_OR_FOLLOWER;
         return;
       }
     }

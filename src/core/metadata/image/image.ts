@@ -63,7 +63,7 @@ export interface Node {
   /** The node may have lost replicas and has not finished repairing them. */
   readonly isLimbo: boolean;
   /** In limbo, but synced data survived: only topics with durability "os" are affected. */
-  readonly keptSynced: boolean;
+  readonly isSyncedDataIntact: boolean;
 }
 
 /** Notifies modules that keep their own state alongside the image of what a record changed. */
@@ -321,8 +321,8 @@ export class ClusterImage {
     assert(topic !== undefined, "the partition exists");
     const place = this.#partitions.stateOf(slot);
     const incarnation = this.#nodes.get(place.leader)?.incarnation ?? 0;
-    const gathering = this.#reassignments.of(slot);
-    return partitionEpochs(place, this.#placements, incarnation, topic.durability, gathering);
+    const reassignment = this.#reassignments.of(slot);
+    return partitionEpochs(place, this.#placements, incarnation, topic.durability, reassignment);
   }
   asEpoch(epoch: number): LeaderEpoch {
     return leaderEpoch(epoch);
@@ -740,9 +740,9 @@ export class ClusterImage {
   reassignmentsOf(topic: Topic): MetadataRecordOf<"reassignments"> | null {
     const partitions = [];
     for (const [at, each] of topic.slots.entries()) {
-      const gathering = this.#reassignments.of(each as Slot); // proof: from the table
-      if (gathering === null) continue;
-      partitions.push({ partition: partitionIndex(at), ...gathering });
+      const reassignment = this.#reassignments.of(each as Slot); // proof: from the table
+      if (reassignment === null) continue;
+      partitions.push({ partition: partitionIndex(at), ...reassignment });
     }
     return partitions.length === 0
       ? null
@@ -773,9 +773,9 @@ function fieldsOf(
   record: Omit<Node, "incarnation" | "state">,
 ): Omit<Node, "incarnation" | "state"> {
   const { node, host, port, peerHost, peerPort, dataPort } = record;
-  const { rack, memberId, bootId, bootCount, logPosition, isLimbo, keptSynced } = record;
+  const { rack, memberId, bootId, bootCount, logPosition, isLimbo, isSyncedDataIntact } = record;
   return {
     ...{ node, host, port, peerHost, peerPort, dataPort },
-    ...{ rack, memberId, bootId, bootCount, logPosition, isLimbo, keptSynced },
+    ...{ rack, memberId, bootId, bootCount, logPosition, isLimbo, isSyncedDataIntact },
   };
 }

@@ -14,7 +14,7 @@
 // Invariants: since <= epoch; target <= epoch; start offsets increase along the chain; a freed slot
 // has topic -1 and is never reused.
 
-import { f64At, grown, i32At } from "../../../base/arrays.ts";
+import { f64At, ensureCapacity, i32At } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import {
   type LeaderEpoch,
@@ -454,28 +454,28 @@ export class PartitionTable {
 
   #grow(): void {
     const capacity = this.#topic.length * 2;
-    this.#topic = grown(this.#topic, capacity);
-    this.#index = grown(this.#index, capacity);
-    this.#leader = grown(this.#leader, capacity);
-    this.#epoch = grown(this.#epoch, capacity);
-    this.#since = grown(this.#since, capacity);
-    this.#target = grown(this.#target, capacity);
-    this.#targetStart = grown(this.#targetStart, capacity);
-    this.#targetLeader = grown(this.#targetLeader, capacity);
-    this.#targetPlacement = grown(this.#targetPlacement, capacity);
-    this.#placement = grown(this.#placement, capacity);
-    this.#desired = grown(this.#desired, capacity);
-    this.#logStart = grown(this.#logStart, capacity);
-    this.#sealed = grown(this.#sealed, capacity);
+    this.#topic = ensureCapacity(this.#topic, capacity);
+    this.#index = ensureCapacity(this.#index, capacity);
+    this.#leader = ensureCapacity(this.#leader, capacity);
+    this.#epoch = ensureCapacity(this.#epoch, capacity);
+    this.#since = ensureCapacity(this.#since, capacity);
+    this.#target = ensureCapacity(this.#target, capacity);
+    this.#targetStart = ensureCapacity(this.#targetStart, capacity);
+    this.#targetLeader = ensureCapacity(this.#targetLeader, capacity);
+    this.#targetPlacement = ensureCapacity(this.#targetPlacement, capacity);
+    this.#placement = ensureCapacity(this.#placement, capacity);
+    this.#desired = ensureCapacity(this.#desired, capacity);
+    this.#logStart = ensureCapacity(this.#logStart, capacity);
+    this.#sealed = ensureCapacity(this.#sealed, capacity);
   }
 
   #growCells(): void {
     const capacity = this.#cellEpoch.length * 2;
-    this.#cellEpoch = grown(this.#cellEpoch, capacity);
-    this.#cellStart = grown(this.#cellStart, capacity);
-    this.#cellLeader = grown(this.#cellLeader, capacity);
-    this.#cellPlacement = grown(this.#cellPlacement, capacity);
-    this.#cellLoss = grown(this.#cellLoss, capacity);
-    this.#cellOlder = grown(this.#cellOlder, capacity);
+    this.#cellEpoch = ensureCapacity(this.#cellEpoch, capacity);
+    this.#cellStart = ensureCapacity(this.#cellStart, capacity);
+    this.#cellLeader = ensureCapacity(this.#cellLeader, capacity);
+    this.#cellPlacement = ensureCapacity(this.#cellPlacement, capacity);
+    this.#cellLoss = ensureCapacity(this.#cellLoss, capacity);
+    this.#cellOlder = ensureCapacity(this.#cellOlder, capacity);
   }
 }

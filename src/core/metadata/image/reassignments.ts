@@ -47,10 +47,10 @@ export class Reassignments {
    * epoch can be sealed on the old nodes.
    */
   markCaughtUp(slot: Slot, since: number, node: NodeId, nodeset: readonly NodeId[]): boolean {
-    const gathering = this.#inProgress.get(slot);
-    if (gathering?.since !== since || gathering.caughtUp.includes(node)) return false;
+    const reassignment = this.#inProgress.get(slot);
+    if (reassignment?.since !== since || reassignment.caughtUp.includes(node)) return false;
     if (!nodeset.includes(node) || !this.#partitions.isOpenAsDesired(slot)) return false;
-    const caughtUp = [...gathering.caughtUp, node];
+    const caughtUp = [...reassignment.caughtUp, node];
     if (nodeset.every((each) => caughtUp.includes(each))) {
       this.#partitions.completeReassignment(slot);
       this.#inProgress.delete(slot);
@@ -72,8 +72,8 @@ export class Reassignments {
   }
 
   /** Sets the state from a snapshot. */
-  restore(slot: Slot, gathering: Reassignment | null): void {
-    if (gathering === null) this.#inProgress.delete(slot);
-    else this.#inProgress.set(slot, gathering);
+  restore(slot: Slot, reassignment: Reassignment | null): void {
+    if (reassignment === null) this.#inProgress.delete(slot);
+    else this.#inProgress.set(slot, reassignment);
   }
 }

@@ -23,7 +23,7 @@ function tableOf(strategy: CopysetStrategy, count: number, width = 3, seed = 1, 
     rack: String(node % racks),
   }));
   const random = new Random([seed, 2, 3, 4], 0);
-  return generateTable({ strategy, width, leader, candidates, turn: seed }, random);
+  return generateTable({ strategy, width, leader, candidates, variant: seed }, random);
 }
 
 describe("metadata: copyset tables", () => {
@@ -69,8 +69,8 @@ describe("metadata: copyset tables", () => {
   });
 
   test("a per-partition copyset spans racks", () => {
-    for (let turn = 0; turn < 8; turn += 1) {
-      const { members } = tableOf("per_partition", 9, 3, turn, 3);
+    for (let variant = 0; variant < 8; variant += 1) {
+      const { members } = tableOf("per_partition", 9, 3, variant, 3);
       expect(new Set([...members].map((node) => node % 3)).size).toBe(3);
     }
   });
@@ -78,8 +78,8 @@ describe("metadata: copyset tables", () => {
   test("one partition per leader loads all nodes equally", () => {
     const candidates = [1, 2, 3, 4, 5].map((node) => ({ node: nodeId(node), rack: "" }));
     const random = new Random([1, 2, 3, 4], 0);
-    for (let turn = 0; turn < 4; turn += 1) {
-      const request = { strategy: "per_partition", width: 3, candidates, turn } as const;
+    for (let variant = 0; variant < 4; variant += 1) {
+      const request = { strategy: "per_partition", width: 3, candidates, variant } as const;
       const copysets = candidates.map(({ node }) =>
         generateTable({ ...request, leader: node }, random),
       );

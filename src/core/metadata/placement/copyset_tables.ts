@@ -23,7 +23,7 @@ export interface TableRequest {
   /** The nodes that can store replicas, in any order. The caller ensures at least `width`. */
   readonly candidates: readonly Candidate[];
   /** Selects among equivalent tables, so that adjacent partitions get different ones. */
-  readonly turn: number;
+  readonly variant: number;
 }
 
 /** Attempts to find permutations that split evenly into copysets. */
@@ -49,14 +49,14 @@ const generators: Readonly<
  * One copyset that contains the leader. Followers come from the ring of nodes after the leader,
  * preferring racks that the copyset does not cover yet.
  */
-function singleCopyset({ leader, candidates, width, turn }: TableRequest): readonly NodeId[] {
+function singleCopyset({ leader, candidates, width, variant }: TableRequest): readonly NodeId[] {
   const rackOf = new Map(candidates.map(({ node, rack }) => [node, rack]));
   const ring = interleaveRacks(candidates);
   const afterLeader = ring.indexOf(leader) + 1;
   const followers = ring
     .map((_, i) => ringAt(ring, afterLeader + i))
     .filter((node) => node !== leader);
-  const remaining = followers.map((_, i) => ringAt(followers, turn + i));
+  const remaining = followers.map((_, i) => ringAt(followers, variant + i));
   const copyset = rackOf.has(leader) ? [leader] : [];
   while (copyset.length < width) {
     const racks = new Set(copyset.map((node) => rackOf.get(node)));

@@ -48,8 +48,8 @@ export function assignRoundRobin(
   );
   const list = new PlacementListBuilder();
   const assignments: Assignments["assignments"][number][] = [];
-  const turns = placers[0]?.turns ?? 0;
-  for (let i = 0; i < Math.min(count, leaders.length * turns); i += 1) {
+  const variantCount = placers[0]?.variantCount ?? 0;
+  for (let i = 0; i < Math.min(count, leaders.length * variantCount); i += 1) {
     const placer = placers[(from + i) % leaders.length];
     assert(placer !== undefined, "there are nodes");
     const placement = list.add(placer.at(Math.floor(i / leaders.length)));
@@ -62,8 +62,8 @@ export function assignRoundRobin(
 export class Placer {
   readonly leader: NodeId;
   /** The number of distinct placements. */
-  readonly turns: number;
-  readonly #tableAt: (turn: number) => CopysetTable;
+  readonly variantCount: number;
+  readonly #tableAt: (variant: number) => CopysetTable;
   readonly #writeQuorum: number;
   readonly #shift: number;
 
@@ -80,12 +80,12 @@ export class Placer {
     this.#writeQuorum = writeQuorum;
     this.#shift = shift;
     if (strategy === "per_partition") {
-      this.turns = width === 1 ? 1 : candidates.length - 1;
-      this.#tableAt = (turn) => generateTable({ ...request, turn }, random);
+      this.variantCount = width === 1 ? 1 : candidates.length - 1;
+      this.#tableAt = (variant) => generateTable({ ...request, variant }, random);
     } else {
       // All partitions share one table and start at different copysets.
-      const table = generateTable({ ...request, turn: 0 }, random);
-      this.turns = copysetCount(table);
+      const table = generateTable({ ...request, variant: 0 }, random);
+      this.variantCount = copysetCount(table);
       this.#tableAt = () => table;
     }
   }
@@ -95,8 +95,8 @@ export class Placer {
     return new Placer(rules, leader, candidates, random, image.settings.blockShift);
   }
 
-  at(turn: number): Placement {
-    return placementOf(this.#tableAt(turn), turn, this.#shift, this.#writeQuorum);
+  at(variant: number): Placement {
+    return placementOf(this.#tableAt(variant), variant, this.#shift, this.#writeQuorum);
   }
 }
 
@@ -111,7 +111,7 @@ export function tableForLeader(
   // Never reduce the replication factor.
   if (nodes.length < width) return table;
   const candidates = candidatesFor(nodes, width);
-  const request = { strategy, width, leader, candidates, turn: 0 };
+  const request = { strategy, width, leader, candidates, variant: 0 };
   return generateTable(request, random);
 }
 

@@ -119,11 +119,11 @@ class Rebalancer {
     if (placement.table.strategy !== "per_partition") return this.#stripedAssignments(group, nodes);
     const live = nodes.filter((node) => this.#active.has(node));
     const canWaitForFenced = live.length >= liveMembersMin(placement);
-    const staying = canWaitForFenced
+    const retained = canWaitForFenced
       ? nodes.filter((node) => this.#active.has(node) || this.#fenced.has(node))
       : live;
-    if (this.#active.has(leader) && staying.length === nodes.length) return [];
-    return this.#copysetAssignments(group, nodes, live, staying);
+    if (this.#active.has(leader) && retained.length === nodes.length) return [];
+    return this.#copysetAssignments(group, nodes, live, retained);
   }
 
   #leadersAmong(nodes: readonly NodeId[]): readonly NodeId[] {
@@ -135,11 +135,11 @@ class Rebalancer {
     group: AssignmentGroup,
     copyset: readonly NodeId[],
     live: readonly NodeId[],
-    staying: readonly NodeId[],
+    retained: readonly NodeId[],
   ): readonly Assignment[] {
     const { leader, placement, count } = group;
     const hasActiveLeader = this.#active.has(leader);
-    const isComplete = staying.length === copyset.length;
+    const isComplete = retained.length === copyset.length;
     const spares = isComplete
       ? []
       : [...this.#active.keys()].filter((node) => !copyset.includes(node));
@@ -156,7 +156,7 @@ class Rebalancer {
       const next =
         spares.length === 0
           ? placement
-          : this.#replaceMembers(group, to, copyset, staying, spares, variants);
+          : this.#replaceMembers(group, to, copyset, retained, spares, variants);
       assignments.push({ leader: to, placement: next });
     }
     return assignments;
@@ -170,13 +170,13 @@ class Rebalancer {
     { placement, count }: AssignmentGroup,
     leader: NodeId,
     copyset: readonly NodeId[],
-    staying: readonly NodeId[],
+    retained: readonly NodeId[],
     spares: readonly NodeId[],
     variants: number,
   ): Placement {
-    const isMember = staying.includes(leader);
-    const members = isMember || staying.length === 0 ? [leader] : [];
-    members.push(...staying.filter((node) => node !== leader));
+    const isMember = retained.includes(leader);
+    const members = isMember || retained.length === 0 ? [leader] : [];
+    members.push(...retained.filter((node) => node !== leader));
     const racks = new Set(members.map((node) => this.#active.get(node)?.rack));
     let remaining = spares.filter((node) => !members.includes(node));
     while (members.length < copyset.length && remaining.length > 0) {
@@ -189,7 +189,7 @@ class Rebalancer {
       racks.add(this.#active.get(spare)?.rack);
       remaining = remaining.filter((node) => node !== spare);
     }
-    const leaving = copyset.filter((node) => !staying.includes(node));
+    const leaving = copyset.filter((node) => !retained.includes(node));
     members.push(...leaving.slice(0, copyset.length - members.length));
     const added = members.filter((node) => !copyset.includes(node));
     const ordered = copyset.map((node) =>

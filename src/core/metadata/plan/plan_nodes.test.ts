@@ -64,8 +64,10 @@ function assignmentErrors(fixture: MetadataFixture): string[] {
     // A fenced node may stay in a copyset that has enough live members.
     const reached = isPerPartition ? live.length : table.width - fencedNodes.length;
     const canWait = reached >= Math.max(placement.writeQuorum, (table.width + 1) / 2);
-    const staying = nodes.filter((n) => active.includes(n) || (canWait && fencedNodes.includes(n)));
-    const isShort = staying.length < nodes.length && active.length >= table.width;
+    const remaining = nodes.filter(
+      (n) => active.includes(n) || (canWait && fencedNodes.includes(n)),
+    );
+    const isShort = remaining.length < nodes.length && active.length >= table.width;
     if (isShort && isPerPartition && spares.length > 0) errors.push(`a spare is not used: ${at}`);
     if (isShort && !isPerPartition) errors.push(`offline nodes are used: ${at}`);
     for (let copyset = 0; copyset < table.members.length; copyset += table.width)
@@ -332,8 +334,8 @@ describe("metadata: node membership", () => {
 
   test("the only node cannot be drained", () => {
     const fixture = new MetadataFixture(replicated, 1);
-    const refused = { result: { code: ErrorCode.INVALID_REQUEST } };
-    expect(fixture.run({ kind: "drain", node: nodeId(1) })).toMatchObject(refused);
+    const rejected = { result: { code: ErrorCode.INVALID_REQUEST } };
+    expect(fixture.run({ kind: "drain", node: nodeId(1) })).toMatchObject(rejected);
     expect(fixture.image.nodeOf(nodeId(1))?.state).toBe("active");
   });
 

@@ -33,9 +33,9 @@ function reassignFromLeavingNodes(
   image: ClusterImage,
   nodes: readonly PlacementNode[],
 ): readonly MetadataRecord[] {
-  const staying = new Set<NodeId>();
-  for (const { node, state } of nodes) if (!isLeaving(state)) staying.add(node);
-  const leaving = image.nodesInCopysets().filter((node) => !staying.has(node));
+  const remaining = new Set<NodeId>();
+  for (const { node, state } of nodes) if (!isLeaving(state)) remaining.add(node);
+  const leaving = image.nodesInCopysets().filter((node) => !remaining.has(node));
   return leaving.length === 0 ? [] : [{ kind: "start-reassignment", nodes: leaving, topics: [] }];
 }
 
@@ -77,7 +77,7 @@ export function planRegister(
     memberId: memberId(command.diskId),
     logPosition: toLogPosition(command.logPosition),
     isLimbo,
-    keptSynced: lost === "unsynced",
+    isSyncedDataIntact: lost === "unsynced",
   });
   // Leaderless and under-replicated partitions may be able to use this node.
   const otherNodes = nodesExcept(image, node);
@@ -113,7 +113,7 @@ function possibleLoss(
   if (nodesExcept(image, command.node).length === 0) return "nothing";
   // A previous node with this ID may have had replicas.
   if (existing === undefined) return image.slotsOn(command.node).length > 0 ? "all" : "nothing";
-  const wasLossy = existing.isLimbo && !existing.keptSynced;
+  const wasLossy = existing.isLimbo && !existing.isSyncedDataIntact;
   const isNewDisk = existing.memberId !== command.diskId;
   if (command.isLossy || isRolledBack || wasLossy || isNewDisk) return "all";
   if (existing.isLimbo) return "unsynced";

@@ -89,8 +89,8 @@ export function planCaughtUp(
   assert(partitions.length <= sealsPerCommandMax, "partitions of one command are bounded");
   const isNew = ({ topic, partition, since }: (typeof partitions)[number]): boolean => {
     const slot = image.topicById(topic)?.slotOf(partition);
-    const gathering = slot === undefined ? null : image.reassignmentOf(slot);
-    return gathering?.since === since && !gathering.caughtUp.includes(node);
+    const reassignment = slot === undefined ? null : image.reassignmentOf(slot);
+    return reassignment?.since === since && !reassignment.caughtUp.includes(node);
   };
   const reports = partitions.filter(isNew);
   const topics = groupByTopic(reports, ({ partition, since }) => ({ partition, since }));
@@ -360,11 +360,12 @@ export function expandInternalTopics(
     for (const [i, each] of topic.slots.entries()) {
       const copyset = nodesetOf(image.placementOf(each as Slot).table); // proof: slots of the image
       const otherNodes = active.filter((node) => !copyset.includes(node));
-      const turn = i % Math.max(1, otherNodes.length);
-      const next = [...copyset, ...otherNodes.slice(turn), ...otherNodes.slice(0, turn)].slice(
-        0,
-        replicas,
-      );
+      const variant = i % Math.max(1, otherNodes.length);
+      const next = [
+        ...copyset,
+        ...otherNodes.slice(variant),
+        ...otherNodes.slice(0, variant),
+      ].slice(0, replicas);
       // Rotate the members to spread the preferred leaders.
       const first = i % replicas;
       const members = [...next.slice(first), ...next.slice(0, first)];

@@ -256,7 +256,7 @@ export class SimMember implements RaftEffects {
     this.#environment.checker.read(this.raft, committedBefore);
   }
 
-  readRejected(request: number, _refusal: Rejection): void {
+  readRejected(request: number, _rejection: Rejection): void {
     this.#reads.delete(request);
   }
 

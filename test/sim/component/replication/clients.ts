@@ -150,13 +150,13 @@ export class Clients {
     const job = this.#readers.get(message.request);
     if (job === undefined) return;
     const { host, slot, at, reader } = job;
-    const verdict = reader.onResponse(message.result);
-    if (verdict !== null) {
+    const result = reader.onResponse(message.result);
+    if (result !== null) {
       this.#readers.delete(message.request);
-      const isExcused =
+      const isLossAllowed =
         this.#environment.checker.clusterPowerCuts > 0 ||
         this.#environment.checker.lossyFailures > 0;
-      if (verdict.kind === "lost" && !isExcused)
+      if (result.kind === "lost" && !isLossAllowed)
         throw new Violation(`I6: every replica reports offset ${at} of slot ${slot} as absent`);
       return;
     }

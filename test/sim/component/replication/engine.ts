@@ -213,12 +213,12 @@ export class EngineStore extends ModelStore {
   ): ReturnType<ModelStore["readDigest"]> {
     const stream = this.#streamOf(slot);
     const found: number[] = [];
-    let isCertain = stream !== null;
+    let isConclusive = stream !== null;
     for (let at = from; at < to && stream !== null; ) {
       const status = this.#query(stream, epoch, at, to, level === "os" ? 1 : 0);
       const [next = 0, bytes = 0] = out;
       if (status !== Status.ok || next <= at) fail(`failed to compute a digest: status ${status}`);
-      if (pageView.getFloat64(0, true) !== 1) isCertain = false;
+      if (pageView.getFloat64(0, true) !== 1) isConclusive = false;
       for (let place = batchBytes; place < bytes; place += digestStride * 8) {
         const crc = pageView.getFloat64(place + 16, true);
         const value = values.get(crc) ?? fail("listed a batch that was never stored");
@@ -234,9 +234,9 @@ export class EngineStore extends ModelStore {
           of === epoch && base >= from && base < to && (logPosition <= limit || first !== null),
       ),
     );
-    if (isCertain && digest.join() !== expected.join())
+    if (isConclusive && digest.join() !== expected.join())
       fail(`of node ${this.#node} lists ${digest.join()} and not ${expected.join()}`);
-    return { digest, isCertain };
+    return { digest, isConclusive };
   }
 
   #query(stream: number, epoch: number, from: number, to: number, level: number): number {

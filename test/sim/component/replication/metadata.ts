@@ -61,7 +61,7 @@ export class Metadata {
   readonly #observer: EpochObserver;
   /** The original placement of each epoch, by partition. */
   readonly opened: Map<number, Placement>[] = [];
-  readonly #starts = new Map<NodeId, number>();
+  readonly #bootCounts = new Map<NodeId, number>();
 
   constructor(rules: TopicRules, random: Random, observer: EpochObserver) {
     this.rules = rules;
@@ -191,8 +191,8 @@ export class Metadata {
   }
 
   register(node: NodeId, isLossy: boolean): NodeRecord {
-    const starts = (this.#starts.get(node) ?? 0) + 1;
-    this.#starts.set(node, starts);
+    const bootCount = (this.#bootCounts.get(node) ?? 0) + 1;
+    this.#bootCounts.set(node, bootCount);
     this.run({
       kind: "register",
       ...{ node, host: "h", port: 1, peerHost: "h", peerPort: 1, dataPort: 1, rack: null },
@@ -200,9 +200,9 @@ export class Metadata {
         isLossy,
         lostCache: false,
         diskId: `disk-${node}`,
-        bootId: starts,
-        bootCount: starts,
-        logPosition: starts,
+        bootId: bootCount,
+        bootCount,
+        logPosition: bootCount,
         clusterId,
       },
     });

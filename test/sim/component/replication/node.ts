@@ -143,8 +143,8 @@ export class Host implements ReplicationEffects {
       this.store.readDigest(slot, epoch, from, to, level);
     const early = this.#environment.coin() ? scan() : null;
     this.#environment.schedule(this, this.#environment.readDelay(), () => {
-      const { digest, isCertain } = early ?? scan();
-      this.replicator?.onDigest(request, digest, isCertain, this);
+      const { digest, isConclusive } = early ?? scan();
+      this.replicator?.onDigest(request, digest, isConclusive, this);
     });
   }
 

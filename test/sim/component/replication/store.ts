@@ -127,7 +127,7 @@ export class ModelStore {
   }
 
   /**
-   * Ordered by base offset. `isCertain` is false while the epoch has an unrepaired corrupt batch.
+   * Ordered by base offset. `isConclusive` is false while the epoch has an unrepaired corrupt batch.
    */
   readDigest(
     slot: Slot,
@@ -135,17 +135,17 @@ export class ModelStore {
     from: number,
     to: number,
     level: Durability,
-  ): { readonly digest: Float64Array; readonly isCertain: boolean } {
+  ): { readonly digest: Float64Array; readonly isConclusive: boolean } {
     const limit = level === "os" ? this.written : this.durable;
     const found: StoredBatch[] = [];
-    let isCertain = true;
+    let isConclusive = true;
     for (const copy of this.batchesOf(slot).values()) {
       if (copy.epoch !== epoch) continue;
       const isStored = copy.logPosition <= limit;
-      if (copy.isCorrupt || (copy.first !== null && !isStored)) isCertain = false;
+      if (copy.isCorrupt || (copy.first !== null && !isStored)) isConclusive = false;
       else if (copy.copy.base >= from && copy.copy.base < to && isStored) found.push(copy);
     }
-    return { digest: digestOf(found), isCertain };
+    return { digest: digestOf(found), isConclusive };
   }
 
   write(): void {
