@@ -49,7 +49,7 @@ export interface FieldSpec {
   readonly unsafe: Unsafe;
   /** Element of an array. */
   readonly of: FieldSpec | null;
-  /** Members of a struct, in wire order. */
+  /** The fields of a struct, in wire order. */
   readonly fields: Readonly<Record<string, FieldSpec>> | null;
 }
 

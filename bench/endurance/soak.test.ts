@@ -12,7 +12,7 @@ function sawtooth(index: number, period: number): number {
 }
 
 describe("soak", () => {
-  test("soak: drift is the growth over the whole time, as a share of the median", () => {
+  test("soak: drift is the total growth as a fraction of the median", () => {
     const times = timesOf(12);
     const grown = times.map((_, index) => 100 + (10 * index) / (times.length - 1));
     expect(drift(times, grown)).toBeCloseTo(10 / 105);

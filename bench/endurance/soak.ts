@@ -29,7 +29,7 @@ import { median, rounded, slope } from "../harness/stats.ts";
 const partitions = 6;
 const sampleSeconds = 5;
 const retentionSeconds = 60;
-/** Growth over the whole time after the warm-up, as a share of the median, that counts as flat. */
+/** Maximum growth after the warm-up that counts as flat, as a fraction of the median. */
 const driftMax = 0.01;
 
 /** The default five-minute check interval would delay the steady state. */
@@ -212,7 +212,7 @@ async function observe(system: System, options: Options, load: readonly Child[])
   return { samples, newFiles, files } satisfies Observations;
 }
 
-/** Growth over the samples' whole time, as a share of their median. Negative = shrinking. */
+/** Growth across the sampled period, as a fraction of the median. Can be negative. */
 export function drift(times: readonly number[], values: readonly number[]): number {
   const spanSeconds = (times.at(-1) ?? 0) - (times[0] ?? 0);
   return (slope(times, values) * spanSeconds) / median(values);

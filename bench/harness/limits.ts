@@ -13,8 +13,8 @@ const frameBytes = 1024 * 1024;
 
 const descriptions: Readonly<Record<LimitName, string>> = {
   floor: "raw I/O: receive + CRC-32C + write to the page cache, or send from memory",
-  fdatasync: "one 4 KiB pwrite per tick of the same schedule, one fdatasync for all that are due",
-  fio: "buffered writes of 1 MiB over a file that was written before, fdatasync after each",
+  fdatasync: "4 KiB pwrites at the same request rate, with one fdatasync per group of writes",
+  fio: "buffered 1 MiB overwrites of an existing file, each followed by fdatasync",
 };
 
 interface StreamResult {
@@ -27,7 +27,9 @@ async function runFloor(args: readonly (string | number)[]): Promise<string> {
   return output([await nativeProgram("floor"), ...args.map(String)]);
 }
 
-/** `receive` is the floor of produce, `send` the floor of fetch. Counts payload bytes only. */
+/**
+ * Measures raw I/O, the minimum cost of produce (`receive`) or fetch (`send`), per payload byte.
+ */
 export function floorSide(mode: "receive" | "send", count: number, sizeBytes: number): Side {
   const folder = scratchDir("floor");
   return {

@@ -81,9 +81,9 @@ describe("options", () => {
     [["produce", "--size", "0"], "--size needs a number"],
     [["produce", "--size", "many"], "--size needs a number"],
     [["produce", "--size"], "--size needs a value"],
-    [["produce", "--vs", "redis"], "--vs is one of"],
-    [["produce", "--shape", "B1,B9"], "--shape is one of"],
-    [["produce", "--durability", "none"], "--durability is one of"],
+    [["produce", "--vs", "redis"], "--vs must be one of"],
+    [["produce", "--shape", "B1,B9"], "--shape must be one of"],
+    [["produce", "--durability", "none"], "--durability must be one of"],
     [["produce", "--color", "blue"], "--color is unknown"],
   ])("options: %p is a usage error", (args, message) => {
     expect(() => optionsOf(args)).toThrow(UsageError);
@@ -101,7 +101,7 @@ describe("shapes", () => {
       count: 2_000_000,
       batchBytes: 16_384,
     });
-    // Kafka that syncs each batch is an order of magnitude slower, so both sides send less
+    // With an fsync per batch, Kafka is an order of magnitude slower, so both sides send less
     expect(shape("--shape", "B2", "--vs", "kafka").count).toBe(1_000_000);
     expect(shape("--shape", "B2", "--vs", "kafka", "--durability", "os").count).toBe(2_000_000);
     expect(shape("--size", "1024").count).toBe(976_562);

@@ -93,13 +93,13 @@ const defaultReplicationFactorMax = 3;
 function number(text: string, name: string): number {
   const value = Number(text);
   if (Number.isSafeInteger(value) && value > 0) return value;
-  throw new UsageError(`${name} needs a number above 0, not ${text}`);
+  throw new UsageError(`${name} needs a number above 0, got ${text}`);
 }
 
 function choice<T extends string>(text: string, name: string, choices: readonly T[]): T {
   const found = choices.find((each) => each === text);
   if (found !== undefined) return found;
-  throw new UsageError(`${name} is one of ${choices.join(", ")}, not ${text}`);
+  throw new UsageError(`${name} must be one of ${choices.join(", ")}, not ${text}`);
 }
 
 /** The unvalidated command line. */

@@ -15,7 +15,7 @@ export const foreignShareMax = 0.12;
 const sampleMs = 800;
 
 export interface Gate {
-  /** The pressure that was seen last, 0..1. */
+  /** The most recent CPU pressure sample, from 0 to 1. */
   readonly pressure: number;
   readonly quiet: boolean;
 }

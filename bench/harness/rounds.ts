@@ -92,7 +92,7 @@ export interface Ratio extends Interval {
   readonly quiet: number | null;
 }
 
-/** Whether more is better (a rate) or less is (a cost). */
+/** Higher is better for a rate, and lower is better for a cost. */
 export type Direction = "rate" | "cost";
 
 /**

@@ -5,7 +5,7 @@ import { median, medianInterval, pairRatios, rounded, slope } from "./stats.ts";
 const positive = fc.double({ min: 0.001, max: 1e6, noNaN: true });
 
 describe("stats", () => {
-  test("stats: the median of an odd list is its middle, of an even list the mean of two", () => {
+  test("stats: the median of odd and even numbers of samples", () => {
     expect(median([3, 1, 2])).toBe(2);
     expect(median([4, 1, 3, 2])).toBe(2.5);
     expect(median([])).toBeNaN();
@@ -36,7 +36,7 @@ describe("stats", () => {
     );
   });
 
-  test("stats: the interval of one value is that value, of equal values has no width", () => {
+  test("stats: identical samples give a zero-width interval", () => {
     expect(medianInterval([7])).toEqual({ median: 7, low: 7, high: 7 });
     expect(medianInterval([2, 2, 2, 2])).toEqual({ median: 2, low: 2, high: 2 });
   });
@@ -44,7 +44,7 @@ describe("stats", () => {
   test("stats: the same samples give the same interval", () => {
     const values = [1.2, 0.9, 1.1, 1.4, 1, 1.3, 0.8, 1.15, 1.05];
     expect(medianInterval(values)).toEqual(medianInterval(values));
-    // nine pairs: a median below the second or above the eighth value is out of the 95 %
+    // nine pairs: a median below the second or above the eighth value is outside the 95% interval
     expect(medianInterval(values).low).toBeGreaterThanOrEqual(0.9);
     expect(medianInterval(values).high).toBeLessThanOrEqual(1.3);
   });

@@ -10,7 +10,7 @@ import {
 } from "../../test/harness/process/child.ts";
 import { needTool } from "../../test/harness/tools/tools.ts";
 
-/** Counts by the name of the call. */
+/** Counts by system call name. */
 export type Calls = ReadonlyMap<string, number>;
 
 const attachDeadlineMs = 20_000;

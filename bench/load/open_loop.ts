@@ -49,7 +49,7 @@ export async function measureLatency(options: LatencyOptions): Promise<Latency> 
   return JSON.parse(text) as Latency; // proof: open_loop.zig prints exactly these fields
 }
 
-/** The percentiles of one run by the names of the result line. */
+/** The percentiles of one run, keyed by their result field names. */
 export function latencyFigures(result: Latency): Record<string, number> {
   const { p50_us, p90_us, p99_us, p999_us, max_us } = result;
   return { p50_us, p90_us, p99_us, p999_us, max_us };

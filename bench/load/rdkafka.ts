@@ -17,7 +17,7 @@ export function rdkafkaPerformance(): string {
   return cached(`rdkafka_performance-${librdkafkaVersion}`, (scratch) => {
     needTool("gcc", "gcc libc6-dev");
     const make = needTool("make", "make");
-    needTool("python3", "python3"); // librdkafka's build makes its symbol list with it
+    needTool("python3", "python3"); // librdkafka's build uses it to generate the symbol list
     console.error(`building rdkafka_performance ${librdkafkaVersion} (about a minute) ...`);
     writeFileSync(
       join(scratch, "package.json"),

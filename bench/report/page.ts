@@ -45,7 +45,7 @@ function table(head: readonly string[], rows: readonly (readonly string[])[]): s
   return [line(head), line(head.map(() => ":--")), ...rows.map(line)].join("\n");
 }
 
-/** Machines and versions, each once, with the commits that were measured on them. */
+/** The distinct machines and versions, with the commits that were measured on them. */
 function machines(lines: readonly ResultLine[]): string {
   const commits = new Map<string, Set<string>>();
   for (const line of lines) {

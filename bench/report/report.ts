@@ -28,7 +28,7 @@ export interface Report {
   readonly others: readonly SideReport[];
   /** The figures that are compared, and which way is better. */
   readonly compared: Readonly<Record<string, Direction>>;
-  /** Further fields of this case, e.g. percentiles over all runs together. */
+  /** Additional result fields, such as percentiles across all runs. */
   readonly extra?: Readonly<Record<string, unknown>>;
   readonly command: string;
 }

@@ -273,7 +273,7 @@ class Connection {
     return false;
   }
 
-  /** Whole batches up to `bytesMax`, at least one, from the one that holds `offset` on. */
+  /** Whole batches up to `bytesMax` (at least one), starting with the one containing `offset`. */
   #putBatches(template: Template | undefined, offset: number, bytesMax: number): void {
     if (template === undefined) return this.#putInt32(0);
     const { block, batchBytes, recordCount } = template;
@@ -392,7 +392,7 @@ class Connection {
   /** Skips `count` bytes of the request and returns their position. */
   #take(count: number): number {
     const at = this.#at;
-    if (count < 0 || at + count > this.#end) throw new Error("the request ends early");
+    if (count < 0 || at + count > this.#end) throw new Error("the request is truncated");
     this.#at = at + count;
     return at;
   }

@@ -27,7 +27,7 @@ export interface PyralogOptions {
 
 let hasWarnedStale = false;
 
-/** The executable of `bun run build`, else the entry file of the sources. */
+/** The executable from `bun run build` if it exists, or else the source entry point. */
 function nodeCommand(): { readonly command: readonly string[]; readonly version: string } {
   const executable = join(root, "dist/pyralog");
   const main = join(root, "src/main.ts");

@@ -50,7 +50,7 @@ export const controlNames: readonly SideName[] = [
 ];
 
 export interface SystemOptions {
-  /** The executable of the `baseline` system. */
+  /** The executable from the `baseline` system. */
   readonly baseline?: string | undefined;
   readonly durability: Durability;
   /** Pyralog settings as `section.key=value`. */

@@ -35,7 +35,7 @@ export const ListOffsets = api("ListOffsets", {
         /** The leader epoch known to the client, or -1 to skip the check. */
         currentLeaderEpoch: leaderEpoch.since(4).default(-1).ignorable(),
         /**
-         * Milliseconds since 1970, or: -1 latest, -2 earliest, -3 record of the largest timestamp
+         * Unix time in milliseconds, or: -1 latest, -2 earliest, -3 record of the largest timestamp
          * (v7), -4 earliest on local disks (v8), -5 latest in tiered storage (v9), -6 earliest not
          * yet uploaded (v11). Beyond 2^53 it saturates and matches no record.
          */

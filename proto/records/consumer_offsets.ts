@@ -41,9 +41,9 @@ export const OffsetCommitValue = message("OffsetCommitValue", {
     leaderEpoch: leaderEpoch.since(3).default(-1).ignorable(),
     /** An arbitrary string from the client. */
     metadata: string,
-    /** Milliseconds since 1970. */
+    /** Unix time in milliseconds. */
     commitTimestamp: int64,
-    /** Milliseconds since 1970; -1 = expires with its group. */
+    /** Unix time in milliseconds; -1 = expires with its group. */
     expireTimestamp: int64.since(1).until(1).default(-1).ignorable(),
     topicId: uuid.since(4).tag(0).ignorable(),
   },
@@ -87,7 +87,7 @@ export const GroupMetadataValue = message("GroupMetadataValue", {
     protocol: string.nullable(),
     /** Member id; null: the group is empty. */
     leader: string.nullable(),
-    /** Milliseconds since 1970; -1 = unknown. */
+    /** Unix time in milliseconds; -1 = unknown. */
     currentStateTimestamp: int64.since(2).default(-1).ignorable(),
     members: array(member),
   },

@@ -20,7 +20,7 @@ const output = join(root, "dist", "release");
 async function commitDate(): Promise<Date> {
   const override = process.env["SOURCE_DATE_EPOCH"];
   const log = ["git", "log", "-1", "--format=%ct"];
-  const text = override ?? (await runStep(log, "reading the time of the commit")).text;
+  const text = override ?? (await runStep(log, "reading the commit timestamp")).text;
   return new Date(Number(text) * 1000);
 }
 

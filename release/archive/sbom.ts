@@ -41,7 +41,7 @@ LIABILITY, WHETHER IN AN ACTION OF CONTRACT, TORT OR OTHERWISE, ARISING FROM, OU
 WITH THE SOFTWARE OR THE USE OR OTHER DEALINGS IN THE SOFTWARE.`;
 const standard = new Map([
   ["MIT", mit],
-  ["Apache-2.0", "Its terms are those of the file LICENSE."],
+  ["Apache-2.0", "See the LICENSE file for its terms."],
 ]);
 
 function authorOf(manifest: Readonly<Record<string, unknown>>): string {
@@ -81,7 +81,7 @@ function packageOf(folder: string, locked: LockEntry, files: readonly string[]):
     throw new SetupError(`${folder} declares no license`);
   }
   if (manifest["version"] !== locked.version) {
-    throw new SetupError(`${folder} is not the version of bun.lock; run: bun install`);
+    throw new SetupError(`${folder} does not match the version in bun.lock; run: bun install`);
   }
   const license = manifest["license"];
   return {

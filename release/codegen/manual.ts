@@ -78,6 +78,6 @@ export function manual(version: string, date: Date): string {
     `.SH OPTIONS\n${optionsOf(program)}` +
     `.SH COMMANDS\n${sectionsOf(program, "pyralog")}` +
     `.SH "EXIT STATUS"\n${exitCodes()}` +
-    `.SH "SEE ALSO"\nThe node serves the description of its HTTP API at /docs.\n`
+    `.SH "SEE ALSO"\nThe node serves its HTTP API reference at /docs.\n`
   );
 }

@@ -205,7 +205,7 @@ assert(raftAppendBytes <= raftInflightBytesMax, "an append fits in the window");
 assert(metadataEntryBytesMax * 2.5 < segmentBytesMin / 2, "two entries fit in a frame");
 assert(
   metadataEntryBytesMax <= raftUncommittedBytesMax,
-  "the largest entry fits among the uncommitted",
+  "the largest entry fits the uncommitted limit",
 );
 
 /** Cache of committed batches for partitions that this node leads but does not store. */
@@ -232,7 +232,7 @@ export const placementsKeptMin = 4096;
 export const blockShift = 12;
 /** Blocks that a leader may start beyond the high watermark's. A seal must cover all of them. */
 export const blocksInFlightMax = 4;
-/** Batches, and their bytes, of one partition that are sent and not committed. */
+/** Uncommitted batches and bytes in flight per partition. */
 export const replicationBatchesMax = 2048;
 export const replicationBytesMax = 32 * 1024 * 1024;
 /** The leader stops resending to a follower that lags by this much. Repair catches it up later. */
@@ -282,7 +282,7 @@ export const repairOffsetsMax = 2 ** 18;
 /** Repair throttle per node: 64 MB/s. */
 export const repairBytesPerMs = 64_000;
 
-assert(batchBytesMax <= parkedBytesMax, "a batch can wait for its epoch");
+assert(batchBytesMax <= parkedBytesMax, "the largest batch can be parked");
 
 /** Idempotency keys remembered per partition, apart from Kafka producers. The oldest is evicted. */
 export const keyedProducersPerPartitionMax = 10_000;
@@ -324,11 +324,11 @@ export const socketProducesMax = 1024;
 export const socketSubscriptionsMax = 16;
 /** Keep-alive interval of an idle event stream. */
 export const eventPingMs = 15_000;
-/** One message of an RPC (gRPC's own default). */
+/** Size of an RPC message (gRPC's default). */
 export const rpcBytesMax = 4 * 1024 * 1024;
-/** Records and their headers in one message of an RPC: each becomes an object. */
+/** Records plus headers per RPC message. Each one allocates an object. */
 export const rpcElementsMax = 100_000;
-/** Connections of the gRPC listener, and calls that each may have at a time. */
+/** Connections to the gRPC listener, and concurrent calls per connection. */
 export const grpcConnectionsMax = 1024;
 export const grpcCallsMax = 100;
 /** Concurrent event streams and WebSockets. */

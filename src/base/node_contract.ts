@@ -104,7 +104,7 @@ export interface OpenedPartition {
   readonly end: Offset;
   /** Highest epoch among the stored frames; -1 when there are none. */
   readonly epoch: number;
-  /** Highest epoch of a fence that was stored; 0 when there is none. */
+  /** The highest stored fence epoch, or 0 if there is none. */
   readonly fence: number;
   /** Highest high watermark stored with a batch; 0 when there is none. */
   readonly highWatermark: Offset;
@@ -161,7 +161,7 @@ export type Input =
   | { readonly kind: "controller-state"; readonly hasController: boolean }
   /** Reloaded broker configs, by Kafka name. Null restores the default. */
   | { readonly kind: "configured"; readonly configs: ReadonlyMap<string, string | null> }
-  /** Outcome of a proposal; it arrives after the metadata of its index has been applied here. */
+  /** The outcome of a proposal, delivered after this node has applied its metadata entry. */
   | { readonly kind: "proposed"; readonly request: number; readonly outcome: Outcome }
   /** Committed metadata, to be applied in order: one Kafka record batch per index range. */
   | { readonly kind: "metadata"; readonly batches: Uint8Array }

@@ -19,7 +19,7 @@ const advice: Readonly<Record<string, string>> = {
   INVALID_PARTITIONS: "the partition count can only be increased",
   INVALID_REPLICATION_FACTOR:
     "the replication factor cannot exceed the number of nodes: pyralog cluster",
-  INVALID_TOPIC_EXCEPTION: "use letters, digits, '.', '_' and '-', at most 249 of them",
+  INVALID_TOPIC_EXCEPTION: "use letters, digits, '.', '_' and '-' (at most 249 characters)",
   INVALID_CONFIG: "list the configs: pyralog topic config NAME",
   MESSAGE_TOO_LARGE:
     "raise the topic's limit: pyralog topic config NAME --set max.message.bytes=BYTES",

@@ -195,7 +195,7 @@ export async function remove(
 ): Promise<void> {
   await withClient(target, async (client) => {
     for (const name of names) await client.admin.groups.describe(name);
-    await confirm(`Delete ${names.join(", ")} with all offsets?`, yes ?? false);
+    await confirm(`Delete ${names.join(", ")} and all committed offsets?`, yes ?? false);
     for (const name of names) {
       await client.admin.groups.delete(name);
       printMessage(`deleted group ${name}`);

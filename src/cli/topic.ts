@@ -425,7 +425,7 @@ export async function remove(
 ): Promise<void> {
   await withClient(target, async (client) => {
     if (!ifExists) for (const name of names) await client.admin.topic(name);
-    await confirm(`Delete ${names.join(", ")} with all records?`, yes);
+    await confirm(`Delete ${names.join(", ")} and all records?`, yes);
     for (const name of names) {
       try {
         await client.admin.deleteTopic(name);

@@ -9,7 +9,7 @@ const batch = buildBatch([{ key: null, value, timestamp: 5 }], { producerId: 3, 
 
 describe("client: compression", () => {
   for (const codec of ["gzip", "zstd"] as const) {
-    test(`client: a compressed batch is sound and opens to the same records (${codec})`, () => {
+    test(`client: a compressed batch is valid and decompresses to the same records (${codec})`, () => {
       const packed = compressBatch(batch, codec);
       expect(packed.length).toBeLessThan(batch.length / 2);
       const summary = new Float64Array(16);
@@ -22,12 +22,12 @@ describe("client: compression", () => {
     });
   }
 
-  test("client: what would grow stays as it is", () => {
+  test("client: an incompressible batch is sent uncompressed", () => {
     const small = buildBatch([{ key: null, value: new Uint8Array([1]), timestamp: 5 }]);
     expect(compressBatch(small, "gzip")).toBe(small);
   });
 
-  test("client: rubbish is refused, whatever the codec", () => {
+  test("client: every codec rejects malformed input", () => {
     const garbage = Uint8Array.from({ length: 300 }, (_, i) => (i * 7919 + 200) % 251);
     for (const codec of [1, 2, 3, 4, 5, 6, 7]) {
       for (let size = 1; size < garbage.length; size += 13) {
@@ -49,7 +49,7 @@ describe("client: compression", () => {
     );
   });
 
-  test("client: snappy and LZ4 copy what overlaps", () => {
+  test("client: snappy and LZ4 decode overlapping matches", () => {
     // 4 literals "abcd", then a copy of 8 from 2 back.
     const snappy = new Uint8Array([12, 3 << 2, 97, 98, 99, 100, (4 << 2) | 1, 2]);
     expect(new TextDecoder().decode(decompressSection(snappy, Codec.snappy))).toBe("abcdcdcdcdcd");

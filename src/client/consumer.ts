@@ -68,7 +68,7 @@ export interface ConsumerOptions {
   readonly rack?: string | null;
 }
 
-/** The records of one batch of one partition, in the order of their offsets; never empty. */
+/** The records of one batch, in offset order. Never empty. */
 export interface ConsumedBatch {
   readonly topic: string;
   readonly partition: number;

@@ -50,7 +50,7 @@ const nameByCode: ReadonlyMap<number, string> = new Map(
   Object.entries(ErrorCode).map(([name, code]): readonly [number, string] => [code, name]),
 );
 
-/** Kafka's name of an error code; "ERROR_999" for one that this library does not know. */
+/** Kafka's name for an error code; "ERROR_999" for one that this library does not know. */
 export function codeName(code: number): string {
   return nameByCode.get(code) ?? `ERROR_${code}`;
 }

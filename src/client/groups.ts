@@ -40,7 +40,7 @@ export interface CommittedOffset extends PartitionId {
 }
 
 export interface GroupLag extends PartitionId {
-  /** The next offset that the group will read; null: it has committed none. */
+  /** The next offset that the group will read, or null if it has no committed offset. */
   readonly offset: number | null;
   readonly metadata: string;
   /** The log end offset; null if the partition has no leader. */

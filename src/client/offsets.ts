@@ -12,7 +12,7 @@ export interface PartitionId {
 }
 
 export interface TimeQuery extends PartitionId {
-  /** Milliseconds since 1970, or one of `Time`. */
+  /** Unix time in milliseconds, or one of `Time`. */
   readonly timestamp: number;
 }
 

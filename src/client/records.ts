@@ -8,21 +8,21 @@ export type Bytes = string | Uint8Array | null;
 /** A record to produce. */
 export interface OutgoingRecord {
   readonly topic: string;
-  /** Records of one key go to one partition, in order. */
+  /** Records with the same key go to the same partition, in order. */
   readonly key?: Bytes;
   readonly value: Bytes;
   /** Pairs, such as `Object.entries({ trace: "1" })`. */
   readonly headers?: Iterable<readonly [name: string, value: Bytes]>;
   /** Default: chosen by the key's hash, or by the sticky partitioner if there is no key. */
   readonly partition?: number;
-  /** Milliseconds since 1970; by default the time of the call. */
+  /** Unix time in milliseconds; by default the time of the call. */
   readonly timestamp?: number;
 }
 
 /** A consumed record. The key, value and header values are views into the fetch response. */
 export interface ConsumedRecord {
   readonly offset: number;
-  /** Milliseconds since 1970; -1 = none. */
+  /** Unix time in milliseconds; -1 = none. */
   readonly timestamp: number;
   readonly key: Uint8Array | null;
   readonly value: Uint8Array | null;

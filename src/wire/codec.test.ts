@@ -200,7 +200,7 @@ describe("wire: int64 values beyond 2^53", () => {
 });
 
 describe("wire: fields missing from a version", () => {
-  test("wire: a member that the version lacks has its declared default (Fetch v4)", () => {
+  test("wire: a field that the version lacks has its declared default (Fetch v4)", () => {
     const bytes = Uint8Array.from([0xff, 0xff, 0xff, 0xff, ...new Array<number>(17).fill(0)]);
     expect(decodeRequest(apis.Fetch, 4, bytes, 0, bytes.length)).toEqual({
       clusterId: null,

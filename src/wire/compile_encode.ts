@@ -238,7 +238,7 @@ class EncoderGenerator {
     this.source.close();
   }
 
-  /** Only members that differ from their default are written. */
+  /** Only fields that differ from their default are written. */
   #tags(tagged: readonly TaggedMember[], value: string, path: string): void {
     const { source } = this;
     const present = tagged.map(({ name, field }) => {

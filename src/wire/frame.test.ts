@@ -33,7 +33,7 @@ test("wire: a frame's length is validated before its body arrives", () => {
 });
 
 describe("wire: request headers", () => {
-  test("wire: a header of v1 carries no tags (Metadata v8, client id and none)", () => {
+  test("wire: a v1 header carries no tags (Metadata v8, client id and none)", () => {
     const named = headerOf([0, 3, 0, 8, 0, 0, 0, 5, 0, 2, 0x61, 0x62, 9]);
     expect(named).toMatchObject({ apiKey: 3, apiVersion: 8, correlationId: 5, clientId: "ab" });
     expect(named).toMatchObject({ api: apis.Metadata, versionKnown: true, bodyStart: 12 });
@@ -41,7 +41,7 @@ describe("wire: request headers", () => {
     expect(unnamed).toMatchObject({ correlationId: -1, clientId: null, bodyStart: 10 });
   });
 
-  test("wire: a header of v2 carries tags, which are skipped (Metadata v9)", () => {
+  test("wire: a v2 header carries tags, which are skipped (Metadata v9)", () => {
     expect(headerOf([0, 3, 0, 9, 0, 0, 0, 5, 0, 0, 0])).toMatchObject({ bodyStart: 11 });
     expect(headerOf([0, 3, 0, 9, 0, 0, 0, 5, 0, 0, 1, 7, 2, 1, 1])).toMatchObject({
       bodyStart: 15,

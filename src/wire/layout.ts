@@ -29,7 +29,7 @@ const members = new WeakMap<
   readonly (readonly [string, FieldSpec])[]
 >();
 
-/** Members of a struct in wire order. */
+/** The fields of a struct, in wire order. */
 export function membersOf(field: FieldSpec): readonly (readonly [string, FieldSpec])[] {
   assert(field.fields !== null, "a struct has members");
   let found = members.get(field.fields);

@@ -30,7 +30,7 @@ export interface NewRecord {
   /** Null is a tombstone on a compacted topic. */
   readonly value: Uint8Array | null;
   readonly headers?: readonly RecordHeader[];
-  /** Milliseconds since 1970; -1 = none. */
+  /** Unix time in milliseconds; -1 = none. */
   readonly timestamp: number;
 }
 

@@ -127,7 +127,7 @@ export class Writer {
     return this.#longString(position, text, 2);
   }
 
-  /** `prefix`: 2 = int16 length, 0 = compact length, whose size is known only afterwards. */
+  /** `prefix`: 2 = int16 length, 0 = compact length, whose size is known only afterward. */
   #longString(position: number, text: string, prefix: 0 | 2): number {
     const target = this.bytes.subarray(position + 5);
     const { written } = encoder.encodeInto(text, target);

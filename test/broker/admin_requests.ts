@@ -29,7 +29,7 @@ export function roundTrip<R>(
   if (isRejected(decoded))
     throw new Error(`${name} v${version}: request refused: ${decoded.reason}`);
   const result = node.request(name, version, decoded);
-  if (result === undefined) throw new Error(`${name} v${version}: no answer`);
+  if (result === undefined) throw new Error(`${name} v${version}: no response`);
   writer.reset();
   encodeResponse(api, version, writer, result as never); // proof: as above
   const response = decodeResponse(

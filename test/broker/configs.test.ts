@@ -330,7 +330,7 @@ describe("configs", () => {
     ]);
   });
 
-  test("a retention that changes while a partition opens reaches the store", () => {
+  test("a retention change during a partition open reaches the store", () => {
     const node = withTopics().powerCut();
     node.autoSync = false;
     const retentions: number[] = [];

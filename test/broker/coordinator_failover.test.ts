@@ -53,7 +53,7 @@ function startCluster(): ScriptedCluster {
 function coordinatorOf({ image, nodes }: ScriptedCluster): ScriptedNode {
   const slot = image.topicByName(offsetsTopic)?.slotOf(partition);
   const node = slot === undefined ? undefined : nodes.get(image.leaderOf(slot));
-  if (node === undefined) throw new Error("the groups have a coordinator");
+  if (node === undefined) throw new Error("no group coordinator");
   return node;
 }
 

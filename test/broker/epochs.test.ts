@@ -162,7 +162,7 @@ describe("producer ids, epochs and deleted records", () => {
     produce(before, "t", 0, 5);
     const node = before.powerCut();
     const slot = node.node.broker.image.topicByName("t")?.slotOf(0);
-    if (slot === undefined) throw new Error("the topic has a partition");
+    if (slot === undefined) throw new Error("partition not found");
     const trims: number[] = [];
     node.trim = (_slot, at) => void trims.push(at);
     const seals: number[] = [];

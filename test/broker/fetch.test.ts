@@ -184,7 +184,7 @@ describe("fetch: response contents", () => {
     const node = withTopic();
     for (const value of ["a", "b", "c"]) produceBatch(node, batchOf([value]));
     const slot = node.node.broker.image.topicByName("t")?.slotOf(0);
-    if (slot === undefined) throw new Error("the topic has a partition");
+    if (slot === undefined) throw new Error("partition not found");
     node.store.lose(slot, 1);
     expect(fetchPartition(node, 0)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
     expect(baseOffsets(fetchPartition(node, 1)?.records)).toEqual([1, 2]);
@@ -199,7 +199,7 @@ describe("fetch: response contents", () => {
     const node = withTopic();
     for (const value of ["a", "b"]) produceBatch(node, batchOf([value]));
     const slot = node.node.broker.image.topicByName("t")?.slotOf(0);
-    if (slot === undefined) throw new Error("the topic has a partition");
+    if (slot === undefined) throw new Error("partition not found");
     node.autoSync = false;
     const partitions = [{ partitionIndex: 0, offset: 2 }];
     node.send("DeleteRecords", 2, { topics: [{ name: "t", partitions }], timeoutMs: 1000 });
@@ -221,7 +221,7 @@ describe("limits of fetch sessions", () => {
   function wide(count: number, sessionId: number, sessionEpoch: number, from = 0, name = "none") {
     const base = fetchRequest(0, { sessionId, sessionEpoch, name });
     const [first] = base.topics[0]?.partitions ?? [];
-    if (first === undefined) throw new Error("a fetch names a partition");
+    if (first === undefined) throw new Error("the fetch has no partition");
     const partitions = Array.from({ length: count }, (_, i) => ({ ...first, partition: from + i }));
     return { ...base, topics: [{ topic: name, topicId: noTopicId, partitions }] };
   }

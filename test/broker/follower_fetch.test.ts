@@ -28,7 +28,7 @@ function setUp(strategy: CopysetStrategy = "per_partition"): Fixture {
   const cluster = new ScriptedCluster(5, { strategy, hasRacks: true });
   createTopic(cluster.node(1), "t", 1);
   const slot = cluster.image.topicByName("t")?.slotOf(0);
-  if (slot === undefined) throw new Error("the topic has a partition");
+  if (slot === undefined) throw new Error("partition not found");
   const leader = cluster.node(cluster.image.leaderOf(slot));
   const { members } = cluster.image.placementOf(slot).table;
   const followerId = members.find((node) => node !== leader.settings.nodeId) ?? 0;
@@ -87,7 +87,7 @@ describe("follower fetch", () => {
     },
   );
 
-  test("a long poll at a follower is woken by what the leader commits", () => {
+  test("a long poll at a follower is woken when the leader commits", () => {
     const { cluster, leader, follower, rackId } = setUp();
     produceBatch(leader, batchOf(["a"]));
     cluster.tick(20);

@@ -63,7 +63,7 @@ export function roundTrip<R>(
   request: unknown,
 ): R {
   const response = responseTo<R>(node, name, send(node, name, version, request));
-  if (response === undefined) throw new Error(`${name} v${version} has no answer`);
+  if (response === undefined) throw new Error(`${name} v${version} got no response`);
   return response;
 }
 
@@ -268,7 +268,7 @@ export function describeGroup(
     groups: [groupId],
     includeAuthorizedOperations: version >= 3,
   }).groups;
-  if (group === undefined) throw new Error("no group in the answer");
+  if (group === undefined) throw new Error("no group in the response");
   return group;
 }
 

@@ -462,7 +462,7 @@ describe("committed offsets", () => {
     commit(node, 9, 2, { topic: "u" });
     const { broker } = node.node;
     const topic = broker.image.topicByName("t");
-    if (topic === undefined) throw new Error("the topic is there");
+    if (topic === undefined) throw new Error("topic not found");
     broker.begin(node);
     broker.groups.onTopicDeleted(topic);
     broker.end();

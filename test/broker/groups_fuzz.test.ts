@@ -106,7 +106,7 @@ class RequestGenerator {
         );
       case "array": {
         const of = spec.of;
-        if (of === null) throw new Error("an array has elements");
+        if (of === null) throw new Error("the array has no element type");
         return Array.from({ length: this.below(4) }, () => this.value(name, of, version));
       }
       case "struct":
@@ -131,7 +131,7 @@ class RequestGenerator {
     const { members } = this.#known;
     switch (name) {
       case "memberId":
-        return this.pick("", "", ...members.slice(-4), "stranger");
+        return this.pick("", "", ...members.slice(-4), "unknown-member");
       case "groupInstanceId":
         return this.pick("one", "two");
       case "protocolType":
@@ -174,7 +174,7 @@ interface RequestSeed {
 }
 
 type Step =
-  | { readonly kind: "ask"; readonly sendRequest: RequestSeed }
+  | { readonly kind: "request"; readonly sendRequest: RequestSeed }
   | { readonly kind: "tick"; readonly ms: number }
   | { readonly kind: "full"; readonly isWritable: boolean }
   | { readonly kind: "power-cut" }
@@ -187,7 +187,10 @@ const sendRequest: fc.Arbitrary<RequestSeed> = fc.record({
   numbers: fc.array(fc.nat(1_000_000), { minLength: 1, maxLength: 40 }),
 });
 const step: fc.Arbitrary<Step> = fc.oneof(
-  { weight: 20, arbitrary: sendRequest.map((each): Step => ({ kind: "ask", sendRequest: each })) },
+  {
+    weight: 20,
+    arbitrary: sendRequest.map((each): Step => ({ kind: "request", sendRequest: each })),
+  },
   {
     weight: 4,
     arbitrary: fc
@@ -226,7 +229,7 @@ class World {
 
   run(step: Step): void {
     switch (step.kind) {
-      case "ask":
+      case "request":
         this.sendRequest(step.sendRequest);
         break;
       case "tick":

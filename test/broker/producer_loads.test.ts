@@ -92,7 +92,7 @@ describe("producers that cannot be loaded", () => {
     createTopic(cluster.node(5), "u", 6);
     expect(new Set(produceAll("u", 6, batchOf(["plain"]))())).toEqual(new Set([ErrorCode.NONE]));
     const topic = cluster.image.topicByName("u")?.id;
-    if (topic === undefined) throw new Error("the topic was created");
+    if (topic === undefined) throw new Error("the topic was not created");
     // The new leaders must load producer state.
     const partitionsOf = indexes(6).map((index) => ({
       topic,
@@ -109,7 +109,7 @@ describe("producers that cannot be loaded", () => {
   test("deleting the topic fails both loading and queued partitions", () => {
     const codes = produceAll("t", partitions, fromProducer(2));
     const topic = cluster.image.topicByName("t")?.id;
-    if (topic === undefined) throw new Error("the topic exists");
+    if (topic === undefined) throw new Error("topic not found");
     cluster.commit({ kind: "delete-topics", topics: [topic] });
     cluster.tick(500);
     expect(new Set(codes())).toEqual(new Set([ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]));

@@ -58,7 +58,7 @@ function withSnapshot(kafka: Record<string, string> = {}): ScriptedNode {
   return node;
 }
 
-describe("producers over a restart", () => {
+describe("producer state after a restart", () => {
   test("opening a partition and non-idempotent batches do not load producer state", () => {
     let node = withTopic();
     for (let i = 0; i < 7; i += 1) produce(node, batchOf(7, i));
@@ -143,7 +143,7 @@ describe("producers over a restart", () => {
   });
 });
 
-describe("batches that wait for producers", () => {
+describe("batches waiting for producer state", () => {
   function restarted(partitions = 1): ScriptedNode {
     let node = withTopic({}, partitions);
     for (let index = 0; index < partitions; index += 1) {
@@ -272,7 +272,7 @@ describe("batches that wait for producers", () => {
 describe("batches rejected for lack of space", () => {
   const large = 4 * mebibyte;
 
-  /** The ring takes what is small and not what is large, until it is synced. */
+  /** Returns a node whose staging ring has space only for small batches until the next sync. */
   function withNearlyFullRing(): ScriptedNode {
     const node = withTopic({ "message.max.bytes": String(8 * mebibyte) });
     node.autoSync = false;

@@ -28,7 +28,7 @@ const baseTimestamp = 1_700_000_000_000;
 
 function slotOf(cluster: ScriptedCluster): Slot {
   const slot = cluster.image.topicByName("t")?.slotOf(0);
-  if (slot === undefined) throw new Error("the topic has a partition");
+  if (slot === undefined) throw new Error("partition not found");
   return slot;
 }
 
@@ -83,7 +83,7 @@ describe("replication", () => {
     const cluster = withTopic(3);
     const leader = leaderOf(cluster);
     const [other] = others(cluster, leader);
-    if (other === undefined) throw new Error("there are three nodes");
+    if (other === undefined) throw new Error("expected three nodes");
     const currentLeader = { leaderId: leader.settings.nodeId, leaderEpoch: 1 };
     const rejected = { errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER, currentLeader };
     expect(produceBatch(other, batchOf(["a"]), { version: 10 })).toMatchObject(rejected);
@@ -364,7 +364,7 @@ describe("replication", () => {
     produceBatch(leader, batchOf(["a"]));
     const epoch = cluster.image.epochOf(slotOf(cluster));
     const [other] = others(cluster, leader);
-    if (other === undefined) throw new Error("there are three nodes");
+    if (other === undefined) throw new Error("expected three nodes");
     const id = other.settings.nodeId;
     for (const isDamaged of [false, true]) {
       cluster.kill(id);
@@ -381,7 +381,7 @@ describe("replication", () => {
     const leader = leaderOf(cluster);
     for (let i = 0; i < 9; i += 1) produceBatch(leader, batchOf([`a${i}`]));
     const [other] = others(cluster, leader);
-    if (other === undefined) throw new Error("there are three nodes");
+    if (other === undefined) throw new Error("expected three nodes");
     const id = other.settings.nodeId;
     cluster.kill(id);
     cluster.restart(id, { losesDisk: true });

@@ -29,7 +29,7 @@ class ThreeNodes {
 
   get slot(): Slot {
     const slot = this.cluster.image.topicByName("t")?.slotOf(0);
-    if (slot === undefined) throw new Error("the topic has a partition");
+    if (slot === undefined) throw new Error("partition not found");
     return slot;
   }
 
@@ -39,7 +39,7 @@ class ThreeNodes {
 
   others(node: ScriptedNode): readonly [ScriptedNode, ScriptedNode] {
     const [one, two] = [...this.cluster.nodes.values()].filter((each) => each !== node);
-    if (one === undefined || two === undefined) throw new Error("there are three");
+    if (one === undefined || two === undefined) throw new Error("expected three nodes");
     return [one, two];
   }
 
@@ -298,7 +298,7 @@ test("a partition that is assigned and unassigned while it opens is removed", ()
   const lagging = [...cluster.nodes.values()].find(
     ({ settings }) => !members.includes(settings.nodeId),
   );
-  if (lagging === undefined) throw new Error("one of four has no copy");
+  if (lagging === undefined) throw new Error("expected one of the four nodes to have no replica");
   produceBatch(cluster.node(cluster.image.leaderOf(slot)), batchOf(["a"]));
   const deliverMetadata = delayMetadata(lagging);
   const id = lagging.settings.nodeId;

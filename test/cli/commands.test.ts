@@ -95,33 +95,33 @@ test("cli: consume prints text, JSON, YAML, a custom format and raw values", asy
 });
 
 test("cli: topics are listed, described, configured, grown, trimmed and deleted", async () => {
-  await runOk(["topic", "create", "life", "-p", "2"]);
-  await runOk(["produce", "life", "-p", "1", "one", "two", "three"]);
+  await runOk(["topic", "create", "demo", "-p", "2"]);
+  await runOk(["produce", "demo", "-p", "1", "one", "two", "three"]);
   const [row] = JSON.parse((await runOk(["topic", "list", "-o", "json"])).out).filter(
-    ({ name }: { name: string }) => name === "life",
+    ({ name }: { name: string }) => name === "demo",
   );
   expect(row).toMatchObject({ partitions: 2, replicas: 1, records: 3, internal: false });
   expect((await runOk(["topic", "list"])).out).not.toContain("__consumer_offsets");
 
-  const described = JSON.parse((await runOk(["topic", "describe", "life", "-o", "json"])).out);
+  const described = JSON.parse((await runOk(["topic", "describe", "demo", "-o", "json"])).out);
   expect(described.partitions[1]).toMatchObject({ partition: 1, leader: 1, start: 0, end: 3 });
 
-  const set = await runOk(["topic", "config", "life", "--set", "retention.ms=5000"]);
+  const set = await runOk(["topic", "config", "demo", "--set", "retention.ms=5000"]);
   expect(set.out).toBe("CONFIG        VALUE  SOURCE\nretention.ms  5000   topic\n");
-  expect(set.err).toBe("life: retention.ms = 5000\n");
-  const unset = await runOk(["topic", "config", "life", "--unset", "retention.ms"]);
+  expect(set.err).toBe("demo: retention.ms = 5000\n");
+  const unset = await runOk(["topic", "config", "demo", "--unset", "retention.ms"]);
   expect(unset.out).toContain("604800000  default");
 
-  await runOk(["topic", "add-partitions", "life", "4"]);
-  const trimmed = await runOk(["topic", "trim", "life", "-p", "1", "--before", "2", "--yes"]);
+  await runOk(["topic", "add-partitions", "demo", "4"]);
+  const trimmed = await runOk(["topic", "trim", "demo", "-p", "1", "--before", "2", "--yes"]);
   expect(trimmed.out).toBe("TOPIC  PARTITION  START\nlife           1      2\n");
-  const rest = await runOk(["consume", "life", "--raw", "-p", "1", "--from", "1"]);
+  const rest = await runOk(["consume", "demo", "--raw", "-p", "1", "--from", "1"]);
   expect([rest.out, rest.err]).toEqual([
     "three\n",
-    "life/1 starts at offset 2; earlier records were deleted\n",
+    "demo/1 starts at offset 2; earlier records were deleted\n",
   ]);
-  expect((await runOk(["topic", "delete", "life", "--yes"])).err).toBe("deleted topic life\n");
-  expect((await runCli(["topic", "describe", "life"])).code).toBe(3);
+  expect((await runOk(["topic", "delete", "demo", "--yes"])).err).toBe("deleted topic demo\n");
+  expect((await runCli(["topic", "describe", "demo"])).code).toBe(3);
 });
 
 test("cli: topic create creates the valid topics and reports the rejected ones", async () => {

@@ -190,7 +190,10 @@ test("[system] cli: a three-node dev cluster stays available when one node is is
   expect((await three("heal")).code).toBe(0);
   expect((await three("kill", "1")).err).toContain("undo it: pyralog dev start 1");
   const read = ["consume", "t", "--raw", "-b", `${nodes[1]?.kafka},${nodes[2]?.kafka}`];
-  await until("two nodes have it all", async () => (await run(read)).out === "before\nduring\n");
+  await until(
+    "two nodes have all records",
+    async () => (await run(read)).out === "before\nduring\n",
+  );
 
   const rest = ["-b", nodes[1]?.kafka ?? ""];
   const message =

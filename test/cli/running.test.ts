@@ -99,7 +99,7 @@ test("cli: bench stays within its duration and memory with large records", async
 
 test("cli: an interrupted bench prints its report and deletes its topic", async () => {
   const run = new RunningCli(["bench", "-d", "60s", "--rate", "100", "-b", server.address]);
-  await until("its topic is there", async () =>
+  await until("its topic exists", async () =>
     (await runOk(["topic", "list"])).includes("pyralog-bench"),
   );
   await Bun.sleep(300);
@@ -112,7 +112,7 @@ test("cli: an interrupted bench prints its report and deletes its topic", async 
 
 test("cli: bench does not reuse the topic of a killed run", async () => {
   const run = new RunningCli(["bench", "-d", "60s", "--rate", "100", "-b", server.address]);
-  await until("its topic is there", async () =>
+  await until("its topic exists", async () =>
     (await runOk(["topic", "list"])).includes("pyralog-bench"),
   );
   run.signal("SIGKILL");

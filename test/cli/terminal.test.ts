@@ -70,7 +70,7 @@ test("[system] cli: delete prompts on a terminal, and declining changes nothing"
   await cli(["topic", "create", "kept", "-b", server.address]);
   const screen = open("confirm", ["topic", "delete", "kept"]);
   try {
-    await screen.waitFor("Delete kept with all records? [y/N]");
+    await screen.waitFor("Delete kept and all records? [y/N]");
     screen.type("n");
     screen.key("Enter");
     await screen.waitFor("ended with 1");

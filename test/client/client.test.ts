@@ -373,5 +373,5 @@ test("client: an unknown topic, an invalid partition and an unreachable address 
   const dead = new Client({ bootstrap: ["127.0.0.1:1"], retryMs: 0 });
   expect(await rejectionOf(dead.admin.cluster())).toBeInstanceOf(UnreachableError);
   await dead.close();
-  expect(() => new Client({ bootstrap: ["nonsense:port"] })).toThrow(UsageError);
+  expect(() => new Client({ bootstrap: ["invalid:port"] })).toThrow(UsageError);
 });

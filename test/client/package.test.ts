@@ -16,7 +16,7 @@ let server: Server;
 beforeAll(async () => {
   server = await Server.start();
   await output([process.execPath, join(root, "release/archive/client_package.ts")], { cwd: root });
-  writeFileSync(join(folder, "package.json"), '{ "name": "stranger", "type": "module" }\n');
+  writeFileSync(join(folder, "package.json"), '{ "name": "example", "type": "module" }\n');
   await output([process.execPath, "add", tarball], { cwd: folder });
 }, 120_000);
 
@@ -33,7 +33,7 @@ function example(name: string): Promise<string> {
 test("client: the packed examples run in an empty project", async () => {
   expect(readdirSync(join(folder, "node_modules"))).toEqual(["pyralog-client"]);
   expect(await example("produce")).toMatch(
-    /^order 1 is record 0 of partition [0-2]\n999 more, 0 of them failed\n$/,
+    /^order 1 is at offset 0 of partition [0-2]\n999 more, 0 of them failed\n$/,
   );
   const read = await example("consume");
   expect(read).toEndWith("1000 records\n");

@@ -100,7 +100,7 @@ async function produceWithFailures(topic: string, follower: number, from = 0): P
 }
 
 test("[system] cluster: kcat reads every record once while the leader and the follower die", async () => {
-  const topic = "restless-kcat";
+  const topic = "leader-moves-kcat";
   await client.admin.createTopic({ name: topic, partitions: 1 });
   const leader = await leaderOf(topic);
   const follower = ids.find((id) => id !== leader) ?? 0;
@@ -126,7 +126,7 @@ test("[system] cluster: kcat reads every record once while the leader and the fo
 });
 
 test("[system] cluster: the Java client reads every record once while the leader and the follower die", async () => {
-  const topic = "restless-java";
+  const topic = "leader-moves-java";
   await client.admin.createTopic({ name: topic, partitions: 1 });
   const leader = await leaderOf(topic);
   const follower = ids.find((id) => id !== leader) ?? 0;

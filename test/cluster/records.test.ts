@@ -68,7 +68,7 @@ test.each([...copysetStrategies])(
 );
 
 test("cluster: a topic changes its copyset strategy under load", async () => {
-  const topic = "restless";
+  const topic = "leader-moves";
   await client.admin.createTopic({ name: topic, partitions });
   const producer = client.producer({ lingerMs: 0 });
   let [failed, sent] = [0, 0];

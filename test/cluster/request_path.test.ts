@@ -1,4 +1,4 @@
-// Observes through the request log which Calls an HTTP or RPC request becomes, and on which nodes.
+// Uses the request log to check which Kafka requests an HTTP or RPC request causes on each node.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Connection } from "../../src/client/connection.ts";

@@ -1,5 +1,5 @@
 // The node as a process: where it may be started from, what it must not pick up there, how it stops
-// and how it says no. The executable of `bun run build` where there is one, else the sources.
+// and how it says no. The executable from `bun run build` where there is one, else the sources.
 
 import { afterAll, expect, test } from "bun:test";
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";

@@ -160,7 +160,7 @@ async function runOnNode(seed: number, first: number, end: number): Promise<read
       await createTopic(client, name, { partitions, configs });
     client.close();
     await Promise.all(all.map(run));
-    await expectServing(server, "good-afterwards");
+    await expectServing(server, "good-afterward");
     await server.stop();
   } catch (error) {
     const message = error instanceof Error ? (error.stack ?? error.message) : String(error);

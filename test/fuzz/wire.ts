@@ -136,7 +136,8 @@ export function fuzzWire(seed: number, rounds: number, until?: () => boolean): F
   for (; round < rounds && !(round % 256 === 0 && until?.() === true); round += 1) {
     const target = all[next() % all.length];
     const source = target?.corpus[next() % samplesPerPair];
-    if (target === undefined || source === undefined) throw new Error("every pair has its corpus");
+    if (target === undefined || source === undefined)
+      throw new Error("no corpus for this message version");
     const mutations = Array.from({ length: 2 + (next() % 4) * 2 }, next);
     const bytes = mutate(source, mutations);
     const started = performance.now();

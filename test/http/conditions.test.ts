@@ -112,7 +112,7 @@ test("[system] http: exactly one of 100 writers with the same expected offset su
 });
 
 test("[system] http: invalid conditions are rejected (NDJSON, several partitions, bad offset, empty key)", async () => {
-  await topic("unfit", 2);
+  await topic("invalid", 2);
   const records = [
     { value: 1, partition: 0 },
     { value: 2, partition: 1 },
@@ -123,8 +123,8 @@ test("[system] http: invalid conditions are rejected (NDJSON, several partitions
     [{ value: 1 }, { "pyralog-expected-offset": "last" }],
     [{ value: 1 }, { "idempotency-key": "" }],
   ] as const) {
-    const result = await produce("unfit", body, { ...headers });
+    const result = await produce("invalid", body, { ...headers });
     expect([result?.status, result && slugOf(result)]).toEqual([422, "validation"]);
   }
-  expect(await values("unfit")).toEqual([]);
+  expect(await values("invalid")).toEqual([]);
 });

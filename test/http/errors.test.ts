@@ -57,7 +57,7 @@ test("http: malformed JSON is 400", async () => {
   expect([reply.status, slugOf(reply)]).toEqual([400, "malformed-json"]);
 });
 
-test("http: deep JSON is 422 before it is parsed (33 and 200,000 levels, 32 pass)", async () => {
+test("http: deep JSON is 422 before it is parsed (the limit is 32 levels)", async () => {
   const nested = (depth: number) => `{"value":${"[".repeat(depth - 1)}${"]".repeat(depth - 1)}}`;
   for (const depth of [33, 200_000]) {
     const reply = await send(records, "POST", nested(depth));

@@ -74,22 +74,22 @@ test("[system] http: a Kafka consumer's group can be listed, described, reset an
   expect((await get(`${base}/v1/groups/readers`)).status).toBe(404);
 });
 
-test("[system] http: the lag of a group is unknown where a member has committed nothing", async () => {
+test("[system] http: the lag of a group is unknown if a member has committed nothing", async () => {
   await send(`${base}/v1/topics`, "POST", { name: "quiet", partitions: 2 });
   await kcat(node.server.address, ["-P", "-t", "quiet", "-p", "1"], "a\nb\nc\n");
   // Starting at the end, it reads nothing and so commits nothing.
-  const args = ["-G", "idlers", "-X", "auto.offset.reset=latest", "quiet"];
+  const args = ["-G", "idle", "-X", "auto.offset.reset=latest", "quiet"];
   const consumer = Bun.spawn(kcatCommand(node.server.address, args), {
     stdout: "ignore",
     stderr: "ignore",
   });
   try {
     await until("the group is stable", async () => {
-      const { status, body } = await get(`${base}/v1/groups/idlers`);
+      const { status, body } = await get(`${base}/v1/groups/idle`);
       return status === 200 && body.state === "Stable";
     });
-    expect((await get(`${base}/v1/groups/idlers/lag`)).body).toEqual({
-      group: "idlers",
+    expect((await get(`${base}/v1/groups/idle/lag`)).body).toEqual({
+      group: "idle",
       lag: null,
       items: [
         { topic: "quiet", partition: 0, committed: null, end: 0, lag: 0 },

@@ -7,7 +7,7 @@ import { Server, type ServerOptions } from "../harness/servers/server.ts";
 
 export interface HttpServer {
   readonly server: Server;
-  /** http(s)://127.0.0.1:PORT of the last start. */
+  /** The base URL of the current process, such as http://127.0.0.1:PORT. */
   readonly base: () => string;
 }
 

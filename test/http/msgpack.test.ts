@@ -80,13 +80,13 @@ test("http: invalid MessagePack records are rejected and nothing is stored", asy
     ],
     ["deep", Buffer.alloc(1_000_000, 0x91)],
     ["a list longer than the body", Buffer.from("81a77265636f726473ddffffffff", "hex")],
-    ["text for bytes", packr.pack({ value: "x" })],
+    ["a string value", packr.pack({ value: "x" })],
     ["a number", packr.pack({ records: [{ value }, { value: 1 }] })],
     ["no value", packr.pack({ key: value })],
-    ["an unknown member", packr.pack({ value, keys: value })],
+    ["an unknown field", packr.pack({ value, keys: value })],
     ["no records", packr.pack({ records: [] })],
-    ["a time as an extension", Buffer.from("81a576616c7565d6ff00000000", "hex")],
-    ["one string for many", Buffer.from("bundled strings", "hex")],
+    ["the timestamp extension", Buffer.from("81a576616c7565d6ff00000000", "hex")],
+    ["msgpackr's bundled strings extension", Buffer.from("bundled strings", "hex")],
     // msgpackr's proprietary record extension.
     ["a private type", Buffer.from("d4724091a576616c756501", "hex")],
   ];

@@ -14,7 +14,7 @@ const statusCell = `${operation} .live-responses-table tbody .response-col_statu
 export interface BrowserResult {
   /** The status code shown on the page. */
   readonly status: string;
-  /** Values of the topic afterwards. */
+  /** Values of the topic afterward. */
   readonly stored: readonly unknown[];
   readonly screenshot: Uint8Array;
 }

@@ -61,12 +61,12 @@ class SocketClient {
 }
 
 test("[system] http: one WebSocket produces and consumes, byte for byte and in order", async () => {
-  await send(`${base}/v1/topics`, "POST", { name: "talk", partitions: 1 });
+  await send(`${base}/v1/topics`, "POST", { name: "chat", partitions: 1 });
   const client = await SocketClient.open();
-  client.send({ op: "consume", id: 1, topic: "talk", from: "earliest" });
-  client.send('{"op":"produce","id":2,"topic":"talk","record":{"value":{"x":1.0, "y":10e2}}}');
+  client.send({ op: "consume", id: 1, topic: "chat", from: "earliest" });
+  client.send('{"op":"produce","id":2,"topic":"chat","record":{"value":{"x":1.0, "y":10e2}}}');
   for (let i = 0; i < 200; i += 1)
-    client.send({ op: "produce", id: 100 + i, topic: "talk", record: { value: i } });
+    client.send({ op: "produce", id: 100 + i, topic: "chat", record: { value: i } });
   const records = () =>
     client.received.filter(({ id, record }) => id === 1 && record !== undefined);
   await client.until(() => records().length === 201);
@@ -81,17 +81,17 @@ test("[system] http: one WebSocket produces and consumes, byte for byte and in o
   client.close();
   await client.closed;
   const again = await SocketClient.open();
-  again.send({ op: "consume", id: 1, topic: "talk", from: records()[198]?.["next"] });
+  again.send({ op: "consume", id: 1, topic: "chat", from: records()[198]?.["next"] });
   await again.until(() => again.received.length === 2);
   expect(again.received.map(({ record }) => record.value)).toEqual([198, 199]);
   again.send({ op: "stop", id: 1 });
-  again.send({ op: "produce", id: 3, topic: "talk", record: { value: "after" } });
+  again.send({ op: "produce", id: 3, topic: "chat", record: { value: "after" } });
   await again.until(() => again.received.some(({ id }) => id === 3));
-  again.send({ op: "consume", id: 1, topic: "talk", from: "-1" });
+  again.send({ op: "consume", id: 1, topic: "chat", from: "-1" });
   await again.until(() => again.received.filter(({ id }) => id === 1).length === 3);
   expect(again.received.at(-1)?.["record"].value).toBe("after");
   again.close();
-  const stored = await kcat(node.server.address, ["-C", "-t", "talk", "-c", "1", "-q"]);
+  const stored = await kcat(node.server.address, ["-C", "-t", "chat", "-c", "1", "-q"]);
   expect(stored.toString()).toBe('{"x":1.0, "y":10e2}\n');
 });
 

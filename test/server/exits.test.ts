@@ -119,7 +119,7 @@ const records = { identity: 60, boot: 76 } as const;
 
 for (const [name, size] of Object.entries(records)) {
   test(
-    `server: a directory of a newer format is refused, and stays as it is (${name})`,
+    `server: a directory of a newer format is rejected and left unchanged (${name})`,
     async () => {
       const path = await initializedDir(`newer-${name}`);
       const file = join(path, name);

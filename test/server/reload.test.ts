@@ -62,7 +62,7 @@ test("server: SIGHUP reloads the log level and limits, and reports deferred and 
   expect(logEvents(child.log(), "connection-closed").length).toBeGreaterThan(0);
 
   expect(await reload("node_id = 'x'\n", "reload-failed")).toMatchObject({
-    problem: expect.stringContaining("node.toml:5:1: server.node_id must be a whole number"),
+    problem: expect.stringContaining("node.toml:5:1: server.node_id must be an integer"),
     remedy: expect.stringContaining("SIGHUP"),
   });
   expect(child.running).toBe(true);

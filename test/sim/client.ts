@@ -1,5 +1,5 @@
 // A Kafka client for workloads. Requests and responses pass through the production codecs and the
-// simulated network. The client has no timeout, so a request that is never answered fails the run.
+// simulated network. The client has no timeout, so a request that gets no response fails the run.
 
 import type { FieldSpec, RequestOf, ResponseOf } from "../../proto/schema.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";

@@ -62,7 +62,7 @@ describe("wire: malformed messages", () => {
 
     test(`wire: every truncation is rejected (${message.name} v${version})`, () => {
       const [value] = fc.sample(valuesOf(message.root.spec, version), { seed, numRuns: 1 });
-      if (value === undefined) throw new Error("fast-check gives a sample");
+      if (value === undefined) throw new Error("fast-check returned no sample");
       const bytes = encoded(message, version, writer, value);
       for (let end = 0; end < bytes.length; end += 1) {
         expect(isRejected(decodeMessage(message, version, bytes, 0, end))).toBe(true);

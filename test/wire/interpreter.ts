@@ -265,7 +265,7 @@ class Encoder {
   }
 }
 
-/** Equality of a value and a default, member by member. */
+/** Equality of a value and a default, field by field. */
 function isSame(a: unknown, b: unknown): boolean {
   if (typeof a !== "object" || a === null || typeof b !== "object" || b === null) return a === b;
   if (a instanceof Uint8Array) return a.length === 0; // the default is empty too

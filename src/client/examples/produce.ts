@@ -22,7 +22,7 @@ const { partition, offset } = await producer.send({
   value: JSON.stringify(order),
   headers: Object.entries({ source: "example" }),
 });
-console.log(`order 1 is record ${offset} of partition ${partition}`);
+console.log(`order 1 is at offset ${offset} of partition ${partition}`);
 
 let failed = 0;
 for (let id = 2; id <= 1000; id += 1) {

@@ -58,7 +58,7 @@ export class TopicCounts {
       partitionsLeft -= slots.length;
       let bytes = -1;
       for (const each of slots) {
-        const slot = each as Slot; // proof: slots of the image
+        const slot = each as Slot; // proof: the image stores only valid slots
         if (this.#partitions.isStored(slot)) bytes = Math.max(bytes, 0) + bytesOf(slot);
       }
       if (bytes < 0) continue;

@@ -18,7 +18,7 @@ import { encodeMetadata, readMetadata } from "../../wire/metadata_records.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { readSnapshot, type Snapshot } from "./raft_values.ts";
 
-/** Records go into a batch of a snapshot until it holds so many. */
+/** Maximum metadata records per snapshot batch. */
 const recordsPerSnapshotBatch = 64;
 
 interface EntryId {

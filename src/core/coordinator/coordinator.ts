@@ -188,7 +188,7 @@ export class Shard {
     return committedOf(this.#state, groupId, topic, topicId, partition);
   }
 
-  /** Topic -> partition -> offset; empty where the group has none. */
+  /** Committed offsets by topic and partition. Empty if the group has none. */
   allCommitted(groupId: string): ReadonlyMap<string, ReadonlyMap<PartitionIndex, CommittedOffset>> {
     return this.#state.groups.get(groupId)?.offsets ?? new Map();
   }

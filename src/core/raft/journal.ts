@@ -27,7 +27,7 @@ interface HeldMessage {
 }
 
 export class Journal {
-  /** Everything in the log up to here is durable. */
+  /** The last durable log index. */
   stable: Index;
   pending: Pending[] = [];
   held: HeldMessage[] = [];

@@ -52,7 +52,7 @@ function majorityReached(
   return elementAt(sorted, Math.floor(sorted.length / 2));
 }
 
-/** The highest number that a majority (each majority) has reached; 0 for an empty configuration. */
+/** The highest value reached by a majority (both, in joint consensus), or 0 without voters. */
 export function reachedByQuorum(
   configuration: Configuration,
   reached: (member: MemberId) => number,

@@ -204,7 +204,7 @@ function dispatch(raft: RaftState, input: RaftInput): void {
 }
 
 function tick(raft: RaftState, now: number): void {
-  assert(now >= raft.now, "monotonic time does not fall");
+  assert(now >= raft.now, "monotonic time never decreases");
   raft.now = now;
   raft.applyCommitted();
   repairTick(raft);

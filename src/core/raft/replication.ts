@@ -192,7 +192,9 @@ function onAppendRejected(raft: RaftState, reply: AppendReply, progress: Progres
   }
 }
 
-/** Returns the sender's progress, or null if this is not the leader or the sender is no member. */
+/**
+ * Returns the sender's progress, or null if this is not the leader or the sender is not a member.
+ */
 function markActive(raft: RaftState, from: MemberId): Progress | null {
   const progress = raft.leaderState?.progress.get(from) ?? null;
   if (progress !== null) progress.isRecentlyActive = true;

@@ -148,10 +148,10 @@ test("server: a dotted Kafka name suggests the spelling with underscores", () =>
 
 test("server: a type or range error states the expected value", () => {
   expect(problem({ toml: '[server]\nnode_id = "one"\n' }).message).toBe(
-    'node.toml:2:1: server.node_id must be a whole number from 0 to 2147483647, not "one"',
+    'node.toml:2:1: server.node_id must be an integer from 0 to 2147483647, not "one"',
   );
   expect(problem({ set: ["storage.segment_max_size=1000"] }).message).toBe(
-    '--set: storage.segment_max_size must be a whole number from 16777216 to 2147483648, a multiple of 4096, not "1000"',
+    '--set: storage.segment_max_size must be an integer from 16777216 to 2147483648, a multiple of 4096, not "1000"',
   );
   expect(problem({ env: { PYRALOG_STORAGE_ENABLE_MMAP: "yes" } }).message).toBe(
     'PYRALOG_STORAGE_ENABLE_MMAP: storage.enable_mmap must be true or false, not "yes"',

@@ -74,7 +74,7 @@ interface Range {
 function readInteger(range: Range, raw: unknown): Parsed<number> {
   const { min, max, step = 1 } = range;
   const multiple = step === 1 ? "" : `, a multiple of ${step}`;
-  const expected = invalid(`a whole number from ${min} to ${max}${multiple}`);
+  const expected = invalid(`an integer from ${min} to ${max}${multiple}`);
   if (typeof raw !== "number" || !Number.isSafeInteger(raw)) return expected;
   return raw < min || raw > max || raw % step !== 0 ? expected : value(raw);
 }

@@ -116,11 +116,11 @@ const byCode: ReadonlyMap<number, Mapping> = new Map<number, Mapping>([
   [ErrorCode.REQUEST_TIMED_OUT, ["timed-out", "Check whether it took effect before you retry."]],
   [
     ErrorCode.MESSAGE_TOO_LARGE,
-    ["record-too-large", "Send a smaller record, or raise max.message.bytes of the topic."],
+    ["record-too-large", "Send a smaller record, or raise the topic's max.message.bytes."],
   ],
   [
     ErrorCode.RECORD_LIST_TOO_LARGE,
-    ["record-too-large", "Send fewer records at a time, or raise segment.bytes of the topic."],
+    ["record-too-large", "Send fewer records at a time, or raise the topic's segment.bytes."],
   ],
   [ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ["coordinator-loading", retryLater]],
   [ErrorCode.COORDINATOR_NOT_AVAILABLE, ["coordinator-loading", retryLater]],

@@ -7,7 +7,7 @@ export const ExitCode = {
   usage: 2,
   /** Another process holds the data directory. */
   locked: 10,
-  /** The data directory is of a newer or foreign format. */
+  /** The data directory has an unsupported format. */
   format: 11,
   /** A write or sync of the log failed. */
   diskFailed: 12,

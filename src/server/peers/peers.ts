@@ -210,7 +210,7 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
     if (this.#up.get(node) !== outbound) return;
     this.#up.delete(node);
     this.sink.onDisconnect?.(node, reason);
-    // Another address that leads to the same node may still be good.
+    // Another address that resolves to the same node may still work.
     for (const each of this.#outbound.values())
       if (each !== outbound && each.isFor(node)) each.connectNow();
   }

@@ -311,7 +311,7 @@ export function roundTrips(family: Family): void {
 
   for (const codec of allCodecs) {
     test(
-      `${family.name}: consumes what librdkafka compressed (${codec})`,
+      `${family.name}: consumes batches compressed by librdkafka (${codec})`,
       async () => {
         const topic = await log.topic(nameFor(`foreign-${codec}`));
         const records = await kcatProduce(server.address, topic, scenarioRecords(60, codec), {

@@ -203,7 +203,7 @@ function kafkaDefault(field: KafkaField): unknown {
 
 const lowerFirst = (name: string): string => (name[0] ?? "").toLowerCase() + name.slice(1);
 
-/** Compares the members of a struct in one version; Kafka's keys have a version of their own. */
+/** Compares the fields of a struct in one version; Kafka's keys have a version of their own. */
 function compareFields(
   ours: FieldSpec,
   theirs: readonly KafkaField[],
@@ -219,7 +219,7 @@ function compareFields(
   ]);
   for (const [index, [name, member]] of mine.entries()) {
     const field = live[index];
-    if (field === undefined) throw new Error("both lists have the same length");
+    if (field === undefined) throw new Error("the lists differ in length");
     const inner = `${path}.${name}`;
     const array = field.type.startsWith("[]");
     const type = array ? field.type.slice(2) : field.type;

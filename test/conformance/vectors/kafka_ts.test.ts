@@ -127,7 +127,7 @@ const batch = {
   ],
 };
 
-/** A member that is known to be a list of structs. */
+/** A field that is known to be a list of structs. */
 function list(data: Members, name: string): readonly Members[] {
   return data[name] as readonly Members[]; // proof: the table
 }

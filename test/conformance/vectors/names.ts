@@ -1,7 +1,7 @@
 // Maps our message and field names to Kafka's. Fields that are not listed have Kafka's name with a
 // lowercase first letter.
 
-/** Path of a member in our table -> Kafka's name. */
+/** Maps a field's path in our schema to Kafka's name for it. */
 const renamedFields: Readonly<Record<string, string>> = {
   "ProduceRequest.topics": "topicData",
   "ProduceRequest.topics.partitions": "partitionData",

@@ -20,7 +20,7 @@ import { kafkaName } from "./names.ts";
 
 export type Members = Readonly<Record<string, unknown>>;
 
-/** Every API that has a table, with each of its versions. */
+/** Every API that has a schema, with each of its versions. */
 export const pairs: readonly (readonly [AnyApi, number])[] = Object.values(apis).flatMap((api) => {
   const [first, last] = api.versions;
   return Array.from({ length: last - first + 1 }, (_, i) => [api, first + i] as const);

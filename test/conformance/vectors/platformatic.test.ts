@@ -154,7 +154,7 @@ const responses: Limits = {
 };
 const unread = new Set<string>([]);
 
-/** A member that is known to be a list of structs. */
+/** A field that is known to be a list of structs. */
 function list(read: Members, name: string): readonly Members[] {
   return read[name] as readonly Members[]; // proof: the table
 }

@@ -105,7 +105,7 @@ export class Server {
 
   /** Starts the process and does not wait for it. */
   async launch(): Promise<void> {
-    if (this.running) throw new Error("the server is running already");
+    if (this.running) throw new Error("the server is already running");
     this.#starts += 1;
     this.#child = new Child({
       command: await this.#launcher.command(this.#port),

@@ -365,7 +365,7 @@ export class Explorer implements Registry {
         else machine.store.crashToDurable();
         const streams = machine.store.recover();
         const registration = input.log.at(-1);
-        if (registration?.kind !== "node") throw new Error("a restart registers");
+        if (registration?.kind !== "node") throw new Error("the restarted node did not register");
         machine.replicator = new Replicator(registration.record, limits, streams);
         machine.applied = input.log.length;
         recorder.report();
@@ -550,7 +550,7 @@ function latestEpochs(log: readonly Change[]): PartitionEpochs {
     const change = log[at];
     if (change?.kind === "partition") return change.epochs;
   }
-  throw new Error("the partition exists");
+  throw new Error("partition not found");
 }
 
 function union(a: readonly number[], b: readonly number[]): readonly number[] {

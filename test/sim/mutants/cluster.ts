@@ -289,7 +289,11 @@ export const clusterBugs: readonly PlantedBug[] = [
     name: "journal-trimmed-too-far",
     description: "the journal is trimmed past the snapshot",
     edits: [
-      ["src/core/controller/journal.ts", "(this.#chunks[0]?.maxIndex ?? 0) <= index", "index > 0"],
+      [
+        "src/core/controller/journal.ts",
+        "elementAt(this.#chunks, 0).maxIndex <= index",
+        "index > 0",
+      ],
     ],
     violation: /./,
     overrides: {

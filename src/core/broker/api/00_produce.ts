@@ -34,9 +34,9 @@ import { validateRecords } from "../../../wire/record_validation.ts";
 import { type Broker, defineHandler, type Expiring } from "../broker.ts";
 import { endpointsOf, hintOf, noHint } from "./leader_hints.ts";
 
-/** Topics are named by id from this version on (KIP-516). */
+/** The first version that identifies topics by ID (KIP-516). */
 const topicIdsSince = 13;
-/** zstd may be sent from this version on (KIP-110). */
+/** The first version that allows zstd (KIP-110). */
 const zstdSince = 7;
 
 type PartitionResult = Mutable<ProduceResponse["topics"][number]["partitions"][number]>;
@@ -395,7 +395,7 @@ function validateBatch(
   const count = f64At(summaries, at + BatchSummary.recordsCount);
   const invalid = ErrorCode.INVALID_RECORD;
   if ((errors & BatchError.size) !== 0) {
-    return fail(result, ErrorCode.CORRUPT_MESSAGE, "the length of the record batch is wrong");
+    return fail(result, ErrorCode.CORRUPT_MESSAGE, "the record batch has an invalid length");
   }
   if (f64At(summaries, at + BatchSummary.baseOffset) !== 0) {
     return fail(result, invalid, "the base offset of a produced batch must be 0");
@@ -408,7 +408,7 @@ function validateBatch(
     );
   }
   if ((errors & BatchError.crc) !== 0) {
-    return fail(result, ErrorCode.CORRUPT_MESSAGE, "the CRC-32C of the record batch is wrong");
+    return fail(result, ErrorCode.CORRUPT_MESSAGE, "the record batch failed its CRC-32C check");
   }
   if ((attributes & Attribute.codecMask) > Codec.zstd) {
     return fail(result, invalid, "unknown compression codec");

@@ -115,7 +115,7 @@ function listPartition(
     return reject(ErrorCode.UNSUPPORTED_VERSION);
   const slot = broker.image.topicByName(name)?.slots[query.partitionIndex];
   if (slot === undefined) return reject(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
-  const knownSlot = slot as Slot; // proof: slots of the image
+  const knownSlot = slot as Slot; // proof: the image stores only valid slots
   broker.partitions.whenOpen(knownSlot, (code) => {
     if (code !== ErrorCode.NONE) return reject(code);
     const epoch = broker.partitions.epochOf(knownSlot);

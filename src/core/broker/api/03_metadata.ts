@@ -108,7 +108,7 @@ function remoteLeaders(broker: Broker, call: MetadataCall): ReadonlyMap<NodeId, 
     : new Set(requestedTopics(broker, call))) {
     for (const each of topic.slots) {
       if (found.size === image.nodeCount - 1) return found;
-      const slot = each as Slot; // proof: slots of the image
+      const slot = each as Slot; // proof: the image stores only valid slots
       const leader = image.leaderOf(slot);
       if (broker.partitions.isLeader(slot) || found.has(leader)) continue;
       if (image.nodeOf(leader)?.state !== "fenced") found.set(leader, slot);
@@ -231,7 +231,7 @@ function describe(
   const { image } = broker;
   const partitions: TopicResponse["partitions"][number][] = [];
   for (const each of topic.slots) {
-    const slot = each as Slot; // proof: slots of the image
+    const slot = each as Slot; // proof: the image stores only valid slots
     partitions.push({
       ...replicaStates.of(slot),
       partitionIndex: image.slotPartition(slot),

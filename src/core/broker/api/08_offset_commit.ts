@@ -17,7 +17,7 @@ import type { Call } from "../../../base/node_contract.ts";
 import type { CommitTopic } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
-/** Topics are named by id from this version on (KIP-848). */
+/** The first version that identifies topics by ID (KIP-848). */
 const topicIdsSince = 10;
 /** The first version that may return GROUP_ID_NOT_FOUND. */
 const groupIdNotFoundSince = 9;

@@ -57,7 +57,7 @@ function allPartitions({ image }: Broker): readonly RequestedPartition[] {
   const requested: RequestedPartition[] = [];
   for (const topic of image.topics())
     for (const each of topic.slots) {
-      const slot = each as Slot; // proof: slots of the image
+      const slot = each as Slot; // proof: the image stores only valid slots
       requested.push({ topic: topic.name, partition: image.slotPartition(slot) });
     }
   return requested;

@@ -21,7 +21,7 @@ function handle(broker: Broker, call: ListCall): void {
     requested?.map(({ name, partitionIndexes }) => ({
       name,
       slots: partitionIndexes.flatMap((each) => image.topicByName(name)?.slotOf(each) ?? []),
-    })) ?? [...image.topics()].map(({ name, slots }) => ({ name, slots: [...slots] as Slot[] })); // proof: slots of the image
+    })) ?? [...image.topics()].map(({ name, slots }) => ({ name, slots: [...slots] as Slot[] })); // proof: the image stores only valid slots
   const topics = candidates.map(({ name, slots }) => ({
     name,
     partitions: slots

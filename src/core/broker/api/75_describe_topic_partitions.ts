@@ -115,7 +115,7 @@ function describe(
   const { image } = broker;
   const partitions: TopicResponse["partitions"][number][] = [];
   for (const each of topic.slots.subarray(from, to)) {
-    const slot = each as Slot; // proof: slots of the image
+    const slot = each as Slot; // proof: the image stores only valid slots
     partitions.push({
       ...replicaStates.of(slot),
       partitionIndex: image.slotPartition(slot),

@@ -15,7 +15,7 @@ export const operationsNotRequested = -2147483648;
 
 // One bit per operation, by Kafka's number: read 3, write 4, create 5, delete 6, alter 7, describe
 // 8, cluster action 9, describe configs 10, alter configs 11, idempotent write 12. Without an
-// authorizer every operation that a resource knows is allowed.
+// authorizer every operation that applies to a resource is allowed.
 
 /** Create, alter, describe, cluster action, describe and alter configs, idempotent write. */
 export const clusterOperations = 0b1_1111_1010_0000;
@@ -39,7 +39,7 @@ export const changeResources: ReadonlyMap<number, "topic" | "broker" | "client-m
     [ResourceType.group, "group"],
   ]);
 
-/** A setting that is kept and does nothing is not to be found out by a full disk. */
+/** Warns about configs that are stored but have no effect, such as compaction. */
 export function warnAboutConfig(
   broker: Environment,
   topic: string,

@@ -244,7 +244,7 @@ export class Fetches {
 
   /** Stores the outcome of a read. Returns true if it is an error. */
   #onRead(part: FetchPartition, outcome: ReadOutcome | undefined): boolean {
-    assert(outcome !== undefined, "a read brings an outcome for each part");
+    assert(outcome !== undefined, "a read returns an outcome for each part");
     switch (outcome.status) {
       case "ok":
         part.records = outcome.records;

@@ -16,7 +16,7 @@ type Step =
   | { readonly kind: "commit"; readonly client: number; readonly partition: number }
   | { readonly kind: "pass"; readonly ms: number }
   /** All consumers make progress for several seconds. */
-  | { readonly kind: "calm" }
+  | { readonly kind: "stabilize" }
   | { readonly kind: "commit-log" }
   | { readonly kind: "power-cut"; readonly more: number }
   | { readonly kind: "replay" };
@@ -43,7 +43,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
       ms: fc.constantFrom(100, 1_000, 3_000, 7_000, 11_000),
     }),
   },
-  { weight: 3, arbitrary: fc.constant({ kind: "calm" as const }) },
+  { weight: 3, arbitrary: fc.constant({ kind: "stabilize" as const }) },
   { weight: 4, arbitrary: fc.constant({ kind: "commit-log" as const }) },
   { weight: 1, arbitrary: fc.record({ kind: fc.constant("power-cut" as const), more: fc.nat(4) }) },
   { weight: 1, arbitrary: fc.constant({ kind: "replay" as const }) },
@@ -119,7 +119,7 @@ class World {
         return this.consumer(step.client).reset();
       case "pass":
         return this.fixture.advance(step.ms);
-      case "calm":
+      case "stabilize":
         for (let i = 0; i < 8; i += 1) {
           for (const each of this.consumers) this.advance(each);
           this.fixture.advance(1_000);

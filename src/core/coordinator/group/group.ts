@@ -164,7 +164,7 @@ export class Group {
   protocolType: string | null = null;
   protocol: string | null = null;
   leader: string | null = null;
-  /** Unix ms of the last change of state; -1 = none yet. */
+  /** Unix ms of the last state change; -1 = none yet. */
   stateTimestamp = -1;
   /** The topics that the members subscribe to, or null if unknown. */
   subscribed: ReadonlySet<string> | null = null;

@@ -35,8 +35,12 @@ test("coordinator: an invalid join to a stable group gets Kafka's error code", (
       { protocols: [{ name: "sticky", metadata: bytesOf("") }] },
       ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
     ],
-    ["unknown member id", { memberId: "stranger" }, ErrorCode.UNKNOWN_MEMBER_ID],
-    ["unknown instance id", { memberId: "stranger", instanceId: "i" }, ErrorCode.UNKNOWN_MEMBER_ID],
+    ["unknown member id", { memberId: "unknown-member" }, ErrorCode.UNKNOWN_MEMBER_ID],
+    [
+      "unknown instance id",
+      { memberId: "unknown-member", instanceId: "i" },
+      ErrorCode.UNKNOWN_MEMBER_ID,
+    ],
   ];
   for (const [name, request, code] of table) {
     const fixture = new ShardFixture();
@@ -89,7 +93,7 @@ test("coordinator: each new member extends the initial delay, up to the rebalanc
   fixture.advance(1_100);
   expect(first.pending.result).toBeNull();
   fixture.advance(200);
-  // 3 s, then 3 s more, then the second that was left of 7 s.
+  // 3 s, then 3 s more, then the last second of the 7 s timeout.
   for (const member of [first, second, third]) expect(member.pending.result?.generation).toBe(1);
   expect(fixture.state()).toBe("CompletingRebalance");
 });

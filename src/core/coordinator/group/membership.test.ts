@@ -31,7 +31,7 @@ test("coordinator: an invalid sync gets Kafka's error code", () => {
   const [leader = "", follower = ""] = ids;
   const code = (...of: Parameters<ShardFixture["sync"]>): number | undefined =>
     fixture.sync(...of).result?.code;
-  expect(code("stranger", generation)).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
+  expect(code("unknown-member", generation)).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
   expect(code(leader, generation, {}, { instanceId: "i" })).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
   expect(code(leader, generation - 1)).toBe(ErrorCode.ILLEGAL_GENERATION);
   expect(code(leader, generation + 1)).toBe(ErrorCode.ILLEGAL_GENERATION);
@@ -125,7 +125,7 @@ test("coordinator: an invalid heartbeat gets Kafka's error code", () => {
   const [member = ""] = ids;
   expect(fixture.heartbeat(member, generation)).toBe(0);
   expect(fixture.heartbeat(member, generation + 1)).toBe(ErrorCode.ILLEGAL_GENERATION);
-  expect(fixture.heartbeat("stranger", generation)).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
+  expect(fixture.heartbeat("unknown-member", generation)).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
   expect(fixture.heartbeat(member, generation, "i")).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
   expect(fixture.heartbeat(member, generation, null, "unknown")).toBe(ErrorCode.UNKNOWN_MEMBER_ID);
 });
@@ -226,10 +226,10 @@ test("coordinator: LeaveGroup returns an error code per member", () => {
   fixture.sync(dynamic.id, 1);
   const unused = fixture.join().result?.memberId ?? "";
   const codes = fixture.leave(
-    { memberId: "stranger" },
+    { memberId: "unknown-member" },
     { instanceId: "unknown" },
     { memberId: "", instanceId: "one" },
-    { memberId: "stranger", instanceId: "one" },
+    { memberId: "unknown-member", instanceId: "one" },
     { memberId: unused },
     { memberId: dynamic.id },
     { memberId: dynamic.id },

@@ -62,12 +62,12 @@ test("coordinator: a commit is validated against the group state, member and gen
     ["stable, no member", (fixture) => (stable(fixture), {}), ErrorCode.UNKNOWN_MEMBER_ID],
     [
       "stable, an unknown member",
-      (fixture) => ({ ...stable(fixture), memberId: "stranger" }),
+      (fixture) => ({ ...stable(fixture), memberId: "unknown-member" }),
       ErrorCode.UNKNOWN_MEMBER_ID,
     ],
     [
       "stable, an unknown member without a generation",
-      (fixture) => (stable(fixture), { memberId: "stranger" }),
+      (fixture) => (stable(fixture), { memberId: "unknown-member" }),
       ErrorCode.UNKNOWN_MEMBER_ID,
     ],
     [

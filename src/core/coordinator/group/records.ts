@@ -14,7 +14,7 @@ export interface CommittedOffset {
   readonly commitTimestamp: number;
   /** Unix ms if OffsetCommit v2-4 set a retention time, otherwise -1. */
   readonly expireTimestamp: number;
-  /** `noTopicId` where it is not known. */
+  /** `noTopicId` if unknown. */
   readonly topicId: TopicId;
 }
 
@@ -39,7 +39,7 @@ export interface GroupMetadata {
   readonly protocol: string | null;
   /** Null: the group is empty. */
   readonly leader: string | null;
-  /** Unix ms of the last change of state; -1 = unknown. */
+  /** Unix ms of the last state change; -1 = unknown. */
   readonly stateTimestamp: number;
   readonly members: readonly MemberMetadata[];
 }

@@ -240,22 +240,28 @@ const dynamicConfigs: readonly ConfigSpec[] = [
 
 /** Fallbacks that apply only when the corresponding millisecond config is not set. */
 const coarseUnitConfigs: readonly ConfigSpec[] = [
-  readOnly("log.retention.hours", "int", "168", any, "retention.ms of topics, in hours."),
-  readOnly("log.retention.minutes", "int", null, any, "retention.ms of topics, in minutes."),
-  readOnly("log.roll.hours", "int", "168", atLeast(1), "segment.ms of topics, in hours."),
+  readOnly("log.retention.hours", "int", "168", any, "Default retention.ms for topics, in hours."),
+  readOnly(
+    "log.retention.minutes",
+    "int",
+    null,
+    any,
+    "Default retention.ms for topics, in minutes.",
+  ),
+  readOnly("log.roll.hours", "int", "168", atLeast(1), "Default segment.ms for topics, in hours."),
   readOnly(
     "log.roll.jitter.hours",
     "int",
     "0",
     atLeast(0),
-    "segment.jitter.ms of topics, in hours.",
+    "Default segment.jitter.ms for topics, in hours.",
   ),
   readOnly(
     "log.flush.scheduler.interval.ms",
     "long",
     longMax,
     any,
-    "flush.ms of topics, where log.flush.interval.ms is not set.",
+    "Default flush.ms for topics if log.flush.interval.ms is not set.",
   ),
 ];
 

@@ -50,7 +50,7 @@ export const groupConfigs: readonly ConfigSpec[] = [
     "int",
     "1000",
     between(0, 15_000),
-    "Shortest time between two assignments of a consumer group.",
+    "Minimum interval between assignments in a consumer group.",
   ),
   define(
     "consumer.heartbeat.interval.ms",
@@ -85,7 +85,7 @@ export const groupConfigs: readonly ConfigSpec[] = [
     "int",
     "1000",
     between(0, 15_000),
-    "Shortest time between two assignments of a share group.",
+    "Minimum interval between assignments in a share group.",
   ),
   define(
     "share.auto.offset.reset",
@@ -152,7 +152,7 @@ export const groupConfigs: readonly ConfigSpec[] = [
     "int",
     "1000",
     between(0, 15_000),
-    "Shortest time between two assignments of a streams group.",
+    "Minimum interval between assignments in a streams group.",
   ),
   define(
     "streams.assignor.name",

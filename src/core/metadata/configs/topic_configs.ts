@@ -172,7 +172,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     longMax,
     atLeast(1),
     ["log.cleaner.max.compaction.lag.ms"],
-    "Longest time that a record of a compacted topic waits for compaction.",
+    "Maximum time before a record becomes eligible for compaction.",
   ),
   setting(
     "max.decompressed.message.bytes",
@@ -188,7 +188,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "1048588",
     atLeast(0),
     ["message.max.bytes"],
-    "Largest record batch, as it comes over the wire.",
+    "Maximum size of a record batch, after compression.",
   ),
   setting(
     "message.timestamp.after.max.ms",
@@ -228,7 +228,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "0",
     atLeast(0),
     ["log.cleaner.min.compaction.lag.ms"],
-    "Time during which a record of a compacted topic is not compacted.",
+    "Minimum time before a record becomes eligible for compaction.",
   ),
   setting(
     "min.insync.replicas",

@@ -275,7 +275,7 @@ export class ClusterImage {
     const counts = new Map<number, Map<NodeId, number>>();
     for (const { slots } of this.#byId.values())
       for (const each of slots) {
-        const slot = each as Slot; // proof: slots of the image
+        const slot = each as Slot; // proof: the image stores only valid slots
         const desired = this.#partitions.desiredOf(slot);
         const leader = this.#partitions.leaderOf(slot);
         const byLeader = counts.get(desired) ?? new Map<NodeId, number>();
@@ -466,7 +466,7 @@ export class ClusterImage {
     let isApplied = false;
     for (const topic of this.#byId.values())
       for (const each of topic.slots) {
-        const slot = each as Slot; // proof: slots of the image
+        const slot = each as Slot; // proof: the image stores only valid slots
         const leader = this.#partitions.leaderOf(slot);
         const move = moves.get(this.#partitions.desiredOf(slot))?.get(leader);
         const assignment = move?.to[move.count % move.to.length];

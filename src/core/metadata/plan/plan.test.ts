@@ -226,7 +226,7 @@ describe("metadata: create topics", () => {
 });
 
 describe("metadata: delete topics and add partitions", () => {
-  test("a deleted topic is gone by name, id and slot, and its name is free again", () => {
+  test("a deleted topic is not found by name, id or slot, and its name can be reused", () => {
     const fixture = withTopics();
     const slot = fixture.slot("a.b");
     const id = fixture.image.slotTopic(slot)?.id ?? noTopicId;
@@ -248,7 +248,7 @@ describe("metadata: delete topics and add partitions", () => {
     expect(fixture.slot("a_b")).toBe(4 as never);
   });
 
-  test("internal topics are neither deleted nor grown", () => {
+  test("internal topics cannot be deleted or given more partitions", () => {
     const fixture = new MetadataFixture();
     const id =
       createTopic(fixture, { name: "__consumer_offsets", internal: true })?.id ?? noTopicId;
@@ -576,7 +576,7 @@ describe("metadata: nodes, seals, trims and producer ids", () => {
 
   const disks: readonly (readonly [string, string, number, number, boolean])[] = [
     ["the next start", "d", 6, 100, false],
-    ["as many starts as before", "d", 5, 200, true],
+    ["an unchanged boot count", "d", 5, 200, true],
     ["a shorter log", "d", 6, 99, true],
     ["another disk", "e", 1, 0, false],
   ];

@@ -28,7 +28,7 @@ function unfence(fixture: MetadataFixture, node: number): void {
 }
 
 function slotsOf(fixture: MetadataFixture, name = "t"): Slot[] {
-  return [...(fixture.image.topicByName(name)?.slots ?? [])] as Slot[]; // proof: slots of the image
+  return [...(fixture.image.topicByName(name)?.slots ?? [])] as Slot[]; // proof: the image stores only valid slots
 }
 
 function replicasOf(fixture: MetadataFixture, slot: Slot): readonly number[] {

@@ -54,7 +54,7 @@ function groupByTopic<T extends { readonly topic: TopicId }, P>(
 export function planSeals(
   command: CommandOf<"commit-seals">,
 ): Plan<{ readonly kind: "commit-seals" }> {
-  assert(command.seals.length <= sealsPerCommandMax, "seals of one command are bounded");
+  assert(command.seals.length <= sealsPerCommandMax, "seals per command are within the limit");
   const topics = groupByTopic(command.seals, ({ partition, target, epoch, end, lossPossible }) => ({
     ...{ partition, target, epoch, end, lossPossible },
   }));
@@ -63,7 +63,7 @@ export function planSeals(
 }
 
 export function planBumps(command: CommandOf<"soft-bumps">): Plan<{ readonly kind: "soft-bumps" }> {
-  assert(command.bumps.length <= sealsPerCommandMax, "bumps of one command are bounded");
+  assert(command.bumps.length <= sealsPerCommandMax, "bumps per command are within the limit");
   const topics = groupByTopic(command.bumps, ({ partition, epoch, incarnation, end }) => ({
     ...{ partition, epoch, incarnation, end },
   }));
@@ -72,7 +72,7 @@ export function planBumps(command: CommandOf<"soft-bumps">): Plan<{ readonly kin
 }
 
 export function planTrims(command: CommandOf<"trim">): Plan<{ readonly kind: "trim" }> {
-  assert(command.trims.length <= sealsPerCommandMax, "trims of one command are bounded");
+  assert(command.trims.length <= sealsPerCommandMax, "trims per command are within the limit");
   const topics = groupByTopic(command.trims, ({ partition, offset, intoBatch }) => ({
     ...{ partition, offset, intoBatch },
   }));
@@ -86,7 +86,7 @@ export function planCaughtUp(
   command: CommandOf<"caught-up">,
 ): Plan<{ readonly kind: "caught-up" }> {
   const { node, incarnation, partitions } = command;
-  assert(partitions.length <= sealsPerCommandMax, "partitions of one command are bounded");
+  assert(partitions.length <= sealsPerCommandMax, "partitions per command are within the limit");
   const isNew = ({ topic, partition, since }: (typeof partitions)[number]): boolean => {
     const slot = image.topicById(topic)?.slotOf(partition);
     const reassignment = slot === undefined ? null : image.reassignmentOf(slot);
@@ -164,7 +164,7 @@ export function planResigns(
   command: CommandOf<"resigns">,
   random: Random,
 ): Plan<{ readonly kind: "resigns" }> {
-  assert(command.resigns.length <= sealsPerCommandMax, "resigns of one command are bounded");
+  assert(command.resigns.length <= sealsPerCommandMax, "resigns per command are within the limit");
   const changes = new PartitionChanges();
   for (const of of command.resigns) {
     const slot = image.topicById(of.topic)?.slotOf(of.partition);
@@ -198,7 +198,7 @@ export function findLeaderTransfers(
   for (const topic of image.topics()) {
     striped.begin(image, topic);
     for (const each of topic.slots) {
-      const slot = each as Slot; // proof: slots of the image
+      const slot = each as Slot; // proof: the image stores only valid slots
       const leader = image.leaderOf(slot);
       const { table } = image.placementOf(slot);
       const better =
@@ -230,7 +230,7 @@ class LeaderCounts {
   begin(image: ClusterImage, topic: Topic): void {
     this.#ofTopic = new Map([...this.#all.keys()].map((node) => [node, 0]));
     for (const each of topic.slots) {
-      const slot = each as Slot; // proof: slots of the image
+      const slot = each as Slot; // proof: the image stores only valid slots
       if (image.placementOf(slot).table.strategy === "per_partition") continue;
       this.#count(image.leaderOf(slot), 1);
     }
@@ -358,7 +358,7 @@ export function expandInternalTopics(
   for (const topic of image.topics()) {
     if (!topic.internal || topic.replicationFactor >= replicas) continue;
     for (const [i, each] of topic.slots.entries()) {
-      const copyset = nodesetOf(image.placementOf(each as Slot).table); // proof: slots of the image
+      const copyset = nodesetOf(image.placementOf(each as Slot).table); // proof: the image stores only valid slots
       const otherNodes = active.filter((node) => !copyset.includes(node));
       const variant = i % Math.max(1, otherNodes.length);
       const next = [
@@ -414,7 +414,7 @@ function updateWriteQuorum(
 ): void {
   const placements = new Map<Placement, Placement>();
   for (const each of topic.slots) {
-    const slot = each as Slot; // proof: slots of the image
+    const slot = each as Slot; // proof: the image stores only valid slots
     const placement = image.placementOf(slot);
     const { table, salt, shift } = placement;
     const writeQuorum = Math.min(minInsyncReplicas, table.width);
@@ -435,7 +435,7 @@ function changeStrategy(
 ): void {
   const placers = new Map<string, Placer>();
   for (const [i, each] of topic.slots.entries()) {
-    const slot = each as Slot; // proof: slots of the image
+    const slot = each as Slot; // proof: the image stores only valid slots
     const { width } = image.placementOf(slot).table;
     // Too few nodes to generate a new table.
     if (image.nodeCount < width) continue;

@@ -66,7 +66,7 @@ export class RaftChecker {
     return this.committed.length;
   }
 
-  /** After every step of a member; `commit` and `configuration` are those before it. */
+  /** Runs after every step. `commit` and `configuration` are the values before the step. */
   checkStep(member: CheckedMember, commit: Index, configuration: Configuration): void {
     const { raft, id } = member;
     if (raft === null || raft.role !== "leader") {

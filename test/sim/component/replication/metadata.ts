@@ -86,14 +86,14 @@ export class Metadata {
 
   partition(slot: Slot): PartitionEpochs {
     const partition = this.partitions[slot];
-    if (partition === undefined) throw new Error("the partition exists");
+    if (partition === undefined) throw new Error("partition not found");
     return partition;
   }
 
   current(slot: Slot): EpochRecord {
     const partition = this.partition(slot);
     const record = epochRecord(partition, partition.current);
-    if (record === undefined) throw new Error("the newest epoch is in the chain");
+    if (record === undefined) throw new Error("the current epoch is missing from the chain");
     return record;
   }
 
@@ -160,9 +160,11 @@ export class Metadata {
   ): void {
     const oldEpoch = unsealedEpoch(before);
     const newEpoch = unsealedEpoch(after);
-    if (oldEpoch === undefined || newEpoch === undefined) throw new Error("one epoch has no end");
+    if (oldEpoch === undefined || newEpoch === undefined)
+      throw new Error("the partition has no unsealed epoch");
     if (oldEpoch.epoch === newEpoch.epoch) {
-      if (oldEpoch.start !== newEpoch.start) throw new Error("an end is set once");
+      if (oldEpoch.start !== newEpoch.start)
+        throw new Error("an epoch's end offset must only be set once");
       return;
     }
     const end = newEpoch.start as Offset; // proof: an epoch without an end has a start
@@ -176,11 +178,11 @@ export class Metadata {
 
   nameOf(slot: Slot): PartitionName {
     const topic = this.image.slotTopic(slot);
-    if (topic === undefined) throw new Error("the partition has a topic");
+    if (topic === undefined) throw new Error("the partition has no topic");
     return { topic: topic.id, partition: partitionIndex(0) };
   }
 
-  /** Each partition has a topic of its own, so that each may change its strategy. */
+  /** Each partition has its own topic, so that its strategy can change independently. */
   create(slot: Slot, strategy: CopysetStrategy): void {
     const topic = {
       name: `t${slot}`,
@@ -207,7 +209,7 @@ export class Metadata {
       },
     });
     const record = this.image.nodeOf(node);
-    if (record === undefined) throw new Error("the node is registered");
+    if (record === undefined) throw new Error("the node is not registered");
     return recordOf(record);
   }
 

@@ -270,7 +270,7 @@ export class Simulation implements Environment {
 
   #host(node: number): Host {
     const host = this.#hosts[node];
-    if (host === undefined) throw new Error("the node exists");
+    if (host === undefined) throw new Error("node not found");
     return host;
   }
 
