@@ -8,7 +8,7 @@ import { needTool, root } from "../harness/tools/tools.ts";
 import { Server } from "../harness/servers/server.ts";
 
 const readme = readFileSync(join(root, "README.md"), "utf8");
-const block = /^## From the sources\n[\s\S]*?```console\n([\s\S]*?)```/m.exec(readme)?.[1] ?? "";
+const block = /^## Run from source\n[\s\S]*?```console\n([\s\S]*?)```/m.exec(readme)?.[1] ?? "";
 const commands = block
   .split("\n")
   .flatMap((line) => (line.startsWith("$ ") ? [line.slice(2)] : []));

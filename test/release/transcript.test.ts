@@ -16,7 +16,7 @@ const archiveBytesMax = 57_000_000;
 const testMsMax = 300_000;
 const folder = scratchDir("transcript");
 const readme = readFileSync(join(root, "README.md"), "utf8");
-const section = /^## Try it\n([\s\S]*?)^## /m.exec(readme)?.[1] ?? "";
+const section = /^## Quick start\n([\s\S]*?)^## /m.exec(readme)?.[1] ?? "";
 let sandbox: Sandbox;
 
 interface Step {

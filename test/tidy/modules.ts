@@ -1,5 +1,5 @@
 // The modules of src/, the imports allowed between them, and the definition of purity. Changing the
-// table changes the architecture; keep ARCHITECTURE.md and STYLE.md in step.
+// table changes the architecture; keep ARCHITECTURE.md in step.
 
 /** Maps each module to the modules it may import. A module may list only modules above it. */
 export const modules: Readonly<Record<string, readonly string[]>> = {
@@ -159,7 +159,9 @@ function checkPurity(module: string, text: string): string | null {
 export function checkModule(path: string, text: string): readonly string[] {
   const module = moduleOf(path);
   if (modules[module] === undefined) {
-    return [`${path}: unknown module '${module}'; add it to test/tidy/modules.ts and STYLE.md`];
+    return [
+      `${path}: unknown module '${module}'; add it to test/tidy/modules.ts and ARCHITECTURE.md`,
+    ];
   }
   const violations = importsOf(text).map((each) => checkImport(path, module, each));
   if (pure.has(module) && !path.endsWith(".test.ts")) violations.push(checkPurity(module, text));
