@@ -46,7 +46,7 @@ const produceKey = 0;
 const hostile: readonly (readonly [string, Buffer])[] = [
   ["a length of 0", int32(0)],
   ["a negative length", int32(-5)],
-  ["a length above the limit", int32(16 * 1024 * 1024 + 1)],
+  ["a length above the limit", int32(100 * 1024 * 1024 + 1)],
   ["a frame shorter than a header", Buffer.concat([int32(3), Buffer.alloc(3)])],
   ["an unknown API", frame(998, 0, Buffer.alloc(0))],
   ["a version of the future", frame(metadataKey, 99, Buffer.alloc(0))],
