@@ -1,5 +1,5 @@
-// The node as a process: where it may be started from, what it must not pick up there, how it stops
-// and how it says no. The executable from `bun run build` where there is one, else the sources.
+// Startup, shutdown and startup errors of the server process. Uses dist/pyralog if it exists, and
+// the sources otherwise.
 
 import { afterAll, expect, test } from "bun:test";
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";
@@ -11,17 +11,17 @@ import { nodeCommand } from "../harness/servers/pyralog.ts";
 
 const folder = scratchDir("executable");
 const testMsMax = 120_000;
-/** It may have to build the library first. */
+/** Includes the time to build the storage library. */
 const startMsMax = 600_000;
 afterAll(() => removeScratchDir(folder));
 
-interface Started {
+interface RunningNode {
   readonly address: string;
-  /** Ends it with SIGTERM; returns its exit code and everything that it said. */
-  stop(): Promise<{ readonly exitCode: number; readonly said: string }>;
+  /** Sends SIGTERM and waits for the process to exit. */
+  stop(): Promise<{ readonly exitCode: number; readonly stderr: string }>;
 }
 
-interface Place {
+interface SpawnOptions {
   readonly cwd?: string;
   readonly env?: Readonly<Record<string, string>>;
   readonly command?: readonly string[];
@@ -30,7 +30,10 @@ interface Place {
 const anyPort = "server.bind_addr=127.0.0.1:0";
 const noHttp = "server.http_addr=off";
 
-function spawn(args: readonly string[], { cwd = root, env = {}, command = nodeCommand() }: Place) {
+function spawn(
+  args: readonly string[],
+  { cwd = root, env = {}, command = nodeCommand() }: SpawnOptions,
+) {
   return Bun.spawn([...command, ...args], {
     cwd,
     env: { ...process.env, ...env },
@@ -40,35 +43,42 @@ function spawn(args: readonly string[], { cwd = root, env = {}, command = nodeCo
   });
 }
 
-async function startNode(args: readonly string[], place: Place = {}): Promise<Started> {
-  const child = spawn(args, place);
+async function startNode(
+  args: readonly string[],
+  options: SpawnOptions = {},
+): Promise<RunningNode> {
+  const child = spawn(args, options);
   const reader = child.stderr.getReader();
   const decoder = new TextDecoder();
-  let said = "";
-  const more = async (): Promise<boolean> => {
+  let stderr = "";
+  const readMore = async (): Promise<boolean> => {
     const { done, value } = await reader.read();
-    if (!done) said += decoder.decode(value, { stream: true });
+    if (!done) stderr += decoder.decode(value, { stream: true });
     return !done;
   };
-  // `bun run start` says before it that its tools are ready.
-  while (!/Kafka\s+\S+:\d+[\s\S]*ready in/.test(said)) {
-    if (!(await more())) throw new Error(`the node ended before it was ready:\n${said}`);
+  // Match the whole banner, because `bun run start` also reports when its toolchain is ready.
+  while (!/Kafka\s+\S+:\d+[\s\S]*ready in/.test(stderr)) {
+    if (!(await readMore())) throw new Error(`the node exited before it was ready:\n${stderr}`);
   }
   return {
-    address: /Kafka\s+(\S+:\d+)/.exec(said)?.[1] ?? "",
+    address: /Kafka\s+(\S+:\d+)/.exec(stderr)?.[1] ?? "",
     stop: async () => {
       child.kill("SIGTERM");
-      while (await more());
-      return { exitCode: await child.exited, said };
+      while (await readMore());
+      return { exitCode: await child.exited, stderr };
     },
   };
 }
 
-async function refused(args: readonly string[], exitCode = 2, place: Place = {}): Promise<string> {
-  const child = spawn(args, place);
-  const said = await new Response(child.stderr).text();
+async function expectStartupError(
+  args: readonly string[],
+  exitCode = 2,
+  options: SpawnOptions = {},
+): Promise<string> {
+  const child = spawn(args, options);
+  const stderr = await new Response(child.stderr).text();
   expect(await child.exited).toBe(exitCode);
-  return said;
+  return stderr;
 }
 
 async function roundTrip(address: string, topic: string): Promise<string> {
@@ -77,7 +87,7 @@ async function roundTrip(address: string, topic: string): Promise<string> {
 }
 
 test(
-  "[system] e2e: a configuration file names what differs, and a clean stop keeps the records",
+  "[system] e2e: a node starts from a minimal config file and keeps records across a restart",
   async () => {
     const file = join(folder, "node.toml");
     const data = join(folder, "from-file");
@@ -89,15 +99,15 @@ test(
     expect(await roundTrip(first.address, "t")).toBe("one\ntwo\n");
     expect((await first.stop()).exitCode).toBe(0);
     const second = await startNode(["--config", file]);
-    const again = await kcat(second.address, ["-C", "-t", "t", "-e", "-q"]);
-    expect(again.toString()).toBe("one\ntwo\n");
+    const records = await kcat(second.address, ["-C", "-t", "t", "-e", "-q"]);
+    expect(records.toString()).toBe("one\ntwo\n");
     expect((await second.stop()).exitCode).toBe(0);
   },
   testMsMax,
 );
 
 test(
-  "[system] e2e: files of the working directory change nothing (.env, bunfig.toml), nor does a temporary directory that is not there",
+  "[system] e2e: startup ignores .env and bunfig.toml, and needs no temporary directory",
   async () => {
     const cwd = join(folder, "hostile");
     mkdirSync(cwd, { recursive: true });
@@ -105,68 +115,74 @@ test(
     writeFileSync(join(cwd, "foreign.ts"), 'console.error("foreign code ran");\n');
     writeFileSync(join(cwd, ".env"), "PYRALOG_SERVER_NODE_ID=77\n");
     const command = nodeCommand();
-    // The sources run under a Bun that reads both files by design.
-    const compiled = command.length === 1;
+    // Only the compiled executable ignores these files. Bun itself reads them.
+    const isCompiled = command.length === 1;
     const node = await startNode(["--set", anyPort, "--set", noHttp], {
-      cwd: compiled ? cwd : root,
+      cwd: isCompiled ? cwd : root,
       env: { BUN_TMPDIR: join(folder, "absent"), PYRALOG_SERVER_DATA_DIR: join(cwd, "data") },
       command,
     });
     expect(await roundTrip(node.address, "t")).toBe("one\ntwo\n");
-    const { exitCode, said } = await node.stop();
+    const { exitCode, stderr } = await node.stop();
     expect(exitCode).toBe(0);
-    expect(said).not.toContain("foreign code ran");
-    expect(said).toContain("node 1 ");
+    expect(stderr).not.toContain("foreign code ran");
+    expect(stderr).toContain("node 1 ");
   },
   testMsMax,
 );
 
 test(
-  "e2e: mistakes of a first start are answered with the way out",
+  "e2e: configuration errors name the cause and the remedy",
   async () => {
     const file = join(folder, "wrong.toml");
     writeFileSync(file, "[server]\nbind_adr = 1\n");
-    expect(await refused(["--config", file])).toContain(
+    expect(await expectStartupError(["--config", file])).toContain(
       `${file}:2:1: unknown setting "server.bind_adr"; did you mean "server.bind_addr"?`,
     );
-    expect(await refused(["--config", join(folder, "absent.toml")])).toContain(
+    expect(await expectStartupError(["--config", join(folder, "absent.toml")])).toContain(
       "there is no such file",
     );
-    expect(await refused(["--set", "server.bind_addr=0.0.0.0:0"])).toContain("insecure_listeners");
-    expect(await refused(["--verbos"])).toContain('unknown argument "--verbos"');
+    expect(await expectStartupError(["--set", "server.bind_addr=0.0.0.0:0"])).toContain(
+      "insecure_listeners",
+    );
+    expect(await expectStartupError(["--verbos"])).toContain('unknown argument "--verbos"');
   },
   testMsMax,
 );
 
 test(
-  "e2e: a port in use is named before anything is made on the disk",
+  "e2e: a port conflict is reported before the data directory is created",
   async () => {
-    const taken = Bun.listen({ hostname: "127.0.0.1", port: 0, socket: { data: () => {} } });
+    const kafkaBlocker = Bun.listen({ hostname: "127.0.0.1", port: 0, socket: { data: () => {} } });
     const data = join(folder, "no-trace");
-    const address = `127.0.0.1:${taken.port}`;
-    const said = await refused(
+    const address = `127.0.0.1:${kafkaBlocker.port}`;
+    const stderr = await expectStartupError(
       ["--set", `server.bind_addr=${address}`, "--set", `server.data_dir=${data}`],
       14,
     );
-    taken.stop(true);
-    const holder = Bun.listen({ hostname: "127.0.0.1", port: 0, socket: { data: () => {} } });
-    expect(said).toContain(`cannot listen on ${address}: another process uses the port`);
-    const same = await refused(
+    kafkaBlocker.stop(true);
+    const metricsBlocker = Bun.listen({
+      hostname: "127.0.0.1",
+      port: 0,
+      socket: { data: () => {} },
+    });
+    expect(stderr).toContain(`cannot listen on ${address}: another process uses the port`);
+    const metricsError = await expectStartupError(
       [
         ...["--set", "server.bind_addr=127.0.0.1:0", "--set", `server.data_dir=${data}`],
-        ...["--set", noHttp, "--set", `observability.metrics_port=${holder.port}`],
+        ...["--set", noHttp, "--set", `observability.metrics_port=${metricsBlocker.port}`],
       ],
       14,
     );
-    holder.stop(true);
-    expect(same).toContain("observability.metrics_port");
+    metricsBlocker.stop(true);
+    expect(metricsError).toContain("observability.metrics_port");
     expect(existsSync(data)).toBe(false);
   },
   testMsMax,
 );
 
 test(
-  "[system] e2e: `bun run start` runs a node in the foreground and hands its signals on",
+  "[system] e2e: `bun run start` runs a node in the foreground and forwards signals",
   async () => {
     const data = join(folder, "started");
     const node = await startNode(

@@ -1,5 +1,5 @@
-// What a user does first: a text file in and out with kcat, with each codec, alone and in a group,
-// and again after the server was killed. PYRALOG_E2E_MB sets the size of the file.
+// Round-trips a text file with kcat in every codec, with and without a consumer group, and across
+// restarts. PYRALOG_E2E_MB sets the file size.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
@@ -10,7 +10,7 @@ import { offsetFetch } from "../harness/kafka/groups.ts";
 import { kcat, kcatCommand } from "../harness/tools/kcat.ts";
 import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
-import { lineFormat, LineFile, LineJudge } from "./lines.ts";
+import { lineFormat, LineFile, LineChecker } from "./line_checker.ts";
 
 const mebibytes = Number(process.env["PYRALOG_E2E_MB"] ?? "8");
 const partitions = 6;
@@ -18,7 +18,7 @@ const testMsMax = 120_000 + mebibytes * 10_000;
 
 const folder = scratchDir("e2e");
 const file = new LineFile(folder, mebibytes * 2 ** 20);
-const more = new LineFile(folder, (mebibytes * 2 ** 20) / 10, file.count);
+const secondFile = new LineFile(folder, (mebibytes * 2 ** 20) / 10, file.count);
 let server: Server;
 
 beforeAll(async () => {
@@ -33,46 +33,46 @@ afterAll(async () => {
   removeScratchDir(folder);
 }, testMsMax);
 
-/** Without stickiness every line goes to a partition of its own choice, so all of them get some. */
+/** Disables sticky partitioning so that every partition gets records. */
 async function write(topic: string, codec: Codec, lines: LineFile): Promise<void> {
   const settings = [`compression.codec=${codec}`, "sticky.partitioning.linger.ms=0"];
   const args = settings.flatMap((setting) => ["-X", setting]);
   await kcat(server.address, ["-P", "-t", topic, ...args, "-l", lines.path]);
 }
 
-/** Every line of the file, as `kcat -C` prints the topic. */
-async function expectWhole(topic: string): Promise<void> {
-  const judge = new LineJudge(file);
+/** Consumes the topic with kcat and compares it with the file. */
+async function expectAllLines(topic: string): Promise<void> {
+  const checker = new LineChecker(file);
   const args = ["-C", "-t", topic, "-o", "beginning", "-e", "-q", "-f", lineFormat];
   const child = Bun.spawn(kcatCommand(server.address, args), { stdout: "pipe", stderr: "inherit" });
-  for await (const chunk of child.stdout) judge.take(child, chunk);
+  for await (const chunk of child.stdout) checker.feed(child, chunk);
   expect(await child.exited).toBe(0);
-  expect(judge.complaints()).toEqual([]);
-  expect(judge.partitions).toBe(partitions);
+  expect(checker.violations()).toEqual([]);
+  expect(checker.partitions).toBe(partitions);
 }
 
 for (const codec of codecs) {
   test(
-    `[system] e2e: a file goes in and comes out (${codec}, ${mebibytes} MiB)`,
+    `[system] e2e: a file round-trips through kcat (${codec}, ${mebibytes} MiB)`,
     async () => {
       const topic = `lines-${codec}`;
       await write(topic, codec, file);
-      await expectWhole(topic);
+      await expectAllLines(topic);
     },
     testMsMax,
   );
 }
 
-/** A member of a group that prints what it gets, and says on stderr what it was assigned. */
+/** A kcat group member. It prints records to stdout and assignments to stderr. */
 class Member {
   readonly #child: Bun.Subprocess<"ignore", "pipe", "pipe">;
   readonly #output: Promise<void>;
-  #said = "";
-  /** Partitions of the last assignment. */
-  assigned = 0;
+  #stderr = "";
+  /** The number of partitions currently assigned. */
+  assignedCount = 0;
   lines = 0;
 
-  constructor(group: string, topic: string, judge: LineJudge) {
+  constructor(group: string, topic: string, checker: LineChecker) {
     const settings = ["auto.offset.reset=earliest", "auto.commit.interval.ms=100"];
     const args = [...settings.flatMap((setting) => ["-X", setting]), "-f", lineFormat, topic];
     this.#child = Bun.spawn(kcatCommand(server.address, ["-G", group, ...args]), {
@@ -81,54 +81,57 @@ class Member {
       stderr: "pipe",
     });
     process.once("exit", () => this.#child.kill("SIGKILL"));
-    this.#output = Promise.all([this.#read(judge), this.#listen()]).then(() => {});
+    this.#output = Promise.all([this.#read(checker), this.#trackAssignment()]).then(() => {});
   }
 
-  async #read(judge: LineJudge): Promise<void> {
+  async #read(checker: LineChecker): Promise<void> {
     for await (const chunk of this.#child.stdout) {
-      const before = judge.count;
-      judge.take(this, chunk);
-      this.lines += judge.count - before;
+      const before = checker.count;
+      checker.feed(this, chunk);
+      this.lines += checker.count - before;
     }
   }
 
-  async #listen(): Promise<void> {
+  async #trackAssignment(): Promise<void> {
     const decoder = new TextDecoder();
     for await (const chunk of this.#child.stderr) {
       const text = decoder.decode(chunk, { stream: true });
-      this.#said += text; // kcat writes a line in many pieces
+      this.#stderr += text; // A line can span several chunks.
       // "% Group g rebalanced (memberid m): assigned: t [0], t [1]"
-      const list = [...this.#said.matchAll(/rebalanced .*?: (?:assigned: (.*)|revoked: .*)\n/g)].at(
-        -1,
-      )?.[1];
-      this.assigned = list?.split(", ").length ?? 0;
+      const list = [
+        ...this.#stderr.matchAll(/rebalanced .*?: (?:assigned: (.*)|revoked: .*)\n/g),
+      ].at(-1)?.[1];
+      this.assignedCount = list?.split(", ").length ?? 0;
     }
   }
 
-  /** Throws when the process ended by itself. */
-  check(): void {
+  assertRunning(): void {
     const exit = this.#child.exitCode;
-    if (exit !== null) throw new Error(`a member ended with exit code ${exit}:\n${this.#said}`);
+    if (exit !== null) throw new Error(`a member exited with code ${exit}:\n${this.#stderr}`);
   }
 
-  /** Leaves the group in order: what it printed is committed. */
+  /** Commits its offsets and leaves the group. */
   async leave(): Promise<void> {
     this.#child.kill("SIGINT");
     await this.#output;
     const exit = await this.#child.exited;
-    if (exit !== 0) throw new Error(`a member ended with exit code ${exit}:\n${this.#said}`);
+    if (exit !== 0) throw new Error(`a member exited with code ${exit}:\n${this.#stderr}`);
   }
 }
 
-/** `alive` throws when nobody is left to commit. */
-async function whenCommitted(group: string, topic: string, alive: () => void): Promise<void> {
+/** Waits until the group's committed offsets reach the end of every partition. */
+async function whenCommitted(
+  group: string,
+  topic: string,
+  assertMembersRunning: () => void,
+): Promise<void> {
   const connection = await Connection.open(server.address);
   const indexes = Array.from({ length: partitions }, (_, index) => index);
   try {
     await until(
       "the group has committed everything",
       async () => {
-        alive();
+        assertMembersRunning();
         const { commits } = await offsetFetch(connection, group, topic, indexes);
         for (const index of indexes) {
           const end = await listOffset(connection, topic, index, latest);
@@ -143,24 +146,24 @@ async function whenCommitted(group: string, topic: string, alive: () => void): P
   }
 }
 
-/** Two members share what is written while they are in the group: each line once. */
+/** Produces the file while two members consume, and checks that each line arrives once. */
 async function expectShared(group: string, topic: string, lines: LineFile): Promise<void> {
-  const judge = new LineJudge(lines);
-  const members = [new Member(group, topic, judge), new Member(group, topic, judge)];
-  const alive = (): void => members.forEach((member) => member.check());
-  await until("both members have their half", () => {
-    alive();
-    return members.every((member) => member.assigned === partitions / 2);
+  const checker = new LineChecker(lines);
+  const members = [new Member(group, topic, checker), new Member(group, topic, checker)];
+  const assertMembersRunning = (): void => members.forEach((member) => member.assertRunning());
+  await until("each member has half of the partitions", () => {
+    assertMembersRunning();
+    return members.every((member) => member.assignedCount === partitions / 2);
   });
   await write(topic, "lz4", lines);
-  await whenCommitted(group, topic, alive);
+  await whenCommitted(group, topic, assertMembersRunning);
   await Promise.all(members.map((member) => member.leave()));
-  expect(judge.complaints()).toEqual([]);
+  expect(checker.violations()).toEqual([]);
   for (const member of members) expect(member.lines).toBeGreaterThan(0);
 }
 
 test(
-  "[system] e2e: two members of a group share a file, each line once",
+  "[system] e2e: a group of two consumes each line exactly once",
   async () => {
     const connection = await Connection.open(server.address);
     const { error } = await createTopic(connection, "shared", { partitions });
@@ -172,27 +175,27 @@ test(
 );
 
 test(
-  "[system] e2e: after kill -9 everything is still there, with every codec",
+  "[system] e2e: records in every codec survive kill -9",
   async () => {
     await server.kill9();
     await server.start();
-    for (const codec of codecs) await expectWhole(`lines-${codec}`);
+    for (const codec of codecs) await expectAllLines(`lines-${codec}`);
   },
   testMsMax,
 );
 
 test(
-  "[system] e2e: after kill -9 the group goes on where it committed",
-  () => expectShared("readers", "shared", more),
+  "[system] e2e: a group resumes from its committed offsets after kill -9",
+  () => expectShared("readers", "shared", secondFile),
   testMsMax,
 );
 
 test(
-  "[system] e2e: a clean stop and start keeps everything",
+  "[system] e2e: records survive a clean restart",
   async () => {
     await server.stop();
     await server.start();
-    await expectWhole("lines-zstd");
+    await expectAllLines("lines-zstd");
   },
   testMsMax,
 );

@@ -1,5 +1,4 @@
-// Limits of the Kafka door: what is beyond them costs its own connection, is counted, and is told in
-// the log.
+// Limits of the Kafka listener. Exceeding one closes only the offending connection.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { BodyWriter, Connection } from "../harness/kafka/connection.ts";
@@ -28,50 +27,53 @@ afterAll(async () => {
   await server.dispose();
 });
 
-test("door: max.connections holds, in words, until somebody leaves", async () => {
+test("listener: connections over max.connections are rejected until one closes", async () => {
   const open = () => Connection.open(server.address);
-  const taken = await Promise.all(Array.from({ length: connectionsMax }, open));
-  for (const each of taken) expect((await apiVersions(each)).size).toBeGreaterThan(20);
-  const refused = await open();
-  await refused.whenClosed();
-  for (const each of taken) expect((await apiVersions(each)).size).toBeGreaterThan(20);
-  await until("the refusal is in the log", () => server.logTail().includes("connections-rejected"));
-  taken[0]?.close();
-  await until("there is room for another one", async () => {
+  const connections = await Promise.all(Array.from({ length: connectionsMax }, open));
+  for (const each of connections) expect((await apiVersions(each)).size).toBeGreaterThan(20);
+  const extra = await open();
+  await extra.whenClosed();
+  for (const each of connections) expect((await apiVersions(each)).size).toBeGreaterThan(20);
+  await until("the rejection is logged", () => server.logTail().includes("connections-rejected"));
+  connections[0]?.close();
+  await until("a new connection is accepted", async () => {
     const next = await open();
-    const served = await apiVersions(next).then(
+    const isServed = await apiVersions(next).then(
       () => true,
       () => false,
     );
     next.close();
-    return served;
+    return isServed;
   });
-  for (const each of taken) each.close();
+  for (const each of connections) each.close();
 });
 
-async function connected(): Promise<Connection> {
-  let found: Connection | undefined;
+async function connectWhenAvailable(): Promise<Connection> {
+  let connection: Connection | undefined;
   await until("a connection is free", async () => {
     const next = await Connection.open(server.address);
-    const served = await apiVersions(next).then(
+    const isServed = await apiVersions(next).then(
       () => true,
       () => false,
     );
-    if (served) found = next;
-    return served;
+    if (isServed) connection = next;
+    return isServed;
   });
-  if (found === undefined) throw new Error("no connection");
-  return found;
+  if (connection === undefined) throw new Error("no connection");
+  return connection;
 }
 
-test("door: socket.request.max.bytes holds", async () => {
-  const own = await connected();
-  own.raw(new BodyWriter().int32(requestBytesMax + 1).done());
-  await own.whenClosed();
+test("listener: a request over socket.request.max.bytes closes the connection", async () => {
+  const client = await connectWhenAvailable();
+  client.raw(new BodyWriter().int32(requestBytesMax + 1).done());
+  await client.whenClosed();
 });
 
-/** OffsetFetch v8: everything that these groups have committed. */
-async function offsetsOf(connection: Connection, groups: readonly string[]): Promise<number> {
+/** Fetches all offsets of the groups with OffsetFetch v8, and returns the response size. */
+async function offsetFetchBytes(
+  connection: Connection,
+  groups: readonly string[],
+): Promise<number> {
   const body = new BodyWriter().int8(groups.length + 1);
   for (const group of groups) {
     body.int8(group.length + 1).raw(Buffer.from(group));
@@ -80,11 +82,14 @@ async function offsetsOf(connection: Connection, groups: readonly string[]): Pro
   return (await connection.requestFlexible(9, 8, body.int8(0).int8(0))).remaining;
 }
 
-test("door: an answer beyond the limit closes its connection, one below it is given", async () => {
-  const own = await connected();
+test("listener: only a response over the size limit closes the connection", async () => {
+  const client = await connectWhenAvailable();
   const partitions = 400;
-  await createTopic(own, "wide", { partitions });
-  await until("the group has a coordinator", async () => (await findCoordinator(own, "g")) === 0);
+  await createTopic(client, "wide", { partitions });
+  await until(
+    "the group has a coordinator",
+    async () => (await findCoordinator(client, "g")) === 0,
+  );
   const commits = Array.from({ length: partitions }, (_, partition) => ({
     partition,
     offset: 1,
@@ -94,7 +99,7 @@ test("door: an answer beyond the limit closes its connection, one below it is gi
   for (const group of groups) {
     for (let from = 0; from < partitions; from += 40) {
       const codes = await offsetCommit(
-        own,
+        client,
         standaloneCommitter(group),
         "wide",
         commits.slice(from, from + 40),
@@ -102,15 +107,15 @@ test("door: an answer beyond the limit closes its connection, one below it is gi
       expect([...new Set(codes.values())]).toEqual([code.none]);
     }
   }
-  expect(await offsetsOf(own, groups.slice(0, 2))).toBeGreaterThan(
+  expect(await offsetFetchBytes(client, groups.slice(0, 2))).toBeGreaterThan(
     2 * partitions * metadataBytesMax,
   );
-  const beyond = await offsetsOf(own, groups).then(
-    () => "answered",
+  const outcome = await offsetFetchBytes(client, groups).then(
+    () => "responded",
     () => "closed",
   );
-  expect(beyond).toBe("closed");
-  const next = await connected();
+  expect(outcome).toBe("closed");
+  const next = await connectWhenAvailable();
   expect((await listOffset(next, "wide", 0, latest)).offset).toBe(0);
   next.close();
 }, 60_000);

@@ -1,4 +1,4 @@
-// What a running node tells of itself, beside the load that it counts.
+// Prometheus metrics and health checks of a running node.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { deleteTopic, fetchPartition } from "../harness/kafka/apis.ts";
@@ -17,7 +17,7 @@ beforeAll(async () => {
 
 afterAll(() => server.dispose());
 
-/** Values by name with labels, as Prometheus reads them. */
+/** Returns the sample values, keyed by metric name and labels. */
 async function scrape(): Promise<ReadonlyMap<string, number>> {
   const response = await fetch(`${base}/metrics`);
   expect(response.headers.get("content-type")).toContain("text/plain; version=0.0.4");
@@ -30,7 +30,7 @@ async function scrape(): Promise<ReadonlyMap<string, number>> {
   );
 }
 
-test("[system] e2e: counters move with what they count, and the node is not stopped for it", async () => {
+test("[system] e2e: counters increase with traffic, and gauges reflect the node's state", async () => {
   const before = await scrape();
   await kcat(server.address, ["-P", "-t", "counted"], "one\ntwo\n");
   expect((await kcat(server.address, ["-C", "-t", "counted", "-e", "-q"])).toString()).toBe(
@@ -60,24 +60,24 @@ test("[system] e2e: counters move with what they count, and the node is not stop
 test.each([
   ["request length below 1", "ffffffff"],
   ["TLS handshake on a plaintext listener", "16030100c8010000c40303"],
-])("e2e: a refusal is counted under its reason (%s)", async (reason, bytes) => {
+])("e2e: rejections are counted by reason (%s)", async (reason, bytes) => {
   const [host = "", port = "0"] = server.address.split(":");
   const socket = await Bun.connect({ hostname: host, port: Number(port), socket: { data() {} } });
   socket.write(Buffer.from(bytes, "hex"));
-  const counted = `pyralog_rejections_total{reason="${reason}"}`;
-  await until("the refusal is counted", async () => (await scrape()).get(counted) === 1);
+  const series = `pyralog_rejections_total{reason="${reason}"}`;
+  await until("the rejection is counted", async () => (await scrape()).get(series) === 1);
   socket.end();
 });
 
-test("e2e: an error in an answer is counted by its API", async () => {
+test("e2e: response errors are counted by API", async () => {
   const connection = await Connection.open(server.address);
   await deleteTopic(connection, "nope");
   connection.close();
-  const counted = 'pyralog_errors_total{api="DeleteTopics",error="UNKNOWN_TOPIC_OR_PARTITION"}';
-  expect((await scrape()).get(counted)).toBe(1);
+  const series = 'pyralog_errors_total{api="DeleteTopics",error="UNKNOWN_TOPIC_OR_PARTITION"}';
+  expect((await scrape()).get(series)).toBe(1);
 });
 
-test("[system] e2e: the time of requests is a histogram by API, without fetches that waited for records", async () => {
+test("[system] e2e: request duration is a histogram by API and excludes delayed fetches", async () => {
   await kcat(server.address, ["-P", "-t", "timed"], "one\n");
   const connection = await Connection.open(server.address);
   const [count, sum] = ["count", "sum"].map((of) => `pyralog_request_duration_seconds_${of}`);
@@ -92,20 +92,20 @@ test("[system] e2e: the time of requests is a histogram by API, without fetches 
   const produces = after.get(`${count}{api="Produce"}`) ?? 0;
   expect(produces).toBeGreaterThan(0);
   expect(after.get(`${sum}{api="Produce"}`)).toBeGreaterThan(0);
-  const within = [...after].filter(([name]) => /_seconds_bucket\{.*api="Produce"/.test(name));
-  const counts = within.map(([, value]) => value);
+  const buckets = [...after].filter(([name]) => /_seconds_bucket\{.*api="Produce"/.test(name));
+  const counts = buckets.map(([, value]) => value);
   expect(counts).toEqual(counts.toSorted((a, b) => a - b));
-  expect(within.at(-1)).toEqual([
+  expect(buckets.at(-1)).toEqual([
     `pyralog_request_duration_seconds_bucket{le="+Inf",api="Produce"}`,
     produces,
   ]);
 });
 
-test("[system] e2e: a topic has its traffic and its bytes on disk, until it is deleted", async () => {
+test("[system] e2e: topic traffic and disk usage are reported until the topic is deleted", async () => {
   await kcat(server.address, ["-P", "-t", "busy"], "one\ntwo\nthree\n");
   await kcat(server.address, ["-C", "-t", "busy", "-e", "-q"]);
-  const found = await scrape();
-  const of = (name: string) => found.get(`pyralog_topic_${name}{topic="busy"}`);
+  const samples = await scrape();
+  const of = (name: string) => samples.get(`pyralog_topic_${name}{topic="busy"}`);
   expect(of("produced_records_total")).toBe(3);
   expect(of("produced_bytes_total")).toBeGreaterThan(0);
   expect(of("fetched_bytes_total")).toBe(of("produced_bytes_total"));
@@ -116,7 +116,7 @@ test("[system] e2e: a topic has its traffic and its bytes on disk, until it is d
   expect([...(await scrape()).keys()].filter((name) => name.includes("busy"))).toEqual([]);
 });
 
-test("e2e: a node that takes requests is alive and ready", async () => {
+test("e2e: a running node passes the liveness and readiness checks", async () => {
   expect(await (await fetch(`${base}/healthz`)).json()).toEqual({ status: "alive" });
   const ready = await fetch(`${base}/readyz`);
   expect([ready.status, await ready.json()]).toEqual([200, { status: "ready" }]);

@@ -1,5 +1,5 @@
-// Idempotent producers over kills of the process: a retry of what was answered before gets its old
-// offset, and the start that leads there does not read the log.
+// Idempotent producers across crashes. A retry gets its original offset, and loading the producer
+// state does not scan the whole log.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
@@ -11,7 +11,7 @@ import { until } from "../harness/until.ts";
 
 const testMsMax = 120_000;
 const mebibyte = 1 << 20;
-/** What a partition may have behind its newest sidecar, and as much for everything else. */
+/** Allows for the batches after the latest producer snapshot, doubled to cover other reads. */
 const readBytesMax = 16 * mebibyte;
 const batches = 48;
 
@@ -28,11 +28,11 @@ afterAll(async () => {
   await server?.dispose();
 }, testMsMax);
 
-/** Bytes that the process has asked the system to read, from whatever file (proc_pid_io(5)). */
+/** Total bytes that the server process has read. Source: proc_pid_io(5). */
 function bytesRead(): number {
-  const found = /^rchar: (\d+)$/m.exec(readFileSync(`/proc/${server.pid}/io`, "latin1"));
-  if (found?.[1] === undefined) throw new Error("the system does not say what was read");
-  return Number(found[1]);
+  const match = /^rchar: (\d+)$/m.exec(readFileSync(`/proc/${server.pid}/io`, "latin1"));
+  if (match?.[1] === undefined) throw new Error("/proc/PID/io has no rchar field");
+  return Number(match[1]);
 }
 
 function batchOf(id: number, sequence: number): Buffer {
@@ -48,33 +48,33 @@ async function restart(): Promise<void> {
   connection = await Connection.open(server.address);
 }
 
-/** The offset of a batch, once the partition is open. */
+/** Produces a batch, retrying until the partition is open, and returns its offset. */
 async function offsetOf(topic: string, batch: Buffer): Promise<number> {
   let offset = -1;
-  await until("the batch is taken", async () => {
-    const answer = await produce(connection, topic, 0, batch);
-    offset = answer.baseOffset;
-    return answer.error === code.none;
+  await until("the batch is accepted", async () => {
+    const response = await produce(connection, topic, 0, batch);
+    offset = response.baseOffset;
+    return response.error === code.none;
   });
   return offset;
 }
 
 test(
-  "a retry after kill -9 gets its old offset, and the log was not read for it",
+  "producers: a retry after kill -9 gets its original offset without a full log scan",
   async () => {
-    expect(await createTopic(connection, "kept", {})).toMatchObject({ error: code.none });
+    expect(await createTopic(connection, "orders", {})).toMatchObject({ error: code.none });
     const producer = await initProducerId(connection);
-    const late = await initProducerId(connection);
+    const secondProducer = await initProducerId(connection);
     for (let i = 0; i < batches; i += 1)
-      expect(await offsetOf("kept", batchOf(producer.id, i))).toBe(i);
-    for (let life = 0; life < 2; life += 1) {
+      expect(await offsetOf("orders", batchOf(producer.id, i))).toBe(i);
+    for (let boot = 0; boot < 2; boot += 1) {
       await restart();
       const before = bytesRead();
-      // Once from the sidecar, once from the sidecar and the header behind it.
-      expect(await offsetOf("kept", batchOf(producer.id, batches - 1))).toBe(batches - 1);
-      expect(await offsetOf("kept", batchOf(producer.id, batches - 4))).toBe(batches - 4);
-      expect(await offsetOf("kept", batchOf(late.id, 0))).toBe(batches);
-      const gap = await produce(connection, "kept", 0, batchOf(producer.id, batches + 1));
+      // The first boot loads the snapshot. The second also replays the batch appended after it.
+      expect(await offsetOf("orders", batchOf(producer.id, batches - 1))).toBe(batches - 1);
+      expect(await offsetOf("orders", batchOf(producer.id, batches - 4))).toBe(batches - 4);
+      expect(await offsetOf("orders", batchOf(secondProducer.id, 0))).toBe(batches);
+      const gap = await produce(connection, "orders", 0, batchOf(producer.id, batches + 1));
       expect(gap.error).toBe(45); // OUT_OF_ORDER_SEQUENCE_NUMBER
       expect(bytesRead() - before).toBeLessThan(readBytesMax);
     }

@@ -1,5 +1,4 @@
-// The README's commands for who starts from the sources, as they stand there, but for the address: its
-// node would listen on Kafka's port, this one takes a free one.
+// Runs the README's "Run from source" commands against a node on a free port.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { existsSync, readFileSync } from "node:fs";
@@ -27,13 +26,13 @@ afterAll(async () => {
   await server?.dispose();
 }, testMsMax);
 
-/** Runs a command of the README in a shell until it ends, or has printed so many lines. */
+/** Runs a command until it exits or has printed `linesMax` lines. */
 async function shell(command: string, linesMax = Number.POSITIVE_INFINITY): Promise<string[]> {
   const address = command.replaceAll("localhost:9092", server.address);
   expect(address).not.toBe(command);
-  // Into a pipe kcat holds lines back; on a terminal it does not.
-  const here = address.replace("kcat ", "kcat -u ");
-  const child = Bun.spawn(["sh", "-c", here], {
+  // kcat buffers its output when it writes to a pipe.
+  const unbuffered = address.replace("kcat ", "kcat -u ");
+  const child = Bun.spawn(["sh", "-c", unbuffered], {
     stdout: "pipe",
     stderr: "inherit",
     detached: true,
@@ -60,7 +59,7 @@ test("[system] e2e: the README has five commands", () => {
 });
 
 test(
-  "[system] e2e: the README's records go in and come out, alone and in a group",
+  "[system] e2e: the README's kcat commands produce and consume, with and without a group",
   async () => {
     expect(await shell(produce)).toEqual([]);
     expect(await shell(consume)).toEqual(numbers);

@@ -1,5 +1,4 @@
-// The scrub of a whole node: rot in records that nobody reads is found and told, by place and by
-// partition, and nothing else is lost.
+// The scrubber finds corruption in unread records and logs its location and partition.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { closeSync, openSync, readdirSync, readFileSync, writeSync } from "node:fs";
@@ -13,9 +12,9 @@ import { until } from "../harness/until.ts";
 const segmentBytes = 16 * 2 ** 20;
 const batchBytes = 512 * 1024;
 const cacheBytes = 2 * segmentBytes;
-/** A segment more than memory holds: the first one is sealed, and is read from the disk. */
+/** One segment more than the cache holds, so that the first is sealed and read from disk. */
 const batches = (cacheBytes + segmentBytes) / batchBytes + 2;
-const struck = 3;
+const corruptOffset = 3;
 
 let server: Server;
 
@@ -39,10 +38,10 @@ async function metric(name: string): Promise<number> {
   return Number(new RegExp(`^pyralog_${name} (.+)$`, "m").exec(text)?.[1]);
 }
 
-const markOf = (index: number): string => `the mark of batch ${index}.`;
+const markerOf = (index: number): string => `the mark of batch ${index}.`;
 
-/** Changes a byte on the disk, in the segment that has the text. */
-function rot(text: string): { file: string; at: number } {
+/** Overwrites the first byte of `text` in the segment that contains it. */
+function corruptByte(text: string): { file: string; at: number } {
   const folder = join(server.dataDir, "log");
   for (const name of readdirSync(folder).filter((each) => each.endsWith(".seg"))) {
     const at = readFileSync(join(folder, name)).indexOf(text);
@@ -55,36 +54,40 @@ function rot(text: string): { file: string; at: number } {
   throw new Error(`no segment holds "${text}"`);
 }
 
-test("e2e: the scrub finds a flipped byte that nobody reads, and only its batch is lost", async () => {
+test("e2e: the scrubber finds a corrupt byte, and only its batch becomes unreadable", async () => {
   const connection = await Connection.open(server.address);
-  await createTopic(connection, "kept", { partitions: 3 });
+  await createTopic(connection, "orders", { partitions: 3 });
   const filler = crypto.getRandomValues(new Uint8Array(batchBytes - 200));
   for (let index = 0; index < batches; index += 1) {
-    const value = Buffer.concat([Buffer.from(markOf(index)), filler]);
+    const value = Buffer.concat([Buffer.from(markerOf(index)), filler]);
     const records = encodeBatch([{ key: null, value, timestamp: Date.now() }]);
-    expect((await produce(connection, "kept", 2, records)).error).toBe(code.none);
+    expect((await produce(connection, "orders", 2, records)).error).toBe(code.none);
   }
   await until("the scrub has read a sealed segment", async () => {
     return (await metric("scrubbed_bytes_total")) >= segmentBytes / 2;
   });
   expect(await metric("scrub_corruptions_total")).toBe(0);
 
-  const { file, at } = rot(markOf(struck));
+  const { file, at } = corruptByte(markerOf(corruptOffset));
   const line = (): string | undefined => /^.*"corruption".*$/m.exec(server.log())?.[0];
-  await until("the damage is told", () => line() !== undefined);
-  const told = JSON.parse(line() ?? "") as { fileOffset: number };
-  expect(told).toMatchObject({
-    ...{ topic: "kept", partition: 2, cause: "checksum", file },
-    ...{ firstOffset: struck, nextOffset: struck + 1 },
+  await until("the corruption is logged", () => line() !== undefined);
+  const event = JSON.parse(line() ?? "") as { fileOffset: number };
+  expect(event).toMatchObject({
+    ...{ topic: "orders", partition: 2, cause: "checksum", file },
+    ...{ firstOffset: corruptOffset, nextOffset: corruptOffset + 1 },
   });
-  // The frame begins a little before the text.
-  expect(told.fileOffset).toBeWithin(at - 500, at);
+  // The frame starts shortly before the marker.
+  expect(event.fileOffset).toBeWithin(at - 500, at);
   expect(await metric("scrub_corruptions_total")).toBeGreaterThan(0);
 
-  const answers = [struck - 1, struck, struck + 1].map(async (offset) => {
-    const { error, bytes } = await fetchPartition(connection, "kept", 2, offset);
+  const results = [corruptOffset - 1, corruptOffset, corruptOffset + 1].map(async (offset) => {
+    const { error, bytes } = await fetchPartition(connection, "orders", 2, offset);
     return error === code.none ? readBatches(bytes)[0]?.baseOffset : error;
   });
-  expect(await Promise.all(answers)).toEqual([struck - 1, code.corruptMessage, struck + 1]);
+  expect(await Promise.all(results)).toEqual([
+    corruptOffset - 1,
+    code.corruptMessage,
+    corruptOffset + 1,
+  ]);
   connection.close();
 });

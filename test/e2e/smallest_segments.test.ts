@@ -1,4 +1,4 @@
-// The smallest segments and the smallest cache: whatever the limits let in is still stored.
+// The largest allowed batches must be stored even with the minimum segment and cache sizes.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
@@ -19,7 +19,7 @@ afterAll(async () => {
   await server.dispose();
 });
 
-test("door: the largest records are stored in the smallest segments", async () => {
+test("e2e: the smallest segments can store batches of half their size", async () => {
   const client = new Client({ bootstrap: [server.address] });
   const configs = { "max.message.bytes": String(segmentBytesMin / 2) };
   await client.admin.createTopic({ name: "large", partitions: 2, configs });

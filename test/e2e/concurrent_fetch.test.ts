@@ -1,6 +1,5 @@
-// Readers at the end of partitions that are being written, and readers that start over from the
-// beginning: whatever moves underneath (the tail cache, segments, the disk), every batch is whole,
-// its checksum holds and no offset is missing.
+// Consumers read the tail and the start of partitions during writes. While data moves from the
+// cache to disk and segments roll, every batch must be intact and no offset may be missing.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import {
@@ -29,7 +28,7 @@ beforeAll(async () => {
   server = await Server.start({ node: { "storage.segment_max_size": 16 * 1024 * 1024 } });
   const connection = await Connection.open(server.address);
   expect((await createTopic(connection, topic, { partitions })).error).toBe(code.none);
-  await until("every partition answers", async () => {
+  await until("every partition is available", async () => {
     for (let index = 0; index < partitions; index += 1) {
       if ((await listOffset(connection, topic, index, latest)).error !== code.none) return false;
     }
@@ -44,15 +43,15 @@ afterAll(async () => {
 }, testMsMax);
 
 class Writers {
-  written = 0;
-  done = false;
-  /** By partition: records acknowledged. */
+  sentBytes = 0;
+  isDone = false;
+  /** The number of acknowledged records in each partition. */
   readonly ends = new Array<number>(partitions).fill(0);
 
   async run(bytes: number): Promise<void> {
     const each = Array.from({ length: partitions }, (_, index) => this.#write(index, bytes));
     await Promise.all(each).finally(() => {
-      this.done = true;
+      this.isDone = true;
     });
   }
 
@@ -67,59 +66,64 @@ class Writers {
       });
       return { size, bytes: encodeBatch(records, { codec: index % 2 === 0 ? "none" : "zstd" }) };
     });
-    const flying = new Set<Promise<void>>();
-    while (this.written < bytes) {
+    const pending = new Set<Promise<void>>();
+    while (this.sentBytes < bytes) {
       const batch = batches[random.below(batches.length)];
       if (!batch) throw new Error("no batch");
-      this.written += batch.bytes.length;
+      this.sentBytes += batch.bytes.length;
       const sent = produce(connection, topic, partition, batch.bytes).then(({ error }) => {
         expect(error).toBe(code.none);
         this.ends[partition] = (this.ends[partition] ?? 0) + batch.size;
-        flying.delete(sent);
+        pending.delete(sent);
       });
-      flying.add(sent);
-      if (flying.size >= inFlight) await Promise.race(flying);
+      pending.add(sent);
+      if (pending.size >= inFlight) await Promise.race(pending);
     }
-    await Promise.all(flying);
+    await Promise.all(pending);
     connection.close();
   }
 }
 
 /**
- * Follows a partition, or starts over whenever it reaches the end (`again`), until the writers are
- * done and everything was read. Returns faults.
+ * Consumes a partition until the writers finish and all records are read, and returns the errors
+ * found. With `shouldRewind`, it restarts from offset 0 whenever it catches up.
  */
-async function follow(partition: number, writers: Writers, again: boolean): Promise<string[]> {
+async function follow(
+  partition: number,
+  writers: Writers,
+  shouldRewind: boolean,
+): Promise<string[]> {
   const connection = await Connection.open(server.address);
-  const faults: string[] = [];
-  for (let position = 0; faults.length < 5; ) {
-    const doneBefore = writers.done;
-    const found = await fetchPartition(connection, topic, partition, position, {
+  const errors: string[] = [];
+  for (let position = 0; errors.length < 5; ) {
+    const wasDone = writers.isDone;
+    const response = await fetchPartition(connection, topic, partition, position, {
       maxWaitMs: 50,
       minBytes: 1,
       partitionMaxBytes: 3 * 1024 * 1024,
     });
-    if (found.error !== code.none) faults.push(`error ${found.error} at ${position}`);
+    if (response.error !== code.none) errors.push(`error ${response.error} at ${position}`);
     try {
-      const batches = readBatches(found.bytes);
+      const batches = readBatches(response.bytes);
       for (const batch of batches) {
-        if (!batch.isCrcValid) faults.push(`checksum of the batch at ${batch.baseOffset}`);
-        if (batch.baseOffset !== position) faults.push(`${batch.baseOffset}, due is ${position}`);
+        if (!batch.isCrcValid) errors.push(`invalid CRC in the batch at ${batch.baseOffset}`);
+        if (batch.baseOffset !== position) errors.push(`${batch.baseOffset}, expected ${position}`);
         position = batch.lastOffset + 1;
       }
-      if (batches.length === 0 && found.bytes.length > 0) faults.push(`no batch in the answer`);
+      if (batches.length === 0 && response.bytes.length > 0)
+        errors.push(`no complete batch in the response`);
     } catch (error) {
-      faults.push(`at ${position}: ${String(error)}`);
+      errors.push(`at ${position}: ${String(error)}`);
     }
-    if (doneBefore && position === writers.ends[partition]) break;
-    if (again && position >= found.highWatermark && !doneBefore) position = 0;
+    if (wasDone && position === writers.ends[partition]) break;
+    if (shouldRewind && position >= response.highWatermark && !wasDone) position = 0;
   }
   connection.close();
-  return faults;
+  return errors;
 }
 
 test(
-  `fetch: readers at the tail and from the start get whole batches only (${mebibytes} MiB)`,
+  `fetch: tailing and catch-up consumers receive only intact batches (${mebibytes} MiB)`,
   async () => {
     const writers = new Writers();
     const all = Array.from({ length: partitions }, (_, partition) => partition);
@@ -128,8 +132,8 @@ test(
       follow(partition, writers, partition === 0),
     ]);
     await writers.run(mebibytes * 2 ** 20);
-    const faults = (await Promise.all(readers)).flat();
-    expect(faults).toEqual([]);
+    const errors = (await Promise.all(readers)).flat();
+    expect(errors).toEqual([]);
   },
   testMsMax,
 );

@@ -1,5 +1,4 @@
-// Requests that a client sends one behind the other without waiting: each sees what those before it
-// on the connection have done, as in Kafka.
+// As in Kafka, a pipelined request sees the effects of all earlier requests on its connection.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import {
@@ -35,7 +34,7 @@ const batch = (): Uint8Array =>
   encodeBatch([{ key: null, value: Buffer.from("v"), timestamp: Date.now() }]);
 const rounds = 20;
 
-test("door: the end behind a produce is the end after it, however many are in flight", async () => {
+test("pipelining: ListOffsets and Fetch see all earlier produces", async () => {
   await createTopic(connection, "ends", { partitions: 1 });
   for (let round = 1; round <= rounds; round += 1) {
     const [first, second, end, fetched] = await Promise.all([
@@ -50,20 +49,20 @@ test("door: the end behind a produce is the end after it, however many are in fl
   }
 });
 
-test("door: the end behind a produce without an answer is the end after it", async () => {
-  await createTopic(connection, "untold", { partitions: 1 });
+test("pipelining: ListOffsets sees an earlier produce with acks=0", async () => {
+  await createTopic(connection, "acks-0", { partitions: 1 });
   for (let round = 1; round <= rounds; round += 1) {
-    connection.sendWithoutResponse(0, 7, produceBody("untold", 0, batch(), 0));
-    expect((await listOffset(connection, "untold", 0, latest)).offset).toBe(round);
+    connection.sendWithoutResponse(0, 7, produceBody("acks-0", 0, batch(), 0));
+    expect((await listOffset(connection, "acks-0", 0, latest)).offset).toBe(round);
   }
 });
 
-test("door: what was created and deleted is so for the next request", async () => {
-  const [, described] = await Promise.all([
+test("pipelining: requests see an earlier CreateTopics or DeleteRecords", async () => {
+  const [, topics] = await Promise.all([
     createTopic(connection, "new", { partitions: 3 }),
     metadata(connection, ["new"]),
   ]);
-  expect(described[0]?.partitions).toHaveLength(3);
+  expect(topics[0]?.partitions).toHaveLength(3);
   const [, , , start] = await Promise.all([
     produce(connection, "new", 0, batch()),
     produce(connection, "new", 0, batch()),

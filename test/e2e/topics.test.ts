@@ -1,4 +1,4 @@
-// What other new brokers got wrong about topics, records and offsets, each as a test of its own.
+// Topic, record and protocol behavior that Kafka-compatible brokers often get wrong.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { BodyWriter, Connection } from "../harness/kafka/connection.ts";
@@ -50,14 +50,14 @@ afterAll(async () => {
 }, testMsMax);
 
 async function topic(name: string, options: TopicOptions = {}): Promise<string> {
-  const made = await createTopic(connection, name, options);
-  expect(made).toMatchObject({ error: code.none });
-  await whenAnswering(name, options.partitions ?? 1);
+  const result = await createTopic(connection, name, options);
+  expect(result).toMatchObject({ error: code.none });
+  await waitUntilAvailable(name, options.partitions ?? 1);
   return name;
 }
 
-async function whenAnswering(name: string, partitions: number): Promise<void> {
-  await until(`${name} answers`, async () => {
+async function waitUntilAvailable(name: string, partitions: number): Promise<void> {
+  await until(`${name} is available`, async () => {
     for (let index = 0; index < partitions; index += 1) {
       if ((await listOffset(connection, name, index, latest)).error !== code.none) return false;
     }
@@ -75,7 +75,7 @@ function record(value: string | null, timestamp = now, key: string | null = "k")
   };
 }
 
-/** One record that makes the batch exactly so many bytes. */
+/** Returns a one-record batch of exactly `bytes` bytes. */
 function batchOf(bytes: number): Buffer {
   const sized = (size: number): Buffer => encodeBatch([record("x".repeat(size))]);
   let size = bytes - 61;
@@ -84,30 +84,30 @@ function batchOf(bytes: number): Buffer {
   return sized(size);
 }
 
-test("metadata: creates a topic where the client allows it, and only there", async () => {
-  const [refused] = await metadata(connection, ["not-made"], false);
-  expect(refused?.error).toBe(code.unknownTopicOrPartition);
-  await until("the topic is there", async () => {
-    const [made] = await metadata(connection, ["made-by-metadata"], true);
-    return made?.error === code.none && made.partitions.length === defaultPartitions;
+test("metadata: a topic is auto-created only if the request allows it", async () => {
+  const [before] = await metadata(connection, ["not-made"], false);
+  expect(before?.error).toBe(code.unknownTopicOrPartition);
+  await until("the topic exists", async () => {
+    const [result] = await metadata(connection, ["made-by-metadata"], true);
+    return result?.error === code.none && result.partitions.length === defaultPartitions;
   });
-  await whenAnswering("made-by-metadata", defaultPartitions);
-  const [still] = await metadata(connection, ["not-made"], false);
-  expect(still?.error).toBe(code.unknownTopicOrPartition);
+  await waitUntilAvailable("made-by-metadata", defaultPartitions);
+  const [after] = await metadata(connection, ["not-made"], false);
+  expect(after?.error).toBe(code.unknownTopicOrPartition);
 });
 
-test("metadata: a name that cannot be a topic is refused with its own code", async () => {
+test("metadata: an invalid topic name returns INVALID_TOPIC_EXCEPTION", async () => {
   for (const name of ["bad/name", "bad name", "x".repeat(250), ".", ".."]) {
     const [state] = await metadata(connection, [name], true);
     expect(state?.error).toBe(17); // INVALID_TOPIC_EXCEPTION
   }
 });
 
-test("configs: append and subtract change a list, and only a list", async () => {
+test("configs: append and subtract work only on list configs", async () => {
   const name = await topic("listed");
   const policy = async (): Promise<string | null | undefined> => {
-    const found = await describeConfigs(connection, topicResource, name, ["cleanup.policy"]);
-    return found.configs.get("cleanup.policy")?.value;
+    const response = await describeConfigs(connection, topicResource, name, ["cleanup.policy"]);
+    return response.configs.get("cleanup.policy")?.value;
   };
   expect(await policy()).toBe("delete");
   const change = (operation: "append" | "subtract", key: string, value: string) =>
@@ -119,12 +119,12 @@ test("configs: append and subtract change a list, and only a list", async () => 
   expect(await change("append", "retention.ms", "5")).toMatchObject({ error: code.invalidConfig });
   const unknown = await change("append", "no.such.config", "5");
   expect(unknown.error).not.toBe(code.none);
-  // And the broker is as good as before.
+  // The topic still accepts writes.
   const keyed = encodeBatch([record("after")]);
   expect((await produce(connection, name, 0, keyed)).error).toBe(code.none);
 });
 
-test("configs: all of them are described, with where their value comes from", async () => {
+test("configs: DescribeConfigs returns every config with its source", async () => {
   const name = await topic("described", { configs: { "retention.ms": "86400000" } });
   const { error, configs } = await describeConfigs(connection, topicResource, name, null);
   expect(error).toBe(code.none);
@@ -132,7 +132,7 @@ test("configs: all of them are described, with where their value comes from", as
   expect(configs.get("retention.ms")).toEqual({ value: "86400000", source: 1 });
   expect(configs.get("cleanup.policy")).toEqual({ value: "delete", source: 5 });
   expect(configs.get("max.message.bytes")?.value).toBe("1048588");
-  // 2^63-1 with every digit.
+  // 2^63-1 must not be rounded.
   expect(configs.get("flush.messages")?.value).toBe("9223372036854775807");
   const one = await describeConfigs(connection, topicResource, name, ["segment.bytes"]);
   expect([...one.configs.keys()]).toEqual(["segment.bytes"]);
@@ -145,13 +145,13 @@ test("configs: all of them are described, with where their value comes from", as
 });
 
 async function brokerId(): Promise<string> {
-  const name = await topic("whose");
+  const name = await topic("broker-id");
   const [state] = await metadata(connection, [name]);
   return String(state?.partitions[0]?.leader);
 }
 
 for (const codec of ["none", "gzip", "zstd"] as const) {
-  test(`[system] fetch: an offset inside a batch brings the whole batch (${codec})`, async () => {
+  test(`[system] fetch: an offset inside a batch returns the whole batch (${codec})`, async () => {
     const name = await topic(`inside-${codec}`);
     const count = 10;
     for (const run of ["a", "b"]) {
@@ -159,9 +159,9 @@ for (const codec of ["none", "gzip", "zstd"] as const) {
       expect((await produce(connection, name, 0, encodeBatch(records, { codec }))).error).toBe(0);
     }
     for (let offset = 0; offset < 2 * count; offset += 1) {
-      const found = await fetchPartition(connection, name, 0, offset);
-      expect(found.error).toBe(code.none);
-      const [first] = readBatches(found.bytes);
+      const response = await fetchPartition(connection, name, 0, offset);
+      expect(response.error).toBe(code.none);
+      const [first] = readBatches(response.bytes);
       if (!first) throw new Error(`nothing at ${offset}`);
       expect(first.baseOffset).toBe(offset < count ? 0 : count);
       expect(readRecords(first).map((each) => each.offset)).toContain(offset);
@@ -170,42 +170,42 @@ for (const codec of ["none", "gzip", "zstd"] as const) {
     expect({ error: end.error, size: end.bytes.length }).toEqual({ error: code.none, size: 0 });
     const beyond = await fetchPartition(connection, name, 0, 2 * count + 1);
     expect(beyond.error).toBe(code.offsetOutOfRange);
-    const shown = await kcat(server.address, ["-C", "-t", name, "-o", "7", "-e", "-f", "%o "]);
+    const output = await kcat(server.address, ["-C", "-t", name, "-o", "7", "-e", "-f", "%o "]);
     const offsets = Array.from({ length: 2 * count - 7 }, (_, index) => index + 7);
-    expect(shown.toString()).toBe(offsets.map((offset) => `${offset} `).join(""));
+    expect(output.toString()).toBe(offsets.map((offset) => `${offset} `).join(""));
   });
 }
 
-test("fetch: a batch larger than the client's limit comes whole", async () => {
+test("fetch: the first batch is returned even if it exceeds the client's limit", async () => {
   const name = await topic("large-first");
   const batch = batchOf(200_000);
   await produce(connection, name, 0, batch);
-  const found = await fetchPartition(connection, name, 0, 0, { partitionMaxBytes: 10 });
-  expect(readBatches(found.bytes)).toHaveLength(1);
+  const response = await fetchPartition(connection, name, 0, 0, { partitionMaxBytes: 10 });
+  expect(readBatches(response.bytes)).toHaveLength(1);
 });
 
-test("produce: max.message.bytes counts the whole batch and not one byte more passes", async () => {
+test("produce: max.message.bytes is an exact limit on the whole batch", async () => {
   const name = await topic("limited", { configs: { "max.message.bytes": "1000" } });
   expect((await produce(connection, name, 0, batchOf(1000))).error).toBe(code.none);
   expect((await produce(connection, name, 0, batchOf(1001))).error).toBe(code.messageTooLarge);
   expect((await listOffset(connection, name, 0, latest)).offset).toBe(1);
-  const usual = await topic("usual-limit");
-  expect((await produce(connection, usual, 0, batchOf(1_048_588))).error).toBe(code.none);
-  expect((await produce(connection, usual, 0, batchOf(1_048_589))).error).toBe(
+  const defaultTopic = await topic("usual-limit");
+  expect((await produce(connection, defaultTopic, 0, batchOf(1_048_588))).error).toBe(code.none);
+  expect((await produce(connection, defaultTopic, 0, batchOf(1_048_589))).error).toBe(
     code.messageTooLarge,
   );
 });
 
-test("produce: a flipped bit is refused, and the partition goes on", async () => {
+test("produce: a corrupt batch is rejected and the next batch is accepted", async () => {
   const name = await topic("flipped");
   const flipped = encodeBatch([record("right")]);
   flipped[flipped.length - 2] = (flipped.at(-2) ?? 0) ^ 4;
   expect((await produce(connection, name, 0, flipped)).error).toBe(code.corruptMessage);
-  const right = await produce(connection, name, 0, encodeBatch([record("right")]));
-  expect(right).toEqual({ error: code.none, baseOffset: 0 });
+  const retry = await produce(connection, name, 0, encodeBatch([record("right")]));
+  expect(retry).toEqual({ error: code.none, baseOffset: 0 });
 });
 
-test("produce: a record without a key does not enter a compacted topic", async () => {
+test("produce: a compacted topic rejects records without a key", async () => {
   const name = await topic("compacted", { configs: { "cleanup.policy": "compact" } });
   const mixed = encodeBatch([record("keyed"), record("keyless", now, null)]);
   expect((await produce(connection, name, 0, mixed)).error).toBe(code.invalidRecord);
@@ -213,17 +213,17 @@ test("produce: a record without a key does not enter a compacted topic", async (
   expect((await produce(connection, name, 0, zipped)).error).toBe(code.invalidRecord);
   const keyed = await produce(connection, name, 0, encodeBatch([record("keyed"), record(null)]));
   expect(keyed).toEqual({ error: code.none, baseOffset: 0 });
-  // Turned into a compacted topic later, it judges the same.
+  // The same applies after cleanup.policy changes to compact.
   const later = await topic("compacted-later");
   const keyless = encodeBatch([record("keyless", now, null)]);
   expect((await produce(connection, later, 0, keyless)).error).toBe(code.none);
   await alterConfigs(connection, topicResource, later, [["cleanup.policy", "set", "compact"]]);
-  await until("the change has arrived", async () => {
+  await until("the config change takes effect", async () => {
     return (await produce(connection, later, 0, keyless)).error === code.invalidRecord;
   });
 });
 
-test("[system] offsets: times are answered by the first record that is not older", async () => {
+test("[system] offsets: a timestamp lookup returns the first record at or after that time", async () => {
   const name = await topic("times");
   for (const start of [1000, 2000, 3000]) {
     const records = [0, 100, 200].map((step) => record(`at ${step}`, now - 10_000 + start + step));
@@ -241,11 +241,11 @@ test("[system] offsets: times are answered by the first record that is not older
   expect(beyond).toEqual({ error: code.none, timestamp: -1, offset: -1 });
   expect((await listOffset(connection, name, 0, earliest)).offset).toBe(0);
   expect((await listOffset(connection, name, 0, latest)).offset).toBe(9);
-  const asked = ["-Q", "-t", `${name}:0:${now - 10_000 + 2050}`];
-  expect((await kcat(server.address, asked)).toString()).toContain("offset 4");
+  const args = ["-Q", "-t", `${name}:0:${now - 10_000 + 2050}`];
+  expect((await kcat(server.address, args)).toString()).toContain("offset 4");
 });
 
-test("offsets: a time is answered by a record that was not deleted out of its batch", async () => {
+test("offsets: a timestamp lookup skips deleted records within a batch", async () => {
   const name = await topic("times-trimmed");
   const start = now - 10_000;
   for (const steps of [[0, 500, 200], [300], [600]]) {
@@ -261,15 +261,15 @@ test("offsets: a time is answered by a record that was not deleted out of its ba
   expect(await at(700)).toBe(-1);
 });
 
-test("partitions: more of them are made, and every request gets its result", async () => {
+test("partitions: CreatePartitions adds partitions and rejects invalid requests", async () => {
   const name = await topic("growing", { partitions: 2 });
-  const grown = await createPartitions(connection, name, 5);
-  expect(grown.map(({ name: each, error }) => [each, error])).toEqual([[name, code.none]]);
-  await until("all five are known", async () => {
+  const results = await createPartitions(connection, name, 5);
+  expect(results.map(({ name: each, error }) => [each, error])).toEqual([[name, code.none]]);
+  await until("the metadata lists five partitions", async () => {
     const [state] = await metadata(connection, [name]);
     return state?.partitions.length === 5;
   });
-  await whenAnswering(name, 5);
+  await waitUntilAvailable(name, 5);
   const batch = encodeBatch([record("new")]);
   expect((await produce(connection, name, 4, batch)).error).toBe(code.none);
   const invalid = 37; // INVALID_PARTITIONS
@@ -283,24 +283,24 @@ test("partitions: more of them are made, and every request gets its result", asy
   expect(unknown?.error).toBe(code.unknownTopicOrPartition);
 });
 
-test("topics: a deleted topic is gone and a new one of its name shares nothing", async () => {
+test("topics: a recreated topic has none of the deleted topic's records", async () => {
   const name = await topic("again");
   await produce(connection, name, 0, encodeBatch([record("old"), record("old")]));
   expect((await createTopic(connection, name)).error).toBe(code.topicAlreadyExists);
   expect(await deleteTopic(connection, name)).toBe(code.none);
-  await until("it is gone", async () => {
+  await until("the topic is deleted", async () => {
     return (await metadata(connection, [name]))[0]?.error === code.unknownTopicOrPartition;
   });
   await topic(name);
   expect((await listOffset(connection, name, 0, latest)).offset).toBe(0);
   const produced = await produce(connection, name, 0, encodeBatch([record("new")]));
   expect(produced).toEqual({ error: code.none, baseOffset: 0 });
-  const found = await fetchPartition(connection, name, 0, 0);
-  const values = readBatches(found.bytes).flatMap(readRecords);
+  const response = await fetchPartition(connection, name, 0, 0);
+  const values = readBatches(response.bytes).flatMap(readRecords);
   expect(values.map((each) => String(each.value))).toEqual(["new"]);
 });
 
-test("records: deleted up to an offset, they are gone for good", async () => {
+test("records: DeleteRecords advances the log start offset", async () => {
   const name = await topic("shortened");
   await produce(connection, name, 0, encodeBatch([record("0"), record("1"), record("2")]));
   expect(await deleteRecords(connection, name, 0, 1)).toEqual({ error: code.none, logStart: 1 });
@@ -314,37 +314,37 @@ test("records: deleted up to an offset, they are gone for good", async () => {
   expect(next).toEqual({ error: code.none, baseOffset: 3 });
 });
 
-test("wire: an unknown version of ApiVersions is answered in the oldest form", async () => {
-  const own = await Connection.open(server.address);
-  const answer = await own.request(18, 99, new BodyWriter().int8(0));
-  expect(answer.int16()).toBe(35); // UNSUPPORTED_VERSION
-  const ranges = answer.array(() => [answer.int16(), answer.int16(), answer.int16()]);
-  const range = (await apiVersions(own)).get(18);
+test("wire: an unsupported ApiVersions version gets a version 0 response", async () => {
+  const client = await Connection.open(server.address);
+  const response = await client.request(18, 99, new BodyWriter().int8(0));
+  expect(response.int16()).toBe(35); // UNSUPPORTED_VERSION
+  const ranges = response.array(() => [response.int16(), response.int16(), response.int16()]);
+  const range = (await apiVersions(client)).get(18);
   expect(ranges).toContainEqual([18, ...(range ?? [])]);
-  own.close();
+  client.close();
 });
 
 test("wire: Produce is advertised from 0, or old librdkafka stops compressing", async () => {
   expect((await apiVersions(connection)).get(0)?.[0]).toBe(0);
-  const own = await Connection.open(server.address);
+  const client = await Connection.open(server.address);
   const body = new BodyWriter().int16(1).int32(1000).int32(0);
-  own.request(0, 2, body).catch(() => {});
-  await own.whenClosed();
+  client.request(0, 2, body).catch(() => {});
+  await client.whenClosed();
 });
 
-test("wire: a request that nobody knows closes its connection and no other", async () => {
-  const own = await Connection.open(server.address);
-  own.request(999, 0, new BodyWriter()).catch(() => {});
-  await own.whenClosed();
+test("wire: an unknown API or oversized request closes only its own connection", async () => {
+  const client = await Connection.open(server.address);
+  client.request(999, 0, new BodyWriter()).catch(() => {});
+  await client.whenClosed();
   const large = await Connection.open(server.address);
   large.raw(Buffer.from([0x7f, 0xff, 0xff, 0xff]));
   await large.whenClosed();
   expect((await apiVersions(connection)).size).toBeGreaterThan(20);
 });
 
-test("wire: an error under acks=0 closes the connection, and success says nothing", async () => {
-  const name = await topic("unanswered");
-  const own = await Connection.open(server.address);
+test("wire: acks=0 sends no response, and closes the connection on an error", async () => {
+  const name = await topic("acks-0");
+  const client = await Connection.open(server.address);
   const body = (to: string): BodyWriter =>
     new BodyWriter()
       .string(null)
@@ -355,30 +355,30 @@ test("wire: an error under acks=0 closes the connection, and success says nothin
       .int32(1)
       .int32(0)
       .bytes(encodeBatch([record("quiet")]));
-  own.sendWithoutResponse(0, 7, body(name));
-  // The next answer on this connection is the one to the next request.
-  await until("it is in the log", async () => {
-    return (await listOffset(own, name, 0, latest)).offset === 1;
+  client.sendWithoutResponse(0, 7, body(name));
+  // An unexpected Produce response would fail the next request's correlation ID check.
+  await until("the record is appended", async () => {
+    return (await listOffset(client, name, 0, latest)).offset === 1;
   });
-  own.sendWithoutResponse(0, 7, body("no-such-topic-and-acks-0"));
-  await own.whenClosed();
+  client.sendWithoutResponse(0, 7, body("no-such-topic-and-acks-0"));
+  await client.whenClosed();
 });
 
-test("wire: pipelined requests are answered in their order", async () => {
+test("wire: pipelined requests get their responses in order", async () => {
   const name = await topic("pipelined");
-  const own = await Connection.open(server.address);
-  // The connection fails on an answer out of turn; the first two wait longer than the others.
+  const client = await Connection.open(server.address);
+  // The fetches take longest, and the test client fails on an out-of-order response.
   const wait = { maxWaitMs: 200, minBytes: 1 };
-  const answers = await Promise.all([
-    fetchPartition(own, name, 0, 0, wait),
-    fetchPartition(own, name, 0, 0, wait),
-    produce(own, name, 0, encodeBatch([record("third")])),
-    listOffset(own, name, 0, latest),
-    apiVersions(own),
+  const responses = await Promise.all([
+    fetchPartition(client, name, 0, 0, wait),
+    fetchPartition(client, name, 0, 0, wait),
+    produce(client, name, 0, encodeBatch([record("third")])),
+    listOffset(client, name, 0, latest),
+    apiVersions(client),
   ]);
-  const [first, second, third, fourth] = answers;
-  for (const answer of [first, second, third, fourth]) expect(answer.error).toBe(code.none);
-  own.close();
+  const [first, second, third, fourth] = responses;
+  for (const response of [first, second, third, fourth]) expect(response.error).toBe(code.none);
+  client.close();
 });
 
 test("wire: tagged fields of later versions are not sent", async () => {
@@ -389,17 +389,17 @@ test("wire: tagged fields of later versions are not sent", async () => {
   const missing = await produceFlexible(connection, "no-such-topic-either", batch);
   expect(missing.error).toBe(code.unknownTopicOrPartition);
   for (const { top, partition } of [produced, missing]) {
-    expect([...top.keys(), ...partition.keys()]).toEqual([]); // the leader hint came with v10
+    expect([...top.keys(), ...partition.keys()]).toEqual([]); // The leader hint was added in v10.
   }
   for (const offset of [0, 1, 99]) {
     const fetched = await fetchFlexible(connection, name, offset);
     expect(fetched.error).toBe(offset === 99 ? code.offsetOutOfRange : code.none);
-    expect([...fetched.top.keys()]).toEqual([]); // node end points came with v16
+    expect([...fetched.top.keys()]).toEqual([]); // Node endpoints were added in v16.
     expect([...fetched.partition.keys()].filter((tag) => tag > 2)).toEqual([]);
   }
 });
 
-test("wire: old parsers of ApiVersions see no feature that starts at 0", async () => {
+test("wire: ApiVersions v3 omits features whose minimum version is 0", async () => {
   const third = await apiVersionsFlexible(connection, 3);
   expect(third.error).toBe(code.none);
   expect(third.keys).toContain(18);
@@ -410,19 +410,19 @@ test("wire: old parsers of ApiVersions see no feature that starts at 0", async (
 });
 
 test(
-  "restart: topics, configs, log starts and records are as before, after a stop and after a kill",
+  "restart: topics, configs, log start offsets and records survive a shutdown and a crash",
   async () => {
-    const name = await topic("kept", { partitions: 2, configs: { "retention.ms": "777000" } });
+    const name = await topic("orders", { partitions: 2, configs: { "retention.ms": "777000" } });
     await produce(connection, name, 1, encodeBatch([record("a"), record("b"), record("c")]));
     await deleteRecords(connection, name, 1, 1);
-    for (const goDown of [() => server.stop(), () => server.kill9()]) {
+    for (const stop of [() => server.stop(), () => server.kill9()]) {
       connection.close();
-      await goDown();
+      await stop();
       await server.start();
       connection = await Connection.open(server.address);
-      await whenAnswering(name, 2);
-      const found = await describeConfigs(connection, topicResource, name, ["retention.ms"]);
-      expect(found.configs.get("retention.ms")?.value).toBe("777000");
+      await waitUntilAvailable(name, 2);
+      const response = await describeConfigs(connection, topicResource, name, ["retention.ms"]);
+      expect(response.configs.get("retention.ms")?.value).toBe("777000");
       expect((await listOffset(connection, name, 1, latest)).offset).toBe(3);
       expect((await listOffset(connection, name, 1, earliest)).offset).toBe(1);
       const { bytes } = await fetchPartition(connection, name, 1, 1);

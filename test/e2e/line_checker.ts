@@ -1,5 +1,5 @@
-// A text file of numbered lines and a judge that takes what a consumer prints: every line once, its
-// bytes unchanged, and file order within each partition.
+// Generates a file of numbered lines and checks consumer output against it. Each line must appear
+// once, unchanged, and in file order within its partition.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -15,7 +15,7 @@ export class LineFile {
   readonly path: string;
   readonly bytes: Buffer;
   readonly first: number;
-  /** Start of each line, and the end of the last one behind its newline. */
+  /** The byte position of each line, followed by the file size. */
   readonly #starts: Uint32Array;
 
   constructor(folder: string, size: number, first = 0) {
@@ -38,7 +38,7 @@ export class LineFile {
   }
 }
 
-/** Lines from a few to some hundred bytes, some that compress well and some that do not. */
+/** Generates lines of varying length and compressibility. */
 function makeLines(size: number, first: number): { text: Buffer; starts: Uint32Array } {
   const random = new Random(first + 1);
   const lines: string[] = [];
@@ -57,20 +57,20 @@ function makeLines(size: number, first: number): { text: Buffer; starts: Uint32A
   return { text: Buffer.from(lines.join("")), starts: Uint32Array.from(starts) };
 }
 
-/** What kcat prints for a record so that `LineJudge` can read it. */
+/** The kcat output format that `LineChecker` parses. */
 export const lineFormat = "%p %o %s\\n";
 
 const space = 0x20;
 const newline = 0x0a;
 
-/** Takes the output of any number of consumers that share one file. */
-export class LineJudge {
+/** Checks the combined output of any number of consumers. */
+export class LineChecker {
   readonly #file: LineFile;
   readonly #seen: Uint8Array;
   /** By partition: the last offset and the last line number. */
   readonly #last = new Map<number, { offset: number; line: number }>();
-  readonly #rest = new Map<unknown, Buffer>();
-  readonly #complaints: string[] = [];
+  readonly #partialLines = new Map<unknown, Buffer>();
+  readonly #violations: string[] = [];
   count = 0;
 
   constructor(file: LineFile) {
@@ -78,53 +78,53 @@ export class LineJudge {
     this.#seen = new Uint8Array(file.count);
   }
 
-  /** Output of one consumer, cut anywhere. */
-  take(consumer: unknown, chunk: Uint8Array): void {
-    const rest = this.#rest.get(consumer);
+  /** Adds output from one consumer. A chunk may end in the middle of a line. */
+  feed(consumer: unknown, chunk: Uint8Array): void {
+    const rest = this.#partialLines.get(consumer);
     const bytes = rest === undefined ? Buffer.from(chunk) : Buffer.concat([rest, chunk]);
     let start = 0;
     for (let end = bytes.indexOf(newline); end >= 0; end = bytes.indexOf(newline, start)) {
-      this.#line(bytes.subarray(start, end));
+      this.#checkLine(bytes.subarray(start, end));
       start = end + 1;
     }
-    this.#rest.set(consumer, bytes.subarray(start));
+    this.#partialLines.set(consumer, bytes.subarray(start));
   }
 
-  #line(printed: Buffer): void {
-    const afterPartition = printed.indexOf(space);
-    const afterOffset = printed.indexOf(space, afterPartition + 1);
-    const partition = Number(printed.toString("latin1", 0, afterPartition));
-    const offset = Number(printed.toString("latin1", afterPartition + 1, afterOffset));
-    const content = printed.subarray(afterOffset + 1);
+  #checkLine(output: Buffer): void {
+    const afterPartition = output.indexOf(space);
+    const afterOffset = output.indexOf(space, afterPartition + 1);
+    const partition = Number(output.toString("latin1", 0, afterPartition));
+    const offset = Number(output.toString("latin1", afterPartition + 1, afterOffset));
+    const content = output.subarray(afterOffset + 1);
     const index = Number.parseInt(content.toString("latin1", 0, 12), 10) - this.#file.first;
     this.count += 1;
     const where = `${partition}@${offset}`;
     if (!(index >= 0 && index < this.#file.count) || !content.equals(this.#file.line(index))) {
-      this.#complain(`${where} is no line of the file: ${content.toString("utf8").slice(0, 80)}`);
+      this.#report(`${where} is not in the file: ${content.toString("utf8").slice(0, 80)}`);
       return;
     }
-    if (this.#seen[index] !== 0) this.#complain(`line ${index} twice, now at ${where}`);
+    if (this.#seen[index] !== 0) this.#report(`line ${index} is duplicated at ${where}`);
     this.#seen[index] = 1;
     const last = this.#last.get(partition);
     if (last !== undefined && offset !== last.offset + 1) {
-      this.#complain(`${where} follows offset ${last.offset}`);
+      this.#report(`${where} follows offset ${last.offset}`);
     }
     if (last !== undefined && index <= last.line) {
-      this.#complain(`line ${index} at ${where} follows line ${last.line}`);
+      this.#report(`line ${index} at ${where} follows line ${last.line}`);
     }
     this.#last.set(partition, { offset, line: index });
   }
 
-  #complain(words: string): void {
-    if (this.#complaints.length < 20) this.#complaints.push(words);
+  #report(message: string): void {
+    if (this.#violations.length < 20) this.#violations.push(message);
   }
 
-  /** Everything that is wrong; empty when every line came once and in order. */
-  complaints(): string[] {
+  /** Returns an empty list if every line arrived once and in order. */
+  violations(): string[] {
     const missing = this.#seen.reduce((sum, seen) => sum + (seen === 0 ? 1 : 0), 0);
-    const ends = [...this.#rest.values()].filter((rest) => rest.length > 0);
+    const ends = [...this.#partialLines.values()].filter((rest) => rest.length > 0);
     return [
-      ...this.#complaints,
+      ...this.#violations,
       ...(missing > 0 ? [`${missing} of ${this.#file.count} lines are missing`] : []),
       ...ends.map((rest) => `output ends within a line: ${rest.toString("utf8").slice(0, 80)}`),
     ];
