@@ -76,7 +76,7 @@ interface History {
   readonly committed: readonly (readonly [entry: string, by: number])[];
 }
 
-const kinds = ["deliver", "repeat", "timeout", "silence", "propose", "sync", "crash"] as const;
+const kinds = ["deliver", "repeat", "timeout", "expireLease", "propose", "sync", "crash"] as const;
 
 export class Explorer {
   readonly #bounds: Bounds;
@@ -158,7 +158,7 @@ export class Explorer {
       if (view.unsynced) this.#act(from, state, "sync", node, 0);
       if (!view.isLeader && (state[timeoutsLeft] ?? 0) > 0)
         this.#act(from, state, "timeout", node, 0);
-      if (view.hasLeader) this.#act(from, state, "silence", node, 0);
+      if (view.hasLeader) this.#act(from, state, "expireLease", node, 0);
       if (view.isLeader && (state[proposalsLeft] ?? 0) > 0)
         this.#act(from, state, "propose", node, 0);
       if ((state[crashesLeft] ?? 0) > 0) this.#act(from, state, "crash", node, 0);
@@ -207,7 +207,7 @@ export class Explorer {
     const next = state.slice(0, messagesFrom);
     next[node] = outcome.node;
     const spent = { timeout: timeoutsLeft, propose: proposalsLeft, crash: crashesLeft };
-    const budget = { ...spent, repeat: repeatsLeft, deliver: 0, silence: 0, sync: 0 }[kind];
+    const budget = { ...spent, repeat: repeatsLeft, deliver: 0, expireLease: 0, sync: 0 }[kind];
     if (budget > 0) next[budget] = (next[budget] ?? 0) - 1;
     next[history] = this.#updateHistory(next, node, before, outcome);
     const older = (this.#views[before]?.durableTerm ?? 0) < this.#view(next, node).durableTerm;

@@ -24,7 +24,7 @@ export type NodeInput =
   /** The election timeout passes. */
   | { readonly kind: "timeout" }
   /** The follower's leader lease expires. */
-  | { readonly kind: "silence" }
+  | { readonly kind: "expireLease" }
   | { readonly kind: "propose"; readonly payload: number }
   | { readonly kind: "sync" }
   | { readonly kind: "crash" };
@@ -264,7 +264,7 @@ function applyInput(node: ExploredNode, input: NodeInput): ExploredNode {
     case "timeout":
       node.step({ kind: "tick", now: node.raft.machine.electionAt });
       break;
-    case "silence":
+    case "expireLease":
       node.raft.machine.lastContactAt = 0;
       break;
     case "propose": {

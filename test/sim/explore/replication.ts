@@ -355,11 +355,11 @@ export class Explorer implements Registry {
         recorder.learn(input.change);
         return;
       case "restart": {
-        const lose = (copy: {
-          readonly copy: ReplicaBatch;
+        const lose = (entry: {
+          readonly replica: ReplicaBatch;
           readonly logPosition: number;
         }): void => {
-          if (copy.logPosition <= machine.store.durable) machine.lost.push(copy.copy.base);
+          if (entry.logPosition <= machine.store.durable) machine.lost.push(entry.replica.base);
         };
         if (input.isLossy) machine.store.lose(lose);
         else machine.store.crashToDurable();
@@ -530,8 +530,8 @@ export class Explorer implements Registry {
         const machine = this.#machines.of(
           state.hosts[memberAt(placement.table, copyset, position)] ?? 0,
         );
-        const copy = machine.store.find(slot, 1, base);
-        const isDurable = copy !== undefined && copy.logPosition <= machine.store.durable;
+        const entry = machine.store.find(slot, 1, base);
+        const isDurable = entry !== undefined && entry.logPosition <= machine.store.durable;
         if (isDurable || machine.lost.includes(base)) replicas += 1;
       }
       if (replicas < writeQuorum)

@@ -69,9 +69,9 @@ export class Recorder implements ReplicationEffects {
     of: Slot,
     epoch: LeaderEpoch,
     highWatermark: Offset,
-    copy: ReplicaBatch,
+    entry: ReplicaBatch,
   ): LogPosition | null {
-    return this.#machine.store.append(of, epoch, highWatermark, copy);
+    return this.#machine.store.append(of, epoch, highWatermark, entry);
   }
 
   fence(of: Slot, epoch: LeaderEpoch): LogPosition | null {

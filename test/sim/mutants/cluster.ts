@@ -145,7 +145,7 @@ export const clusterBugs: readonly PlantedBug[] = [
       [
         "src/core/broker/api/00_produce.ts",
         "rejectNotLeader(broker, pending, slot, result); return reserveSequenceOf(broker, slot, summaries, at);",
-        "rejectNotLeader(broker, pending, slot, result); return;",
+        "rejectNotLeader(broker, pending, slot, result); return rejectNotLeader(broker, pending, slot, result);",
       ],
     ],
     violation: /duplicate or reordered|as out of order/,

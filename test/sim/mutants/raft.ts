@@ -129,7 +129,7 @@ export const raftBugs: readonly PlantedBug[] = [
       ],
     ],
     violation: /remains leader without a quorum/,
-    overrides: { members: 3, partitions: 4, crashes: 0, transfers: 0, changes: 0 },
+    overrides: { members: 3, partitions: 2, crashes: 0, transfers: 0, changes: 0 },
   },
   {
     name: "no-prevote",

@@ -274,15 +274,15 @@ class Simulation implements Environment {
     const newest = Math.max(0, ...leaders.map(({ raft }) => raft?.term ?? 0));
     for (const member of this.members.values()) {
       const { id, raft, disk, pausedUntil } = member;
-      const leads = raft?.role === "leader" && pausedUntil <= this.now;
-      if (leads && raft.term < newest) {
+      const isLeader = raft?.role === "leader" && pausedUntil <= this.now;
+      if (isLeader && raft.term < newest) {
         const since = this.#deposedAt.get(id) ?? this.now;
         this.#deposedAt.set(id, since);
         if (this.now - since > stepDownMsMax)
           throw new Violation(`${id} remains leader without a quorum`);
       } else this.#deposedAt.delete(id);
       const alone = raft?.machine.isSoleVoter ?? true;
-      if (leads && !alone && this.now - disk.oldestUnsyncedAt > stepDownMsMax)
+      if (isLeader && !alone && this.now - disk.oldestUnsyncedAt > stepDownMsMax)
         throw new Violation(`${id} remains leader with a stalled disk`);
     }
   }

@@ -151,20 +151,20 @@ export class Checker {
     for (let position = 0; position < table.width; position += 1) {
       const node = memberAt(table, copyset, position);
       const host = this.#nodes()[node];
-      const copy = host?.store.find(slot, record.epoch, base);
+      const entry = host?.store.find(slot, record.epoch, base);
       const limit = isOs ? (host?.store.written ?? 0) : (host?.store.durable ?? 0);
       const isHeld =
-        copy !== undefined && copy.copy.checksum === value && copy.logPosition <= limit;
+        entry !== undefined && entry.replica.checksum === value && entry.logPosition <= limit;
       const isLost = losses?.some((loss) => loss.node === node && loss.registeredAt() > learned);
-      if ((isHeld && !copy.isCorrupt) || isLost === true) replicas += 1;
+      if ((isHeld && !entry.isCorrupt) || isLost === true) replicas += 1;
     }
     return replicas;
   }
 
   /** Records the loss of a durable batch. */
-  lost(node: NodeId, copy: StoredBatch, registeredAt: () => number): void {
-    const key = keyOf(copy.epoch, copy.copy.base);
-    const { lost } = this.#of(copy.slot);
+  lost(node: NodeId, entry: StoredBatch, registeredAt: () => number): void {
+    const key = keyOf(entry.epoch, entry.replica.base);
+    const { lost } = this.#of(entry.slot);
     const losses = lost.get(key) ?? [];
     losses.push({ node, registeredAt });
     lost.set(key, losses);
@@ -230,7 +230,7 @@ export class Checker {
   }
 
   /** Invariant 14: a reassignment completes only when every new replica stores the epoch. */
-  gathered(slot: Slot, { ...record }: EpochRecord, partition: PartitionEpochs): void {
+  onReassigned(slot: Slot, { ...record }: EpochRecord, partition: PartitionEpochs): void {
     const { epoch, start, end, placement } = record;
     const model = this.#of(slot);
     // A cluster-wide power cut may have destroyed every replica of a batch.
@@ -253,15 +253,15 @@ export class Checker {
   }
 
   /** Invariants 7, 10, 12 and 17, checked on a replica's response to a read. */
-  read(slot: Slot, node: NodeId, at: number, answer: ReadResult, learned: PartitionEpochs): void {
+  read(slot: Slot, node: NodeId, at: number, result: ReadResult, learned: PartitionEpochs): void {
     const model = this.#of(slot);
     this.reads += 1;
-    if (answer.kind === "trimmed" && model.logStart <= at)
+    if (result.kind === "trimmed" && model.logStart <= at)
       fail(
         "I17",
         `slot ${slot} offset ${at} is reported as trimmed, log start is ${model.logStart}`,
       );
-    if (answer.kind === "absent") {
+    if (result.kind === "absent") {
       const epoch = ownerOf(learned, at)?.epoch ?? 0;
       const losses = model.lost.get(keyOf(epoch, at)) ?? [];
       const stored = this.#nodes()[node]?.store.find(slot, epoch, at);
@@ -275,19 +275,19 @@ export class Checker {
       if (stored?.isCorrupt === true)
         fail("I10", `node ${node} reported a corrupt batch as absent`);
     }
-    if (answer.kind === "absent" && at < learned.logStart)
+    if (result.kind === "absent" && at < learned.logStart)
       fail("I10", `node ${node} reported a trimmed offset as absent`);
-    this.checkBatch(slot, node, answer);
+    this.checkBatch(slot, node, result);
   }
 
   /** Checks a returned batch, including for untracked reads. */
-  checkBatch(slot: Slot, node: NodeId, answer: ReadResult): void {
-    if (answer.kind !== "present") return;
-    const at = answer.replica.base;
-    const owner = this.#metadata().history[slot]?.get(answer.epoch);
+  checkBatch(slot: Slot, node: NodeId, result: ReadResult): void {
+    if (result.kind !== "present") return;
+    const at = result.replica.base;
+    const owner = this.#metadata().history[slot]?.get(result.epoch);
     const isOrphan = owner === undefined || (owner.end >= 0 && at >= owner.end);
-    if (isOrphan) fail("I12", `node ${node} returned an orphan of epoch ${answer.epoch} at ${at}`);
-    this.#observe(slot, at, answer.replica.checksum, answer.replica.count, `read at node ${node}`);
+    if (isOrphan) fail("I12", `node ${node} returned an orphan of epoch ${result.epoch} at ${at}`);
+    this.#observe(slot, at, result.replica.checksum, result.replica.count, `read at node ${node}`);
   }
 
   /** Describes an acknowledged batch that is under-replicated, or returns null. */

@@ -123,11 +123,11 @@ export class EngineStore extends ModelStore {
     slot: Slot,
     epoch: number,
     highWatermark: number,
-    copy: ReplicaBatch,
+    entry: ReplicaBatch,
   ): LogPosition | null {
     const stream = this.#streamOf(slot);
     if (stream === null) return null;
-    const { base, count, checksum, batch } = copy;
+    const { base, count, checksum, batch } = entry;
     const sync = this.#durability === "fsync" ? 1 : 0;
     const status = this.#engine.sim_append(
       ...([this.#node, stream, epoch, base, count, highWatermark, checksum, sync, out] as const),
@@ -145,7 +145,7 @@ export class EngineStore extends ModelStore {
         slot,
         epoch,
         highWatermark,
-        copy: contents,
+        replica: contents,
         logPosition,
         isCorrupt: false,
         first: existing ?? null,
@@ -199,9 +199,9 @@ export class EngineStore extends ModelStore {
     return super.remove(slot);
   }
 
-  override corrupt(copy: StoredBatch): boolean {
-    if (this.#storedTwice.has(copy)) return false;
-    return this.#engine.sim_damage(this.#node, copy.logPosition) === 1 && super.corrupt(copy);
+  override corrupt(entry: StoredBatch): boolean {
+    if (this.#storedTwice.has(entry)) return false;
+    return this.#engine.sim_damage(this.#node, entry.logPosition) === 1 && super.corrupt(entry);
   }
 
   override readDigest(
@@ -230,7 +230,7 @@ export class EngineStore extends ModelStore {
     const limit = level === "os" ? this.written : this.durable;
     const expected = digestOf(
       [...this.batchesOf(slot).values()].filter(
-        ({ epoch: of, copy: { base }, logPosition, first }) =>
+        ({ epoch: of, replica: { base }, logPosition, first }) =>
           of === epoch && base >= from && base < to && (logPosition <= limit || first !== null),
       ),
     );
@@ -283,15 +283,15 @@ export class EngineStore extends ModelStore {
     if (status !== Status.ok) fail(`cannot read: ${status}`);
     // The stored batch extends past the limit.
     if (bytes === 0) return { kind: "failed" };
-    const copy = {
+    const entry = {
       base: offset(Number(pageView.getBigInt64(0))),
       count: pageView.getInt32(23) + 1,
       checksum: Number(pageView.getBigInt64(35)),
       batch: new Uint8Array(batchBytes),
     };
-    if (expected.kind !== "ok" || expected.replica.checksum !== copy.checksum)
+    if (expected.kind !== "ok" || expected.replica.checksum !== entry.checksum)
       fail(`returned an unexpected batch at slot ${slot} epoch ${epoch} offset ${at}`);
-    return { kind: "ok", replica: copy };
+    return { kind: "ok", replica: entry };
   }
 
   /** After a restart, a corrupt batch's offset range is only bounded by its neighbors. */
@@ -299,10 +299,10 @@ export class EngineStore extends ModelStore {
     const batches = [...this.batchesOf(slot).values()];
     const isBetween = (base: number): boolean =>
       batches.some(
-        ({ isCorrupt, copy }) =>
-          !isCorrupt && copy.base > Math.min(base, at) && copy.base < Math.max(base, at),
+        ({ isCorrupt, replica }) =>
+          !isCorrupt && replica.base > Math.min(base, at) && replica.base < Math.max(base, at),
       );
-    return batches.some(({ isCorrupt, copy }) => isCorrupt && !isBetween(copy.base));
+    return batches.some(({ isCorrupt, replica }) => isCorrupt && !isBetween(replica.base));
   }
 
   override write(): void {
@@ -323,7 +323,7 @@ export class EngineStore extends ModelStore {
     this.durable = durable;
   }
 
-  override cutPower(_: Random, survives: number, lose: (copy: StoredBatch) => void): void {
+  override cutPower(_: Random, survives: number, lose: (entry: StoredBatch) => void): void {
     this.#engine.sim_stop(this.#node, survives > 0 ? 1 : 2);
     this.#start();
     this.#retainRecovered(this.durable, lose);
@@ -335,7 +335,7 @@ export class EngineStore extends ModelStore {
     this.#retainRecovered(this.written, () => {});
   }
 
-  override lose(lose: (copy: StoredBatch) => void): void {
+  override lose(lose: (entry: StoredBatch) => void): void {
     this.#engine.sim_stop(this.#node, 0);
     super.lose(lose);
     this.#removed = [];
@@ -343,7 +343,7 @@ export class EngineStore extends ModelStore {
   }
 
   /** The recovered log must be a prefix of the appended log that reaches at least `promised`. */
-  #retainRecovered(promised: number, lose: (copy: StoredBatch) => void): void {
+  #retainRecovered(promised: number, lose: (entry: StoredBatch) => void): void {
     if (this.#tail < promised) fail(`lost positions ${this.#tail} to ${promised}`);
     const isFound = (logPosition: number): boolean => logPosition <= this.#tail;
     this.keep(isFound, lose);
@@ -351,7 +351,7 @@ export class EngineStore extends ModelStore {
     for (const removed of this.#removed.reverse()) {
       if (isFound(removed.logPosition)) break;
       super.remove(removed.slot);
-      for (const copy of removed.batches) if (isFound(copy.logPosition)) this.put(copy);
+      for (const entry of removed.batches) if (isFound(entry.logPosition)) this.put(entry);
       this.fences.push(...removed.fences.filter(({ logPosition }) => isFound(logPosition)));
     }
     this.#removed = [];

@@ -39,7 +39,7 @@ export interface EpochObserver {
   /** An epoch's end offset was decided. */
   onSealed(slot: Slot, record: EpochRecord, partition: PartitionEpochs): void;
   /** A sealed epoch was reassigned. */
-  gathered(slot: Slot, record: EpochRecord, partition: PartitionEpochs): void;
+  onReassigned(slot: Slot, record: EpochRecord, partition: PartitionEpochs): void;
 }
 
 const clusterId = "AAAAAAAAAAAAAAAAAAAAAQ";
@@ -54,7 +54,7 @@ export class Metadata {
   rejected = 0;
   softBumps = 0;
   /** Number of reassigned epochs. */
-  gathered = 0;
+  reassignedEpochs = 0;
   seals = 0;
   losses = 0;
   readonly #random: Random;
@@ -145,8 +145,8 @@ export class Metadata {
       if (!opened.has(epoch)) opened.set(epoch, placement);
       if (previous === undefined || samePlacement(previous.placement, placement)) continue;
       if (state !== "sealed") throw new Error("an open epoch was reassigned");
-      this.gathered += 1;
-      this.#observer.gathered(slot, record, epochs);
+      this.reassignedEpochs += 1;
+      this.#observer.onReassigned(slot, record, epochs);
     }
     this.log.push({ kind: "partition", slot, epochs });
   }

@@ -118,9 +118,9 @@ export class Host implements ReplicationEffects {
     slot: Slot,
     epoch: LeaderEpoch,
     highWatermark: Offset,
-    copy: ReplicaBatch,
+    entry: ReplicaBatch,
   ): LogPosition | null {
-    const logPosition = this.store.append(slot, epoch, highWatermark, copy);
+    const logPosition = this.store.append(slot, epoch, highWatermark, entry);
     this.#disk.flush();
     return logPosition;
   }

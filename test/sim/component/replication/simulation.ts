@@ -60,7 +60,7 @@ export interface Outcome {
   readonly seals: number;
   readonly softBumps: number;
   readonly losses: number;
-  readonly gathered: number;
+  readonly reassignedEpochs: number;
   readonly lossyFailures: number;
   readonly crashes: number;
   readonly stale: number;
@@ -117,7 +117,8 @@ export class Simulation implements Environment {
     const rules = { width, writeQuorum, durability, shift: random.below(3) };
     this.#metadata = new Metadata(rules, random, {
       onSealed: (slot, record, partition) => this.#checker.onSealed(slot, record, partition),
-      gathered: (slot, record, partition) => this.#checker.gathered(slot, record, partition),
+      onReassigned: (slot, record, partition) =>
+        this.#checker.onReassigned(slot, record, partition),
     });
     this.#checker = new Checker(
       () => this.#metadata,
@@ -161,10 +162,10 @@ export class Simulation implements Environment {
     if (message.kind === "read-response") {
       const { slot, request, result } = message;
       const epochs = from.replicator?.member.epochsOf(slot);
-      const asked = this.#clients.requestedOffset(request);
-      if (asked === undefined || epochs === undefined)
+      const requested = this.#clients.requestedOffset(request);
+      if (requested === undefined || epochs === undefined)
         this.#checker.checkBatch(slot, from.node, result);
-      else this.#checker.read(slot, from.node, asked, result, epochs);
+      else this.#checker.read(slot, from.node, requested, result, epochs);
       this.#clock.schedule(this.#delay(), () => this.#clients.onReadResponse(message));
       return;
     }
@@ -282,9 +283,10 @@ export class Simulation implements Environment {
     const isOs = this.#metadata.rules.durability === "os";
     let isLossy = false;
     const registeredAt = { index: Number.MAX_SAFE_INTEGER };
-    const lose = (copy: Parameters<Checker["lost"]>[1]): void => {
+    const lose = (entry: Parameters<Checker["lost"]>[1]): void => {
       const limit = isOs ? host.store.written : host.store.durable;
-      if (copy.logPosition <= limit) this.#checker.lost(host.node, copy, () => registeredAt.index);
+      if (entry.logPosition <= limit)
+        this.#checker.lost(host.node, entry, () => registeredAt.index);
     };
     if (how === "crash") host.store.crash();
     else if (how === "power") {
@@ -360,16 +362,16 @@ export class Simulation implements Environment {
     const slot = random.pick(this.#slots);
     const batches = [...host.store.batchesOf(slot).values()];
     const isLast = random.chance(500);
-    const copy = isLast ? batches.at(-1) : batches[random.below(Math.max(1, batches.length))];
-    if (copy === undefined || copy.logPosition > host.store.durable) return;
-    if (!host.store.corrupt(copy)) return;
+    const entry = isLast ? batches.at(-1) : batches[random.below(Math.max(1, batches.length))];
+    if (entry === undefined || entry.logPosition > host.store.durable) return;
+    if (!host.store.corrupt(entry)) return;
     // The worst case: a recovery needs the last batch while its other replicas are down.
     if (isLast)
       for (const other of this.#hosts)
-        if (other !== host && other.store.find(slot, copy.epoch, copy.copy.base) !== undefined)
+        if (other !== host && other.store.find(slot, entry.epoch, entry.replica.base) !== undefined)
           this.#kill(other, "crash", random, 500 + random.below(3000));
     this.#checker.lossyFailures += 1;
-    this.#checker.lost(host.node, copy, () => Number.MAX_SAFE_INTEGER);
+    this.#checker.lost(host.node, entry, () => Number.MAX_SAFE_INTEGER);
     this.schedule(host, random.below(3000), () => host.replicator?.onCorruption(slot));
   }
 
@@ -490,7 +492,7 @@ export class Simulation implements Environment {
     });
     this.#clock.runTo(this.#lengthMs);
     this.#heal();
-    const { softBumps, seals, losses, rejected, gathered } = this.#metadata;
+    const { softBumps, seals, losses, rejected, reassignedEpochs } = this.#metadata;
     const seconds = this.#clock.now / 1000;
     const perNodeSecond = this.#messages / this.#hosts.length / seconds;
     if (perNodeSecond > messagesPerNodeSecondMax)
@@ -506,7 +508,7 @@ export class Simulation implements Environment {
       seals,
       softBumps,
       losses,
-      gathered,
+      reassignedEpochs,
       lossyFailures: this.#checker.lossyFailures,
       crashes: this.#crashes,
       stale: rejected,

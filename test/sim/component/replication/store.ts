@@ -13,7 +13,7 @@ export interface StoredBatch {
   readonly slot: Slot;
   readonly epoch: number;
   readonly highWatermark: number;
-  readonly copy: ReplicaBatch;
+  readonly replica: ReplicaBatch;
   readonly logPosition: number;
   isCorrupt: boolean;
   /** The corrupt batch that this one replaces. It reappears if the replacement is lost. */
@@ -61,7 +61,7 @@ export class ModelStore {
   findByOffset(slot: Slot, at: number): StoredBatch | undefined {
     let found: StoredBatch | undefined;
     for (const stored of this.batchesOf(slot).values()) {
-      const { base, count } = stored.copy;
+      const { base, count } = stored.replica;
       if (at < base || at >= base + count) continue;
       if (found === undefined || stored.epoch < found.epoch) found = stored;
     }
@@ -78,20 +78,25 @@ export class ModelStore {
     return outcomeOf(this.findByOffset(slot, at));
   }
 
-  protected put(copy: StoredBatch): void {
-    this.batchesOf(copy.slot).set(keyOf(copy.epoch, copy.copy.base), copy);
+  protected put(entry: StoredBatch): void {
+    this.batchesOf(entry.slot).set(keyOf(entry.epoch, entry.replica.base), entry);
   }
 
-  append(slot: Slot, epoch: number, highWatermark: number, copy: ReplicaBatch): LogPosition | null {
+  append(
+    slot: Slot,
+    epoch: number,
+    highWatermark: number,
+    entry: ReplicaBatch,
+  ): LogPosition | null {
     const batches = this.batchesOf(slot);
-    const existing = batches.get(keyOf(epoch, copy.base));
+    const existing = batches.get(keyOf(epoch, entry.base));
     if (existing !== undefined && !existing.isCorrupt) return existing.logPosition as LogPosition;
     this.last += 1;
-    this.bytes += copy.batch.byteLength;
-    const { base, count, checksum, batch } = copy;
+    this.bytes += entry.batch.byteLength;
+    const { base, count, checksum, batch } = entry;
     const contents = { base, count, checksum, batch };
     const rest = { logPosition: this.last, isCorrupt: false, first: existing ?? null };
-    this.put({ slot, epoch, highWatermark, copy: contents, ...rest });
+    this.put({ slot, epoch, highWatermark, replica: contents, ...rest });
     return this.last as LogPosition;
   }
 
@@ -103,14 +108,14 @@ export class ModelStore {
 
   drop(slot: Slot, epoch: number, from: number): void {
     const batches = this.batchesOf(slot);
-    for (const [key, { epoch: of, copy }] of batches)
-      if (of <= epoch && copy.base >= from) batches.delete(key);
+    for (const [key, { epoch: of, replica }] of batches)
+      if (of <= epoch && replica.base >= from) batches.delete(key);
   }
 
   trim(slot: Slot, logStart: number): void {
     const batches = this.batchesOf(slot);
-    for (const [key, { copy }] of batches)
-      if (copy.base + copy.count <= logStart) batches.delete(key);
+    for (const [key, { replica }] of batches)
+      if (replica.base + replica.count <= logStart) batches.delete(key);
   }
 
   /** Deletes the partition. Returns false if there is no space to log the deletion. */
@@ -121,8 +126,8 @@ export class ModelStore {
   }
 
   /** Makes the batch unreadable. Returns false if this batch cannot be corrupted. */
-  corrupt(copy: StoredBatch): boolean {
-    copy.isCorrupt = true;
+  corrupt(entry: StoredBatch): boolean {
+    entry.isCorrupt = true;
     return true;
   }
 
@@ -139,11 +144,11 @@ export class ModelStore {
     const limit = level === "os" ? this.written : this.durable;
     const found: StoredBatch[] = [];
     let isConclusive = true;
-    for (const copy of this.batchesOf(slot).values()) {
-      if (copy.epoch !== epoch) continue;
-      const isStored = copy.logPosition <= limit;
-      if (copy.isCorrupt || (copy.first !== null && !isStored)) isConclusive = false;
-      else if (copy.copy.base >= from && copy.copy.base < to && isStored) found.push(copy);
+    for (const entry of this.batchesOf(slot).values()) {
+      if (entry.epoch !== epoch) continue;
+      const isStored = entry.logPosition <= limit;
+      if (entry.isCorrupt || (entry.first !== null && !isStored)) isConclusive = false;
+      else if (entry.replica.base >= from && entry.replica.base < to && isStored) found.push(entry);
     }
     return { digest: digestOf(found), isConclusive };
   }
@@ -158,7 +163,7 @@ export class ModelStore {
   }
 
   /** Each unsynced write survives with probability `survives` per mille. `lose` gets the rest. */
-  cutPower(random: Random, survives: number, lose: (copy: StoredBatch) => void): void {
+  cutPower(random: Random, survives: number, lose: (entry: StoredBatch) => void): void {
     const isRetained = (logPosition: number): boolean =>
       logPosition <= this.durable || (logPosition <= this.written && random.below(1000) < survives);
     this.keep(isRetained, lose);
@@ -180,20 +185,21 @@ export class ModelStore {
     );
   }
 
-  lose(lose: (copy: StoredBatch) => void): void {
+  lose(lose: (entry: StoredBatch) => void): void {
     this.keep(() => false, lose);
   }
 
   protected keep(
     isRetained: (logPosition: number) => boolean,
-    lose: (copy: StoredBatch) => void,
+    lose: (entry: StoredBatch) => void,
   ): void {
     for (const batches of this.slots.values())
-      for (const [key, copy] of batches) {
-        if (isRetained(copy.logPosition)) continue;
-        lose(copy);
+      for (const [key, entry] of batches) {
+        if (isRetained(entry.logPosition)) continue;
+        lose(entry);
         // Losing a repair exposes the corrupt batch again.
-        if (copy.first !== null && isRetained(copy.first.logPosition)) batches.set(key, copy.first);
+        if (entry.first !== null && isRetained(entry.first.logPosition))
+          batches.set(key, entry.first);
         else batches.delete(key);
       }
     this.fences = this.fences.filter(({ logPosition }) => isRetained(logPosition));
@@ -221,13 +227,13 @@ export class ModelStore {
 }
 
 export function digestOf(found: StoredBatch[]): Float64Array {
-  found.sort((a, b) => a.copy.base - b.copy.base);
+  found.sort((a, b) => a.replica.base - b.replica.base);
   const digest = new Float64Array(found.length * digestStride);
   let at = 0;
-  for (const { copy } of found) {
-    digest[at] = copy.base;
-    digest[at + 1] = copy.count;
-    digest[at + 2] = copy.checksum;
+  for (const { replica } of found) {
+    digest[at] = replica.base;
+    digest[at + 1] = replica.count;
+    digest[at + 2] = replica.checksum;
     at += digestStride;
   }
   return digest;
@@ -235,5 +241,5 @@ export function digestOf(found: StoredBatch[]): Float64Array {
 
 function outcomeOf(found: StoredBatch | undefined): BatchOutcome {
   if (found === undefined) return { kind: "absent" };
-  return found.isCorrupt ? { kind: "corrupt" } : { kind: "ok", replica: found.copy };
+  return found.isCorrupt ? { kind: "corrupt" } : { kind: "ok", replica: found.replica };
 }
