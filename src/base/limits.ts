@@ -76,6 +76,10 @@ export const decodedBytesMax = 2 * 1024 * 1024;
 export const decodedHeadersMax = 100_000;
 /** Groups per `__consumer_offsets` partition. Further groups get a retriable error. */
 export const groupsPerShardMax = 100_000;
+/** Estimated memory for the groups, members and committed offsets that one node coordinates. */
+export const groupMemoryBytesMax = 1024 * 1024 * 1024;
+/** The part of that memory that only existing groups may use, so that they can still rebalance. */
+export const groupMemoryReserveBytes = groupMemoryBytesMax / 8;
 /** Member ids that a group has returned with MEMBER_ID_REQUIRED and that have not joined yet. */
 export const pendingMembersPerGroupMax = 10_000;
 /** Committed offsets that the expiration scan visits per tick. */

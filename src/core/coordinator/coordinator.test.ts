@@ -177,3 +177,33 @@ test(
   },
   longMs,
 );
+
+test("coordinator: at the memory limit, only requests that add state are rejected", () => {
+  const unavailable = ErrorCode.COORDINATOR_NOT_AVAILABLE;
+  let freeBytes = Number.POSITIVE_INFINITY;
+  const fixture = new ShardFixture({ freeBytes: () => freeBytes });
+  const { ids, generation } = fixture.stable(1);
+  const [memberId = ""] = ids;
+  freeBytes = 0;
+  expect(fixture.commit(1, { memberId, generation })).toBe(unavailable);
+
+  freeBytes = 10_000;
+  expect(fixture.commit(1, { memberId, generation })).toBe(0);
+  expect(fixture.commit(1, { groupId: "new" })).toBe(unavailable);
+  expect(fixture.join({ groupId: "new" }).result?.code).toBe(unavailable);
+
+  freeBytes = -1;
+  expect(fixture.commit(2, { memberId, generation })).toBe(0);
+  expect(fixture.join().result?.code).toBe(unavailable);
+  const protocols = [{ name: "range", metadata: new Uint8Array(100) }];
+  expect(fixture.join({ memberId, protocols }).result?.code).toBe(unavailable);
+  const rebalance = (assignment: string) => {
+    const next = fixture.join({ memberId }).result?.generation ?? -1;
+    return fixture.sync(memberId, next, { [memberId]: assignment }).result?.code;
+  };
+  expect([rebalance("x".repeat(1000)), rebalance("x")]).toEqual([unavailable, 0]);
+
+  fixture.leave({ memberId });
+  fixture.run((operation) => fixture.shard.delete(operation, "g"));
+  expect(fixture.shard.bytes).toBe(0);
+});

@@ -20,7 +20,13 @@ import type { PartitionIndex, TopicId } from "../../base/ids.ts";
 import { retentionOffsetsPerTick } from "../../base/limits.ts";
 import type { Random } from "../../base/random.ts";
 import { Deadlines } from "../../base/deadlines.ts";
-import { type GroupTimer, Group, type JoinResult, Member, type SyncResult } from "./group/group.ts";
+import {
+  type GroupTimer,
+  type Group,
+  type JoinResult,
+  Member,
+  type SyncResult,
+} from "./group/group.ts";
 import {
   type DescribedGroup,
   describeGroup,
@@ -56,7 +62,9 @@ import {
   resetSessionTimer,
 } from "./group/rebalance.ts";
 import type { CommittedOffset, GroupMetadata, GroupRecord } from "./group/records.ts";
+import { metadataBytes, offsetBytes, timerBytes } from "./group/memory.ts";
 import {
+  createGroup,
   removeIfUnused,
   type GroupSettings,
   logEvent,
@@ -116,7 +124,13 @@ export class Shard {
       subscribedTopics,
       timers: new Deadlines<GroupTimer>(),
       groups: new Map(),
+      bytes: 0,
     };
+  }
+
+  /** Estimated memory of the shard. */
+  get bytes(): number {
+    return this.#state.bytes + this.#state.timers.size * timerBytes;
   }
 
   /** Applies one record, in log order. This is the only method that changes durable state. */
@@ -128,6 +142,7 @@ export class Shard {
         return this.#deleteOffset(record.group, record.topic, record.partition);
       case "group-metadata": {
         const group = this.#getOrCreateGroup(record.group);
+        this.#state.bytes += metadataBytes(record.value) - metadataBytes(group.stored);
         group.stored = record.value;
         group.storing = false;
         return;
@@ -135,6 +150,7 @@ export class Shard {
       case "group-tombstone": {
         const group = this.#state.groups.get(record.group);
         if (group === undefined) return;
+        this.#state.bytes -= metadataBytes(group.stored);
         group.stored = null;
         removeIfUnused(this.#state, group);
         return;
@@ -252,19 +268,17 @@ export class Shard {
   }
 
   invariants(): void {
+    let bytes = 0;
     for (const group of this.#state.groups.values()) {
       group.invariants();
       assert(!group.isUnused() || group.state !== "Empty", "an unused group must be removed");
+      bytes += group.countBytes();
     }
+    assert(bytes === this.#state.bytes, "the memory estimate must match the groups");
   }
 
   #getOrCreateGroup(id: string): Group {
-    let group = this.#state.groups.get(id);
-    if (group === undefined) {
-      group = new Group(id);
-      this.#state.groups.set(id, group);
-    }
-    return group;
+    return this.#state.groups.get(id) ?? createGroup(this.#state, id);
   }
 
   #putOffset(
@@ -275,6 +289,7 @@ export class Shard {
   ): void {
     const offsets = this.#getOrCreateGroup(groupId).offsets;
     const partitions = offsets.get(topic);
+    this.#state.bytes += offsetBytes(topic, value) - offsetBytes(topic, partitions?.get(partition));
     if (partitions === undefined) offsets.set(topic, new Map([[partition, value]]));
     else partitions.set(partition, value);
   }
@@ -283,6 +298,7 @@ export class Shard {
     const group = this.#state.groups.get(groupId);
     const partitions = group?.offsets.get(topic);
     if (group === undefined || partitions === undefined) return;
+    this.#state.bytes -= offsetBytes(topic, partitions.get(partition));
     partitions.delete(partition);
     if (partitions.size === 0) group.offsets.delete(topic);
     removeIfUnused(this.#state, group);

@@ -146,6 +146,11 @@ export class GroupLog {
     if (this.#state !== "closed") this.#unload(ErrorCode.NOT_LEADER_OR_FOLLOWER);
   }
 
+  /** Estimated memory of the loaded shard. */
+  get bytes(): number {
+    return this.#shard?.bytes ?? 0;
+  }
+
   get isLoading(): boolean {
     return this.#state === "loading";
   }

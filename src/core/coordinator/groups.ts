@@ -8,7 +8,11 @@
 import { assert } from "../../base/assert.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type PartitionIndex, partitionIndex, type Slot } from "../../base/ids.ts";
-import { groupMetadataBytesMax, groupRequestsParkedMax } from "../../base/limits.ts";
+import {
+  groupMemoryBytesMax,
+  groupMetadataBytesMax,
+  groupRequestsParkedMax,
+} from "../../base/limits.ts";
 import { Random } from "../../base/random.ts";
 import type { Topic } from "../metadata/metadata.ts";
 import {
@@ -186,6 +190,7 @@ export class Groups {
       offsetsRetentionMs: configs.brokerNumber("offsets.retention.minutes") * 60_000,
       retentionCheckMs: configs.brokerNumber("offsets.retention.check.interval.ms"),
       recordBytesMax: groupMetadataBytesMax,
+      freeBytes: () => this.#logs.reduce((free, log) => free - log.bytes, groupMemoryBytesMax),
     };
   }
 }

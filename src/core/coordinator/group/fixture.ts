@@ -26,6 +26,7 @@ export const testSettings: GroupSettings = {
   offsetsRetentionMs: 7 * 24 * 3_600_000,
   retentionCheckMs: 600_000,
   recordBytesMax: 4 * 1024 * 1024,
+  freeBytes: () => Number.POSITIVE_INFINITY,
 };
 
 const encoder = new TextEncoder();

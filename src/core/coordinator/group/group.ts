@@ -17,6 +17,7 @@ import { assert } from "../../../base/assert.ts";
 import type { PartitionIndex } from "../../../base/ids.ts";
 import type { Deadlines } from "../../../base/deadlines.ts";
 import type { CommittedOffset, GroupMetadata } from "./records.ts";
+import { groupBytes, memberBytes, metadataBytes, offsetBytes } from "./memory.ts";
 import type { Waiter } from "./operation.ts";
 
 export type GroupState = "Empty" | "PreparingRebalance" | "CompletingRebalance" | "Stable";
@@ -195,8 +196,21 @@ export class Group {
   /** Durable, changed by `apply` only: topic -> partition -> offset. No topic is empty. */
   readonly offsets = new Map<string, Map<PartitionIndex, CommittedOffset>>();
 
-  constructor(id: string) {
+  readonly #shard: { bytes: number };
+
+  /** The group adds the memory of its members to `shard.bytes`. */
+  constructor(id: string, shard = { bytes: 0 }) {
     this.id = id;
+    this.#shard = shard;
+  }
+
+  /** Recomputes the group's share of `ShardState.bytes`. */
+  countBytes(): number {
+    let bytes = groupBytes(this.id) + metadataBytes(this.stored);
+    for (const member of this.members.values()) bytes += memberBytes(member);
+    for (const [topic, partitions] of this.offsets)
+      for (const value of partitions.values()) bytes += offsetBytes(topic, value);
+    return bytes;
   }
 
   isDurable(): boolean {
@@ -234,7 +248,7 @@ export class Group {
     if (this.leader === null) this.leader = member.id;
     this.members.set(member.id, member);
     this.pending.delete(member.id);
-    this.#adjustSupport(member.protocols, 1);
+    this.#count(member, 1);
     this.setJoinWaiter(member, joining);
   }
 
@@ -243,7 +257,7 @@ export class Group {
     assert(member.joinWaiter === null, "a removed member must have no waiting JoinGroup");
     assert(member.syncWaiter === null, "a removed member must have no waiting SyncGroup");
     assert(this.members.delete(member.id), "only a member is removed");
-    this.#adjustSupport(member.protocols, -1);
+    this.#count(member, -1);
     this.unsynced.delete(member.id);
     if (member.instanceId !== null) this.staticMembers.delete(member.instanceId);
     if (this.leader === member.id) this.leader = this.#firstMember()?.id ?? null;
@@ -265,9 +279,9 @@ export class Group {
     rebalanceTimeoutMs: number,
     sessionTimeoutMs: number,
   ): void {
-    this.#adjustSupport(member.protocols, -1);
+    this.#count(member, -1);
     member.protocols = protocols;
-    this.#adjustSupport(protocols, 1);
+    this.#count(member, 1);
     member.rebalanceTimeoutMs = rebalanceTimeoutMs;
     member.sessionTimeoutMs = sessionTimeoutMs;
   }
@@ -404,8 +418,9 @@ export class Group {
     return this.members.values().next().value;
   }
 
-  #adjustSupport(protocols: readonly Protocol[], delta: 1 | -1): void {
-    for (const { name } of protocols) {
+  #count(member: Member, delta: 1 | -1): void {
+    this.#shard.bytes += delta * memberBytes(member);
+    for (const { name } of member.protocols) {
       const count = (this.#support.get(name) ?? 0) + delta;
       if (count === 0) this.#support.delete(name);
       else this.#support.set(name, count);

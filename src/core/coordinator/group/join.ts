@@ -27,7 +27,16 @@ import {
   startRebalance,
   resetSessionTimer,
 } from "./rebalance.ts";
-import { fitsInRecord, removeIfUnused, logEvent, type ShardState, store } from "./state.ts";
+import { memberBytes } from "./memory.ts";
+import {
+  canGrow,
+  createGroup,
+  fitsInRecord,
+  removeIfUnused,
+  logEvent,
+  type ShardState,
+  store,
+} from "./state.ts";
 import type { Operation, Waiter } from "./operation.ts";
 
 export interface JoinRequest {
@@ -81,11 +90,12 @@ export function planJoin(
     return reject(ErrorCode.UNKNOWN_SERVER_ERROR);
   }
   let group = state.groups.get(request.groupId);
+  if (!canGrow(state, operation, request.groupId, growthOf(group, request)))
+    return reject(ErrorCode.COORDINATOR_NOT_AVAILABLE);
   if (group === undefined) {
     if (request.memberId !== "") return reject(ErrorCode.UNKNOWN_MEMBER_ID);
     if (state.groups.size >= groupsPerShardMax) return reject(ErrorCode.COORDINATOR_NOT_AVAILABLE);
-    group = new Group(request.groupId);
-    state.groups.set(group.id, group);
+    group = createGroup(state, request.groupId);
   }
   if (!hasCapacity(state, group, request.memberId)) {
     evict(state, operation, group, request.memberId);
@@ -96,6 +106,15 @@ export function planJoin(
     joinExistingMember(state, operation, waiter, group, request);
   }
   removeIfUnused(state, group);
+}
+
+/** The bytes that a join adds. A returning member replaces its previous state. */
+function growthOf(group: Group | undefined, request: JoinRequest): number {
+  const { instanceId, memberId } = request;
+  const id = instanceId === null ? memberId : group?.staticMembers.get(instanceId);
+  const previous = group?.members.get(id ?? "");
+  if (previous === undefined) return memberBytes(request);
+  return memberBytes(request) - memberBytes({ ...request, protocols: previous.protocols });
 }
 
 /**

@@ -10,7 +10,15 @@ import {
   startRebalance,
   resetSessionTimer,
 } from "./rebalance.ts";
-import { fitsInRecord, removeIfUnused, logEvent, type ShardState, store } from "./state.ts";
+import { metadataBytes } from "./memory.ts";
+import {
+  canGrow,
+  fitsInRecord,
+  removeIfUnused,
+  logEvent,
+  type ShardState,
+  store,
+} from "./state.ts";
 import type { Operation, Waiter } from "./operation.ts";
 
 export interface SyncRequest {
@@ -114,6 +122,10 @@ function assign(state: ShardState, operation: Operation, group: Group, request: 
     // Fail the waiting members, which may rejoin with less metadata.
     dropAssignments(state, operation, group, ErrorCode.UNKNOWN_SERVER_ERROR);
     return startRebalance(state, operation, group, "the group metadata is too large");
+  }
+  if (!canGrow(state, operation, group.id, metadataBytes(value) - metadataBytes(group.stored))) {
+    dropAssignments(state, operation, group, ErrorCode.COORDINATOR_NOT_AVAILABLE);
+    return startRebalance(state, operation, group, "there is no memory for the assignment");
   }
   store(operation, group, value);
   group.transitionTo("Stable", operation.wall);

@@ -14,7 +14,8 @@ import type { Group } from "./group.ts";
 import { memberOf, memberError } from "./join.ts";
 import { type CommittedOffset, type GroupRecord, recordBytes } from "./records.ts";
 import { resetSessionTimer } from "./rebalance.ts";
-import type { ShardState } from "./state.ts";
+import { offsetBytes } from "./memory.ts";
+import { canGrow, type ShardState } from "./state.ts";
 import type { Operation } from "./operation.ts";
 
 export interface CommitRequest {
@@ -55,7 +56,7 @@ export function planCommit(
   const code = validateCommit(state, operation, request);
   const expireTimestamp =
     request.retentionMs === -1 ? -1 : Math.min(operation.wall + request.retentionMs, timeMax);
-  const records: GroupRecord[] = [];
+  const records: Extract<GroupRecord, { kind: "offset-commit" }>[] = [];
   const codes = request.topics.map((topic) =>
     topic.partitions.map((each) => {
       if (code !== ErrorCode.NONE) return code;
@@ -85,6 +86,14 @@ export function planCommit(
   const bytes = records.reduce((sum, record) => sum + recordBytes(record), 0);
   if (bytes > state.settings.recordBytesMax)
     return codes.map((partitions) => partitions.fill(ErrorCode.INVALID_COMMIT_OFFSET_SIZE));
+  const offsets = state.groups.get(request.groupId)?.offsets;
+  let growth = 0;
+  for (const { topic, partition, value } of records) {
+    const previous = offsets?.get(topic)?.get(partition);
+    growth += Math.max(0, offsetBytes(topic, value) - offsetBytes(topic, previous));
+  }
+  if (!canGrow(state, operation, request.groupId, growth))
+    return codes.map((partitions) => partitions.fill(ErrorCode.COORDINATOR_NOT_AVAILABLE));
   for (const record of records) operation.records.push(record);
   return codes;
 }

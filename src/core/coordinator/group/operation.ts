@@ -38,6 +38,7 @@ export interface GroupEvent {
     | "group-generation"
     | "group-empty"
     | "group-metadata-too-large"
+    | "group-memory-exhausted"
     | "member-expired"
     | "member-left"
     | "group-loaded";

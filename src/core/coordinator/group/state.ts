@@ -2,7 +2,9 @@
 
 import type { Random } from "../../../base/random.ts";
 import type { Deadlines } from "../../../base/deadlines.ts";
-import type { GroupTimer, Group } from "./group.ts";
+import { groupMemoryReserveBytes } from "../../../base/limits.ts";
+import { type GroupTimer, Group } from "./group.ts";
+import { groupBytes } from "./memory.ts";
 import { type GroupMetadata, recordBytes } from "./records.ts";
 import type { Operation } from "./operation.ts";
 
@@ -22,6 +24,8 @@ export interface GroupSettings {
   readonly retentionCheckMs: number;
   /** Limit for a group metadata record, and for the records of one OffsetCommit. */
   readonly recordBytesMax: number;
+  /** What is left of the group memory limit, which all shards of the node share. */
+  readonly freeBytes: () => number;
 }
 
 /**
@@ -36,6 +40,30 @@ export interface ShardState {
   readonly subscribedTopics: SubscribedTopics;
   readonly timers: Deadlines<GroupTimer>;
   readonly groups: Map<string, Group>;
+  /** Estimated memory of `groups`, without their timers. */
+  bytes: number;
+}
+
+export function createGroup(state: ShardState, id: string): Group {
+  const group = new Group(id, state);
+  state.groups.set(id, group);
+  state.bytes += groupBytes(id);
+  return group;
+}
+
+/** Whether the group may take `bytes` more memory. Logs the reason if not. */
+export function canGrow(
+  state: ShardState,
+  operation: Operation,
+  id: string,
+  bytes: number,
+): boolean {
+  const group = state.groups.get(id);
+  const reserve = group === undefined ? groupMemoryReserveBytes : 0;
+  if (bytes <= 0 || bytes + reserve <= state.settings.freeBytes()) return true;
+  const reason = "this node has reached its group memory limit; delete unused groups";
+  logEvent(operation, "group-memory-exhausted", group ?? new Group(id), reason);
+  return false;
 }
 
 export function logEvent(
@@ -63,7 +91,7 @@ export function store(operation: Operation, group: Group, value: GroupMetadata):
 export function removeIfUnused(state: ShardState, group: Group): void {
   if (!group.isUnused() || group.state !== "Empty") return;
   group.cancelTimers(state.timers);
-  state.groups.delete(group.id);
+  if (state.groups.delete(group.id)) state.bytes -= groupBytes(group.id);
 }
 
 /**

@@ -1,0 +1,35 @@
+// Estimates of the heap that group state takes, in bytes, for the node's group memory limit.
+
+import { memberIdPrefixMax } from "../../../base/limits.ts";
+import { type CommittedOffset, type GroupMetadata, recordBytes } from "./records.ts";
+
+/** A small object and its map entry. */
+const entryBytes = 256;
+/** Covers a pending member id, whose only state is its timer. */
+export const timerBytes = entryBytes + 2 * memberIdPrefixMax;
+
+export function groupBytes(id: string): number {
+  return 4 * entryBytes + 2 * id.length;
+}
+
+export function offsetBytes(topic: string, value: CommittedOffset | undefined): number {
+  return value === undefined ? 0 : entryBytes + 2 * (topic.length + value.metadata.length);
+}
+
+/** Includes the members' assignments. */
+export function metadataBytes(value: GroupMetadata | null): number {
+  return value === null ? 0 : recordBytes({ kind: "group-metadata", group: "", value });
+}
+
+export function memberBytes(member: {
+  readonly instanceId: string | null;
+  readonly clientId: string;
+  readonly protocolType: string;
+  readonly protocols: readonly { readonly name: string; readonly metadata: Uint8Array }[];
+}): number {
+  const { instanceId, clientId, protocolType, protocols } = member;
+  return protocols.reduce(
+    (sum, { name, metadata }) => sum + entryBytes + 2 * name.length + metadata.byteLength,
+    entryBytes + 2 * ((instanceId?.length ?? 0) + clientId.length + protocolType.length),
+  );
+}
