@@ -101,7 +101,8 @@ function bundled(metafile: unknown): readonly Component[] {
   if (!isJsonObject(inputs)) throw new Error("the bundler's metafile names no inputs");
   const lock = readLock();
   const files = Map.groupBy(
-    Object.keys(inputs),
+    // The metafile omits what a macro embeds (src/client/wasm_binary.ts).
+    [...Object.keys(inputs), "node_modules/@platformatic/wasm-utils/dist/native.wasm"],
     (path) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(path)?.[0] ?? "",
   );
   files.delete("");

@@ -61,3 +61,10 @@ describe("client: compression", () => {
     expect(new TextDecoder().decode(decompressSection(lz4, Codec.lz4))).toBe("abcdcdcdcdcde");
   });
 });
+
+test("client: LZ4 still works after thousands of corrupt batches", () => {
+  const frame = Buffer.from("04224d1860408202000080616200000000", "hex");
+  for (let i = 0; i < 3000; i += 1)
+    expect(() => decompressSection(frame.subarray(1), Codec.lz4)).toThrow(CorruptBatchError);
+  expect(new TextDecoder().decode(decompressSection(frame, Codec.lz4))).toBe("ab");
+}, 120_000);

@@ -2,7 +2,7 @@
 // Kafka's codecs. LZ4 and Snappy are WebAssembly, so they work on every target without a native addon.
 
 import { gunzipSync, gzipSync, zstdCompressSync, zstdDecompressSync } from "node:zlib";
-import type * as WasmCodecs from "@platformatic/wasm-utils/bundled";
+import type * as WasmCodecs from "./wasm_codecs.ts";
 import { Codec } from "../base/batch_summary.ts";
 import { decompressedBatchBytesMax } from "../base/limits.ts";
 import { batchHeaderBytes, replaceRecords } from "../wire/batch.ts";
@@ -45,7 +45,7 @@ export function decompressSection(section: Uint8Array, codec: number): Uint8Arra
 const tooLarge = `the records decompress to more than ${decompressedBatchBytesMax} bytes`;
 
 /** Loaded on first use, because loading compiles the module. */
-const wasm = () => require("@platformatic/wasm-utils/bundled") as typeof WasmCodecs; // proof: same module
+const wasm = () => require("./wasm_codecs.ts") as typeof WasmCodecs; // proof: same module
 
 function decompress(section: Buffer, codec: number): Uint8Array {
   switch (codec) {
@@ -54,7 +54,7 @@ function decompress(section: Buffer, codec: number): Uint8Array {
     case Codec.zstd:
       return zstdDecompressSync(section, { maxOutputLength: decompressedBatchBytesMax });
     case Codec.lz4:
-      return wasm().lz4Decompress(section);
+      return wasm().decode("lz4_decompress", section);
     case Codec.snappy:
       return Buffer.concat(Array.from(snappyBlocks(section), decompressSnappyBlock));
     default:
@@ -77,9 +77,9 @@ function* snappyBlocks(section: Buffer): Generator<Buffer, void, void> {
   }
 }
 
-function decompressSnappyBlock(block: Buffer): Buffer {
+function decompressSnappyBlock(block: Buffer): Uint8Array {
   // The decoder allocates the length that the block claims. A five-byte varint claims 256 MiB or more.
   if (block.length > 4 && block.subarray(0, 4).every((byte) => byte >= 0x80))
     throw new Error(tooLarge);
-  return wasm().snappyDecompress(block);
+  return wasm().decode("snappy_decompress", block);
 }
