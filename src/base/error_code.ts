@@ -93,3 +93,6 @@ export function truncateMessage(message: string | null): string | null {
   if (message === null || message.length <= messageCharsMax) return message;
   return `${message.slice(0, messageCharsMax)}...`;
 }
+
+/** Kafka has no code for a full disk, so Produce sends this message with KAFKA_STORAGE_ERROR. */
+export const diskFullMessage = "the leader's disk is full";

@@ -1,7 +1,7 @@
 // Consuming over HTTP.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { httpPartitionsMax } from "../../src/base/limits.ts";
+import { httpPartitionsMax, httpRecordsMax } from "../../src/base/limits.ts";
 import { kcat } from "../harness/tools/kcat.ts";
 import { curl, get, type HttpServer, send, slugOf, startHttp } from "./http.ts";
 
@@ -234,4 +234,19 @@ test("http: an event stream includes new partitions and ends at shutdown", async
   await reader?.read().catch(() => {});
   await node.server.start();
   base = node.base();
+});
+
+test("http: a backlog in one partition does not starve the others in a stream", async () => {
+  const url = await topic("fair", 2);
+  const records = Array.from({ length: httpRecordsMax }, () => ({ partition: 0, value: "a" }));
+  for (let i = 0; i < 2; i += 1) expect((await send(url, "POST", { records })).status).toBe(200);
+  await send(url, "POST", { partition: 1, value: "other" });
+  const events = await fetch(`${url}?from=earliest`, { headers: { accept: "text/event-stream" } });
+  let seen = "";
+  for await (const chunk of events.body ?? []) {
+    seen += Buffer.from(chunk).toString();
+    if (seen.includes('"other"')) break;
+  }
+  const before = seen.slice(0, seen.indexOf('"other"')).match(/"value":"a"/g);
+  expect(before?.length).toBeLessThanOrEqual(httpRecordsMax);
 });

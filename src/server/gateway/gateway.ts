@@ -83,10 +83,6 @@ export class Gateway {
     return this.#host.node.broker.wall;
   }
 
-  get isDiskFull(): boolean {
-    return !this.#host.node.broker.partitions.disk.isWritable;
-  }
-
   get isIdle(): boolean {
     return this.#requestsInFlight === 0 && this.streams.size === 0;
   }

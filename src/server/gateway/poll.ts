@@ -35,11 +35,11 @@ const sessionless = -1;
 
 function requestOf(
   topic: Topic,
-  positions: Positions,
+  positions: readonly (readonly [PartitionIndex, number])[],
   waitMs: number,
   bytesMax: number,
 ): FetchRequest {
-  const partitions = [...positions].map(([partition, fetchOffset]) => ({
+  const partitions = positions.map(([partition, fetchOffset]) => ({
     partition,
     currentLeaderEpoch: none,
     fetchOffset: offset(fetchOffset),
@@ -75,6 +75,8 @@ export class Poll {
   /** Resets an out-of-range position to the nearest valid offset instead of failing. */
   readonly #clamp: boolean;
   #stopped = false;
+  /** The partition to read first. It rotates, so that a backlog cannot starve other partitions. */
+  #first = 0;
 
   constructor(
     session: Session,
@@ -124,6 +126,7 @@ export class Poll {
     const budget = { records: limit, bytes, headers: decodedHeadersMax };
     for (const { partition, records } of fetched)
       await this.#decode(partition, records, budget, onRecord);
+    this.#first = (fetched.find(({ records }) => records.length > 0)?.partition ?? -1) + 1;
     return limit - budget.records;
   }
 
@@ -134,9 +137,14 @@ export class Poll {
   }
 
   async #fetch(waitMs: number): Promise<readonly FetchedPartition[]> {
-    const request = requestOf(this.#topic, this.positions, waitMs, this.#bytesMax);
+    const compare = (a: number, b: number): number =>
+      Number(a < this.#first) - Number(b < this.#first) || a - b;
+    const positions = [...this.positions].sort(([a], [b]) => compare(a, b));
+    const request = requestOf(this.#topic, positions, waitMs, this.#bytesMax);
     const { responses } = await this.#session.fetch(request, this.#abort.signal);
-    const partitions = partitionsIn(responses).sort((a, b) => a.partitionIndex - b.partitionIndex);
+    const partitions = partitionsIn(responses).sort((a, b) =>
+      compare(a.partitionIndex, b.partitionIndex),
+    );
     const fetched: FetchedPartition[] = [];
     for (const {
       partitionIndex,

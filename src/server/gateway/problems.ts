@@ -1,7 +1,7 @@
 // Errors of the HTTP and RPC APIs, as RFC 9457 problem details. One table defines the status and
 // title of each problem type, and another maps Kafka error codes to them.
 
-import { ErrorCode } from "../../base/error_code.ts";
+import { diskFullMessage, ErrorCode } from "../../base/error_code.ts";
 
 export const problems = {
   "malformed-json": [400, "The JSON text is malformed"],
@@ -193,10 +193,10 @@ export const problemTypes: ReadonlyMap<string, ProblemType> = new Map(
 );
 
 /** Converts a Kafka error code to a problem. An empty `message` is replaced by the title. */
-export function problemOf(code: number, message: string, isDiskFull = false): Problem {
+export function problemOf(code: number, message: string): Problem {
   const mapping = byCode.get(code);
   const slug =
-    isDiskFull && code === ErrorCode.KAFKA_STORAGE_ERROR
+    message === diskFullMessage && code === ErrorCode.KAFKA_STORAGE_ERROR
       ? "disk-full"
       : (mapping?.[0] ?? "rejected");
   const remedy =

@@ -13,6 +13,7 @@ import type {
   ResponseBody,
 } from "../requests/request.ts";
 import { busy, Problem, problemOf, shuttingDown, unknownOutcome } from "./problems.ts";
+import type { ProduceQueue } from "./produce_queue.ts";
 import { hasFetchResult, routes, type Topology } from "./routing.ts";
 
 /** Failover takes about a second. After this long, the cluster has probably lost its quorum. */
@@ -57,7 +58,18 @@ export class Router {
     this.#send = send;
   }
 
-  async request<N extends RequestName>(request: ApiRequest<N>): Promise<ResponseBody<N>> {
+  /** Sends one batch, in order with the other batches of `queue`. */
+  produce(queue: ProduceQueue, request: ApiRequest<"Produce">): Promise<ResponseBody<"Produce">> {
+    return queue.submit(
+      () => routes.Produce?.split(this.#topology, request.body)[0]?.[0],
+      (beforeRetry) => this.request(request, beforeRetry),
+    );
+  }
+
+  async request<N extends RequestName>(
+    request: ApiRequest<N>,
+    beforeRetry?: () => Promise<unknown>,
+  ): Promise<ResponseBody<N>> {
     const route = routes[request.api];
     let deadline = Number.POSITIVE_INFINITY;
     for (let backoffMs = backoffMsMin; ; backoffMs = Math.min(2 * backoffMs, backoffMsMax)) {
@@ -66,8 +78,8 @@ export class Router {
       const isSufficient = finished.some((each) => route?.isSufficient?.(unwrap(request, each)));
       if (finished.length === attempts.length || isSufficient) return merge(request, finished);
       deadline = Math.min(deadline, performance.now() + retryMsMax);
+      await Promise.all([Bun.sleep(backoffMs), beforeRetry?.()]);
       if (performance.now() >= deadline) return merge(request, attempts);
-      await Bun.sleep(backoffMs);
     }
   }
 

@@ -28,6 +28,7 @@ import {
 } from "../requests/request.ts";
 import type { Gateway } from "./gateway.ts";
 import { Problem, problemOf, unknownOutcome } from "./problems.ts";
+import { ProduceQueue } from "./produce_queue.ts";
 
 export type AppendResult = ResponseBody<"Produce">["topics"][number]["partitions"][number];
 
@@ -36,6 +37,8 @@ const produceTimeoutMs = 30_000;
 export class Session {
   readonly gateway: Gateway;
   readonly caller: Caller;
+  /** By slot. */
+  readonly #queues = new Map<number | undefined, ProduceQueue>();
 
   /** `clientAddress` is the client's IP address. */
   constructor(gateway: Gateway, clientAddress: string) {
@@ -90,12 +93,14 @@ export class Session {
     acks: number,
     expectedEnd: Offset | None = none,
   ): Promise<AppendResult> {
+    const queue = this.#queues.get(topic.slots[index]) ?? new ProduceQueue();
+    this.#queues.set(topic.slots[index], queue);
     const { topics } = await this.gateway.admit(batch.byteLength, (router) => {
       const records = new Uint8Array(batch);
       const isIdempotent =
         records.byteLength >= batchHeaderBytes &&
         batchProducerId(new DataView(records.buffer), 0) >= 0;
-      return router.request({
+      return router.produce(queue, {
         api: "Produce",
         body: {
           transactionalId: null,
@@ -111,7 +116,7 @@ export class Session {
     const result = topics[0]?.partitions[0];
     assert(result !== undefined, "a Produce response covers the requested partition");
     if (result.errorCode === ErrorCode.NONE) return result;
-    throw produceProblem(topic, result, this.gateway.isDiskFull);
+    throw produceProblem(topic, result);
   }
 }
 
@@ -125,7 +130,7 @@ export function partitionOf({ name, slots }: Topic, index: number): PartitionInd
   );
 }
 
-function produceProblem(topic: Topic, result: AppendResult, isDiskFull: boolean): Problem {
+function produceProblem(topic: Topic, result: AppendResult): Problem {
   const { errorCode, errorMessage, recordErrors } = result;
   const { name, configs, replicationFactor } = topic;
   const detail = recordErrors[0]?.message ?? errorMessage ?? "";
@@ -147,7 +152,7 @@ function produceProblem(topic: Topic, result: AppendResult, isDiskFull: boolean)
         { kafkaCode: errorCode, retryable: false },
       );
   }
-  return problemOf(errorCode, detail, isDiskFull);
+  return problemOf(errorCode, detail);
 }
 
 /**

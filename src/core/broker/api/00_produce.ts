@@ -13,7 +13,7 @@ import {
   summaryStride,
   BatchError,
 } from "../../../base/batch_summary.ts";
-import { ErrorCode } from "../../../base/error_code.ts";
+import { diskFullMessage, ErrorCode } from "../../../base/error_code.ts";
 import {
   type None,
   none,
@@ -305,7 +305,7 @@ function planPartition(
       rejectNotLeader(broker, pending, slot, result);
       reserveSequenceOf(broker, slot, summary, 0);
     } else {
-      reject(result, code, "the partition could not be loaded");
+      reject(result, code, storageMessage(broker, "the partition could not be loaded"));
       if (code === ErrorCode.KAFKA_STORAGE_ERROR) reserveSequenceOf(broker, slot, summary, 0);
     }
     pending.completeBatch();
@@ -485,7 +485,7 @@ function appendBatch(
         return reject(
           result,
           ErrorCode.KAFKA_STORAGE_ERROR,
-          "an earlier batch of this producer must be retried first",
+          storageMessage(broker, "an earlier batch of this producer must be retried first"),
         );
       case "duplicate": {
         result.baseOffset = outcome.baseOffset as Offset; // proof: an assigned offset
@@ -607,8 +607,14 @@ function validateCapacity(
   const code = broker.partitions.checkAppend(slot, batch.byteLength, pending.isLarge);
   if (code === ErrorCode.NONE) return true;
   const isDisk = code === ErrorCode.KAFKA_STORAGE_ERROR;
-  const message = isDisk ? "the disk is full or overloaded" : replicationTimeoutMessage;
+  const message = isDisk
+    ? storageMessage(broker, "the disk is overloaded")
+    : replicationTimeoutMessage;
   return fail(result, code, message);
+}
+
+function storageMessage(broker: Broker, otherwise: string): string {
+  return broker.partitions.disk.isWritable ? otherwise : diskFullMessage;
 }
 
 export const produce = defineHandler<ProduceRequest, ProduceResponse>("Produce", handle);

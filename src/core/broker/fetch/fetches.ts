@@ -173,16 +173,16 @@ export class Fetches {
   /** Partitions open lazily. The fetch continues once all of its partitions are open. */
   #whenAllOpen(job: FetchJob, then: () => void): void {
     const broker = this.#broker;
-    let onConnectionClosed = 1;
+    let pending = 1;
     const opened = (): void => {
-      onConnectionClosed -= 1;
-      if (onConnectionClosed === 0) then();
+      pending -= 1;
+      if (pending === 0) then();
     };
     for (const part of job.parts) {
       this.#resolve(part);
       const slot = part.slot as Slot; // proof: set by resolve
       if (slot < 0 || broker.partitions.isOpen(slot) || this.#isRecovering(slot)) continue;
-      onConnectionClosed += 1;
+      pending += 1;
       broker.partitions.whenOpen(slot, opened);
     }
     opened();
