@@ -23,7 +23,7 @@ import {
 import type { ControlThread } from "./control/control_thread.ts";
 import { DataPeers } from "./data_peers.ts";
 import { corruptionFields } from "./disk/corruption.ts";
-import { connectionLimit } from "./lifecycle/fd_limit.ts";
+import { connectionLimit, reserveForPeers } from "./lifecycle/fd_limit.ts";
 import { Disk } from "./disk/disk.ts";
 import { ExitCode, FatalError } from "./lifecycle/exit.ts";
 import { attachSupervisor } from "./lifecycle/supervisor.ts";
@@ -446,9 +446,10 @@ function logCertificate(log: Log, { cert }: Certificates): void {
 }
 
 function limitsOf({ kafka }: Config): KafkaLimits {
+  const limit = connectionLimit();
   return {
     idleMsMax: kafka.connections_max_idle_ms,
-    connectionsMax: Math.min(connectionsMax, connectionLimit()),
+    connectionsMax: (nodeCount) => Math.min(connectionsMax, reserveForPeers(limit, nodeCount)),
     bytesMax: kafka.socket_request_max_bytes,
   };
 }

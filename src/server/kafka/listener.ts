@@ -12,7 +12,7 @@ import { RequestBudget } from "./request_budget.ts";
 /** Dynamic configs. Changes to the last two affect only new connections. */
 export interface KafkaLimits {
   readonly idleMsMax: number;
-  readonly connectionsMax: number;
+  readonly connectionsMax: (nodeCount: number) => number;
   /** Largest request. */
   readonly bytesMax: number;
 }
@@ -133,8 +133,8 @@ export class KafkaListener {
   }
 
   get #connectionsMax(): number {
-    const { configs } = this.#host.node.broker.image;
-    return Math.min(this.limits.connectionsMax, configs.brokerNumber("max.connections"));
+    const { configs, nodeCount } = this.#host.node.broker.image;
+    return Math.min(this.limits.connectionsMax(nodeCount), configs.brokerNumber("max.connections"));
   }
 
   /** The limits are dynamic broker configs. Lowering one does not close existing connections. */

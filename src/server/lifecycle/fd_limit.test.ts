@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { parseConnectionLimit } from "./fd_limit.ts";
+import { parseConnectionLimit, reserveForPeers } from "./fd_limit.ts";
 
 test("server: the connection limit reserves file descriptors for the log", () => {
   const line = "Max open files            1024                 524288               files     \n";
@@ -8,4 +8,10 @@ test("server: the connection limit reserves file descriptors for the log", () =>
   expect(parseConnectionLimit("Max open files            unlimited            unlimited")).toBe(
     Infinity,
   );
+});
+
+test("server: the reserve grows with the cluster", () => {
+  expect([0, 1, 3, 50, 500].map((nodes) => reserveForPeers(768, nodes))).toEqual([
+    768, 768, 756, 474, 1,
+  ]);
 });

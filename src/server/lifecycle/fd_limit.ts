@@ -3,8 +3,15 @@
 
 import { readFileSync } from "node:fs";
 
-/** Reserved for segments, indexes, peers and HTTP connections. */
+/** Reserved for segments, indexes, peer handshakes and HTTP connections. */
 const reservedDescriptors = 256;
+/** The control, data and request channels each have a connection in both directions. */
+const descriptorsPerPeer = 6;
+
+/** Lowers a single node's connection limit by what its peers need, but never below 1. */
+export function reserveForPeers(limit: number, nodeCount: number): number {
+  return Math.max(1, limit - descriptorsPerPeer * Math.max(0, nodeCount - 1));
+}
 
 /** Parses /proc/self/limits. Returns at least 1, so that an operator can still connect. */
 export function parseConnectionLimit(limits: string): number {
