@@ -76,7 +76,7 @@ export const cases: Readonly<Record<string, Case>> = {
   startup: {
     description: "from exec to the first acknowledged record",
     run: benchStartup,
-    sides: ["null", "kafka", "os"],
+    sides: ["null", "kafka", "os", "baseline"],
     shapes: ["B1"],
     ...{ vs: "null", defaultShapes: ["B1"], pairs },
   },

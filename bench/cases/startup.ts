@@ -28,8 +28,7 @@ function sideOf(name: SystemName, options: Options, systems: Map<string, LaunchC
   return {
     name,
     prepare() {
-      const { durability, settings } = options;
-      launchConfigs = prepareSystem(name, { durability, settings }, true);
+      launchConfigs = prepareSystem(name, options, true);
       systems.set(name, launchConfigs);
       return Promise.resolve();
     },

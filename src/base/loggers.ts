@@ -9,6 +9,12 @@ export const loggerNames: readonly string[] = ["kafka.controller", "kafka.reques
 
 export class Loggers {
   readonly #levels = new Map([["kafka.request.logger", "WARN"]]);
+  #logsRequests = false;
+
+  /** Whether `kafka.request.logger` has DEBUG enabled. Cached, because every response checks it. */
+  get logsRequests(): boolean {
+    return this.#logsRequests;
+  }
 
   levelOf(logger: string): string {
     return this.#levels.get(logger) ?? this.#levels.get("root") ?? "INFO";
@@ -18,6 +24,7 @@ export class Loggers {
   setLevel(logger: string, level: string | null): void {
     if (level === null) this.#levels.delete(logger);
     else this.#levels.set(logger, level);
+    this.#logsRequests = this.isEnabled("kafka.request.logger", "DEBUG");
   }
 
   isEnabled(logger: string, level: string): boolean {

@@ -401,8 +401,7 @@ export class Host implements Effects {
 
   reply(call: Call, response: unknown, waited = false): void {
     this.#connections.get(call.connection)?.respond(call, response);
-    const logger = "kafka.request.logger";
-    if (this.node.broker.image.configs.loggers.isEnabled(logger, "DEBUG")) {
+    if (this.node.broker.image.configs.loggers.logsRequests) {
       const { apiKey, version, correlationId, principal, clientAddress } = call;
       const fields = {
         apiKey,
@@ -412,7 +411,7 @@ export class Host implements Effects {
         clientAddress,
         clientId: call.clientId ?? "",
       };
-      this.#log.debug("request-completed", { logger, ...fields });
+      this.#log.debug("request-completed", { logger: "kafka.request.logger", ...fields });
     }
     if (call.apiKey < 0) return; // Request metrics cover Kafka APIs only.
     this.counters.errors.add(call.apiKey, response);

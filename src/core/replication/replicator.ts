@@ -180,7 +180,7 @@ export class Replicator {
     this.assertInvariants(slot);
   }
 
-  /** Runs after each message, metadata change and tick that concerns the partition. */
+  /** Checks each role of the partition, and that the roles agree with each other. */
   private assertInvariants(slot: Slot): void {
     const leader = this.leaders.get(slot);
     const recovery = this.recoveries.get(slot);
@@ -239,7 +239,10 @@ export class Replicator {
 
   receive(from: NodeId, message: PeerMessage, effects: ReplicationEffects): void {
     this.dispatch(from, message, effects);
-    this.assertInvariants(message.slot);
+    // These two arrive for every batch, and each changes only one role.
+    if (message.kind === "store") this.member.assertInvariants(message.slot);
+    else if (message.kind === "stored") this.leaders.get(message.slot)?.assertInvariants();
+    else this.assertInvariants(message.slot);
   }
 
   private dispatch(from: NodeId, message: PeerMessage, effects: ReplicationEffects): void {
