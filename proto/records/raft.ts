@@ -53,7 +53,7 @@ export const JournalRecord = singleVersion("JournalRecord", {
   reset: position.nullable(),
   entries: array(entry),
   repaired: array(entry),
-  /** Set in the first record only: the cluster ID and initial membership. */
+  /** The cluster ID and initial membership. */
   origin: struct({ clusterId: string, configuration }).nullable(),
 });
 

@@ -101,3 +101,10 @@ test("journal: the vote is unknown if the latest record is corrupt", () => {
   ]);
   expect(replay(records, records.length)).toBeNull();
 });
+
+test("journal: the initial membership survives a corrupt first record", () => {
+  const journal = new Journal(1000);
+  journal.markCorrupt(1);
+  for (const batch of writeJournal([[1, 1]]).slice(1)) journal.replay(batch);
+  expect(journal.origin).toEqual({ clusterId: "c", configuration });
+});

@@ -29,7 +29,7 @@ import { buildBatch, readValues } from "../../wire/records.ts";
 import { type DecodeRejection, isRejected, rejection } from "../../wire/rejection.ts";
 import { entriesOf, entryOf, fieldsOf } from "./raft_values.ts";
 
-/** The cluster that a data directory belongs to, stored in its first journal record. */
+/** The cluster that a data directory belongs to. */
 export interface Origin {
   readonly clusterId: string;
   /** The initial membership. Empty if the node joined an existing cluster. */
@@ -184,20 +184,17 @@ export class Journal {
     assert(this.isEmpty, "a data directory joins only one cluster");
     this.origin = origin;
     const write = { term: 0, vote: null, commit: 0, reset: null, entries: [], repaired: [] };
-    return this.#write(write, origin, append);
+    return this.write(write, append);
   }
 
   write(write: Write, append: Append): LogPosition {
-    return this.#write(write, null, append);
-  }
-
-  #write(write: Write, origin: Origin | null, append: Append): LogPosition {
     const record = {
       ...write,
       entries: write.entries.map(fieldsOf),
       repaired: write.repaired.map(fieldsOf),
       after: this.#last,
-      origin,
+      // Raft cannot repair this from another member, so every record repeats it.
+      origin: this.origin,
     };
     if (write.reset !== null) this.#last = write.reset;
     const value = encodeVersioned(JournalRecord, 0, record);

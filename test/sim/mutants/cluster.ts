@@ -411,4 +411,17 @@ export const clusterBugs: readonly PlantedBug[] = [
     violation: /skipped limbo/,
     overrides: { faults: "powerCut", workloads: "", nodes: 3, durability: "os" },
   },
+  {
+    name: "initial-membership-stored-once",
+    description: "a corrupt first journal record loses the initial voters",
+    edits: [
+      [
+        "src/core/controller/journal.ts",
+        "origin: this.origin",
+        "origin: this.isEmpty ? this.origin : null",
+      ],
+    ],
+    violation: /fenced|0 voters/,
+    overrides: { faults: "journalCorruption", workloads: "", nodes: 3, thinkMs: 500 },
+  },
 ];
