@@ -60,7 +60,7 @@ test("cluster: a remote leader that cannot extend its log gives 507", async () =
   const folder = join(leader.dataDir, "log");
   const last = Math.max(...readdirSync(folder).map((name) => Number.parseInt(name, 10) || 0));
   // A directory with the name of a future segment has the same effect as a full disk.
-  for (const ahead of [2, 3, 4])
+  for (let ahead = 2; ahead < 200; ahead += 1)
     mkdirSync(join(folder, `${String(last + ahead).padStart(10, "0")}.seg`));
   const record = { value: "a".repeat(1_000_000) };
   let status = 200;
