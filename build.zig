@@ -1,5 +1,5 @@
-//! Builds the native half of Pyralog: the storage library, its tests, its generated ABI files.
-//! The release targets below are the release matrix; nothing else lists them for Zig.
+//! Builds the native library, its tests and the generated ABI files. `releases` is the only list of
+//! release targets for Zig.
 
 const std = @import("std");
 const builtin = @import("builtin");
@@ -14,7 +14,7 @@ comptime {
 const Release = struct {
     /// Directory below zig-out/, also the suffix of the condition that package.json selects by.
     name: []const u8,
-    /// glibc 2.17 is the floor of Bun's own runtime: the library must not be the stricter part.
+    /// glibc 2.17 is Bun's own minimum, and the library must not require a newer one.
     triple: []const u8,
     cpu: []const u8,
 };
@@ -29,8 +29,8 @@ const releases = [_]Release{
 };
 
 pub fn build(b: *std.Build) void {
-    // Bun's own floor on x86-64 is x86_64_v2. Faster instructions are chosen at run time, so a
-    // library that was built on one machine runs on the other.
+    // x86_64_v2 is Bun's own minimum. Faster instructions are selected at run time, so the library
+    // is portable between machines.
     const target = b.standardTargetOptions(.{ .default_target = .{
         .cpu_model = if (builtin.cpu.arch == .x86_64)
             .{ .explicit = &std.Target.x86.cpu.x86_64_v2 }
@@ -47,7 +47,7 @@ pub fn build(b: *std.Build) void {
     const filters = b.option(
         []const []const u8,
         "test-filter",
-        "run only the tests whose name holds this text",
+        "run only the tests whose name contains this text",
     ) orelse &.{};
     const sanitize_thread = b.option(
         bool,
@@ -119,7 +119,7 @@ fn add_library(
     return b.addLibrary(.{
         .name = "pyralog",
         .linkage = .dynamic,
-        // Zig's own x86-64 backend refuses the vector instructions of crc32c.zig.
+        // Zig's own x86-64 backend does not support the vector instructions in crc32c.zig.
         .use_llvm = true,
         .root_module = module,
     });
@@ -132,8 +132,6 @@ fn install_library(
 ) *std.Build.Step {
     return &b.addInstallArtifact(lib, .{
         .dest_dir = .{ .override = .{ .custom = directory } },
-        .pdb_dir = .disabled,
-        .implib_dir = .disabled,
     }).step;
 }
 
@@ -159,7 +157,7 @@ fn add_run(b: *std.Build, tests: *std.Build.Step.Compile) *std.Build.Step {
     return &run.step;
 }
 
-/// The C header compiles, and its asserts find the layouts that Zig made.
+/// Compiles the C header, whose static assertions verify the struct layouts.
 fn add_header_check(b: *std.Build, target: std.Build.ResolvedTarget) *std.Build.Step {
     const module = b.createModule(.{ .target = target, .optimize = .debug, .link_libc = true });
     const source = b.addWriteFiles().add("header.c", "#include \"pyralog.h\"\n");
@@ -206,6 +204,6 @@ fn add_bench(
     });
     const run = b.addRunArtifact(bench);
     run.addPassthruArgs();
-    b.step("bench", "benches of the engine's parts: zig build bench [-- NAME...]")
+    b.step("bench", "engine microbenchmarks: zig build bench [-- NAME...]")
         .dependOn(&run.step);
 }

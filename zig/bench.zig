@@ -1,5 +1,5 @@
-//! `zig build bench [-- NAME...]`: what the parts of the engine cost, all that are timed without a
-//! name. One JSON line per bench. `instructions` counts under valgrind and is what CI holds to.
+//! `zig build bench [-- NAME...]`: engine microbenchmarks, printed as one JSON line each. Without a
+//! name, runs all timed benchmarks. `instructions` counts instructions under Valgrind for CI.
 
 const std = @import("std");
 const instructions = @import("bench/instructions.zig");

@@ -1,5 +1,5 @@
-//! The root of `zig build fuzz`. With --fuzz=COUNT it searches; the exit code is 0 also where it
-//! found something, so a gate looks for a FUZZING REPORT and for .zig-cache/f/crash.
+//! The root of `zig build fuzz`. With --fuzz=COUNT it searches for new inputs. It exits with 0 even
+//! after a crash, so callers must check for a FUZZING REPORT and for .zig-cache/f/crash.
 
 test {
     _ = @import("codec/batch_fuzz.zig");

@@ -1,4 +1,4 @@
-//! The root of a library for tests: the engine for the simulator of replication.
+//! The root of a test library that runs the engine inside the replication simulator.
 
 comptime {
     _ = @import("testing/nodes.zig");

@@ -52,7 +52,7 @@ const Listing = struct {
     found: u32 = 0,
 
     /// A file with a test that is not imported above would never be compiled.
-    fn see(listing: *Listing, name: [:0]const u8) void {
+    fn check_file(listing: *Listing, name: [:0]const u8) void {
         if (!std.mem.endsWith(u8, name, ".zig")) return;
         var buffer: [256]u8 = undefined;
         const import = std.fmt.bufPrint(&buffer, "@import(\"{s}{s}\")", .{
@@ -86,14 +86,14 @@ const Listing = struct {
 test "zig: every file with tests is in this list" {
     var io: Io = .{};
     var found: u32 = 0;
-    const places = .{
+    const folders = .{
         "",            "abi/",            "bench/",            "codec/",        "os/",
         "testing/",    "store/",          "store/background/", "store/format/", "store/index/",
         "store/read/", "store/recovery/", "store/tests/",      "store/write/",
     };
-    inline for (places) |place| {
-        var listing: Listing = .{ .io = &io, .directory = place };
-        try io.list("zig/" ++ place, &listing, Listing.see);
+    inline for (folders) |folder| {
+        var listing: Listing = .{ .io = &io, .directory = folder };
+        try io.list("zig/" ++ folder, &listing, Listing.check_file);
         try std.testing.expectEqual(0, listing.missing);
         found += listing.found;
     }

@@ -108,11 +108,11 @@ class Node {
     const log = createLog(config.observability.log_level);
     const { opened } = directory;
     const wasClean = opened.bootKind === "first" || opened.bootKind === "clean";
-    if (!wasClean || opened.damagedRanges > 0) {
+    if (!wasClean || opened.corruptRanges > 0) {
       log.warn("recovered", {
         boot: opened.bootKind,
         tornBytes: opened.tornBytes,
-        damagedRanges: opened.damagedRanges,
+        corruptRanges: opened.corruptRanges,
       });
     }
     if (config.storage.io === "direct" && !opened.direct) {
@@ -128,7 +128,7 @@ class Node {
     // Signals are handled during startup too.
     void stopSignal.then(() => node.stop());
     // The seed reproduces the core's random choices.
-    log.info("starting", { seed: settings.seed.join(","), starts: opened.starts });
+    log.info("starting", { seed: settings.seed.join(","), bootCount: opened.bootCount });
     const dataPeers = listenForPeers(config, host, opened.diskId, log);
     // Preload while the control thread is busy. An import error surfaces at the real import.
     if (config.server.http_addr !== null) import("./http/listener.ts").catch(() => {});
@@ -143,7 +143,7 @@ class Node {
         isLossy: opened.bootKind === "failed-sync",
         lostCache: opened.bootKind === "power-cut",
         diskId: opened.diskId,
-        bootCount: opened.starts,
+        bootCount: opened.bootCount,
         logPosition: opened.logTail,
       },
       host,
@@ -397,7 +397,7 @@ class Node {
     const freeBytes = freeBytesOf(dataDir);
     // Recycling a segment also ends the condition, so `freeBytes` may still be small.
     if (isWritable) return this.#log.info("disk-recovered", { dataDir, freeBytes });
-    const neededBytes = this.#directory.log.stats()["space_least"] ?? 0;
+    const neededBytes = this.#directory.log.stats()["space_required"] ?? 0;
     const impact = "writes fail with KAFKA_STORAGE_ERROR; reads and deletions still work";
     if (freeBytes >= neededBytes) {
       const remedy = "check the directory's permissions, the open file limit and dmesg";

@@ -129,6 +129,12 @@ function makeDirectory(path: string): void {
 
 function openFailure(config: Config, failure: OpenFailure): FatalError {
   const path = config.server.data_dir;
+  if (failure.rejectedVersion === 1) {
+    return new FatalError(
+      ExitCode.format,
+      `data directory ${path} has format version 1, which this executable cannot read. Nothing was changed. To migrate, start the executable that wrote it and run "pyralog export TOPIC > TOPIC.ndjson" for each topic. Then start this executable with a new server.data_dir, create the topics and run "pyralog import --keep-partitions TOPIC TOPIC.ndjson". Records get new offsets, and consumer group offsets are not migrated.`,
+    );
+  }
   switch (failure.status) {
     case "locked":
       return new FatalError(
@@ -136,16 +142,16 @@ function openFailure(config: Config, failure: OpenFailure): FatalError {
         `data directory ${path} is in use by process ${failure.lockPid}. Stop that process, or give this node another server.data_dir.`,
       );
     case "format":
-    case "damaged_directory":
+    case "corrupt_directory":
       return new FatalError(
         ExitCode.format,
-        `data directory ${path} ${failure.words}. Nothing was changed. Start the version that wrote it, or give this node another server.data_dir.`,
+        `data directory ${path} ${failure.reason}. Nothing was changed. Start the version that wrote it, or give this node another server.data_dir.`,
       );
     case "read_only":
     case "access":
       return new FatalError(
         ExitCode.readOnly,
-        `data directory ${path} cannot be written (${failure.words}). Mount it read-write and give the user of this process write permission.`,
+        `data directory ${path} cannot be written (${failure.reason}). Mount it read-write and give the user of this process write permission.`,
       );
     case "disk_full":
       return new FatalError(
@@ -155,7 +161,7 @@ function openFailure(config: Config, failure: OpenFailure): FatalError {
     default:
       return new FatalError(
         ExitCode.diskFailed,
-        `data directory ${path} could not be opened: ${failure.words}. Check the disk and its kernel log.`,
+        `data directory ${path} could not be opened: ${failure.reason}. Check the disk and its kernel log.`,
       );
   }
 }

@@ -1,5 +1,5 @@
-// The loaded library: one instance per process, whichever thread asks. The ABI hash is compared
-// before any other call, so that a library of another build is refused and not misread.
+// Loads the native library, of which all threads share one instance. The ABI hash is checked before
+// any other call, so a library from a different build is rejected.
 //
 // PYRALOG_TRACE_FFI=1 times every call and prints count, p50 and p99 per symbol at exit.
 
@@ -10,7 +10,7 @@ export type Library = ReturnType<typeof open>;
 
 let loaded: { readonly path: string; readonly library: Library } | null = null;
 
-/** Loads the library at the first call; later calls may leave the path out. */
+/** Loads the library on the first call. Later calls may omit the path. */
 export function library(path?: string): Library {
   if (loaded !== null) return loaded.library;
   if (path === undefined) throw new Error("the storage library was not loaded yet");
@@ -29,7 +29,7 @@ function open(path: string) {
   const found = bound.pyralog_abi_hash();
   if (found !== abiHash) {
     throw new Error(
-      `the storage library ${path} has ABI ${hex(found)}, this build needs ${hex(abiHash)}; build it again: bun run abi && bun run build`,
+      `the storage library ${path} has ABI ${hex(found)}, this build needs ${hex(abiHash)}; rebuild it: bun run abi && bun run build`,
     );
   }
   return process.env["PYRALOG_TRACE_FFI"] === "1" ? traced(bound) : bound;

@@ -1,5 +1,5 @@
-// Every way to the storage library, with the real library and the real linker; only the refusals of
-// the linker are made up.
+// Tests each fallback for loading the library, with the real library and dynamic linker. Only the
+// linker's failures are injected.
 
 import { afterAll, expect, test } from "bun:test";
 import { dlopen } from "bun:ffi";
@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import embedded from "#native" with { type: "file" };
 import { abiHash, symbols } from "./abi.gen.ts";
-import { resolveLibrary, type Ways } from "./load.ts";
+import { resolveLibrary, type Loader } from "./load.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "pyralog-load-"));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
@@ -17,49 +17,49 @@ function hashOf(path: string): number {
   return dlopen(path, { pyralog_abi_hash: symbols.pyralog_abi_hash }).symbols.pyralog_abi_hash();
 }
 
-/** The linker, except that it refuses the paths that `refuse` names. */
-function ways(refuse: (path: string) => boolean, named?: string): Ways {
+/** Uses the real linker, except on the paths for which `shouldFail` returns true. */
+function loader(shouldFail: (path: string) => boolean, override?: string): Loader {
   return {
-    named,
+    override,
     embedded,
     open: (path) => {
-      if (refuse(path)) throw new Error("failed to map segment");
+      if (shouldFail(path)) throw new Error("failed to map segment");
       hashOf(path);
     },
   };
 }
 
-function found(given: Ways): string {
-  const resolved = resolveLibrary(folder, given);
+function resolvedPath(options: Loader): string {
+  const resolved = resolveLibrary(folder, options);
   if (resolved.kind === "found") return resolved.path;
   throw new Error(resolved.tried.join("\n"));
 }
 
-test("storage: the embedded library is loaded from where Bun puts it", () => {
-  const path = found(ways(() => false));
+test("storage: the embedded library is loaded from where Bun extracts it", () => {
+  const path = resolvedPath(loader(() => false));
   expect(path).toBe(embedded);
   expect(hashOf(path)).toBe(abiHash);
 });
 
 test("storage: without a usable temporary directory the library is loaded from memory", () => {
-  const path = found(ways((each) => each === embedded));
+  const path = resolvedPath(loader((each) => each === embedded));
   expect(path).toStartWith("/proc/self/fd/");
   expect(readFileSync(path).equals(readFileSync(embedded))).toBe(true);
   expect(hashOf(path)).toBe(abiHash);
 });
 
-test("storage: without memory either the library is loaded from the data directory", () => {
-  const path = found(ways((each) => !each.startsWith(folder)));
+test("storage: if memfd also fails, the library is loaded from the data directory", () => {
+  const path = resolvedPath(loader((each) => !each.startsWith(folder)));
   expect(path).toStartWith(join(folder, ".native"));
   expect(hashOf(path)).toBe(abiHash);
-  expect(found(ways((each) => !each.startsWith(folder)))).toBe(path);
+  expect(resolvedPath(loader((each) => !each.startsWith(folder)))).toBe(path);
   expect(readdirSync(join(folder, ".native"))).toHaveLength(1);
 });
 
-test("storage: when no way works each is named with its reason", () => {
+test("storage: if every location fails, each is reported with its error", () => {
   const resolved = resolveLibrary(
     "/proc/none",
-    ways(() => true),
+    loader(() => true),
   );
   if (resolved.kind === "found") throw new Error("a library was found");
   expect(resolved.tried).toHaveLength(3);
@@ -68,13 +68,13 @@ test("storage: when no way works each is named with its reason", () => {
   expect(resolved.tried[2]).toStartWith("/proc/none/.native: ENOENT");
 });
 
-test("storage: a named library is taken, and a bad one is not replaced by another", () => {
+test("storage: PYRALOG_NATIVE_LIB is used without any fallback", () => {
   const copy = join(folder, "named.so");
   writeFileSync(copy, readFileSync(embedded));
-  expect(found(ways(() => false, copy))).toBe(copy);
+  expect(resolvedPath(loader(() => false, copy))).toBe(copy);
   const resolved = resolveLibrary(
     folder,
-    ways(() => false, join(folder, "absent.so")),
+    loader(() => false, join(folder, "absent.so")),
   );
   if (resolved.kind === "found") throw new Error("a library was found");
   expect(resolved.tried).toHaveLength(1);

@@ -1,10 +1,9 @@
-// Finds a way to load the storage library that is embedded in the executable, and says by which path
-// it can be loaded again. The dynamic linker tells libraries apart by inode: main and its Workers
-// must load the same path, or each would have a state of its own. So the path is found once, on the
-// main thread, and handed on.
+// Finds a path from which the embedded native library can be loaded. The dynamic linker identifies
+// libraries by inode, so all threads must load the same path to share the engine's state. The main
+// thread resolves it once and passes it to the workers.
 //
-// Bun extracts an embedded library to the temporary directory, which may be read-only, missing or
-// mounted noexec. Then anonymous memory takes its place, and after that the data directory.
+// Bun extracts the library to the temporary directory, which may be read-only, missing or mounted
+// noexec. The fallbacks are anonymous memory (memfd) and then the data directory.
 
 import { dlopen } from "bun:ffi";
 import { mkdirSync, readFileSync, renameSync, rmSync, writeFileSync, writeSync } from "node:fs";
@@ -14,24 +13,24 @@ import { symbols } from "./abi.gen.ts";
 
 export type Resolved =
   | { readonly kind: "found"; readonly path: string }
-  /** One line per way that was tried, with the reason why it failed. */
+  /** One line per location tried, with its error. */
   | { readonly kind: "failed"; readonly tried: readonly string[] };
 
-/** What a test replaces. */
-export interface Ways {
+/** Dependencies that tests replace. */
+export interface Loader {
   /** PYRALOG_NATIVE_LIB: for development and support. Nothing else is tried when it is set. */
-  readonly named: string | undefined;
+  readonly override: string | undefined;
   readonly embedded: string;
-  /** Loads the library, or throws the linker's words. */
+  /** Loads the library or throws the linker's error. */
   readonly open: (path: string) => void;
 }
 
-/** Only the first symbol is bound: whether the ABI fits is judged by the caller. */
+/** Binds only one symbol. `library()` checks ABI compatibility later. */
 function open(path: string): void {
   dlopen(path, { pyralog_abi_hash: symbols.pyralog_abi_hash });
 }
 
-const ways: Ways = { named: process.env["PYRALOG_NATIVE_LIB"], embedded, open };
+const defaultLoader: Loader = { override: process.env["PYRALOG_NATIVE_LIB"], embedded, open };
 
 /** glibc, then musl. */
 const libcNames = ["libc.so.6", "libc.musl-x86_64.so.1", "libc.musl-aarch64.so.1"];
@@ -45,14 +44,14 @@ function memfdCreate(): number {
     try {
       return dlopen(libc, signature).symbols.memfd_create(name, closeOnExec);
     } catch (error) {
-      failures.push(wordsOf(error));
+      failures.push(messageOf(error));
     }
   }
   throw new Error(failures.join("; "));
 }
 
-/** The descriptor stays open: the path is good for as long as the process lives. */
-function intoMemory(path: string): string {
+/** The descriptor stays open, so the path is valid until the process exits. */
+function copyToMemory(path: string): string {
   const fd = memfdCreate();
   if (fd < 0) throw new Error("memfd_create failed");
   const bytes = readFileSync(path);
@@ -60,48 +59,50 @@ function intoMemory(path: string): string {
   return `/proc/self/fd/${fd}`;
 }
 
-/** Named by its content, replaced by a rename: another start never sees half of it. */
-function intoDirectory(path: string, dataDir: string): string {
+/**
+ * Names the file by its hash and renames it into place, so other processes never see part of it.
+ */
+function copyToDirectory(path: string, dataDir: string): string {
   const bytes = readFileSync(path);
   const hash = new Bun.CryptoHasher("sha256").update(bytes).digest("hex").slice(0, 16);
   const directory = resolve(dataDir, ".native");
   mkdirSync(directory, { recursive: true, mode: 0o700 });
   const target = join(directory, `${hash}${extname(path)}`);
-  const fresh = `${target}.${process.pid}`;
+  const temporary = `${target}.${process.pid}`;
   try {
-    writeFileSync(fresh, bytes, { mode: 0o700 });
-    renameSync(fresh, target);
+    writeFileSync(temporary, bytes, { mode: 0o700 });
+    renameSync(temporary, target);
   } finally {
-    rmSync(fresh, { force: true });
+    rmSync(temporary, { force: true });
   }
   return target;
 }
 
-function wordsOf(error: unknown): string {
+function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-export function resolveLibrary(dataDir: string, from: Ways = ways): Resolved {
+export function resolveLibrary(dataDir: string, loader: Loader = defaultLoader): Resolved {
   const tried: string[] = [];
-  const attempt = (what: string, place: () => string): Resolved | null => {
+  const attempt = (location: string, extract: () => string): Resolved | null => {
     try {
-      const path = place();
-      from.open(path);
+      const path = extract();
+      loader.open(path);
       return { kind: "found", path };
     } catch (error) {
-      tried.push(`${what}: ${wordsOf(error)}`);
+      tried.push(`${location}: ${messageOf(error)}`);
       return null;
     }
   };
-  if (from.named !== undefined && from.named !== "") {
-    const path = resolve(from.named);
+  if (loader.override !== undefined && loader.override !== "") {
+    const path = resolve(loader.override);
     return attempt("PYRALOG_NATIVE_LIB", () => path) ?? { kind: "failed", tried };
   }
   const inMemory = process.platform === "linux";
   return (
-    attempt("the temporary directory", () => from.embedded) ??
-    (inMemory ? attempt("anonymous memory", () => intoMemory(from.embedded)) : null) ??
-    attempt(`${dataDir}/.native`, () => intoDirectory(from.embedded, dataDir)) ?? {
+    attempt("the temporary directory", () => loader.embedded) ??
+    (inMemory ? attempt("anonymous memory", () => copyToMemory(loader.embedded)) : null) ??
+    attempt(`${dataDir}/.native`, () => copyToDirectory(loader.embedded, dataDir)) ?? {
       kind: "failed",
       tried,
     }

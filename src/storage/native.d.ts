@@ -1,5 +1,5 @@
-// The storage library, embedded by the bundler: the import is the path of a file. package.json says
-// which library "#native" is, by platform condition.
+// The native library, embedded by the bundler and imported as a file path. package.json maps
+// "#native" to the library for each platform.
 declare module "#native" {
   const path: string;
   export default path;

@@ -1,9 +1,9 @@
-// The one door to the Zig library: opens a data directory, and wraps its two stores. Every argument
-// is asserted here, because bun:ffi coerces silently; every result is read from structs whose layout
-// is generated from the Zig declarations.
+// The TypeScript interface to the Zig storage engine: a data directory and its two stores.
+// Arguments are asserted here because bun:ffi coerces silently. Struct layouts are generated.
 //
-// Calls never block on a disk, except opening and closing a directory. What a Zig thread reports is
-// fetched by `poll`, after one coalesced wake; Zig never calls back with bytes.
+// Only opening, closing and `snapshotRead` block on the disk. Engine threads signal progress with a
+// coalesced wake callback, and `poll` fetches the results. The `Async` methods return `Status.ok`
+// if the request was queued, or `Status.busy` if no read slot is free.
 
 import { assert } from "../base/assert.ts";
 import type { LeaderEpoch, Offset, PartitionIndex, LogPosition, TopicId } from "../base/ids.ts";
@@ -30,18 +30,18 @@ export const CompletionKind = {
   headers: 3,
   trim_due: 4,
   snapshot: 5,
-  damage: 6,
-  sidecar: 7,
-  copy: 8,
+  corruption: 6,
+  producer_snapshot: 7,
+  replica_read: 8,
   digest: 9,
 } as const;
 
-/** `file` of damage: the sorted directory of the segment, and not the segment itself. */
-export const damagedDirectory = 1;
+/** The `file` of a corruption event in a segment's index rather than in the segment. */
+export const corruptIndexFile = 1;
 /** `slot` of a completion that has no bytes. */
 const slotNone = 0xffffffff;
 const completionsPerPoll = 256;
-/** Ids that one call of `listStreams` looks at. */
+/** Stream ids that one `listStreams` call examines. */
 const streamsPerPage = 256;
 const noBytes = new Uint8Array(0);
 
@@ -50,11 +50,11 @@ export interface DirectoryOptions {
   readonly ringBytes: number;
   readonly indexInterval: number;
   readonly enableMmap: boolean;
-  /** Records are written past the page cache, where the file system can. */
+  /** Write with direct I/O if the file system supports it. */
   readonly direct: boolean;
   readonly flushIntervalMs: number;
   readonly retentionCheckMs: number;
-  /** 0: sealed segments are not read again. */
+  /** 0 disables scrubbing. */
   readonly scrubBytesPerSecond: number;
   readonly scrubIntervalMs: number;
 }
@@ -70,11 +70,11 @@ const bootKinds: readonly BootKind[] = [
 
 export interface Opened {
   readonly bootKind: BootKind;
-  readonly starts: number;
+  readonly bootCount: number;
   readonly logTail: number;
-  readonly damagedRanges: number;
+  readonly corruptRanges: number;
   readonly tornBytes: number;
-  /** Records are written past the page cache. */
+  /** Whether direct I/O is in use. */
   readonly direct: boolean;
   readonly diskId: string;
   readonly clusterId: string;
@@ -83,7 +83,9 @@ export interface Opened {
 export interface OpenFailure {
   readonly status: keyof typeof Status;
   readonly lockPid: number;
-  readonly words: string;
+  /** The directory's format version if that caused the failure, otherwise 0. */
+  readonly rejectedVersion: number;
+  readonly reason: string;
 }
 
 export interface StreamEntry {
@@ -94,8 +96,8 @@ export interface StreamEntry {
   readonly highWatermark: number;
   readonly maxTimestamp: number;
   readonly fence: number;
-  /** Something of it is lost or harmed. */
-  readonly isDamaged: boolean;
+  /** Some of the stream's data is corrupt or lost. */
+  readonly isCorrupt: boolean;
 }
 
 export interface StreamName {
@@ -104,7 +106,7 @@ export interface StreamName {
   readonly partition: PartitionIndex;
 }
 
-export interface ReadAnswer {
+export interface ReadResult {
   readonly status: number;
   readonly bytes: number;
   readonly nextOffset: number;
@@ -121,7 +123,7 @@ export interface Completion {
   readonly nextOffset: number;
   readonly position: number;
   readonly segment: number;
-  /** Of damage: which file of the segment, and the place in it. */
+  /** For a corruption event, the affected file and the byte offset in it. */
   readonly file: number;
   readonly fileOffset: number;
 }
@@ -143,10 +145,10 @@ const streamsMax = 1 << 20;
 const readers = 2;
 const readSlots = 64;
 const readSlotBytes = 1024 * 1024;
-const fillMibPerSecond = 256;
+const prezeroMibPerSecond = 256;
 const flagMmap = 1;
 const flagDirect = 2;
-const flagDamaged = 2;
+const flagCorrupt = 2;
 
 function u32(value: number): number {
   assert(Number.isInteger(value), "a u32 argument is an integer");
@@ -154,7 +156,7 @@ function u32(value: number): number {
   return value;
 }
 
-function whole(value: number): number {
+function safeInteger(value: number): number {
   assert(Number.isSafeInteger(value), "an f64 argument is a safe integer");
   return value;
 }
@@ -175,7 +177,7 @@ export class Directory {
   ): Directory | OpenFailure {
     const lib = library(libraryPath);
     const input = optionsStruct(options);
-    const out = new Uint8Array(new ArrayBuffer(layouts.Opened.size));
+    const out = new Uint8Array(new ArrayBuffer(layouts.OpenResult.size));
     const name = Buffer.from(path, "utf8");
     const status = lib.pyralog_dir_open(name, name, input, out);
     const view = new DataView(out.buffer);
@@ -184,16 +186,16 @@ export class Directory {
   }
 
   private constructor(lib: Library, view: DataView) {
-    const at = layouts.Opened;
+    const at = layouts.OpenResult;
     this.#library = lib;
     this.#handle = view.getUint32(at.dir, true);
     this.log = new Store(lib, view.getUint32(at.log, true));
     this.meta = new Store(lib, view.getUint32(at.meta, true));
     this.opened = {
       bootKind: bootKinds[view.getUint32(at.boot_kind, true)] ?? "power-cut",
-      starts: view.getFloat64(at.starts, true),
+      bootCount: view.getFloat64(at.boot_count, true),
       logTail: view.getFloat64(at.log_tail, true),
-      damagedRanges: view.getUint32(at.damaged_ranges, true),
+      corruptRanges: view.getUint32(at.corrupt_ranges, true),
       tornBytes: view.getUint32(at.torn_bytes, true),
       direct: view.getUint32(at.direct, true) === 1,
       diskId: idOfBytes(view, at.disk_id),
@@ -201,7 +203,10 @@ export class Directory {
     };
   }
 
-  /** Drains and joins every Zig thread; `clean` leaves the mark that makes the next start quick. */
+  /**
+   * Drains and joins the engine threads. `clean` records a clean shutdown, which speeds up
+   * recovery.
+   */
   close(clean: boolean): void {
     this.log.detach();
     this.#library.pyralog_dir_close(this.#handle, clean ? 1 : 0);
@@ -212,9 +217,9 @@ function optionsStruct(options: DirectoryOptions): Uint8Array {
   const at = layouts.OpenOptions;
   const bytes = new Uint8Array(new ArrayBuffer(at.size));
   const view = new DataView(bytes.buffer);
-  view.setFloat64(at.log_segment_bytes, whole(options.segmentBytes), true);
+  view.setFloat64(at.log_segment_bytes, safeInteger(options.segmentBytes), true);
   view.setFloat64(at.meta_segment_bytes, metaSegmentBytes, true);
-  view.setFloat64(at.log_ring_bytes, whole(options.ringBytes), true);
+  view.setFloat64(at.log_ring_bytes, safeInteger(options.ringBytes), true);
   view.setFloat64(at.meta_ring_bytes, metaRingBytes, true);
   view.setUint32(at.streams_max, streamsMax, true);
   view.setUint32(at.index_interval, u32(options.indexInterval), true);
@@ -224,27 +229,28 @@ function optionsStruct(options: DirectoryOptions): Uint8Array {
   const flags = (options.enableMmap ? flagMmap : 0) | (options.direct ? flagDirect : 0);
   view.setUint32(at.flags, flags, true);
   view.setUint32(at.flush_interval_ms, u32(options.flushIntervalMs), true);
-  view.setUint32(at.fill_bytes_per_s_mib, fillMibPerSecond, true);
+  view.setUint32(at.prezero_mib_per_s, prezeroMibPerSecond, true);
   view.setUint32(at.retention_check_ms, u32(options.retentionCheckMs), true);
   view.setUint32(at.scrub_bytes_per_s, u32(options.scrubBytesPerSecond), true);
-  view.setFloat64(at.scrub_interval_ms, whole(options.scrubIntervalMs), true);
+  view.setFloat64(at.scrub_interval_ms, safeInteger(options.scrubIntervalMs), true);
   return bytes;
 }
 
 function openFailure(status: number, view: DataView): OpenFailure {
-  const at = layouts.Opened;
+  const at = layouts.OpenResult;
   const name = statusName(status);
-  const segment = view.getUint32(at.error_segment, true);
-  const position = view.getFloat64(at.error_position, true);
-  const number = view.getInt32(at.error_number, true);
-  const place = `segment ${segment}, position ${position}`;
-  const words =
+  const reason =
     name === "format"
-      ? `has an unknown newer or foreign format (${place})`
-      : name === "damaged_directory"
-        ? `has a damaged identity or boot record (${place})`
-        : `${name}, error ${number}, ${place}`;
-  return { status: name, lockPid: view.getUint32(at.lock_pid, true), words };
+      ? "has an unsupported format version"
+      : name === "corrupt_directory"
+        ? "has a corrupt or missing identity file, boot record, checkpoint or segment"
+        : `${name}, errno ${view.getInt32(at.error_number, true)}`;
+  return {
+    status: name,
+    lockPid: view.getUint32(at.lock_pid, true),
+    rejectedVersion: view.getUint32(at.rejected_version, true),
+    reason,
+  };
 }
 
 function statusName(status: number): keyof typeof Status {
@@ -254,7 +260,7 @@ function statusName(status: number): keyof typeof Status {
   return "invalid";
 }
 
-/** One store. A handle may be used by the thread that attached, and by no other. */
+/** A log shared by many streams. Only the thread that attached to it may use it. */
 export class Store {
   readonly handle: number;
   readonly #library: Library;
@@ -274,22 +280,29 @@ export class Store {
     this.handle = u32(handle);
   }
 
-  /** The handle that another thread opened, by the path that it loaded. */
+  /**
+   * Wraps a handle that another thread opened. `libraryPath` must be the path that thread loaded.
+   */
   static of(libraryPath: string, handle: number): Store {
     return new Store(library(libraryPath), handle);
   }
 
-  /** `wake` runs on this thread's loop after progress; it is expected to poll. */
+  /**
+   * Calls `wake` on this thread's event loop after progress. It must call `poll` to be woken again.
+   */
   attach(wake: () => void): void {
     assert(this.#wake === null, "a store is attached once");
-    // A wake may be on its way while the store is detached.
+    // A callback may still be queued when the store is detached.
     const run = (): void => {
       if (this.#wake !== null) wake();
     };
     this.#wake = new JSCallback(run, { args: [], returns: "void", threadsafe: true });
     const { ptr } = this.#wake;
-    assert(ptr !== null, "the wake has an address");
-    this.#must(this.#library.pyralog_store_attach(this.handle, ptr), "the store can be attached");
+    assert(ptr !== null, "the wake callback has an address");
+    this.#check(
+      this.#library.pyralog_store_attach(this.handle, ptr),
+      "failed to attach to the store",
+    );
   }
 
   detach(): void {
@@ -301,9 +314,9 @@ export class Store {
 
   poll(): Progress {
     const { handle } = this;
-    this.#must(
+    this.#check(
       this.#library.pyralog_store_poll(handle, this.#out, this.#completions, this.#completions),
-      "a store can be polled",
+      "failed to poll the store",
     );
     const view = this.#view;
     const at = layouts.Poll;
@@ -357,7 +370,7 @@ export class Store {
 
   streamEntry(stream: number): StreamEntry {
     const status = this.#library.pyralog_stream_entry(this.handle, u32(stream), this.#out);
-    this.#must(status, "a known stream is described");
+    this.#check(status, "failed to describe the stream");
     return this.#entry();
   }
 
@@ -372,11 +385,11 @@ export class Store {
       highWatermark: view.getFloat64(at.high_watermark, true),
       maxTimestamp: view.getFloat64(at.max_timestamp, true),
       fence: view.getUint32(at.fence, true),
-      isDamaged: (view.getUint32(at.flags, true) & flagDamaged) !== 0,
+      isCorrupt: (view.getUint32(at.flags, true) & flagCorrupt) !== 0,
     };
   }
 
-  /** The live streams among the ids from `from` on; `next` = where to go on, 0 at the end. */
+  /** Returns a page of live streams starting at id `from`. `next` is 0 after the last page. */
   listStreams(from: number): { readonly streams: readonly StreamName[]; readonly next: number } {
     const { size, ...at } = layouts.StreamName;
     const names = new Uint8Array(new ArrayBuffer(streamsPerPage * size));
@@ -387,7 +400,7 @@ export class Store {
       names,
       this.#out,
     );
-    this.#must(status, "streams can be listed");
+    this.#check(status, "failed to list streams");
     const view = new DataView(names.buffer);
     const count = this.#view.getUint32(layouts.StreamPage.count, true);
     const streams: StreamName[] = [];
@@ -401,29 +414,29 @@ export class Store {
     return { streams, next: this.#view.getUint32(layouts.StreamPage.next, true) };
   }
 
-  /** Bytes of the frames that hold its live batches, as of the last look of retention. */
+  /** Size of the stream's frames. Trimmed bytes are deducted by the next retention scan. */
   streamBytes(stream: number): number {
     const status = this.#library.pyralog_stream_entry(this.handle, u32(stream), this.#out);
-    this.#must(status, "a known stream is described");
+    this.#check(status, "failed to describe the stream");
     return this.#view.getFloat64(layouts.StreamEntry.bytes, true);
   }
 
   configureStream(stream: number, retentionMs: number, retentionBytes: number): void {
-    this.#must(
+    this.#check(
       this.#library.pyralog_stream_configure(
         this.handle,
         u32(stream),
-        whole(retentionMs),
-        whole(retentionBytes),
+        safeInteger(retentionMs),
+        safeInteger(retentionBytes),
       ),
-      "a known stream is configured",
+      "failed to configure the stream",
     );
   }
 
-  /** False: there is no room for the frame that says so now; ask again. */
+  /** Returns false if there is no space to log the deletion. The caller retries. */
   deleteStream(stream: number): boolean {
     const status = this.#library.pyralog_stream_delete(this.handle, u32(stream));
-    this.#stateFrame(status);
+    this.#assertWriteStatus(status);
     return status === Status.ok;
   }
 
@@ -446,67 +459,73 @@ export class Store {
       u32(epoch),
       sync ? 1 : 0,
       u32(count),
-      whole(base),
-      whole(highWatermark),
+      safeInteger(base),
+      safeInteger(highWatermark),
       batch,
       batch,
       this.#out,
     );
     // The next poll reports the failure; until then nothing may count as durable.
-    if (status !== Status.failed) return this.#staged(status);
+    if (status !== Status.failed) return this.#stagedPosition(status);
     this.#neverDurable += 1;
     return toLogPosition(this.#neverDurable);
   }
 
+  /**
+   * Persists the lowest accepted epoch. Returns the position after it, or null if there is no
+   * space.
+   */
   fence(stream: number, epoch: LeaderEpoch): LogPosition | null {
-    return this.#staged(
+    return this.#stagedPosition(
       this.#library.pyralog_fence(this.handle, u32(stream), u32(epoch), this.#out),
     );
   }
 
-  /** False: no room for the frame that says so now. */
-  drop(stream: number, epoch: LeaderEpoch, from: Offset): boolean {
+  /** Discards batches up to `epoch` at or above `from`. Returns false if there is no space now. */
+  truncate(stream: number, epoch: LeaderEpoch, from: Offset): boolean {
     const { handle } = this;
-    const status = this.#library.pyralog_drop(
+    const status = this.#library.pyralog_truncate(
       handle,
       u32(stream),
       u32(epoch),
-      whole(from),
+      safeInteger(from),
       this.#out,
     );
-    return this.#staged(status) !== null;
+    return this.#stagedPosition(status) !== null;
   }
 
-  #staged(status: number): LogPosition | null {
-    this.#stateFrame(status);
+  #stagedPosition(status: number): LogPosition | null {
+    this.#assertWriteStatus(status);
     return status === Status.ok
-      ? toLogPosition(this.#view.getFloat64(layouts.Appended.ticket, true))
+      ? toLogPosition(this.#view.getFloat64(layouts.AppendResult.log_position, true))
       : null;
   }
 
-  /** Within the credit, as an append. A store that has failed is told of by the next poll. */
-  sidecar(stream: number, at: Offset, state: Uint8Array): void {
-    const status = this.#library.pyralog_sidecar(
+  /**
+   * Stages producer state as of offset `at`. It must fit in the credit. `poll` reports failures.
+   */
+  writeProducerSnapshot(stream: number, at: Offset, state: Uint8Array): void {
+    const status = this.#library.pyralog_producer_snapshot(
       this.handle,
       u32(stream),
-      whole(at),
+      safeInteger(at),
       state,
       state,
       this.#out,
     );
     const expected = status === Status.ok || status === Status.failed;
-    assert(expected, "a sidecar within the credit is taken");
+    assert(expected, "a producer snapshot within the credit is accepted");
   }
 
-  /** False: there is no room for the frame that says so now; ask again. */
+  /** Advances the log start offset. Returns false if there is no space. The caller retries. */
   trim(stream: number, at: Offset): boolean {
-    const status = this.#library.pyralog_trim(this.handle, u32(stream), whole(at), this.#out);
-    this.#stateFrame(status);
+    const status = this.#library.pyralog_trim(this.handle, u32(stream), safeInteger(at), this.#out);
+    this.#assertWriteStatus(status);
     return status === Status.ok;
   }
 
-  /** What finds no room, or a store that has failed, is told again. */
-  #stateFrame(status: number): void {
+  /** A full or failed store is expected. Any other error is a bug in the caller. */
+  #assertWriteStatus(status: number): void {
     const expected =
       status === Status.ok ||
       status === Status.full ||
@@ -524,17 +543,17 @@ export class Store {
     first: boolean,
     destination: Uint8Array,
     position: number,
-  ): ReadAnswer {
-    const room = position === 0 ? destination : destination.subarray(position);
+  ): ReadResult {
+    const target = position === 0 ? destination : destination.subarray(position);
     const status = this.#library.pyralog_read(
       this.handle,
       u32(stream),
-      whole(from),
-      whole(limit),
+      safeInteger(from),
+      safeInteger(limit),
       u32(bytesMax),
       first ? 1 : 0,
-      room,
-      room,
+      target,
+      target,
       this.#out,
     );
     const at = layouts.ReadResult;
@@ -545,7 +564,7 @@ export class Store {
     };
   }
 
-  readLater(
+  readAsync(
     request: number,
     stream: number,
     from: Offset,
@@ -553,22 +572,22 @@ export class Store {
     bytesMax: number,
     first: boolean,
   ): number {
-    return this.#library.pyralog_read_later(
+    return this.#library.pyralog_read_async(
       this.handle,
       u32(request),
       u32(stream),
-      whole(from),
-      whole(limit),
+      safeInteger(from),
+      safeInteger(limit),
       u32(bytesMax),
       first ? 1 : 0,
     );
   }
 
   /**
-   * `by`: 0 = first batch whose highest timestamp is at or above `value`, 1 = highest timestamp; of
-   * the batches that hold an offset from `from` on.
+   * Finds a batch in [from, limit). If `by` is 0, the first whose maximum timestamp is at least
+   * `value`. If `by` is 1, the one with the highest timestamp.
    */
-  lookupLater(
+  lookupAsync(
     request: number,
     stream: number,
     by: 0 | 1,
@@ -576,34 +595,34 @@ export class Store {
     from: Offset,
     limit: Offset,
   ): number {
-    return this.#library.pyralog_lookup_later(
+    return this.#library.pyralog_lookup_async(
       this.handle,
       u32(request),
       u32(stream),
       by,
-      whole(value),
-      whole(from),
-      whole(limit),
+      safeInteger(value),
+      safeInteger(from),
+      safeInteger(limit),
     );
   }
 
-  sidecarLater(request: number, stream: number): number {
-    return this.#library.pyralog_sidecar_later(this.handle, u32(request), u32(stream));
+  producerSnapshotAsync(request: number, stream: number): number {
+    return this.#library.pyralog_producer_snapshot_async(this.handle, u32(request), u32(stream));
   }
 
-  /** One page of headers of batches with a producer id. */
-  headersLater(request: number, stream: number, from: Offset, limit: Offset): number {
-    return this.#library.pyralog_headers_later(
+  /** Reads one page of the headers of batches that have a producer id. */
+  headersAsync(request: number, stream: number, from: Offset, limit: Offset): number {
+    return this.#library.pyralog_headers_async(
       this.handle,
       u32(request),
       u32(stream),
-      whole(from),
-      whole(limit),
+      safeInteger(from),
+      safeInteger(limit),
     );
   }
 
-  /** As `readLater`, of batches of one epoch; 0: of all. At least one. */
-  copyLater(
+  /** Like `readAsync`, but only for `epoch` (any if 0). The first batch may exceed `bytesMax`. */
+  replicaReadAsync(
     request: number,
     stream: number,
     epoch: number,
@@ -611,19 +630,21 @@ export class Store {
     limit: Offset,
     bytesMax: number,
   ): number {
-    return this.#library.pyralog_copy_later(
+    return this.#library.pyralog_replica_read_async(
       this.handle,
       u32(request),
       u32(stream),
       u32(epoch),
-      whole(from),
-      whole(limit),
+      safeInteger(from),
+      safeInteger(limit),
       u32(bytesMax),
     );
   }
 
-  /** One page of f64: 1 if it is certain, then base offset, count and checksum of each batch. */
-  digestLater(
+  /**
+   * Reads one page of f64s: 1 if the page is conclusive, then each batch's base offset, count and CRC.
+   */
+  digestAsync(
     request: number,
     stream: number,
     epoch: LeaderEpoch,
@@ -631,18 +652,18 @@ export class Store {
     limit: Offset,
     written: boolean,
   ): number {
-    return this.#library.pyralog_digest_later(
+    return this.#library.pyralog_digest_async(
       this.handle,
       u32(request),
       u32(stream),
       u32(epoch),
-      whole(from),
-      whole(limit),
+      safeInteger(from),
+      safeInteger(limit),
       written ? 1 : 0,
     );
   }
 
-  /** The bytes of a completion where they lie: valid until its slot is taken. */
+  /** A zero-copy view of a completion's data, valid until `takeSlot`. */
   slotBytes({ fileOffset, bytes }: Completion): Uint8Array {
     this.#slotMemory ??= this.#mapSlots();
     return this.#slotMemory.subarray(fileOffset, fileOffset + bytes);
@@ -650,28 +671,28 @@ export class Store {
 
   #mapSlots(): Uint8Array {
     const status = this.#library.pyralog_slot_memory(this.handle, this.#out);
-    this.#must(status, "an open store has slots");
+    this.#check(status, "failed to map the read slots");
     const at = layouts.SlotMemory;
-    const address = this.#view.getFloat64(at.address, true) as Pointer; // proof: Zig gave it
+    const address = this.#view.getFloat64(at.address, true) as Pointer; // proof: the engine returned it
     return new Uint8Array(toArrayBuffer(address, 0, this.#view.getFloat64(at.bytes, true)));
   }
 
-  /** The bytes of a completion, in memory of their own; the slot is free again. */
+  /** Copies a completion's data and frees its read slot. */
   takeSlot(slot: number, bytes: number): Uint8Array {
     if (slot === slotNone) return noBytes;
-    const taken = bytes === 0 ? noBytes : new Uint8Array(Buffer.allocUnsafeSlow(bytes).buffer);
-    this.#must(
-      this.#library.pyralog_slot_take(this.handle, u32(slot), taken, taken),
-      "a completed slot is taken once",
+    const data = bytes === 0 ? noBytes : new Uint8Array(Buffer.allocUnsafeSlow(bytes).buffer);
+    this.#check(
+      this.#library.pyralog_slot_take(this.handle, u32(slot), data, data),
+      "failed to release the read slot",
     );
-    return taken;
+    return data;
   }
 
   snapshotWrite(request: number, index: number, bytes: Uint8Array): number {
     return this.#library.pyralog_snapshot_write(
       this.handle,
       u32(request),
-      whole(index),
+      safeInteger(index),
       bytes,
       bytes,
     );
@@ -704,17 +725,20 @@ export class Store {
   }
 
   stats(): Readonly<Record<string, number>> {
-    this.#must(this.#library.pyralog_store_stats(this.handle, this.#out), "a store has stats");
-    const found: Record<string, number> = {};
+    this.#check(
+      this.#library.pyralog_store_stats(this.handle, this.#out),
+      "failed to read store statistics",
+    );
+    const stats: Record<string, number> = {};
     for (const [name, at] of Object.entries(layouts.Stats)) {
-      if (name === "size" || name.startsWith("reserved")) continue;
-      found[name] =
+      if (name === "size") continue;
+      stats[name] =
         name in statsU32 ? this.#view.getUint32(at, true) : this.#view.getFloat64(at, true);
     }
-    return found;
+    return stats;
   }
 
-  #must(status: number, message: string): void {
+  #check(status: number, message: string): void {
     if (status !== Status.ok) throw new StorageError(status, message);
   }
 }
@@ -728,7 +752,7 @@ const statsU32: Readonly<Record<string, true>> = {
   files_foreign: true,
 };
 
-/** A status that the caller could not expect. */
+/** An unexpected status from the engine. */
 class StorageError extends Error {
   override readonly name = "StorageError";
   readonly status: number;
@@ -738,27 +762,32 @@ class StorageError extends Error {
   }
 }
 
-const moved = new Uint32Array(new ArrayBuffer(layouts.ByteCount.size));
+const byteCount = new Uint32Array(new ArrayBuffer(layouts.ByteCount.size));
 
-/** Bytes that came from a socket into the target; 0: none, or the event loop has to look. */
+/**
+ * Reads from a socket into `target`. Returns 0 on no data, EOF or an error, which the event loop
+ * handles.
+ */
 export function receiveFrom(socket: number, target: Uint8Array): number {
-  library().pyralog_socket_receive(socket, target, target, moved);
-  return moved[0] ?? 0;
+  library().pyralog_socket_receive(socket, target, target, byteCount);
+  return byteCount[0] ?? 0;
 }
 
-/** Bytes that a socket has taken of the three, one behind the other. */
+/** Sends the three buffers in order and returns how many bytes the socket accepted. */
 export function sendTo(
   socket: number,
   before: Uint8Array,
   records: Uint8Array,
-  behind: Uint8Array,
+  after: Uint8Array,
 ): number {
   const { pyralog_socket_send: send } = library();
-  send(socket, before, before, records, records, behind, behind, moved);
-  return moved[0] ?? 0;
+  send(socket, before, before, records, records, after, after, byteCount);
+  return byteCount[0] ?? 0;
 }
 
-/** From now on the socket breaks when the other side has taken nothing of what was sent for so long. */
-export function limitSilence(socket: number, silentMs: number): void {
-  library().pyralog_socket_limit_silence(socket, silentMs);
+/**
+ * Makes the connection fail if sent data stays unacknowledged for `timeoutMs` (TCP_USER_TIMEOUT).
+ */
+export function setUserTimeout(socket: number, timeoutMs: number): void {
+  library().pyralog_socket_set_user_timeout(socket, timeoutMs);
 }

@@ -1,4 +1,4 @@
-// Topic ids as the 16 bytes that a store keeps, and back.
+// Converts topic ids between base64url and the 16 bytes that the engine stores.
 
 import { assert } from "../base/assert.ts";
 import type { TopicId } from "../base/ids.ts";

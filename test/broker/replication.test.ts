@@ -366,13 +366,13 @@ describe("replication", () => {
     const [other] = others(cluster, leader);
     if (other === undefined) throw new Error("expected three nodes");
     const id = other.settings.nodeId;
-    for (const isDamaged of [false, true]) {
+    for (const isCorrupt of [false, true]) {
       cluster.kill(id);
-      cluster.node(id).store.isCorrupt = isDamaged;
+      cluster.node(id).store.isCorrupt = isCorrupt;
       cluster.restart(id);
       expect(produceBatch(leader, batchOf(["b"]))?.errorCode).toBe(0);
       cluster.tick(300);
-      expect(cluster.image.epochOf(slotOf(cluster)) > epoch).toBe(isDamaged);
+      expect(cluster.image.epochOf(slotOf(cluster)) > epoch).toBe(isCorrupt);
     }
   });
 

@@ -65,7 +65,7 @@ const bugs: readonly PlantedBug[] = [
     file: "zig/store/write/writer.zig",
     original: "try write(store, bytes, reach);",
     replacement:
-      "if (BUG) store.ring.written.store(writer.ring_cursor + writer.offset + closed.bytes, .release);\n" +
+      "if (BUG) store.ring.written.store(writer.ring_cursor + writer.offset + group.bytes, .release);\n" +
       "            try write(store, bytes, reach);",
   },
 ];

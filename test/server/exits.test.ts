@@ -2,7 +2,7 @@
 // The tests use real files, a real mount and injected disk failures.
 
 import { afterAll, expect, test } from "bun:test";
-import { chmodSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { chmodSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Child, removeScratchDir, scratchDir, waitUntil } from "../harness/process/child.ts";
 import { needTool } from "../harness/tools/tools.ts";
@@ -119,25 +119,60 @@ const records = { identity: 60, boot: 76 } as const;
 
 for (const [name, size] of Object.entries(records)) {
   test(
-    `server: a directory of a newer format is rejected and left unchanged (${name})`,
+    `server: a directory of a newer format is rejected unchanged (${name})`,
     async () => {
       const path = await initializedDir(`newer-${name}`);
       const file = join(path, name);
       const bytes = readFileSync(file);
       for (const start of [0, 4096]) {
-        bytes.writeUInt32LE(2, start + 8);
+        bytes.writeUInt32LE(bytes.readUInt32LE(start + 8) + 1, start + 8);
         bytes.writeUInt32LE(crc32c(bytes, start, start + size), start + size);
       }
       writeFileSync(file, bytes);
       const [code, message] = await startupFailure(path);
       expect(code).toBe(ExitCode.format);
-      expect(message).toContain(`data directory ${path} has an unknown newer or foreign format`);
+      expect(message).toContain(`data directory ${path} has an unsupported format version`);
       expect(message).toContain("Nothing was changed");
       expect(readFileSync(file)).toEqual(bytes);
     },
     testMsMax,
   );
 }
+
+/** Maps each path under `directory` to a hash of its content, or to null for a subdirectory. */
+function hashTree(directory: string): Map<string, number | bigint | null> {
+  return new Map(
+    readdirSync(directory, { recursive: true, withFileTypes: true }).map((entry) => {
+      const path = join(entry.parentPath, entry.name);
+      return [path, entry.isFile() ? Bun.hash(readFileSync(path)) : null];
+    }),
+  );
+}
+
+test(
+  "server: a format 1 directory is rejected untouched, with migration instructions",
+  async () => {
+    const path = await initializedDir("format-1");
+    for (const [name, size] of Object.entries(records)) {
+      const bytes = readFileSync(join(path, name));
+      for (const start of [0, 4096]) {
+        bytes.writeUInt32LE(1, start + 8);
+        bytes.writeUInt32LE(crc32c(bytes, start, start + size), start + size);
+      }
+      writeFileSync(join(path, name), bytes);
+    }
+    for (const hasLockFile of [true, false]) {
+      if (!hasLockFile) rmSync(join(path, "LOCK"));
+      const before = hashTree(path);
+      const [code, message] = await startupFailure(path);
+      expect(code).toBe(ExitCode.format);
+      expect(message).toContain(`data directory ${path} has format version 1`);
+      expect(message).toMatch(/pyralog export .* new server\.data_dir.*pyralog import /);
+      expect(hashTree(path)).toEqual(before);
+    }
+  },
+  testMsMax,
+);
 
 test(
   "server: a data directory path that is a file or is inside one gets a clear error",

@@ -1,33 +1,33 @@
-//! The ABI: the only file with exports. The tables at the end are its one declaration; TypeScript
-//! bindings, C header and hash are generated from them.
+//! The library's C ABI. The TypeScript bindings, the C header and the ABI hash are generated from
+//! the tables at the end of this file.
 //!
-//! Handles are numbers into tables, so a stale one is a status. Integers above 32 bits arrive as
-//! f64 and must be whole and below 2^53. The caller owns every buffer that it passes; nothing is
-//! kept when the call returns.
+//! Handles are table indexes, so a stale handle returns a status instead of crashing. Integers
+//! wider than 32 bits are passed as f64 and must be below 2^53. The caller owns every buffer, and
+//! none is retained after the call. The `_async` calls complete through `store_poll`.
 
 const std = @import("std");
 const assert = std.debug.assert;
 const builtin = @import("builtin");
 const types = @import("abi_types.zig");
-const batch_zig = @import("../codec/batch.zig");
+const record_batch = @import("../codec/batch.zig");
 const data_dir = @import("../store/data_dir.zig");
-const io_zig = @import("../os/io.zig");
+const io_layer = @import("../os/io.zig");
 const limits = @import("../store/limits.zig");
 const lz4 = @import("../codec/lz4.zig");
 const memory = @import("../os/memory.zig");
-const reader_zig = @import("../store/read/reader.zig");
+const reader = @import("../store/read/reader.zig");
 const snappy = @import("../codec/snappy.zig");
-const status_zig = @import("status.zig");
+const status_module = @import("status.zig");
 const sockets = @import("../os/sockets.zig");
 const stdx = @import("../os/stdx.zig");
 
-pub const Status = status_zig.Status;
+pub const Status = status_module.Status;
 pub const OpenOptions = types.OpenOptions;
-pub const Opened = types.Opened;
+pub const OpenResult = types.OpenResult;
 pub const StreamEntry = types.StreamEntry;
 pub const StreamName = types.StreamName;
 pub const StreamPage = types.StreamPage;
-pub const Appended = types.Appended;
+pub const AppendResult = types.AppendResult;
 pub const ReadResult = types.ReadResult;
 pub const Poll = types.Poll;
 pub const Completion = types.Completion;
@@ -44,7 +44,7 @@ pub const std_options: std.Options = .{
 
 pub const panic = std.debug.FullPanic(panic_now);
 
-/// Bun's own report follows; ours has to say that the engine stopped the process.
+/// Names the engine as the cause, ahead of Bun's own crash report.
 fn panic_now(message: []const u8, _: ?usize) noreturn {
     const prefix = "pyralog storage engine: ";
     _ = std.c.write(2, prefix, prefix.len);
@@ -53,64 +53,62 @@ fn panic_now(message: []const u8, _: ?usize) noreturn {
     std.c.abort();
 }
 
-const DataDir = data_dir.DataDirType(io_zig.Real);
+const DataDir = data_dir.DataDirType(io_layer.Real);
 const Store = DataDir.Store;
 
-/// A directory's memory stays while the process lives, so a late call meets a closed store and
-/// never freed memory.
-const Slot = struct {
+/// Once opened, a `DataDir` is never freed, so a late call finds a closed store instead of freed
+/// memory.
+const DirEntry = struct {
     state: enum { free, opening, open, closing } = .free,
-    /// Part of the handle: an old handle does not fit a new directory.
-    life: u32 = 0,
+    /// Part of the handle, so that an old handle does not match a reopened directory.
+    generation: u32 = 0,
     dir: *DataDir = undefined,
-    /// Calls inside that hold no lock of the store.
-    users: u32 = 0,
 };
 
-var slots: [limits.data_dirs_max]Slot = @splat(.{});
-var slots_lock: stdx.Mutex = .{};
+var dir_entries: [limits.data_dirs_max]DirEntry = @splat(.{});
+var dir_entries_lock: stdx.Mutex = .{};
 
-/// Handles: life * 16 + slot * 4 + part; part 0 the directory, 1 the log, 2 the metadata.
+/// A handle is generation * 16 + entry index * 4 + part.
 const Part = enum(u32) { dir = 0, log = 1, meta = 2 };
 
 comptime {
     assert(limits.data_dirs_max <= 4);
 }
 
-fn handle_of(index: u32, life: u32, part: Part) u32 {
-    return (life << 4) | (index << 2) | @backingInt(part);
+fn handle_of(index: u32, generation: u32, part: Part) u32 {
+    return (generation << 4) | (index << 2) | @backingInt(part);
 }
 
 fn store_of(handle: u32) ?*Store {
     const index = (handle >> 2) & 3;
-    const slot = &slots[index];
-    // A closed store answers for itself, under its own lock.
-    if (@atomicLoad(u32, &slot.life, .acquire) != handle >> 4 or handle >> 4 == 0) return null;
+    const entry = &dir_entries[index];
+    // A closed store rejects the call itself, under its own lock.
+    if (@atomicLoad(u32, &entry.generation, .acquire) != handle >> 4 or handle >> 4 == 0) return null;
     return switch (handle & 3) {
-        @backingInt(Part.log) => &slot.dir.log,
-        @backingInt(Part.meta) => &slot.dir.meta,
+        @backingInt(Part.log) => &entry.dir.log,
+        @backingInt(Part.meta) => &entry.dir.meta,
         else => null,
     };
 }
 
-const whole_max: f64 = 1 << 53;
+const integer_max: f64 = 1 << 53;
 
-/// A whole number from 0 below 2^53.
-fn whole(value: f64) ?i64 {
-    if (!(value >= 0 and value < whole_max)) return null;
+/// Returns null unless `value` is an integer in [0, 2^53).
+fn to_unsigned(value: f64) ?i64 {
+    if (!(value >= 0 and value < integer_max)) return null;
     if (@floor(value) != value) return null;
     return @trunc(value);
 }
 
-/// The same, or a negative number, which stands for "none".
-fn whole_or_none(value: f64) ?i64 {
-    if (value < 0 and value > -whole_max) return -1;
-    return whole(value);
+/// Like `to_unsigned`, but maps negative values to -1, meaning no limit.
+fn to_limit(value: f64) ?i64 {
+    if (value < 0 and value > -integer_max) return -1;
+    return to_unsigned(value);
 }
 
-/// A timestamp: whole, of either sign.
-fn whole_signed(value: f64) ?i64 {
-    if (!(value > -whole_max and value < whole_max)) return null;
+/// Returns null unless `value` is an integer in (-2^53, 2^53).
+fn to_signed(value: f64) ?i64 {
+    if (!(value > -integer_max and value < integer_max)) return null;
     if (@floor(value) != value) return null;
     return @trunc(value);
 }
@@ -123,62 +121,62 @@ fn dir_open(
     path: [*]const u8,
     path_length: usize,
     options: *const OpenOptions,
-    out: *Opened,
+    out: *OpenResult,
 ) callconv(.c) Status {
     out.* = .{};
-    if (!options_valid(options)) return .invalid;
-    slots_lock.lock();
-    const index: u32 = for (&slots, 0..) |*slot, index| {
-        if (slot.state == .free) break @intCast(index);
+    if (!are_options_valid(options)) return .invalid;
+    dir_entries_lock.lock();
+    const index: u32 = for (&dir_entries, 0..) |*entry, index| {
+        if (entry.state == .free) break @intCast(index);
     } else {
-        slots_lock.unlock();
+        dir_entries_lock.unlock();
         return .busy;
     };
-    const slot = &slots[index];
-    slot.state = .opening;
-    const first_life = slot.life == 0;
-    slots_lock.unlock();
-    if (first_life) {
-        const dirs = memory.reserve(DataDir, 1) catch return release_slot(slot, .no_memory);
-        slot.dir = &dirs[0];
+    const entry = &dir_entries[index];
+    entry.state = .opening;
+    const is_first_use = entry.generation == 0;
+    dir_entries_lock.unlock();
+    if (is_first_use) {
+        const dirs = memory.reserve(DataDir, 1) catch return release_entry(entry, .no_memory);
+        entry.dir = &dirs[0];
     }
-    slot.dir.io = .{};
-    slot.dir.threads = true;
-    slot.dir.wall_ms = null;
-    const answer = slot.dir.open(path[0..path_length], options, out);
-    if (answer != .ok) {
-        if (first_life) memory.release(DataDir, slot.dir[0..1]);
-        return release_slot(slot, answer);
+    entry.dir.io = .{};
+    entry.dir.threads = true;
+    entry.dir.wall_ms = null;
+    const status = entry.dir.open(path[0..path_length], options, out);
+    if (status != .ok) {
+        if (is_first_use) memory.release(DataDir, entry.dir[0..1]);
+        return release_entry(entry, status);
     }
-    const life = (slot.life + 1) & 0x0fff_ffff;
-    out.dir = handle_of(index, life, .dir);
-    out.log = handle_of(index, life, .log);
-    out.meta = handle_of(index, life, .meta);
-    slots_lock.lock();
-    slot.state = .open;
-    @atomicStore(u32, &slot.life, life, .release);
-    slots_lock.unlock();
+    const generation = (entry.generation + 1) & 0x0fff_ffff;
+    out.dir = handle_of(index, generation, .dir);
+    out.log = handle_of(index, generation, .log);
+    out.meta = handle_of(index, generation, .meta);
+    dir_entries_lock.lock();
+    entry.state = .open;
+    @atomicStore(u32, &entry.generation, generation, .release);
+    dir_entries_lock.unlock();
     return .ok;
 }
 
-fn release_slot(slot: *Slot, answer: Status) Status {
-    slots_lock.lock();
-    defer slots_lock.unlock();
+fn release_entry(entry: *DirEntry, status: Status) Status {
+    dir_entries_lock.lock();
+    defer dir_entries_lock.unlock();
 
-    slot.state = .free;
-    return answer;
+    entry.state = .free;
+    return status;
 }
 
-fn options_valid(options: *const OpenOptions) bool {
+fn are_options_valid(options: *const OpenOptions) bool {
     const segment_min: f64 = 1 << 20;
     const segment_max: f64 = 1 << 31;
     const ring_max: f64 = 1 << 34;
     for ([_]f64{ options.log_segment_bytes, options.meta_segment_bytes }) |bytes| {
-        const count = whole(bytes) orelse return false;
+        const count = to_unsigned(bytes) orelse return false;
         if (bytes < segment_min or bytes >= segment_max or @mod(count, 4096) != 0) return false;
     }
     for ([_]f64{ options.log_ring_bytes, options.meta_ring_bytes }) |bytes| {
-        const count = whole(bytes) orelse return false;
+        const count = to_unsigned(bytes) orelse return false;
         if (bytes < segment_min or bytes > ring_max or @mod(count, 4096) != 0) return false;
     }
     if (options.streams_max == 0 or options.streams_max > limits.streams_max) return false;
@@ -191,15 +189,15 @@ fn options_valid(options: *const OpenOptions) bool {
 fn dir_close(dir: u32, clean: u32) callconv(.c) Status {
     const index = (dir >> 2) & 3;
     if (dir & 3 != @backingInt(Part.dir)) return .stale;
-    const slot = &slots[index];
-    slots_lock.lock();
-    if (slot.state != .open or slot.life != dir >> 4) {
-        slots_lock.unlock();
+    const entry = &dir_entries[index];
+    dir_entries_lock.lock();
+    if (entry.state != .open or entry.generation != dir >> 4) {
+        dir_entries_lock.unlock();
         return .stale;
     }
-    slot.state = .closing;
-    slots_lock.unlock();
-    return release_slot(slot, slot.dir.close(clean != 0));
+    entry.state = .closing;
+    dir_entries_lock.unlock();
+    return release_entry(entry, entry.dir.close(clean != 0));
 }
 
 fn store_attach(store: u32, wake: *const fn () callconv(.c) void) callconv(.c) Status {
@@ -258,8 +256,8 @@ fn stream_list(
     if (@intFromPtr(names) % @alignOf(StreamName) != 0) return .invalid;
     const count = names_length / @sizeOf(StreamName);
     if (count == 0) return .too_small;
-    const places: [*]StreamName = @ptrCast(@alignCast(names));
-    return target.stream_list(from, places[0..count], out);
+    const items: [*]StreamName = @ptrCast(@alignCast(names));
+    return target.stream_list(from, items[0..count], out);
 }
 
 fn stream_configure(
@@ -269,8 +267,8 @@ fn stream_configure(
     retention_bytes: f64,
 ) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
-    const ms = whole_or_none(retention_ms) orelse return .invalid;
-    const bytes = whole_or_none(retention_bytes) orelse return .invalid;
+    const ms = to_limit(retention_ms) orelse return .invalid;
+    const bytes = to_limit(retention_bytes) orelse return .invalid;
     return target.stream_configure(stream, ms, bytes);
 }
 
@@ -289,68 +287,66 @@ fn append(
     high_watermark: f64,
     batch: [*]const u8,
     batch_length: usize,
-    out: *Appended,
+    out: *AppendResult,
 ) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
     return Store.Append.append(target, .{
         .stream = stream,
         .epoch = epoch,
         .needs_sync = flags & 1 != 0,
-        .first_of_block = flags & 2 != 0,
         .count = count,
-        .base = whole(base) orelse return .invalid,
-        .high_watermark = whole(high_watermark) orelse return .invalid,
-        .once = true,
+        .base = to_unsigned(base) orelse return .invalid,
+        .high_watermark = to_unsigned(high_watermark) orelse return .invalid,
         .bytes = batch[0..batch_length],
     }, out);
 }
 
-fn sidecar(
+fn producer_snapshot(
     store: u32,
     stream: u32,
     offset: f64,
     state: [*]const u8,
     state_length: usize,
-    out: *Appended,
+    out: *AppendResult,
 ) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
-    return Store.Append.sidecar(target, .{
+    return Store.Append.producer_snapshot(target, .{
         .stream = stream,
-        .at = whole(offset) orelse return .invalid,
+        .at = to_unsigned(offset) orelse return .invalid,
         .state = state[0..state_length],
     }, out);
 }
 
-fn trim(store: u32, stream: u32, offset: f64, out: *Appended) callconv(.c) Status {
+fn trim(store: u32, stream: u32, offset: f64, out: *AppendResult) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
-    const at = whole(offset) orelse return .invalid;
+    const at = to_unsigned(offset) orelse return .invalid;
     return Store.Append.trim(target, stream, at, out);
 }
 
-fn drop(store: u32, stream: u32, epoch: u32, offset: f64, out: *Appended) callconv(.c) Status {
+fn truncate(store: u32, stream: u32, epoch: u32, offset: f64, out: *AppendResult) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
-    const at = whole(offset) orelse return .invalid;
-    return Store.Append.drop(target, stream, epoch, at, out);
+    const at = to_unsigned(offset) orelse return .invalid;
+    return Store.Append.truncate(target, stream, epoch, at, out);
 }
 
-fn fence(store: u32, stream: u32, epoch: u32, out: *Appended) callconv(.c) Status {
+fn fence(store: u32, stream: u32, epoch: u32, out: *AppendResult) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
     return Store.Append.fence(target, stream, epoch, out);
 }
 
-fn want_of(
+fn read_request_of(
     stream: u32,
     offset: f64,
     limit: f64,
     bytes_max: u32,
     flags: u32,
-) ?@import("../store/read/tail.zig").Want {
+) ?@import("../store/read/tail.zig").ReadRequest {
     return .{
         .stream = stream,
-        .offset = whole(offset) orelse return null,
-        .limit = whole(limit) orelse return null,
+        .offset = to_unsigned(offset) orelse return null,
+        .limit = to_unsigned(limit) orelse return null,
         .bytes_max = bytes_max,
-        .first_always = flags & 1 != 0,
+        .min_one_batch = flags & 1 != 0,
     };
 }
 
@@ -366,11 +362,11 @@ fn read(
     out: *ReadResult,
 ) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
-    const want = want_of(stream, offset, limit, bytes_max, flags) orelse return .invalid;
-    return Store.Tail.read(target, want, destination[0..destination_length], out);
+    const query = read_request_of(stream, offset, limit, bytes_max, flags) orelse return .invalid;
+    return Store.Tail.read(target, query, destination[0..destination_length], out);
 }
 
-fn read_later(
+fn read_async(
     store: u32,
     request: u32,
     stream: u32,
@@ -380,11 +376,11 @@ fn read_later(
     flags: u32,
 ) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
-    const want = want_of(stream, offset, limit, bytes_max, flags) orelse return .invalid;
-    return Store.Reader.submit(target, .read, request, want, .timestamp, 0);
+    const query = read_request_of(stream, offset, limit, bytes_max, flags) orelse return .invalid;
+    return Store.Reader.submit(target, .read, request, query, .timestamp, 0);
 }
 
-fn lookup_later(
+fn lookup_async(
     store: u32,
     request: u32,
     stream: u32,
@@ -395,13 +391,13 @@ fn lookup_later(
 ) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
     if (by > 1) return .invalid;
-    const timestamp = whole_signed(value) orelse return .invalid;
-    const want = want_of(stream, offset, limit, std.math.maxInt(u32), 1) orelse return .invalid;
-    const how: reader_zig.By = if (by == 0) .timestamp else .max_timestamp;
-    return Store.Reader.submit(target, .lookup, request, want, how, timestamp);
+    const timestamp = to_signed(value) orelse return .invalid;
+    const query = read_request_of(stream, offset, limit, std.math.maxInt(u32), 1) orelse return .invalid;
+    const mode: reader.LookupMode = if (by == 0) .timestamp else .max_timestamp;
+    return Store.Reader.submit(target, .lookup, request, query, mode, timestamp);
 }
 
-fn headers_later(
+fn headers_async(
     store: u32,
     request: u32,
     stream: u32,
@@ -409,18 +405,18 @@ fn headers_later(
     limit: f64,
 ) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
-    const want = want_of(stream, offset, limit, std.math.maxInt(u32), 1) orelse return .invalid;
-    return Store.Reader.submit(target, .headers, request, want, .timestamp, 0);
+    const query = read_request_of(stream, offset, limit, std.math.maxInt(u32), 1) orelse return .invalid;
+    return Store.Reader.submit(target, .headers, request, query, .timestamp, 0);
 }
 
-fn sidecar_later(store: u32, request: u32, stream: u32) callconv(.c) Status {
+fn producer_snapshot_async(store: u32, request: u32, stream: u32) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
-    const want = want_of(stream, 0, 0, std.math.maxInt(u32), 1) orelse return .invalid;
-    return Store.Reader.submit(target, .sidecar, request, want, .timestamp, 0);
+    const query = read_request_of(stream, 0, 0, std.math.maxInt(u32), 1) orelse return .invalid;
+    return Store.Reader.submit(target, .producer_snapshot, request, query, .timestamp, 0);
 }
 
-/// As a read, of batches of one epoch; 0: of all.
-fn copy_later(
+/// Like `read_async`, but returns only batches of `epoch`, or of any epoch if 0.
+fn replica_read_async(
     store: u32,
     request: u32,
     stream: u32,
@@ -430,12 +426,12 @@ fn copy_later(
     bytes_max: u32,
 ) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
-    var want = want_of(stream, offset, limit, bytes_max, 1) orelse return .invalid;
-    want.epoch = epoch;
-    return Store.Reader.submit(target, .copy, request, want, .timestamp, 0);
+    var query = read_request_of(stream, offset, limit, bytes_max, 1) orelse return .invalid;
+    query.epoch = epoch;
+    return Store.Reader.submit(target, .replica_read, request, query, .timestamp, 0);
 }
 
-fn digest_later(
+fn digest_async(
     store: u32,
     request: u32,
     stream: u32,
@@ -446,12 +442,12 @@ fn digest_later(
 ) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
     if (epoch == 0 or level > 1) return .invalid;
-    var want = want_of(stream, offset, limit, std.math.maxInt(u32), 1) orelse return .invalid;
-    want.epoch = epoch;
-    return Store.Reader.submit(target, .digest, request, want, .timestamp, level);
+    var query = read_request_of(stream, offset, limit, std.math.maxInt(u32), 1) orelse return .invalid;
+    query.epoch = epoch;
+    return Store.Reader.submit(target, .digest, request, query, .timestamp, level);
 }
 
-/// Where completed requests have their bytes, for as long as the store is open.
+/// Returns the memory that holds read results. It is valid while the store is open.
 fn slot_memory(store: u32, out: *SlotMemory) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
     const bytes = target.reader.memory;
@@ -474,27 +470,27 @@ fn socket_receive(socket: i32, target: [*]u8, target_length: usize, out: *ByteCo
     return .ok;
 }
 
-/// The socket may take less than everything.
+/// Sends three buffers in one system call. The write may be partial.
 fn socket_send(
     socket: i32,
     before: [*]const u8,
     before_length: usize,
     records: [*]const u8,
     records_length: usize,
-    behind: [*]const u8,
-    behind_length: usize,
+    after: [*]const u8,
+    after_length: usize,
     out: *ByteCount,
 ) callconv(.c) Status {
     out.* = .{ .bytes = sockets.send(socket, &.{
         before[0..before_length],
         records[0..records_length],
-        behind[0..behind_length],
+        after[0..after_length],
     }) };
     return .ok;
 }
 
-fn socket_limit_silence(socket: i32, silent_ms: u32) callconv(.c) Status {
-    sockets.limit_silence(socket, silent_ms);
+fn socket_set_user_timeout(socket: i32, timeout_ms: u32) callconv(.c) Status {
+    sockets.limit_silence(socket, timeout_ms);
     return .ok;
 }
 
@@ -507,7 +503,7 @@ fn batch_check(
     index: u32,
 ) callconv(.c) Status {
     const out = summary_at(summaries[0..summaries_length], index) orelse return .invalid;
-    batch_zig.check(bytes[0..bytes_length], out);
+    record_batch.check(bytes[0..bytes_length], out);
     return .ok;
 }
 
@@ -520,14 +516,14 @@ fn records_check(
     summary: [*]u8,
     summary_length: usize,
 ) callconv(.c) Status {
-    if (bytes_length < batch_zig.header_size) return .invalid;
+    if (bytes_length < record_batch.header_size) return .invalid;
     const out = summary_at(summary[0..summary_length], 0) orelse return .invalid;
-    batch_zig.check_records(bytes[0..batch_zig.header_size], records[0..records_length], out);
+    record_batch.check_records(bytes[0..record_batch.header_size], records[0..records_length], out);
     return .ok;
 }
 
-fn summary_at(bytes: []u8, index: usize) ?*batch_zig.Summary {
-    const size = @sizeOf(batch_zig.Summary);
+fn summary_at(bytes: []u8, index: usize) ?*record_batch.Summary {
+    const size = @sizeOf(record_batch.Summary);
     if (index >= bytes.len / size or @intFromPtr(bytes.ptr) % @alignOf(f64) != 0) return null;
     return @ptrCast(@alignCast(bytes[index * size ..].ptr));
 }
@@ -585,7 +581,7 @@ fn snapshot_write(
     bytes_length: usize,
 ) callconv(.c) Status {
     const target = store_of(store) orelse return .stale;
-    const at = whole(index) orelse return .invalid;
+    const at = to_unsigned(index) orelse return .invalid;
     return Store.Snapshots.write(target, request, @intCast(at), bytes[0..bytes_length]);
 }
 
@@ -601,11 +597,11 @@ fn snapshot_open(
 
 pub const structs = .{
     .{ "OpenOptions", OpenOptions },
-    .{ "Opened", Opened },
+    .{ "OpenResult", OpenResult },
     .{ "StreamEntry", StreamEntry },
     .{ "StreamName", StreamName },
     .{ "StreamPage", StreamPage },
-    .{ "Appended", Appended },
+    .{ "AppendResult", AppendResult },
     .{ "ReadResult", ReadResult },
     .{ "Poll", Poll },
     .{ "Completion", Completion },
@@ -645,12 +641,12 @@ pub const functions = .{
         &append,
     },
     .{
-        "sidecar",
+        "producer_snapshot",
         .{ "store", "stream", "offset", "state", "state_length", "out" },
-        &sidecar,
+        &producer_snapshot,
     },
     .{ "trim", .{ "store", "stream", "offset", "out" }, &trim },
-    .{ "drop", .{ "store", "stream", "epoch", "offset", "out" }, &drop },
+    .{ "truncate", .{ "store", "stream", "epoch", "offset", "out" }, &truncate },
     .{ "fence", .{ "store", "stream", "epoch", "out" }, &fence },
     .{
         "read",
@@ -661,22 +657,22 @@ pub const functions = .{
         &read,
     },
     .{
-        "read_later",
+        "read_async",
         .{ "store", "request", "stream", "offset", "limit", "bytes_max", "flags" },
-        &read_later,
+        &read_async,
     },
-    .{ "lookup_later", .{ "store", "request", "stream", "by", "value", "offset", "limit" }, &lookup_later },
-    .{ "headers_later", .{ "store", "request", "stream", "offset", "limit" }, &headers_later },
-    .{ "sidecar_later", .{ "store", "request", "stream" }, &sidecar_later },
+    .{ "lookup_async", .{ "store", "request", "stream", "by", "value", "offset", "limit" }, &lookup_async },
+    .{ "headers_async", .{ "store", "request", "stream", "offset", "limit" }, &headers_async },
+    .{ "producer_snapshot_async", .{ "store", "request", "stream" }, &producer_snapshot_async },
     .{
-        "copy_later",
+        "replica_read_async",
         .{ "store", "request", "stream", "epoch", "offset", "limit", "bytes_max" },
-        &copy_later,
+        &replica_read_async,
     },
     .{
-        "digest_later",
+        "digest_async",
         .{ "store", "request", "stream", "epoch", "offset", "limit", "level" },
-        &digest_later,
+        &digest_async,
     },
     .{ "slot_memory", .{ "store", "out" }, &slot_memory },
     .{ "slot_take", .{ "store", "slot", "destination", "destination_length" }, &slot_take },
@@ -684,12 +680,12 @@ pub const functions = .{
     .{
         "socket_send",
         .{
-            "socket",        "before", "before_length", "records", "records_length", "behind",
-            "behind_length", "out",
+            "socket",       "before", "before_length", "records", "records_length", "after",
+            "after_length", "out",
         },
         &socket_send,
     },
-    .{ "socket_limit_silence", .{ "socket", "silent_ms" }, &socket_limit_silence },
+    .{ "socket_set_user_timeout", .{ "socket", "timeout_ms" }, &socket_set_user_timeout },
     .{
         "batch_check",
         .{ "bytes", "bytes_length", "summaries", "summaries_length", "index" },
@@ -731,11 +727,11 @@ comptime {
         }
         if (at != @sizeOf(entry[1])) @compileError(entry[0] ++ " has padding at its end");
     }
-    assert(@sizeOf(Completion) == 72);
+    assert(@sizeOf(Completion) == 64);
 }
 
-/// Over names, types, offsets and sizes of everything that crosses (FNV-1a). The bindings carry
-/// the same number and refuse another library.
+/// FNV-1a over every name, type, offset and size in the ABI. The bindings reject a library with a
+/// different hash.
 pub const abi_hash: u32 = blk: {
     @setEvalBranchQuota(1_000_000);
     var hash: u32 = 0x811c9dc5;

@@ -1,4 +1,4 @@
-//! The structs that cross to TypeScript. No padding; numbers above 32 bits as f64 below 2^53.
+//! Structs shared with TypeScript. They have no padding, and wide integers are f64 below 2^53.
 
 pub const OpenOptions = extern struct {
     log_segment_bytes: f64,
@@ -9,41 +9,39 @@ pub const OpenOptions = extern struct {
     index_interval: u32,
     readers: u32,
     read_slots: u32,
-    /// A batch larger than a slot takes the one big slot.
+    /// A batch larger than a slot uses one shared overflow buffer.
     read_slot_bytes: u32,
-    /// Bit 0 enable_mmap, bit 1 write the log past the page cache.
+    /// Bit 0 enables mmap reads. Bit 1 enables direct I/O for the partition log.
     flags: u32,
     flush_interval_ms: u32,
-    fill_bytes_per_s_mib: u32,
+    prezero_mib_per_s: u32,
     retention_check_ms: u32,
-    /// 0: no scrub.
+    /// 0 disables scrubbing.
     scrub_bytes_per_s: u32 = 0,
-    /// From the start of a pass of the scrub to the start of the next.
+    /// Time between the starts of consecutive scrub passes.
     scrub_interval_ms: f64 = 24 * 3600 * 1000,
 };
 
-pub const Opened = extern struct {
+pub const OpenResult = extern struct {
     dir: u32 = 0,
     log: u32 = 0,
     meta: u32 = 0,
-    /// 0 first start, 1 clean, 2 process crash, 3 power cut, 4 after a failed write or sync.
+    /// 0 first boot, 1 clean shutdown, 2 process crash, 3 power loss, 4 failed write or sync.
     boot_kind: u32 = 0,
-    starts: f64 = 0,
+    boot_count: f64 = 0,
     log_tail: f64 = 0,
     meta_tail: f64 = 0,
-    damaged_ranges: u32 = 0,
+    corrupt_ranges: u32 = 0,
     torn_bytes: u32 = 0,
     disk_id: [16]u8 = @splat(0),
     cluster_id: [16]u8 = @splat(0),
-    /// 1: the log is written past the page cache.
+    /// 1 if the partition log uses direct I/O.
     direct: u32 = 0,
-    unused: u32 = 0,
-    /// Where an open failed.
-    error_position: f64 = 0,
-    error_segment: u32 = 0,
+    /// After a failed open: the directory's format version if that was the cause, otherwise 0.
+    rejected_version: u32 = 0,
+    /// After a failed open: the last errno, and the process that holds the lock.
     error_number: i32 = 0,
     lock_pid: u32 = 0,
-    error_site: u32 = 0,
 };
 
 pub const StreamEntry = extern struct {
@@ -55,14 +53,13 @@ pub const StreamEntry = extern struct {
     bytes: f64,
     /// -1: none.
     max_timestamp: f64,
-    max_timestamp_offset: f64,
     fence: u32,
-    /// Bit 0 newly created, bit 1 has damage.
+    /// Bit 0: newly created. Bit 1: has corrupt data.
     flags: u32,
 };
 
-pub const Appended = extern struct {
-    ticket: f64,
+pub const AppendResult = extern struct {
+    log_position: f64,
     credit: f64,
 };
 
@@ -71,7 +68,6 @@ pub const ReadResult = extern struct {
     batches: u32 = 0,
     first_offset: f64 = 0,
     next_offset: f64 = 0,
-    max_timestamp: f64 = -1,
 };
 
 pub const Poll = extern struct {
@@ -79,11 +75,11 @@ pub const Poll = extern struct {
     durable: f64,
     tail: f64,
     credit: f64,
-    /// 0 takes writes, 1 refuses: full, 2 failed.
+    /// 0 writable, 1 full, 2 failed.
     disk_state: u32,
     completions: u32,
     more: u32,
-    /// The system's number of the error that failed the store.
+    /// The errno that failed the store.
     failure: i32,
 };
 
@@ -100,10 +96,8 @@ pub const Completion = extern struct {
     position: f64,
     segment: u32,
     batches: u32,
-    /// The highest of what was read; -1 none.
-    max_timestamp: f64 = -1,
-    /// Of damage: a `DamagedFile`, and the place in it. Of bytes: 0, and where they start in the
-    /// memory of the slots.
+    /// For corruption, a `CorruptFile` and the offset in that file. For a read, 0 and the result's
+    /// offset in the slot memory.
     file: u32 = 0,
     file_offset: u32 = 0,
 };
@@ -113,10 +107,10 @@ pub const SlotMemory = extern struct {
     bytes: f64,
 };
 
-pub const DamagedFile = enum(u32) {
+pub const CorruptFile = enum(u32) {
     segment = 0,
-    /// The sorted directory of the segment.
-    directory = 1,
+    /// The segment's index file.
+    index = 1,
 };
 
 pub const CompletionKind = enum(u32) {
@@ -125,22 +119,22 @@ pub const CompletionKind = enum(u32) {
     headers = 3,
     trim_due = 4,
     snapshot = 5,
-    damage = 6,
-    sidecar = 7,
-    copy = 8,
+    corruption = 6,
+    producer_snapshot = 7,
+    replica_read = 8,
     digest = 9,
 };
 
-/// Whether a completion answers no read request.
+/// Whether a completion is anything other than the result of a read request.
 pub fn is_event(kind: u32) bool {
     const known: CompletionKind = @fromBackingInt(kind);
     return switch (known) {
-        .read, .lookup, .headers, .sidecar, .copy, .digest => false,
-        .trim_due, .snapshot, .damage => true,
+        .read, .lookup, .headers, .producer_snapshot, .replica_read, .digest => false,
+        .trim_due, .snapshot, .corruption => true,
     };
 }
 
-/// `slot` of a completion without bytes to take.
+/// The `slot` of a completion that has no data.
 pub const slot_none: u32 = 0xffff_ffff;
 
 pub const Stats = extern struct {
@@ -159,25 +153,25 @@ pub const Stats = extern struct {
     sync_ns_max: f64 = 0,
     write_ns_total: f64 = 0,
     segments_recycled: f64 = 0,
-    damaged_frames: f64 = 0,
+    corrupt_frames: f64 = 0,
     torn_bytes: f64 = 0,
     disk_bytes: f64 = 0,
     segments_unsealed: u32 = 0,
     files_foreign: u32 = 0,
-    headers_rebuilt: f64 = 0,
+    headers_repaired: f64 = 0,
     checkpoints: f64 = 0,
-    filled_bytes: f64 = 0,
+    prezeroed_bytes: f64 = 0,
     cold_bytes: f64 = 0,
     marks: f64 = 0,
-    /// What has to be free on the file system before a new segment is made.
-    space_least: f64 = 0,
+    /// Free bytes that the file system needs before a new segment is created.
+    space_required: f64 = 0,
     scrubbed_bytes: f64 = 0,
     scrub_passes: f64 = 0,
-    scrub_damage: f64 = 0,
+    scrub_corruptions: f64 = 0,
     scrub_errors: f64 = 0,
 };
 
-/// One live stream, for who goes through all of them.
+/// An entry returned by `stream_list`.
 pub const StreamName = extern struct {
     topic_id: [16]u8,
     partition: u32,
@@ -186,7 +180,7 @@ pub const StreamName = extern struct {
 
 pub const StreamPage = extern struct {
     count: u32 = 0,
-    /// The id that the next page starts at; 0: there is none.
+    /// The first id of the next page, or 0 after the last page.
     next: u32 = 0,
 };
 

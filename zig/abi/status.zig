@@ -1,4 +1,4 @@
-//! The answers of the engine. Numbers are part of the ABI: one that is removed stays unused.
+//! The engine's status codes. The values are part of the ABI and are never reused.
 
 const io = @import("../os/io.zig");
 
@@ -6,30 +6,30 @@ pub const Status = enum(i32) {
     ok = 0,
     /// A bad argument.
     invalid = -1,
-    /// An unknown handle, or one of something that is gone.
+    /// An unknown handle, or a deleted stream.
     stale = -2,
     /// No credit in the staging ring.
     full = -3,
-    /// Not in the staging ring: ask the readers.
+    /// Not in the staging ring. Retry with `read_async`.
     cold = -4,
-    /// Below the log start or above the end.
+    /// Below the log start offset.
     out_of_range = -5,
     /// Nothing is stored at or after the offset below the limit.
     absent = -6,
-    damaged = -7,
-    /// The destination is too small; `bytes` says what is needed.
+    corrupt = -7,
+    /// The destination is too small. `bytes` is the required size.
     too_small = -8,
     /// No free request slot.
     busy = -9,
     disk_full = -10,
     io = -11,
-    /// A write or sync failed; final for this store.
+    /// A write or sync failed. The store rejects all further writes.
     failed = -12,
     /// Another process holds the directory.
     locked = -13,
-    /// An unknown newer format, or a file of another node.
+    /// An unsupported format version.
     format = -14,
-    damaged_directory = -15,
+    corrupt_directory = -15,
     no_memory = -16,
     exists = -17,
     not_found = -18,

@@ -35,7 +35,7 @@ pub const Bed = struct {
             .read_slot_bytes = 1 << 20,
             .flags = 0,
             .flush_interval_ms = 1000,
-            .fill_bytes_per_s_mib = 0,
+            .prezero_mib_per_s = 0,
             .retention_check_ms = 10_000,
         } };
         try bed.place.init();
@@ -47,7 +47,7 @@ pub const Bed = struct {
     }
 
     pub fn open(bed: *Bed) !void {
-        var opened: abi.Opened = .{};
+        var opened: abi.OpenResult = .{};
         if (bed.dir.open(bed.place.path(), &bed.options, &opened) != .ok) return error.BenchStore;
     }
 
@@ -76,7 +76,7 @@ pub const Bed = struct {
 
     /// Returns false if the write ring is full; retry after the writer has caught up.
     pub fn append(bed: *Bed, id: u32, base: i64, count: u32, bytes: []const u8) !bool {
-        var appended: abi.Appended = undefined;
+        var appended: abi.AppendResult = undefined;
         const status = Store.Append.append(bed.log(), .{
             .stream = id,
             .epoch = 1,

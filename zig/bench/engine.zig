@@ -111,7 +111,7 @@ fn read_rate(io: *Io, bytes: []const u8) !Rate {
             .offset = @intCast(place / streams_count),
             .limit = read_batches,
             .bytes_max = 1,
-            .first_always = true,
+            .min_one_batch = true,
         }, &target, &result);
         if (status != .ok or result.batches != 1) return error.BenchReadRefused;
     }

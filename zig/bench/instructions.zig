@@ -106,7 +106,7 @@ export fn measured_lookup() callconv(.c) void {
         const partition: u32 = @intCast(index % lookup_streams);
         const id = store.streams.find(&@splat(9), partition) orelse @panic("stream not found");
         const offset: i64 = @intCast(index * 71 % (lookup_batches / lookup_streams));
-        const place = store.directory.floor(store.streams.get(id).?, offset);
+        const place = store.active_index.floor(store.streams.get(id).?, offset);
         if (place == null) @panic("index run not found");
         std.mem.doNotOptimizeAway(&place);
     }
@@ -128,7 +128,7 @@ fn prepare_header() anyerror!void {
 
 export fn measured_header() callconv(.c) void {
     for (&headers, 0..) |*header, index| {
-        if (!header.valid(header_seed, 1, @intCast(index * 64))) @panic("invalid frame header");
+        if (!header.is_valid(header_seed, 1, @intCast(index * 64))) @panic("invalid frame header");
     }
 }
 

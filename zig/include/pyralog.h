@@ -8,8 +8,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* What pyralog_abi_hash() of a fitting library returns. */
-#define PYRALOG_ABI_HASH 0xacd1cf2au
+/* The pyralog_abi_hash() of a compatible library. */
+#define PYRALOG_ABI_HASH 0x43f61767u
 
 typedef int32_t pyralog_status;
 
@@ -21,7 +21,7 @@ enum {
   PYRALOG_COLD = -4,
   PYRALOG_OUT_OF_RANGE = -5,
   PYRALOG_ABSENT = -6,
-  PYRALOG_DAMAGED = -7,
+  PYRALOG_CORRUPT = -7,
   PYRALOG_TOO_SMALL = -8,
   PYRALOG_BUSY = -9,
   PYRALOG_DISK_FULL = -10,
@@ -29,7 +29,7 @@ enum {
   PYRALOG_FAILED = -12,
   PYRALOG_LOCKED = -13,
   PYRALOG_FORMAT = -14,
-  PYRALOG_DAMAGED_DIRECTORY = -15,
+  PYRALOG_CORRUPT_DIRECTORY = -15,
   PYRALOG_NO_MEMORY = -16,
   PYRALOG_EXISTS = -17,
   PYRALOG_NOT_FOUND = -18,
@@ -51,7 +51,7 @@ struct pyralog_open_options {
   uint32_t read_slot_bytes;
   uint32_t flags;
   uint32_t flush_interval_ms;
-  uint32_t fill_bytes_per_s_mib;
+  uint32_t prezero_mib_per_s;
   uint32_t retention_check_ms;
   uint32_t scrub_bytes_per_s;
   double scrub_interval_ms;
@@ -68,52 +68,46 @@ static_assert(offsetof(struct pyralog_open_options, read_slots) == 44, "offset")
 static_assert(offsetof(struct pyralog_open_options, read_slot_bytes) == 48, "offset");
 static_assert(offsetof(struct pyralog_open_options, flags) == 52, "offset");
 static_assert(offsetof(struct pyralog_open_options, flush_interval_ms) == 56, "offset");
-static_assert(offsetof(struct pyralog_open_options, fill_bytes_per_s_mib) == 60, "offset");
+static_assert(offsetof(struct pyralog_open_options, prezero_mib_per_s) == 60, "offset");
 static_assert(offsetof(struct pyralog_open_options, retention_check_ms) == 64, "offset");
 static_assert(offsetof(struct pyralog_open_options, scrub_bytes_per_s) == 68, "offset");
 static_assert(offsetof(struct pyralog_open_options, scrub_interval_ms) == 72, "offset");
 static_assert(sizeof(struct pyralog_open_options) == 80, "size");
 
-struct pyralog_opened {
+struct pyralog_open_result {
   uint32_t dir;
   uint32_t log;
   uint32_t meta;
   uint32_t boot_kind;
-  double starts;
+  double boot_count;
   double log_tail;
   double meta_tail;
-  uint32_t damaged_ranges;
+  uint32_t corrupt_ranges;
   uint32_t torn_bytes;
   uint8_t disk_id[16];
   uint8_t cluster_id[16];
   uint32_t direct;
-  uint32_t unused;
-  double error_position;
-  uint32_t error_segment;
+  uint32_t rejected_version;
   int32_t error_number;
   uint32_t lock_pid;
-  uint32_t error_site;
 };
 
-static_assert(offsetof(struct pyralog_opened, dir) == 0, "offset");
-static_assert(offsetof(struct pyralog_opened, log) == 4, "offset");
-static_assert(offsetof(struct pyralog_opened, meta) == 8, "offset");
-static_assert(offsetof(struct pyralog_opened, boot_kind) == 12, "offset");
-static_assert(offsetof(struct pyralog_opened, starts) == 16, "offset");
-static_assert(offsetof(struct pyralog_opened, log_tail) == 24, "offset");
-static_assert(offsetof(struct pyralog_opened, meta_tail) == 32, "offset");
-static_assert(offsetof(struct pyralog_opened, damaged_ranges) == 40, "offset");
-static_assert(offsetof(struct pyralog_opened, torn_bytes) == 44, "offset");
-static_assert(offsetof(struct pyralog_opened, disk_id) == 48, "offset");
-static_assert(offsetof(struct pyralog_opened, cluster_id) == 64, "offset");
-static_assert(offsetof(struct pyralog_opened, direct) == 80, "offset");
-static_assert(offsetof(struct pyralog_opened, unused) == 84, "offset");
-static_assert(offsetof(struct pyralog_opened, error_position) == 88, "offset");
-static_assert(offsetof(struct pyralog_opened, error_segment) == 96, "offset");
-static_assert(offsetof(struct pyralog_opened, error_number) == 100, "offset");
-static_assert(offsetof(struct pyralog_opened, lock_pid) == 104, "offset");
-static_assert(offsetof(struct pyralog_opened, error_site) == 108, "offset");
-static_assert(sizeof(struct pyralog_opened) == 112, "size");
+static_assert(offsetof(struct pyralog_open_result, dir) == 0, "offset");
+static_assert(offsetof(struct pyralog_open_result, log) == 4, "offset");
+static_assert(offsetof(struct pyralog_open_result, meta) == 8, "offset");
+static_assert(offsetof(struct pyralog_open_result, boot_kind) == 12, "offset");
+static_assert(offsetof(struct pyralog_open_result, boot_count) == 16, "offset");
+static_assert(offsetof(struct pyralog_open_result, log_tail) == 24, "offset");
+static_assert(offsetof(struct pyralog_open_result, meta_tail) == 32, "offset");
+static_assert(offsetof(struct pyralog_open_result, corrupt_ranges) == 40, "offset");
+static_assert(offsetof(struct pyralog_open_result, torn_bytes) == 44, "offset");
+static_assert(offsetof(struct pyralog_open_result, disk_id) == 48, "offset");
+static_assert(offsetof(struct pyralog_open_result, cluster_id) == 64, "offset");
+static_assert(offsetof(struct pyralog_open_result, direct) == 80, "offset");
+static_assert(offsetof(struct pyralog_open_result, rejected_version) == 84, "offset");
+static_assert(offsetof(struct pyralog_open_result, error_number) == 88, "offset");
+static_assert(offsetof(struct pyralog_open_result, lock_pid) == 92, "offset");
+static_assert(sizeof(struct pyralog_open_result) == 96, "size");
 
 struct pyralog_stream_entry {
   uint32_t stream;
@@ -123,7 +117,6 @@ struct pyralog_stream_entry {
   double high_watermark;
   double bytes;
   double max_timestamp;
-  double max_timestamp_offset;
   uint32_t fence;
   uint32_t flags;
 };
@@ -135,10 +128,9 @@ static_assert(offsetof(struct pyralog_stream_entry, end) == 16, "offset");
 static_assert(offsetof(struct pyralog_stream_entry, high_watermark) == 24, "offset");
 static_assert(offsetof(struct pyralog_stream_entry, bytes) == 32, "offset");
 static_assert(offsetof(struct pyralog_stream_entry, max_timestamp) == 40, "offset");
-static_assert(offsetof(struct pyralog_stream_entry, max_timestamp_offset) == 48, "offset");
-static_assert(offsetof(struct pyralog_stream_entry, fence) == 56, "offset");
-static_assert(offsetof(struct pyralog_stream_entry, flags) == 60, "offset");
-static_assert(sizeof(struct pyralog_stream_entry) == 64, "size");
+static_assert(offsetof(struct pyralog_stream_entry, fence) == 48, "offset");
+static_assert(offsetof(struct pyralog_stream_entry, flags) == 52, "offset");
+static_assert(sizeof(struct pyralog_stream_entry) == 56, "size");
 
 struct pyralog_stream_name {
   uint8_t topic_id[16];
@@ -160,29 +152,27 @@ static_assert(offsetof(struct pyralog_stream_page, count) == 0, "offset");
 static_assert(offsetof(struct pyralog_stream_page, next) == 4, "offset");
 static_assert(sizeof(struct pyralog_stream_page) == 8, "size");
 
-struct pyralog_appended {
-  double ticket;
+struct pyralog_append_result {
+  double log_position;
   double credit;
 };
 
-static_assert(offsetof(struct pyralog_appended, ticket) == 0, "offset");
-static_assert(offsetof(struct pyralog_appended, credit) == 8, "offset");
-static_assert(sizeof(struct pyralog_appended) == 16, "size");
+static_assert(offsetof(struct pyralog_append_result, log_position) == 0, "offset");
+static_assert(offsetof(struct pyralog_append_result, credit) == 8, "offset");
+static_assert(sizeof(struct pyralog_append_result) == 16, "size");
 
 struct pyralog_read_result {
   uint32_t bytes;
   uint32_t batches;
   double first_offset;
   double next_offset;
-  double max_timestamp;
 };
 
 static_assert(offsetof(struct pyralog_read_result, bytes) == 0, "offset");
 static_assert(offsetof(struct pyralog_read_result, batches) == 4, "offset");
 static_assert(offsetof(struct pyralog_read_result, first_offset) == 8, "offset");
 static_assert(offsetof(struct pyralog_read_result, next_offset) == 16, "offset");
-static_assert(offsetof(struct pyralog_read_result, max_timestamp) == 24, "offset");
-static_assert(sizeof(struct pyralog_read_result) == 32, "size");
+static_assert(sizeof(struct pyralog_read_result) == 24, "size");
 
 struct pyralog_poll {
   double written;
@@ -217,7 +207,6 @@ struct pyralog_completion {
   double position;
   uint32_t segment;
   uint32_t batches;
-  double max_timestamp;
   uint32_t file;
   uint32_t file_offset;
 };
@@ -233,10 +222,9 @@ static_assert(offsetof(struct pyralog_completion, next_offset) == 32, "offset");
 static_assert(offsetof(struct pyralog_completion, position) == 40, "offset");
 static_assert(offsetof(struct pyralog_completion, segment) == 48, "offset");
 static_assert(offsetof(struct pyralog_completion, batches) == 52, "offset");
-static_assert(offsetof(struct pyralog_completion, max_timestamp) == 56, "offset");
-static_assert(offsetof(struct pyralog_completion, file) == 64, "offset");
-static_assert(offsetof(struct pyralog_completion, file_offset) == 68, "offset");
-static_assert(sizeof(struct pyralog_completion) == 72, "size");
+static_assert(offsetof(struct pyralog_completion, file) == 56, "offset");
+static_assert(offsetof(struct pyralog_completion, file_offset) == 60, "offset");
+static_assert(sizeof(struct pyralog_completion) == 64, "size");
 
 struct pyralog_slot_memory {
   double address;
@@ -263,20 +251,20 @@ struct pyralog_stats {
   double sync_ns_max;
   double write_ns_total;
   double segments_recycled;
-  double damaged_frames;
+  double corrupt_frames;
   double torn_bytes;
   double disk_bytes;
   uint32_t segments_unsealed;
   uint32_t files_foreign;
-  double headers_rebuilt;
+  double headers_repaired;
   double checkpoints;
-  double filled_bytes;
+  double prezeroed_bytes;
   double cold_bytes;
   double marks;
-  double space_least;
+  double space_required;
   double scrubbed_bytes;
   double scrub_passes;
-  double scrub_damage;
+  double scrub_corruptions;
   double scrub_errors;
 };
 
@@ -295,20 +283,20 @@ static_assert(offsetof(struct pyralog_stats, sync_ns_total) == 72, "offset");
 static_assert(offsetof(struct pyralog_stats, sync_ns_max) == 80, "offset");
 static_assert(offsetof(struct pyralog_stats, write_ns_total) == 88, "offset");
 static_assert(offsetof(struct pyralog_stats, segments_recycled) == 96, "offset");
-static_assert(offsetof(struct pyralog_stats, damaged_frames) == 104, "offset");
+static_assert(offsetof(struct pyralog_stats, corrupt_frames) == 104, "offset");
 static_assert(offsetof(struct pyralog_stats, torn_bytes) == 112, "offset");
 static_assert(offsetof(struct pyralog_stats, disk_bytes) == 120, "offset");
 static_assert(offsetof(struct pyralog_stats, segments_unsealed) == 128, "offset");
 static_assert(offsetof(struct pyralog_stats, files_foreign) == 132, "offset");
-static_assert(offsetof(struct pyralog_stats, headers_rebuilt) == 136, "offset");
+static_assert(offsetof(struct pyralog_stats, headers_repaired) == 136, "offset");
 static_assert(offsetof(struct pyralog_stats, checkpoints) == 144, "offset");
-static_assert(offsetof(struct pyralog_stats, filled_bytes) == 152, "offset");
+static_assert(offsetof(struct pyralog_stats, prezeroed_bytes) == 152, "offset");
 static_assert(offsetof(struct pyralog_stats, cold_bytes) == 160, "offset");
 static_assert(offsetof(struct pyralog_stats, marks) == 168, "offset");
-static_assert(offsetof(struct pyralog_stats, space_least) == 176, "offset");
+static_assert(offsetof(struct pyralog_stats, space_required) == 176, "offset");
 static_assert(offsetof(struct pyralog_stats, scrubbed_bytes) == 184, "offset");
 static_assert(offsetof(struct pyralog_stats, scrub_passes) == 192, "offset");
-static_assert(offsetof(struct pyralog_stats, scrub_damage) == 200, "offset");
+static_assert(offsetof(struct pyralog_stats, scrub_corruptions) == 200, "offset");
 static_assert(offsetof(struct pyralog_stats, scrub_errors) == 208, "offset");
 static_assert(sizeof(struct pyralog_stats) == 216, "size");
 
@@ -335,7 +323,7 @@ pyralog_status pyralog_dir_open(
     const uint8_t *path,
     size_t path_length,
     const struct pyralog_open_options *options,
-    struct pyralog_opened *out);
+    struct pyralog_open_result *out);
 pyralog_status pyralog_dir_close(
     uint32_t dir,
     uint32_t clean);
@@ -386,30 +374,30 @@ pyralog_status pyralog_append(
     double high_watermark,
     const uint8_t *batch,
     size_t batch_length,
-    struct pyralog_appended *out);
-pyralog_status pyralog_sidecar(
+    struct pyralog_append_result *out);
+pyralog_status pyralog_producer_snapshot(
     uint32_t store,
     uint32_t stream,
     double offset,
     const uint8_t *state,
     size_t state_length,
-    struct pyralog_appended *out);
+    struct pyralog_append_result *out);
 pyralog_status pyralog_trim(
     uint32_t store,
     uint32_t stream,
     double offset,
-    struct pyralog_appended *out);
-pyralog_status pyralog_drop(
+    struct pyralog_append_result *out);
+pyralog_status pyralog_truncate(
     uint32_t store,
     uint32_t stream,
     uint32_t epoch,
     double offset,
-    struct pyralog_appended *out);
+    struct pyralog_append_result *out);
 pyralog_status pyralog_fence(
     uint32_t store,
     uint32_t stream,
     uint32_t epoch,
-    struct pyralog_appended *out);
+    struct pyralog_append_result *out);
 pyralog_status pyralog_read(
     uint32_t store,
     uint32_t stream,
@@ -420,7 +408,7 @@ pyralog_status pyralog_read(
     uint8_t *destination,
     size_t destination_length,
     struct pyralog_read_result *out);
-pyralog_status pyralog_read_later(
+pyralog_status pyralog_read_async(
     uint32_t store,
     uint32_t request,
     uint32_t stream,
@@ -428,7 +416,7 @@ pyralog_status pyralog_read_later(
     double limit,
     uint32_t bytes_max,
     uint32_t flags);
-pyralog_status pyralog_lookup_later(
+pyralog_status pyralog_lookup_async(
     uint32_t store,
     uint32_t request,
     uint32_t stream,
@@ -436,17 +424,17 @@ pyralog_status pyralog_lookup_later(
     double value,
     double offset,
     double limit);
-pyralog_status pyralog_headers_later(
+pyralog_status pyralog_headers_async(
     uint32_t store,
     uint32_t request,
     uint32_t stream,
     double offset,
     double limit);
-pyralog_status pyralog_sidecar_later(
+pyralog_status pyralog_producer_snapshot_async(
     uint32_t store,
     uint32_t request,
     uint32_t stream);
-pyralog_status pyralog_copy_later(
+pyralog_status pyralog_replica_read_async(
     uint32_t store,
     uint32_t request,
     uint32_t stream,
@@ -454,7 +442,7 @@ pyralog_status pyralog_copy_later(
     double offset,
     double limit,
     uint32_t bytes_max);
-pyralog_status pyralog_digest_later(
+pyralog_status pyralog_digest_async(
     uint32_t store,
     uint32_t request,
     uint32_t stream,
@@ -481,12 +469,12 @@ pyralog_status pyralog_socket_send(
     size_t before_length,
     const uint8_t *records,
     size_t records_length,
-    const uint8_t *behind,
-    size_t behind_length,
+    const uint8_t *after,
+    size_t after_length,
     struct pyralog_byte_count *out);
-pyralog_status pyralog_socket_limit_silence(
+pyralog_status pyralog_socket_set_user_timeout(
     int32_t socket,
-    uint32_t silent_ms);
+    uint32_t timeout_ms);
 pyralog_status pyralog_batch_check(
     const uint8_t *bytes,
     size_t bytes_length,

@@ -1,5 +1,5 @@
-//! One data directory: one process at a time, the identity of the disk, the record of starts,
-//! and the two stores in it.
+//! A data directory: the process lock, the disk's identity, the boot record, and two stores (`log`
+//! for partition data, `meta` for cluster metadata).
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -9,26 +9,25 @@ const io_layer = @import("../os/io.zig");
 const limits = @import("limits.zig");
 const status = @import("../abi/status.zig");
 const stdx = @import("../os/stdx.zig");
-const store_zig = @import("store.zig");
+const store_module = @import("store.zig");
 const Status = status.Status;
 
-const format_version: u32 = 1;
+const format_version = @import("format/frame.zig").format_version;
 
-/// Written once, twice in a file, so that no single block takes it away.
+/// Written once. The file holds two copies, so it survives the loss of any one block.
 const IdentityFile = extern struct {
     magic: [8]u8 = magic_expected,
     version: u32 = format_version,
-    /// Set by the cluster later; all ones: not yet.
-    node_id: u32 = std.math.maxInt(u32),
+    reserved: u32 = std.math.maxInt(u32),
     cluster_id: [16]u8,
-    /// Random, never used for another disk: frames and segments carry it.
+    /// Random and unique. Segment headers contain it, and it seeds frame checksums.
     disk_id: [16]u8,
     unused: [12]u8 = @splat(0),
     crc: u32 = 0,
 
     const magic_expected = "PYRIDEN\n".*;
 
-    fn follows(_: *const IdentityFile, _: *const IdentityFile) bool {
+    fn is_newer_than(_: *const IdentityFile, _: *const IdentityFile) bool {
         return false;
     }
 };
@@ -38,9 +37,9 @@ const BootFile = extern struct {
     version: u32 = format_version,
     flags: u32,
     disk_id: [16]u8,
-    /// Of the operating system: tells a crash of the process from one of the machine.
+    /// The kernel's boot id, which distinguishes a process crash from a machine crash.
     boot_id: [16]u8,
-    starts: u64,
+    boot_count: u64,
     log_tail: u64,
     meta_tail: u64,
     unused: u32 = 0,
@@ -50,9 +49,9 @@ const BootFile = extern struct {
     const clean: u32 = 1;
     const failed: u32 = 2;
 
-    /// A power cut between the two copies leaves one of the start before.
-    fn follows(record: *const BootFile, other: *const BootFile) bool {
-        return record.starts > other.starts;
+    /// A power loss between the two writes leaves one copy from the previous boot.
+    fn is_newer_than(record: *const BootFile, other: *const BootFile) bool {
+        return record.boot_count > other.boot_count;
     }
 };
 
@@ -61,7 +60,7 @@ comptime {
     assert(@sizeOf(BootFile) == 80);
 }
 
-const copies = [_]u64{ 0, 4096 };
+const copy_offsets = [_]u64{ 0, 4096 };
 const file_bytes = 8192;
 
 fn seal(record: anytype) void {
@@ -69,29 +68,18 @@ fn seal(record: anytype) void {
     record.crc = crc32c(0, bytes[0 .. bytes.len - 4]);
 }
 
-fn sound(record: anytype, expected: *const [8]u8) bool {
+fn is_intact(record: anytype, expected: *const [8]u8) bool {
     const bytes = std.mem.asBytes(record);
     if (!std.mem.eql(u8, &record.magic, expected)) return false;
     return record.crc == crc32c(0, bytes[0 .. bytes.len - 4]);
 }
 
-pub const Site = enum(u32) {
-    none = 0,
-    lock = 1,
-    identity = 2,
-    boot = 3,
-    log = 4,
-    meta = 5,
-    threads = 6,
-    directory = 7,
-};
-
 pub fn DataDirType(comptime IO: type) type {
     return struct {
         const DataDir = @This();
-        pub const Store = store_zig.StoreType(IO);
+        pub const Store = store_module.StoreType(IO);
 
-        const Failure = io_layer.Error || error{ OutOfMemory, Format, Damaged, Invalid };
+        const Failure = io_layer.Error || error{ OutOfMemory, Format, Corrupt, Invalid };
 
         /// Set before `open`.
         io: IO,
@@ -100,31 +88,29 @@ pub fn DataDirType(comptime IO: type) type {
         path_buffer: [limits.path_bytes_max]u8,
         path_len: usize,
         lock_file: io_layer.File,
-        identity: store_zig.Identity,
-        created: bool,
-        starts: u64,
+        identity: store_module.Identity,
+        boot_count: u64,
         boot_id: [16]u8,
         reserve: Store.Reserve,
         boot_lock: stdx.Mutex,
         log: Store,
         meta: Store,
 
-        /// Blocks: lock, identity, recovery of both stores, the new boot record, threads.
+        /// Takes the lock, recovers both stores, writes the boot record and starts the threads.
+        /// Blocks. Returns `format`, without modifying anything, for another format version.
         pub fn open(
             dir: *DataDir,
             path_bytes: []const u8,
             options: *const abi.OpenOptions,
-            out: *abi.Opened,
+            out: *abi.OpenResult,
         ) Status {
-            var site: Site = .none;
             dir.boot_lock = .{};
-            dir.open_steps(path_bytes, options, out, &site) catch |failure| {
-                out.error_site = @backingInt(site);
+            dir.open_steps(path_bytes, options, out) catch |failure| {
                 out.error_number = dir.io.errno_last.load(.monotonic);
                 return switch (failure) {
                     error.OutOfMemory => .no_memory,
                     error.Format => .format,
-                    error.Damaged => .damaged_directory,
+                    error.Corrupt => .corrupt_directory,
                     error.Invalid => .invalid,
                     else => |other| status.of_io(@errorCast(other)),
                 };
@@ -136,59 +122,52 @@ pub fn DataDirType(comptime IO: type) type {
             dir: *DataDir,
             path_bytes: []const u8,
             options: *const abi.OpenOptions,
-            out: *abi.Opened,
-            site: *Site,
+            out: *abi.OpenResult,
         ) Failure!void {
             if (path_bytes.len == 0 or path_bytes.len >= limits.path_bytes_max - 64) {
                 return error.Invalid;
             }
             @memcpy(dir.path_buffer[0..path_bytes.len], path_bytes);
             dir.path_len = path_bytes.len;
-            site.* = .directory;
             var buffer: PathBuffer = undefined;
-            try dir.make(dir.root(&buffer));
-            // The directory's own name is one of the names that a power cut takes.
+            try dir.ensure_dir(dir.root(&buffer));
+            // The directory's own entry in its parent must also survive a power loss.
             try dir.io.sync_dir(dir.parent(&buffer));
-            site.* = .lock;
+            // Before the lock, which writes the LOCK file.
+            const exists = try dir.load_identity(out);
             try dir.take_lock(out);
             errdefer dir.io.close(dir.lock_file);
 
-            site.* = .identity;
-            try dir.find_identity();
+            // Another process may have initialized the directory in between.
+            if (!exists and !try dir.load_identity(out)) try dir.create_identity();
             dir.reserve.init(&dir.io, dir.path(&buffer, "reserve", .{}));
-            try dir.make(dir.path(&buffer, "log", .{}));
-            try dir.make(dir.path(&buffer, "meta", .{}));
+            try dir.ensure_dir(dir.path(&buffer, "log", .{}));
+            try dir.ensure_dir(dir.path(&buffer, "meta", .{}));
             try dir.io.sync_dir(dir.root(&buffer));
-            site.* = .boot;
-            const before = try dir.read_boot();
+            const previous = try dir.read_boot();
             dir.io.boot_id(&dir.boot_id);
-            out.boot_kind = dir.boot_kind(before);
-            dir.starts = if (before) |boot| boot.starts + 1 else 1;
-            site.* = .log;
-            try dir.open_store(&dir.log, .log, "log", options, before, out.boot_kind);
+            out.boot_kind = dir.boot_kind(previous);
+            dir.boot_count = if (previous) |boot| boot.boot_count + 1 else 1;
+            try dir.open_store(&dir.log, .log, "log", options, previous, out.boot_kind);
             errdefer dir.log.deinit();
 
             _ = dir.reserve.restore() catch false;
-            site.* = .meta;
-            try dir.open_store(&dir.meta, .meta, "meta", options, before, out.boot_kind);
+            try dir.open_store(&dir.meta, .meta, "meta", options, previous, out.boot_kind);
             errdefer dir.meta.deinit();
 
-            site.* = .boot;
             try dir.write_boot(0);
-            site.* = .threads;
             errdefer dir.stop_threads();
 
-            try dir.log.threads_start();
-            try dir.meta.threads_start();
+            try dir.log.start_threads();
+            try dir.meta.start_threads();
             dir.describe(out);
         }
 
-        /// The next start must know that what was written last may be gone, however this process
-        /// ends. Called by a thread of the store that failed.
+        /// Records that recent writes may be lost, so that the next boot knows it however this
+        /// process exits. Called on the maintenance thread of the failed store.
         fn record_failure(context: *anyopaque) void {
             const dir: *DataDir = @ptrCast(@alignCast(context));
-            // A disk that takes nothing any more leaves no other trace than the lack of a clean
-            // mark.
+            // If this write fails too, the missing `clean` flag is the only evidence.
             dir.write_boot(BootFile.failed) catch return;
         }
 
@@ -197,11 +176,11 @@ pub fn DataDirType(comptime IO: type) type {
             _ = dir.meta.stop();
         }
 
-        fn describe(dir: *DataDir, out: *abi.Opened) void {
-            out.starts = @floatFromInt(dir.starts);
+        fn describe(dir: *DataDir, out: *abi.OpenResult) void {
+            out.boot_count = @floatFromInt(dir.boot_count);
             out.log_tail = @floatFromInt(dir.log.staged.load(.seq_cst));
             out.meta_tail = @floatFromInt(dir.meta.staged.load(.seq_cst));
-            out.damaged_ranges = dir.log.damage.count + dir.meta.damage.count;
+            out.corrupt_ranges = dir.log.corruption.count + dir.meta.corruption.count;
             const torn = dir.log.torn_bytes + dir.meta.torn_bytes;
             out.torn_bytes = @intCast(@min(torn, std.math.maxInt(u32)));
             out.disk_id = dir.identity.disk_id;
@@ -209,28 +188,28 @@ pub fn DataDirType(comptime IO: type) type {
             out.direct = @intFromBool(dir.log.writer.direct);
         }
 
-        /// `clean` only if everything that was staged is durable.
+        /// Records a clean shutdown if `clean` is set and every staged frame is durable.
         pub fn close(dir: *DataDir, clean: bool) Status {
             const log_durable = dir.log.stop();
             const meta_durable = dir.meta.stop();
-            const failed = dir.log.failed() or dir.meta.failed();
-            var answer: Status = .ok;
+            const failed = dir.log.has_failed() or dir.meta.has_failed();
+            var result: Status = .ok;
             var flags: u32 = 0;
             if (failed) {
                 flags = BootFile.failed;
-                answer = .failed;
+                result = .failed;
             } else if (clean and log_durable and meta_durable) {
                 flags = BootFile.clean;
             }
             if (flags != 0) {
                 dir.write_boot(flags) catch |failure| {
-                    answer = status.of_io(failure);
+                    result = status.of_io(failure);
                 };
             }
             dir.log.deinit();
             dir.meta.deinit();
             dir.io.close(dir.lock_file);
-            return answer;
+            return result;
         }
 
         const PathBuffer = [limits.path_bytes_max]u8;
@@ -248,20 +227,20 @@ pub fn DataDirType(comptime IO: type) type {
         }
 
         fn parent(dir: *const DataDir, buffer: *PathBuffer) [:0]u8 {
-            const above = std.fs.path.dirname(dir.path_buffer[0..dir.path_len]) orelse ".";
-            @memcpy(buffer[0..above.len], above);
-            buffer[above.len] = 0;
-            return buffer[0..above.len :0];
+            const parent_path = std.fs.path.dirname(dir.path_buffer[0..dir.path_len]) orelse ".";
+            @memcpy(buffer[0..parent_path.len], parent_path);
+            buffer[parent_path.len] = 0;
+            return buffer[0..parent_path.len :0];
         }
 
-        fn make(dir: *DataDir, path_z: [:0]const u8) io_layer.Error!void {
+        fn ensure_dir(dir: *DataDir, path_z: [:0]const u8) io_layer.Error!void {
             dir.io.make_dir(path_z) catch |failure| switch (failure) {
                 error.Exists => {},
                 else => return failure,
             };
         }
 
-        fn take_lock(dir: *DataDir, out: *abi.Opened) io_layer.Error!void {
+        fn take_lock(dir: *DataDir, out: *abi.OpenResult) io_layer.Error!void {
             var buffer: PathBuffer = undefined;
             dir.lock_file = try dir.io.open(dir.path(&buffer, "LOCK", .{}), .create_or_open);
             errdefer dir.io.close(dir.lock_file);
@@ -276,43 +255,45 @@ pub fn DataDirType(comptime IO: type) type {
             };
             const pid = stdx.process_id();
             const line = std.fmt.bufPrint(&text, "{d: <11}\n", .{pid}) catch unreachable; // 10 digits
-            // Over the old one, because a full disk may have no room for a new one; it is only for
-            // a person to read.
+            // Overwrite in place, because the disk may be full. The pid is only informational.
             dir.io.pwrite(dir.lock_file, line, 0) catch |failure| {
                 if (failure != error.NoSpace) return failure;
             };
         }
 
-        fn find_identity(dir: *DataDir) Failure!void {
+        /// Returns false if the directory has no identity file.
+        fn load_identity(dir: *DataDir, out: *abi.OpenResult) Failure!bool {
             var buffer: PathBuffer = undefined;
             const file = dir.io.open(dir.path(&buffer, "identity", .{}), .read) catch |failure| {
                 if (failure != error.NotFound) return failure;
-                return dir.create_identity();
+                return false;
             };
             defer dir.io.close(file);
 
-            dir.created = false;
             const found = try dir.read_copies(IdentityFile, file, &IdentityFile.magic_expected);
-            if (found.version != format_version) return error.Format;
+            if (found.version != format_version) {
+                out.rejected_version = found.version;
+                return error.Format;
+            }
             dir.identity = .{ .cluster_id = found.cluster_id, .disk_id = found.disk_id };
+            return true;
         }
 
-        /// Only in a directory that holds no store: one without its identity is damaged.
+        /// Fails if the directory already contains a store, whose identity must then be lost.
         fn create_identity(dir: *DataDir) Failure!void {
             var buffer: PathBuffer = undefined;
             const Names = struct {
                 found: bool = false,
 
                 fn add(names: *@This(), name: [:0]const u8) void {
-                    for ([_][]const u8{ "log", "meta", "boot" }) |ours| {
-                        names.found = names.found or std.mem.eql(u8, name, ours);
+                    for ([_][]const u8{ "log", "meta", "boot" }) |store_name| {
+                        names.found = names.found or std.mem.eql(u8, name, store_name);
                     }
                 }
             };
             var names: Names = .{};
             try dir.io.list(dir.root(&buffer), &names, Names.add);
-            if (names.found) return error.Damaged;
-            dir.created = true;
+            if (names.found) return error.Corrupt;
             dir.io.random(&dir.identity.cluster_id);
             dir.io.random(&dir.identity.disk_id);
             var record: IdentityFile = .{
@@ -323,7 +304,7 @@ pub fn DataDirType(comptime IO: type) type {
             try dir.replace("identity", std.mem.asBytes(&record));
         }
 
-        /// Null: no start has finished here yet.
+        /// Returns null if no boot has completed in this directory.
         fn read_boot(dir: *DataDir) Failure!?BootFile {
             var buffer: PathBuffer = undefined;
             const file = dir.io.open(dir.path(&buffer, "boot", .{}), .read) catch |failure| {
@@ -334,7 +315,7 @@ pub fn DataDirType(comptime IO: type) type {
 
             const found = try dir.read_copies(BootFile, file, &BootFile.magic_expected);
             if (found.version != format_version) return error.Format;
-            if (!std.mem.eql(u8, &found.disk_id, &dir.identity.disk_id)) return error.Damaged;
+            if (!std.mem.eql(u8, &found.disk_id, &dir.identity.disk_id)) return error.Corrupt;
             return found;
         }
 
@@ -345,19 +326,19 @@ pub fn DataDirType(comptime IO: type) type {
             magic: *const [8]u8,
         ) Failure!Record {
             var best: ?Record = null;
-            for (copies) |start| {
+            for (copy_offsets) |start| {
                 var record: Record = undefined;
                 const bytes = std.mem.asBytes(&record);
                 if (try dir.io.pread(file, bytes, start) != bytes.len) continue;
-                if (!sound(&record, magic)) continue;
-                if (best) |*other| if (!record.follows(other)) continue;
+                if (!is_intact(&record, magic)) continue;
+                if (best) |*other| if (!record.is_newer_than(other)) continue;
                 best = record;
             }
-            return best orelse error.Damaged;
+            return best orelse error.Corrupt;
         }
 
-        fn boot_kind(dir: *const DataDir, before: ?BootFile) u32 {
-            const boot = before orelse return 0;
+        fn boot_kind(dir: *const DataDir, previous: ?BootFile) u32 {
+            const boot = previous orelse return 0;
             if (boot.flags & BootFile.failed != 0) return 4;
             if (boot.flags & BootFile.clean != 0) return 1;
             const known = !std.mem.allEqual(u8, &boot.boot_id, 0);
@@ -372,7 +353,7 @@ pub fn DataDirType(comptime IO: type) type {
                 .flags = flags,
                 .disk_id = dir.identity.disk_id,
                 .boot_id = dir.boot_id,
-                .starts = dir.starts,
+                .boot_count = dir.boot_count,
                 .log_tail = dir.log.durable.load(.seq_cst),
                 .meta_tail = dir.meta.durable.load(.seq_cst),
             };
@@ -384,17 +365,17 @@ pub fn DataDirType(comptime IO: type) type {
             };
             defer dir.io.close(file);
 
-            // In place, because a full disk has no room for a new file. One copy stays whole.
-            for (copies) |start| {
+            // Write in place, because the disk may be full. One copy is intact at all times.
+            for (copy_offsets) |start| {
                 try dir.io.pwrite(file, std.mem.asBytes(&record), start);
                 try dir.io.sync_data(file);
             }
         }
 
-        /// A new file under another name, synced, then renamed over the old one.
+        /// Replaces a file atomically: write a temporary file, sync it, rename it.
         fn replace(dir: *DataDir, name: []const u8, record: []const u8) io_layer.Error!void {
             var block: [file_bytes]u8 = @splat(0);
-            for (copies) |start| @memcpy(block[@intCast(start)..][0..record.len], record);
+            for (copy_offsets) |start| @memcpy(block[@intCast(start)..][0..record.len], record);
             var buffers: [2]PathBuffer = undefined;
             const new = dir.path(&buffers[0], "{s}.new", .{name});
             const file = try dir.io.open(new, .create_or_open);
@@ -409,19 +390,19 @@ pub fn DataDirType(comptime IO: type) type {
             try dir.io.sync_dir(dir.root(&buffers[0]));
         }
 
-        /// What a start has to write (directories of segments, the segment that takes frames) may
-        /// need the reserve.
+        /// Recovery writes segment indexes and the active segment, so on a full disk it retries
+        /// after releasing the reserve file.
         fn open_store(
             dir: *DataDir,
             store: *Store,
-            which: store_zig.Which,
+            which: store_module.StoreKind,
             comptime name: []const u8,
             options: *const abi.OpenOptions,
-            before: ?BootFile,
+            previous: ?BootFile,
             kind: u32,
         ) Failure!void {
             while (true) {
-                return dir.try_store(store, which, name, options, before, kind) catch |failure| {
+                return dir.try_store(store, which, name, options, previous, kind) catch |failure| {
                     if (failure == error.NoSpace and try dir.reserve.release()) continue;
                     return failure;
                 };
@@ -431,16 +412,16 @@ pub fn DataDirType(comptime IO: type) type {
         fn try_store(
             dir: *DataDir,
             store: *Store,
-            which: store_zig.Which,
+            which: store_module.StoreKind,
             comptime name: []const u8,
             options: *const abi.OpenOptions,
-            before: ?BootFile,
+            previous: ?BootFile,
             kind: u32,
         ) Failure!void {
             const is_log = which == .log;
             const segment_bytes = if (is_log) options.log_segment_bytes else options.meta_segment_bytes;
             const ring_bytes = if (is_log) options.log_ring_bytes else options.meta_ring_bytes;
-            const tail_before = if (before) |boot|
+            const previous_tail = if (previous) |boot|
                 (if (is_log) boot.log_tail else boot.meta_tail)
             else
                 0;
@@ -455,10 +436,10 @@ pub fn DataDirType(comptime IO: type) type {
                 .read_slots = if (is_log) options.read_slots else 4,
                 .read_slot_bytes = options.read_slot_bytes,
                 .mmap = options.flags & 1 != 0,
-                // Metadata comes in small groups, to which both ways are one.
+                // Metadata writes are too small to benefit from direct I/O.
                 .direct = is_log and options.flags & 2 != 0,
                 .flush_interval_ns = @as(u64, options.flush_interval_ms) * std.time.ns_per_ms,
-                .fill_bytes_per_s = @as(u64, options.fill_bytes_per_s_mib) << 20,
+                .prezero_bytes_per_s = @as(u64, options.prezero_mib_per_s) << 20,
                 .retention_check_ns = @as(u64, options.retention_check_ms) * std.time.ns_per_ms,
                 .scrub_bytes_per_s = options.scrub_bytes_per_s,
                 .scrub_interval_ns = @as(u64, @trunc(options.scrub_interval_ms)) * std.time.ns_per_ms,
@@ -466,11 +447,11 @@ pub fn DataDirType(comptime IO: type) type {
                 .wall_ms = dir.wall_ms,
                 .failed = .{ .context = dir, .call = record_failure },
             }, dir.identity, .{
-                .starts = dir.starts,
-                .tail_before = tail_before,
-                .starts_before = if (before) |boot| boot.starts else 0,
+                .boot_count = dir.boot_count,
+                .previous_tail = previous_tail,
+                .previous_boot_count = if (previous) |boot| boot.boot_count else 0,
                 .clean = kind == 1,
-                .power_cut = kind == 3 or kind == 4,
+                .power_loss = kind == 3 or kind == 4,
             });
         }
     };

@@ -1,5 +1,6 @@
-//! The segments of a store, by slot (the number in the file's name), and the live ones in the
-//! order of the log. The store's lock guards everything.
+//! A store's segments, indexed by file id (the number in the file name), and a list of the live
+//! ones in log order. Files are reused, so the generation, not the file id, gives that order.
+//! Guarded by the store's lock.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -10,69 +11,67 @@ const memory = @import("../os/memory.zig");
 pub const table_none: u32 = std.math.maxInt(u32);
 
 pub const State = enum(u8) {
-    /// No file has this number.
+    /// No file has this id.
     absent,
-    /// A file without content that counts: recycled, or created and never used.
+    /// Available for reuse: recycled, or created and never used.
     free,
-    /// A free or new file that is being made ready; nobody else touches it.
+    /// Being allocated by the maintenance thread, which has exclusive access.
     preparing,
-    /// Made ready for the next generation.
+    /// Prepared to become the next active segment.
     ready,
-    /// Takes frames. One segment of a store is open.
+    /// The active segment, which accepts appends. A store has exactly one.
     open,
-    /// Takes no more frames; its sorted directory is not written yet.
+    /// Full, but its index file is not written yet.
     closed,
-    /// Its sorted directory is on the medium.
+    /// Its index file is durable.
     sealed,
-    /// A part of the log whose file is gone. It stays in the list, so that nobody takes the
-    /// hole for nothing.
+    /// Its file is missing. It stays listed so that reads report corruption, not a gap.
     lost,
-    /// Dead, on its way to `free`.
+    /// Contains no live data and is about to become `free`.
     recycling,
-    /// A file with one of our names whose header cannot be read; only while a start looks.
-    headless,
-    /// Not ours to read, write or remove.
+    /// Its segment header is unreadable. Occurs only during recovery.
+    headerless,
+    /// Not recognized as part of this store. Never read, written or deleted.
     foreign,
 };
 
 pub const Segment = struct {
     state: State,
-    /// Its own number.
-    slot: u32,
+    file_id: u32,
     generation: u32,
     first_position: u64,
-    /// Size of the file, as its header says.
+    /// File size according to the segment header.
     bytes: u32,
-    /// Offset behind the last frame.
+    /// File offset after the last frame.
     used: u32,
-    /// Ring cursor of the first byte; null when its frames never were in this ring.
+    /// Ring cursor of the first byte, or null if this process never appended to the segment.
     ring_cursor: ?u64,
-    /// Its table in the arrival directory.
+    /// Its table in the active index.
     table: u32,
-    /// Readers at work in its file.
+    /// Readers using the file. A pinned segment is not recycled.
     pins: u32,
-    /// Held from ready to closed; readers of sealed segments share the file cache.
+    /// Open from `ready` through `closed`. Readers use the descriptor cache instead.
     file: ?io.File,
     /// Bytes of the file that have been written at least once.
     filled: u32,
-    /// The checkpoint that the start read lists it.
+    /// Listed in the checkpoint that recovery loaded.
     listed: bool,
-    /// Dead, and its bytes have been taken off its streams; count of checkpoints then.
-    taken: bool,
-    taken_at: u32,
-    /// Count of checkpoints when it became free.
+    /// Whether its bytes were deducted from its streams' sizes, and the checkpoint count then.
+    deducted: bool,
+    deducted_at: u32,
+    /// The checkpoint count when it became free.
     freed_at: u32,
-    /// One live range, as the index of its stream header; all headers below are dead.
+    /// Number of the first stream header in its index that may be live. Earlier ones are dead.
     witness: u32,
-    /// The stream of that range and its end, to look again without reading.
+    /// That header's stream and end offset, cached to recheck liveness without I/O.
     witness_stream: u32,
     witness_end: i64,
-    /// A block of the sorted directory is not what was written: it must be built again.
-    directory_damaged: bool,
+    /// The index file failed a checksum and must be rebuilt.
+    index_corrupt: bool,
 
     const none: Segment = .{
         .state = .absent,
-        .slot = 0,
+        .file_id = 0,
         .generation = 0,
         .first_position = 0,
         .bytes = 0,
@@ -83,18 +82,18 @@ pub const Segment = struct {
         .file = null,
         .filled = 0,
         .listed = false,
-        .taken = false,
-        .taken_at = 0,
+        .deducted = false,
+        .deducted_at = 0,
         .freed_at = 0,
         .witness = 0,
         .witness_stream = 0,
         .witness_end = 0,
-        .directory_damaged = false,
+        .index_corrupt = false,
     };
 
-    pub fn blank(slot: u32) Segment {
+    pub fn blank(file_id: u32) Segment {
         var segment: Segment = .none;
-        segment.slot = slot;
+        segment.file_id = file_id;
         return segment;
     }
 
@@ -105,9 +104,9 @@ pub const Segment = struct {
 
 pub const Table = struct {
     segments: []Segment,
-    /// Slots below have been seen.
-    slots: u32 = 0,
-    /// Slots of open, closed and sealed segments by generation.
+    /// Entries below this file id are initialized.
+    file_count: u32 = 0,
+    /// File ids of the open, closed and sealed segments, ordered by generation.
     live: []u32,
     live_count: u32 = 0,
 
@@ -126,58 +125,57 @@ pub const Table = struct {
         table.* = undefined;
     }
 
-    /// The segment of a slot, with those before it known as absent if they were not seen.
-    pub fn at(table: *Table, slot: u32) *Segment {
-        while (table.slots <= slot) : (table.slots += 1) {
-            table.segments[table.slots] = .blank(table.slots);
+    /// Returns the entry for a file id, initializing any new entries up to it as `absent`.
+    pub fn at(table: *Table, file_id: u32) *Segment {
+        while (table.file_count <= file_id) : (table.file_count += 1) {
+            table.segments[table.file_count] = .blank(table.file_count);
         }
-        return &table.segments[slot];
+        return &table.segments[file_id];
     }
 
     pub fn first_in(table: *Table, state: State) ?u32 {
-        for (table.segments[0..table.slots], 0..) |*segment, slot| {
-            if (segment.state == state) return @intCast(slot);
+        for (table.segments[0..table.file_count], 0..) |*segment, file_id| {
+            if (segment.state == state) return @intCast(file_id);
         }
         return null;
     }
 
     pub fn count_in(table: *const Table, state: State) u32 {
         var count: u32 = 0;
-        for (table.segments[0..table.slots]) |*segment| count += @intFromBool(segment.state == state);
+        for (table.segments[0..table.file_count]) |*segment| count += @intFromBool(segment.state == state);
         return count;
     }
 
-    /// The lowest number that no file has; null when all are taken.
+    /// Returns the lowest unused file id, or null if there is none.
     pub fn first_absent(table: *Table) ?u32 {
-        if (table.first_in(.absent)) |slot| return slot;
-        return if (table.slots < table.segments.len) table.slots else null;
+        if (table.first_in(.absent)) |file_id| return file_id;
+        return if (table.file_count < table.segments.len) table.file_count else null;
     }
 
-    pub fn live_add(table: *Table, slot: u32) void {
-        const generation = table.segments[slot].generation;
-        var place = table.live_count;
-        while (place > 0) : (place -= 1) {
-            const before = table.live[place - 1];
+    pub fn live_add(table: *Table, file_id: u32) void {
+        const generation = table.segments[file_id].generation;
+        var index = table.live_count;
+        while (index > 0) : (index -= 1) {
+            const before = table.live[index - 1];
             assert(table.segments[before].generation != generation);
             if (table.segments[before].generation < generation) break;
-            table.live[place] = before;
+            table.live[index] = before;
         }
-        table.live[place] = slot;
+        table.live[index] = file_id;
         table.live_count += 1;
     }
 
-    pub fn live_remove(table: *Table, slot: u32) void {
-        const place = std.mem.indexOfScalar(u32, table.live[0..table.live_count], slot).?;
+    pub fn live_remove(table: *Table, file_id: u32) void {
+        const index = std.mem.indexOfScalar(u32, table.live[0..table.live_count], file_id).?;
         std.mem.copyForwards(
             u32,
-            table.live[place .. table.live_count - 1],
-            table.live[place + 1 .. table.live_count],
+            table.live[index .. table.live_count - 1],
+            table.live[index + 1 .. table.live_count],
         );
         table.live_count -= 1;
     }
 
-    /// Index in `live` of the segment with the lowest generation that is not below `generation`;
-    /// `live_count` when there is none.
+    /// Returns the index in `live` of the first segment at or above `generation`, or `live_count`.
     pub fn live_from(table: *const Table, generation: u32) u32 {
         var low: u32 = 0;
         var high = table.live_count;
@@ -193,24 +191,24 @@ pub const Table = struct {
     }
 
     pub fn by_generation(table: *const Table, generation: u32) ?u32 {
-        const place = table.live_from(generation);
-        if (place == table.live_count) return null;
-        const slot = table.live[place];
-        return if (table.segments[slot].generation == generation) slot else null;
+        const index = table.live_from(generation);
+        if (index == table.live_count) return null;
+        const file_id = table.live[index];
+        return if (table.segments[file_id].generation == generation) file_id else null;
     }
 };
 
 const testing = std.testing;
 
-test "segments: live ones stay in the order of their generations" {
+test "segments: live segments are ordered by generation" {
     var table = try Table.init(8);
     defer table.deinit();
 
-    for ([_]u32{ 5, 2, 9, 7 }, 0..) |generation, slot| {
-        const segment = table.at(@intCast(slot));
+    for ([_]u32{ 5, 2, 9, 7 }, 0..) |generation, file_id| {
+        const segment = table.at(@intCast(file_id));
         segment.generation = generation;
         segment.state = .sealed;
-        table.live_add(@intCast(slot));
+        table.live_add(@intCast(file_id));
     }
     try testing.expectEqualSlices(u32, &.{ 1, 0, 3, 2 }, table.live[0..table.live_count]);
     try testing.expectEqual(3, table.by_generation(7).?);

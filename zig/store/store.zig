@@ -1,26 +1,28 @@
-//! One log of segments shared by all streams: state, life and progress of a store. Its parts:
-//! append.zig puts frames into the staging ring, tail.zig reads them there, writer.zig writes and
-//! syncs groups, reader.zig serves requests from files, settler.zig prepares, seals, checkpoints
-//! and recycles, scrub.zig reads again what nobody reads, inventory.zig and recovery.zig find the state again.
+//! A store: one segmented log shared by many streams (partitions). This file holds the shared state
+//! and the lifecycle. The work is done in these folders:
+//! - write/ stages frames in a ring buffer, then writes and syncs them in commit groups.
+//! - read/ serves reads from the ring or from files, using index/.
+//! - background/ prepares, seals, recycles and scrubs segments, and applies retention.
+//! - recovery/ restores the state at startup.
 //!
-//! Threads and what they share:
-//! * `lock` guards streams, cuts, directories, segments, requests and completions. It is never
+//! Synchronization:
+//! - `lock` guards streams, truncations, indexes, segments, requests and completions. It is never
 //!   held across I/O.
-//! * `staged` (release by an append, acquire by the writer): frames below are whole in the ring.
-//! * `written`, `durable` (by the writer): progress of the medium. They and `armed` are
-//!   sequentially consistent, so that no wake is lost: the writer stores progress, then exchanges
-//!   `armed`; a poll stores `armed`, then loads progress.
-//! * The writer alone touches mark and checksum of staged frames; nobody else reads them there.
+//! - `staged` is released by an append and acquired by the writer. Frames below it are complete.
+//! - `written`, `durable` and `armed` are sequentially consistent so that no wakeup is lost: the
+//!   writer stores its progress and then swaps `armed`; a poll sets `armed` and then loads the
+//!   progress.
+//! - Only the writer accesses the `mark` and `crc` fields of frames in the ring.
 
 const std = @import("std");
 const assert = std.debug.assert;
 const abi = @import("../abi/abi_types.zig");
-const arrival = @import("index/active.zig");
-const bell = @import("../os/wakeup.zig");
+const active = @import("index/active.zig");
+const wakeup = @import("../os/wakeup.zig");
 const crc32c = @import("../codec/crc32c.zig").crc32c;
-const damage = @import("recovery/corruption.zig");
+const corruption = @import("recovery/corruption.zig");
 const search = @import("index/search.zig");
-const cuts = @import("index/truncations.zig");
+const truncations = @import("index/truncations.zig");
 const frame = @import("format/frame.zig");
 const io_layer = @import("../os/io.zig");
 const limits = @import("limits.zig");
@@ -31,10 +33,10 @@ const streams = @import("streams.zig");
 const Ring = @import("write/ring.zig").Ring;
 const Status = status.Status;
 
-pub const Which = enum(u32) { log = 0, meta = 1 };
+pub const StoreKind = enum(u32) { log = 0, meta = 1 };
 
 pub const Options = struct {
-    which: Which,
+    which: StoreKind,
     segment_bytes: u32,
     ring_bytes: u64,
     streams_max: u32,
@@ -43,25 +45,25 @@ pub const Options = struct {
     read_slots: u32 = 16,
     read_slot_bytes: u32 = 1 << 20,
     mmap: bool = false,
-    /// Frames are written past the page cache where the file system can.
+    /// Write with direct I/O if the file system supports it.
     direct: bool = false,
     flush_interval_ns: u64 = 1000 * std.time.ns_per_ms,
-    fill_bytes_per_s: u64 = 0,
+    prezero_bytes_per_s: u64 = 0,
     retention_check_ns: u64 = 10 * std.time.ns_per_s,
-    /// 0: no scrub.
+    /// 0 disables scrubbing.
     scrub_bytes_per_s: u64 = 0,
     scrub_interval_ns: u64 = 0,
     segments_max: u32 = limits.segments_max,
-    directory_entries_max: u32 = limits.directory_entries_max,
-    /// Told once when the store has failed, by one of its threads.
-    failed: ?Failed = null,
-    /// Unix time for a store without a clock of its own: tests.
+    index_entries_max: u32 = limits.index_entries_max,
+    /// Called once, on the maintenance thread, when the store fails.
+    failed: ?FailureCallback = null,
+    /// Overrides the wall clock (Unix milliseconds) in tests.
     wall_ms: ?*const std.atomic.Value(i64) = null,
-    /// Without threads somebody calls the steps.
+    /// If false, the caller drives each component through its `step` function.
     threads: bool = true,
 };
 
-/// What every file of one data directory carries.
+/// Identifies the files of one data directory.
 pub const Identity = struct {
     cluster_id: [16]u8,
     disk_id: [16]u8,
@@ -71,20 +73,20 @@ pub const Identity = struct {
     }
 };
 
-/// How the process before this one ended, and this start's number.
-pub const Start = struct {
-    starts: u64,
-    /// The tail that the start before found, and its number: what lies behind it with a lower
-    /// count was cut.
-    tail_before: u64,
-    starts_before: u64,
-    /// The tail is where the log ends: everything was synced, and nothing came behind.
+/// This boot's number, and how the previous process ended.
+pub const Boot = struct {
+    boot_count: u64,
+    /// The log tail and boot count in the previous boot record. Frames past that tail with a lower
+    /// boot count belong to a discarded torn tail.
+    previous_tail: u64,
+    previous_boot_count: u64,
+    /// The previous shutdown synced everything, so `previous_tail` is the end of the log.
     clean: bool,
-    /// Unsynced writes may have survived in any subset.
-    power_cut: bool,
+    /// Any subset of the unsynced writes may have survived.
+    power_loss: bool,
 };
 
-pub const Failed = struct {
+pub const FailureCallback = struct {
     context: *anyopaque,
     call: *const fn (context: *anyopaque) void,
 };
@@ -100,47 +102,47 @@ pub fn StoreType(comptime IO: type) type {
         pub const Writer = @import("write/writer.zig").WriterType(Store);
         pub const Flusher = @import("write/flusher.zig").FlusherType(Store);
         pub const Reader = @import("read/reader.zig").ReaderType(Store);
-        pub const Copies = @import("read/digest.zig").CopiesType(Store);
-        pub const Sidecar = @import("read/producer_snapshot.zig").SidecarType(Store);
-        pub const Settler = @import("background/maintenance.zig").SettlerType(Store);
+        pub const Digest = @import("read/digest.zig").DigestType(Store);
+        pub const ProducerSnapshot = @import("read/producer_snapshot.zig").ProducerSnapshotType(Store);
+        pub const Maintenance = @import("background/maintenance.zig").MaintenanceType(Store);
         pub const Replay = @import("recovery/replay.zig").ReplayType(Store);
         pub const Checkpoint = @import("format/checkpoint.zig").CheckpointType(Store);
         pub const Recycle = @import("background/recycle.zig").RecycleType(Store);
-        pub const Survey = @import("background/retention.zig").SurveyType(Store);
+        pub const Retention = @import("background/retention.zig").RetentionType(Store);
         pub const Scrub = @import("background/scrub.zig").ScrubType(Store);
-        pub const Fill = @import("write/prezero.zig").FillType(Store);
+        pub const Prezero = @import("write/prezero.zig").PrezeroType(Store);
         pub const Reserve = @import("background/reserve.zig").ReserveType(IO);
         pub const Inventory = @import("recovery/inventory.zig").InventoryType(Store);
         pub const Recovery = @import("recovery/recovery.zig").RecoveryType(Store);
-        pub const Files = @import("read/fd_cache.zig").FilesType(Store);
-        pub const Sealed = @import("index/sealed.zig").SealedType(Store);
+        pub const FdCache = @import("read/fd_cache.zig").FdCacheType(Store);
+        pub const SealedIndex = @import("index/sealed.zig").SealedIndexType(Store);
         pub const Snapshots = @import("format/snapshot.zig").SnapshotsType(Store);
 
         io: *IO,
         options: Options,
         identity: Identity,
         seed: u32,
-        start: Start,
+        boot: Boot,
         path_buffer: [limits.path_bytes_max]u8,
         path_len: usize,
 
         lock: stdx.Mutex,
         open: bool,
         stopping: std.atomic.Value(bool),
-        /// The system's number of what failed the store, -1 when it has none; 0: nothing failed.
+        /// The errno that failed the store, -1 if there was no errno, or 0 while healthy.
         failure: std.atomic.Value(i32),
 
         streams: streams.Table,
-        cuts: cuts.Table,
-        directory: arrival.Directory,
+        truncations: truncations.Table,
+        active_index: active.ActiveIndex,
         segments: segments.Table,
         ring: Ring,
-        /// Slot of the segment that takes frames, and of the one made ready behind it.
-        open_slot: u32,
-        next_slot: ?u32,
-        /// Why there is no next one: the disk is nearly full. False while there is one.
-        space_refused: bool,
-        /// Stream and payload length of the newest frame, for the next one's link.
+        /// The active segment, and the prepared segment that follows it.
+        open_file_id: u32,
+        next_file_id: ?u32,
+        /// No next segment could be prepared, usually because the disk is nearly full.
+        out_of_space: bool,
+        /// Stream and payload length of the last frame, repeated in the next frame's header.
         link_stream: u32,
         link_length: u32,
 
@@ -151,26 +153,26 @@ pub fn StoreType(comptime IO: type) type {
         writer: Writer,
         flusher: Flusher,
         reader: Reader,
-        settler: Settler,
+        maintenance: Maintenance,
         checkpoint: Checkpoint,
         recycle: Recycle,
-        survey: Survey,
+        retention: Retention,
         scrub: Scrub,
-        fill: Fill,
+        prezero: Prezero,
         reserve_file: *Reserve,
-        /// Trims, cuts and deletions so far: the recycler looks again when it moved.
+        /// Counts trims, truncations and deletions. The recycler rescans when it changes.
         changes: std.atomic.Value(u64),
-        /// Position behind the newest of them. The store's lock guards it.
+        /// Log position after the latest such change. Guarded by `lock`.
         change_position: u64,
-        /// The tail that the start found.
+        /// The log tail that recovery found.
         recovered_end: u64,
-        files: Files,
+        fd_cache: FdCache,
         snapshots: Snapshots,
-        damage: damage.Table,
-        places: search.Places,
-        /// Where the newest damage that was met lies: it is told once.
-        damage_newest: damage.Met,
-        harmed: damage.Harmed,
+        corruption: corruption.Table,
+        read_hints: search.ReadHints,
+        /// The last corruption reported, used to suppress duplicates.
+        last_corruption: corruption.Report,
+        corrupt_frames: corruption.CorruptFrames,
         counters: Counters,
 
         wake_lock: stdx.Mutex,
@@ -184,30 +186,30 @@ pub fn StoreType(comptime IO: type) type {
         stats: abi.Stats,
         torn_bytes: u64,
 
-        writer_bell: bell.Bell,
-        settler_bell: bell.Bell,
+        writer_wakeup: wakeup.Bell,
+        maintenance_wakeup: wakeup.Bell,
         readers_condition: stdx.Condition,
         threads: [limits.readers_max + 3]?std.Thread,
 
-        /// Counted without the lock.
+        /// Updated without the lock.
         pub const Counters = struct {
-            damaged_frames: std.atomic.Value(u64) = .init(0),
-            headers_rebuilt: std.atomic.Value(u64) = .init(0),
+            corrupt_frames: std.atomic.Value(u64) = .init(0),
+            headers_repaired: std.atomic.Value(u64) = .init(0),
             cold_bytes: std.atomic.Value(u64) = .init(0),
             scrubbed_bytes: std.atomic.Value(u64) = .init(0),
             scrub_passes: std.atomic.Value(u64) = .init(0),
-            /// Times that the scrub met other bytes than were written, and that it was refused.
-            scrub_damage: std.atomic.Value(u64) = .init(0),
+            /// Checksum failures and I/O errors that the scrubber encountered.
+            scrub_corruptions: std.atomic.Value(u64) = .init(0),
             scrub_errors: std.atomic.Value(u64) = .init(0),
         };
 
         pub const OpenError = io_layer.Error || error{
             OutOfMemory,
             Format,
-            Damaged,
+            Corrupt,
         };
 
-        /// Takes memory, then finds the state on the medium. After an error nothing is held.
+        /// Allocates memory and runs recovery. Releases everything on error.
         pub fn init(
             store: *Store,
             io: *IO,
@@ -215,21 +217,21 @@ pub fn StoreType(comptime IO: type) type {
             directory_path: []const u8,
             options: Options,
             identity: Identity,
-            start: Start,
+            boot: Boot,
         ) OpenError!void {
             assert(options.segment_bytes % 4096 == 0);
             assert(directory_path.len < limits.path_bytes_max - 64);
-            store.zero();
+            store.reset();
             store.io = io;
             store.reserve_file = reserve_file;
             store.options = options;
             store.identity = identity;
             store.seed = identity.seed();
-            store.start = start;
+            store.boot = boot;
             @memcpy(store.path_buffer[0..directory_path.len], directory_path);
             store.path_len = directory_path.len;
-            store.writer_bell.init();
-            store.settler_bell.init();
+            store.writer_wakeup.init();
+            store.maintenance_wakeup.init();
             store.readers_condition.init();
             try store.reserve();
             errdefer store.release();
@@ -241,15 +243,15 @@ pub fn StoreType(comptime IO: type) type {
             store.open = true;
         }
 
-        fn zero(store: *Store) void {
+        fn reset(store: *Store) void {
             store.lock = .{};
             store.wake_lock = .{};
             store.open = false;
             store.stopping = .init(false);
             store.failure = .init(0);
-            store.open_slot = 0;
-            store.next_slot = null;
-            store.space_refused = false;
+            store.open_file_id = 0;
+            store.next_file_id = null;
+            store.out_of_space = false;
             store.link_stream = 0;
             store.link_length = 0;
             store.staged = .init(0);
@@ -262,21 +264,21 @@ pub fn StoreType(comptime IO: type) type {
             store.events_count = 0;
             store.stats = .{};
             store.torn_bytes = 0;
-            store.damage.count = 0;
-            store.places = .{};
-            store.damage_newest = .{ .position = std.math.maxInt(u64) };
-            store.harmed = .{};
+            store.corruption.count = 0;
+            store.read_hints = .{};
+            store.last_corruption = .{ .position = std.math.maxInt(u64) };
+            store.corrupt_frames = .{};
             store.counters = .{};
             store.threads = @splat(null);
             store.writer = .{};
             store.flusher.init();
-            store.files = .{};
-            store.settler = .{};
+            store.fd_cache = .{};
+            store.maintenance = .{};
             store.checkpoint = .{};
             store.recycle = .{};
-            store.survey = .{};
+            store.retention = .{};
             store.scrub = .{};
-            store.fill = .{};
+            store.prezero = .{};
             store.changes = .init(0);
             store.change_position = 0;
             store.recovered_end = 0;
@@ -289,8 +291,8 @@ pub fn StoreType(comptime IO: type) type {
             store.streams = try .init(options.streams_max);
             errdefer store.streams.deinit();
 
-            store.cuts = try .init(limits.cuts_max);
-            errdefer store.cuts.deinit();
+            store.truncations = try .init(limits.truncations_max);
+            errdefer store.truncations.deinit();
 
             store.segments = try .init(options.segments_max);
             errdefer store.segments.deinit();
@@ -301,27 +303,27 @@ pub fn StoreType(comptime IO: type) type {
             const in_ring = options.ring_bytes / options.segment_bytes;
             const tables: u32 = @intCast(@min(in_ring + limits.segments_unsealed_max + 3, 64));
             const states = options.segment_bytes / frame.header_bytes;
-            const entries = @min(options.directory_entries_max, states);
-            try store.directory.init(tables, entries, states, options.index_interval);
-            errdefer store.directory.deinit();
+            const entries = @min(options.index_entries_max, states);
+            try store.active_index.init(tables, entries, states, options.index_interval);
+            errdefer store.active_index.deinit();
 
             try store.reader.init(options);
             errdefer store.reader.deinit();
 
-            try store.settler.init(entries, states, store.reader.scratch_bytes);
-            errdefer store.settler.deinit();
+            try store.maintenance.init(entries, states, store.reader.scratch_bytes);
+            errdefer store.maintenance.deinit();
 
-            try store.survey.init(options.streams_max);
-            errdefer store.survey.deinit();
+            try store.retention.init(options.streams_max);
+            errdefer store.retention.deinit();
 
-            try store.fill.init();
-            errdefer store.fill.deinit();
+            try store.prezero.init();
+            errdefer store.prezero.deinit();
 
             if (options.direct) {
-                store.writer.edges = try .init();
+                store.writer.aligner = try .init();
                 memory.prefer_large_pages(store.ring.memory);
             }
-            errdefer if (store.writer.edges) |*edges| edges.deinit();
+            errdefer if (store.writer.aligner) |*aligner| aligner.deinit();
 
             const completions_max = options.read_slots + limits.events_max;
             store.completions = try memory.reserve(abi.Completion, completions_max);
@@ -329,35 +331,35 @@ pub fn StoreType(comptime IO: type) type {
 
         fn release(store: *Store) void {
             const memory = @import("../os/memory.zig");
-            store.files.close_all(store);
+            store.fd_cache.close_all(store);
             store.snapshots.deinit();
-            for (store.segments.segments[0..store.segments.slots]) |*segment| {
+            for (store.segments.segments[0..store.segments.file_count]) |*segment| {
                 if (segment.file) |file| store.io.close(file);
                 segment.file = null;
             }
             memory.release(abi.Completion, store.completions);
-            if (store.writer.edges) |*edges| edges.deinit();
-            store.fill.deinit();
-            store.survey.deinit();
-            store.settler.deinit();
+            if (store.writer.aligner) |*aligner| aligner.deinit();
+            store.prezero.deinit();
+            store.retention.deinit();
+            store.maintenance.deinit();
             store.reader.deinit();
-            store.directory.deinit();
+            store.active_index.deinit();
             store.ring.deinit();
             store.segments.deinit();
-            store.cuts.deinit();
+            store.truncations.deinit();
             store.streams.deinit();
             store.readers_condition.deinit();
-            store.settler_bell.deinit();
+            store.maintenance_wakeup.deinit();
             store.flusher.deinit();
-            store.writer_bell.deinit();
+            store.writer_wakeup.deinit();
         }
 
-        pub fn threads_start(store: *Store) error{OutOfMemory}!void {
+        pub fn start_threads(store: *Store) error{OutOfMemory}!void {
             if (!store.options.threads) return;
             const attributes: std.Thread.SpawnConfig = .{ .stack_size = limits.thread_stack_bytes };
             store.threads[0] = std.Thread.spawn(attributes, Writer.run, .{store}) catch
                 return error.OutOfMemory;
-            store.threads[1] = std.Thread.spawn(attributes, Settler.run, .{store}) catch
+            store.threads[1] = std.Thread.spawn(attributes, Maintenance.run, .{store}) catch
                 return error.OutOfMemory;
             store.threads[2] = std.Thread.spawn(attributes, Flusher.run, .{store}) catch
                 return error.OutOfMemory;
@@ -367,16 +369,16 @@ pub fn StoreType(comptime IO: type) type {
             }
         }
 
-        /// Refuses new work, writes what is staged, ends the threads. Returns whether everything
-        /// staged is durable.
+        /// Rejects new work, writes the staged frames and joins the threads. Returns whether every
+        /// staged frame is durable.
         pub fn stop(store: *Store) bool {
             store.lock.lock();
             store.open = false;
             store.lock.unlock();
             store.stopping.store(true, .seq_cst);
-            store.writer_bell.ring();
-            store.settler_bell.ring();
-            store.flusher.bell.ring();
+            store.writer_wakeup.ring();
+            store.maintenance_wakeup.ring();
+            store.flusher.wakeup.ring();
             store.lock.lock();
             store.readers_condition.broadcast();
             store.lock.unlock();
@@ -388,17 +390,17 @@ pub fn StoreType(comptime IO: type) type {
                 while (Writer.step(store) == .worked or Flusher.step(store)) {}
             }
             store.detach();
-            if (store.failed()) return false;
+            if (store.has_failed()) return false;
             if (store.durable.load(.seq_cst) != store.staged.load(.seq_cst)) return false;
-            store.checkpoint_last();
-            return !store.failed();
+            store.write_final_checkpoint();
+            return !store.has_failed();
         }
 
-        /// Without one the next start only has more to replay.
-        fn checkpoint_last(store: *Store) void {
+        /// Best effort: without this checkpoint, the next boot just replays more.
+        fn write_final_checkpoint(store: *Store) void {
             if (store.staged.load(.acquire) == store.checkpoint.position) return;
-            Checkpoint.take(store, store.settler.buffer) catch return;
-            _ = Checkpoint.place(store) catch return;
+            Checkpoint.write(store, store.maintenance.buffer) catch return;
+            _ = Checkpoint.install(store) catch return;
         }
 
         /// Unix time in milliseconds, for retention only.
@@ -440,7 +442,7 @@ pub fn StoreType(comptime IO: type) type {
             return .ok;
         }
 
-        /// Waits for a wake that is being given.
+        /// Blocks until a wake callback in progress has returned.
         pub fn detach(store: *Store) void {
             store.wake_lock.lock();
             defer store.wake_lock.unlock();
@@ -448,7 +450,7 @@ pub fn StoreType(comptime IO: type) type {
             store.wake = null;
         }
 
-        /// Called by the engine's own threads after they published something.
+        /// Wakes the attached thread. Engine threads call this after publishing progress.
         pub fn notify(store: *Store) void {
             if (store.armed.swap(0, .seq_cst) == 0) return;
             store.wake_lock.lock();
@@ -464,16 +466,16 @@ pub fn StoreType(comptime IO: type) type {
                 -1;
             _ = status.of_io(failure);
             store.failure.store(if (number == 0) -1 else number, .seq_cst);
-            store.settler_bell.ring();
+            store.maintenance_wakeup.ring();
             store.notify();
         }
 
-        /// Everything below has been synced. Writer and flusher both say so, in no order.
+        /// The writer and the flusher both call this, in any order.
         pub fn raise_durable(store: *Store, position: u64) void {
             _ = store.durable.fetchMax(position, .seq_cst);
         }
 
-        pub fn failed(store: *const Store) bool {
+        pub fn has_failed(store: *const Store) bool {
             return store.failure.load(.acquire) != 0;
         }
 
@@ -491,15 +493,15 @@ pub fn StoreType(comptime IO: type) type {
                 if (abi.is_event(completion.kind)) store.events_count -= 1;
             }
             store.completions_count -= count;
-            // Not before the settler has marked it for the next start: who hears of it ends the process.
-            const is_marked = store.settler.failure_told.load(.acquire);
-            const failure = if (is_marked) store.failure.load(.seq_cst) else 0;
+            // The caller exits on failure, so report it only after the boot record is updated.
+            const is_recorded = store.maintenance.failure_recorded.load(.acquire);
+            const failure = if (is_recorded) store.failure.load(.seq_cst) else 0;
             out.* = .{
                 .written = @floatFromInt(store.written.load(.seq_cst)),
                 .durable = @floatFromInt(store.durable.load(.seq_cst)),
                 .tail = @floatFromInt(store.staged.load(.seq_cst)),
                 .credit = @floatFromInt(Append.credit(store)),
-                .disk_state = if (failure != 0) 2 else @intFromBool(store.space_refused),
+                .disk_state = if (failure != 0) 2 else @intFromBool(store.out_of_space),
                 .completions = count,
                 .more = @intFromBool(store.completions_count > 0),
                 .failure = failure,
@@ -507,17 +509,18 @@ pub fn StoreType(comptime IO: type) type {
             return .ok;
         }
 
-        /// Under the lock. Requests have their place by their slot; events ask first.
+        /// Requires the lock. Every read slot has a reserved entry in the queue. For an event, the
+        /// caller checks `is_event_queue_full` first.
         pub fn complete(store: *Store, completion: abi.Completion) void {
             assert(store.completions_count < store.completions.len);
-            const place = (store.completions_head + store.completions_count) %
+            const index = (store.completions_head + store.completions_count) %
                 @as(u32, @intCast(store.completions.len));
-            store.completions[place] = completion;
+            store.completions[index] = completion;
             store.completions_count += 1;
             if (abi.is_event(completion.kind)) store.events_count += 1;
         }
 
-        pub fn events_full(store: *const Store) bool {
+        pub fn is_event_queue_full(store: *const Store) bool {
             return store.events_count == limits.events_max;
         }
 
@@ -539,7 +542,7 @@ pub fn StoreType(comptime IO: type) type {
                 @field(out, name) = @floatFromInt(@field(store.counters, name).load(.monotonic));
             }
             var bytes: u64 = 0;
-            for (store.segments.segments[0..store.segments.slots]) |*segment| bytes += segment.bytes;
+            for (store.segments.segments[0..store.segments.file_count]) |*segment| bytes += segment.bytes;
             out.disk_bytes = @floatFromInt(bytes);
             return .ok;
         }
@@ -554,7 +557,7 @@ pub fn StoreType(comptime IO: type) type {
             return .ok;
         }
 
-        /// The live ones among as many ids as fit, from `from` on.
+        /// Lists the live streams among the `names.len` ids starting at `from`.
         pub fn stream_list(store: *Store, from: u32, names: []abi.StreamName, out: *abi.StreamPage) Status {
             store.lock.lock();
             defer store.lock.unlock();
@@ -587,71 +590,70 @@ pub fn StoreType(comptime IO: type) type {
             return .ok;
         }
 
-        /// Which frames of sealed segments count.
-        pub fn rule(store: *const Store) @import("recovery/scan.zig").Rule {
+        /// Returns the boot filter for scanning sealed segments.
+        pub fn boot_filter(store: *const Store) @import("recovery/scan.zig").BootFilter {
             return .{
-                .tail_before = store.recovered_end,
-                .starts_before = @truncate(store.start.starts),
+                .previous_tail = store.recovered_end,
+                .previous_boot_count = @truncate(store.boot.boot_count),
             };
         }
 
-        pub fn unpin(store: *Store, slot: u32) void {
+        pub fn unpin(store: *Store, file_id: u32) void {
             store.lock.lock();
             defer store.lock.unlock();
 
-            assert(store.segments.segments[slot].pins > 0);
-            store.segments.segments[slot].pins -= 1;
+            assert(store.segments.segments[file_id].pins > 0);
+            store.segments.segments[file_id].pins -= 1;
         }
 
-        /// The same, and a sequential reader finds its place again.
-        pub fn unpin_at(store: *Store, slot: u32, stream: u32, offset: i64) void {
+        /// Unpins a segment and records a hint for the reader's next sequential read.
+        pub fn unpin_at(store: *Store, file_id: u32, stream: u32, offset: i64) void {
             store.lock.lock();
             defer store.lock.unlock();
 
-            const segment = &store.segments.segments[slot];
+            const segment = &store.segments.segments[file_id];
             assert(segment.pins > 0);
             segment.pins -= 1;
-            if (segment.state == .sealed) store.places.remember(stream, offset, segment.generation);
+            if (segment.state == .sealed) store.read_hints.remember(stream, offset, segment.generation);
         }
 
-        /// Where the visible part of a run ends, for one who does not hold the lock.
+        /// Returns a run's end offset after truncations. Acquires the lock.
         pub fn visible_end(store: *Store, id: u32, end: i64, position: u64) i64 {
             store.lock.lock();
             defer store.lock.unlock();
 
             const stream = store.streams.get(id) orelse return end;
-            return store.cuts.visible_end(stream.cuts, end, position);
+            return store.truncations.visible_end(stream.truncations, end, position);
         }
 
-        /// One event for each place of damage that readers and the scrub meet, as far as there is
-        /// room.
-        pub fn report_damage(store: *Store, stream: u32, met: damage.Met) void {
+        /// Queues a corruption event, unless it repeats the last one or the queue is full.
+        pub fn report_corruption(store: *Store, stream: u32, report: corruption.Report) void {
             store.lock.lock();
             defer store.notify();
             defer store.lock.unlock();
 
             if (store.streams.get(stream)) |entry| {
-                if (!met.unreadable) entry.set("damaged", true);
+                if (!report.unreadable) entry.set("corrupt", true);
             }
-            if (met.file == .segment) store.harmed.add(met.position);
-            const newest = &store.damage_newest;
-            if (newest.position == met.position and newest.file == met.file) return;
-            if (store.events_full()) return;
-            newest.* = met;
+            if (report.file == .segment) store.corrupt_frames.add(report.position);
+            const newest = &store.last_corruption;
+            if (newest.position == report.position and newest.file == report.file) return;
+            if (store.is_event_queue_full()) return;
+            newest.* = report;
             store.complete(.{
-                .kind = @backingInt(abi.CompletionKind.damage),
-                .status = @backingInt(if (met.unreadable) Status.io else Status.damaged),
+                .kind = @backingInt(abi.CompletionKind.corruption),
+                .status = @backingInt(if (report.unreadable) Status.io else Status.corrupt),
                 .request = 0,
                 .slot = abi.slot_none,
                 .stream = stream,
                 .bytes = 0,
-                .first_offset = @floatFromInt(met.first),
-                .next_offset = @floatFromInt(met.end),
-                .position = @floatFromInt(met.position),
-                .segment = met.segment,
+                .first_offset = @floatFromInt(report.first),
+                .next_offset = @floatFromInt(report.end),
+                .position = @floatFromInt(report.position),
+                .segment = report.segment,
                 .batches = 0,
-                .file = @backingInt(met.file),
-                .file_offset = met.file_offset,
+                .file = @backingInt(report.file),
+                .file_offset = report.file_offset,
             });
         }
 
@@ -669,7 +671,7 @@ pub fn StoreType(comptime IO: type) type {
             return if (store.streams.get(id)) |stream| stream.end else 0;
         }
 
-        /// The segment that holds a log position; null when it is gone.
+        /// Returns the live segment that contains a log position, if any.
         pub fn segment_at(store: *Store, position: u64) ?*segments.Segment {
             const table = &store.segments;
             var low: u32 = 0;

@@ -1,5 +1,5 @@
-//! The stream table: what a store knows of each stream, 136 bytes each, reserved at open and
-//! resident when touched. The store's lock guards it.
+//! The stream table. A stream is one partition's data in a store. Entries are reserved as virtual
+//! memory at open and become resident on first use. Guarded by the store's lock.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -11,52 +11,49 @@ pub const base_unknown: i64 = -2;
 
 pub const Flags = packed struct(u32) {
     used: bool = false,
-    /// Its topic is gone; the id waits until no segment holds a frame of it.
+    /// The id cannot be reused until no segment contains a frame of the deleted stream.
     deleted: bool = false,
-    damaged: bool = false,
-    /// In a checkpoint: frames came below the end.
+    corrupt: bool = false,
+    /// Batches were appended out of offset order. Used only in checkpoints.
     backfilled: bool = false,
-    /// Not used again.
-    reserved: u2 = 0,
-    /// `bytes` counts frames below the log start: the settler counts anew.
+    /// `bytes` includes trimmed frames until the next retention scan.
     bytes_stale: bool = false,
-    unused: u25 = 0,
+    unused: u27 = 0,
 };
 
 pub const Stream = extern struct {
     topic_id: [16]u8,
     partition: u32,
     flags: u32,
-    /// The highest of a frame, and of a fence.
+    /// The highest leader epoch of any batch, and the highest fence epoch.
     epoch: u32,
     fence: u32,
     log_start: i64,
-    /// The offset behind the last frame.
+    /// The log end offset.
     end: i64,
     high_watermark: i64,
-    /// Bytes of its frames at or above the log start.
+    /// Total size of its frames at or above the log start offset.
     bytes: u64,
-    /// No frame has a higher one; -1 none.
+    /// Upper bound on its batches' timestamps, or -1.
     max_timestamp: i64,
-    /// Base offset of the batch that holds it, or `base_none`, or `base_unknown`.
+    /// Base offset of the batch with that timestamp, `base_none` or `base_unknown`.
     max_timestamp_base: i64,
-    /// From this offset on frames lie in the log in the order of their offsets. It is the end that a
-    /// frame met which came late.
+    /// From this offset on, log order equals offset order. An out-of-order append raises it to
+    /// `end`.
     ordered_from: i64,
     /// -1: no limit.
     retention_ms: i64,
     retention_bytes: i64,
-    /// Log position up to which the fields above are true; only while recovering. For a deleted
-    /// stream the position of its deletion.
-    ticket: u64,
-    /// Position of the newest sidecar; 0 none. It is void once its segment is gone: positions are
-    /// never used again.
-    sidecar: u64,
-    /// Newest run in the arrival directories, valid while its table has this generation.
+    /// During recovery, the log position that the fields above reflect. For a deleted stream, the
+    /// position of its delete frame.
+    log_position: u64,
+    /// Log position of the latest producer snapshot, or 0. Invalid once its segment is recycled.
+    producer_snapshot: u64,
+    /// Its newest run in the active index, valid while that table has `chain_generation`.
     chain: u32,
     chain_generation: u32,
     bucket_next: u32,
-    cuts: u32,
+    truncations: u32,
 
     pub fn flag(stream: *const Stream) Flags {
         return @bitCast(stream.flags);
@@ -68,21 +65,21 @@ pub const Stream = extern struct {
         stream.flags = @bitCast(flags);
     }
 
-    pub fn live(stream: *const Stream) bool {
+    pub fn is_live(stream: *const Stream) bool {
         return stream.flag().used and !stream.flag().deleted;
     }
 
-    /// Whether the first that holds the offset, or the next one behind it, is the answer.
-    pub fn ordered(stream: *const Stream, offset: i64) bool {
+    /// Whether a search for `offset` can stop at the first match in log order.
+    pub fn is_ordered(stream: *const Stream, offset: i64) bool {
         return offset >= stream.ordered_from;
     }
 
-    /// Frames below the end may have come in any order.
-    pub fn disorder(stream: *Stream) void {
+    /// Records that the frames below `end` may be in any order.
+    pub fn mark_unordered(stream: *Stream) void {
         stream.ordered_from = @max(stream.ordered_from, stream.end);
     }
 
-    pub const BatchFacts = struct {
+    pub const BatchInfo = struct {
         epoch: u32,
         base: i64,
         count: u32,
@@ -91,16 +88,16 @@ pub const Stream = extern struct {
         max_timestamp: i64,
     };
 
-    /// The change that a batch frame makes, when appended and when replayed.
-    pub fn apply_batch(stream: *Stream, facts: BatchFacts) void {
-        if (facts.base < stream.end) stream.disorder();
-        stream.epoch = @max(stream.epoch, facts.epoch);
-        stream.end = @max(stream.end, facts.base + facts.count);
-        stream.high_watermark = @max(stream.high_watermark, facts.high_watermark);
-        stream.bytes += facts.bytes;
-        if (facts.max_timestamp > stream.max_timestamp) {
-            stream.max_timestamp = facts.max_timestamp;
-            stream.max_timestamp_base = facts.base;
+    /// Applies a batch frame, on append and on replay.
+    pub fn apply_batch(stream: *Stream, batch: BatchInfo) void {
+        if (batch.base < stream.end) stream.mark_unordered();
+        stream.epoch = @max(stream.epoch, batch.epoch);
+        stream.end = @max(stream.end, batch.base + batch.count);
+        stream.high_watermark = @max(stream.high_watermark, batch.high_watermark);
+        stream.bytes += batch.bytes;
+        if (batch.max_timestamp > stream.max_timestamp) {
+            stream.max_timestamp = batch.max_timestamp;
+            stream.max_timestamp_base = batch.base;
         }
     }
 
@@ -113,15 +110,15 @@ pub const Stream = extern struct {
         if (stream.max_timestamp_base < offset) stream.forget_timestamp();
     }
 
-    /// Frames at or above `offset` are gone.
-    pub fn apply_drop(stream: *Stream, offset: i64) void {
+    /// Discards the offsets at or above `offset`.
+    pub fn apply_truncate(stream: *Stream, offset: i64) void {
         if (offset >= stream.end) return;
         stream.end = @max(offset, stream.log_start);
         stream.set("bytes_stale", true);
         if (stream.max_timestamp_base >= offset) stream.forget_timestamp();
     }
 
-    /// The batch that held it is gone; which of the others does, only a pass over them tells.
+    /// The batch with the maximum timestamp was removed. The next lookup scans for the new one.
     fn forget_timestamp(stream: *Stream) void {
         if (stream.log_start >= stream.end) {
             stream.max_timestamp = -1;
@@ -140,7 +137,7 @@ pub const Table = struct {
     /// Index 0 is never used: stream id 0 says "no stream".
     streams: []Stream,
     buckets: []u32,
-    /// Ids from 1 to `count` have been given out at some time.
+    /// The highest id ever assigned.
     count: u32 = 0,
     live_count: u32 = 0,
     deleted_count: u32 = 0,
@@ -162,7 +159,7 @@ pub const Table = struct {
     }
 
     fn bucket(table: *Table, topic_id: *const [16]u8, partition: u32) *u32 {
-        // Topic ids are random; the partition is spread over the bits that it shares with them.
+        // Topic ids are random. The multiplication spreads consecutive partition numbers.
         const low = std.mem.readInt(u64, topic_id[0..8], .little);
         const high = std.mem.readInt(u64, topic_id[8..16], .little);
         const mixed = (low ^ high ^ partition) *% 0x9e3779b97f4a7c15;
@@ -183,24 +180,24 @@ pub const Table = struct {
     pub fn get(table: *Table, id: u32) ?*Stream {
         if (id == 0 or id > table.count) return null;
         const stream = &table.streams[id];
-        return if (stream.live()) stream else null;
+        return if (stream.is_live()) stream else null;
     }
 
-    /// Also a deleted one: its frames may still be met in a segment.
-    pub fn known(table: *Table, id: u32) ?*Stream {
+    /// Like `get`, but includes deleted streams, whose frames may still be in a segment.
+    pub fn get_any(table: *Table, id: u32) ?*Stream {
         if (id == 0 or id > table.count) return null;
         const stream = &table.streams[id];
         return if (stream.flag().used) stream else null;
     }
 
-    pub fn full(table: *const Table) bool {
+    pub fn is_full(table: *const Table) bool {
         return table.free_first == 0 and table.count + 1 >= table.streams.len;
     }
 
     /// Null when the table is full.
     pub fn create(table: *Table, topic_id: *const [16]u8, partition: u32) ?u32 {
         assert(table.find(topic_id, partition) == null);
-        if (table.full()) return null;
+        if (table.is_full()) return null;
         var id = table.free_first;
         if (id != 0) {
             table.free_first = table.streams[id].bucket_next;
@@ -208,35 +205,35 @@ pub const Table = struct {
             table.count += 1;
             id = table.count;
         }
-        table.fill(id, topic_id, partition);
+        table.init_entry(id, topic_id, partition);
         return id;
     }
 
-    /// Recovery puts a stream where its frames say it is; false when the place is not free.
-    pub fn place(table: *Table, id: u32, topic_id: *const [16]u8, partition: u32) bool {
+    /// Restores a stream under its recorded id. Returns false if the id or name is unavailable.
+    pub fn restore(table: *Table, id: u32, topic_id: *const [16]u8, partition: u32) bool {
         if (id == 0 or id >= table.streams.len) return false;
         if (table.get(id) != null or table.find(topic_id, partition) != null) return false;
-        if (table.known(id) != null) table.deleted_count -= 1;
+        if (table.get_any(id) != null) table.deleted_count -= 1;
         table.count = @max(table.count, id);
-        table.fill(id, topic_id, partition);
+        table.init_entry(id, topic_id, partition);
         return true;
     }
 
-    /// Keeps an id from being given out while a segment may hold frames of it.
-    pub fn place_deleted(table: *Table, id: u32, position: u64) bool {
-        if (id == 0 or id >= table.streams.len or table.known(id) != null) return false;
+    /// Prevents reuse of an id while segments may still contain its frames.
+    pub fn restore_deleted(table: *Table, id: u32, position: u64) bool {
+        if (id == 0 or id >= table.streams.len or table.get_any(id) != null) return false;
         table.count = @max(table.count, id);
         const stream = &table.streams[id];
         stream.* = std.mem.zeroes(Stream);
         stream.flags = @bitCast(Flags{ .used = true, .deleted = true });
         stream.chain = link_none;
-        stream.cuts = link_none;
-        stream.ticket = position;
+        stream.truncations = link_none;
+        stream.log_position = position;
         table.deleted_count += 1;
         return true;
     }
 
-    fn fill(table: *Table, id: u32, topic_id: *const [16]u8, partition: u32) void {
+    fn init_entry(table: *Table, id: u32, topic_id: *const [16]u8, partition: u32) void {
         const head = table.bucket(topic_id, partition);
         table.streams[id] = .{
             .topic_id = topic_id.*,
@@ -253,37 +250,37 @@ pub const Table = struct {
             .ordered_from = 0,
             .retention_ms = -1,
             .retention_bytes = -1,
-            .ticket = 0,
-            .sidecar = 0,
+            .log_position = 0,
+            .producer_snapshot = 0,
             .chain = link_none,
             .chain_generation = 0,
             .bucket_next = head.*,
-            .cuts = link_none,
+            .truncations = link_none,
         };
         head.* = id;
         table.live_count += 1;
     }
 
-    /// The name is free again at once, the id is not.
+    /// The topic id and partition can be reused immediately, but the stream id cannot.
     pub fn delete(table: *Table, id: u32, position: u64) void {
         const stream = table.get(id) orelse return;
-        var place_of = table.bucket(&stream.topic_id, stream.partition);
-        while (place_of.* != id) place_of = &table.streams[place_of.*].bucket_next;
-        place_of.* = stream.bucket_next;
+        var link = table.bucket(&stream.topic_id, stream.partition);
+        while (link.* != id) link = &table.streams[link.*].bucket_next;
+        link.* = stream.bucket_next;
         stream.bucket_next = 0;
         stream.set("deleted", true);
         stream.bytes = 0;
-        stream.ticket = position;
+        stream.log_position = position;
         table.live_count -= 1;
         table.deleted_count += 1;
     }
 
-    /// Ids whose deletion lies before `position`, below which no segment exists any more.
+    /// Frees the ids deleted at or before `position`, the start of the oldest live segment.
     pub fn free_deleted(table: *Table, position: u64) void {
         if (table.deleted_count == 0) return;
         for (table.streams[1 .. table.count + 1], 1..) |*stream, id| {
             if (!stream.flag().used or !stream.flag().deleted) continue;
-            if (stream.ticket > position) continue;
+            if (stream.log_position > position) continue;
             stream.flags = 0;
             stream.bucket_next = table.free_first;
             table.free_first = @intCast(id);
@@ -291,7 +288,7 @@ pub const Table = struct {
         }
     }
 
-    /// After recovery: ids below `count` that no frame named are free.
+    /// Rebuilds the free list after recovery.
     pub fn collect_free(table: *Table) void {
         table.free_first = 0;
         var id = table.count;
@@ -318,18 +315,18 @@ test "streams: a stream is found by its name until it is deleted" {
     table.delete(first, 500);
     try testing.expectEqual(null, table.find(&topic, 0));
     try testing.expectEqual(null, table.get(first));
-    try testing.expect(table.known(first) != null);
-    const again = table.create(&topic, 0).?;
-    try testing.expect(again != first);
-    try testing.expect(table.full());
+    try testing.expect(table.get_any(first) != null);
+    const recreated = table.create(&topic, 0).?;
+    try testing.expect(recreated != first);
+    try testing.expect(table.is_full());
     table.free_deleted(499);
-    try testing.expect(table.full());
+    try testing.expect(table.is_full());
     table.free_deleted(500);
     try testing.expectEqual(first, table.create(&topic, 2).?);
     try testing.expectEqual(second, table.find(&topic, 1).?);
 }
 
-test "streams: the end falls with a drop, and not below the log start" {
+test "streams: truncation lowers the end offset, but not below the log start" {
     var table = try Table.init(1);
     defer table.deinit();
 
@@ -345,13 +342,13 @@ test "streams: the end falls with a drop, and not below the log start" {
         });
     }
     try testing.expectEqual(40, stream.end);
-    stream.apply_drop(50);
+    stream.apply_truncate(50);
     try testing.expectEqual(40, stream.end);
-    stream.apply_drop(30);
+    stream.apply_truncate(30);
     try testing.expectEqual(30, stream.end);
     try testing.expectEqual(5, stream.epoch);
     stream.apply_trim(22);
-    stream.apply_drop(10);
+    stream.apply_truncate(10);
     try testing.expectEqual(22, stream.end);
     try testing.expectEqual(22, stream.log_start);
 }

@@ -94,7 +94,7 @@ pub const Copies = struct {
         var prng = std.Random.DefaultPrng.init((@as(u64, stream.topic) << 40) + (@as(u64, epoch.number) << 32) + @as(u64, @intCast(base)));
         const random = prng.random();
         return .{
-            .ticket = 0,
+            .log_position = 0,
             .stream = stream.id,
             .kind = .append,
             .epoch = epoch.number,
@@ -114,9 +114,9 @@ pub const Copies = struct {
             if (status == .ok) continue;
             const staged = model.log().staged.load(.seq_cst);
             var again = frame.op;
-            again.ticket = 0;
-            while (again.ticket == 0) : (model.run_thread(.writer)) again.ticket = try append(model, again) orelse 0;
-            try testing.expect(again.ticket > staged);
+            again.log_position = 0;
+            while (again.log_position == 0) : (model.run_thread(.writer)) again.log_position = try append(model, again) orelse 0;
+            try testing.expect(again.log_position > staged);
             copies.repaired += 1;
         }
         while (model.log().durable.load(.seq_cst) < model.log().staged.load(.seq_cst)) {
@@ -130,8 +130,8 @@ pub const Copies = struct {
         var op = op_of(stream, epoch, base);
         const staged = model.log().staged.load(.seq_cst);
         const late = base < stream.end;
-        op.ticket = try append(model, op) orelse return;
-        if (op.ticket > staged) {
+        op.log_position = try append(model, op) orelse return;
+        if (op.log_position > staged) {
             copies.late += @intFromBool(late);
             return model.record(op);
         }
@@ -139,14 +139,14 @@ pub const Copies = struct {
         // The append was deduplicated, so the returned position must cover an existing batch.
         for (stream.frames.items) |*frame| {
             const same = frame.op.epoch == op.epoch and frame.op.base == base;
-            if (same and !frame.hidden and frame.op.ticket <= op.ticket) return;
+            if (same and !frame.hidden and frame.op.log_position <= op.log_position) return;
         }
         return error.TicketOfNothing;
     }
 
     fn append(model: *Model, op: Op) !?u64 {
         var buffer: [16 << 10]u8 = undefined;
-        var appended: abi.Appended = undefined;
+        var appended: abi.AppendResult = undefined;
         const status = Store.Append.append(model.log(), .{
             .stream = op.stream,
             .epoch = op.epoch,
@@ -154,7 +154,6 @@ pub const Copies = struct {
             .count = op.count,
             .base = op.base,
             .high_watermark = 0,
-            .once = true,
             .bytes = batches.batch(&buffer, .{
                 .count = op.count,
                 .body = op.body,
@@ -163,7 +162,7 @@ pub const Copies = struct {
             }),
         }, &appended);
         if (!try model.expect_append(status)) return null;
-        return @trunc(appended.ticket);
+        return @trunc(appended.log_position);
     }
 
     /// Seals the current epoch at a batch boundary at or above the log start, and opens the next.
@@ -191,9 +190,9 @@ pub const Copies = struct {
 
     /// Truncates batches of earlier epochs from `start` on. Returns false if the store rejects it.
     fn drop(copies: *Copies, model: *Model, stream: *model_zig.Stream, epoch: u32, start: i64) !bool {
-        var appended: abi.Appended = undefined;
+        var appended: abi.AppendResult = undefined;
         const staged = model.log().staged.load(.seq_cst);
-        const status = Store.Append.drop(model.log(), stream.id, epoch - 1, start, &appended);
+        const status = Store.Append.truncate(model.log(), stream.id, epoch - 1, start, &appended);
         if (!try model.expect_append(status)) return false;
         for (stream.frames.items) |*frame| {
             const orphan = frame.op.epoch < epoch and frame.op.base >= start;
@@ -201,12 +200,12 @@ pub const Copies = struct {
         }
         // Record it even if the store wrote no frame; reads then verify that none was needed.
         try model.record(.{
-            .ticket = @trunc(appended.ticket),
+            .log_position = @trunc(appended.log_position),
             .stream = stream.id,
             .kind = .drop,
             .epoch = epoch - 1,
             .base = start,
-            .count = @intFromBool(appended.ticket > @as(f64, @floatFromInt(staged))),
+            .count = @intFromBool(appended.log_position > @as(f64, @floatFromInt(staged))),
         });
         return true;
     }
@@ -215,11 +214,11 @@ pub const Copies = struct {
         const highest = @min(next, stream.end);
         if (highest <= stream.log_start) return;
         const offset = model.prng.random().intRangeAtMost(i64, stream.log_start, highest);
-        var appended: abi.Appended = undefined;
+        var appended: abi.AppendResult = undefined;
         const status = Store.Append.trim(model.log(), stream.id, offset, &appended);
         if (!try model.expect_append(status)) return;
         try model.record(.{
-            .ticket = @trunc(appended.ticket),
+            .log_position = @trunc(appended.log_position),
             .stream = stream.id,
             .kind = .trim,
             .base = offset,
@@ -251,12 +250,12 @@ pub const Copies = struct {
     }
 
     fn read_copy(model: *Model, stream: *model_zig.Stream, epoch: *const Epoch, at: i64) !struct { Status, u32 } {
-        const answer = try model.later(.copy, .{
+        const answer = try model.later(.replica_read, .{
             .stream = stream.id,
             .offset = at,
             .limit = std.math.maxInt(i64),
             .bytes_max = 0,
-            .first_always = true,
+            .min_one_batch = true,
             .epoch = epoch.number,
         }, .timestamp, 0, &read_bytes);
         return .{ @fromBackingInt(answer.status), answer.bytes };
@@ -266,7 +265,7 @@ pub const Copies = struct {
 
     fn check_copy(model: *Model, stream: *model_zig.Stream, epoch: *const Epoch, at: i64) !void {
         const status, const size = try read_copy(model, stream, epoch, at);
-        if (model.tolerant and (status == .io or status == .damaged)) return;
+        if (model.tolerant and (status == .io or status == .corrupt)) return;
         if (at < stream.log_start) return testing.expectEqual(.out_of_range, status);
         for (stream.frames.items) |*frame| {
             if (frame.hidden or frame.op.epoch != epoch.number or frame.op.base > at) continue;
@@ -299,7 +298,7 @@ pub const Copies = struct {
                 .offset = offset,
                 .limit = to,
                 .bytes_max = 0,
-                .first_always = true,
+                .min_one_batch = true,
                 .epoch = epoch.number,
             }, .timestamp, 0, &bytes);
             try testing.expectEqual(0, answer.status);
@@ -335,7 +334,7 @@ pub const Copies = struct {
 
     fn expect_none(stream: *model_zig.Stream, epoch: *const Epoch, from: i64, to: i64, durable: u64) !void {
         for (stream.frames.items) |*frame| {
-            if (frame.hidden or frame.op.epoch != epoch.number or frame.op.ticket > durable) continue;
+            if (frame.hidden or frame.op.epoch != epoch.number or frame.op.log_position > durable) continue;
             // A batch belongs to the range that contains its base offset.
             const inside = frame.op.base >= from and frame.op.base < to;
             if (inside and frame.op.base >= stream.log_start) return error.DeniedThoughStored;

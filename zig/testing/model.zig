@@ -35,14 +35,14 @@ const options: abi.OpenOptions = .{
     .read_slot_bytes = 20 << 10,
     .flags = 0,
     .flush_interval_ms = 5,
-    .fill_bytes_per_s_mib = 1,
+    .prezero_mib_per_s = 1,
     .retention_check_ms = 10,
 };
 
 pub const Op = struct {
-    ticket: u64,
+    log_position: u64,
     stream: u32,
-    kind: enum { create, append, sidecar, trim, drop, delete, fence },
+    kind: enum { create, append, producer_snapshot, trim, drop, delete, fence },
     epoch: u32 = 0,
     base: i64 = 0,
     count: u32 = 0,
@@ -59,7 +59,7 @@ pub const Frame = struct {
 
     /// Returns the log position of the frame's first byte. `op` holds its end position.
     pub fn start(frame: *const Frame) u64 {
-        return frame.op.ticket - Store.Append.cost(61 + frame.op.body);
+        return frame.op.log_position - Store.Append.cost(61 + frame.op.body);
     }
 };
 
@@ -83,7 +83,7 @@ pub const Stream = struct {
 pub const streams_max = 6;
 
 /// The engine's background threads.
-const Thread = enum { writer, flusher, settler, reader };
+const Thread = enum { writer, flusher, maintenance, reader };
 
 pub const Model = struct {
     disk: faulty.Disk,
@@ -124,7 +124,7 @@ pub const Model = struct {
     switches: u64 = 0,
     /// An error from an interleaved append, which `step` returns.
     wrong: ?anyerror = null,
-    opened: abi.Opened = .{},
+    opened: abi.OpenResult = .{},
 
     pub fn init(model: *Model, seed: u64) !void {
         model.* = .{
@@ -188,15 +188,15 @@ pub const Model = struct {
             std.debug.print("tail {d} durable {d}\n", .{ tail, model.durable });
             return error.DurableFramesLost;
         }
-        if (model.opened.damaged_ranges > 0) {
-            const damage = &model.log().damage;
+        if (model.opened.corrupt_ranges > 0) {
+            const corruption = &model.log().corruption;
             std.debug.print("boot kind {d} corrupt ranges {any}\n", .{
                 model.opened.boot_kind,
-                damage.ranges[0..damage.count],
+                corruption.ranges[0..corruption.count],
             });
             model.dump_segments();
         }
-        try testing.expectEqual(0, model.opened.damaged_ranges);
+        try testing.expectEqual(0, model.opened.corrupt_ranges);
         try model.rewind(tail);
         model.durable = tail;
         try model.check_all();
@@ -205,7 +205,7 @@ pub const Model = struct {
     /// Discards the operations after log position `tail` and rebuilds the model from the rest.
     pub fn rewind(model: *Model, tail: u64) !void {
         var kept: usize = 0;
-        while (kept < model.ops.items.len and model.ops.items[kept].ticket <= tail) kept += 1;
+        while (kept < model.ops.items.len and model.ops.items[kept].log_position <= tail) kept += 1;
         model.ops.shrinkRetainingCapacity(kept);
         for (&model.streams) |*stream| {
             const topic = stream.topic;
@@ -255,7 +255,7 @@ pub const Model = struct {
                 stream.log_start = op.base;
                 stream.end = @max(stream.end, op.base);
             },
-            .sidecar => try stream.sidecars.append(testing.allocator, op),
+            .producer_snapshot => try stream.sidecars.append(testing.allocator, op),
             .drop => {
                 // A truncation that removes nothing writes no frame, so snapshots stay valid.
                 if (op.count > 0) stream.sidecars.clearRetainingCapacity();
@@ -283,7 +283,7 @@ pub const Model = struct {
         const store = model.log();
         model.durable = @max(model.durable, store.durable.load(.seq_cst));
         // The writer could block on the chunk being prezeroed, which would deadlock this thread.
-        if (store.fill.busy.load(.seq_cst)) return;
+        if (store.prezero.busy.load(.seq_cst)) return;
         const random = model.order.random();
         if (random.uintLessThan(u8, 3) > 0) return;
         // Sometimes simulate I/O so slow that other threads fill a whole segment.
@@ -315,7 +315,7 @@ pub const Model = struct {
         switch (thread) {
             .writer => _ = Store.Writer.step(model.log()),
             .flusher => _ = Store.Flusher.step(model.log()),
-            .settler => _ = Store.Settler.step(model.log()),
+            .maintenance => _ = Store.Maintenance.step(model.log()),
             .reader => _ = Store.Reader.step(model.log(), 0),
         }
     }
@@ -326,7 +326,7 @@ pub const Model = struct {
         defer model.calling = true;
 
         for (0..rounds) |_| {
-            for ([_]Thread{ .writer, .flusher, .settler }) |thread| model.run_thread(thread);
+            for ([_]Thread{ .writer, .flusher, .maintenance }) |thread| model.run_thread(thread);
         }
     }
 
@@ -352,7 +352,7 @@ pub const Model = struct {
             54...55 => try model.fence_one(),
             56...72 => model.run_one(.writer),
             73...74 => model.run_one(.flusher),
-            75...84 => model.run_one(.settler),
+            75...84 => model.run_one(.maintenance),
             85...94 => try model.check_one(),
             95...97 => model.disk.clock_ns += random.uintLessThan(u64, 20) * std.time.ns_per_ms,
             98 => model.disk.clock_ns += if (model.scrubbed) 11 * std.time.ns_per_min else 61 * std.time.ns_per_s,
@@ -380,7 +380,7 @@ pub const Model = struct {
         try testing.expectEqual(.ok, status);
         try testing.expectEqual(1, entry.flags & 1);
         try model.record(.{
-            .ticket = model.log().staged.load(.seq_cst),
+            .log_position = model.log().staged.load(.seq_cst),
             .stream = entry.stream,
             .kind = .create,
             .count = @intCast(index),
@@ -393,7 +393,7 @@ pub const Model = struct {
         switch (status) {
             .ok => return true,
             .full, .disk_full => return false,
-            .failed => if (model.log().failed()) return false,
+            .failed => if (model.log().has_failed()) return false,
             else => {},
         }
         try testing.expectEqual(.ok, status);
@@ -417,7 +417,7 @@ pub const Model = struct {
             if (random.uintLessThan(u8, 3) == 0) base = model.gap(stream, count) orelse base;
         }
         const op: Op = .{
-            .ticket = 0,
+            .log_position = 0,
             .stream = stream.id,
             .kind = .append,
             .epoch = stream.epoch,
@@ -430,7 +430,7 @@ pub const Model = struct {
             .seed = random.int(u64),
         };
         var buffer: [16 << 10]u8 = undefined;
-        var appended: abi.Appended = undefined;
+        var appended: abi.AppendResult = undefined;
         var poll: abi.Poll = undefined;
         const credit = if (model.log().poll(&poll, &.{}) == .ok) poll.credit else 0;
         const status = Store.Append.append(model.log(), .{
@@ -453,10 +453,10 @@ pub const Model = struct {
         // The frame that created the stream may have been lost.
         if (model.appends_only and status == .stale) return;
         // An append within the write credit must be accepted.
-        if (credit >= cost) try testing.expect(status == .ok or model.log().failed());
+        if (credit >= cost) try testing.expect(status == .ok or model.log().has_failed());
         if (!try model.expect_append(status)) return;
         var done = op;
-        done.ticket = @trunc(appended.ticket);
+        done.log_position = @trunc(appended.log_position);
         try model.record(done);
     }
 
@@ -464,23 +464,23 @@ pub const Model = struct {
         const random = model.prng.random();
         const stream = try model.pick() orelse return;
         const op: Op = .{
-            .ticket = 0,
+            .log_position = 0,
             .stream = stream.id,
-            .kind = .sidecar,
+            .kind = .producer_snapshot,
             .base = stream.end,
             .body = random.uintLessThan(u32, if (random.boolean()) 100 else 4000),
             .seed = random.int(u64),
         };
         var buffer: [4096]u8 = undefined;
-        var appended: abi.Appended = undefined;
-        const status = Store.Append.sidecar(model.log(), .{
+        var appended: abi.AppendResult = undefined;
+        const status = Store.Append.producer_snapshot(model.log(), .{
             .stream = op.stream,
             .at = op.base,
             .state = state_of(op, &buffer),
         }, &appended);
         if (!try model.expect_append(status)) return;
         var done = op;
-        done.ticket = @trunc(appended.ticket);
+        done.log_position = @trunc(appended.log_position);
         try model.record(done);
     }
 
@@ -495,12 +495,12 @@ pub const Model = struct {
         var bytes: [20 << 10]u8 = undefined;
         const answer = try model.read_sidecar(stream, &bytes);
         const status: Status = @fromBackingInt(answer.status);
-        if (model.tolerant and (status == .io or status == .damaged)) return;
+        if (model.tolerant and (status == .io or status == .corrupt)) return;
         const newest = stream.sidecars.getLastOrNull() orelse
             return testing.expectEqual(.absent, status);
         var buffer: [4096]u8 = undefined;
         const want = state_of(newest, &buffer);
-        const position = newest.ticket - 64 - std.mem.alignForward(u64, 16 + want.len, 8);
+        const position = newest.log_position - 64 - std.mem.alignForward(u64, 16 + want.len, 8);
         const is_live = model.log().segment_at(position) != null;
         // The segment may have been recycled just after the read.
         const raced = !is_live and model.interleaved and status == .ok;
@@ -515,7 +515,7 @@ pub const Model = struct {
         var bytes: [20 << 10]u8 = undefined;
         const answer = try model.read_sidecar(stream, &bytes);
         switch (@as(Status, @fromBackingInt(answer.status))) {
-            .absent, .damaged, .io => {},
+            .absent, .corrupt, .io => {},
             .ok => for (stream.sidecars.items) |written| {
                 var buffer: [4096]u8 = undefined;
                 if (@as(f64, @floatFromInt(written.base)) != answer.first_offset) continue;
@@ -526,12 +526,12 @@ pub const Model = struct {
     }
 
     fn read_sidecar(model: *Model, stream: *Stream, bytes: []u8) !abi.Completion {
-        return model.later(.sidecar, .{
+        return model.later(.producer_snapshot, .{
             .stream = stream.id,
             .offset = 0,
             .limit = 0,
             .bytes_max = 0,
-            .first_always = false,
+            .min_one_batch = false,
         }, .timestamp, 0, bytes);
     }
 
@@ -554,11 +554,11 @@ pub const Model = struct {
         const random = model.prng.random();
         const stream = try model.pick() orelse return;
         const offset = random.intRangeAtMost(i64, stream.log_start, stream.end);
-        var appended: abi.Appended = undefined;
+        var appended: abi.AppendResult = undefined;
         const status = Store.Append.trim(model.log(), stream.id, offset, &appended);
         if (!try model.expect_append(status)) return;
         try model.record(.{
-            .ticket = @trunc(appended.ticket),
+            .log_position = @trunc(appended.log_position),
             .stream = stream.id,
             .kind = .trim,
             .base = offset,
@@ -569,11 +569,11 @@ pub const Model = struct {
     pub fn trim_all(model: *Model) !void {
         for (&model.streams) |*stream| {
             if (!stream.live) continue;
-            var appended: abi.Appended = undefined;
+            var appended: abi.AppendResult = undefined;
             const status = Store.Append.trim(model.log(), stream.id, stream.end, &appended);
             if (!try model.expect_append(status)) continue;
             try model.record(.{
-                .ticket = @trunc(appended.ticket),
+                .log_position = @trunc(appended.log_position),
                 .stream = stream.id,
                 .kind = .trim,
                 .base = stream.end,
@@ -594,11 +594,11 @@ pub const Model = struct {
             if (!other.hidden and other.op.base < frame.op.base and
                 other.op.base + other.op.count > frame.op.base) return;
         }
-        var appended: abi.Appended = undefined;
-        const status = Store.Append.drop(model.log(), stream.id, stream.epoch, frame.op.base, &appended);
+        var appended: abi.AppendResult = undefined;
+        const status = Store.Append.truncate(model.log(), stream.id, stream.epoch, frame.op.base, &appended);
         if (!try model.expect_append(status)) return;
         try model.record(.{
-            .ticket = @trunc(appended.ticket),
+            .log_position = @trunc(appended.log_position),
             .stream = stream.id,
             .kind = .drop,
             .epoch = stream.epoch,
@@ -612,7 +612,7 @@ pub const Model = struct {
         const status = Store.Append.delete_stream(model.log(), stream.id);
         if (!try model.expect_append(status)) return;
         try model.record(.{
-            .ticket = model.log().staged.load(.seq_cst),
+            .log_position = model.log().staged.load(.seq_cst),
             .stream = stream.id,
             .kind = .delete,
         });
@@ -620,11 +620,11 @@ pub const Model = struct {
 
     fn fence_one(model: *Model) !void {
         const stream = try model.pick() orelse return;
-        var appended: abi.Appended = undefined;
+        var appended: abi.AppendResult = undefined;
         const status = Store.Append.fence(model.log(), stream.id, stream.epoch + 1, &appended);
         if (!try model.expect_append(status)) return;
         try model.record(.{
-            .ticket = @trunc(appended.ticket),
+            .log_position = @trunc(appended.log_position),
             .stream = stream.id,
             .kind = .fence,
             .epoch = stream.epoch + 1,
@@ -677,7 +677,7 @@ pub const Model = struct {
                     offset = next;
                     continue;
                 }
-                if (got.status == .damaged) {
+                if (got.status == .corrupt) {
                     const unbounded = lost_max == std.math.maxInt(u32);
                     const frame = want orelse {
                         if (unbounded) break;
@@ -713,22 +713,22 @@ pub const Model = struct {
             const known = model.log().stream_read(stream.id, &entry);
             if (known == .stale) {
                 // The whole stream was lost, so the store must have detected corruption.
-                if (model.log().damage.count == 0) {
+                if (model.log().corruption.count == 0) {
                     model.dump_segments();
                     std.debug.print("stream {d} kind {d} boot {d} streams {any}\n", .{ stream.id, model.opened.boot_kind, model.opens, model.log().streams.streams[stream.id] });
-                    for (stream.frames.items) |frame| std.debug.print("  {d}+{d} epoch {d} position {d}\n", .{ frame.op.base, frame.op.count, frame.op.epoch, frame.op.ticket });
+                    for (stream.frames.items) |frame| std.debug.print("  {d}+{d} epoch {d} position {d}\n", .{ frame.op.base, frame.op.count, frame.op.epoch, frame.op.log_position });
                     for (model.ops.items) |op| if (op.kind == .create) std.debug.print("create {any}\n", .{op});
                 }
-                try testing.expect(model.log().damage.count > 0);
+                try testing.expect(model.log().corruption.count > 0);
                 continue;
             }
             try testing.expectEqual(.ok, known);
             const end: i64 = @trunc(entry.end);
-            if (end < stream.end and model.log().damage.count == 0) {
+            if (end < stream.end and model.log().corruption.count == 0) {
                 model.dump(stream, end);
                 std.debug.print("kind {d} boot {d} end {d} want {d} stream {d}\n", .{ model.opened.boot_kind, model.opens, end, stream.end, stream.id });
             }
-            if (end < stream.end) try testing.expect(model.log().damage.count > 0);
+            if (end < stream.end) try testing.expect(model.log().corruption.count > 0);
             try model.check_sidecar_wild(stream);
             var offset = @max(stream.log_start, @as(i64, @trunc(entry.log_start)));
             while (offset < @min(stream.end, end)) {
@@ -741,7 +741,7 @@ pub const Model = struct {
                 }
                 switch (got.status) {
                     .ok => offset = try model.compare(stream, offset, bytes[0..got.bytes]),
-                    .damaged, .io => {
+                    .corrupt, .io => {
                         try testing.expect(got.status == .io or got.next > offset);
                         const frame = want orelse break;
                         offset = frame.op.base + frame.op.count;
@@ -786,7 +786,7 @@ pub const Model = struct {
     fn gap_behind(next: ?*const Frame, offset: i64, got: Got) !?i64 {
         const frame = next orelse return null;
         if (frame.op.base <= offset) return null;
-        if (got.status != .damaged and got.status != .io) try testing.expectEqual(.absent, got.status);
+        if (got.status != .corrupt and got.status != .io) try testing.expectEqual(.absent, got.status);
         return frame.op.base;
     }
 
@@ -796,7 +796,7 @@ pub const Model = struct {
             if (offset >= stream.end) return;
             var bytes: [20 << 10]u8 = undefined;
             const got = try model.read(stream, offset, &bytes);
-            if (model.tolerant and (got.status == .io or got.status == .damaged)) return;
+            if (model.tolerant and (got.status == .io or got.status == .corrupt)) return;
             const want = model.expected(stream, offset);
             if (want == null) {
                 try testing.expectEqual(.absent, got.status);
@@ -823,7 +823,7 @@ pub const Model = struct {
         });
         for (stream.frames.items) |frame| {
             std.debug.print("  {d}+{d} epoch {d} position {d} truncated {any}\n", .{
-                frame.op.base, frame.op.count, frame.op.epoch, frame.op.ticket, frame.hidden,
+                frame.op.base, frame.op.count, frame.op.epoch, frame.op.log_position, frame.hidden,
             });
         }
         model.dump_segments();
@@ -831,8 +831,8 @@ pub const Model = struct {
 
     fn dump_segments(model: *Model) void {
         const store = model.log();
-        std.debug.print("{any} checkpoint {d}\n", .{ store.start, store.checkpoint.position });
-        for (store.segments.segments[0..store.segments.slots], 0..) |*segment, slot| {
+        std.debug.print("{any} checkpoint {d}\n", .{ store.boot, store.checkpoint.position });
+        for (store.segments.segments[0..store.segments.file_count], 0..) |*segment, slot| {
             std.debug.print("  slot {d} {any} generation {d} first {d} used {d}\n", .{
                 slot, segment.state, segment.generation, segment.first_position, segment.used,
             });
@@ -845,12 +845,12 @@ pub const Model = struct {
         const random = model.prng.random();
         const store = model.log();
         var result: abi.ReadResult = undefined;
-        const want: @import("../store/read/tail.zig").Want = .{
+        const want: @import("../store/read/tail.zig").ReadRequest = .{
             .stream = stream.id,
             .offset = offset,
             .limit = stream.end,
             .bytes_max = 100 + random.uintLessThan(u32, 16 << 10),
-            .first_always = true,
+            .min_one_batch = true,
         };
         if (random.uintLessThan(u8, 4) > 0) {
             const status = Store.Tail.read(store, want, bytes, &result);
@@ -871,8 +871,8 @@ pub const Model = struct {
     pub fn later(
         model: *Model,
         kind: @import("../store/read/reader.zig").Kind,
-        want: @import("../store/read/tail.zig").Want,
-        by: @import("../store/read/reader.zig").By,
+        want: @import("../store/read/tail.zig").ReadRequest,
+        by: @import("../store/read/reader.zig").LookupMode,
         value: i64,
         bytes: []u8,
     ) !abi.Completion {
@@ -940,10 +940,10 @@ pub const Model = struct {
             .offset = from,
             .limit = stream.end,
             .bytes_max = std.math.maxInt(u32),
-            .first_always = true,
+            .min_one_batch = true,
         }, .timestamp, 0, &bytes);
         const status: Status = @fromBackingInt(answer.status);
-        if (model.tolerant and (status == .io or status == .damaged)) return;
+        if (model.tolerant and (status == .io or status == .corrupt)) return;
         try testing.expectEqual(.ok, status);
         const next: i64 = @trunc(answer.next_offset);
         if (!model.tolerant) try testing.expectEqual(stream.end, next);
@@ -986,10 +986,10 @@ pub const Model = struct {
             .offset = from,
             .limit = stream.end,
             .bytes_max = std.math.maxInt(u32),
-            .first_always = true,
+            .min_one_batch = true,
         }, if (by_time) .timestamp else .max_timestamp, value, &bytes);
         const status: Status = @fromBackingInt(answer.status);
-        if (model.tolerant and (status == .io or status == .damaged)) return;
+        if (model.tolerant and (status == .io or status == .corrupt)) return;
         try testing.expectEqual(.ok, status);
         if (want == null) return testing.expectEqual(0, answer.bytes);
         try testing.expect(answer.bytes > 0);
@@ -1029,7 +1029,7 @@ pub const Model = struct {
     /// Returns the log position after the last operation, which a clean shutdown makes durable.
     fn ops_end(model: *Model) u64 {
         if (model.ops.items.len == 0) return model.durable;
-        return @max(model.durable, model.ops.items[model.ops.items.len - 1].ticket);
+        return @max(model.durable, model.ops.items[model.ops.items.len - 1].log_position);
     }
 
     /// Frees the stores without writing anything, as a crash would.

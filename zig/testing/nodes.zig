@@ -11,7 +11,7 @@ const faulty = @import("io.zig");
 const memory = @import("../os/memory.zig");
 const frame = @import("../store/format/frame.zig");
 const Status = @import("../abi/status.zig").Status;
-const Want = @import("../store/read/tail.zig").Want;
+const ReadRequest = @import("../store/read/tail.zig").ReadRequest;
 
 const DataDir = data_dir.DataDirType(faulty.Faulty);
 const Store = DataDir.Store;
@@ -29,7 +29,7 @@ const options: abi.OpenOptions = .{
     .read_slot_bytes = 20 << 10,
     .flags = 0,
     .flush_interval_ms = 5,
-    .fill_bytes_per_s_mib = 1,
+    .prezero_mib_per_s = 1,
     .retention_check_ms = 10,
 };
 
@@ -70,10 +70,10 @@ export fn sim_start(node: u32, out: [*]f64) i32 {
     self.dir.io = .{ .disk = &self.disk };
     self.dir.threads = false;
     self.dir.wall_ms = null;
-    var opened: abi.Opened = .{};
+    var opened: abi.OpenResult = .{};
     const status = self.dir.open("/data", &options, &opened);
     out[0] = opened.log_tail;
-    out[1] = @floatFromInt(opened.damaged_ranges);
+    out[1] = @floatFromInt(opened.corrupt_ranges);
     return @backingInt(status);
 }
 
@@ -122,7 +122,7 @@ export fn sim_append(
         .max_timestamp = value,
         .seed = value,
     });
-    var appended: abi.Appended = undefined;
+    var appended: abi.AppendResult = undefined;
     const status = Store.Append.append(log_of(node), .{
         .stream = stream,
         .epoch = epoch,
@@ -130,10 +130,9 @@ export fn sim_append(
         .count = count,
         .base = @trunc(base),
         .high_watermark = @trunc(high_watermark),
-        .once = true,
         .bytes = bytes,
     }, &appended);
-    out[0] = appended.ticket;
+    out[0] = appended.log_position;
     out[1] = @floatFromInt(frame.Batch.crc(bytes));
     return @backingInt(status);
 }
@@ -141,10 +140,10 @@ export fn sim_append(
 /// Applies an operation: 0 = fence, 1 = truncate, 2 = trim, 3 = delete. `out`: log position.
 export fn sim_change(node: u32, what: u32, stream: u32, epoch: u32, offset: f64, out: [*]f64) i32 {
     const log = log_of(node);
-    var appended: abi.Appended = undefined;
+    var appended: abi.AppendResult = undefined;
     const status = switch (what) {
         0 => Store.Append.fence(log, stream, epoch, &appended),
-        1 => Store.Append.drop(log, stream, epoch, @trunc(offset), &appended),
+        1 => Store.Append.truncate(log, stream, epoch, @trunc(offset), &appended),
         2 => Store.Append.trim(log, stream, @trunc(offset), &appended),
         else => Store.Append.delete_stream(log, stream),
     };
@@ -157,7 +156,7 @@ export fn sim_work(node: u32, out: [*]f64) void {
     const log = log_of(node);
     _ = Store.Writer.step(log);
     _ = Store.Flusher.step(log);
-    _ = Store.Settler.step(log);
+    _ = Store.Maintenance.step(log);
     nodes[node].?.disk.clock_ns += std.time.ns_per_ms;
     out[0] = @floatFromInt(log.written.load(.seq_cst));
     out[1] = @floatFromInt(log.durable.load(.seq_cst));
@@ -166,15 +165,15 @@ export fn sim_work(node: u32, out: [*]f64) void {
 /// Flips a bit in the batch that ends at the given log position and returns 1. Returns 0 if the
 /// batch is still served from the ring, or is in an unsealed segment, where recovery could treat it
 /// as a torn write.
-export fn sim_damage(node: u32, ticket: f64) u32 {
-    const position = @as(u64, @trunc(ticket)) - 8;
+export fn sim_damage(node: u32, log_position: f64) u32 {
+    const position = @as(u64, @trunc(log_position)) - 8;
     const log = log_of(node);
     const segment = log.segment_at(position) orelse return 0;
     const offset = position - segment.first_position;
     if (segment.state != .sealed) return 0;
-    if (segment.ring_cursor) |start| if (log.ring.holds(start + offset)) return 0;
+    if (segment.ring_cursor) |start| if (log.ring.contains(start + offset)) return 0;
     var buffer: [64]u8 = undefined;
-    const path = std.fmt.bufPrint(&buffer, "/data/log/{d:0>10}.seg", .{segment.slot}) catch unreachable;
+    const path = std.fmt.bufPrint(&buffer, "/data/log/{d:0>10}.seg", .{segment.file_id}) catch unreachable;
     nodes[node].?.disk.flip_bit(path, offset, 1);
     return 1;
 }
@@ -193,15 +192,15 @@ export fn sim_ask(
     out: [*]f64,
 ) i32 {
     const log = log_of(node);
-    const want: Want = .{
+    const want: ReadRequest = .{
         .stream = stream,
         .offset = @trunc(from),
         .limit = @trunc(to),
         .bytes_max = 0,
-        .first_always = true,
+        .min_one_batch = true,
         .epoch = epoch,
     };
-    const submitted = Store.Reader.submit(log, if (level > 1) .copy else .digest, 1, want, .timestamp, level);
+    const submitted = Store.Reader.submit(log, if (level > 1) .replica_read else .digest, 1, want, .timestamp, level);
     if (submitted != .ok) return @backingInt(submitted);
     while (Store.Reader.step(log, 0)) {}
     while (true) {

@@ -4,14 +4,14 @@ import { expect, test } from "bun:test";
 import {
   type Completion,
   CompletionKind,
-  damagedDirectory,
+  corruptIndexFile,
   Status,
 } from "../../storage/storage.ts";
 import { corruptionFields } from "./corruption.ts";
 
 const completion: Completion = {
-  kind: CompletionKind.damage,
-  status: Status.damaged,
+  kind: CompletionKind.corruption,
+  status: Status.corrupt,
   request: 0,
   slot: 0,
   stream: 4,
@@ -36,7 +36,7 @@ test("server: corruption is logged with its file and position", () => {
 });
 
 test("server: an unreadable segment index is logged as an I/O error, not a checksum mismatch", () => {
-  const unreadable = { ...completion, status: Status.io, file: damagedDirectory };
+  const unreadable = { ...completion, status: Status.io, file: corruptIndexFile };
   const { cause, file } = corruptionFields("meta", unreadable);
-  expect({ cause, file }).toEqual({ cause: "io-error", file: "meta/0000000012.dir" });
+  expect({ cause, file }).toEqual({ cause: "io-error", file: "meta/0000000012.index" });
 });

@@ -1,6 +1,6 @@
 // Log fields for corruption that the storage engine detected: cause, file and position.
 
-import { type Completion, damagedDirectory, Status } from "../../storage/storage.ts";
+import { type Completion, corruptIndexFile, Status } from "../../storage/storage.ts";
 
 /** A segment file is named by its zero-padded number. */
 const slotDigits = 10;
@@ -18,7 +18,7 @@ interface CorruptionFields {
 
 /** `store` is the store's folder within the data directory. */
 export function corruptionFields(store: "log" | "meta", at: Completion): CorruptionFields {
-  const suffix = at.file === damagedDirectory ? "dir" : "seg";
+  const suffix = at.file === corruptIndexFile ? "index" : "seg";
   return {
     cause: at.status === Status.io ? "io-error" : "checksum",
     file: `${store}/${String(at.segment).padStart(slotDigits, "0")}.${suffix}`,

@@ -40,7 +40,7 @@ beforeAll(() => {
     scrubBytesPerSecond: 0,
     scrubIntervalMs: 0,
   });
-  if (!(opened instanceof Directory)) throw new Error(opened.words);
+  if (!(opened instanceof Directory)) throw new Error(opened.reason);
   directory = opened;
   disk = new Disk(directory.log);
   disk.attach({

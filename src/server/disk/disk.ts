@@ -15,7 +15,7 @@ import type { Input, ReadOutcome, ReadPart, ReadStatus } from "../../base/node_c
 import {
   type Completion,
   CompletionKind,
-  type ReadAnswer,
+  type ReadResult,
   Status,
   type Store,
 } from "../../storage/storage.ts";
@@ -43,7 +43,7 @@ class ReadJob {
 type PendingRequest =
   | { readonly kind: "read"; readonly job: ReadJob; readonly at: number; readonly offset: Offset }
   | PendingLookup
-  | { readonly kind: "sidecar" | "headers"; readonly slot: Slot };
+  | { readonly kind: "producer-snapshot" | "headers"; readonly slot: Slot };
 
 /** A request waiting for a free reader slot or for the lookup limit. */
 interface QueuedRequest {
@@ -149,25 +149,27 @@ export class Disk {
         epoch,
         fence,
         highWatermark: offset(entry.highWatermark),
-        isCorrupt: entry.isDamaged,
+        isCorrupt: entry.isCorrupt,
         maxTimestamp,
       },
     });
   }
 
   appendProducerSnapshot(slot: Slot, at: Offset, state: Uint8Array): void {
-    this.#store.sidecar(this.#streams.of(slot), at, state);
+    this.#store.writeProducerSnapshot(this.#streams.of(slot), at, state);
   }
 
   readProducerSnapshot(slot: Slot): void {
     const stream = this.#streams.of(slot);
-    this.#submit({ kind: "sidecar", slot }, (id) => this.#store.sidecarLater(id, stream));
+    this.#submit({ kind: "producer-snapshot", slot }, (id) =>
+      this.#store.producerSnapshotAsync(id, stream),
+    );
   }
 
   readHeaders(slot: Slot, from: Offset, limit: Offset): void {
     const stream = this.#streams.of(slot);
     this.#submit({ kind: "headers", slot }, (id) =>
-      this.#store.headersLater(id, stream, from, limit),
+      this.#store.headersAsync(id, stream, from, limit),
     );
   }
 
@@ -212,7 +214,7 @@ export class Disk {
   ): void {
     const stream = this.#streams.of(slot);
     this.#submit({ kind: "lookup", request, by, value, from }, (id) =>
-      this.#store.lookupLater(id, stream, by === "timestamp" ? 0 : 1, value, from, limit),
+      this.#store.lookupAsync(id, stream, by === "timestamp" ? 0 : 1, value, from, limit),
     );
   }
 
@@ -259,7 +261,7 @@ export class Disk {
     return this.#store.streamBytes(this.#streams.of(slot));
   }
 
-  #readRing(part: ReadPart, bytesMax: number, first: boolean, filled: number): ReadAnswer {
+  #readRing(part: ReadPart, bytesMax: number, first: boolean, filled: number): ReadResult {
     const stream = this.#streams.of(part.slot);
     let result = this.#store.read(
       stream,
@@ -296,7 +298,7 @@ export class Disk {
     this.#buffer = larger;
   }
 
-  #outcome(part: ReadPart, result: ReadAnswer, filled: number): ReadOutcome {
+  #outcome(part: ReadPart, result: ReadResult, filled: number): ReadOutcome {
     const status = readStatus(result.status);
     if (status !== "ok") return { status, records: noBytes, nextOffset: part.offset };
     return {
@@ -310,7 +312,7 @@ export class Disk {
     job.pendingParts += 1;
     const stream = this.#streams.of(part.slot);
     this.#submit({ kind: "read", job, at, offset: part.offset }, (id) =>
-      this.#store.readLater(id, stream, part.offset, part.limit, bytesMax, first),
+      this.#store.readAsync(id, stream, part.offset, part.limit, bytesMax, first),
     );
   }
 
@@ -381,14 +383,14 @@ export class Disk {
           sink.input({ kind: "trim-due", slot, offset: offset(completion.nextOffset) });
         return;
       }
-      case CompletionKind.damage:
+      case CompletionKind.corruption:
         return this.#reportCorruption(completion, sink);
       case CompletionKind.read:
       case CompletionKind.lookup:
       case CompletionKind.headers:
-      case CompletionKind.sidecar:
+      case CompletionKind.producer_snapshot:
         return this.#completeRequest(completion);
-      case CompletionKind.copy:
+      case CompletionKind.replica_read:
       case CompletionKind.digest:
         return this.replicas.complete(completion);
       default:
@@ -459,7 +461,7 @@ export class Disk {
         const outcome: ReadOutcome = { status, records: bytes, nextOffset: offset(0) };
         return this.#input({ kind: "looked-up", request: pending.request, outcome });
       }
-      case "sidecar": {
+      case "producer-snapshot": {
         const { slot } = pending;
         const at = offset(completion?.firstOffset ?? 0);
         return this.#input({
@@ -496,7 +498,7 @@ function readStatus(status: number): ReadStatus {
       return "absent";
     case Status.out_of_range:
       return "out-of-range";
-    case Status.damaged:
+    case Status.corrupt:
       return "corrupt";
     default:
       return "failed";

@@ -57,7 +57,7 @@ function start(): void {
     scrubBytesPerSecond: 0,
     scrubIntervalMs: 0,
   });
-  if (!(opened instanceof Directory)) throw new Error(opened.words);
+  if (!(opened instanceof Directory)) throw new Error(opened.reason);
   directory = opened;
   disk = new Disk(directory.log);
   ({ replicas } = disk);
@@ -183,9 +183,9 @@ test("replica store: a range read stops at a gap, and a read of the gap is absen
   const run = (from: number) => (id: number) =>
     replicas.readBatches(id, slot, offset(from), offset(100), 10_000);
   const first = await awaitRead(run(1));
-  expect(first).toMatchObject({ kind: "ok", copy: { base: 1, count: 2 } });
+  expect(first).toMatchObject({ kind: "ok", replica: { base: 1, count: 2 } });
   expect(await awaitRead(run(3))).toEqual({ kind: "absent" });
-  expect(await awaitRead(run(5))).toMatchObject({ kind: "ok", copy: { base: 5, count: 2 } });
+  expect(await awaitRead(run(5))).toMatchObject({ kind: "ok", replica: { base: 5, count: 2 } });
 });
 
 test("replica store: truncation survives a restart, and a later epoch reuses the offsets", async () => {
@@ -206,7 +206,7 @@ test("replica store: truncation survives a restart, and a later epoch reuses the
   const run = await awaitRead((id) =>
     replicas.readBatches(id, slot, offset(0), offset(100), 10_000),
   );
-  expect(run).toMatchObject({ kind: "ok", copy: { base: 0, count: 3 } });
+  expect(run).toMatchObject({ kind: "ok", replica: { base: 0, count: 3 } });
 });
 
 test("replica store: an orphaned batch that spans the truncation offset stays hidden", async () => {
@@ -217,7 +217,7 @@ test("replica store: an orphaned batch that spans the truncation offset stays hi
   await until(() => durable >= position);
   const run = (id: number): void => replicas.readBatches(id, slot, offset(5), offset(100), 1000);
   for (const boot of [1, 2]) {
-    expect(await awaitRead(run)).toMatchObject({ kind: "ok", copy: { base: 5, count: 2 } });
+    expect(await awaitRead(run)).toMatchObject({ kind: "ok", replica: { base: 5, count: 2 } });
     if (boot === 1) restart();
     replicas.truncate(slot, e2, offset(5));
   }
@@ -226,8 +226,8 @@ test("replica store: an orphaned batch that spans the truncation offset stays hi
 test("replica store: appends and reads fail while a truncation waits for disk space", async () => {
   for (const base of [0, 1, 2]) store(e1, base);
   const { log } = directory;
-  const drop = log.drop.bind(log);
-  log.drop = () => false;
+  const truncate = log.truncate.bind(log);
+  log.truncate = () => false;
   replicas.truncate(slot, e1, offset(1));
   const batch = batchOf("next", 1);
   const append = (): LogPosition | null =>
@@ -235,10 +235,10 @@ test("replica store: appends and reads fail while a truncation waits for disk sp
   const run = (id: number): void => replicas.readBatches(id, slot, offset(1), offset(9), 1000);
   expect(append()).toBeNull();
   expect(await awaitRead(run)).toEqual({ kind: "failed" });
-  log.drop = drop;
+  log.truncate = truncate;
   disk.poll();
   expect(append()).not.toBeNull();
-  expect(await awaitRead(run)).toMatchObject({ kind: "ok", copy: { base: 1, count: 1 } });
+  expect(await awaitRead(run)).toMatchObject({ kind: "ok", replica: { base: 1, count: 1 } });
   expect(await read(e1, 1)).toBe("absent");
 });
 
@@ -249,7 +249,7 @@ test("replica store: the highest fence, epoch and high watermark survive a resta
   expect(position).not.toBeNull();
   await until(() => durable >= (position ?? 0));
   restart();
-  const expected = { fence: 4, epoch: 2, highWatermark: 5, isDamaged: false };
+  const expected = { fence: 4, epoch: 2, highWatermark: 5, isCorrupt: false };
   expect(stored).toMatchObject(expected);
 });
 

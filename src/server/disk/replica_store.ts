@@ -101,7 +101,10 @@ export class ReplicaStore {
    * append of a later epoch. Idempotent.
    */
   truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void {
-    if (!this.hasPendingTruncation(slot) && this.#store.drop(this.#streams.of(slot), epoch, from))
+    if (
+      !this.hasPendingTruncation(slot) &&
+      this.#store.truncate(this.#streams.of(slot), epoch, from)
+    )
       return;
     this.#truncations.push({ slot, epoch, from });
   }
@@ -151,7 +154,7 @@ export class ReplicaStore {
       const [truncation] = this.#truncations;
       const stream = truncation === undefined ? null : this.#streams.find(truncation.slot);
       if (truncation !== undefined && stream !== null)
-        if (!this.#store.drop(stream, truncation.epoch, truncation.from)) break;
+        if (!this.#store.truncate(stream, truncation.epoch, truncation.from)) break;
       this.#truncations.shift();
     }
     let count = 0;
@@ -215,10 +218,10 @@ export class ReplicaStore {
     const { stream } = query;
     if (query.kind === "digest") {
       const { epoch, from, to, level } = query;
-      return this.#store.digestLater(id, stream, epoch, from, to, level === "os");
+      return this.#store.digestAsync(id, stream, epoch, from, to, level === "os");
     }
     const { epoch, at, limit, bytesMax } = query;
-    return this.#store.copyLater(id, stream, epoch, at, limit, bytesMax);
+    return this.#store.replicaReadAsync(id, stream, epoch, at, limit, bytesMax);
   }
 
   /**
@@ -260,7 +263,7 @@ function outcomeOf({ status, nextOffset }: Completion, batch: Uint8Array): Batch
     case Status.absent:
     case Status.out_of_range:
       return { kind: "absent" };
-    case Status.damaged:
+    case Status.corrupt:
       return { kind: "corrupt" };
     default:
       return { kind: "failed" };

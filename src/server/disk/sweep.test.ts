@@ -56,7 +56,7 @@ function open(name: string): TestNode {
     scrubBytesPerSecond: 0,
     scrubIntervalMs: 0,
   });
-  if (!(directory instanceof Directory)) throw new Error(directory.words);
+  if (!(directory instanceof Directory)) throw new Error(directory.reason);
   const disk = new Disk(directory.log);
   const inputs: Input[] = [];
   disk.attach({

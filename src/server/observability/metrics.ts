@@ -163,7 +163,7 @@ function storageMetrics({ broker, storeStats, partitionBytes }: MetricSources): 
     counter(
       "prezeroed_bytes_total",
       "Zeros written to preallocate segments.",
-      stat("filled_bytes"),
+      stat("prezeroed_bytes"),
     ),
     counter("tail_cache_hits_total", "Reads served from the write buffer.", stat("ring_hits")),
     counter("tail_cache_misses_total", "Reads served from segment files.", stat("ring_misses")),
@@ -178,10 +178,14 @@ function storageMetrics({ broker, storeStats, partitionBytes }: MetricSources): 
     ),
     counter("segments_recycled_total", "Segment files reused.", stat("segments_recycled")),
     counter("checkpoints_total", "Checkpoints written.", stat("checkpoints")),
-    counter("corrupt_frames_total", "Corrupt frames encountered.", stat("damaged_frames")),
+    counter("corrupt_frames_total", "Corrupt frames encountered.", stat("corrupt_frames")),
     counter("scrubbed_bytes_total", "Bytes verified by the scrubber.", stat("scrubbed_bytes")),
     counter("scrub_passes_total", "Complete scrubber passes over the log.", stat("scrub_passes")),
-    counter("scrub_corruptions_total", "Corruptions found by the scrubber.", stat("scrub_damage")),
+    counter(
+      "scrub_corruptions_total",
+      "Corruptions found by the scrubber.",
+      stat("scrub_corruptions"),
+    ),
     counter("scrub_errors_total", "Read errors during scrubbing.", stat("scrub_errors")),
   ];
 }

@@ -2,11 +2,11 @@
 
 import type { Socket } from "bun";
 import { peerIdleMsMax, peerWriteTimeoutMs } from "../../base/limits.ts";
-import { limitSilence } from "../../storage/storage.ts";
+import { setUserTimeout } from "../../storage/storage.ts";
 import { descriptorOf } from "../kafka/descriptor.ts";
 
 /** Enables TCP keep-alive, and closes the connection if data or probes stay unacknowledged. */
 export function keepAlive<T>(socket: Socket<T>): void {
   socket.setKeepAlive(true, peerIdleMsMax);
-  limitSilence(descriptorOf(socket), peerWriteTimeoutMs);
+  setUserTimeout(descriptorOf(socket), peerWriteTimeoutMs);
 }

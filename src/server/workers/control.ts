@@ -220,7 +220,7 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#next = from;
     if (from >= entry.end) return this.#finishReplay();
     const request = this.#newRequest();
-    const status = this.#store.readLater(
+    const status = this.#store.readAsync(
       request,
       entry.stream,
       offset(from),
@@ -297,7 +297,7 @@ class ControlServer implements ControlEffects, PeerSink {
   #complete(completion: Completion): void {
     if (completion.kind === CompletionKind.read) {
       const bytes = this.#store.takeSlot(completion.slot, completion.bytes);
-      if (completion.status === Status.damaged) return this.#replayAfter(this.#next);
+      if (completion.status === Status.corrupt) return this.#replayAfter(this.#next);
       if (completion.status !== Status.ok || bytes.byteLength === 0) {
         return post({
           kind: "failed",
@@ -307,7 +307,7 @@ class ControlServer implements ControlEffects, PeerSink {
       this.#node.step({ kind: "replay", batches: bytes }, this);
       return this.#replayFrom({ stream: this.#stream, end: this.#end }, completion.nextOffset);
     }
-    if (completion.kind === CompletionKind.damage) {
+    if (completion.kind === CompletionKind.corruption) {
       const fields = { ...corruptionFields("meta", completion) };
       return post({ kind: "log", level: "error", event: "corruption", fields });
     }

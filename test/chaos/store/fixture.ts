@@ -117,7 +117,7 @@ export class StoreFixture {
       second.poll();
       await Bun.sleep(20);
       killed = Image.of(folder);
-      const sealed = [...killed.files.keys()].filter((name) => /^log\/\d+\.dir$/.test(name));
+      const sealed = [...killed.files.keys()].filter((name) => /^log\/\d+\.index$/.test(name));
       return sealed.length >= 3 && killed.frames().at(-1)?.kind === markKind;
     });
     second.close();
@@ -127,7 +127,7 @@ export class StoreFixture {
   /** Appends to every stream, and waits until all of it is durable. */
   async #fill(folder: string, random: Random): Promise<OpenStore> {
     const opened = this.#open(folder);
-    if ("status" in opened) throw new Error(opened.words);
+    if ("status" in opened) throw new Error(opened.reason);
     const { store } = opened;
     for (let i = 0; i < batches; i += 1) {
       const at = random.below(streams);
@@ -151,7 +151,7 @@ export class StoreFixture {
   async read(folder: string, afterOpen: () => void = () => {}): Promise<ReadResult> {
     const opened = this.#open(folder);
     if ("status" in opened) {
-      return { openError: opened.words, wrong: null, missing: 0, corrupt: [], reports: [] };
+      return { openError: opened.reason, wrong: null, missing: 0, corrupt: [], reports: [] };
     }
     afterOpen();
     const corrupt: StoredBatch[] = [];
@@ -174,7 +174,7 @@ export class StoreFixture {
     } finally {
       opened.close();
     }
-    const reports = opened.events.filter((event) => event.kind === CompletionKind.damage);
+    const reports = opened.events.filter((event) => event.kind === CompletionKind.corruption);
     return { openError: null, wrong, missing, corrupt, reports };
   }
 
@@ -189,7 +189,7 @@ export class StoreFixture {
       const batch = written[i];
       if (batch === undefined) break;
       const result = await this.#readWithRetry(opened, batch, end);
-      if (result.status === Status.damaged) {
+      if (result.status === Status.corrupt) {
         corrupt.push(batch);
         i += 1;
         continue;
@@ -218,7 +218,7 @@ export class StoreFixture {
     end: number,
   ): Promise<{ status: number; bytes: Uint8Array }> {
     let result = await this.#readOnce(opened, batch, end);
-    for (let tries = 0; tries < rebuildTries && result.status === Status.damaged; tries += 1) {
+    for (let tries = 0; tries < rebuildTries && result.status === Status.corrupt; tries += 1) {
       await Bun.sleep(rebuildMs);
       result = await this.#readOnce(opened, batch, end);
     }
@@ -231,7 +231,7 @@ export class StoreFixture {
     end: number,
   ): Promise<{ status: number; bytes: Uint8Array }> {
     const request = 1;
-    const status = store.readLater(
+    const status = store.readAsync(
       request,
       batch.stream,
       offset(batch.base),

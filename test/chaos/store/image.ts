@@ -198,7 +198,7 @@ export class Image {
         }
         // Recovery probes for a frame directly after the last one.
         add("unused", end + 2 * headerBytes, size);
-      } else if (file.endsWith(".dir") && file.startsWith("log/")) {
+      } else if (file.endsWith(".index") && file.startsWith("log/")) {
         add("segment-index", 0, bytes.length);
       } else if (file === "log/checkpoint") add("checkpoint", 0, bytes.length);
       else if (file === "identity" || file === "boot") {

@@ -1,39 +1,39 @@
-//! Dead segments and what becomes of them. A sealed segment is dead when every stream in it is
-//! trimmed past its range or deleted, and when the checkpoint is newer, so that its state frames
-//! are not needed. It remembers one live range as witness and looks for another only when that
-//! one has died.
+//! Recycles dead segments. A sealed segment is dead when all its batches are trimmed, truncated or
+//! deleted. Each segment caches one live range as a witness, and its index is read again only when
+//! that range dies.
 //!
-//! Its bytes are taken off its streams first, and a checkpoint is taken: were they counted again
-//! after a start, retention would take live batches for them.
-//!
-//! Order then: the header says *free* and is synced, then the directory file goes, then the file takes
-//! the next generation. A reader's pin delays it.
+//! Recycling takes these steps:
+//! 1. Deduct the segment's bytes from its streams.
+//! 2. Wait for a checkpoint. It replaces the segment's state frames and persists the deduction,
+//!    without which retention would delete live batches after a restart.
+//! 3. Once no reader has the segment pinned, mark its header free and sync it.
+//! 4. Delete the index file. The segment file can now be reused.
 
 const std = @import("std");
 const assert = std.debug.assert;
 const io_layer = @import("../../os/io.zig");
 const limits = @import("../limits.zig");
 const segments = @import("../segments.zig");
-const slots = @import("../format/segment_file.zig");
+const segment_file = @import("../format/segment_file.zig");
 
 pub fn RecycleType(comptime Store: type) type {
     return struct {
         const Recycle = @This();
-        const Slots = slots.SlotsType(Store);
+        const SegmentFile = segment_file.SegmentFileType(Store);
 
-        /// Streams changed (trims, deletions) and checkpoints when the last look was taken.
+        /// The store's change and checkpoint counts at the start of the last pass.
         changes_seen: u64 = std.math.maxInt(u64),
         checkpoints_seen: u32 = 0,
-        /// The look goes on here.
+        /// The generation at which the pass continues.
         generation: u32 = 0,
-        looking: bool = false,
+        is_scanning: bool = false,
 
-        /// One segment looked at or recycled; false when there is nothing to do.
+        /// Examines or recycles one segment. Returns false if there is nothing to do.
         pub fn step(store: *Store) io_layer.Error!bool {
             const recycle = &store.recycle;
-            // A survey counts what trims have taken from segments that are still there.
-            if (store.survey.generation != 0) return false;
-            if (!recycle.looking) {
+            // A retention scan in progress is counting the trimmed bytes in these segments.
+            if (store.retention.generation != 0) return false;
+            if (!recycle.is_scanning) {
                 const changes = store.changes.load(.acquire);
                 const checkpoints = store.checkpoint.count;
                 if (recycle.changes_seen == changes and recycle.checkpoints_seen == checkpoints) {
@@ -45,38 +45,37 @@ pub fn RecycleType(comptime Store: type) type {
                 if (store.durable.load(.seq_cst) < position) return false;
                 recycle.changes_seen = changes;
                 recycle.checkpoints_seen = checkpoints;
-                recycle.looking = true;
+                recycle.is_scanning = true;
                 recycle.generation = 0;
             }
-            const slot = next_sealed(store) orelse {
-                recycle.looking = false;
-                finish_look(store);
+            const file_id = next_sealed(store) orelse {
+                recycle.is_scanning = false;
+                finish_pass(store);
                 return true;
             };
-            recycle.generation = store.segments.segments[slot].generation + 1;
-            defer store.unpin(slot);
+            recycle.generation = store.segments.segments[file_id].generation + 1;
+            defer store.unpin(file_id);
 
-            if (!try dead(store, slot)) return true;
-            const segment = &store.segments.segments[slot];
-            if (!segment.taken) {
-                if (!settled(store)) return true;
-                // Bytes that are counted wrong are no reason to keep a dead segment.
-                take_bytes(store, slot) catch {};
-                segment.taken = true;
-                segment.taken_at = Store.Checkpoint.count_next(store);
+            if (!try is_dead(store, file_id)) return true;
+            const segment = &store.segments.segments[file_id];
+            if (!segment.deducted) {
+                if (!are_changes_durable(store)) return true;
+                // An inaccurate stream size is no reason to keep a dead segment.
+                deduct_bytes(store, file_id) catch {};
+                segment.deducted = true;
+                segment.deducted_at = Store.Checkpoint.count_next(store);
             }
-            if (segment.taken_at >= store.checkpoint.count) {
-                store.checkpoint.wanted = true;
+            if (segment.deducted_at >= store.checkpoint.count) {
+                store.checkpoint.requested = true;
                 return true;
             }
             assert(segment.end_position() <= store.checkpoint.position);
-            if (claim(store, slot)) try free(store, slot);
+            if (claim(store, file_id)) try free(store, file_id);
             return true;
         }
 
-        /// Whether everything that killed a segment is durable: a trim that a power cut may still
-        /// take has not killed anything.
-        fn settled(store: *Store) bool {
+        /// Whether all trims and deletions are durable. A power loss could otherwise undo one.
+        fn are_changes_durable(store: *Store) bool {
             store.lock.lock();
             defer store.lock.unlock();
 
@@ -85,23 +84,23 @@ pub fn RecycleType(comptime Store: type) type {
             return false;
         }
 
-        /// Streams that live on lose the bytes that they had here, as far as no survey has taken
-        /// them yet.
-        fn take_bytes(store: *Store, slot: u32) Store.Sealed.Reader.Error!void {
-            const generation = store.segments.segments[slot].generation;
-            const entry = try Store.Files.acquire(store, .directory, slot, generation);
-            defer Store.Files.release(store, entry);
+        /// Deducts the segment's bytes from its streams, except those that retention already
+        /// deducted.
+        fn deduct_bytes(store: *Store, file_id: u32) Store.SealedIndex.Reader.Error!void {
+            const generation = store.segments.segments[file_id].generation;
+            const entry = try Store.FdCache.acquire(store, .index, file_id, generation);
+            defer Store.FdCache.release(store, entry);
 
-            var walk = try Store.Sealed.HeaderWalk.init(store, slot, generation, entry.file.?);
-            var entries = try Store.Sealed.HeaderWalk.init(store, slot, generation, entry.file.?);
-            while (try walk.next()) |header| {
-                const counted = store.survey.accounts[header.stream].counted;
-                if (header.end <= counted) continue;
+            var iterator = try Store.SealedIndex.HeaderIterator.init(store, file_id, generation, entry.file.?);
+            var entries = try Store.SealedIndex.HeaderIterator.init(store, file_id, generation, entry.file.?);
+            while (try iterator.next()) |header| {
+                const deducted_to = store.retention.accounts[header.stream].deducted_to;
+                if (header.end <= deducted_to) continue;
                 var bytes: u64 = 0;
                 for (0..header.entry_count) |nth| {
                     const found = try entries.entry(&header, @intCast(nth));
                     const end = header.first + found.base_delta + found.extent;
-                    if (end > counted) bytes += found.length;
+                    if (end > deducted_to) bytes += found.length;
                 }
                 store.lock.lock();
                 defer store.lock.unlock();
@@ -115,64 +114,64 @@ pub fn RecycleType(comptime Store: type) type {
             defer store.lock.unlock();
 
             const table = &store.segments;
-            for (table.live[table.live_from(store.recycle.generation)..table.live_count]) |slot| {
-                const segment = &table.segments[slot];
+            for (table.live[table.live_from(store.recycle.generation)..table.live_count]) |file_id| {
+                const segment = &table.segments[file_id];
                 if (segment.state != .sealed) continue;
                 segment.pins += 1;
-                return slot;
+                return file_id;
             }
             return null;
         }
 
-        /// Ids of deleted streams and cuts may go when nothing older than them is left.
-        fn finish_look(store: *Store) void {
+        /// Frees the deleted stream ids and truncations that predate the oldest live segment.
+        fn finish_pass(store: *Store) void {
             store.lock.lock();
             defer store.lock.unlock();
 
             const table = &store.segments;
             const oldest = table.segments[table.live[0]].first_position;
             store.streams.free_deleted(oldest);
-            for (0..store.cuts.count) |index| {
-                const cut = &store.cuts.cuts[index];
-                if (cut.stream == 0 or cut.position > oldest) continue;
-                const stream = store.streams.get(cut.stream) orelse continue;
-                store.cuts.forget(&stream.cuts, oldest);
+            for (0..store.truncations.count) |index| {
+                const truncation = &store.truncations.truncations[index];
+                if (truncation.stream == 0 or truncation.position > oldest) continue;
+                const stream = store.streams.get(truncation.stream) orelse continue;
+                store.truncations.forget(&stream.truncations, oldest);
             }
         }
 
-        fn dead(store: *Store, slot: u32) io_layer.Error!bool {
-            const segment = &store.segments.segments[slot];
+        fn is_dead(store: *Store, file_id: u32) io_layer.Error!bool {
+            const segment = &store.segments.segments[file_id];
             {
                 store.lock.lock();
                 defer store.lock.unlock();
 
-                if (segment.directory_damaged) return false;
-                if (!damage_dead(store, segment)) return false;
+                if (segment.index_corrupt) return false;
+                if (!is_corruption_dead(store, segment)) return false;
                 if (segment.witness_stream != 0 and
-                    live(store, segment.witness_stream, segment.witness_end)) return false;
+                    is_range_live(store, segment.witness_stream, segment.witness_end)) return false;
             }
-            return look(store, slot) catch |failure| switch (failure) {
-                error.Damaged => {
+            return advance_witness(store, file_id) catch |failure| switch (failure) {
+                error.Corrupt => {
                     store.lock.lock();
                     defer store.lock.unlock();
 
-                    segment.directory_damaged = true;
+                    segment.index_corrupt = true;
                     return false;
                 },
                 else => |other| return other,
             };
         }
 
-        fn live(store: *Store, id: u32, end: i64) bool {
+        fn is_range_live(store: *Store, id: u32, end: i64) bool {
             const stream = store.streams.get(id) orelse return false;
             return end > stream.log_start;
         }
 
-        /// Whether nobody may ask any more for what lay in the damaged ranges of the segment.
-        fn damage_dead(store: *Store, segment: *const segments.Segment) bool {
+        /// Whether every corrupt range in the segment is trimmed or deleted.
+        fn is_corruption_dead(store: *Store, segment: *const segments.Segment) bool {
             const start = segment.first_position;
             const end = start + segment.bytes;
-            for (store.damage.ranges[0..store.damage.count]) |*range| {
+            for (store.corruption.ranges[0..store.corruption.count]) |*range| {
                 if (range.position < start or range.position >= end) continue;
                 if (range.stream == 0) return false;
                 const stream = store.streams.get(range.stream) orelse continue;
@@ -181,67 +180,67 @@ pub fn RecycleType(comptime Store: type) type {
             return true;
         }
 
-        /// Reads on from the witness to the next range that lives.
-        fn look(store: *Store, slot: u32) Store.Sealed.Reader.Error!bool {
-            const segment = &store.segments.segments[slot];
-            const entry = try Store.Files.acquire(store, .directory, slot, segment.generation);
-            defer Store.Files.release(store, entry);
+        /// Moves the witness to the next live range. Returns true if there is none.
+        fn advance_witness(store: *Store, file_id: u32) Store.SealedIndex.Reader.Error!bool {
+            const segment = &store.segments.segments[file_id];
+            const entry = try Store.FdCache.acquire(store, .index, file_id, segment.generation);
+            defer Store.FdCache.release(store, entry);
 
-            var walk = try Store.Sealed.HeaderWalk.init(store, slot, segment.generation, entry.file.?);
-            walk.nth = segment.witness;
-            while (try walk.next()) |header| {
+            var iterator = try Store.SealedIndex.HeaderIterator.init(store, file_id, segment.generation, entry.file.?);
+            iterator.nth = segment.witness;
+            while (try iterator.next()) |header| {
                 store.lock.lock();
                 defer store.lock.unlock();
 
                 const stream = store.streams.get(header.stream) orelse continue;
                 const position = segment.end_position();
-                const end = store.cuts.visible_end(stream.cuts, header.end, position);
+                const end = store.truncations.visible_end(stream.truncations, header.end, position);
                 if (end <= header.first or end <= stream.log_start) continue;
-                segment.witness = walk.nth - 1;
+                segment.witness = iterator.nth - 1;
                 segment.witness_stream = header.stream;
                 segment.witness_end = end;
                 return false;
             }
-            segment.witness = walk.nth;
+            segment.witness = iterator.nth;
             segment.witness_stream = 0;
             return true;
         }
 
-        /// Takes the segment out of the readers' sight; ours is the only pin.
-        fn claim(store: *Store, slot: u32) bool {
+        /// Removes the segment from the live list, unless a reader also has it pinned.
+        fn claim(store: *Store, file_id: u32) bool {
             store.lock.lock();
             defer store.lock.unlock();
 
-            const segment = &store.segments.segments[slot];
+            const segment = &store.segments.segments[file_id];
             if (segment.pins > 1) {
                 store.recycle.changes_seen = std.math.maxInt(u64);
                 return false;
             }
             if (segment.table != segments.table_none) {
-                store.directory.release(segment.table);
+                store.active_index.release(segment.table);
                 segment.table = segments.table_none;
             }
-            store.damage.forget_within(
+            store.corruption.forget_within(
                 segment.first_position,
                 segment.first_position + segment.bytes,
             );
             segment.state = .recycling;
-            store.segments.live_remove(slot);
+            store.segments.live_remove(file_id);
             return true;
         }
 
-        fn free(store: *Store, slot: u32) io_layer.Error!void {
-            const segment = &store.segments.segments[slot];
-            Store.Files.forget(store, slot);
-            try Slots.write_free(store, slot);
+        fn free(store: *Store, file_id: u32) io_layer.Error!void {
+            const segment = &store.segments.segments[file_id];
+            Store.FdCache.forget(store, file_id);
+            try SegmentFile.write_free(store, file_id);
             var buffer: Store.PathBuffer = undefined;
-            try remove(store, store.path_of(&buffer, "{d:0>10}.dir", .{slot}));
+            try remove(store, store.path_of(&buffer, "{d:0>10}.index", .{file_id}));
             store.lock.lock();
             defer store.lock.unlock();
 
             segment.state = .free;
             segment.used = 0;
-            // One that is written but not in place may list it still.
+            // A pending checkpoint may still list the segment.
             segment.freed_at = Store.Checkpoint.count_next(store);
             store.stats.segments_recycled += 1;
         }
@@ -254,34 +253,34 @@ pub fn RecycleType(comptime Store: type) type {
             try store.io.sync_dir(store.path_z(&buffer));
         }
 
-        /// Gives the file of a free segment back while there are more than `keep`. Not before a checkpoint
-        /// that does not list it: a listed file that is missing is damage.
+        /// Deletes one free segment file if there are more than `keep`. The installed checkpoint
+        /// must not list it, because recovery treats a missing listed file as corruption.
         pub fn shrink(store: *Store, keep: u32) io_layer.Error!bool {
             store.lock.lock();
-            const slot = surplus(store, keep) orelse {
+            const file_id = find_surplus(store, keep) orelse {
                 store.lock.unlock();
                 return false;
             };
-            store.segments.segments[slot].state = .recycling;
+            store.segments.segments[file_id].state = .recycling;
             store.lock.unlock();
             var buffer: Store.PathBuffer = undefined;
-            try remove(store, store.path_of(&buffer, "{d:0>10}.seg", .{slot}));
+            try remove(store, store.path_of(&buffer, "{d:0>10}.seg", .{file_id}));
             store.lock.lock();
             defer store.lock.unlock();
 
-            store.segments.segments[slot] = .blank(slot);
+            store.segments.segments[file_id] = .blank(file_id);
             return true;
         }
 
-        fn surplus(store: *Store, keep: u32) ?u32 {
+        fn find_surplus(store: *Store, keep: u32) ?u32 {
             const table = &store.segments;
             if (table.count_in(.free) <= keep) return null;
-            var slot = table.slots;
-            while (slot > 0) {
-                slot -= 1;
-                const segment = &table.segments[slot];
+            var file_id = table.file_count;
+            while (file_id > 0) {
+                file_id -= 1;
+                const segment = &table.segments[file_id];
                 if (segment.state != .free) continue;
-                if (segment.freed_at < store.checkpoint.count) return slot;
+                if (segment.freed_at < store.checkpoint.count) return file_id;
             }
             return null;
         }

@@ -1,7 +1,6 @@
-//! A file that takes up room so that a full disk can be freed: sorted directories, checkpoints,
-//! snapshots and segments of the metadata need room before a trim or a deletion can give any back.
-//! It is removed when one of them finds no space, and made again when there is plenty. The start
-//! and both stores of a directory share it.
+//! The reserve file, which makes it possible to recover from a full disk. Indexes, checkpoints and
+//! metadata must be written before a trim or deletion can free space. The file is deleted when such
+//! a write hits ENOSPC, and recreated once there is enough space. Both stores share it.
 
 const std = @import("std");
 const io_layer = @import("../../os/io.zig");
@@ -16,8 +15,8 @@ pub fn ReserveType(comptime IO: type) type {
         path_buffer: [limits.path_bytes_max]u8 = undefined,
         path_len: usize,
         lock: stdx.Mutex = .{},
-        /// Known to be there; a start that has not looked yet says no.
-        there: bool = false,
+        /// False until `restore` has checked or created the file.
+        exists: bool = false,
         next_ns: u64 = 0,
 
         pub fn init(reserve: *Reserve, io: *IO, name: [:0]const u8) void {
@@ -26,39 +25,39 @@ pub fn ReserveType(comptime IO: type) type {
             reserve.path_buffer[name.len] = 0;
         }
 
-        /// True: there is room now that was not there before. An error is none of room: whether
-        /// the file is there is not known then.
+        /// Deletes the file and returns whether it existed. After an error, its state is unknown.
         pub fn release(reserve: *Reserve) io_layer.Error!bool {
             reserve.lock.lock();
             defer reserve.lock.unlock();
 
-            reserve.there = false;
+            reserve.exists = false;
             reserve.io.unlink(reserve.path()) catch |failure| {
                 return if (failure == error.NotFound) false else failure;
             };
-            // File systems give the blocks back when the name is gone for good.
+            // File systems free the blocks only once the unlink is durable.
             var buffer: [limits.path_bytes_max]u8 = undefined;
             try reserve.io.sync_dir(reserve.parent(&buffer));
             return true;
         }
 
-        /// True: made now. Looked at once a second.
+        /// Recreates the file if space allows, checking at most once a second. Returns true if it
+        /// did.
         pub fn restore(reserve: *Reserve) io_layer.Error!bool {
             reserve.lock.lock();
             defer reserve.lock.unlock();
 
-            if (reserve.there) return false;
+            if (reserve.exists) return false;
             const now = reserve.io.now_ns();
             if (now < reserve.next_ns) return false;
             reserve.next_ns = now + std.time.ns_per_s;
             var buffer: [limits.path_bytes_max]u8 = undefined;
-            if (!affordable(try reserve.io.free_space(reserve.parent(&buffer)))) return false;
+            if (!has_space(try reserve.io.free_space(reserve.parent(&buffer)))) return false;
             try reserve.create();
-            reserve.there = true;
+            reserve.exists = true;
             return true;
         }
 
-        /// Also when it is there already: a start may have ended half-way.
+        /// Also completes a file that a crash left partially allocated.
         fn create(reserve: *Reserve) io_layer.Error!void {
             const file = try reserve.io.open(reserve.path(), .create_or_open);
             defer reserve.io.close(file);
@@ -70,9 +69,9 @@ pub fn ReserveType(comptime IO: type) type {
             };
         }
 
-        /// Room for the file, and as much again above what a log leaves free.
-        fn affordable(space: io_layer.Space) bool {
-            return space.free >= limits.free_least(space.total) + 2 * limits.reserve_bytes;
+        /// Requires twice the file's size on top of the free space minimum.
+        fn has_space(space: io_layer.Space) bool {
+            return space.free >= limits.free_space_min(space.total) + 2 * limits.reserve_bytes;
         }
 
         fn path(reserve: *const Reserve) [:0]const u8 {
@@ -80,10 +79,10 @@ pub fn ReserveType(comptime IO: type) type {
         }
 
         fn parent(reserve: *const Reserve, buffer: *[limits.path_bytes_max]u8) [:0]const u8 {
-            const above = std.fs.path.dirname(reserve.path()) orelse ".";
-            @memcpy(buffer[0..above.len], above);
-            buffer[above.len] = 0;
-            return buffer[0..above.len :0];
+            const parent_path = std.fs.path.dirname(reserve.path()) orelse ".";
+            @memcpy(buffer[0..parent_path.len], parent_path);
+            buffer[parent_path.len] = 0;
+            return buffer[0..parent_path.len :0];
         }
     };
 }

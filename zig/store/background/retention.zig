@@ -1,9 +1,8 @@
-//! One pass over all directories, from the oldest segment to the newest: what retention makes due,
-//! and how many bytes trims have taken from a stream.
+//! The retention scan: a pass over all segment indexes, oldest first, including the active segment.
+//! It computes each stream's retention point and deducts trimmed bytes from its size.
 //!
-//! A stream's due point lies behind its last whole run that is too old or too many, as long as
-//! every run before it is due as well; the open segment takes part. The pass only reports: the
-//! log start moves when the trim that it leads to is applied.
+//! The retention point is the end of the longest prefix of runs that exceed `retention.ms` or
+//! `retention.bytes`. The scan only reports it. The log start offset moves when the caller trims.
 
 const std = @import("std");
 const abi = @import("../../abi/abi_types.zig");
@@ -12,24 +11,25 @@ const sealed = @import("../index/sealed.zig");
 const segments = @import("../segments.zig");
 const Status = @import("../../abi/status.zig").Status;
 
-/// What the pass knows of one stream.
+/// Per-stream state of the scan.
 const Account = extern struct {
-    /// Log start when the pass began, and when bytes were last taken off.
+    /// The log start offset when this pass began, and when bytes were last deducted.
     log_start: i64,
-    counted: i64,
+    deducted_to: i64,
+    /// The retention point so far, or -1.
     due: i64,
-    /// The first offset that must stay.
+    /// The first offset that must be retained.
     stop: i64,
-    /// Bytes above the limit that have not been met yet.
+    /// Bytes still to expire to satisfy `retention.bytes`.
     excess: i64,
     removed: u64,
     /// Batches below `end` and up to `epoch` were appended by `ms`. Kept across passes.
     observed: extern struct { end: i64 = 0, ms: i64 = 0, epoch: u32 = 0 } = .{},
 
-    /// Takes no part in the pass.
+    /// Excludes a stream from the pass.
     const absent: Account = .{
         .log_start = 0,
-        .counted = 0,
+        .deducted_to = 0,
         .due = -1,
         .stop = -1,
         .excess = 0,
@@ -37,93 +37,93 @@ const Account = extern struct {
     };
 };
 
-pub fn SurveyType(comptime Store: type) type {
+pub fn RetentionType(comptime Store: type) type {
     return struct {
-        const Survey = @This();
+        const Retention = @This();
 
         accounts: []Account = &.{},
         next_ns: u64 = 0,
         now_ms: i64 = 0,
         /// When the segment being scanned was sealed, or `now_ms` if that is unknown.
         sealed_ms: i64 = 0,
-        /// The pass stands before this generation; 0: no pass is under way.
+        /// The next generation to scan, or 0 between passes.
         generation: u32 = 0,
         streams_count: u32 = 0,
 
-        pub fn init(survey: *Survey, streams_max: u32) error{OutOfMemory}!void {
-            survey.* = .{ .accounts = try memory.reserve(Account, streams_max + 1) };
+        pub fn init(scan: *Retention, streams_max: u32) error{OutOfMemory}!void {
+            scan.* = .{ .accounts = try memory.reserve(Account, streams_max + 1) };
         }
 
-        pub fn deinit(survey: *Survey) void {
-            memory.release(Account, survey.accounts);
+        pub fn deinit(scan: *Retention) void {
+            memory.release(Account, scan.accounts);
         }
 
-        /// The id has a new stream: what a pass under way knows is of another one.
-        pub fn meet_new(survey: *Survey, id: u32) void {
-            survey.accounts[id] = .absent;
+        /// Clears the state of a stream id that was just assigned.
+        pub fn reset_stream(scan: *Retention, id: u32) void {
+            scan.accounts[id] = .absent;
         }
 
-        /// One segment; false when no pass is due.
+        /// Scans one segment. Returns false if no pass is due.
         pub fn step(store: *Store) bool {
-            const survey = &store.survey;
-            if (survey.generation == 0) {
+            const scan = &store.retention;
+            if (scan.generation == 0) {
                 const now = store.io.now_ns();
-                if (now < survey.next_ns) return false;
-                survey.next_ns = now + store.options.retention_check_ns;
+                if (now < scan.next_ns) return false;
+                scan.next_ns = now + store.options.retention_check_ns;
                 if (!begin(store)) return false;
             }
             store.lock.lock();
             const table = &store.segments;
-            const nth = table.live_from(survey.generation);
+            const nth = table.live_from(scan.generation);
             if (nth == table.live_count) {
                 store.lock.unlock();
                 finish(store);
-                survey.generation = 0;
+                scan.generation = 0;
                 return true;
             }
-            const slot = table.live[nth];
-            const segment = &table.segments[slot];
-            survey.generation = segment.generation + 1;
-            if (segment.taken) {
+            const file_id = table.live[nth];
+            const segment = &table.segments[file_id];
+            scan.generation = segment.generation + 1;
+            if (segment.deducted) {
                 store.lock.unlock();
                 return true;
             }
             segment.pins += 1;
             const in_memory = segment.table != segments.table_none;
             store.lock.unlock();
-            defer store.unpin(slot);
+            defer store.unpin(file_id);
 
-            survey.sealed_ms = survey.now_ms;
+            scan.sealed_ms = scan.now_ms;
             if (in_memory) {
-                walk_memory(store, slot);
+                scan_active(store, file_id);
             } else {
-                // What cannot be read is not due, and the look of a reader or of the recycler
-                // has the directory built again.
-                walk_file(store, slot) catch stop_all(survey);
+                // Expire nothing past an unreadable index. A reader or the recycler triggers its
+                // rebuild.
+                scan_sealed(store, file_id) catch stop_all(scan);
             }
             return true;
         }
 
-        /// False when no stream has a limit or a trim to account for.
+        /// Starts a pass. Returns false if no stream has a limit to enforce or a trim to deduct.
         fn begin(store: *Store) bool {
-            const survey = &store.survey;
+            const scan = &store.retention;
             store.lock.lock();
             defer store.lock.unlock();
 
-            survey.now_ms = store.wall_ms();
-            survey.streams_count = store.streams.count;
-            var wanted = false;
-            for (store.streams.streams[1 .. survey.streams_count + 1], 1..) |*stream, id| {
-                const account = &survey.accounts[id];
-                if (!stream.live()) {
+            scan.now_ms = store.wall_ms();
+            scan.streams_count = store.streams.count;
+            var has_work = false;
+            for (store.streams.streams[1 .. scan.streams_count + 1], 1..) |*stream, id| {
+                const account = &scan.accounts[id];
+                if (!stream.is_live()) {
                     account.* = .absent;
                     continue;
                 }
-                const counted = account.counted;
+                const deducted_to = account.deducted_to;
                 const observed = account.observed;
                 account.* = .{
                     .log_start = stream.log_start,
-                    .counted = counted,
+                    .deducted_to = deducted_to,
                     .observed = observed,
                     .due = -1,
                     .stop = std.math.maxInt(i64),
@@ -135,31 +135,31 @@ pub fn SurveyType(comptime Store: type) type {
                     account.excess = @max(0, bytes - stream.retention_bytes);
                 }
                 if (stream.retention_ms < 0 and account.excess == 0) account.stop = -1;
-                wanted = wanted or account.stop >= 0 or stream.flag().bytes_stale;
+                has_work = has_work or account.stop >= 0 or stream.flag().bytes_stale;
             }
-            if (wanted) survey.generation = 1;
-            return wanted;
+            if (has_work) scan.generation = 1;
+            return has_work;
         }
 
-        fn stop_all(survey: *Survey) void {
-            for (survey.accounts[1 .. survey.streams_count + 1]) |*account| {
+        fn stop_all(scan: *Retention) void {
+            for (scan.accounts[1 .. scan.streams_count + 1]) |*account| {
                 account.stop = @min(account.stop, account.due);
             }
         }
 
         const chunk_runs = 512;
 
-        /// The lock is given back between chunks: appends go on.
-        fn walk_memory(store: *Store, slot: u32) void {
+        /// Releases the lock between chunks so that appends can continue.
+        fn scan_active(store: *Store, file_id: u32) void {
             var at: u32 = 0;
             while (true) {
                 store.lock.lock();
                 defer store.lock.unlock();
 
-                const segment = &store.segments.segments[slot];
-                // Sealed and given up meanwhile: the rest waits for the next pass.
-                if (segment.table == segments.table_none) return stop_all(&store.survey);
-                const table = &store.directory.tables[segment.table];
+                const segment = &store.segments.segments[file_id];
+                // The table was evicted in the meantime. The next pass handles the rest.
+                if (segment.table == segments.table_none) return stop_all(&store.retention);
+                const table = &store.active_index.tables[segment.table];
                 const end = @min(at + chunk_runs, table.count);
                 for (table.runs[at..end]) |*run| {
                     visit(store, run.stream, run.epoch, run.base, run);
@@ -169,21 +169,21 @@ pub fn SurveyType(comptime Store: type) type {
             }
         }
 
-        fn walk_file(store: *Store, slot: u32) Store.Sealed.Reader.Error!void {
-            const segment = &store.segments.segments[slot];
+        fn scan_sealed(store: *Store, file_id: u32) Store.SealedIndex.Reader.Error!void {
+            const segment = &store.segments.segments[file_id];
             const generation = segment.generation;
-            const entry = try Store.Files.acquire(store, .directory, slot, generation);
-            defer Store.Files.release(store, entry);
+            const entry = try Store.FdCache.acquire(store, .index, file_id, generation);
+            defer Store.FdCache.release(store, entry);
 
-            if (store.io.modified_ms(entry.file.?) catch null) |ms| store.survey.sealed_ms = ms;
-            var walk = try Store.Sealed.HeaderWalk.init(store, slot, generation, entry.file.?);
-            // Entries lie in another section: a second reader keeps the header's block loaded.
-            var entries = try Store.Sealed.HeaderWalk.init(store, slot, generation, entry.file.?);
-            while (try walk.next()) |header| {
+            if (store.io.modified_ms(entry.file.?) catch null) |ms| store.retention.sealed_ms = ms;
+            var iterator = try Store.SealedIndex.HeaderIterator.init(store, file_id, generation, entry.file.?);
+            // A second iterator for the entries keeps the header block cached in the first.
+            var entries = try Store.SealedIndex.HeaderIterator.init(store, file_id, generation, entry.file.?);
+            while (try iterator.next()) |header| {
                 store.lock.lock();
-                const split = visit_header(store, &header);
+                const needs_entries = visit_header(store, &header);
                 store.lock.unlock();
-                if (!split) continue;
+                if (!needs_entries) continue;
                 for (0..header.entry_count) |nth| {
                     const found = try entries.entry(&header, @intCast(nth));
                     const base = header.first + found.base_delta;
@@ -195,67 +195,68 @@ pub fn SurveyType(comptime Store: type) type {
             }
         }
 
-        /// Judges all runs of a header at once where they agree; true: they have to be looked at.
+        /// Handles all of a header's runs at once if possible. Returns true if each must be
+        /// visited.
         fn visit_header(store: *Store, header: *const sealed.Header) bool {
-            const survey = &store.survey;
-            if (header.stream > survey.streams_count) return false;
-            const account = &survey.accounts[header.stream];
+            const scan = &store.retention;
+            if (header.stream > scan.streams_count) return false;
+            const account = &scan.accounts[header.stream];
             if (header.end <= account.log_start) {
-                if (header.end <= account.counted) return false;
-                if (header.first < account.counted) return true;
+                if (header.end <= account.deducted_to) return false;
+                if (header.first < account.deducted_to) return true;
                 account.removed += header.bytes;
                 return false;
             }
-            if (header.first < account.log_start and account.counted < account.log_start) return true;
+            if (header.first < account.log_start and account.deducted_to < account.log_start) return true;
             if (account.stop <= header.first) return false;
             if (account.excess > 0) return true;
             const stream = store.streams.get(header.stream) orelse return false;
             if (stream.retention_ms < 0) return false;
-            if (expired(survey, stream.retention_ms, header.max_timestamp)) {
+            if (is_expired(scan, stream.retention_ms, header.max_timestamp)) {
                 account.due = @max(account.due, header.end);
                 return false;
             }
             return true;
         }
 
-        fn expired(survey: *const Survey, retention_ms: i64, timestamp: i64) bool {
-            return retention_ms >= 0 and timestamp >= 0 and timestamp < survey.now_ms - retention_ms;
+        fn is_expired(scan: *const Retention, retention_ms: i64, timestamp: i64) bool {
+            return retention_ms >= 0 and timestamp >= 0 and timestamp < scan.now_ms - retention_ms;
         }
 
         /// An upper bound on when a run was appended, by which records without a timestamp expire.
         /// Kafka uses the segment's modification time. Other partitions keep modifying our open
         /// segment, so the time at which a pass first saw the run counts as well.
         fn appended_ms(store: *Store, id: u32, epoch: u32, end: i64) i64 {
-            const account = &store.survey.accounts[id];
+            const account = &store.retention.accounts[id];
             if (end <= account.observed.end and epoch <= account.observed.epoch) {
-                return @min(account.observed.ms, store.survey.sealed_ms);
+                return @min(account.observed.ms, store.retention.sealed_ms);
             }
             // The previous observation is needed until the runs that it expired are trimmed.
             if (account.due <= account.log_start) {
                 const stream = &store.streams.streams[id];
                 account.observed = .{ .end = stream.end, .ms = store.wall_ms(), .epoch = stream.epoch };
             }
-            return store.survey.sealed_ms;
+            return store.retention.sealed_ms;
         }
 
         /// `run` is an entry of either the active or a sealed index.
         fn visit(store: *Store, id: u32, epoch: u32, base: i64, run: anytype) void {
             const end = base + run.extent;
             const bytes: u32 = run.length;
-            const survey = &store.survey;
-            if (id > survey.streams_count) return;
-            const account = &survey.accounts[id];
+            const scan = &store.retention;
+            if (id > scan.streams_count) return;
+            const account = &scan.accounts[id];
             if (end <= account.log_start) {
-                if (end > account.counted) account.removed += bytes;
+                if (end > account.deducted_to) account.removed += bytes;
                 return;
             }
             if (account.stop <= base) return;
             const stream = store.streams.get(id) orelse return;
-            const over = account.excess >= bytes;
-            if (over) account.excess -= bytes;
+            const is_over_size = account.excess >= bytes;
+            if (is_over_size) account.excess -= bytes;
             const timestamp =
                 if (run.max_timestamp >= 0) run.max_timestamp else appended_ms(store, id, epoch, end);
-            if (over or expired(survey, stream.retention_ms, timestamp)) {
+            if (is_over_size or is_expired(scan, stream.retention_ms, timestamp)) {
                 account.due = @max(account.due, end);
                 return;
             }
@@ -263,27 +264,27 @@ pub fn SurveyType(comptime Store: type) type {
         }
 
         fn finish(store: *Store) void {
-            const survey = &store.survey;
-            var told = false;
-            for (survey.accounts[1 .. survey.streams_count + 1], 1..) |*account, id| {
+            const scan = &store.retention;
+            var has_events = false;
+            for (scan.accounts[1 .. scan.streams_count + 1], 1..) |*account, id| {
                 if (account.removed == 0 and account.due < 0 and
-                    account.counted == account.log_start) continue;
+                    account.deducted_to == account.log_start) continue;
                 store.lock.lock();
                 defer store.lock.unlock();
 
                 const stream = store.streams.get(@intCast(id)) orelse continue;
                 stream.bytes -|= account.removed;
-                account.counted = account.log_start;
+                account.deducted_to = account.log_start;
                 if (stream.log_start == account.log_start) stream.set("bytes_stale", false);
                 const due = @min(account.due, account.stop);
-                if (due <= stream.log_start or store.events_full()) continue;
-                tell(store, @intCast(id), due);
-                told = true;
+                if (due <= stream.log_start or store.is_event_queue_full()) continue;
+                emit_trim_due(store, @intCast(id), due);
+                has_events = true;
             }
-            if (told) store.notify();
+            if (has_events) store.notify();
         }
 
-        fn tell(store: *Store, id: u32, due: i64) void {
+        fn emit_trim_due(store: *Store, id: u32, due: i64) void {
             store.complete(.{
                 .kind = @backingInt(abi.CompletionKind.trim_due),
                 .status = @backingInt(Status.ok),

@@ -1,63 +1,60 @@
-//! The scrub: sealed segments are read again from the medium, slowly, so that rot in what nobody
-//! reads is found while there are other copies of it. A pass judges both headers of each file, its
-//! frames with their payloads, and its sorted directory, by their checksums.
+//! The scrubber slowly rereads sealed segments to find bit rot while other replicas still have the
+//! data. A pass verifies the checksums of both segment headers, every frame and the index file.
 //!
-//! It belongs to the settler, which alone recycles segments and replaces directories: within a
-//! step nothing changes under it, and between two steps it finds its segment again by generation.
-//! Reads go past the page cache, so they see the medium and take no room from readers. A start
-//! begins with a new pass.
+//! It runs on the maintenance thread, the only one that recycles segments and replaces indexes, so
+//! files cannot change during a step. It uses direct I/O to check the disk itself and to avoid
+//! evicting cached pages. A restart begins a new pass.
 
 const std = @import("std");
 const abi = @import("../../abi/abi_types.zig");
 const blocks = @import("../format/blocks.zig");
-const damage_zig = @import("../recovery/corruption.zig");
+const corruption = @import("../recovery/corruption.zig");
 const frame = @import("../format/frame.zig");
 const io_layer = @import("../../os/io.zig");
 const limits = @import("../limits.zig");
 const sealed = @import("../index/sealed.zig");
-const slots = @import("../format/segment_file.zig");
+const segment_file = @import("../format/segment_file.zig");
 const stdx = @import("../../os/stdx.zig");
 
-/// While others use the medium it is looked at again after this long.
+/// Retry delay while foreground I/O is in progress.
 const retry_ns: u64 = 20 * std.time.ns_per_ms;
-/// How far a good header is looked for behind a bad one, in one step.
+/// Bytes that one step searches for a valid header after an invalid one.
 const window_bytes: u32 = frame.bytes_of(limits.payload_bytes_max) + frame.header_bytes;
 
 pub fn ScrubType(comptime Store: type) type {
     return struct {
         const Scrub = @This();
         const Scan = Store.Replay.Scan;
-        const Slots = slots.SlotsType(Store);
+        const SegmentFile = segment_file.SegmentFileType(Store);
 
-        /// The pass stands in the first sealed segment from this generation on; 0: none is under
-        /// way.
+        /// The pass is at the first sealed segment at or above this generation. 0 between passes.
         generation: u32 = 0,
-        part: enum { headers, frames, directory } = .headers,
-        /// In the file of the part.
+        part: enum { headers, frames, index } = .headers,
+        /// Offset in the file being scrubbed.
         offset: u32 = 0,
-        /// Count of starts of the frame before.
-        starts: ?u16 = null,
+        /// Boot count of the previous frame.
+        boot_count: ?u16 = null,
         pass_ns: u64 = 0,
         next_ns: u64 = 0,
-        /// Since when others have been let pass; null: not now.
+        /// When the scrubber began yielding to foreground I/O, or null.
         yielding_ns: ?u64 = null,
 
         const Target = struct {
-            slot: u32,
+            file_id: u32,
             generation: u32,
             first_position: u64,
             bytes: u32,
             used: u32,
-            directory_damaged: bool,
+            index_corrupt: bool,
 
             fn position(target: *const Target, offset: u32) u64 {
                 return target.first_position + offset;
             }
         };
 
-        /// What is wrong with `bytes` of a file. Nobody knows the offsets of a lost header.
-        const Harm = struct {
-            file: abi.DamagedFile = .segment,
+        /// A corrupt or unreadable location. `first` and `end` are -1 if the offsets are unknown.
+        const Finding = struct {
+            file: abi.CorruptFile = .segment,
             offset: u32,
             unreadable: bool = false,
             stream: u32 = 0,
@@ -65,16 +62,16 @@ pub fn ScrubType(comptime Store: type) type {
             end: i64 = -1,
         };
 
-        /// One piece; false when nothing is to be read now.
+        /// Scrubs one chunk. Returns false if there is nothing to do now.
         pub fn step(store: *Store) io_layer.Error!bool {
             const scrub = &store.scrub;
             const rate = store.options.scrub_bytes_per_s;
             if (rate == 0) return false;
             const now = store.io.now_ns();
             if (scrub.next_ns == 0) {
-                scrub.next_ns = now + @min(limits.scrub_rest_ns, store.options.scrub_interval_ns);
+                scrub.next_ns = now + @min(limits.scrub_initial_delay_ns, store.options.scrub_interval_ns);
             }
-            if (now < scrub.next_ns or !may_read(store, now)) return false;
+            if (now < scrub.next_ns or !can_read(store, now)) return false;
             if (scrub.generation == 0) {
                 scrub.generation = 1;
                 scrub.pass_ns = now;
@@ -86,28 +83,28 @@ pub fn ScrubType(comptime Store: type) type {
                 return true;
             };
             if (target.generation != scrub.generation) scrub.enter(target.generation);
-            const bytes = try piece(store, &target);
+            const bytes = try scrub_chunk(store, &target);
             count(store, "scrubbed_bytes", bytes);
             scrub.next_ns = now + bytes * std.time.ns_per_s / rate;
             return true;
         }
 
-        /// When the next piece may be read; null: another time than the settler's own will do.
+        /// Returns when the next chunk may be read, or null if none is scheduled.
         pub fn next_time(store: *const Store) ?u64 {
             if (store.options.scrub_bytes_per_s == 0 or store.scrub.next_ns == 0) return null;
             return store.scrub.next_ns;
         }
 
-        /// Requests and writes go first, but they do not keep it away for good.
-        fn may_read(store: *Store, now: u64) bool {
+        /// Foreground I/O has priority but cannot starve the scrubber.
+        fn can_read(store: *Store, now: u64) bool {
             const scrub = &store.scrub;
             store.lock.lock();
-            const reads = store.reader.queue_count > 0;
-            const told = !store.events_full();
+            const has_reads = store.reader.queue_count > 0;
+            const can_report = !store.is_event_queue_full();
             store.lock.unlock();
-            const writes = store.durable.load(.acquire) != store.staged.load(.acquire);
+            const has_writes = store.durable.load(.acquire) != store.staged.load(.acquire);
             const since = scrub.yielding_ns orelse now;
-            if (told and (!(reads or writes) or now >= since + limits.scrub_patience_ns)) {
+            if (can_report and (!(has_reads or has_writes) or now >= since + limits.scrub_yield_ns_max)) {
                 scrub.yielding_ns = null;
                 return true;
             }
@@ -120,7 +117,7 @@ pub fn ScrubType(comptime Store: type) type {
             scrub.generation = generation;
             scrub.part = .headers;
             scrub.offset = 0;
-            scrub.starts = null;
+            scrub.boot_count = null;
         }
 
         fn find(store: *Store) ?Target {
@@ -129,73 +126,73 @@ pub fn ScrubType(comptime Store: type) type {
 
             const table = &store.segments;
             const from = table.live_from(store.scrub.generation);
-            for (table.live[from..table.live_count]) |slot| {
-                const segment = &table.segments[slot];
+            for (table.live[from..table.live_count]) |file_id| {
+                const segment = &table.segments[file_id];
                 if (segment.state != .sealed) continue;
                 return .{
-                    .slot = slot,
+                    .file_id = file_id,
                     .generation = segment.generation,
                     .first_position = segment.first_position,
                     .bytes = segment.bytes,
                     .used = segment.used,
-                    .directory_damaged = segment.directory_damaged,
+                    .index_corrupt = segment.index_corrupt,
                 };
             }
             return null;
         }
 
-        /// The bytes that were read.
-        fn piece(store: *Store, target: *const Target) io_layer.Error!u64 {
+        /// Returns the number of bytes read.
+        fn scrub_chunk(store: *Store, target: *const Target) io_layer.Error!u64 {
             const scrub = &store.scrub;
-            // It will be built again.
-            if (scrub.part == .directory and target.directory_damaged) {
+            // The index is already scheduled for a rebuild.
+            if (scrub.part == .index and target.index_corrupt) {
                 scrub.enter(target.generation + 1);
                 return 0;
             }
             var buffer: Store.PathBuffer = undefined;
             const path = switch (scrub.part) {
-                .headers, .frames => store.path_of(&buffer, "{d:0>10}.seg", .{target.slot}),
-                .directory => store.path_of(&buffer, "{d:0>10}.dir", .{target.slot}),
+                .headers, .frames => store.path_of(&buffer, "{d:0>10}.seg", .{target.file_id}),
+                .index => store.path_of(&buffer, "{d:0>10}.index", .{target.file_id}),
             };
             const file = store.io.open(path, .read_direct) catch |failure| {
-                // This says nothing of the medium.
+                // Running out of file descriptors is not a disk fault.
                 if (failure == error.TooManyFiles) return failure;
-                return refused(store, target, failure);
+                return report_file_error(store, target, failure);
             };
             defer store.io.close(file);
 
             return switch (scrub.part) {
-                .headers => headers(store, target, file),
-                .frames => frames(store, target, file),
-                .directory => directory(store, target, file),
-            } catch |failure| return refused(store, target, failure);
+                .headers => check_headers(store, target, file),
+                .frames => check_frames(store, target, file),
+                .index => check_index(store, target, file),
+            } catch |failure| return report_file_error(store, target, failure);
         }
 
-        /// A file that is gone, or of which a part that everything else hangs on cannot be read.
-        fn refused(store: *Store, target: *const Target, failure: io_layer.Error) u64 {
+        /// Reports a missing or unreadable file and skips the rest of it.
+        fn report_file_error(store: *Store, target: *const Target, failure: io_layer.Error) u64 {
             const scrub = &store.scrub;
-            const is_directory = scrub.part == .directory;
+            const is_index = scrub.part == .index;
             report(store, target, .{
-                .file = if (is_directory) .directory else .segment,
+                .file = if (is_index) .index else .segment,
                 .offset = 0,
                 .unreadable = failure != error.NotFound,
             });
-            if (is_directory and failure == error.NotFound) build_again(store, target);
-            scrub.part = .directory;
+            if (is_index and failure == error.NotFound) schedule_rebuild(store, target);
+            scrub.part = .index;
             scrub.offset = 0;
-            if (is_directory) scrub.enter(target.generation + 1);
+            if (is_index) scrub.enter(target.generation + 1);
             return 0;
         }
 
-        fn headers(store: *Store, target: *const Target, file: io_layer.File) io_layer.Error!u64 {
+        fn check_headers(store: *Store, target: *const Target, file: io_layer.File) io_layer.Error!u64 {
             const scrub = &store.scrub;
-            const block = store.settler.scan_buffer[0..frame.segment_header_bytes];
+            const block = store.maintenance.scan_buffer[0..frame.segment_header_bytes];
             const done = try store.io.pread(file, block, 0);
             @memset(block[done..], 0);
             for ([_]u32{ 0, frame.segment_header_copy }) |offset| {
                 const header: *const frame.SegmentHeader = @ptrCast(@alignCast(block[offset..]));
-                const good = header.judge() == .good and header.state == .log and
-                    header.slot == target.slot and header.generation == target.generation;
+                const good = header.validate() == .good and header.state == .log and
+                    header.file_id == target.file_id and header.generation == target.generation;
                 if (!good) report(store, target, .{ .offset = offset });
             }
             scrub.part = .frames;
@@ -203,7 +200,7 @@ pub fn ScrubType(comptime Store: type) type {
             return block.len;
         }
 
-        fn frames(store: *Store, target: *const Target, file: io_layer.File) io_layer.Error!u64 {
+        fn check_frames(store: *Store, target: *const Target, file: io_layer.File) io_layer.Error!u64 {
             const scrub = &store.scrub;
             const size = std.mem.alignBackward(u64, try store.io.size(file), blocks.block_bytes);
             var scan: Scan = .{
@@ -212,72 +209,71 @@ pub fn ScrubType(comptime Store: type) type {
                 .seed = store.seed,
                 .generation = target.generation,
                 .first_position = target.first_position,
-                // What lies behind the end of a file that was cut short is lost.
+                // Frames past the end of a truncated file are lost.
                 .bytes = @intCast(@min(target.bytes, size)),
-                .rule = store.rule(),
+                .boot_filter = store.boot_filter(),
                 .window = window_bytes,
                 .offset = scrub.offset,
-                .starts = scrub.starts,
+                .boot_count = scrub.boot_count,
                 .direct = true,
-                .buffer = store.settler.scan_buffer,
+                .buffer = store.maintenance.scan_buffer,
             };
             const start = scrub.offset;
-            const end = @min(target.used, start +| limits.scrub_piece_bytes);
-            while (scan.offset < end and !scan.finished and !full(store)) {
-                try look_twice(store, target, &scan);
+            const end = @min(target.used, start +| limits.scrub_chunk_bytes);
+            while (scan.offset < end and !scan.finished and !is_event_queue_full(store)) {
+                try check_frame_with_retry(store, target, &scan);
             }
             scrub.offset = scan.offset;
-            scrub.starts = scan.starts;
+            scrub.boot_count = scan.boot_count;
             if (scan.finished or scan.offset >= target.used) {
-                scrub.part = .directory;
+                scrub.part = .index;
                 scrub.offset = 0;
             }
             return scan.offset - start;
         }
 
-        fn full(store: *Store) bool {
+        fn is_event_queue_full(store: *Store) bool {
             store.lock.lock();
             defer store.lock.unlock();
 
-            return store.events_full();
+            return store.is_event_queue_full();
         }
 
-        /// The frame at hand. What is wrong is read once more before it is told: harm on the way
-        /// from the medium is none to what lies there.
-        fn look_twice(store: *Store, target: *const Target, scan: *Scan) io_layer.Error!void {
+        /// Verifies one frame. Rereads it before reporting, to rule out a transient read error.
+        fn check_frame_with_retry(store: *Store, target: *const Target, scan: *Scan) io_layer.Error!void {
             const offset = scan.offset;
-            const starts = scan.starts;
-            const first = look(target, scan);
-            if (first == null and !unreadable(target, scan)) return;
+            const boot_count = scan.boot_count;
+            const first = check_frame(target, scan);
+            if (first == null and !has_read_error(target, scan)) return;
             scan.offset = offset;
-            scan.starts = starts;
+            scan.boot_count = boot_count;
             scan.finished = false;
             scan.forget();
-            const second = look(target, scan);
-            const refusal = unreadable(target, scan);
-            if (second == null and !refusal) return;
-            var harm: Harm = second orelse .{ .offset = offset };
-            harm.unreadable = refusal;
-            report(store, target, harm);
+            const second = check_frame(target, scan);
+            const read_failed = has_read_error(target, scan);
+            if (second == null and !read_failed) return;
+            var finding: Finding = second orelse .{ .offset = offset };
+            finding.unreadable = read_failed;
+            report(store, target, finding);
             scan.forget();
         }
 
-        /// Whether the medium refused a block of what the scan has passed.
-        fn unreadable(target: *const Target, scan: *const Scan) bool {
-            const place = scan.unreadable orelse return false;
-            return place.first < target.position(scan.offset);
+        /// Whether a read failed in the range scanned so far.
+        fn has_read_error(target: *const Target, scan: *const Scan) bool {
+            const range = scan.unreadable orelse return false;
+            return range.first < target.position(scan.offset);
         }
 
-        /// Moves behind the next frame, or behind a part of a gap.
-        fn look(target: *const Target, scan: *Scan) ?Harm {
+        /// Advances past the next frame, or past part of an invalid range.
+        fn check_frame(target: *const Target, scan: *Scan) ?Finding {
             const start = scan.offset;
-            const mended = scan.mended;
+            const repaired = scan.repaired;
             switch (scan.next()) {
                 .frame => |found| {
                     const header = found.*;
                     const payload = scan.payload_at(header.offset, header.length);
-                    const good = frame.payload_valid(&header, payload);
-                    if (good and scan.mended == mended) return null;
+                    const good = frame.is_payload_valid(&header, payload);
+                    if (good and scan.repaired == repaired) return null;
                     const is_batch = header.kind == .batch;
                     return .{
                         .offset = start,
@@ -294,77 +290,77 @@ pub fn ScrubType(comptime Store: type) type {
             }
         }
 
-        /// The frame behind a lost one names its stream; nothing names those of several.
+        /// Returns the stream of a single lost frame from the next frame's link, or 0 if unknown.
         fn stream_of(scan: *Scan, offset: u32, end: u32) u32 {
-            const behind = scan.header_at(end) orelse return 0;
-            return if (frame.bytes_of(behind.link_length) == end - offset) behind.link_stream else 0;
+            const successor = scan.header_at(end) orelse return 0;
+            return if (frame.bytes_of(successor.link_length) == end - offset) successor.link_stream else 0;
         }
 
-        fn directory(store: *Store, target: *const Target, file: io_layer.File) io_layer.Error!u64 {
+        fn check_index(store: *Store, target: *const Target, file: io_layer.File) io_layer.Error!u64 {
             const scrub = &store.scrub;
-            const bytes = store.settler.scan_buffer[0..limits.scrub_piece_bytes];
-            // Block 0 says what the others are.
+            const bytes = store.maintenance.scan_buffer[0..limits.scrub_chunk_bytes];
+            // Block 0 describes the layout of the rest.
             const head: *blocks.Block = @ptrCast(@alignCast(bytes));
             var header: sealed.FileHeader = undefined;
             const first = try store.io.pread(file, std.mem.asBytes(head), 0);
-            if (first == blocks.block_bytes and valid(store, target, head, 0, sealed.Section.file)) {
+            if (first == blocks.block_bytes and is_valid(store, target, head, 0, sealed.Section.file)) {
                 stdx.copy(std.mem.asBytes(&header), head.body[0..@sizeOf(sealed.FileHeader)]);
-            } else return stale(store, target, 0);
+            } else return report_corrupt_index(store, target, 0);
             const start = scrub.offset;
             const end: u32 = header.blocks_count() * blocks.block_bytes;
-            const size = @min(end - start, limits.scrub_piece_bytes);
+            const size = @min(end - start, limits.scrub_chunk_bytes);
             const done = try store.io.pread(file, bytes[0..size], start);
             @memset(bytes[done..size], 0);
             const read: []const blocks.Block = @ptrCast(@alignCast(bytes[0..size]));
             for (read, start / blocks.block_bytes..) |*block, index| {
                 const nth: u32 = @intCast(index);
-                if (valid(store, target, block, nth, header.kind_of(nth))) continue;
-                return stale(store, target, nth * blocks.block_bytes);
+                if (is_valid(store, target, block, nth, header.kind_of(nth))) continue;
+                return report_corrupt_index(store, target, nth * blocks.block_bytes);
             }
             scrub.offset = start + size;
             if (scrub.offset == end) scrub.enter(target.generation + 1);
             return size;
         }
 
-        fn valid(store: *Store, target: *const Target, block: *const blocks.Block, index: u32, kind: u16) bool {
-            return block.valid(store.seed, target.generation, index, kind);
+        fn is_valid(store: *Store, target: *const Target, block: *const blocks.Block, index: u32, kind: u16) bool {
+            return block.is_valid(store.seed, target.generation, index, kind);
         }
 
-        /// Everything in a directory can be found again in its segment.
-        fn stale(store: *Store, target: *const Target, offset: u32) u64 {
-            report(store, target, .{ .file = .directory, .offset = offset });
-            build_again(store, target);
+        /// Reports a corrupt index and schedules its rebuild.
+        fn report_corrupt_index(store: *Store, target: *const Target, offset: u32) u64 {
+            report(store, target, .{ .file = .index, .offset = offset });
+            schedule_rebuild(store, target);
             store.scrub.enter(target.generation + 1);
             return blocks.block_bytes;
         }
 
-        fn build_again(store: *Store, target: *const Target) void {
+        fn schedule_rebuild(store: *Store, target: *const Target) void {
             store.lock.lock();
             defer store.lock.unlock();
 
-            store.segments.segments[target.slot].directory_damaged = true;
+            store.segments.segments[target.file_id].index_corrupt = true;
         }
 
-        fn report(store: *Store, target: *const Target, harm: Harm) void {
-            if (harm.unreadable) count(store, "scrub_errors", 1) else count(store, "scrub_damage", 1);
-            store.report_damage(harm.stream, damage_zig.Met{
-                .first = harm.first,
-                .end = harm.end,
-                .position = target.position(if (harm.file == .segment) harm.offset else 0),
-                .segment = target.slot,
-                .file = harm.file,
-                .file_offset = harm.offset,
-                .unreadable = harm.unreadable,
+        fn report(store: *Store, target: *const Target, finding: Finding) void {
+            if (finding.unreadable) count(store, "scrub_errors", 1) else count(store, "scrub_corruptions", 1);
+            store.report_corruption(finding.stream, corruption.Report{
+                .first = finding.first,
+                .end = finding.end,
+                .position = target.position(if (finding.file == .segment) finding.offset else 0),
+                .segment = target.file_id,
+                .file = finding.file,
+                .file_offset = finding.offset,
+                .unreadable = finding.unreadable,
             });
         }
 
-        fn count(store: *Store, comptime name: []const u8, more: u64) void {
-            _ = @field(store.counters, name).fetchAdd(more, .monotonic);
+        fn count(store: *Store, comptime name: []const u8, delta: u64) void {
+            _ = @field(store.counters, name).fetchAdd(delta, .monotonic);
         }
     };
 }
 
 comptime {
-    std.debug.assert(limits.scrub_piece_bytes % blocks.block_bytes == 0);
-    std.debug.assert(limits.scrub_piece_bytes <= limits.payload_bytes_max);
+    std.debug.assert(limits.scrub_chunk_bytes % blocks.block_bytes == 0);
+    std.debug.assert(limits.scrub_chunk_bytes <= limits.payload_bytes_max);
 }

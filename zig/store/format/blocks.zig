@@ -1,5 +1,5 @@
-//! Files of records in blocks of 4 KiB, each with its own checksum and its place in it: the
-//! sorted directory of a segment, the checkpoint. A record never spans two blocks.
+//! Files of fixed-size records in 4 KiB blocks, used for segment indexes and checkpoints. Each
+//! block has its own checksum and block number. A record never spans two blocks.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -8,12 +8,12 @@ const io_layer = @import("../../os/io.zig");
 const stdx = @import("../../os/stdx.zig");
 
 pub const block_bytes = 4096;
-pub const body_bytes = block_bytes - @sizeOf(Head);
+pub const body_bytes = block_bytes - @sizeOf(BlockHeader);
 
-pub const Head = extern struct {
-    /// Of the rest of the block, seeded with the disk's.
+pub const BlockHeader = extern struct {
+    /// CRC-32C of the rest of the block, seeded with the disk id.
     crc: u32,
-    /// Place in the file, and the life of the file: a block of another one is no block here.
+    /// The block number and the file's generation, which detect misplaced and stale blocks.
     index: u32,
     generation: u32,
     kind: u16,
@@ -22,7 +22,7 @@ pub const Head = extern struct {
 };
 
 pub const Block = extern struct {
-    head: Head,
+    head: BlockHeader,
     body: [body_bytes]u8 align(8),
 
     pub fn seal(block: *Block, seed: u32) void {
@@ -33,7 +33,7 @@ pub const Block = extern struct {
         return crc32c(seed, std.mem.asBytes(block)[4..]);
     }
 
-    pub fn valid(block: *const Block, seed: u32, generation: u32, index: u32, kind: u16) bool {
+    pub fn is_valid(block: *const Block, seed: u32, generation: u32, index: u32, kind: u16) bool {
         if (block.head.index != index or block.head.generation != generation) return false;
         return block.head.kind == kind and block.head.crc == block.checksum(seed);
     }
@@ -54,10 +54,10 @@ pub fn per_block(comptime Record: type) u32 {
 }
 
 pub fn blocks_of(comptime Record: type, count: u32) u32 {
-    return std.math.divCeil(u32, count, per_block(Record)) catch unreachable; // never by zero
+    return std.math.divCeil(u32, count, per_block(Record)) catch unreachable; // the divisor is nonzero
 }
 
-/// Fills blocks in memory and writes them in larger pieces.
+/// Buffers blocks and writes several at a time.
 pub fn WriterType(comptime IO: type) type {
     return struct {
         const Writer = @This();
@@ -67,7 +67,7 @@ pub fn WriterType(comptime IO: type) type {
         seed: u32,
         generation: u32,
         buffer: []Block,
-        /// Blocks of the file that have been written, and those full in the buffer.
+        /// Blocks written to the file, and complete blocks in the buffer.
         written: u32 = 0,
         filled: u32 = 0,
         kind: u16 = 0,
@@ -81,8 +81,8 @@ pub fn WriterType(comptime IO: type) type {
                 writer.kind = kind;
                 @memset(&writer.buffer[writer.filled].body, 0);
             }
-            const place = writer.buffer[writer.filled].body[writer.count * @sizeOf(Record) ..];
-            stdx.copy(place[0..@sizeOf(Record)], std.mem.asBytes(record));
+            const target = writer.buffer[writer.filled].body[writer.count * @sizeOf(Record) ..];
+            stdx.copy(target[0..@sizeOf(Record)], std.mem.asBytes(record));
             writer.count += 1;
         }
 
@@ -117,31 +117,31 @@ pub fn WriterType(comptime IO: type) type {
     };
 }
 
-/// Reads records in their order, a block at a time.
+/// Reads records and caches one block.
 pub fn ReaderType(comptime IO: type) type {
     return struct {
         const Reader = @This();
-        pub const Error = io_layer.Error || error{Damaged};
+        pub const Error = io_layer.Error || error{Corrupt};
 
         io: *IO,
         file: io_layer.File,
         seed: u32,
         generation: u32,
         block: Block = undefined,
-        /// The block that is in memory.
+        /// Number of the cached block.
         loaded: ?u32 = null,
 
         pub fn load(reader: *Reader, index: u32, kind: u16) Error!*const Block {
             if (reader.loaded == index) {
-                return if (reader.block.head.kind == kind) &reader.block else error.Damaged;
+                return if (reader.block.head.kind == kind) &reader.block else error.Corrupt;
             }
             reader.loaded = null;
             const bytes = std.mem.asBytes(&reader.block);
             const position = @as(u64, index) * block_bytes;
             const done = try reader.io.pread(reader.file, bytes, position);
-            if (done != block_bytes) return error.Damaged;
-            if (!reader.block.valid(reader.seed, reader.generation, index, kind)) {
-                return error.Damaged;
+            if (done != block_bytes) return error.Corrupt;
+            if (!reader.block.is_valid(reader.seed, reader.generation, index, kind)) {
+                return error.Corrupt;
             }
             reader.loaded = index;
             return &reader.block;
@@ -156,9 +156,9 @@ pub fn ReaderType(comptime IO: type) type {
             nth: u32,
         ) Error!*const Record {
             const block = try reader.load(first + nth / per_block(Record), kind);
-            const place = nth % per_block(Record);
-            if (place >= block.head.count) return error.Damaged;
-            return &block.records(Record)[place];
+            const index = nth % per_block(Record);
+            if (index >= block.head.count) return error.Corrupt;
+            return &block.records(Record)[index];
         }
     };
 }

@@ -1,21 +1,21 @@
-//! The checkpoint: a copy of the stream table, of the cuts and of the list of segments. A start
-//! begins there and replays what lies behind it.
+//! The checkpoint: a copy of the stream table, truncations, segment list and corrupt ranges.
+//! Recovery loads it and replays the log after it.
 //!
-//! It is taken while writes go on. Each stream's record carries the log position up to which it
-//! is true, so a replay skips what the record covers. The file is put in place only when
-//! everything that a record covers is durable: it never knows more than the log.
+//! Appends continue while it is written, so each stream record carries the log position that it
+//! reflects, and replay skips earlier frames. A checkpoint is installed only once the log is
+//! durable up to all of those positions, so it is never ahead of the log.
 //!
-//! Every block stands in the file twice, in two halves, so that no single block takes it away:
-//! names of streams may lie nowhere else any more.
+//! The second half of the file duplicates the first, because the checkpoint may be the only
+//! remaining record of a stream's topic id and partition.
 //!
-//! The one before stays as a spare, whose blocks the next one takes: what frees a full disk must
-//! not need room on it. The two exchange their names; where that cannot be, a new file replaces
-//! the old one.
+//! Freeing a full disk requires a checkpoint, so writing one must not allocate space. The previous
+//! file is kept as a spare and overwritten, and the two names are exchanged atomically. File
+//! systems without an atomic exchange use a rename.
 
 const std = @import("std");
 const assert = std.debug.assert;
 const blocks = @import("blocks.zig");
-const damage = @import("../recovery/corruption.zig");
+const corruption = @import("../recovery/corruption.zig");
 const frame = @import("frame.zig");
 const io_layer = @import("../../os/io.zig");
 const limits = @import("../limits.zig");
@@ -27,13 +27,13 @@ const FileHeader = extern struct {
     store: u32,
     cluster_id: [16]u8,
     disk_id: [16]u8,
-    /// A replay starts here.
+    /// The log position where replay starts.
     position: u64,
     streams_count: u32,
-    cuts_count: u32,
+    truncations_count: u32,
     segments_count: u32,
-    damages_count: u32,
-    /// Ids of streams up to here have been given out.
+    corruptions_count: u32,
+    /// The highest stream id assigned.
     ids_count: u32,
     unused: u32 = 0,
 
@@ -57,14 +57,14 @@ const StreamRecord = extern struct {
     unused_b: i64 = 0,
     retention_ms: i64,
     retention_bytes: i64,
-    ticket: u64,
-    /// Log start up to which trims have been taken off `bytes`.
-    counted: i64,
-    /// Position of its newest sidecar; 0 none.
-    sidecar: u64,
+    log_position: u64,
+    /// The log start offset up to which trimmed bytes were deducted from `bytes`.
+    deducted_to: i64,
+    /// Log position of the latest producer snapshot, or 0.
+    producer_snapshot: u64,
 };
 
-const CutRecord = extern struct {
+const TruncationRecord = extern struct {
     stream: u32,
     epoch: u32,
     base: i64,
@@ -72,34 +72,34 @@ const CutRecord = extern struct {
 };
 
 const SegmentRecord = extern struct {
-    slot: u32,
+    file_id: u32,
     generation: u32,
     first_position: u64,
     used: u32,
     bytes: u32,
-    /// 1: dead, and no stream counts its bytes any more.
-    taken: u32,
+    /// 1 if the segment is dead and its bytes were deducted from its streams.
+    deducted: u32,
     unused: u32 = 0,
 };
 
 const Section = struct {
     const file: u16 = 11;
     const streams: u16 = 12;
-    const cuts: u16 = 13;
+    const truncations: u16 = 13;
     const segments: u16 = 14;
-    const damages: u16 = 15;
+    const corruptions: u16 = 15;
 };
 
 comptime {
     assert(@sizeOf(FileHeader) == 80);
     assert(@sizeOf(StreamRecord) == 136);
-    assert(@offsetOf(StreamRecord, "sidecar") == 128);
-    assert(@sizeOf(CutRecord) == 24);
+    assert(@offsetOf(StreamRecord, "producer_snapshot") == 128);
+    assert(@sizeOf(TruncationRecord) == 24);
     assert(@sizeOf(SegmentRecord) == 32);
 }
 
 /// A segment that was live when the checkpoint was taken.
-pub const Listed = SegmentRecord;
+pub const ListedSegment = SegmentRecord;
 
 pub fn CheckpointType(comptime Store: type) type {
     return struct {
@@ -107,36 +107,36 @@ pub fn CheckpointType(comptime Store: type) type {
         const Writer = blocks.WriterType(Store.Io);
         const Reader = blocks.ReaderType(Store.Io);
 
-        /// Position of the newest one in place, and when it was put there.
+        /// The installed checkpoint's log position, and when it was installed.
         position: u64 = 0,
-        taken_ns: u64 = 0,
+        installed_ns: u64 = 0,
         count: u32 = 0,
         sealed_since: u32 = 0,
-        /// Written under its other name, waiting until the log is durable up to `waits_for`.
+        /// The spare is written and waits for the log to be durable up to `required_position`.
         pending: bool = false,
         pending_position: u64 = 0,
         pending_bytes: u64 = 0,
-        /// The medium knows the names as they are. A process before this one may have exchanged
-        /// them and died: until they are synced, the spare may be the one that a start would read.
+        /// The directory entries are durable. A previous process may have crashed right after
+        /// exchanging them, so until they are synced, the spare must not be overwritten.
         names_synced: bool = false,
-        waits_for: u64 = 0,
-        /// Somebody waits for one: dead segments, or a stop.
-        wanted: bool = false,
+        required_position: u64 = 0,
+        /// Requested early, so that dead segments can be recycled.
+        requested: bool = false,
 
-        pub fn due(store: *Store) bool {
+        pub fn is_due(store: *Store) bool {
             const checkpoint = &store.checkpoint;
             if (checkpoint.pending) return false;
             if (checkpoint.sealed_since >= limits.checkpoint_segments) return true;
-            const age_ns = store.io.now_ns() -% checkpoint.taken_ns;
-            if (checkpoint.wanted) {
-                return store.space_refused or age_ns >= limits.checkpoint_interval_min_ns;
+            const age_ns = store.io.now_ns() -% checkpoint.installed_ns;
+            if (checkpoint.requested) {
+                return store.out_of_space or age_ns >= limits.checkpoint_interval_min_ns;
             }
             if (store.staged.load(.acquire) == checkpoint.position) return false;
             return age_ns >= limits.checkpoint_interval_ns;
         }
 
-        /// Takes one as far as it goes without waiting.
-        pub fn take(store: *Store, buffer: []blocks.Block) io_layer.Error!void {
+        /// Writes and syncs the spare file. `install` makes it current.
+        pub fn write(store: *Store, buffer: []blocks.Block) io_layer.Error!void {
             const checkpoint = &store.checkpoint;
             if (!checkpoint.names_synced) try sync_names(store);
             var path_buffer: Store.PathBuffer = undefined;
@@ -148,9 +148,9 @@ pub fn CheckpointType(comptime Store: type) type {
             const position = store.staged.load(.acquire);
             const counts: Counts = .{
                 .streams = store.streams.count,
-                .cuts = store.cuts.count,
+                .truncations = store.truncations.count,
                 .segments = store.segments.live_count,
-                .damages = store.damage.count,
+                .corruptions = store.corruption.count,
             };
             store.lock.unlock();
             var writer: Writer = .{
@@ -167,14 +167,14 @@ pub fn CheckpointType(comptime Store: type) type {
             try store.io.sync(file);
             checkpoint.pending = true;
             checkpoint.pending_position = position;
-            checkpoint.waits_for = store.staged.load(.acquire);
-            checkpoint.wanted = false;
-            // A stop has no later frame that would bring a sync about.
-            store.writer_bell.ring();
+            checkpoint.required_position = store.staged.load(.acquire);
+            checkpoint.requested = false;
+            // At shutdown, no later frame will trigger a sync.
+            store.writer_wakeup.ring();
         }
 
-        /// Places, whether taken or not: one that is free now may be taken before it is written.
-        const Counts = struct { streams: u32, cuts: u32, segments: u32, damages: u32 };
+        /// Table sizes including free entries, which may be filled before they are written.
+        const Counts = struct { streams: u32, truncations: u32, segments: u32, corruptions: u32 };
 
         fn write_half(store: *Store, writer: *Writer, position: u64, counts: Counts) io_layer.Error!void {
             try writer.put(Section.file, &FileHeader{
@@ -183,21 +183,20 @@ pub fn CheckpointType(comptime Store: type) type {
                 .disk_id = store.identity.disk_id,
                 .position = position,
                 .streams_count = counts.streams,
-                .cuts_count = counts.cuts,
+                .truncations_count = counts.truncations,
                 .segments_count = counts.segments,
-                .damages_count = counts.damages,
+                .corruptions_count = counts.corruptions,
                 .ids_count = counts.streams,
             });
-            try write_places(store, writer, Section.streams, counts.streams, stream_at);
-            try write_places(store, writer, Section.cuts, counts.cuts, cut_at);
-            try write_places(store, writer, Section.segments, counts.segments, segment_at);
-            try write_places(store, writer, Section.damages, counts.damages, damage_at);
+            try write_section(store, writer, Section.streams, counts.streams, stream_at);
+            try write_section(store, writer, Section.truncations, counts.truncations, truncation_at);
+            try write_section(store, writer, Section.segments, counts.segments, segment_at);
+            try write_section(store, writer, Section.corruptions, counts.corruptions, corruption_at);
             try writer.finish();
         }
 
-        /// A place in which nothing lies has a record of zeros. What comes behind the last is left
-        /// to the replay.
-        fn write_places(
+        /// Writes free entries as zeros. Replay restores any entries added after `count`.
+        fn write_section(
             store: *Store,
             writer: *Writer,
             kind: u16,
@@ -212,7 +211,7 @@ pub fn CheckpointType(comptime Store: type) type {
             }
         }
 
-        /// The second half is the first again, under the numbers of its own blocks.
+        /// Duplicates the first half of the file, renumbering the blocks.
         fn copy_half(
             store: *Store,
             file: io_layer.File,
@@ -227,8 +226,8 @@ pub fn CheckpointType(comptime Store: type) type {
                 if (try store.io.pread(file, bytes, position) != bytes.len) return error.Io;
                 for (buffer[0..count]) |*block| {
                     const head = &block.head;
-                    // What does not come back as it was written is no copy.
-                    if (!block.valid(store.seed, 1, head.index, head.kind)) return error.Io;
+                    // Do not give a corrupt block a fresh checksum.
+                    if (!block.is_valid(store.seed, 1, head.index, head.kind)) return error.Io;
                     head.index += half;
                     block.seal(store.seed);
                 }
@@ -240,8 +239,8 @@ pub fn CheckpointType(comptime Store: type) type {
 
         fn stream_at(store: *Store, nth: u32) ?StreamRecord {
             const id = nth + 1;
-            const stream = store.streams.known(id) orelse return null;
-            stream.set("backfilled", !stream.ordered(stream.log_start));
+            const stream = store.streams.get_any(id) orelse return null;
+            stream.set("backfilled", !stream.is_ordered(stream.log_start));
             return .{
                 .id = id,
                 .partition = stream.partition,
@@ -257,54 +256,54 @@ pub fn CheckpointType(comptime Store: type) type {
                 .max_timestamp_base = stream.max_timestamp_base,
                 .retention_ms = stream.retention_ms,
                 .retention_bytes = stream.retention_bytes,
-                .ticket = if (stream.flag().deleted)
-                    stream.ticket
+                .log_position = if (stream.flag().deleted)
+                    stream.log_position
                 else
                     store.staged.load(.acquire),
-                .counted = store.survey.accounts[id].counted,
-                .sidecar = if (Store.Sidecar.newest(store, stream)) |newest| newest.position else 0,
+                .deducted_to = store.retention.accounts[id].deducted_to,
+                .producer_snapshot = if (Store.ProducerSnapshot.newest(store, stream)) |newest| newest.position else 0,
             };
         }
 
-        fn cut_at(store: *Store, nth: u32) ?CutRecord {
-            const cut = &store.cuts.cuts[nth];
+        fn truncation_at(store: *Store, nth: u32) ?TruncationRecord {
+            const truncation = &store.truncations.truncations[nth];
             return .{
-                .stream = cut.stream,
-                .epoch = cut.epoch,
-                .base = cut.base,
-                .position = cut.position,
+                .stream = truncation.stream,
+                .epoch = truncation.epoch,
+                .base = truncation.base,
+                .position = truncation.position,
             };
         }
 
         fn segment_at(store: *Store, nth: u32) ?SegmentRecord {
             if (nth >= store.segments.live_count) return null;
-            const slot = store.segments.live[nth];
-            const segment = &store.segments.segments[slot];
+            const file_id = store.segments.live[nth];
+            const segment = &store.segments.segments[file_id];
             return .{
-                .slot = slot,
+                .file_id = file_id,
                 .generation = segment.generation,
                 .first_position = segment.first_position,
                 .used = segment.used,
                 .bytes = segment.bytes,
-                .taken = @intFromBool(segment.taken),
+                .deducted = @intFromBool(segment.deducted),
             };
         }
 
-        fn damage_at(store: *Store, nth: u32) ?damage.Range {
-            return if (nth < store.damage.count) store.damage.ranges[nth] else null;
+        fn corruption_at(store: *Store, nth: u32) ?corruption.Range {
+            return if (nth < store.corruption.count) store.corruption.ranges[nth] else null;
         }
 
-        /// The value of `count` when one will be in place that is taken from now on.
+        /// Once `count` exceeds this value, a checkpoint started after this call is installed.
         pub fn count_next(store: *const Store) u32 {
             return store.checkpoint.count + @intFromBool(store.checkpoint.pending);
         }
 
-        /// Puts a written one in place once the log is durable as far as its records go. True:
-        /// it is in place.
-        pub fn place(store: *Store) io_layer.Error!bool {
+        /// Installs the pending checkpoint if the log is durable far enough. Returns whether it
+        /// did.
+        pub fn install(store: *Store) io_layer.Error!bool {
             const checkpoint = &store.checkpoint;
             if (!checkpoint.pending) return false;
-            if (store.durable.load(.seq_cst) < checkpoint.waits_for) return false;
+            if (store.durable.load(.seq_cst) < checkpoint.required_position) return false;
             var buffers: [2]Store.PathBuffer = undefined;
             const spare = store.path_of(&buffers[0], "checkpoint.new", .{});
             const current = store.path_of(&buffers[1], "checkpoint", .{});
@@ -318,14 +317,14 @@ pub fn CheckpointType(comptime Store: type) type {
 
             checkpoint.pending = false;
             checkpoint.position = checkpoint.pending_position;
-            checkpoint.taken_ns = store.io.now_ns();
+            checkpoint.installed_ns = store.io.now_ns();
             checkpoint.sealed_since = 0;
             checkpoint.count += 1;
             store.stats.checkpoints += 1;
             return true;
         }
 
-        /// Final when it fails: nobody knows then which of the two files a start would read.
+        /// An error fails the store, because it is then unknown which file recovery would read.
         fn sync_names(store: *Store) io_layer.Error!void {
             var buffer: Store.PathBuffer = undefined;
             store.io.sync_dir(store.path_z(&buffer)) catch |failure| {
@@ -335,22 +334,23 @@ pub fn CheckpointType(comptime Store: type) type {
             store.checkpoint.names_synced = true;
         }
 
-        /// The next one will be about as large as this one.
+        /// Preallocates the spare: the next checkpoint will be about as large as this one.
         fn grow_spare(store: *Store, path: [:0]const u8) void {
             const file = store.io.open(path, .read_write) catch return;
             defer store.io.close(file);
 
-            // Without it the next one asks for what it lacks.
+            // Best effort. The next write allocates whatever is missing.
             store.io.allocate(file, store.checkpoint.pending_bytes) catch {};
         }
 
-        pub const ReadError = io_layer.Error || error{ Damaged, Format, OutOfMemory };
+        pub const ReadError = io_layer.Error || error{ Corrupt, Format, OutOfMemory };
 
-        /// Fills streams and cuts and hands the listed segments out. Null: there is none.
+        /// Restores the tables and calls `listed` for each segment. Returns the position where
+        /// replay starts, or null if there is no checkpoint.
         pub fn read(
             store: *Store,
             context: anytype,
-            comptime listed: fn (@TypeOf(context), Listed) ReadError!void,
+            comptime listed: fn (@TypeOf(context), ListedSegment) ReadError!void,
         ) ReadError!?u64 {
             var buffer: Store.PathBuffer = undefined;
             const path = store.path_of(&buffer, "checkpoint", .{});
@@ -360,45 +360,45 @@ pub fn CheckpointType(comptime Store: type) type {
             defer store.io.close(file);
 
             const size = try store.io.size(file);
-            if (size == 0 or size % (2 * blocks.block_bytes) != 0) return error.Damaged;
+            if (size == 0 or size % (2 * blocks.block_bytes) != 0) return error.Corrupt;
             var halves: Halves = .{
                 .reader = .{ .io = store.io, .file = file, .seed = store.seed, .generation = 1 },
                 .half = @intCast(size / 2 / blocks.block_bytes),
             };
             const header = (try halves.record(FileHeader, Section.file, 0, 0)).*;
-            if (!std.mem.eql(u8, &header.magic, &FileHeader.magic_expected)) return error.Damaged;
+            if (!std.mem.eql(u8, &header.magic, &FileHeader.magic_expected)) return error.Corrupt;
             if (header.version != frame.format_version) return error.Format;
-            if (!std.mem.eql(u8, &header.disk_id, &store.identity.disk_id)) return error.Damaged;
-            if (header.store != @backingInt(store.options.which)) return error.Damaged;
+            if (!std.mem.eql(u8, &header.disk_id, &store.identity.disk_id)) return error.Corrupt;
+            if (header.store != @backingInt(store.options.which)) return error.Corrupt;
             if (header.ids_count >= store.streams.streams.len) return error.OutOfMemory;
             var first: u32 = 1;
             for (0..header.streams_count) |nth| {
                 const record = try halves.record(StreamRecord, Section.streams, first, @intCast(nth));
-                if (!restore(store, record)) return error.Damaged;
+                if (!restore(store, record)) return error.Corrupt;
             }
             store.streams.count = @max(store.streams.count, header.ids_count);
             first += blocks.blocks_of(StreamRecord, header.streams_count);
-            for (0..header.cuts_count) |nth| {
-                const record = try halves.record(CutRecord, Section.cuts, first, @intCast(nth));
-                if (!restore_cut(store, record)) return error.Damaged;
+            for (0..header.truncations_count) |nth| {
+                const record = try halves.record(TruncationRecord, Section.truncations, first, @intCast(nth));
+                if (!restore_truncation(store, record)) return error.Corrupt;
             }
-            first += blocks.blocks_of(CutRecord, header.cuts_count);
+            first += blocks.blocks_of(TruncationRecord, header.truncations_count);
             for (0..header.segments_count) |nth| {
                 const record = try halves.record(SegmentRecord, Section.segments, first, @intCast(nth));
                 if (record.generation != 0) try listed(context, record.*);
             }
             first += blocks.blocks_of(SegmentRecord, header.segments_count);
-            for (0..header.damages_count) |nth| {
-                const range = try halves.record(damage.Range, Section.damages, first, @intCast(nth));
+            for (0..header.corruptions_count) |nth| {
+                const range = try halves.record(corruption.Range, Section.corruptions, first, @intCast(nth));
                 if (range.end == 0) continue;
-                if (!store.damage.add(range.*)) return error.Damaged;
+                if (!store.corruption.add(range.*)) return error.Corrupt;
             }
             store.checkpoint.position = header.position;
-            store.checkpoint.taken_ns = store.io.now_ns();
+            store.checkpoint.installed_ns = store.io.now_ns();
             return header.position;
         }
 
-        /// Reads each block from the half in which it is sound.
+        /// Falls back to the second half for a block that is unreadable in the first.
         const Halves = struct {
             reader: Reader,
             half: u32,
@@ -411,7 +411,7 @@ pub fn CheckpointType(comptime Store: type) type {
                 nth: u32,
             ) Reader.Error!*const Record {
                 const block = first + nth / blocks.per_block(Record);
-                if (block >= halves.half) return error.Damaged;
+                if (block >= halves.half) return error.Corrupt;
                 return halves.reader.record(Record, kind, first, nth) catch |failure| {
                     if (failure == error.NotFound) return failure;
                     return halves.reader.record(Record, kind, first + halves.half, nth);
@@ -424,13 +424,13 @@ pub fn CheckpointType(comptime Store: type) type {
             if (record.id >= store.streams.streams.len) return false;
             const flags: streams.Flags = @bitCast(record.flags);
             if (flags.deleted) {
-                return store.streams.place_deleted(record.id, record.ticket);
+                return store.streams.restore_deleted(record.id, record.log_position);
             }
-            // It was deleted after its record was written, and its name was taken again.
+            // The stream was deleted and recreated while the checkpoint was being written.
             if (store.streams.find(&record.topic_id, record.partition)) |before| {
-                store.streams.delete(before, record.ticket);
+                store.streams.delete(before, record.log_position);
             }
-            if (!store.streams.place(record.id, &record.topic_id, record.partition)) return false;
+            if (!store.streams.restore(record.id, &record.topic_id, record.partition)) return false;
             const stream = &store.streams.streams[record.id];
             stream.flags = @bitCast(flags);
             stream.epoch = record.epoch;
@@ -444,15 +444,15 @@ pub fn CheckpointType(comptime Store: type) type {
             stream.ordered_from = if (flags.backfilled) record.end else 0;
             stream.retention_ms = record.retention_ms;
             stream.retention_bytes = record.retention_bytes;
-            stream.ticket = record.ticket;
-            stream.sidecar = record.sidecar;
-            store.survey.accounts[record.id].counted = record.counted;
+            stream.log_position = record.log_position;
+            stream.producer_snapshot = record.producer_snapshot;
+            store.retention.accounts[record.id].deducted_to = record.deducted_to;
             return true;
         }
 
-        fn restore_cut(store: *Store, record: *const CutRecord) bool {
+        fn restore_truncation(store: *Store, record: *const TruncationRecord) bool {
             const stream = store.streams.get(record.stream) orelse return true;
-            return store.cuts.add(&stream.cuts, .{
+            return store.truncations.add(&stream.truncations, .{
                 .stream = record.stream,
                 .epoch = record.epoch,
                 .base = record.base,

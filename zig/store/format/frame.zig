@@ -1,8 +1,9 @@
-//! What lies in a segment: its own header, and the header of a frame. All numbers little-endian.
+//! The on-disk format of segments and frames. All integers are little-endian.
 //!
-//! Layout of a segment: 4 KiB with the segment header twice, then frames back to back, each a
-//! 64-byte header and a payload padded to 8 bytes. A frame's position in the log is the first
-//! position of its segment plus its offset in the file, the 4 KiB included.
+//! A segment starts with a 4 KiB block that holds two copies of the segment header. Frames follow
+//! back to back, each a 64-byte header and a payload padded to 8 bytes. A frame's log position is
+//! its segment's first position plus its file offset. Frames other than batches and padding are
+//! called state frames.
 
 const std = @import("std");
 const builtin = @import("builtin");
@@ -11,61 +12,59 @@ const crc32c = @import("../../codec/crc32c.zig").crc32c;
 const limits = @import("../limits.zig");
 
 comptime {
-    // Headers are copied from memory to the medium as they stand.
+    // Headers are written to disk in their in-memory layout.
     assert(builtin.cpu.arch.endian() == .little);
 }
 
-pub const format_version: u32 = 1;
+/// Covers every file in a data directory, including the encoding of metadata records.
+pub const format_version: u32 = 2;
 pub const header_bytes: u32 = 64;
 pub const segment_header_bytes: u32 = 4096;
-/// Distance of the two copies of a segment header: they never share a sector.
+/// File offset of the second segment header. The two copies are in different sectors.
 pub const segment_header_copy: u32 = 2048;
-/// The mark of a frame whose group closed too far behind the last sync, or before the first.
+/// The `mark` of a frame whose distance from the durable position is unknown or too large.
 pub const mark_none: u32 = std.math.maxInt(u32);
 
 pub const Kind = enum(u8) {
     /// A Kafka RecordBatch v2, byte for byte as it is served.
     batch = 1,
-    /// Topic id and partition of a stream id, before the stream's first frame.
+    /// Maps a stream id to a topic id and partition. Precedes the stream's other frames.
     stream = 2,
-    /// The lowest epoch that the stream still takes.
+    /// The lowest leader epoch that the stream still accepts.
     fence = 3,
     /// The log start offset, in `base`.
     trim = 4,
-    /// Frames of `epoch` at or above `base` that lie before this one are gone.
-    drop = 5,
-    /// Nothing but its mark.
+    /// Discards the stream's earlier batches at or above `base`.
+    truncate = 5,
+    /// An empty frame, written only for its `mark` field.
     mark = 6,
     /// The rest of the segment is not used.
     padding = 7,
-    /// The topic of the stream is gone, and all its frames before this one.
+    /// Deletes the stream and all its earlier frames.
     delete = 8,
-    /// Producer state of the stream at the offset in `base`: what all its batches below that lie
-    /// before this frame amount to. 10 and 11 are kept for Raft.
-    sidecar = 9,
+    /// The stream's producer state as of the offset in `base`.
+    producer_snapshot = 9,
     _,
 };
 
 pub const Flags = packed struct(u8) {
-    first_of_block: bool = false,
-    /// Its acknowledgement waits for a sync, so the end of its group was one.
+    /// The acknowledgment waits for a sync, so the frame's commit group ends with one.
     sync: bool = false,
-    unused: u6 = 0,
+    unused: u7 = 0,
 };
 
 pub const Header = extern struct {
-    /// Low bits of the count of starts. Behind a tail that a start found, an older count is void.
-    starts: u16,
+    /// Low bits of the boot count. Past a recovered tail, frames from older boots are invalid.
+    boot_count: u16,
     kind: Kind,
     flags: u8,
-    /// CRC-32C of the other 60 bytes, seeded with that of the disk id: a frame of another disk
-    /// is no frame here.
+    /// CRC-32C of the other 60 bytes, seeded with the disk id to reject frames of other disks.
     crc: u32,
-    /// Dense local number for topic id and partition. 0: of no stream.
+    /// Node-local id of the partition, or 0 if the frame belongs to no stream.
     stream: u32,
     epoch: u32,
-    /// Generation and offset in the segment tell a frame from one that belongs elsewhere or to
-    /// a former life of the segment.
+    /// Segment generation and file offset, which detect misdirected writes and leftovers in a
+    /// recycled file.
     generation: u32,
     offset: u32,
     base: i64,
@@ -73,14 +72,13 @@ pub const Header = extern struct {
     high_watermark: i64,
     /// Last offset delta + 1.
     count: u32,
-    /// Of the payload, without padding.
+    /// Payload length without padding.
     length: u32,
-    /// For a batch its own, repeated: tells the payload from an old one of the same place.
+    /// Binds the payload to this header. For a batch, it repeats the batch's own CRC.
     payload_crc: u32,
-    /// Bytes back to the position up to which a sync had finished when the group closed.
+    /// Distance in bytes back to the durable position when the frame's commit group closed.
     mark: u32,
-    /// Stream and payload length of the frame before this one: they name what a damaged header
-    /// stood for.
+    /// Stream and payload length of the previous frame, used if that frame's header is corrupt.
     link_stream: u32,
     link_length: u32,
 
@@ -88,30 +86,30 @@ pub const Header = extern struct {
         header.crc = header.checksum(seed);
     }
 
-    /// Whether these are the bytes that were written for this place of this disk.
-    pub fn valid(header: *const Header, seed: u32, generation: u32, offset: u32) bool {
-        return header.generation == generation and header.offset == offset and header.whole(seed);
+    /// Whether the header is intact and was written for this disk, generation and offset.
+    pub fn is_valid(header: *const Header, seed: u32, generation: u32, offset: u32) bool {
+        return header.generation == generation and header.offset == offset and header.is_intact(seed);
     }
 
-    /// Whether these are the bytes of a header of this disk, of whatever place and life.
-    pub fn whole(header: *const Header, seed: u32) bool {
+    /// Whether the header is intact and belongs to this disk, at any generation and offset.
+    pub fn is_intact(header: *const Header, seed: u32) bool {
         if (header.length > limits.payload_bytes_max) return false;
         return header.crc == header.checksum(seed);
     }
 
-    /// What stood here before one bit changed. CRC-32C keeps headers at least 6 bits apart (up to
-    /// 5243 bits: Koopman 2002), so no harm to fewer than 5 bits is taken for another header. No
-    /// other harm is put right: a batch's own checksum covers neither its base offset nor its
-    /// epoch, so without the header nothing proves them.
-    pub fn mended(header: *const Header, seed: u32, generation: u32, offset: u32) ?Header {
-        const strange = @popCount(header.generation ^ generation) + @popCount(header.offset ^ offset);
-        if (strange > 1) return null;
+    /// Returns the header with a single flipped bit corrected, or null. CRC-32C has Hamming
+    /// distance 6 up to 5243 bits (Koopman 2002), so fewer than 5 flips never yield a wrong header.
+    /// Worse corruption is not repaired from the payload, because a batch's CRC covers neither its
+    /// base offset nor its epoch.
+    pub fn repaired(header: *const Header, seed: u32, generation: u32, offset: u32) ?Header {
+        const flipped_bits = @popCount(header.generation ^ generation) + @popCount(header.offset ^ offset);
+        if (flipped_bits > 1) return null;
         var copy = header.*;
         const bytes: *[header_bytes]u8 = @ptrCast(&copy);
         for (0..header_bytes * 8) |bit| {
             const mask = @as(u8, 1) << @intCast(bit % 8);
             bytes[bit / 8] ^= mask;
-            if (copy.valid(seed, generation, offset)) return copy;
+            if (copy.is_valid(seed, generation, offset)) return copy;
             bytes[bit / 8] ^= mask;
         }
         return null;
@@ -126,7 +124,7 @@ pub const Header = extern struct {
         return bytes_of(header.length);
     }
 
-    /// The end of the offsets that the frame holds, exclusive.
+    /// The offset after the frame's last record.
     pub fn end(header: *const Header) i64 {
         return header.base + header.count;
     }
@@ -136,7 +134,7 @@ pub const Header = extern struct {
     }
 };
 
-/// Bytes that a frame with a payload of `length` takes.
+/// Returns the size of a frame whose payload is `length` bytes.
 pub fn bytes_of(length: u32) u32 {
     return header_bytes + std.mem.alignForward(u32, length, 8);
 }
@@ -145,8 +143,8 @@ pub fn as_header(bytes: []align(8) u8) *Header {
     return @ptrCast(bytes[0..header_bytes]);
 }
 
-/// Whether two low counts of starts stand in order; they wrap.
-pub fn starts_ordered(before: u16, after: u16) bool {
+/// Whether `before <= after`, allowing for wraparound.
+pub fn are_boots_ordered(before: u16, after: u16) bool {
     return @as(i16, @bitCast(after -% before)) >= 0;
 }
 
@@ -154,7 +152,7 @@ pub fn starts_ordered(before: u16, after: u16) bool {
 pub const StreamName = extern struct {
     topic_id: [16]u8,
     partition: u32,
-    /// Of the fields above, seeded with the disk's: the name stands without its frame header.
+    /// Covers the fields above, so the name is usable even if the frame header is corrupt.
     crc: u32,
 
     pub fn init(topic_id: *const [16]u8, partition: u32, seed: u32) StreamName {
@@ -163,7 +161,7 @@ pub const StreamName = extern struct {
         return name;
     }
 
-    /// The name in a payload, if it is one.
+    /// Returns null if the payload is not a valid `StreamName`.
     pub fn of(payload: []const u8, seed: u32) ?*const StreamName {
         if (payload.len != @sizeOf(StreamName)) return null;
         const name: *const StreamName = @ptrCast(@alignCast(payload.ptr));
@@ -175,14 +173,14 @@ pub const StreamName = extern struct {
     }
 };
 
-/// The payload of a trim, drop, fence or delete frame: what its header says, once more.
+/// The payload of a trim, truncate, fence or delete frame: a backup of its header fields.
 pub const StateCopy = extern struct {
     base: i64,
     stream: u32,
     epoch: u32,
     kind: Kind,
     unused: [3]u8 = @splat(0),
-    /// Of the fields above, seeded with the disk's.
+    /// CRC-32C of the fields above, seeded with the disk id.
     crc: u32,
 
     pub fn init(kind: Kind, stream: u32, epoch: u32, base: i64, seed: u32) StateCopy {
@@ -191,7 +189,7 @@ pub const StateCopy = extern struct {
         return copy;
     }
 
-    /// The copy in a payload, if it is one.
+    /// Returns null if the payload is not a valid `StateCopy`.
     pub fn of(payload: []const u8, seed: u32) ?*const StateCopy {
         if (payload.len != @sizeOf(StateCopy)) return null;
         const copy: *const StateCopy = @ptrCast(@alignCast(payload.ptr));
@@ -199,35 +197,35 @@ pub const StateCopy = extern struct {
     }
 
     fn checksum(copy: *const StateCopy, seed: u32) u32 {
-        // A name of a stream has the same size: their checksums never agree.
+        // A `StreamName` has the same size. The inverted seed distinguishes the two.
         return crc32c(~seed, std.mem.asBytes(copy)[0..20]);
     }
 };
 
-/// What the payload of a sidecar frame begins with. The log is one sequence, so a sidecar that was
-/// found has all the batches before it that it speaks of.
-pub const SidecarHead = extern struct {
+/// The start of a producer snapshot's payload. The log is sequential, so if a snapshot survives a
+/// crash, so do the batches that it covers.
+pub const ProducerSnapshotHeader = extern struct {
     base: i64,
     stream: u32,
-    /// Of the fields above and of the state, seeded with the disk's: it names the payload without
-    /// its frame header, of which then nothing is lost.
+    /// Covers the fields above and the state. If the frame header is corrupt, this proves that the
+    /// lost frame was not a batch.
     crc: u32,
 
-    pub fn init(base: i64, stream: u32, state: []const u8, seed: u32) SidecarHead {
-        var head: SidecarHead = .{ .base = base, .stream = stream, .crc = 0 };
+    pub fn init(base: i64, stream: u32, state: []const u8, seed: u32) ProducerSnapshotHeader {
+        var head: ProducerSnapshotHeader = .{ .base = base, .stream = stream, .crc = 0 };
         head.crc = head.checksum(state, seed);
         return head;
     }
 
-    /// The head of a payload, if it is the payload of a sidecar.
-    pub fn of(payload: []const u8, seed: u32) ?*const SidecarHead {
-        if (payload.len < @sizeOf(SidecarHead)) return null;
-        const head: *const SidecarHead = @ptrCast(@alignCast(payload.ptr));
-        const state = payload[@sizeOf(SidecarHead)..];
+    /// Returns null if the payload is not a valid producer snapshot.
+    pub fn of(payload: []const u8, seed: u32) ?*const ProducerSnapshotHeader {
+        if (payload.len < @sizeOf(ProducerSnapshotHeader)) return null;
+        const head: *const ProducerSnapshotHeader = @ptrCast(@alignCast(payload.ptr));
+        const state = payload[@sizeOf(ProducerSnapshotHeader)..];
         return if (head.crc == head.checksum(state, seed)) head else null;
     }
 
-    fn checksum(head: *const SidecarHead, state: []const u8, seed: u32) u32 {
+    fn checksum(head: *const ProducerSnapshotHeader, state: []const u8, seed: u32) u32 {
         return crc32c(crc32c(seed, std.mem.asBytes(head)[0..12]), state);
     }
 };
@@ -240,14 +238,14 @@ pub const SegmentHeader = extern struct {
     state: SegmentState,
     cluster_id: [16]u8,
     disk_id: [16]u8,
-    /// Number in the file's name: tells a file that was copied to another name.
-    slot: u32,
-    /// Number of the segment in the log's sequence, never used again.
+    /// The number in the file name. Detects a file that was copied or renamed.
+    file_id: u32,
+    /// The segment's sequence number in the log. Never reused.
     generation: u32,
     /// Log position of the file's first byte.
     first_position: u64,
     segment_bytes: u64,
-    /// 0 the log of the partitions, 1 the log of the metadata.
+    /// 0 for the partition log, 1 for the metadata log.
     store: u32,
     crc: u32 = 0,
 
@@ -262,15 +260,15 @@ pub const SegmentHeader = extern struct {
         return crc32c(0, bytes[0 .. bytes.len - 4]);
     }
 
-    pub const Judgement = enum { good, empty, newer, bad };
+    pub const Validity = enum { good, empty, unsupported, bad };
 
-    /// `newer` only for a sound header: a flipped bit in the version is damage.
-    pub fn judge(header: *const SegmentHeader) Judgement {
+    /// `unsupported` requires a valid checksum: a flipped bit in the version is corruption.
+    pub fn validate(header: *const SegmentHeader) Validity {
         const bytes: *const [@sizeOf(SegmentHeader)]u8 = @ptrCast(header);
         if (std.mem.allEqual(u8, bytes, 0)) return .empty;
         if (!std.mem.eql(u8, &header.magic, &magic_expected)) return .bad;
         if (header.crc != header.checksum()) return .bad;
-        if (header.version != format_version) return .newer;
+        if (header.version != format_version) return .unsupported;
         return .good;
     }
 };
@@ -288,17 +286,17 @@ comptime {
     assert(@offsetOf(Header, "link_length") == 60);
     assert(@sizeOf(StreamName) == 24);
     assert(@sizeOf(StateCopy) == 24);
-    assert(@sizeOf(SidecarHead) == 16);
+    assert(@sizeOf(ProducerSnapshotHeader) == 16);
     assert(@sizeOf(SegmentHeader) == 80);
     assert(@sizeOf(SegmentHeader) <= segment_header_copy);
 }
 
-/// Fields of a RecordBatch v2, big-endian, by their place (KIP-98).
+/// Accessors for the big-endian header fields of a RecordBatch v2 (KIP-98).
 pub const Batch = struct {
     pub const header_bytes: u32 = 61;
     const crc_start = 21;
 
-    pub fn stamp_place(bytes: []u8, base: i64, epoch: u32) void {
+    pub fn set_offset_and_epoch(bytes: []u8, base: i64, epoch: u32) void {
         std.mem.writeInt(i64, bytes[0..8], base, .big);
         std.mem.writeInt(u32, bytes[12..16], epoch, .big);
     }
@@ -323,29 +321,29 @@ pub const Batch = struct {
         return std.mem.readInt(i64, bytes[35..43], .big);
     }
 
-    /// Whether a producer id stands in it, and a client has written it: it is no control batch.
-    pub fn idempotent(bytes: []const u8) bool {
+    /// Whether the batch has a producer id and is not a control batch.
+    pub fn is_idempotent(bytes: []const u8) bool {
         return std.mem.readInt(i64, bytes[43..51], .big) >= 0 and bytes[22] & 0x20 == 0;
     }
 
-    /// Whether the length in the batch is its length, and the format is the one that we keep.
-    pub fn shaped(bytes: []const u8) bool {
+    /// Whether the length field matches and the magic byte is 2.
+    pub fn is_well_formed(bytes: []const u8) bool {
         if (bytes.len < Batch.header_bytes) return false;
         if (std.mem.readInt(u32, bytes[8..12], .big) != bytes.len - 12) return false;
         return bytes[16] == 2;
     }
 
-    pub fn sound(bytes: []const u8) bool {
-        return shaped(bytes) and crc32c(0, bytes[crc_start..]) == crc(bytes);
+    pub fn is_intact(bytes: []const u8) bool {
+        return is_well_formed(bytes) and crc32c(0, bytes[crc_start..]) == crc(bytes);
     }
 };
 
-/// Whether a payload is the one that its (valid) header was written for.
-pub fn payload_valid(header: *const Header, payload: []const u8) bool {
+/// Whether a payload is intact and matches its header, which must be valid.
+pub fn is_payload_valid(header: *const Header, payload: []const u8) bool {
     assert(payload.len == header.length);
     switch (header.kind) {
         .batch => {
-            if (!Batch.sound(payload)) return false;
+            if (!Batch.is_intact(payload)) return false;
             if (Batch.crc(payload) != header.payload_crc) return false;
             if (Batch.base_offset(payload) != header.base) return false;
             return Batch.leader_epoch(payload) == header.epoch;
@@ -362,76 +360,76 @@ test "frame: a header is valid for one disk, generation and offset only" {
     header.generation = 7;
     header.offset = 4096;
     header.seal(11);
-    try testing.expect(header.valid(11, 7, 4096));
-    try testing.expect(!header.valid(12, 7, 4096));
-    try testing.expect(!header.valid(11, 8, 4096));
-    try testing.expect(!header.valid(11, 7, 4160));
+    try testing.expect(header.is_valid(11, 7, 4096));
+    try testing.expect(!header.is_valid(12, 7, 4096));
+    try testing.expect(!header.is_valid(11, 8, 4096));
+    try testing.expect(!header.is_valid(11, 7, 4160));
 }
 
-test "frame: one flipped bit of a header is seen and put right, two are only seen" {
+test "frame: one flipped header bit is corrected, and two are detected" {
     var header = std.mem.zeroes(Header);
     header.kind = .batch;
     header.generation = 1;
     header.offset = 4096;
     header.base = 76;
     header.seal(3);
-    const want = header;
+    const expected = header;
     const bytes: *[header_bytes]u8 = @ptrCast(&header);
     for (0..header_bytes * 8) |bit| {
         flip(bytes, bit);
-        try testing.expect(!header.valid(3, 1, 4096));
-        const mended = header.mended(3, 1, 4096).?;
-        try testing.expectEqualSlices(u8, std.mem.asBytes(&want), std.mem.asBytes(&mended));
-        try testing.expectEqual(null, header.mended(4, 1, 4096));
+        try testing.expect(!header.is_valid(3, 1, 4096));
+        const repaired = header.repaired(3, 1, 4096).?;
+        try testing.expectEqualSlices(u8, std.mem.asBytes(&expected), std.mem.asBytes(&repaired));
+        try testing.expectEqual(null, header.repaired(4, 1, 4096));
         const other = (bit + 1 + bit * 37 % 511) % 512;
         flip(bytes, other);
-        try testing.expectEqual(null, header.mended(3, 1, 4096));
+        try testing.expectEqual(null, header.repaired(3, 1, 4096));
         flip(bytes, other);
         flip(bytes, bit);
     }
-    try testing.expect(header.valid(3, 1, 4096));
+    try testing.expect(header.is_valid(3, 1, 4096));
 }
 
-test "frame: a header of another place is not mended into one of this" {
+test "frame: repair does not accept a header written for another location" {
     var header = std.mem.zeroes(Header);
     header.generation = 1;
     header.offset = 4096;
     header.seal(3);
-    try testing.expect(header.whole(3));
-    // One bit of the offset, and of the generation.
-    try testing.expectEqual(null, header.mended(3, 1, 4096 + 64));
-    try testing.expectEqual(null, header.mended(3, 3, 4096));
+    try testing.expect(header.is_intact(3));
+    // The offset differs by one bit, then the generation does.
+    try testing.expectEqual(null, header.repaired(3, 1, 4096 + 64));
+    try testing.expectEqual(null, header.repaired(3, 3, 4096));
 }
 
 fn flip(bytes: []u8, bit: usize) void {
     bytes[bit / 8] ^= @as(u8, 1) << @intCast(bit % 8);
 }
 
-test "frame: counts of starts are ordered over their wrap" {
-    try testing.expect(starts_ordered(1, 1));
-    try testing.expect(starts_ordered(1, 2));
-    try testing.expect(!starts_ordered(2, 1));
-    try testing.expect(starts_ordered(65535, 3));
-    try testing.expect(!starts_ordered(3, 65535));
+test "frame: boot counts compare correctly across wraparound" {
+    try testing.expect(are_boots_ordered(1, 1));
+    try testing.expect(are_boots_ordered(1, 2));
+    try testing.expect(!are_boots_ordered(2, 1));
+    try testing.expect(are_boots_ordered(65535, 3));
+    try testing.expect(!are_boots_ordered(3, 65535));
 }
 
-test "frame: a segment header tells empty, newer and bad apart" {
+test "frame: a segment header is classified as good, empty, unsupported or bad" {
     var header: SegmentHeader = .{
         .state = .log,
         .cluster_id = @splat(1),
         .disk_id = @splat(2),
-        .slot = 3,
+        .file_id = 3,
         .generation = 4,
         .first_position = 5,
         .segment_bytes = 6,
         .store = 0,
     };
-    try testing.expectEqual(.bad, header.judge());
+    try testing.expectEqual(.bad, header.validate());
     header.seal();
-    try testing.expectEqual(.good, header.judge());
+    try testing.expectEqual(.good, header.validate());
     header.version += 1;
-    try testing.expectEqual(.bad, header.judge());
+    try testing.expectEqual(.bad, header.validate());
     header.seal();
-    try testing.expectEqual(.newer, header.judge());
-    try testing.expectEqual(.empty, std.mem.zeroes(SegmentHeader).judge());
+    try testing.expectEqual(.unsupported, header.validate());
+    try testing.expectEqual(.empty, std.mem.zeroes(SegmentHeader).validate());
 }

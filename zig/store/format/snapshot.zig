@@ -1,5 +1,5 @@
-//! Snapshots of the metadata: `snapshot-<index>` beside the segments of the store, each written
-//! anew, synced and renamed. The newest two stay, so that a damaged one has a predecessor.
+//! Metadata snapshots, stored as `snapshot-<index>` next to the segments and written atomically.
+//! The newest two are kept, so there is a fallback if one is corrupt.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -11,7 +11,7 @@ const memory = @import("../../os/memory.zig");
 const Status = @import("../../abi/status.zig").Status;
 const status_of_io = @import("../../abi/status.zig").of_io;
 
-const kept_count = 2;
+const retained_count = 2;
 
 const Header = extern struct {
     magic: [8]u8 = magic_expected,
@@ -39,7 +39,7 @@ pub fn SnapshotsType(comptime Store: type) type {
     return struct {
         const Snapshots = @This();
 
-        /// Header and payload of the one that waits to be written. The store's lock guards it.
+        /// Header and payload of the queued snapshot. Guarded by the store's lock.
         pending: ?[]u8 = null,
         writing: bool = false,
         request: u32 = 0,
@@ -65,7 +65,7 @@ pub fn SnapshotsType(comptime Store: type) type {
             snapshots.pending = bytes;
             snapshots.request = request;
             snapshots.index = index;
-            store.settler_bell.ring();
+            store.maintenance_wakeup.ring();
             return .ok;
         }
 
@@ -74,7 +74,7 @@ pub fn SnapshotsType(comptime Store: type) type {
             snapshots.* = .{};
         }
 
-        /// On the settler's thread; false when nothing waits.
+        /// Writes the queued snapshot on the maintenance thread. Returns false if there is none.
         pub fn step(store: *Store) bool {
             const snapshots = &store.snapshots;
             store.lock.lock();
@@ -87,11 +87,11 @@ pub fn SnapshotsType(comptime Store: type) type {
             store.lock.unlock();
             defer memory.release(u8, bytes);
 
-            var answer: Status = .ok;
+            var result: Status = .ok;
             write_pending(store, bytes) catch |failure| {
-                answer = status_of_io(failure);
+                result = status_of_io(failure);
             };
-            if (answer == .ok) remove_old(store);
+            if (result == .ok) remove_old(store);
             store.lock.lock();
             defer store.notify();
             defer store.lock.unlock();
@@ -99,7 +99,7 @@ pub fn SnapshotsType(comptime Store: type) type {
             snapshots.writing = false;
             store.complete(.{
                 .kind = @backingInt(abi.CompletionKind.snapshot),
-                .status = @backingInt(answer),
+                .status = @backingInt(result),
                 .request = snapshots.request,
                 .slot = abi.slot_none,
                 .stream = 0,
@@ -138,7 +138,7 @@ pub fn SnapshotsType(comptime Store: type) type {
             try store.io.sync_dir(store.path_z(&buffers[0]));
         }
 
-        /// The highest indexes of the directory, from high to low.
+        /// The highest snapshot indexes on disk, in descending order.
         const Newest = struct {
             indexes: [8]u64 = @splat(0),
             count: u32 = 0,
@@ -149,13 +149,13 @@ pub fn SnapshotsType(comptime Store: type) type {
                 if (name.len != prefix.len + 16 or !std.mem.startsWith(u8, name, prefix)) return;
                 const index = std.fmt.parseInt(u64, name[prefix.len..], 10) catch return;
                 newest.lowest = @min(newest.lowest orelse index, index);
-                var place: u32 = newest.count;
-                while (place > 0 and newest.indexes[place - 1] < index) : (place -= 1) {
-                    if (place < newest.indexes.len) {
-                        newest.indexes[place] = newest.indexes[place - 1];
+                var at: u32 = newest.count;
+                while (at > 0 and newest.indexes[at - 1] < index) : (at -= 1) {
+                    if (at < newest.indexes.len) {
+                        newest.indexes[at] = newest.indexes[at - 1];
                     }
                 }
-                if (place < newest.indexes.len) newest.indexes[place] = index;
+                if (at < newest.indexes.len) newest.indexes[at] = index;
                 newest.count = @min(newest.count + 1, newest.indexes.len);
             }
         };
@@ -167,30 +167,30 @@ pub fn SnapshotsType(comptime Store: type) type {
             return newest;
         }
 
-        /// What cannot be removed now goes with the next one.
+        /// Best effort. Runs again after the next snapshot.
         fn remove_old(store: *Store) void {
             const newest = newest_of(store) catch return;
-            if (newest.count <= kept_count) return;
+            if (newest.count <= retained_count) return;
             const lowest = newest.lowest orelse return;
             var buffer: Store.PathBuffer = undefined;
             store.io.unlink(store.path_of(&buffer, "snapshot-{d:0>16}", .{lowest})) catch return;
         }
 
-        /// The newest sound snapshot. Reads the file in the call: for the start of a node.
+        /// Reads the newest valid snapshot. Blocks on I/O, so it is only for startup.
         pub fn read(store: *Store, out: *abi.Snapshot, destination: []u8) Status {
             out.* = .{};
             const newest = newest_of(store) catch |failure| return status_of_io(failure);
-            var answer: Status = .not_found;
+            var result: Status = .not_found;
             for (newest.indexes[0..newest.count]) |index| {
-                answer = read_one(store, index, out, destination) catch |failure|
+                result = read_one(store, index, out, destination) catch |failure|
                     status_of_io(failure);
-                switch (answer) {
-                    .ok, .too_small, .format => return answer,
+                switch (result) {
+                    .ok, .too_small, .format => return result,
                     else => {},
                 }
             }
-            // One was there and none is sound.
-            return if (newest.count == 0) .not_found else answer;
+            // If snapshots exist but none is valid, report the last error.
+            return if (newest.count == 0) .not_found else result;
         }
 
         fn read_one(
@@ -206,15 +206,15 @@ pub fn SnapshotsType(comptime Store: type) type {
 
             var header: Header = undefined;
             const header_bytes = std.mem.asBytes(&header);
-            if (try store.io.pread(file, header_bytes, 0) != header_bytes.len) return .damaged;
-            if (!std.mem.eql(u8, &header.magic, &Header.magic_expected)) return .damaged;
-            if (header.crc != header.checksum() or header.index != index) return .damaged;
+            if (try store.io.pread(file, header_bytes, 0) != header_bytes.len) return .corrupt;
+            if (!std.mem.eql(u8, &header.magic, &Header.magic_expected)) return .corrupt;
+            if (header.crc != header.checksum() or header.index != index) return .corrupt;
             if (header.version != frame.format_version) return .format;
             out.* = .{ .index = @floatFromInt(index), .bytes = @floatFromInt(header.bytes) };
             if (header.bytes > destination.len) return .too_small;
             const payload = destination[0..@intCast(header.bytes)];
-            if (try store.io.pread(file, payload, header_bytes.len) != payload.len) return .damaged;
-            return if (crc32c(0, payload) == header.payload_crc) .ok else .damaged;
+            if (try store.io.pread(file, payload, header_bytes.len) != payload.len) return .corrupt;
+            return if (crc32c(0, payload) == header.payload_crc) .ok else .corrupt;
         }
     };
 }

@@ -1,34 +1,32 @@
-//! The sorted directory of a sealed segment, a file beside it: one header per stream and epoch
-//! with its range, then the runs sorted by stream, epoch and offset, the places of the frames
-//! that are no batches, and the damaged ranges that are known.
+//! The index file of a sealed segment. Its sections are: one header per stream and epoch; the runs,
+//! sorted by stream, epoch and offset; the file offsets of state frames; and known corrupt ranges.
 //!
-//! Everything in it can be found again by a walk over the segment, so a damaged directory is
-//! rebuilt; what it lacks then is only the high watermarks of its streams.
+//! A corrupt index is rebuilt by scanning the segment.
 
 const std = @import("std");
 const assert = std.debug.assert;
-const arrival = @import("active.zig");
+const active = @import("active.zig");
 const blocks = @import("../format/blocks.zig");
-const damage_zig = @import("../recovery/corruption.zig");
+const corruption = @import("../recovery/corruption.zig");
 const frame = @import("../format/frame.zig");
 const io_layer = @import("../../os/io.zig");
 
 pub const FileHeader = extern struct {
     magic: [8]u8 = magic_expected,
     version: u32 = frame.format_version,
-    slot: u32,
+    file_id: u32,
     cluster_id: [16]u8,
     disk_id: [16]u8,
     generation: u32,
-    /// Offset behind the segment's last frame.
+    /// File offset after the segment's last frame.
     used: u32,
     first_position: u64,
     headers_count: u32,
     entries_count: u32,
     states_count: u32,
-    damages_count: u32,
+    corruptions_count: u32,
 
-    pub const magic_expected = "PYRDIRC\n".*;
+    pub const magic_expected = "PYRINDX\n".*;
 
     pub fn headers_block(_: *const FileHeader) u32 {
         return 1;
@@ -42,44 +40,43 @@ pub const FileHeader = extern struct {
         return header.entries_block() + blocks.blocks_of(Entry, header.entries_count);
     }
 
-    pub fn damages_block(header: *const FileHeader) u32 {
+    pub fn corruptions_block(header: *const FileHeader) u32 {
         return header.states_block() + blocks.blocks_of(u32, header.states_count);
     }
 
     pub fn blocks_count(header: *const FileHeader) u32 {
-        return header.damages_block() + blocks.blocks_of(damage_zig.Range, header.damages_count);
+        return header.corruptions_block() + blocks.blocks_of(corruption.Range, header.corruptions_count);
     }
 
-    /// What block `index` holds.
+    /// Returns the section that block `index` belongs to.
     pub fn kind_of(header: *const FileHeader, index: u32) u16 {
         if (index < header.headers_block()) return Section.file;
         if (index < header.entries_block()) return Section.headers;
         if (index < header.states_block()) return Section.entries;
-        return if (index < header.damages_block()) Section.states else Section.damages;
+        return if (index < header.corruptions_block()) Section.states else Section.corruptions;
     }
 };
 
-/// All runs of one stream and epoch in the segment. A stream whose offsets span more than 32
-/// bits here has several.
+/// Summarizes the runs of one stream and epoch. Offsets spanning over 32 bits need several.
 pub const Header = extern struct {
     stream: u32,
     epoch: u32,
     first: i64,
     end: i64,
     max_timestamp: i64,
-    /// Base offset of the run that holds it.
+    /// Base offset of the run with the maximum timestamp.
     max_timestamp_base: i64,
     high_watermark: i64,
-    /// Of payloads and frame headers.
+    /// Total size, including frame headers.
     bytes: u32,
     entry_first: u32,
     entry_count: u32,
-    /// 1: runs overlap, so their ends do not stand in order.
+    /// 1 if runs overlap, in which case their end offsets are not sorted.
     overlaps: u32,
 };
 
 pub const Entry = extern struct {
-    /// From the header's first offset.
+    /// Relative to the header's `first`.
     base_delta: u32,
     extent: u32,
     position: u32,
@@ -92,7 +89,7 @@ pub const Section = struct {
     pub const headers: u16 = 2;
     pub const entries: u16 = 3;
     pub const states: u16 = 4;
-    pub const damages: u16 = 5;
+    pub const corruptions: u16 = 5;
 };
 
 comptime {
@@ -101,9 +98,9 @@ comptime {
     assert(@sizeOf(Entry) == 24);
 }
 
-/// What a look-up found: a run, and those that follow it in the file without a gap.
+/// A matching run, merged with the runs that directly follow it in the file.
 pub const Found = struct {
-    /// The lowest offset at or above the one looked for that it holds.
+    /// Its lowest offset at or above the queried offset.
     key: i64,
     base: i64,
     end: i64,
@@ -116,44 +113,45 @@ pub const Found = struct {
 pub const Query = struct {
     stream: u32,
     offset: i64,
-    /// Runs with a lower highest timestamp do not count.
+    /// Skips runs whose maximum timestamp is lower.
     minimum_timestamp: i64 = std.math.minInt(i64),
-    /// 0: of all epochs.
+    /// 0 matches any epoch.
     epoch: u32 = 0,
-    /// How many bytes of following runs are worth joining.
+    /// Size limit for merging adjacent runs.
     bytes_max: u32,
 };
 
-pub const Answer = struct {
+pub const Result = struct {
     found: ?Found = null,
-    /// The stream has runs here; some of them, perhaps cut, reach beyond the offset.
-    here: bool = false,
-    reaches: bool = false,
+    /// Whether the stream has runs in this segment, and whether any of them, ignoring truncations,
+    /// ends after the queried offset.
+    has_stream: bool = false,
+    has_later_offsets: bool = false,
 
-    pub fn all_below(answer: *const Answer) bool {
-        return answer.here and !answer.reaches;
+    pub fn all_below(result: *const Result) bool {
+        return result.has_stream and !result.has_later_offsets;
     }
 };
 
-pub fn SealedType(comptime Store: type) type {
+pub fn SealedIndexType(comptime Store: type) type {
     return struct {
         pub const Reader = blocks.ReaderType(Store.Io);
         const Writer = blocks.WriterType(Store.Io);
 
-        /// On the settler's thread: `order` and `buffer` are its own.
+        /// Writes the index file atomically. `order` and `buffer` are scratch space.
         pub fn write(
             store: *Store,
-            slot: u32,
-            table: *const arrival.Table,
+            file_id: u32,
+            table: *const active.Table,
             order: []u32,
             buffer: []blocks.Block,
         ) io_layer.Error!void {
-            const segment = &store.segments.segments[slot];
+            const segment = &store.segments.segments[file_id];
             assert(table.generation == segment.generation);
-            for (order[0..table.count], 0..) |*place, index| place.* = @intCast(index);
+            for (order[0..table.count], 0..) |*item, index| item.* = @intCast(index);
             std.mem.sortUnstable(u32, order[0..table.count], table.runs, run_before);
             var paths: [2]Store.PathBuffer = undefined;
-            const new = store.path_of(&paths[0], "{d:0>10}.dir.new", .{slot});
+            const new = store.path_of(&paths[0], "{d:0>10}.index.new", .{file_id});
             const file = try store.io.open(new, .create_or_open);
             {
                 defer store.io.close(file);
@@ -166,15 +164,15 @@ pub fn SealedType(comptime Store: type) type {
                     .generation = segment.generation,
                     .buffer = buffer,
                 };
-                try write_sections(store, slot, table, order[0..table.count], &writer);
+                try write_sections(store, file_id, table, order[0..table.count], &writer);
                 try writer.finish();
                 try store.io.sync(file);
             }
-            try store.io.rename(new, store.path_of(&paths[1], "{d:0>10}.dir", .{slot}));
+            try store.io.rename(new, store.path_of(&paths[1], "{d:0>10}.index", .{file_id}));
             try store.io.sync_dir(store.path_z(&paths[0]));
         }
 
-        fn run_before(runs: []arrival.Run, a: u32, b: u32) bool {
+        fn run_before(runs: []active.Run, a: u32, b: u32) bool {
             const left = &runs[a];
             const right = &runs[b];
             if (left.stream != right.stream) return left.stream < right.stream;
@@ -185,21 +183,21 @@ pub fn SealedType(comptime Store: type) type {
 
         fn write_sections(
             store: *Store,
-            slot: u32,
-            table: *const arrival.Table,
+            file_id: u32,
+            table: *const active.Table,
             order: []const u32,
             writer: *Writer,
         ) io_layer.Error!void {
-            const segment = &store.segments.segments[slot];
+            const segment = &store.segments.segments[file_id];
             const first_position = segment.first_position;
             store.lock.lock();
-            const damages = store.damage.count_within(first_position, segment.end_position());
+            const corruptions = store.corruption.count_within(first_position, segment.end_position());
             store.lock.unlock();
             var groups: Groups = .{ .runs = table.runs, .order = order };
             var headers_count: u32 = 0;
             while (groups.next()) |_| headers_count += 1;
             try writer.put(Section.file, &FileHeader{
-                .slot = slot,
+                .file_id = file_id,
                 .cluster_id = store.identity.cluster_id,
                 .disk_id = store.identity.disk_id,
                 .generation = segment.generation,
@@ -208,13 +206,13 @@ pub fn SealedType(comptime Store: type) type {
                 .headers_count = headers_count,
                 .entries_count = table.count,
                 .states_count = table.states_count,
-                .damages_count = damages,
+                .corruptions_count = corruptions,
             });
             groups.at = 0;
             while (groups.next()) |header| {
                 var record = header;
                 store.lock.lock();
-                if (store.streams.known(header.stream)) |stream| {
+                if (store.streams.get_any(header.stream)) |stream| {
                     record.high_watermark = stream.high_watermark;
                 }
                 store.lock.unlock();
@@ -236,17 +234,17 @@ pub fn SealedType(comptime Store: type) type {
             for (table.states[0..table.states_count]) |*state| {
                 try writer.put(Section.states, state);
             }
-            for (0..damages) |nth| {
+            for (0..corruptions) |nth| {
                 store.lock.lock();
-                const record = store.damage.within(first_position, segment.end_position(), @intCast(nth));
+                const record = store.corruption.within(first_position, segment.end_position(), @intCast(nth));
                 store.lock.unlock();
-                try writer.put(Section.damages, &record);
+                try writer.put(Section.corruptions, &record);
             }
         }
 
-        /// Cuts the sorted runs into pieces of one stream and epoch.
+        /// Iterates over the sorted runs, grouped by stream and epoch.
         const Groups = struct {
-            runs: []const arrival.Run,
+            runs: []const active.Run,
             order: []const u32,
             at: u32 = 0,
 
@@ -283,12 +281,12 @@ pub fn SealedType(comptime Store: type) type {
             }
         };
 
-        /// Block 0, for the segment that it lies beside.
-        pub fn file_header(reader: *Reader, store: *const Store, slot: u32) Reader.Error!FileHeader {
+        /// Reads block 0 and checks that it belongs to this segment.
+        pub fn file_header(reader: *Reader, store: *const Store, file_id: u32) Reader.Error!FileHeader {
             const found = try reader.record(FileHeader, Section.file, 0, 0);
-            if (!std.mem.eql(u8, &found.magic, &FileHeader.magic_expected)) return error.Damaged;
-            if (!std.mem.eql(u8, &found.disk_id, &store.identity.disk_id)) return error.Damaged;
-            if (found.slot != slot or found.generation != reader.generation) return error.Damaged;
+            if (!std.mem.eql(u8, &found.magic, &FileHeader.magic_expected)) return error.Corrupt;
+            if (!std.mem.eql(u8, &found.disk_id, &store.identity.disk_id)) return error.Corrupt;
+            if (found.file_id != file_id or found.generation != reader.generation) return error.Corrupt;
             return found.*;
         }
 
@@ -296,21 +294,21 @@ pub fn SealedType(comptime Store: type) type {
             return .{ .io = store.io, .file = file, .seed = store.seed, .generation = generation };
         }
 
-        /// Without the lock, in a pinned segment.
+        /// The segment must be pinned, and the caller must not hold the lock.
         pub fn find(
             store: *Store,
-            slot: u32,
+            file_id: u32,
             generation: u32,
             first_position: u64,
             query: Query,
-        ) Reader.Error!Answer {
-            const entry = try Store.Files.acquire(store, .directory, slot, generation);
-            defer Store.Files.release(store, entry);
+        ) Reader.Error!Result {
+            const entry = try Store.FdCache.acquire(store, .index, file_id, generation);
+            defer Store.FdCache.release(store, entry);
 
             var reader = reader_of(store, entry.file.?, generation);
-            const file = try file_header(&reader, store, slot);
+            const file = try file_header(&reader, store, file_id);
             var nth = try first_header(&reader, &file, query.stream);
-            var answer: Answer = .{};
+            var result: Result = .{};
             while (nth < file.headers_count) : (nth += 1) {
                 const header = (try reader.record(
                     Header,
@@ -319,24 +317,24 @@ pub fn SealedType(comptime Store: type) type {
                     nth,
                 )).*;
                 if (header.stream != query.stream) break;
-                answer.here = true;
+                result.has_stream = true;
                 if (header.end <= query.offset) continue;
-                answer.reaches = true;
+                result.has_later_offsets = true;
                 if (header.max_timestamp < query.minimum_timestamp) continue;
                 if (query.epoch != 0 and header.epoch != query.epoch) continue;
                 const found = try find_entry(store, &reader, &file, &header, first_position, query) orelse
                     continue;
-                const best = answer.found orelse {
-                    answer.found = found;
+                const best = result.found orelse {
+                    result.found = found;
                     continue;
                 };
-                // Of two that hold the offset the newer epoch counts.
-                if (found.key <= best.key) answer.found = found;
+                // If two runs contain the offset, the newer epoch wins.
+                if (found.key <= best.key) result.found = found;
             }
-            return answer;
+            return result;
         }
 
-        /// The first header whose stream is not below the one looked for.
+        /// Returns the number of the first header whose stream id is at least `stream`.
         fn first_header(reader: *Reader, file: *const FileHeader, stream: u32) Reader.Error!u32 {
             var low: u32 = 0;
             var high = file.headers_count;
@@ -362,7 +360,7 @@ pub fn SealedType(comptime Store: type) type {
             query: Query,
         ) Reader.Error!?Found {
             var nth: u32 = 0;
-            if (header.overlaps == 0) nth = try entry_behind(reader, file, header, query.offset);
+            if (header.overlaps == 0) nth = try first_entry_after(reader, file, header, query.offset);
             var best: ?Found = null;
             while (nth < header.entry_count) : (nth += 1) {
                 const entry = (try entry_at(reader, file, header, nth)).*;
@@ -385,7 +383,7 @@ pub fn SealedType(comptime Store: type) type {
                     if (visible < end) return found;
                     return try join(store, reader, file, header, nth, found, query);
                 }
-                // Of two that hold the offset the one that came later counts.
+                // If two runs contain the offset, the one appended later wins.
                 const better = if (best) |known|
                     found.key < known.key or
                         (found.key == known.key and found.position > known.position)
@@ -396,8 +394,8 @@ pub fn SealedType(comptime Store: type) type {
             return best;
         }
 
-        /// The first entry that ends behind the offset; ends stand in order.
-        fn entry_behind(
+        /// Returns the first entry that ends after `offset`. The entries must not overlap.
+        fn first_entry_after(
             reader: *Reader,
             file: *const FileHeader,
             header: *const Header,
@@ -456,45 +454,45 @@ pub fn SealedType(comptime Store: type) type {
             return found;
         }
 
-        /// Walks the headers of a sealed segment from `nth` on, for the settler and the start.
-        pub const HeaderWalk = struct {
+        /// Iterates over the stream headers of an index file.
+        pub const HeaderIterator = struct {
             reader: Reader,
             file: FileHeader,
             nth: u32 = 0,
 
-            pub fn init(store: *Store, slot: u32, generation: u32, handle: io_layer.File) Reader.Error!HeaderWalk {
+            pub fn init(store: *Store, file_id: u32, generation: u32, handle: io_layer.File) Reader.Error!HeaderIterator {
                 var reader = reader_of(store, handle, generation);
-                const file = try file_header(&reader, store, slot);
+                const file = try file_header(&reader, store, file_id);
                 return .{ .reader = reader, .file = file };
             }
 
-            pub fn next(walk: *HeaderWalk) Reader.Error!?Header {
-                if (walk.nth == walk.file.headers_count) return null;
-                const header = try walk.reader.record(
+            pub fn next(iterator: *HeaderIterator) Reader.Error!?Header {
+                if (iterator.nth == iterator.file.headers_count) return null;
+                const header = try iterator.reader.record(
                     Header,
                     Section.headers,
-                    walk.file.headers_block(),
-                    walk.nth,
+                    iterator.file.headers_block(),
+                    iterator.nth,
                 );
-                walk.nth += 1;
+                iterator.nth += 1;
                 return header.*;
             }
 
-            pub fn state(walk: *HeaderWalk, nth: u32) Reader.Error!u32 {
-                return (try walk.reader.record(u32, Section.states, walk.file.states_block(), nth)).*;
+            pub fn state(iterator: *HeaderIterator, nth: u32) Reader.Error!u32 {
+                return (try iterator.reader.record(u32, Section.states, iterator.file.states_block(), nth)).*;
             }
 
-            pub fn damage(walk: *HeaderWalk, nth: u32) Reader.Error!damage_zig.Range {
-                return (try walk.reader.record(
-                    damage_zig.Range,
-                    Section.damages,
-                    walk.file.damages_block(),
+            pub fn corrupt_range(iterator: *HeaderIterator, nth: u32) Reader.Error!corruption.Range {
+                return (try iterator.reader.record(
+                    corruption.Range,
+                    Section.corruptions,
+                    iterator.file.corruptions_block(),
                     nth,
                 )).*;
             }
 
-            pub fn entry(walk: *HeaderWalk, header: *const Header, nth: u32) Reader.Error!Entry {
-                return (try entry_at(&walk.reader, &walk.file, header, nth)).*;
+            pub fn entry(iterator: *HeaderIterator, header: *const Header, nth: u32) Reader.Error!Entry {
+                return (try entry_at(&iterator.reader, &iterator.file, header, nth)).*;
             }
         };
     };

@@ -1,254 +1,253 @@
-//! Where a walk finds its next piece: first in the directories in memory, then in those of the
-//! sealed segments.
+//! Finds a cursor's next chunk, first in the active index and then in the sealed indexes.
 //!
-//! From some offset on a stream is *ordered*: no frame came late there, the segments hold its offsets
-//! in their own order, and the first hit is the answer. An offset below is looked for everywhere, and
-//! the lowest that is found counts; of two copies the later one, which was stored because the other is
-//! damaged.
+//! At or above a stream's `ordered_from`, log order equals offset order, so the first match is the
+//! result. Below it, every segment may have to be searched and the lowest offset wins. If a batch
+//! is stored twice, the later frame wins, because it may replace a corrupt one.
 
 const std = @import("std");
 const assert = std.debug.assert;
-const arrival = @import("active.zig");
+const active = @import("active.zig");
 const limits = @import("../limits.zig");
 const sealed = @import("sealed.zig");
 const segments = @import("../segments.zig");
 const streams = @import("../streams.zig");
 const tail = @import("../read/tail.zig");
-const Piece = @import("../read/cursor.zig").Piece;
-const damage_zig = @import("../recovery/corruption.zig");
+const Chunk = @import("../read/cursor.zig").Chunk;
 
 const timestamp_any = std.math.minInt(i64);
 
-/// Where the last piece of a stream was found in a sealed segment: the next one of a sequential
-/// reader lies there or behind.
-pub const Places = struct {
-    const Place = struct { stream: u32 = 0, generation: u32 = 0, offset: i64 = 0 };
+/// Remembers the sealed segment where a read ended, so the next sequential read starts there.
+pub const ReadHints = struct {
+    const Hint = struct { stream: u32 = 0, generation: u32 = 0, offset: i64 = 0 };
 
-    places: [limits.places_max]Place = @splat(.{}),
+    read_hints: [limits.read_hints_max]Hint = @splat(.{}),
 
-    fn of(places: *Places, stream: u32, offset: i64) *Place {
+    fn of(read_hints: *ReadHints, stream: u32, offset: i64) *Hint {
         const mixed = (@as(u64, stream) << 32 ^ @as(u64, @bitCast(offset))) *% 0x9e3779b97f4a7c15;
-        return &places.places[(mixed >> 40) % limits.places_max];
+        return &read_hints.read_hints[(mixed >> 40) % limits.read_hints_max];
     }
 
-    pub fn remember(places: *Places, stream: u32, offset: i64, generation: u32) void {
-        places.of(stream, offset).* = .{
+    pub fn remember(read_hints: *ReadHints, stream: u32, offset: i64, generation: u32) void {
+        read_hints.of(stream, offset).* = .{
             .stream = stream,
             .offset = offset,
             .generation = generation,
         };
     }
 
-    pub fn find(places: *Places, stream: u32, offset: i64) ?u32 {
-        const place = places.of(stream, offset);
-        return if (place.stream == stream and place.offset == offset) place.generation else null;
+    pub fn find(read_hints: *ReadHints, stream: u32, offset: i64) ?u32 {
+        const hint = read_hints.of(stream, offset);
+        return if (hint.stream == stream and hint.offset == offset) hint.generation else null;
     }
 };
 
 pub fn SearchType(comptime Store: type) type {
     return struct {
-        const Walk = Store.Reader.Walk;
-        const Plan = enum { piece, finished, search };
+        const Cursor = Store.Reader.Cursor;
+        const Plan = enum { chunk, finished, search };
 
-        /// Under the lock: what memory alone can say.
-        pub fn plan(walk: *Walk) Plan {
-            const store = walk.store;
-            const stream = store.streams.get(walk.want.stream) orelse return finish(walk, .stale);
-            var want = walk.want;
-            want.offset = walk.next_offset;
-            switch (tail.range_of(stream, &want)) {
-                .trimmed => return finish(walk, .out_of_range),
-                .empty => return finish(walk, .empty),
-                .behind => return conclude(walk, stream),
+        /// Searches only the active index. Requires the lock.
+        pub fn plan(cursor: *Cursor) Plan {
+            const store = cursor.store;
+            const stream = store.streams.get(cursor.query.stream) orelse return finish(cursor, .stale);
+            var query = cursor.query;
+            query.offset = cursor.next_offset;
+            switch (tail.range_of(stream, &query)) {
+                .trimmed => return finish(cursor, .out_of_range),
+                .empty => return finish(cursor, .empty),
+                .past_end => return finish_not_found(cursor, stream),
                 .inside => {},
             }
-            if (!stream.ordered(walk.next_offset)) {
-                if (walk.minimum_timestamp != timestamp_any) return .search;
-                const holder = Store.Tail.holding(store, stream, want.epoch, walk.next_offset) orelse
+            if (!stream.is_ordered(cursor.next_offset)) {
+                if (cursor.minimum_timestamp != timestamp_any) return .search;
+                const containing = Store.Tail.find_containing(store, stream, query.epoch, cursor.next_offset) orelse
                     return .search;
-                walk.take_run(stream, holder);
-                return .piece;
+                cursor.select_run(stream, containing);
+                return .chunk;
             }
-            const floor = store.directory.floor(stream, walk.next_offset) orelse return .search;
-            // Older segments end where this run starts, or before.
-            var at: ?arrival.Place = floor;
-            while (at) |place| : (at = store.directory.next(place)) {
-                if (!wanted(walk, place)) continue;
-                const key = @max(place.run.base, walk.next_offset);
-                if (Store.Tail.visible_end(store, stream, place) > key) break;
+            const floor = store.active_index.floor(stream, cursor.next_offset) orelse return .search;
+            // Older segments end at or before the start of this run.
+            var at: ?active.RunRef = floor;
+            while (at) |ref| : (at = store.active_index.next(ref)) {
+                if (!matches(cursor, ref)) continue;
+                const key = @max(ref.run.base, cursor.next_offset);
+                if (Store.Tail.visible_end(store, stream, ref) > key) break;
             }
-            const found = at orelse return conclude(walk, stream);
-            if (found.run.base > walk.next_offset) {
-                if (is_damaged(walk, found.run.base)) return .finished;
+            const found = at orelse return finish_not_found(cursor, stream);
+            if (found.run.base > cursor.next_offset) {
+                if (fail_if_corrupt(cursor, found.run.base)) return .finished;
             }
-            walk.take_run(stream, found);
-            return .piece;
+            cursor.select_run(stream, found);
+            return .chunk;
         }
 
-        fn wanted(walk: *const Walk, place: arrival.Place) bool {
-            if (place.run.max_timestamp < walk.minimum_timestamp) return false;
-            return walk.want.epoch == 0 or place.run.epoch == walk.want.epoch;
+        fn matches(cursor: *const Cursor, ref: active.RunRef) bool {
+            if (ref.run.max_timestamp < cursor.minimum_timestamp) return false;
+            return cursor.query.epoch == 0 or ref.run.epoch == cursor.query.epoch;
         }
 
-        fn finish(walk: *Walk, outcome: Walk.Outcome) Plan {
-            walk.finish(outcome);
+        fn finish(cursor: *Cursor, outcome: Cursor.Outcome) Plan {
+            cursor.finish(outcome);
             return .finished;
         }
 
-        /// A gap in front of what is stored next may be a hole that damage tore.
-        fn is_damaged(walk: *Walk, next: i64) bool {
-            // Runs that were passed over for their timestamps are no gap.
-            if (walk.minimum_timestamp != timestamp_any) return false;
-            const range = walk.store.damage.covers(walk.want.stream, walk.next_offset) orelse
+        /// Fails the cursor and returns true if corruption may explain the gap before `next`.
+        fn fail_if_corrupt(cursor: *Cursor, next: i64) bool {
+            // Runs skipped by the timestamp filter are not a gap.
+            if (cursor.minimum_timestamp != timestamp_any) return false;
+            const range = cursor.store.corruption.covers(cursor.query.stream, cursor.next_offset) orelse
                 return false;
-            walk.finish_damaged(range, @min(next, range.end_offset));
+            cursor.finish_corrupt(range, @min(next, range.end_offset));
             return true;
         }
 
-        /// Nothing is stored at or behind the offset.
-        fn conclude(walk: *Walk, stream: *const streams.Stream) Plan {
-            if (is_damaged(walk, stream.end)) return .finished;
-            return finish(walk, .absent);
+        /// Finishes a cursor that found nothing at or after its offset.
+        fn finish_not_found(cursor: *Cursor, stream: *const streams.Stream) Plan {
+            if (fail_if_corrupt(cursor, stream.end)) return .finished;
+            return finish(cursor, .absent);
         }
 
-        /// Of an ordered stream all runs in memory lie behind the offset.
-        fn memory_oldest(walk: *const Walk, stream: *const streams.Stream) ?arrival.Place {
-            const store = walk.store;
-            var at = store.directory.oldest(stream);
-            while (at) |place| : (at = store.directory.next(place)) {
-                if (!wanted(walk, place)) continue;
-                const key = @max(place.run.base, walk.next_offset);
-                if (Store.Tail.visible_end(store, stream, place) > key) return place;
+        /// For an ordered stream, all of whose in-memory runs start after the offset.
+        fn memory_oldest(cursor: *const Cursor, stream: *const streams.Stream) ?active.RunRef {
+            const store = cursor.store;
+            var at = store.active_index.oldest(stream);
+            while (at) |ref| : (at = store.active_index.next(ref)) {
+                if (!matches(cursor, ref)) continue;
+                const key = @max(ref.run.base, cursor.next_offset);
+                if (Store.Tail.visible_end(store, stream, ref) > key) return ref;
             }
             return null;
         }
 
-        /// The lowest run in memory that counts; of two that hold the offset the newer one.
-        fn memory_best(walk: *const Walk, stream: *const streams.Stream) ?arrival.Place {
-            const store = walk.store;
-            if (stream.ordered(walk.next_offset)) return memory_oldest(walk, stream);
-            if (walk.minimum_timestamp == timestamp_any) return memory_next(walk, stream);
-            var best: ?arrival.Place = null;
+        /// Returns the matching in-memory run with the lowest offset, preferring the newer on a
+        /// tie.
+        fn memory_best(cursor: *const Cursor, stream: *const streams.Stream) ?active.RunRef {
+            const store = cursor.store;
+            if (stream.is_ordered(cursor.next_offset)) return memory_oldest(cursor, stream);
+            if (cursor.minimum_timestamp == timestamp_any) return memory_next(cursor, stream);
+            var best: ?active.RunRef = null;
             var best_key: i64 = std.math.maxInt(i64);
-            var at = store.directory.newest(stream);
-            while (at) |place| : (at = store.directory.previous(place)) {
-                if (!wanted(walk, place)) continue;
-                const visible = Store.Tail.visible_end(store, stream, place);
-                const key = @max(place.run.base, walk.next_offset);
+            var at = store.active_index.newest(stream);
+            while (at) |ref| : (at = store.active_index.previous(ref)) {
+                if (!matches(cursor, ref)) continue;
+                const visible = Store.Tail.visible_end(store, stream, ref);
+                const key = @max(ref.run.base, cursor.next_offset);
                 if (visible <= key or key >= best_key) continue;
-                best = place;
+                best = ref;
                 best_key = key;
             }
             return best;
         }
 
-        fn memory_next(walk: *const Walk, stream: *const streams.Stream) ?arrival.Place {
-            const store = walk.store;
-            const epoch = walk.want.epoch;
-            var offset = walk.next_offset;
+        fn memory_next(cursor: *const Cursor, stream: *const streams.Stream) ?active.RunRef {
+            const store = cursor.store;
+            const epoch = cursor.query.epoch;
+            var offset = cursor.next_offset;
             while (true) {
-                if (Store.Tail.holding(store, stream, epoch, offset)) |found| return found;
-                // Hidden, or of another epoch, if nothing is found there.
-                offset = store.directory.next_base(stream, offset) orelse return null;
+                if (Store.Tail.find_containing(store, stream, epoch, offset)) |found| return found;
+                // The run at this offset, if any, is truncated or belongs to another epoch.
+                offset = store.active_index.next_base(stream, offset) orelse return null;
             }
         }
 
         const Scan = struct {
-            walk: *Walk,
-            ordered: bool,
-            best: ?Piece = null,
+            cursor: *Cursor,
+            is_ordered: bool,
+            best: ?Chunk = null,
             best_key: i64 = std.math.maxInt(i64),
             best_pinned: bool = false,
-            /// The best one is a run of a directory in memory.
+            /// `best` came from the active index.
             best_in_memory: bool = false,
         };
 
-        /// Without the lock. True: `walk.piece` is set and pinned, its bytes lie in a file.
-        pub fn run(walk: *Walk) bool {
-            const store = walk.store;
+        /// Searches all indexes. The caller must not hold the lock. Returns true if `cursor.chunk`
+        /// is set and pinned and must be read from its file.
+        pub fn run(cursor: *Cursor) bool {
+            const store = cursor.store;
             while (true) {
                 store.lock.lock();
-                const stream = store.streams.get(walk.want.stream) orelse {
+                const stream = store.streams.get(cursor.query.stream) orelse {
                     store.lock.unlock();
-                    walk.finish(.stale);
+                    cursor.finish(.stale);
                     return false;
                 };
-                var scan: Scan = .{ .walk = walk, .ordered = stream.ordered(walk.next_offset) };
-                if (memory_best(walk, stream)) |place| {
-                    walk.take_run(stream, place);
-                    scan.best = walk.piece;
-                    scan.best_key = @max(walk.piece.?.base, walk.next_offset);
+                var scan: Scan = .{ .cursor = cursor, .is_ordered = stream.is_ordered(cursor.next_offset) };
+                if (memory_best(cursor, stream)) |ref| {
+                    cursor.select_run(stream, ref);
+                    scan.best = cursor.chunk;
+                    scan.best_key = @max(cursor.chunk.?.base, cursor.next_offset);
                     scan.best_in_memory = true;
-                    walk.piece = null;
+                    cursor.chunk = null;
                 }
-                const nearer_start = walk.next_offset - stream.log_start < stream.end - walk.next_offset;
-                const place = if (walk.doubt == null)
-                    store.places.find(walk.want.stream, walk.next_offset)
+                const nearer_start = cursor.next_offset - stream.log_start < stream.end - cursor.next_offset;
+                const hint = if (cursor.suspect_position == null)
+                    store.read_hints.find(cursor.query.stream, cursor.next_offset)
                 else
                     null;
                 store.lock.unlock();
-                const fine = if (scan.ordered and walk.minimum_timestamp == timestamp_any and
-                    (place != null or nearer_start))
-                    upwards(&scan, place orelse 0)
+                const ok = if (scan.is_ordered and cursor.minimum_timestamp == timestamp_any and
+                    (hint != null or nearer_start))
+                    search_forward(&scan, hint orelse 0)
                 else
-                    downwards(&scan, place);
-                if (!fine) return false;
-                switch (settle(&scan)) {
-                    .done => return walk.pinned,
-                    .again => {},
+                    search_backward(&scan, hint);
+                if (!ok) return false;
+                switch (accept_best(&scan)) {
+                    .done => return cursor.pinned,
+                    .retry => {},
                 }
             }
         }
 
-        /// From old to new: the first hit of an ordered stream is the lowest.
-        fn upwards(scan: *Scan, start: u32) bool {
+        /// Searches oldest first. In an ordered stream, the first match has the lowest offset.
+        fn search_forward(scan: *Scan, start: u32) bool {
             var generation = start;
-            while (pin_from(scan, generation)) |slot| {
-                const segment = &scan.walk.store.segments.segments[slot];
+            while (pin_from(scan, generation)) |file_id| {
+                const segment = &scan.cursor.store.segments.segments[file_id];
                 generation = segment.generation + 1;
-                if (!look(scan, slot)) return false;
+                if (!search_segment(scan, file_id)) return false;
                 if (scan.best != null and !scan.best_in_memory) return true;
             }
             return true;
         }
 
-        /// From new to old: the newest copy of what holds the offset.
-        fn downwards(scan: *Scan, place: ?u32) bool {
-            const walk = scan.walk;
-            const any_time = walk.minimum_timestamp == timestamp_any;
-            if (any_time and scan.best_key == walk.next_offset) return true;
-            if (any_time and place != null) {
-                // Of two copies this may be the older one: that is doubted when it is damaged.
-                if (pin_from(scan, place.?)) |slot| if (!look(scan, slot)) return false;
-                if (scan.best_key == walk.next_offset) return true;
+        /// Searches newest first, to find the latest frame that contains the offset.
+        fn search_backward(scan: *Scan, hint: ?u32) bool {
+            const cursor = scan.cursor;
+            const any_time = cursor.minimum_timestamp == timestamp_any;
+            if (any_time and scan.best_key == cursor.next_offset) return true;
+            if (any_time and hint != null) {
+                // The hint may lead to an older duplicate. If that is corrupt, the cursor retries
+                // without the hint.
+                if (pin_from(scan, hint.?)) |file_id| if (!search_segment(scan, file_id)) return false;
+                if (scan.best_key == cursor.next_offset) return true;
             }
             var generation: u32 = std.math.maxInt(u32);
-            while (pin_below(scan, generation)) |slot| {
-                const segment = &walk.store.segments.segments[slot];
+            while (pin_below(scan, generation)) |file_id| {
+                const segment = &cursor.store.segments.segments[file_id];
                 generation = segment.generation;
-                if (!look(scan, slot)) return false;
+                if (!search_segment(scan, file_id)) return false;
                 if (!any_time) continue;
-                if (scan.best_key == walk.next_offset) return true;
-                if (scan.ordered and scan.walk.all_below) return true;
+                if (scan.best_key == cursor.next_offset) return true;
+                if (scan.is_ordered and scan.cursor.all_below) return true;
             }
             return true;
         }
 
-        /// The next segment at or above a generation that only its sorted directory speaks for.
+        /// Pins the first segment at or above `generation` that is not in the active index.
         fn pin_from(scan: *Scan, generation: u32) ?u32 {
-            const store = scan.walk.store;
+            const store = scan.cursor.store;
             store.lock.lock();
             defer store.lock.unlock();
 
             const table = &store.segments;
-            for (table.live[table.live_from(generation)..table.live_count]) |slot| {
-                if (pin(store, slot)) return slot;
+            for (table.live[table.live_from(generation)..table.live_count]) |file_id| {
+                if (pin(store, file_id)) return file_id;
             }
             return null;
         }
 
         fn pin_below(scan: *Scan, generation: u32) ?u32 {
-            const store = scan.walk.store;
+            const store = scan.cursor.store;
             store.lock.lock();
             defer store.lock.unlock();
 
@@ -261,43 +260,43 @@ pub fn SearchType(comptime Store: type) type {
             return null;
         }
 
-        fn pin(store: *Store, slot: u32) bool {
-            const segment = &store.segments.segments[slot];
+        fn pin(store: *Store, file_id: u32) bool {
+            const segment = &store.segments.segments[file_id];
             if (segment.state != .sealed or segment.table != segments.table_none) return false;
             segment.pins += 1;
             return true;
         }
 
-        /// Looks into one pinned segment; keeps the pin if what it found is the best so far.
-        /// False: its directory cannot be read, and nobody knows what it holds.
-        fn look(scan: *Scan, slot: u32) bool {
-            const walk = scan.walk;
-            const store = walk.store;
-            const segment = &store.segments.segments[slot];
-            const answer = Store.Sealed.find(store, slot, segment.generation, segment.first_position, .{
-                .stream = walk.want.stream,
-                .offset = walk.next_offset,
-                .minimum_timestamp = walk.minimum_timestamp,
-                .epoch = walk.want.epoch,
-                .bytes_max = @intCast(@min(walk.scratch.len, walk.want.bytes_max)),
+        /// Searches one pinned segment, and keeps the pin only if it has the best match so far.
+        /// Returns false if the segment's index is unreadable.
+        fn search_segment(scan: *Scan, file_id: u32) bool {
+            const cursor = scan.cursor;
+            const store = cursor.store;
+            const segment = &store.segments.segments[file_id];
+            const result = Store.SealedIndex.find(store, file_id, segment.generation, segment.first_position, .{
+                .stream = cursor.query.stream,
+                .offset = cursor.next_offset,
+                .minimum_timestamp = cursor.minimum_timestamp,
+                .epoch = cursor.query.epoch,
+                .bytes_max = @intCast(@min(cursor.scratch.len, cursor.query.bytes_max)),
             }) catch |failure| {
-                if (scan.best_pinned) store.unpin(scan.best.?.slot);
-                directory_fault(walk, slot, failure == error.Damaged);
-                store.unpin(slot);
+                if (scan.best_pinned) store.unpin(scan.best.?.file_id);
+                fail_on_index_error(cursor, file_id, failure == error.Corrupt);
+                store.unpin(file_id);
                 return false;
             };
-            walk.all_below = answer.all_below();
-            const found = answer.found orelse {
-                store.unpin(slot);
+            cursor.all_below = result.all_below();
+            const found = result.found orelse {
+                store.unpin(file_id);
                 return true;
             };
             if (found.key >= scan.best_key) {
-                store.unpin(slot);
+                store.unpin(file_id);
                 return true;
             }
-            if (scan.best_pinned) store.unpin(scan.best.?.slot);
+            if (scan.best_pinned) store.unpin(scan.best.?.file_id);
             scan.best = .{
-                .slot = slot,
+                .file_id = file_id,
                 .generation = segment.generation,
                 .first_position = segment.first_position,
                 .offset = found.position,
@@ -313,64 +312,64 @@ pub fn SearchType(comptime Store: type) type {
             return true;
         }
 
-        fn directory_fault(walk: *Walk, slot: u32, damaged: bool) void {
-            const store = walk.store;
+        fn fail_on_index_error(cursor: *Cursor, file_id: u32, corrupt: bool) void {
+            const store = cursor.store;
             store.lock.lock();
             defer store.lock.unlock();
 
-            const segment = &store.segments.segments[slot];
-            if (damaged) segment.directory_damaged = true;
-            const end = if (store.streams.get(walk.want.stream)) |stream| stream.end else 0;
-            walk.finish_damaged(.{
+            const segment = &store.segments.segments[file_id];
+            if (corrupt) segment.index_corrupt = true;
+            const end = if (store.streams.get(cursor.query.stream)) |stream| stream.end else 0;
+            cursor.finish_corrupt(.{
                 .position = segment.first_position,
                 .end = segment.end_position(),
                 .end_offset = end,
-                .stream = walk.want.stream,
-                .segment = slot,
+                .stream = cursor.query.stream,
+                .segment = file_id,
             }, end);
-            walk.damage.file = .directory;
-            if (!damaged) walk.outcome = .fault;
-            store.settler_bell.ring();
+            cursor.corruption.file = .index;
+            if (!corrupt) cursor.outcome = .io_error;
+            store.maintenance_wakeup.ring();
         }
 
-        /// Takes the best piece, unless its segment went away meanwhile.
-        fn settle(scan: *Scan) enum { done, again } {
-            const walk = scan.walk;
-            const store = walk.store;
+        /// Hands the best chunk to the cursor, or requests a retry if its segment was recycled.
+        fn accept_best(scan: *Scan) enum { done, retry } {
+            const cursor = scan.cursor;
+            const store = cursor.store;
             store.lock.lock();
             defer store.lock.unlock();
 
-            const piece = scan.best orelse {
-                if (store.streams.get(walk.want.stream)) |stream| {
-                    _ = conclude(walk, stream);
+            const chunk = scan.best orelse {
+                if (store.streams.get(cursor.query.stream)) |stream| {
+                    _ = finish_not_found(cursor, stream);
                 } else {
-                    walk.finish(.stale);
+                    cursor.finish(.stale);
                 }
                 return .done;
             };
-            const segment = &store.segments.segments[piece.slot];
-            if (!scan.best_pinned and segment.generation != piece.generation) return .again;
-            if (scan.best_key > walk.next_offset and is_damaged(walk, scan.best_key)) {
+            const segment = &store.segments.segments[chunk.file_id];
+            if (!scan.best_pinned and segment.generation != chunk.generation) return .retry;
+            if (scan.best_key > cursor.next_offset and fail_if_corrupt(cursor, scan.best_key)) {
                 if (scan.best_pinned) segment.pins -= 1;
                 return .done;
             }
             if (!scan.best_pinned) {
                 switch (segment.state) {
                     .open, .closed, .sealed => {},
-                    else => return .again,
+                    else => return .retry,
                 }
-                walk.piece = piece;
+                cursor.chunk = chunk;
                 if (segment.ring_cursor) |start| {
-                    walk.piece.?.in_ring = store.ring.holds(start + piece.offset);
+                    cursor.chunk.?.in_ring = store.ring.contains(start + chunk.offset);
                 }
-                if (walk.piece.?.in_ring) {
-                    walk.copy_from_ring();
+                if (cursor.chunk.?.in_ring) {
+                    cursor.copy_from_ring();
                     return .done;
                 }
                 segment.pins += 1;
             }
-            walk.piece = piece;
-            walk.pinned = true;
+            cursor.chunk = chunk;
+            cursor.pinned = true;
             return .done;
         }
     };

@@ -1,14 +1,13 @@
-//! One pass over the frames of a stream in the order of offsets, from whatever holds them: the
-//! staging ring, segments whose directory is in memory, sealed segments. A frame that comes from
-//! a file is judged in full before it is handed out.
+//! Iterates over a stream's batches in offset order, from the staging ring or from segment files.
+//! Frames read from a file are fully validated before they are returned.
 //!
-//! A walk advances piece by piece: runs that lie side by side. The pinned segment of a piece
+//! The cursor loads one chunk of adjacent runs at a time, and pins that chunk's segment so that it
 //! cannot be recycled.
 
 const std = @import("std");
 const assert = std.debug.assert;
-const arrival = @import("../index/active.zig");
-const damage_zig = @import("../recovery/corruption.zig");
+const active = @import("../index/active.zig");
+const corruption = @import("../recovery/corruption.zig");
 const frame = @import("../format/frame.zig");
 const io_layer = @import("../../os/io.zig");
 const search = @import("../index/search.zig");
@@ -17,277 +16,276 @@ const streams = @import("../streams.zig");
 const tail = @import("tail.zig");
 
 /// Adjacent frames of one stream without gaps in their offsets.
-pub const Piece = struct {
-    slot: u32,
+pub const Chunk = struct {
+    file_id: u32,
     generation: u32,
     first_position: u64,
-    /// Offset in the segment, and bytes.
+    /// File offset and size in bytes.
     offset: u32,
     length: u32,
     epoch: u32,
     base: i64,
     end: i64,
-    /// Frames from here on are cut.
+    /// Frames at or above this offset are truncated.
     visible_end: i64,
     in_ring: bool = false,
 };
 
-pub fn WalkType(comptime Store: type) type {
+pub fn CursorType(comptime Store: type) type {
     return struct {
-        const Walk = @This();
+        const Cursor = @This();
         const Search = search.SearchType(Store);
 
         pub const Found = struct { header: *const frame.Header, payload: []const u8 };
         pub const Outcome = enum {
-            going,
-            /// The offset is the end, or the batch that holds it reaches beyond the limit.
+            running,
+            /// The limit is reached, or the next batch extends past it.
             empty,
             absent,
             out_of_range,
             stale,
-            damaged,
-            fault,
+            corrupt,
+            io_error,
         };
         store: *Store,
-        want: tail.Want,
+        query: tail.ReadRequest,
         next_offset: i64,
-        outcome: Outcome = .going,
-        damage: damage_zig.Met = .{},
-        /// Runs whose highest timestamp is lower are passed over.
+        outcome: Outcome = .running,
+        corruption: corruption.Report = .{},
+        /// Skips runs whose maximum timestamp is lower.
         minimum_timestamp: i64 = std.math.minInt(i64),
         scratch: []align(8) u8,
-        /// Where the next piece of a file is read if it fits: memory of the answer.
-        place: []align(8) u8 = &.{},
-        piece: ?Piece = null,
+        /// Free space in the result buffer. A chunk that fits is read here to avoid a copy.
+        output: []align(8) u8 = &.{},
+        chunk: ?Chunk = null,
         pinned: bool = false,
-        mapped: ?*Store.Files.Entry = null,
-        /// Log position of a frame that was damaged: a later copy of it may be good.
-        doubt: ?u64 = null,
-        /// What the last look into a sealed directory said of the stream.
+        mapped: ?*Store.FdCache.Entry = null,
+        /// Log position of a corrupt frame that may have a valid duplicate later in the log.
+        suspect_position: ?u64 = null,
+        /// In the last sealed index searched, all the stream's runs were below `next_offset`.
         all_below: bool = false,
-        /// The bytes of the piece, and how many of them have been walked.
+        /// The chunk's bytes, and how many have been consumed.
         bytes: []align(8) const u8 = &.{},
         at: u32 = 0,
         /// Base offset of the frame at `at`.
         base_next: i64 = 0,
-        mended: frame.Header = undefined,
+        repaired: frame.Header = undefined,
 
-        pub fn init(store: *Store, want: tail.Want, scratch: []u8) Walk {
+        pub fn init(store: *Store, query: tail.ReadRequest, scratch: []u8) Cursor {
             return .{
                 .store = store,
-                .want = want,
-                .next_offset = want.offset,
+                .query = query,
+                .next_offset = query.offset,
                 .scratch = @alignCast(scratch),
             };
         }
 
-        pub fn deinit(walk: *Walk) void {
-            walk.let_go();
-            walk.* = undefined;
+        pub fn deinit(cursor: *Cursor) void {
+            cursor.release_chunk();
+            cursor.* = undefined;
         }
 
-        /// The header and payload live until the next call. Null: `outcome` says why.
-        pub fn next(walk: *Walk) ?Found {
-            while (walk.outcome == .going) {
-                if (walk.at < walk.bytes.len) {
-                    if (walk.frame_next()) |found| return found;
+        /// Returns the next batch, valid until the next call. On null, `outcome` gives the reason.
+        pub fn next(cursor: *Cursor) ?Found {
+            while (cursor.outcome == .running) {
+                if (cursor.at < cursor.bytes.len) {
+                    if (cursor.next_frame()) |found| return found;
                 } else {
-                    walk.load();
+                    cursor.load();
                 }
             }
             return null;
         }
 
-        /// Again from the start, after a pass that only looked.
-        pub fn restart(walk: *Walk) void {
-            walk.let_go();
-            walk.outcome = .going;
-            walk.next_offset = walk.want.offset;
+        /// Rewinds to the requested offset.
+        pub fn restart(cursor: *Cursor) void {
+            cursor.release_chunk();
+            cursor.outcome = .running;
+            cursor.next_offset = cursor.query.offset;
         }
 
-        /// Goes on behind what could not be read. Returns where.
-        pub fn pass_damage(walk: *Walk) i64 {
-            assert(walk.outcome == .damaged or walk.outcome == .fault);
-            const next_offset = @max(walk.damage.end, walk.next_offset + 1);
-            walk.let_go();
-            walk.outcome = .going;
-            walk.next_offset = next_offset;
+        /// Resumes after an unreadable range and returns the new offset.
+        pub fn skip_corruption(cursor: *Cursor) i64 {
+            assert(cursor.outcome == .corrupt or cursor.outcome == .io_error);
+            const next_offset = @max(cursor.corruption.end, cursor.next_offset + 1);
+            cursor.release_chunk();
+            cursor.outcome = .running;
+            cursor.next_offset = next_offset;
             return next_offset;
         }
 
-        /// Log position behind the frame that was given last.
-        pub fn position(walk: *const Walk) u64 {
-            const piece = &walk.piece.?;
-            return piece.first_position + piece.offset + walk.at;
+        /// Returns the log position after the last frame returned.
+        pub fn position(cursor: *const Cursor) u64 {
+            const chunk = &cursor.chunk.?;
+            return chunk.first_position + chunk.offset + cursor.at;
         }
 
-        fn let_go(walk: *Walk) void {
-            if (walk.mapped) |entry| Store.Files.release(walk.store, entry);
-            walk.mapped = null;
-            if (walk.pinned) {
-                const piece = &walk.piece.?;
-                walk.store.unpin_at(piece.slot, walk.want.stream, walk.next_offset);
+        fn release_chunk(cursor: *Cursor) void {
+            if (cursor.mapped) |entry| Store.FdCache.release(cursor.store, entry);
+            cursor.mapped = null;
+            if (cursor.pinned) {
+                const chunk = &cursor.chunk.?;
+                cursor.store.unpin_at(chunk.file_id, cursor.query.stream, cursor.next_offset);
             }
-            walk.pinned = false;
-            walk.piece = null;
-            walk.bytes = &.{};
-            walk.at = 0;
+            cursor.pinned = false;
+            cursor.chunk = null;
+            cursor.bytes = &.{};
+            cursor.at = 0;
         }
 
-        fn frame_next(walk: *Walk) ?Found {
-            const piece = &walk.piece.?;
-            const rest = walk.bytes[walk.at..];
-            const offset = piece.offset + walk.at;
-            if (rest.len < frame.header_bytes) return walk.damaged(offset);
+        fn next_frame(cursor: *Cursor) ?Found {
+            const chunk = &cursor.chunk.?;
+            const rest = cursor.bytes[cursor.at..];
+            const offset = chunk.offset + cursor.at;
+            if (rest.len < frame.header_bytes) return cursor.on_corrupt_frame(offset);
             var header: *const frame.Header = @ptrCast(@alignCast(rest.ptr));
-            if (!piece.in_ring and !walk.fits(header, offset)) {
-                if (!walk.mend(header, offset)) return walk.damaged(offset);
-                header = &walk.mended;
+            if (!chunk.in_ring and !cursor.is_expected(header, offset)) {
+                if (!cursor.repair(header, offset)) return cursor.on_corrupt_frame(offset);
+                header = &cursor.repaired;
             }
             const payload = rest[frame.header_bytes..][0..header.length];
-            if (header.end() <= walk.next_offset) {
-                walk.pass(header);
+            if (header.end() <= cursor.next_offset) {
+                cursor.advance(header);
                 return null;
             }
-            if (header.base >= piece.visible_end) {
-                walk.at = @intCast(walk.bytes.len);
+            if (header.base >= chunk.visible_end) {
+                cursor.at = @intCast(cursor.bytes.len);
                 return null;
             }
-            if (header.end() > walk.want.limit) {
-                walk.outcome = if (header.base >= walk.want.limit) .absent else .empty;
+            if (header.end() > cursor.query.limit) {
+                cursor.outcome = if (header.base >= cursor.query.limit) .absent else .empty;
                 return null;
             }
-            if (!piece.in_ring and !frame.payload_valid(header, payload)) return walk.damaged(offset);
-            walk.pass(header);
-            walk.next_offset = header.end();
+            if (!chunk.in_ring and !frame.is_payload_valid(header, payload)) return cursor.on_corrupt_frame(offset);
+            cursor.advance(header);
+            cursor.next_offset = header.end();
             return .{ .header = header, .payload = payload };
         }
 
-        fn pass(walk: *Walk, header: *const frame.Header) void {
-            walk.at += header.frame_bytes();
-            walk.base_next = header.end();
+        fn advance(cursor: *Cursor, header: *const frame.Header) void {
+            cursor.at += header.frame_bytes();
+            cursor.base_next = header.end();
         }
 
-        fn fits(walk: *const Walk, header: *const frame.Header, offset: u32) bool {
-            const piece = &walk.piece.?;
-            if (!header.valid(walk.store.seed, piece.generation, offset)) return false;
-            if (header.frame_bytes() > walk.bytes.len - walk.at) return false;
-            return header.kind == .batch and header.stream == walk.want.stream and
-                header.base == walk.base_next;
+        fn is_expected(cursor: *const Cursor, header: *const frame.Header, offset: u32) bool {
+            const chunk = &cursor.chunk.?;
+            if (!header.is_valid(cursor.store.seed, chunk.generation, offset)) return false;
+            if (header.frame_bytes() > cursor.bytes.len - cursor.at) return false;
+            return header.kind == .batch and header.stream == cursor.query.stream and
+                header.base == cursor.base_next;
         }
 
-        fn mend(walk: *Walk, header: *const frame.Header, offset: u32) bool {
-            const generation = walk.piece.?.generation;
-            walk.mended = header.mended(walk.store.seed, generation, offset) orelse return false;
-            if (!walk.fits(&walk.mended, offset)) return false;
-            _ = walk.store.counters.headers_rebuilt.fetchAdd(1, .monotonic);
+        fn repair(cursor: *Cursor, header: *const frame.Header, offset: u32) bool {
+            const generation = cursor.chunk.?.generation;
+            cursor.repaired = header.repaired(cursor.store.seed, generation, offset) orelse return false;
+            if (!cursor.is_expected(&cursor.repaired, offset)) return false;
+            _ = cursor.store.counters.headers_repaired.fetchAdd(1, .monotonic);
             return true;
         }
 
-        /// The frame at `offset` is not what was written there. What is lost reaches from its first
-        /// record, which may lie before the one that is asked for, to the next good frame of the
-        /// piece, or to its end.
-        fn damaged(walk: *Walk, offset: u32) ?Found {
-            const piece = &walk.piece.?;
-            const place = piece.first_position + offset;
-            if (walk.doubt != place and walk.came_late(walk.next_offset)) {
-                walk.doubt = place;
-                walk.let_go();
+        /// Handles a corrupt frame at `offset`. The lost range starts at its base offset, which may
+        /// precede the requested one, and ends at the chunk's next valid frame or at its end.
+        fn on_corrupt_frame(cursor: *Cursor, offset: u32) ?Found {
+            const chunk = &cursor.chunk.?;
+            const frame_position = chunk.first_position + offset;
+            if (cursor.suspect_position != frame_position and cursor.may_have_duplicate(cursor.next_offset)) {
+                cursor.suspect_position = frame_position;
+                cursor.release_chunk();
                 return null;
             }
-            walk.outcome = .damaged;
-            walk.damage = .{
-                .first = @min(walk.base_next, walk.next_offset),
-                .end = @max(piece.end, walk.next_offset + 1),
-                .position = place,
-                .segment = piece.slot,
+            cursor.outcome = .corrupt;
+            cursor.corruption = .{
+                .first = @min(cursor.base_next, cursor.next_offset),
+                .end = @max(chunk.end, cursor.next_offset + 1),
+                .position = frame_position,
+                .segment = chunk.file_id,
                 .file_offset = offset,
             };
-            var at = offset - piece.offset + 8;
-            while (at + frame.header_bytes <= walk.bytes.len) : (at += 8) {
-                const header: *const frame.Header = @ptrCast(@alignCast(walk.bytes[at..].ptr));
-                const seed = walk.store.seed;
-                if (!header.valid(seed, piece.generation, piece.offset + at)) continue;
-                if (header.base > walk.next_offset) walk.damage.end = header.base;
+            var at = offset - chunk.offset + 8;
+            while (at + frame.header_bytes <= cursor.bytes.len) : (at += 8) {
+                const header: *const frame.Header = @ptrCast(@alignCast(cursor.bytes[at..].ptr));
+                const seed = cursor.store.seed;
+                if (!header.is_valid(seed, chunk.generation, chunk.offset + at)) continue;
+                if (header.base > cursor.next_offset) cursor.corruption.end = header.base;
                 break;
             }
-            _ = walk.store.counters.damaged_frames.fetchAdd(1, .monotonic);
-            walk.store.report_damage(walk.want.stream, walk.damage);
+            _ = cursor.store.counters.corrupt_frames.fetchAdd(1, .monotonic);
+            cursor.store.report_corruption(cursor.query.stream, cursor.corruption);
             return null;
         }
 
-        /// Whether there may be two copies of what lies there.
-        pub fn came_late(walk: *Walk, offset: i64) bool {
-            walk.store.lock.lock();
-            defer walk.store.lock.unlock();
+        /// Whether the batch at `offset` may be stored more than once.
+        pub fn may_have_duplicate(cursor: *Cursor, offset: i64) bool {
+            cursor.store.lock.lock();
+            defer cursor.store.lock.unlock();
 
-            const stream = walk.store.streams.get(walk.want.stream) orelse return false;
-            return !stream.ordered(offset);
+            const stream = cursor.store.streams.get(cursor.query.stream) orelse return false;
+            return !stream.is_ordered(offset);
         }
 
-        fn load(walk: *Walk) void {
-            const store = walk.store;
-            // The runs said that something is there, but the walk did not get forward.
-            if (walk.piece) |piece| {
-                if (walk.next_offset < @min(piece.end, piece.visible_end)) {
-                    return walk.finish(.absent);
+        fn load(cursor: *Cursor) void {
+            const store = cursor.store;
+            // The index promised offsets that the chunk did not contain. Stop instead of looping.
+            if (cursor.chunk) |chunk| {
+                if (cursor.next_offset < @min(chunk.end, chunk.visible_end)) {
+                    return cursor.finish(.absent);
                 }
             }
-            walk.let_go();
+            cursor.release_chunk();
             store.lock.lock();
-            const planned = Search.plan(walk);
-            if (planned == .piece and walk.piece.?.in_ring) {
-                walk.copy_from_ring();
+            const planned = Search.plan(cursor);
+            if (planned == .chunk and cursor.chunk.?.in_ring) {
+                cursor.copy_from_ring();
                 store.lock.unlock();
                 return;
             }
-            if (planned == .piece) walk.pin();
+            if (planned == .chunk) cursor.pin();
             store.lock.unlock();
             switch (planned) {
-                .piece => {},
+                .chunk => {},
                 .finished => return,
-                .search => if (!Search.run(walk)) return,
+                .search => if (!Search.run(cursor)) return,
             }
-            walk.read_file() catch {
-                walk.outcome = .fault;
-                walk.damage.end = walk.piece.?.end;
-                walk.damage.position = walk.piece.?.first_position + walk.piece.?.offset;
-                walk.damage.segment = walk.piece.?.slot;
+            cursor.read_file() catch {
+                cursor.outcome = .io_error;
+                cursor.corruption.end = cursor.chunk.?.end;
+                cursor.corruption.position = cursor.chunk.?.first_position + cursor.chunk.?.offset;
+                cursor.corruption.segment = cursor.chunk.?.file_id;
             };
         }
 
-        pub fn pin(walk: *Walk) void {
-            walk.store.segments.segments[walk.piece.?.slot].pins += 1;
-            walk.pinned = true;
+        pub fn pin(cursor: *Cursor) void {
+            cursor.store.segments.segments[cursor.chunk.?.file_id].pins += 1;
+            cursor.pinned = true;
         }
 
-        pub fn finish(walk: *Walk, outcome: Outcome) void {
-            walk.outcome = outcome;
+        pub fn finish(cursor: *Cursor, outcome: Outcome) void {
+            cursor.outcome = outcome;
         }
 
-        /// Under the lock.
-        pub fn finish_damaged(walk: *Walk, range: damage_zig.Range, end: i64) void {
-            walk.outcome = .damaged;
-            _ = walk.store.counters.damaged_frames.fetchAdd(1, .monotonic);
-            const first_position = walk.store.segments.segments[range.segment].first_position;
+        /// Requires the lock.
+        pub fn finish_corrupt(cursor: *Cursor, range: corruption.Range, end: i64) void {
+            cursor.outcome = .corrupt;
+            _ = cursor.store.counters.corrupt_frames.fetchAdd(1, .monotonic);
+            const first_position = cursor.store.segments.segments[range.segment].first_position;
             const file_offset = @min(range.position -| first_position, std.math.maxInt(u32));
-            walk.damage = .{
-                .first = walk.next_offset,
-                .end = @max(end, walk.next_offset + 1),
+            cursor.corruption = .{
+                .first = cursor.next_offset,
+                .end = @max(end, cursor.next_offset + 1),
                 .position = range.position,
                 .segment = range.segment,
                 .file_offset = @intCast(file_offset),
             };
         }
 
-        /// A piece that starts with a run of a directory in memory, joined with those that lie
-        /// directly behind it, as far as they are written. Under the lock.
-        pub fn take_run(walk: *Walk, stream: *const streams.Stream, first: arrival.Place) void {
-            const store = walk.store;
+        /// Builds the next chunk from a run in the active index and the written runs that directly
+        /// follow it. Requires the lock.
+        pub fn select_run(cursor: *Cursor, stream: *const streams.Stream, first: active.RunRef) void {
+            const store = cursor.store;
             const table = first.table;
-            assert(store.segments.segments[table.slot].generation == table.generation);
-            var piece: Piece = .{
-                .slot = table.slot,
+            assert(store.segments.segments[table.file_id].generation == table.generation);
+            var chunk: Chunk = .{
+                .file_id = table.file_id,
                 .generation = table.generation,
                 .first_position = table.first_position,
                 .offset = first.run.position,
@@ -298,46 +296,46 @@ pub fn WalkType(comptime Store: type) type {
                 .visible_end = Store.Tail.visible_end(store, stream, first),
             };
             if (table.ring_cursor) |start| {
-                piece.in_ring = store.ring.holds(start + first.run.position);
+                chunk.in_ring = store.ring.contains(start + first.run.position);
             }
             const written = store.written.load(.acquire);
-            assert(piece.in_ring or piece.first_position + piece.offset + piece.length <= written);
-            const plain = stream.cuts == streams.link_none;
-            if (!piece.in_ring and plain) walk.join_runs(&piece, first);
-            walk.piece = piece;
+            assert(chunk.in_ring or chunk.first_position + chunk.offset + chunk.length <= written);
+            const is_untruncated = stream.truncations == streams.link_none;
+            if (!chunk.in_ring and is_untruncated) cursor.join_runs(&chunk, first);
+            cursor.chunk = chunk;
         }
 
-        fn join_runs(walk: *Walk, piece: *Piece, first: arrival.Place) void {
-            const store = walk.store;
+        fn join_runs(cursor: *Cursor, chunk: *Chunk, first: active.RunRef) void {
+            const store = cursor.store;
             const written = store.written.load(.acquire);
-            var place = first;
-            while (store.directory.next(place)) |behind| {
-                if (behind.table != first.table) break;
-                if (behind.run.position != piece.offset + piece.length) break;
-                if (behind.run.epoch != piece.epoch or behind.run.base != piece.end) break;
-                const length = piece.length + behind.run.length;
-                if (length > @min(walk.scratch.len, walk.want.bytes_max)) break;
-                if (piece.first_position + piece.offset + length > written) break;
-                piece.length = length;
-                piece.end = behind.run.end();
-                piece.visible_end = piece.end;
-                place = behind;
+            var ref = first;
+            while (store.active_index.next(ref)) |successor| {
+                if (successor.table != first.table) break;
+                if (successor.run.position != chunk.offset + chunk.length) break;
+                if (successor.run.epoch != chunk.epoch or successor.run.base != chunk.end) break;
+                const length = chunk.length + successor.run.length;
+                if (length > @min(cursor.scratch.len, cursor.query.bytes_max)) break;
+                if (chunk.first_position + chunk.offset + length > written) break;
+                chunk.length = length;
+                chunk.end = successor.run.end();
+                chunk.visible_end = chunk.end;
+                ref = successor;
             }
         }
 
-        /// Under the lock.
-        pub fn copy_from_ring(walk: *Walk) void {
-            const store = walk.store;
-            const piece = &walk.piece.?;
-            const start = store.segments.segments[piece.slot].ring_cursor.?;
+        /// Requires the lock.
+        pub fn copy_from_ring(cursor: *Cursor) void {
+            const store = cursor.store;
+            const chunk = &cursor.chunk.?;
+            const start = store.segments.segments[chunk.file_id].ring_cursor.?;
             var done: u32 = 0;
-            while (done < piece.length) {
-                const cursor = start + piece.offset + done;
-                const bytes = store.ring.header(cursor).frame_bytes();
-                assert(done + bytes <= walk.scratch.len);
-                const source = store.ring.slice(cursor, bytes);
-                const target = walk.scratch[done..][0..bytes];
-                // Checksum and mark belong to the writer.
+            while (done < chunk.length) {
+                const ring_cursor = start + chunk.offset + done;
+                const bytes = store.ring.header(ring_cursor).frame_bytes();
+                assert(done + bytes <= cursor.scratch.len);
+                const source = store.ring.slice(ring_cursor, bytes);
+                const target = cursor.scratch[done..][0..bytes];
+                // Skip `crc` and `mark`, which the writer may be updating concurrently.
                 const crc = @offsetOf(frame.Header, "crc");
                 const mark = @offsetOf(frame.Header, "mark");
                 stdx.copy(target[0..crc], source[0..crc]);
@@ -345,70 +343,71 @@ pub fn WalkType(comptime Store: type) type {
                 stdx.copy(target[mark + 4 ..], source[mark + 4 ..]);
                 done += bytes;
             }
-            walk.start_piece(walk.scratch[0..done]);
+            cursor.start_chunk(cursor.scratch[0..done]);
         }
 
-        fn start_piece(walk: *Walk, bytes: []align(8) const u8) void {
-            walk.bytes = bytes;
-            walk.at = 0;
-            walk.base_next = walk.piece.?.base;
+        fn start_chunk(cursor: *Cursor, bytes: []align(8) const u8) void {
+            cursor.bytes = bytes;
+            cursor.at = 0;
+            cursor.base_next = cursor.chunk.?.base;
         }
 
-        /// In a pinned segment.
-        fn read_file(walk: *Walk) io_layer.Error!void {
-            const store = walk.store;
-            const piece = &walk.piece.?;
-            assert(walk.pinned and piece.length <= walk.scratch.len);
-            const entry = try Store.Files.acquire(store, .segment, piece.slot, piece.generation);
-            // A view lives as long as the piece.
-            defer if (walk.mapped == null) Store.Files.release(store, entry);
+        /// The chunk's segment must be pinned.
+        fn read_file(cursor: *Cursor) io_layer.Error!void {
+            const store = cursor.store;
+            const chunk = &cursor.chunk.?;
+            assert(cursor.pinned and chunk.length <= cursor.scratch.len);
+            const entry = try Store.FdCache.acquire(store, .segment, chunk.file_id, chunk.generation);
+            // A mapped file stays acquired until the chunk is released.
+            defer if (cursor.mapped == null) Store.FdCache.release(store, entry);
 
-            if (try Store.Files.map(store, entry)) |mapping| {
-                walk.mapped = entry;
-                walk.start_piece(@alignCast(mapping[piece.offset..][0..piece.length]));
+            if (try Store.FdCache.map(store, entry)) |mapping| {
+                cursor.mapped = entry;
+                cursor.start_chunk(@alignCast(mapping[chunk.offset..][0..chunk.length]));
                 return;
             }
-            const source = if (piece.length <= walk.place.len) walk.place else walk.scratch;
-            const target = source[0..piece.length];
-            const done = try store.io.pread(entry.file.?, target, piece.offset);
+            const source = if (chunk.length <= cursor.output.len) cursor.output else cursor.scratch;
+            const target = source[0..chunk.length];
+            const done = try store.io.pread(entry.file.?, target, chunk.offset);
             @memset(target[done..], 0);
-            walk.start_piece(target);
-            _ = store.counters.cold_bytes.fetchAdd(piece.length, .monotonic);
+            cursor.start_chunk(target);
+            _ = store.counters.cold_bytes.fetchAdd(chunk.length, .monotonic);
         }
 
-        /// The highest timestamp of the visible frames of what is wanted; null: none, or a fault.
-        pub fn highest_timestamp(walk: *Walk) ?i64 {
-            const store = walk.store;
+        /// Returns the maximum timestamp in the requested range, or null if it is empty or
+        /// unreadable.
+        pub fn highest_timestamp(cursor: *Cursor) ?i64 {
+            const store = cursor.store;
             const end = blk: {
                 store.lock.lock();
                 defer store.lock.unlock();
 
-                const stream = store.streams.get(walk.want.stream) orelse return null;
+                const stream = store.streams.get(cursor.query.stream) orelse return null;
                 const base = stream.max_timestamp_base;
-                if (base >= @max(0, walk.want.offset) and base < walk.want.limit) {
+                if (base >= @max(0, cursor.query.offset) and base < cursor.query.limit) {
                     return stream.max_timestamp;
                 }
                 break :blk stream.end;
             };
-            // A trim or a cut took the batch that held it, or it is not wanted.
+            // The batch with the cached maximum was removed or is outside the range.
             var highest: ?i64 = null;
             var highest_base: i64 = 0;
-            while (walk.next()) |found| {
+            while (cursor.next()) |found| {
                 const timestamp = frame.Batch.max_timestamp(found.payload);
                 if (highest != null and timestamp <= highest.?) continue;
                 highest = timestamp;
                 highest_base = found.header.base;
             }
-            if (walk.outcome == .damaged or walk.outcome == .fault) return null;
+            if (cursor.outcome == .corrupt or cursor.outcome == .io_error) return null;
             const timestamp = highest orelse return null;
             store.lock.lock();
             defer store.lock.unlock();
 
-            if (store.streams.get(walk.want.stream)) |stream| {
-                // Nothing came or went meanwhile: the next look-up need not search.
-                const same = stream.end == end and stream.log_start <= highest_base;
-                const whole = walk.want.offset <= stream.log_start and walk.want.limit >= end;
-                if (same and whole and
+            if (store.streams.get(cursor.query.stream)) |stream| {
+                // Cache the result if the stream did not change during the scan.
+                const is_unchanged = stream.end == end and stream.log_start <= highest_base;
+                const covers_stream = cursor.query.offset <= stream.log_start and cursor.query.limit >= end;
+                if (is_unchanged and covers_stream and
                     stream.max_timestamp_base == streams.base_unknown)
                 {
                     stream.max_timestamp = timestamp;

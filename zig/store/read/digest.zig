@@ -1,7 +1,7 @@
-//! Copies as replication asks for them: a stream holds batches of several leader epochs, with gaps,
-//! and one that was missed may come late, below others. Epoch and base offset name a copy.
+//! Duplicate detection and digests for replication. A stream may have gaps, several leader epochs
+//! and out-of-order batches. The epoch and base offset identify a batch.
 //!
-//! What may be there is never called absent: damage and refusals of the medium are told apart.
+//! A digest never reports an unreadable batch as absent. It is marked inconclusive instead.
 
 const std = @import("std");
 const frame = @import("../format/frame.zig");
@@ -10,94 +10,94 @@ const stdx = @import("../../os/stdx.zig");
 const streams = @import("../streams.zig");
 const Status = @import("../../abi/status.zig").Status;
 
-/// When a copy counts as stored: synced, or in the hands of the operating system.
+/// When a batch counts as stored: once synced, or once written to the operating system.
 pub const Level = enum(u32) { fsync = 0, os = 1 };
 
-/// What a digest says of one copy.
-pub const Triple = [3]f64;
+/// Base offset, offset count and CRC of one batch.
+pub const Entry = [3]f64;
 
-pub fn CopiesType(comptime Store: type) type {
+pub fn DigestType(comptime Store: type) type {
     return struct {
-        /// Under the lock: a position behind the copy, when it lies in a segment whose directory is
-        /// in memory. One in an older segment is durable and stored again, which costs its bytes.
-        pub fn ticket_of(store: *Store, stream: *const streams.Stream, epoch: u32, base: i64) ?u64 {
+        /// Returns a log position after the batch if it is in the active index and not known to be
+        /// corrupt. A duplicate of an older batch is harmlessly stored again. Requires the lock.
+        pub fn find_duplicate(store: *Store, stream: *const streams.Stream, epoch: u32, base: i64) ?u64 {
             if (base >= stream.end) return null;
-            const place = Store.Tail.holding(store, stream, epoch, base) orelse return null;
-            const start = place.table.first_position + place.run.position;
-            const end = start + place.run.length;
-            return if (store.harmed.within(start, end)) null else end;
+            const ref = Store.Tail.find_containing(store, stream, epoch, base) orelse return null;
+            const start = ref.table.first_position + ref.run.position;
+            const end = start + ref.run.length;
+            return if (store.corrupt_frames.within(start, end)) null else end;
         }
 
-        /// One page: a number that says whether nothing else can be there (1) or something may be
-        /// damaged (0), then a triple for each copy that starts in the range and is stored.
+        /// Writes one page: an f64 that is 1 if the page is conclusive and 0 if batches may be missing
+        /// from it, then an `Entry` for each stored batch that starts in the range.
         pub fn serve_digest(
-            walk: *Store.Reader.Walk,
+            cursor: *Store.Reader.Cursor,
             level: Level,
             target: []u8,
-            answer: *Store.Reader.Answer,
+            result: *Store.Reader.Result,
         ) Status {
-            const store = walk.store;
-            const want = &walk.want;
-            const to = want.limit;
+            const store = cursor.store;
+            const query = &cursor.query;
+            const to = query.limit;
             const stored = switch (level) {
                 .fsync => store.durable.load(.seq_cst),
                 .os => store.written.load(.seq_cst),
             };
-            var certain = true;
+            var is_conclusive = true;
             var rest = target[@sizeOf(f64)..];
-            var walked: u64 = 0;
-            answer.first = want.offset;
-            while (rest.len >= @sizeOf(Triple) and walked < limits.headers_page_bytes) {
-                const found = walk.next() orelse switch (walk.outcome) {
-                    .damaged, .fault => {
-                        certain = false;
-                        answer.next = walk.pass_damage();
-                        if (answer.next < store.end_of(want.stream)) continue;
-                        answer.next = to;
+            var scanned_bytes: u64 = 0;
+            result.first = query.offset;
+            while (rest.len >= @sizeOf(Entry) and scanned_bytes < limits.headers_page_bytes) {
+                const found = cursor.next() orelse switch (cursor.outcome) {
+                    .corrupt, .io_error => {
+                        is_conclusive = false;
+                        result.next = cursor.skip_corruption();
+                        if (result.next < store.end_of(query.stream)) continue;
+                        result.next = to;
                         break;
                     },
                     .stale => return .stale,
-                    .going => unreachable,
+                    .running => unreachable,
                     .empty, .absent => {
-                        const is_left = walk.next_offset < to and want.limit < std.math.maxInt(i64);
-                        if (walk.outcome == .empty and is_left) {
-                            // One that starts in the range reaches beyond it.
-                            want.limit = std.math.maxInt(i64);
-                            walk.outcome = .going;
+                        const has_more = cursor.next_offset < to and query.limit < std.math.maxInt(i64);
+                        if (cursor.outcome == .empty and has_more) {
+                            // Include a batch that starts in the range but ends after it.
+                            query.limit = std.math.maxInt(i64);
+                            cursor.outcome = .running;
                             continue;
                         }
-                        answer.next = to;
+                        result.next = to;
                         break;
                     },
-                    // Trimmed meanwhile.
+                    // Trimmed during the scan.
                     .out_of_range => {
-                        answer.next = @min(to, store.log_start(want.stream));
+                        result.next = @min(to, store.log_start(query.stream));
                         break;
                     },
                 };
                 if (found.header.base >= to) {
-                    answer.next = to;
+                    result.next = to;
                     break;
                 }
-                walked += found.header.frame_bytes();
-                answer.next = found.header.end();
-                if (found.header.base < want.offset) continue;
-                if (walk.position() > stored) {
-                    // One that came late may be the second: the first may well be stored.
-                    if (walk.came_late(found.header.base)) certain = false;
+                scanned_bytes += found.header.frame_bytes();
+                result.next = found.header.end();
+                if (found.header.base < query.offset) continue;
+                if (cursor.position() > stored) {
+                    // An earlier duplicate of this batch may already count as stored.
+                    if (cursor.may_have_duplicate(found.header.base)) is_conclusive = false;
                     continue;
                 }
-                const triple: Triple = .{
+                const entry: Entry = .{
                     @floatFromInt(found.header.base),
                     @floatFromInt(found.header.count),
                     @floatFromInt(frame.Batch.crc(found.payload)),
                 };
-                rest = stdx.copy_prefix(rest, std.mem.asBytes(&triple));
-                answer.batches += 1;
+                rest = stdx.copy_prefix(rest, std.mem.asBytes(&entry));
+                result.batches += 1;
             }
-            const known: f64 = @floatFromInt(@intFromBool(certain));
-            stdx.copy(target[0..@sizeOf(f64)], std.mem.asBytes(&known));
-            answer.bytes = @sizeOf(f64) + answer.batches * @sizeOf(Triple);
+            const flag: f64 = @floatFromInt(@intFromBool(is_conclusive));
+            stdx.copy(target[0..@sizeOf(f64)], std.mem.asBytes(&flag));
+            result.bytes = @sizeOf(f64) + result.batches * @sizeOf(Entry);
             return .ok;
         }
     };

@@ -1,6 +1,5 @@
-//! Open files of sealed segments and of their directories, shared by all readers of a store: a
-//! fixed number of descriptors, the least recently used one makes room. Only threads of the
-//! engine come here, so its lock is held while a file opens.
+//! An LRU cache of open segment and index files, shared by a store's readers. Only engine threads
+//! use it, so it is safe to hold its lock while opening a file.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -8,15 +7,15 @@ const io_layer = @import("../../os/io.zig");
 const limits = @import("../limits.zig");
 const stdx = @import("../../os/stdx.zig");
 
-pub const Kind = enum { segment, directory };
+pub const Kind = enum { segment, index };
 
-pub fn FilesType(comptime Store: type) type {
+pub fn FdCacheType(comptime Store: type) type {
     return struct {
-        const Files = @This();
+        const FdCache = @This();
 
         pub const Entry = struct {
             kind: Kind = .segment,
-            slot: u32 = 0,
+            file_id: u32 = 0,
             generation: u32 = 0,
             file: ?io_layer.File = null,
             users: u32 = 0,
@@ -28,70 +27,70 @@ pub fn FilesType(comptime Store: type) type {
         clock: u64 = 0,
         entries: [limits.files_cached_max]Entry = @splat(.{}),
 
-        pub fn acquire(store: *Store, kind: Kind, slot: u32, generation: u32) io_layer.Error!*Entry {
-            const files = &store.files;
-            files.lock.lock();
-            defer files.lock.unlock();
+        pub fn acquire(store: *Store, kind: Kind, file_id: u32, generation: u32) io_layer.Error!*Entry {
+            const cache = &store.fd_cache;
+            cache.lock.lock();
+            defer cache.lock.unlock();
 
-            files.clock += 1;
+            cache.clock += 1;
             var victim: ?*Entry = null;
-            for (&files.entries) |*entry| {
-                const same = entry.kind == kind and entry.slot == slot and
+            for (&cache.entries) |*entry| {
+                const same = entry.kind == kind and entry.file_id == file_id and
                     entry.generation == generation;
                 if (entry.file != null and same) {
                     entry.users += 1;
-                    entry.used_last = files.clock;
+                    entry.used_last = cache.clock;
                     return entry;
                 }
                 if (entry.users > 0) continue;
                 if (victim == null or entry.used_last < victim.?.used_last) victim = entry;
             }
-            // Fewer threads than entries, and a thread holds at most two.
+            // An entry is always free, because each thread holds at most two.
             const entry = victim.?;
             close(store, entry);
             var buffer: Store.PathBuffer = undefined;
             const path = switch (kind) {
-                .segment => store.path_of(&buffer, "{d:0>10}.seg", .{slot}),
-                .directory => store.path_of(&buffer, "{d:0>10}.dir", .{slot}),
+                .segment => store.path_of(&buffer, "{d:0>10}.seg", .{file_id}),
+                .index => store.path_of(&buffer, "{d:0>10}.index", .{file_id}),
             };
             entry.* = .{
                 .kind = kind,
-                .slot = slot,
+                .file_id = file_id,
                 .generation = generation,
                 .file = try store.io.open(path, .read),
                 .users = 1,
-                .used_last = files.clock,
+                .used_last = cache.clock,
             };
             return entry;
         }
 
         pub fn release(store: *Store, entry: *Entry) void {
-            store.files.lock.lock();
-            defer store.files.lock.unlock();
+            store.fd_cache.lock.lock();
+            defer store.fd_cache.lock.unlock();
 
             assert(entry.users > 0);
             entry.users -= 1;
         }
 
-        /// The slot's files are about to change their life. Nobody uses them: its pins are gone.
-        pub fn forget(store: *Store, slot: u32) void {
-            store.files.lock.lock();
-            defer store.files.lock.unlock();
+        /// Closes the files of a segment that is being recycled. They must not be in use.
+        pub fn forget(store: *Store, file_id: u32) void {
+            store.fd_cache.lock.lock();
+            defer store.fd_cache.lock.unlock();
 
-            for (&store.files.entries) |*entry| {
-                if (entry.file == null or entry.slot != slot) continue;
+            for (&store.fd_cache.entries) |*entry| {
+                if (entry.file == null or entry.file_id != file_id) continue;
                 assert(entry.users == 0);
                 close(store, entry);
             }
         }
 
-        /// The slot's directory was replaced: whoever asks next opens the new file.
-        pub fn expire(store: *Store, slot: u32) void {
-            store.files.lock.lock();
-            defer store.files.lock.unlock();
+        /// Invalidates a replaced index file, so that the next `acquire` opens the new one.
+        pub fn expire(store: *Store, file_id: u32) void {
+            store.fd_cache.lock.lock();
+            defer store.fd_cache.lock.unlock();
 
-            for (&store.files.entries) |*entry| {
-                if (entry.file == null or entry.slot != slot or entry.kind != .directory) continue;
+            for (&store.fd_cache.entries) |*entry| {
+                if (entry.file == null or entry.file_id != file_id or entry.kind != .index) continue;
                 entry.generation = 0;
                 entry.used_last = 0;
             }
@@ -103,27 +102,26 @@ pub fn FilesType(comptime Store: type) type {
             entry.* = .{};
         }
 
-        /// A view of a sealed segment, where the options ask for it; null: read it. The segment is
-        /// pinned and the entry in use, so neither file nor view changes.
+        /// Maps a pinned, sealed segment if mmap is enabled. On null, the caller uses `pread`.
         pub fn map(store: *Store, entry: *Entry) io_layer.Error!?io_layer.Mapping {
             if (!store.options.mmap) return null;
             store.lock.lock();
-            const segment = store.segments.segments[entry.slot];
+            const segment = store.segments.segments[entry.file_id];
             store.lock.unlock();
             if (segment.state != .sealed) return null;
-            store.files.lock.lock();
-            defer store.files.lock.unlock();
+            store.fd_cache.lock.lock();
+            defer store.fd_cache.lock.unlock();
 
             if (entry.mapping == null) {
-                // Behind the end of a file that somebody cut short a read would be a signal.
+                // Reading past the end of an externally truncated file would raise SIGBUS.
                 if (try store.io.size(entry.file.?) < segment.bytes) return null;
                 entry.mapping = try store.io.map_read(entry.file.?, segment.bytes);
             }
             return entry.mapping;
         }
 
-        pub fn close_all(files: *Files, store: *Store) void {
-            for (&files.entries) |*entry| {
+        pub fn close_all(cache: *FdCache, store: *Store) void {
+            for (&cache.entries) |*entry| {
                 assert(entry.users == 0);
                 close(store, entry);
             }

@@ -1,11 +1,9 @@
-//! Sidecars as they are read: the newest one of a stream gives its producer state at an offset, so
-//! that only the batches from there on have to be looked at.
+//! Reads a stream's latest producer snapshot, so that only later batches have to be replayed.
 //!
-//! A sidecar keeps no segment alive. Its position is valid while a live segment holds it: log
-//! positions are never used again, so one that points into a recycled segment finds nothing.
+//! A snapshot does not keep its segment from being recycled. Log positions are never reused, so a
+//! position in a recycled segment simply finds nothing.
 
 const std = @import("std");
-const abi = @import("../../abi/abi_types.zig");
 const crc32c = @import("../../codec/crc32c.zig").crc32c;
 const frame = @import("../format/frame.zig");
 const io_layer = @import("../../os/io.zig");
@@ -13,115 +11,115 @@ const stdx = @import("../../os/stdx.zig");
 const streams = @import("../streams.zig");
 const Status = @import("../../abi/status.zig").Status;
 
-const head_bytes = @sizeOf(frame.SidecarHead);
+const head_bytes = @sizeOf(frame.ProducerSnapshotHeader);
 
-pub fn SidecarType(comptime Store: type) type {
+pub fn ProducerSnapshotType(comptime Store: type) type {
     return struct {
-        const Answer = Store.Reader.Answer;
+        const Result = Store.Reader.Result;
 
-        pub const Place = struct { position: u64, slot: u32, generation: u32, offset: u32 };
+        pub const Location = struct { position: u64, file_id: u32, generation: u32, offset: u32 };
 
-        /// The newest sidecar whose segment is still there. Under the lock.
-        pub fn newest(store: *Store, stream: *const streams.Stream) ?Place {
-            const position = stream.sidecar;
+        /// Returns the latest snapshot if its segment is still live. Requires the lock.
+        pub fn newest(store: *Store, stream: *const streams.Stream) ?Location {
+            const position = stream.producer_snapshot;
             if (position == 0) return null;
             const segment = store.segment_at(position) orelse return null;
             return .{
                 .position = position,
-                .slot = segment.slot,
+                .file_id = segment.file_id,
                 .generation = segment.generation,
                 .offset = @intCast(position - segment.first_position),
             };
         }
 
-        /// State and offset of the newest one. `absent`: there is none; `damaged`: it is not what
-        /// was written. In both cases the batches themselves say all.
-        pub fn serve(store: *Store, id: u32, target: []u8, scratch: []u8, answer: *Answer) Status {
+        /// Reads the latest snapshot's state and offset. On `absent` or `corrupt`, the caller
+        /// rebuilds the state from batch headers.
+        pub fn serve(store: *Store, id: u32, target: []u8, scratch: []u8, result: *Result) Status {
             store.lock.lock();
             const stream = store.streams.get(id) orelse {
                 store.lock.unlock();
                 return .stale;
             };
-            const place = newest(store, stream) orelse {
+            const location = newest(store, stream) orelse {
                 store.lock.unlock();
                 return .absent;
             };
-            const segment = &store.segments.segments[place.slot];
-            answer.position = place.position;
-            answer.segment = place.slot;
-            if (segment.ring_cursor) |start| if (store.ring.holds(start + place.offset)) {
+            const segment = &store.segments.segments[location.file_id];
+            result.position = location.position;
+            result.segment = location.file_id;
+            if (segment.ring_cursor) |start| if (store.ring.contains(start + location.offset)) {
                 defer store.lock.unlock();
-                return take_staged(store, start + place.offset, target, answer);
+                return read_from_ring(store, start + location.offset, target, result);
             };
-            // Without its file the segment is known as damage.
+            // The segment's file is missing.
             if (segment.state == .lost) {
                 store.lock.unlock();
-                return .damaged;
+                return .corrupt;
             }
             segment.pins += 1;
             store.lock.unlock();
-            defer store.unpin(place.slot);
+            defer store.unpin(location.file_id);
 
-            return take_written(store, id, place, target, scratch, answer) catch .io;
+            return read_from_file(store, id, location, target, scratch, result) catch .io;
         }
 
-        /// Under the lock.
-        fn take_staged(store: *Store, cursor: u64, target: []u8, answer: *Answer) Status {
+        /// Requires the lock.
+        fn read_from_ring(store: *Store, cursor: u64, target: []u8, result: *Result) Status {
             const header = store.ring.header(cursor);
             const payload = store.ring.slice(cursor, header.frame_bytes())[frame.header_bytes..];
-            answer.bytes = header.length - head_bytes;
-            if (answer.bytes > target.len) return .too_small;
-            stdx.copy(target[0..answer.bytes], payload[head_bytes..header.length]);
-            return found(answer, header);
+            result.bytes = header.length - head_bytes;
+            if (result.bytes > target.len) return .too_small;
+            stdx.copy(target[0..result.bytes], payload[head_bytes..header.length]);
+            return succeed(result, header);
         }
 
-        /// In a pinned segment.
-        fn take_written(
+        /// The segment must be pinned.
+        fn read_from_file(
             store: *Store,
             id: u32,
-            place: Place,
+            location: Location,
             target: []u8,
             scratch: []u8,
-            answer: *Answer,
+            result: *Result,
         ) io_layer.Error!Status {
-            const entry = try Store.Files.acquire(store, .segment, place.slot, place.generation);
-            defer Store.Files.release(store, entry);
+            const entry = try Store.FdCache.acquire(store, .segment, location.file_id, location.generation);
+            defer Store.FdCache.release(store, entry);
 
             const start = scratch[0 .. frame.header_bytes + head_bytes];
-            if (try store.io.pread(entry.file.?, start, place.offset) != start.len) {
-                return damaged(store, answer);
+            if (try store.io.pread(entry.file.?, start, location.offset) != start.len) {
+                return fail_corrupt(store, result);
             }
             const header = frame.as_header(@alignCast(start));
-            if (!header.valid(store.seed, place.generation, place.offset)) {
-                header.* = header.mended(store.seed, place.generation, place.offset) orelse
-                    return damaged(store, answer);
-                _ = store.counters.headers_rebuilt.fetchAdd(1, .monotonic);
+            if (!header.is_valid(store.seed, location.generation, location.offset)) {
+                header.* = header.repaired(store.seed, location.generation, location.offset) orelse
+                    return fail_corrupt(store, result);
+                _ = store.counters.headers_repaired.fetchAdd(1, .monotonic);
             }
-            if (header.kind != .sidecar or header.stream != id) return damaged(store, answer);
-            if (header.length < head_bytes) return damaged(store, answer);
-            answer.bytes = header.length - head_bytes;
-            if (answer.bytes > target.len) return .too_small;
-            const state = target[0..answer.bytes];
-            if (try store.io.pread(entry.file.?, state, place.offset + start.len) != state.len) {
-                return damaged(store, answer);
+            if (header.kind != .producer_snapshot or header.stream != id) return fail_corrupt(store, result);
+            if (header.length < head_bytes) return fail_corrupt(store, result);
+            result.bytes = header.length - head_bytes;
+            if (result.bytes > target.len) return .too_small;
+            const state = target[0..result.bytes];
+            if (try store.io.pread(entry.file.?, state, location.offset + start.len) != state.len) {
+                return fail_corrupt(store, result);
             }
             _ = store.counters.cold_bytes.fetchAdd(start.len + state.len, .monotonic);
             const crc = crc32c(crc32c(0, start[frame.header_bytes..]), state);
-            if (crc != header.payload_crc) return damaged(store, answer);
-            return found(answer, header);
+            if (crc != header.payload_crc) return fail_corrupt(store, result);
+            return succeed(result, header);
         }
 
-        fn found(answer: *Answer, header: *const frame.Header) Status {
-            answer.first = header.base;
-            answer.next = header.base;
-            answer.batches = 1;
+        fn succeed(result: *Result, header: *const frame.Header) Status {
+            result.first = header.base;
+            result.next = header.base;
+            result.batches = 1;
             return .ok;
         }
 
-        fn damaged(store: *Store, answer: *Answer) Status {
-            answer.bytes = 0;
-            _ = store.counters.damaged_frames.fetchAdd(1, .monotonic);
-            return .damaged;
+        fn fail_corrupt(store: *Store, result: *Result) Status {
+            result.bytes = 0;
+            _ = store.counters.corrupt_frames.fetchAdd(1, .monotonic);
+            return .corrupt;
         }
     };
 }

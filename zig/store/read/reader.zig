@@ -1,56 +1,55 @@
-//! Requests that need a file, served by a small pool of threads: batches, headers of batches with a
-//! producer id, sidecars, and look-ups by time. A request holds one slot of memory from its
-//! submission until the caller takes the bytes.
+//! The reader thread pool. It serves requests that may need file I/O: batches, batch headers,
+//! digests, producer snapshots and timestamp lookups. Each request occupies a slot, a fixed-size
+//! result buffer, from its submission until the caller takes the result.
 
 const std = @import("std");
 const assert = std.debug.assert;
 const abi = @import("../../abi/abi_types.zig");
-const copies = @import("digest.zig");
+const digest = @import("digest.zig");
 const frame = @import("../format/frame.zig");
 const limits = @import("../limits.zig");
 const memory = @import("../../os/memory.zig");
 const stdx = @import("../../os/stdx.zig");
-const Want = @import("tail.zig").Want;
-const range_of = @import("tail.zig").range_of;
+const ReadRequest = @import("tail.zig").ReadRequest;
 const Status = @import("../../abi/status.zig").Status;
 
-pub const Kind = enum { read, lookup, headers, sidecar, copy, digest };
-pub const By = enum { timestamp, max_timestamp };
+pub const Kind = enum { read, lookup, headers, producer_snapshot, replica_read, digest };
+pub const LookupMode = enum { timestamp, max_timestamp };
 
 const none: u32 = std.math.maxInt(u32);
 
 pub fn ReaderType(comptime Store: type) type {
     return struct {
         const Reader = @This();
-        pub const Walk = @import("cursor.zig").WalkType(Store);
+        pub const Cursor = @import("cursor.zig").CursorType(Store);
 
         requests: []Request,
         free_first: u32,
-        /// Slots in the order of their submission.
+        /// Slots in submission order.
         queue: []u32,
         queue_head: u32,
         queue_count: u32,
-        /// The slots and, behind them, `big`.
+        /// All slots, followed by `big`.
         memory: []u8,
         slots: []u8,
         slot_bytes: u32,
         /// For one batch that is larger than a slot.
         big: []u8,
-        big_taken: bool,
-        /// One piece of a file for each thread.
+        big_in_use: bool,
+        /// One chunk buffer per thread.
         scratch: []u8,
         scratch_bytes: u32,
 
         const Request = struct {
             state: enum { free, queued, running, done },
             kind: Kind,
-            number: u32,
-            want: Want,
-            by: By,
+            id: u32,
+            query: ReadRequest,
+            by: LookupMode,
             value: i64,
             needs_big: bool,
             holds_big: bool,
-            /// Where its bytes are in the memory of the slots.
+            /// Location of the result in `memory`.
             start: u32,
             bytes: u32,
             next: u32,
@@ -76,7 +75,7 @@ pub fn ReaderType(comptime Store: type) type {
             reader.slot_bytes = options.read_slot_bytes;
             reader.queue_head = 0;
             reader.queue_count = 0;
-            reader.big_taken = false;
+            reader.big_in_use = false;
             reader.free_first = 0;
             for (reader.requests, 1..) |*request, next| {
                 request.state = .free;
@@ -94,9 +93,9 @@ pub fn ReaderType(comptime Store: type) type {
         pub fn submit(
             store: *Store,
             kind: Kind,
-            number: u32,
-            want: Want,
-            by: By,
+            id: u32,
+            query: ReadRequest,
+            by: LookupMode,
             value: i64,
         ) Status {
             store.lock.lock();
@@ -104,7 +103,7 @@ pub fn ReaderType(comptime Store: type) type {
 
             if (!store.open) return .closed;
             const reader = &store.reader;
-            const stream = store.streams.get(want.stream) orelse return .stale;
+            const stream = store.streams.get(query.stream) orelse return .stale;
             const slot = reader.free_first;
             if (slot == none) return .busy;
             const request = &reader.requests[slot];
@@ -112,8 +111,8 @@ pub fn ReaderType(comptime Store: type) type {
             request.* = .{
                 .state = .queued,
                 .kind = kind,
-                .number = number,
-                .want = want,
+                .id = id,
+                .query = query,
                 .by = by,
                 .value = value,
                 .needs_big = false,
@@ -122,7 +121,7 @@ pub fn ReaderType(comptime Store: type) type {
                 .bytes = 0,
                 .next = none,
             };
-            if (kind == .lookup or kind == .digest) request.want.offset = @max(want.offset, stream.log_start);
+            if (kind == .lookup or kind == .digest) request.query.offset = @max(query.offset, stream.log_start);
             push(reader, slot);
             store.readers_condition.signal();
             return .ok;
@@ -135,14 +134,13 @@ pub fn ReaderType(comptime Store: type) type {
             reader.queue_count += 1;
         }
 
-        /// The oldest request that can run: one that needs the big slot waits until it is given
-        /// back, and others pass it.
+        /// Dequeues the oldest request that is not waiting for the `big` buffer.
         fn pop(reader: *Reader) ?u32 {
             const capacity: u32 = @intCast(reader.queue.len);
             for (0..reader.queue_count) |nth| {
                 const at = (reader.queue_head + @as(u32, @intCast(nth))) % capacity;
                 const slot = reader.queue[at];
-                if (reader.requests[slot].needs_big and reader.big_taken) continue;
+                if (reader.requests[slot].needs_big and reader.big_in_use) continue;
                 var hole = at;
                 while (hole != reader.queue_head) {
                     const before = (hole + capacity - 1) % capacity;
@@ -164,16 +162,16 @@ pub fn ReaderType(comptime Store: type) type {
                 defer store.lock.unlock();
 
                 if (store.stopping.load(.seq_cst)) return;
-                if (store.reader.queue_count == 0 or !runnable(&store.reader)) {
+                if (store.reader.queue_count == 0 or !has_runnable(&store.reader)) {
                     store.readers_condition.wait(&store.lock);
                 }
             }
         }
 
-        fn runnable(reader: *Reader) bool {
+        fn has_runnable(reader: *Reader) bool {
             for (0..reader.queue_count) |nth| {
                 const at = (reader.queue_head + nth) % reader.queue.len;
-                if (!reader.requests[reader.queue[at]].needs_big or !reader.big_taken) return true;
+                if (!reader.requests[reader.queue[at]].needs_big or !reader.big_in_use) return true;
             }
             return false;
         }
@@ -189,65 +187,65 @@ pub fn ReaderType(comptime Store: type) type {
             const request = &reader.requests[slot];
             request.state = .running;
             if (request.needs_big) {
-                reader.big_taken = true;
+                reader.big_in_use = true;
                 request.holds_big = true;
             }
             store.lock.unlock();
 
-            var answer: Answer = .{ .next = request.want.offset };
+            var result: Result = .{ .next = request.query.offset };
             var target = reader.slots[@as(usize, slot) * reader.slot_bytes ..][0..reader.slot_bytes];
             if (request.holds_big) target = reader.big;
             const scratch = reader.scratch[@as(usize, index) * reader.scratch_bytes ..];
-            answer.status = serve(store, request, target, scratch[0..reader.scratch_bytes], &answer);
+            result.status = serve(store, request, target, scratch[0..reader.scratch_bytes], &result);
 
             store.lock.lock();
             defer store.notify();
             defer store.lock.unlock();
 
-            if (answer.status == .too_small and answer.bytes <= reader.big.len and !request.holds_big) {
+            if (result.status == .too_small and result.bytes <= reader.big.len and !request.holds_big) {
                 request.needs_big = true;
                 request.state = .queued;
                 push(reader, slot);
                 store.readers_condition.signal();
                 return true;
             }
-            const place = @intFromPtr(target.ptr) - @intFromPtr(reader.memory.ptr);
-            request.start = @as(u32, @intCast(place)) + answer.start;
-            request.bytes = if (answer.status == .ok) answer.bytes else 0;
+            const target_offset = @intFromPtr(target.ptr) - @intFromPtr(reader.memory.ptr);
+            request.start = @as(u32, @intCast(target_offset)) + result.start;
+            request.bytes = if (result.status == .ok) result.bytes else 0;
             request.state = .done;
             store.complete(.{
                 .kind = @backingInt(@as(abi.CompletionKind, switch (request.kind) {
                     .read => .read,
                     .lookup => .lookup,
                     .headers => .headers,
-                    .sidecar => .sidecar,
-                    .copy => .copy,
+                    .producer_snapshot => .producer_snapshot,
+                    .replica_read => .replica_read,
                     .digest => .digest,
                 })),
-                .status = @backingInt(answer.status),
-                .request = request.number,
+                .status = @backingInt(result.status),
+                .request = request.id,
                 .slot = slot,
-                .stream = request.want.stream,
-                .bytes = answer.bytes,
-                .first_offset = @floatFromInt(answer.first),
-                .next_offset = @floatFromInt(answer.next),
-                .position = @floatFromInt(answer.position),
-                .segment = answer.segment,
-                .batches = answer.batches,
+                .stream = request.query.stream,
+                .bytes = result.bytes,
+                .first_offset = @floatFromInt(result.first),
+                .next_offset = @floatFromInt(result.next),
+                .position = @floatFromInt(result.position),
+                .segment = result.segment,
+                .batches = result.batches,
                 .file_offset = request.start,
             });
             return true;
         }
 
-        pub const Answer = struct {
+        pub const Result = struct {
             status: Status = .ok,
-            /// Bytes of the target in front of the answer.
+            /// Where the result starts in the target buffer.
             start: u32 = 0,
             bytes: u32 = 0,
             batches: u32 = 0,
             first: i64 = 0,
             next: i64,
-            /// Where the damage lies.
+            /// Location of the corruption or I/O error.
             position: u64 = 0,
             segment: u32 = 0,
         };
@@ -257,169 +255,171 @@ pub fn ReaderType(comptime Store: type) type {
             request: *const Request,
             target: []u8,
             scratch: []u8,
-            answer: *Answer,
+            result: *Result,
         ) Status {
-            if (request.kind == .sidecar) {
-                return Store.Sidecar.serve(store, request.want.stream, target, scratch, answer);
+            if (request.kind == .producer_snapshot) {
+                return Store.ProducerSnapshot.serve(store, request.query.stream, target, scratch, result);
             }
-            var walk: Walk = .init(store, request.want, scratch);
-            defer walk.deinit();
+            var cursor: Cursor = .init(store, request.query, scratch);
+            defer cursor.deinit();
 
             switch (request.kind) {
-                .sidecar => unreachable,
-                .read, .copy => return serve_batches(&walk, request, target, answer),
-                .headers => return serve_headers(&walk, target, answer),
-                .lookup => return serve_lookup(&walk, request, target, answer),
+                .producer_snapshot => unreachable,
+                .read, .replica_read => return serve_batches(&cursor, request, target, result),
+                .headers => return serve_headers(&cursor, target, result),
+                .lookup => return serve_lookup(&cursor, request, target, result),
                 .digest => {
-                    const level: copies.Level = if (request.value == 0) .fsync else .os;
-                    return Store.Copies.serve_digest(&walk, level, target, answer);
+                    const level: digest.Level = if (request.value == 0) .fsync else .os;
+                    return Store.Digest.serve_digest(&cursor, level, target, result);
                 },
             }
         }
 
-        /// What the walk ended with; `fine` when it is no fault or when something was found
-        /// before it.
-        fn ended(walk: *const Walk, answer: *Answer) Status {
-            if (answer.batches > 0) return .ok;
-            switch (walk.outcome) {
-                .damaged => {
-                    // A range that was known before is told of as well: its reader is answered an
-                    // error, and the log has to say why.
-                    walk.store.report_damage(walk.want.stream, walk.damage);
-                    answer.first = walk.damage.first;
-                    answer.next = walk.damage.end;
-                    answer.position = walk.damage.position;
-                    answer.segment = walk.damage.segment;
-                    return .damaged;
+        /// Maps the cursor's outcome to a status. An error after at least one batch is deferred to
+        /// the next request.
+        fn final_status(cursor: *const Cursor, result: *Result) Status {
+            if (result.batches > 0) return .ok;
+            switch (cursor.outcome) {
+                .corrupt => {
+                    // Report known ranges too, so that the node's log explains the client's error.
+                    cursor.store.report_corruption(cursor.query.stream, cursor.corruption);
+                    result.first = cursor.corruption.first;
+                    result.next = cursor.corruption.end;
+                    result.position = cursor.corruption.position;
+                    result.segment = cursor.corruption.segment;
+                    return .corrupt;
                 },
-                .fault => {
-                    answer.position = walk.damage.position;
-                    answer.segment = walk.damage.segment;
+                .io_error => {
+                    result.position = cursor.corruption.position;
+                    result.segment = cursor.corruption.segment;
                     return .io;
                 },
                 .out_of_range => return .out_of_range,
                 .stale => return .stale,
                 .empty => return .ok,
                 .absent => return .absent,
-                .going => unreachable,
+                .running => unreachable,
             }
         }
 
         fn serve_batches(
-            walk: *Walk,
+            cursor: *Cursor,
             request: *const Request,
             target: []u8,
-            answer: *Answer,
+            result: *Result,
         ) Status {
-            const want = &request.want;
-            answer.first = want.offset;
-            var left: usize = @min(target.len, want.bytes_max);
+            const query = &request.query;
+            result.first = query.offset;
+            var remaining: usize = @min(target.len, query.bytes_max);
             var end: usize = 0;
-            var newest: usize = 0;
-            walk.place = @alignCast(target);
-            // Batches of a stream are much of a size: one more would be read in vain.
-            while (left >= newest) {
-                const found = walk.next() orelse return ended(walk, answer);
-                // Others may hold what is missing here.
-                if (found.header.base > answer.next) return if (answer.batches > 0) .ok else .absent;
+            var last_batch_bytes: usize = 0;
+            cursor.output = @alignCast(target);
+            // A stream's batches tend to be of similar size, so stop when another is unlikely to
+            // fit.
+            while (remaining >= last_batch_bytes) {
+                const found = cursor.next() orelse return final_status(cursor, result);
+                // Stop at a gap. Another replica may have the missing offsets.
+                if (found.header.base > result.next) return if (result.batches > 0) .ok else .absent;
                 const batch = found.payload;
-                newest = batch.len;
-                if (batch.len > left) {
-                    if (answer.batches > 0) return .ok;
-                    answer.first = found.header.base;
-                    if (!want.first_always) return .ok;
+                last_batch_bytes = batch.len;
+                if (batch.len > remaining) {
+                    if (result.batches > 0) return .ok;
+                    result.first = found.header.base;
+                    if (!query.min_one_batch) return .ok;
                     if (batch.len > target.len) {
-                        answer.bytes = found.header.length;
+                        result.bytes = found.header.length;
                         return .too_small;
                     }
-                    left = batch.len;
+                    remaining = batch.len;
                 }
-                // Read where it is wanted, the first batch stays and others close up to it.
+                // When reading in place, keep the first batch where it is and pack the rest after
+                // it.
                 const at = @intFromPtr(batch.ptr) -% @intFromPtr(target.ptr);
                 const inside = at < target.len;
-                if (inside and answer.batches == 0) {
-                    answer.start = @intCast(at);
+                if (inside and result.batches == 0) {
+                    result.start = @intCast(at);
                     end = at;
                 }
                 if (batch.len > target.len - end) return .ok;
-                const wanted = target[end..][0..batch.len];
-                // A batch that moves may lie on its own header then.
-                take(answer, found, found.header.length);
-                if (!inside) stdx.copy(wanted, batch) else if (end != at) @memmove(wanted, batch);
-                left -= batch.len;
+                const destination = target[end..][0..batch.len];
+                // Record the batch first, because moving it may overwrite its frame header.
+                add_batch(result, found, found.header.length);
+                if (!inside) stdx.copy(destination, batch) else if (end != at) @memmove(destination, batch);
+                remaining -= batch.len;
                 end += batch.len;
                 const free = @min(target.len, std.mem.alignForward(usize, end, 8));
-                walk.place = @alignCast(target[free..]);
+                cursor.output = @alignCast(target[free..]);
             }
             return .ok;
         }
 
-        fn take(answer: *Answer, found: Walk.Found, bytes: u32) void {
-            if (answer.batches == 0) answer.first = found.header.base;
-            answer.batches += 1;
-            answer.bytes += bytes;
-            answer.next = found.header.end();
+        fn add_batch(result: *Result, found: Cursor.Found, bytes: u32) void {
+            if (result.batches == 0) result.first = found.header.base;
+            result.batches += 1;
+            result.bytes += bytes;
+            result.next = found.header.end();
         }
 
-        /// One page: as many headers as fit, of as many bytes of log as one request may hold up
-        /// others for. `next` is where the next page starts; the limit, when there is none.
-        fn serve_headers(walk: *Walk, target: []u8, answer: *Answer) Status {
+        /// Writes one page of the headers of idempotent batches. Sets `next` to the start of the
+        /// next page, or to the limit after the last page.
+        fn serve_headers(cursor: *Cursor, target: []u8, result: *Result) Status {
             var rest = target;
-            var walked: u64 = 0;
-            answer.first = walk.want.offset;
-            while (rest.len >= frame.Batch.header_bytes and walked < limits.headers_page_bytes) {
-                const found = walk.next() orelse {
-                    const whole = walk.outcome == .empty or walk.outcome == .absent;
-                    // What lies in front of damage is a page, and the next one tells of it.
-                    if (!whole) return ended(walk, answer);
-                    answer.next = @max(walk.want.limit, walk.want.offset);
+            var scanned_bytes: u64 = 0;
+            result.first = cursor.query.offset;
+            while (rest.len >= frame.Batch.header_bytes and scanned_bytes < limits.headers_page_bytes) {
+                const found = cursor.next() orelse {
+                    const is_complete = cursor.outcome == .empty or cursor.outcome == .absent;
+                    // Return the headers before a corrupt range. The next page reports the error.
+                    if (!is_complete) return final_status(cursor, result);
+                    result.next = @max(cursor.query.limit, cursor.query.offset);
                     return .ok;
                 };
-                walked += found.header.frame_bytes();
-                answer.next = found.header.end();
-                // A batch that only contains the offset was told before.
-                if (found.header.base < walk.want.offset) continue;
-                if (!frame.Batch.idempotent(found.payload)) continue;
+                scanned_bytes += found.header.frame_bytes();
+                result.next = found.header.end();
+                // A batch that starts before the offset was already covered.
+                if (found.header.base < cursor.query.offset) continue;
+                if (!frame.Batch.is_idempotent(found.payload)) continue;
                 rest = stdx.copy_prefix(rest, found.payload[0..frame.Batch.header_bytes]);
-                take(answer, found, frame.Batch.header_bytes);
+                add_batch(result, found, frame.Batch.header_bytes);
             }
             return .ok;
         }
 
         fn serve_lookup(
-            walk: *Walk,
+            cursor: *Cursor,
             request: *const Request,
             target: []u8,
-            answer: *Answer,
+            result: *Result,
         ) Status {
             const minimum = switch (request.by) {
                 .timestamp => request.value,
-                .max_timestamp => walk.highest_timestamp() orelse
-                    return lookup_ended(walk, answer),
+                .max_timestamp => cursor.highest_timestamp() orelse
+                    return lookup_status(cursor, result),
             };
-            walk.restart();
-            walk.minimum_timestamp = minimum;
-            while (walk.next()) |found| {
+            cursor.restart();
+            cursor.minimum_timestamp = minimum;
+            while (cursor.next()) |found| {
                 if (frame.Batch.max_timestamp(found.payload) < minimum) continue;
-                answer.first = found.header.base;
+                result.first = found.header.base;
                 if (found.payload.len > target.len) {
-                    answer.bytes = found.header.length;
+                    result.bytes = found.header.length;
                     return .too_small;
                 }
                 stdx.copy(target[0..found.payload.len], found.payload);
-                take(answer, found, found.header.length);
+                add_batch(result, found, found.header.length);
                 return .ok;
             }
-            return lookup_ended(walk, answer);
+            return lookup_status(cursor, result);
         }
 
-        /// No batch is an answer of its own.
-        fn lookup_ended(walk: *const Walk, answer: *Answer) Status {
-            const answered = ended(walk, answer);
-            return if (answered == .absent) .ok else answered;
+        /// A lookup that finds no batch succeeds with an empty result.
+        fn lookup_status(cursor: *const Cursor, result: *Result) Status {
+            const status = final_status(cursor, result);
+            return if (status == .absent) .ok else status;
         }
 
-        /// Copies the bytes of a completed request and gives its slot back.
+        /// Copies a completed request's result and frees its slot. An empty `destination` only
+        /// frees.
         pub fn take_slot(store: *Store, slot: u32, destination: []u8) Status {
             store.lock.lock();
             defer store.lock.unlock();
@@ -435,7 +435,7 @@ pub fn ReaderType(comptime Store: type) type {
                 stdx.copy(destination[0..request.bytes], source);
             }
             if (request.holds_big) {
-                reader.big_taken = false;
+                reader.big_in_use = false;
                 store.readers_condition.signal();
             }
             request.state = .free;

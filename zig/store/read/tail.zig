@@ -1,89 +1,89 @@
-//! Reads that memory can answer: whole batches out of the staging ring, in the call.
+//! Synchronous reads of recent batches from the staging ring.
 
 const std = @import("std");
 const assert = std.debug.assert;
 const abi = @import("../../abi/abi_types.zig");
-const arrival = @import("../index/active.zig");
+const active = @import("../index/active.zig");
 const frame = @import("../format/frame.zig");
 const stdx = @import("../../os/stdx.zig");
 const streams = @import("../streams.zig");
 const Status = @import("../../abi/status.zig").Status;
 
-/// What a reader asks for: whole batches that follow each other from the one that contains `offset`
-/// on, and whose offsets all lie below `limit`.
-pub const Want = struct {
+/// Selects consecutive whole batches, starting with the one that contains `offset` and ending at or
+/// before `limit`.
+pub const ReadRequest = struct {
     stream: u32,
     offset: i64,
     limit: i64,
     bytes_max: u32,
-    /// The first batch also when it is larger than `bytes_max`.
-    first_always: bool,
-    /// Only batches of this leader epoch; 0: of all.
+    /// Return the first batch even if it exceeds `bytes_max` (KIP-74).
+    min_one_batch: bool,
+    /// Only batches of this leader epoch, or of any epoch if 0.
     epoch: u32 = 0,
 };
 
-/// `behind`: nothing is stored that far. Others may hold it.
-pub const Range = enum { inside, empty, trimmed, behind };
+/// `past_end` means that this replica ends before the offset. Another replica may have it.
+pub const Range = enum { inside, empty, trimmed, past_end };
 
-pub fn range_of(stream: *const streams.Stream, want: *const Want) Range {
-    if (want.offset < stream.log_start) return .trimmed;
-    if (want.offset >= want.limit) return .empty;
-    return if (want.offset >= stream.end) .behind else .inside;
+pub fn range_of(stream: *const streams.Stream, query: *const ReadRequest) Range {
+    if (query.offset < stream.log_start) return .trimmed;
+    if (query.offset >= query.limit) return .empty;
+    return if (query.offset >= stream.end) .past_end else .inside;
 }
 
 pub fn TailType(comptime Store: type) type {
     return struct {
-        pub fn read(store: *Store, want: Want, destination: []u8, out: *abi.ReadResult) Status {
+        pub fn read(store: *Store, query: ReadRequest, destination: []u8, out: *abi.ReadResult) Status {
             store.lock.lock();
             defer store.lock.unlock();
 
             out.* = .{
-                .first_offset = @floatFromInt(want.offset),
-                .next_offset = @floatFromInt(want.offset),
+                .first_offset = @floatFromInt(query.offset),
+                .next_offset = @floatFromInt(query.offset),
             };
             if (!store.open) return .closed;
-            const stream = store.streams.get(want.stream) orelse return .stale;
-            switch (range_of(stream, &want)) {
+            const stream = store.streams.get(query.stream) orelse return .stale;
+            switch (range_of(stream, &query)) {
                 .trimmed => return .out_of_range,
                 .empty => return .ok,
-                .behind => return if (gaps_unsure(store, stream, want.offset)) .cold else .absent,
+                .past_end => return if (is_gap_uncertain(store, stream, query.offset)) .cold else .absent,
                 .inside => {},
             }
-            const answer = copy_batches(store, stream, want, destination, out);
-            if (answer == .cold) store.stats.ring_misses += 1;
-            if (answer == .ok) store.stats.ring_hits += 1;
-            return answer;
+            const status = copy_batches(store, stream, query, destination, out);
+            if (status == .cold) store.stats.ring_misses += 1;
+            if (status == .ok) store.stats.ring_hits += 1;
+            return status;
         }
 
         fn copy_batches(
             store: *Store,
             stream: *const streams.Stream,
-            want: Want,
+            query: ReadRequest,
             destination: []u8,
             out: *abi.ReadResult,
         ) Status {
-            var place = holding(store, stream, 0, want.offset) orelse
-                return missing(store, stream, want.offset, out);
-            var next_offset = want.offset;
-            var rest = destination[0..@min(destination.len, want.bytes_max)];
+            var ref = find_containing(store, stream, 0, query.offset) orelse
+                return miss_status(store, stream, query.offset, out);
+            var next_offset = query.offset;
+            var rest = destination[0..@min(destination.len, query.bytes_max)];
             while (true) {
-                const start = place.table.ring_cursor orelse return ended(out);
-                var at = place.run.position;
-                const end = place.run.position + place.run.length;
+                const start = ref.table.ring_cursor orelse return final_status(out);
+                var at = ref.run.position;
+                const end = ref.run.position + ref.run.length;
                 while (at < end) {
-                    if (!store.ring.holds(start + at)) return ended(out);
+                    if (!store.ring.contains(start + at)) return final_status(out);
                     const header = store.ring.header(start + at);
                     const offset = at;
                     at += header.frame_bytes();
                     if (header.end() <= next_offset) continue;
-                    if (hidden(store, stream, place, header, offset)) continue;
-                    if (header.end() > want.limit) return .ok;
+                    if (is_hidden(store, stream, ref, header, offset)) continue;
+                    if (header.end() > query.limit) return .ok;
                     const payload = store.ring.slice(start + offset, header.frame_bytes());
                     const batch = payload[frame.header_bytes..][0..header.length];
                     if (batch.len > rest.len) {
                         if (out.batches > 0) return .ok;
                         out.first_offset = @floatFromInt(header.base);
-                        if (!want.first_always) return .ok;
+                        if (!query.min_one_batch) return .ok;
                         if (batch.len > destination.len) {
                             out.bytes = header.length;
                             return .too_small;
@@ -92,86 +92,86 @@ pub fn TailType(comptime Store: type) type {
                     }
                     rest = stdx.copy_prefix(rest, batch);
                     next_offset = header.end();
-                    count(out, header, batch);
+                    add_batch(out, header);
                 }
-                place = following(store, stream, place, next_offset) orelse return ended(out);
+                ref = next_run(store, stream, ref, next_offset) orelse return final_status(out);
             }
         }
 
-        /// The run that goes on at the offset: mostly the one behind.
-        fn following(
+        /// Returns the run that continues at `offset`, usually the next one in the chain.
+        fn next_run(
             store: *Store,
             stream: *const streams.Stream,
-            place: arrival.Place,
+            ref: active.RunRef,
             offset: i64,
-        ) ?arrival.Place {
-            const behind = store.directory.next(place) orelse return null;
-            if (behind.run.base == offset and visible_end(store, stream, behind) > offset) return behind;
-            return holding(store, stream, 0, offset);
+        ) ?active.RunRef {
+            const successor = store.active_index.next(ref) orelse return null;
+            if (successor.run.base == offset and visible_end(store, stream, successor) > offset) return successor;
+            return find_containing(store, stream, 0, offset);
         }
 
-        /// No run in memory holds the offset. An older segment may, or damage tore the gap.
-        fn missing(
+        /// The offset is not in the active index. Returns `cold` if it may be in an older segment
+        /// or in a corrupt range.
+        fn miss_status(
             store: *Store,
             stream: *const streams.Stream,
             offset: i64,
             out: *const abi.ReadResult,
         ) Status {
-            if (gaps_unsure(store, stream, offset)) return ended(out);
-            return if (store.directory.floor(stream, offset) == null) .cold else .absent;
+            if (is_gap_uncertain(store, stream, offset)) return final_status(out);
+            return if (store.active_index.floor(stream, offset) == null) .cold else .absent;
         }
 
-        fn gaps_unsure(store: *const Store, stream: *const streams.Stream, offset: i64) bool {
-            return !stream.ordered(offset) or store.damage.count > 0;
+        fn is_gap_uncertain(store: *const Store, stream: *const streams.Stream, offset: i64) bool {
+            return !stream.is_ordered(offset) or store.corruption.count > 0;
         }
 
-        fn ended(out: *const abi.ReadResult) Status {
+        fn final_status(out: *const abi.ReadResult) Status {
             return if (out.batches > 0) .ok else .cold;
         }
 
-        pub fn count(out: *abi.ReadResult, header: *const frame.Header, batch: []const u8) void {
+        fn add_batch(out: *abi.ReadResult, header: *const frame.Header) void {
             if (out.batches == 0) out.first_offset = @floatFromInt(header.base);
             out.batches += 1;
             out.bytes += header.length;
             out.next_offset = @floatFromInt(header.end());
-            const max_timestamp: f64 = @floatFromInt(frame.Batch.max_timestamp(batch));
-            out.max_timestamp = @max(out.max_timestamp, max_timestamp);
         }
 
-        pub fn hidden(
+        pub fn is_hidden(
             store: *const Store,
             stream: *const streams.Stream,
-            place: arrival.Place,
+            ref: active.RunRef,
             header: *const frame.Header,
             offset: u32,
         ) bool {
-            if (stream.cuts == streams.link_none) return false;
-            const position = place.table.first_position + offset;
-            return store.cuts.hidden(stream.cuts, header.base, position);
+            if (stream.truncations == streams.link_none) return false;
+            const position = ref.table.first_position + offset;
+            return store.truncations.is_hidden(stream.truncations, header.base, position);
         }
 
-        /// The newest run in memory that holds the offset in this epoch; 0: in any.
-        pub fn holding(store: *Store, stream: *const streams.Stream, epoch: u32, offset: i64) ?arrival.Place {
-            const Judge = struct {
+        /// Returns the newest in-memory run that contains `offset` in `epoch`, or in any epoch if
+        /// 0.
+        pub fn find_containing(store: *Store, stream: *const streams.Stream, epoch: u32, offset: i64) ?active.RunRef {
+            const Filter = struct {
                 store: *Store,
                 stream: *const streams.Stream,
                 epoch: u32,
                 offset: i64,
 
-                fn agrees(judge: *const @This(), place: arrival.Place) bool {
-                    if (judge.epoch != 0 and place.run.epoch != judge.epoch) return false;
-                    return visible_end(judge.store, judge.stream, place) > judge.offset;
+                fn matches(filter: *const @This(), ref: active.RunRef) bool {
+                    if (filter.epoch != 0 and ref.run.epoch != filter.epoch) return false;
+                    return visible_end(filter.store, filter.stream, ref) > filter.offset;
                 }
             };
-            const judge: Judge = .{ .store = store, .stream = stream, .epoch = epoch, .offset = offset };
-            return store.directory.holding(stream, offset, &judge, Judge.agrees);
+            const filter: Filter = .{ .store = store, .stream = stream, .epoch = epoch, .offset = offset };
+            return store.active_index.find_containing(stream, offset, &filter, Filter.matches);
         }
 
-        pub fn visible_end(store: *Store, stream: *const streams.Stream, place: arrival.Place) i64 {
-            const run = place.run;
-            if (stream.cuts == streams.link_none) return run.end();
-            const position = place.table.first_position + run.position;
-            return store.cuts.visible_end(stream.cuts, run.end(), position);
+        pub fn visible_end(store: *Store, stream: *const streams.Stream, ref: active.RunRef) i64 {
+            const run = ref.run;
+            if (stream.truncations == streams.link_none) return run.end();
+            const position = ref.table.first_position + run.position;
+            return store.truncations.visible_end(stream.truncations, run.end(), position);
         }
     };
 }

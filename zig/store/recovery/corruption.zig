@@ -1,30 +1,29 @@
-//! Damaged ranges of the log that no directory entry speaks for: bytes in which frames lay whose
-//! headers are gone. While one is known, a gap in the offsets of a stream that may have had a
-//! frame there is answered as damage, never as "nothing stored". What lies around the range in the
-//! log says nothing of its offsets: the lost frame may have filled an older gap, and so may the
-//! frame behind it. The store's lock guards it.
+//! Tracks log ranges whose frame headers are lost, and which therefore have no index entries. While
+//! such a range exists, an offset gap in any stream that may have had a frame there is reported as
+//! corrupt, never as absent. Neighboring frames do not bound the lost offsets, because batches can
+//! be appended out of order. Guarded by the store's lock.
 
 const std = @import("std");
 const assert = std.debug.assert;
 const abi = @import("../../abi/abi_types.zig");
 const limits = @import("../limits.zig");
 
-/// Upper end of offsets that nobody knows.
+/// The `end_offset` of a range whose offsets have no known bound.
 pub const end_unknown: i64 = std.math.maxInt(i64);
 
-/// Upper end of the offsets of a lost frame, when without it the stream ends at `end`: it may have
-/// been the last frame, and what is appended next may start behind it.
+/// Returns an upper bound on a lost frame's offsets, given the stream's end without it. The lost
+/// frame may have been the last, so the bound is past `end`.
 pub fn end_of_lost(end: i64) i64 {
-    return end +| limits.offsets_guessed_max;
+    return end +| limits.lost_offsets_max;
 }
 
 pub const Range = extern struct {
     position: u64,
     end: u64,
     unused: u64 = 0,
-    /// Offsets that lie there are lower, if `stream` is not 0.
+    /// Exclusive upper bound on the lost offsets, if `stream` is not 0.
     end_offset: i64,
-    /// 0: frames of any stream may lie there.
+    /// 0 if the range may contain frames of any stream.
     stream: u32,
     segment: u32,
 };
@@ -33,33 +32,33 @@ comptime {
     assert(@sizeOf(Range) == 40);
 }
 
-/// Damage that a reader or the scrub came upon.
-pub const Met = struct {
-    /// Offsets that are lost; -1: nobody knows.
+/// Corruption found by a reader or by the scrubber.
+pub const Report = struct {
+    /// The lost offset range, or -1 if unknown.
     first: i64 = 0,
     end: i64 = 0,
     position: u64 = 0,
     segment: u32 = 0,
-    file: abi.DamagedFile = .segment,
+    file: abi.CorruptFile = .segment,
     file_offset: u32 = 0,
-    /// The medium refused the bytes, rather than giving others.
+    /// The read failed with an I/O error rather than a checksum mismatch.
     unreadable: bool = false,
 };
 
-/// Log positions of frames that were met damaged, the newest ones: a copy that comes again is stored
-/// again then.
-pub const Harmed = struct {
-    positions: [limits.harmed_max]u64 = @splat(0),
+/// Log positions of recently found corrupt frames. Duplicate detection ignores these frames, so a
+/// resent batch replaces them.
+pub const CorruptFrames = struct {
+    positions: [limits.corrupt_frames_max]u64 = @splat(0),
     next: u32 = 0,
 
-    pub fn add(harmed: *Harmed, position: u64) void {
-        if (harmed.within(position, position + 1)) return;
-        harmed.positions[harmed.next] = position;
-        harmed.next = (harmed.next + 1) % limits.harmed_max;
+    pub fn add(frames: *CorruptFrames, position: u64) void {
+        if (frames.within(position, position + 1)) return;
+        frames.positions[frames.next] = position;
+        frames.next = (frames.next + 1) % limits.corrupt_frames_max;
     }
 
-    pub fn within(harmed: *const Harmed, start: u64, end: u64) bool {
-        for (harmed.positions) |position| {
+    pub fn within(frames: *const CorruptFrames, start: u64, end: u64) bool {
+        for (frames.positions) |position| {
             if (position >= start and position < end) return true;
         }
         return false;
@@ -67,15 +66,15 @@ pub const Harmed = struct {
 };
 
 pub const Table = struct {
-    ranges: [limits.damaged_ranges_max]Range = undefined,
+    ranges: [limits.corrupt_ranges_max]Range = undefined,
     count: u32 = 0,
 
-    /// False when there is no room: then what is missing could not be told from what never was.
+    /// Returns false if the table is full. The caller must fail, or lost data would look absent.
     pub fn add(table: *Table, range: Range) bool {
         assert(range.position < range.end);
-        for (table.ranges[0..table.count]) |*known| {
-            if (known.position == range.position and known.stream == range.stream) {
-                known.end = @max(known.end, range.end);
+        for (table.ranges[0..table.count]) |*existing| {
+            if (existing.position == range.position and existing.stream == range.stream) {
+                existing.end = @max(existing.end, range.end);
                 return true;
             }
         }
@@ -103,30 +102,30 @@ pub const Table = struct {
     }
 
     pub fn within(table: *const Table, position: u64, end: u64, nth: u32) Range {
-        var left = nth;
+        var remaining = nth;
         for (table.ranges[0..table.count]) |range| {
             if (range.position < position or range.position >= end) continue;
-            if (left == 0) return range;
-            left -= 1;
+            if (remaining == 0) return range;
+            remaining -= 1;
         }
-        unreachable; // the caller counted
+        unreachable; // `nth` is below `count_within`
     }
 
-    /// The bytes are gone, and nobody may ask for them any more.
+    /// Removes the ranges of a recycled segment.
     pub fn forget_within(table: *Table, position: u64, end: u64) void {
-        var kept: u32 = 0;
+        var retained: u32 = 0;
         for (table.ranges[0..table.count]) |range| {
             if (range.position >= position and range.position < end) continue;
-            table.ranges[kept] = range;
-            kept += 1;
+            table.ranges[retained] = range;
+            retained += 1;
         }
-        table.count = kept;
+        table.count = retained;
     }
 };
 
 const testing = std.testing;
 
-test "damage: a gap is covered for its stream, or for all when nobody knows" {
+test "corruption: a range covers its stream, or all streams if the stream is unknown" {
     var table: Table = .{};
     const range: Range = .{
         .position = 100,

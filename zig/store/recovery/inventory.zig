@@ -1,31 +1,31 @@
-//! Which files of a store are segments of its log: by their names, their headers and the list of
-//! the checkpoint. Afterwards the live ones stand in the table in the order of the log, as closed;
-//! what was made ready and never used is `ready`.
+//! Determines which files belong to the log, from their names, their headers and the checkpoint.
+//! Afterward, live segments are `closed` and listed in log order, and prepared but unused segments
+//! are `ready`.
 
 const std = @import("std");
-const checkpoint_zig = @import("../format/checkpoint.zig");
-const damage_zig = @import("corruption.zig");
+const checkpoint_file = @import("../format/checkpoint.zig");
+const corruption = @import("corruption.zig");
 const frame = @import("../format/frame.zig");
 const io_layer = @import("../../os/io.zig");
-const slots = @import("../format/segment_file.zig");
+const segment_file = @import("../format/segment_file.zig");
 
 pub fn InventoryType(comptime Store: type) type {
     return struct {
-        const Slots = slots.SlotsType(Store);
+        const SegmentFile = segment_file.SegmentFileType(Store);
         const OpenError = Store.OpenError;
 
-        /// Position of the checkpoint: what lies below is known. 0: there is none.
-        pub fn take(store: *Store) OpenError!u64 {
+        /// Returns the checkpoint's log position, or 0 if there is no checkpoint.
+        pub fn load(store: *Store) OpenError!u64 {
             try find_files(store);
-            const position = try Store.Checkpoint.read(store, store, listed_segment);
-            try adopt_headless(store);
+            const position = try Store.Checkpoint.read(store, store, restore_listed);
+            try adopt_headerless(store);
             if (position) |checkpoint| {
                 drop_unlisted(store, checkpoint);
                 return checkpoint;
             }
-            // Without one, every segment from the first on has to be there.
-            for (store.segments.live[0..store.segments.live_count], 1..) |slot, generation| {
-                if (store.segments.segments[slot].generation != generation) return error.Damaged;
+            // Without a checkpoint nothing was recycled, so every generation must be present.
+            for (store.segments.live[0..store.segments.live_count], 1..) |file_id, generation| {
+                if (store.segments.segments[file_id].generation != generation) return error.Corrupt;
             }
             return 0;
         }
@@ -36,76 +36,76 @@ pub fn InventoryType(comptime Store: type) type {
                 overflow: bool = false,
 
                 fn add(names: *@This(), name: [:0]const u8) void {
-                    const slot = slots.slot_of(name, ".seg") orelse return;
-                    if (slot >= names.store.segments.segments.len) {
+                    const file_id = segment_file.parse_file_id(name, ".seg") orelse return;
+                    if (file_id >= names.store.segments.segments.len) {
                         names.overflow = true;
                         return;
                     }
-                    names.store.segments.at(slot).state = .preparing;
+                    names.store.segments.at(file_id).state = .preparing;
                 }
             };
             var names: Names = .{ .store = store };
             var buffer: Store.PathBuffer = undefined;
             try store.io.list(store.path_z(&buffer), &names, Names.add);
             if (names.overflow) return error.Format;
-            for (0..store.segments.slots) |slot| try find_file(store, @intCast(slot));
+            for (0..store.segments.file_count) |file_id| try find_file(store, @intCast(file_id));
         }
 
-        fn find_file(store: *Store, slot: u32) OpenError!void {
-            const segment = &store.segments.segments[slot];
+        fn find_file(store: *Store, file_id: u32) OpenError!void {
+            const segment = &store.segments.segments[file_id];
             if (segment.state != .preparing) return;
             var buffer: Store.PathBuffer = undefined;
-            const path = store.path_of(&buffer, "{d:0>10}.seg", .{slot});
+            const path = store.path_of(&buffer, "{d:0>10}.seg", .{file_id});
             const file = try store.io.open(path, .read_write);
             defer store.io.close(file);
 
             segment.state = .foreign;
             const size = try store.io.size(file);
             segment.bytes = @intCast(@min(size, std.math.maxInt(u32)));
-            switch (try Slots.read_header(store, file)) {
+            switch (try SegmentFile.read_header(store, file)) {
                 .good => |header| {
                     if (!std.mem.eql(u8, &header.disk_id, &store.identity.disk_id)) return;
-                    if (header.slot != slot) return;
+                    if (header.file_id != file_id) return;
                     if (header.store != @backingInt(store.options.which)) return;
                     segment.filled = segment.bytes;
                     if (header.state == .free) {
                         segment.state = .free;
                         return;
                     }
-                    try add_live(store, slot, .{
-                        .slot = slot,
+                    try add_live(store, file_id, .{
+                        .file_id = file_id,
                         .generation = header.generation,
                         .first_position = header.first_position,
                         .used = 0,
                         .bytes = @intCast(header.segment_bytes),
-                        .taken = 0,
+                        .deducted = 0,
                     });
                 },
-                .newer => return error.Format,
-                .empty, .bad => segment.state = .headless,
+                .unsupported => return error.Format,
+                .empty, .bad => segment.state = .headerless,
             }
         }
 
-        fn add_live(store: *Store, slot: u32, listed: checkpoint_zig.Listed) OpenError!void {
-            const segment = &store.segments.segments[slot];
+        fn add_live(store: *Store, file_id: u32, listed: checkpoint_file.ListedSegment) OpenError!void {
+            const segment = &store.segments.segments[file_id];
             segment.generation = listed.generation;
             segment.first_position = listed.first_position;
             segment.bytes = listed.bytes;
             segment.used = frame.segment_header_bytes;
             segment.state = .ready;
-            // Two files for one generation: one of them was given up while it was made ready.
+            // If two files have the same generation, one was abandoned during preparation.
             if (store.segments.by_generation(listed.generation)) |other| {
-                if (!try has_frames(store, slot, listed)) return;
+                if (!try has_frames(store, file_id, listed)) return;
                 store.segments.live_remove(other);
                 store.segments.segments[other].state = .ready;
             }
             segment.state = .closed;
-            store.segments.live_add(slot);
+            store.segments.live_add(file_id);
         }
 
-        fn has_frames(store: *Store, slot: u32, listed: checkpoint_zig.Listed) OpenError!bool {
+        fn has_frames(store: *Store, file_id: u32, listed: checkpoint_file.ListedSegment) OpenError!bool {
             var buffer: Store.PathBuffer = undefined;
-            const path = store.path_of(&buffer, "{d:0>10}.seg", .{slot});
+            const path = store.path_of(&buffer, "{d:0>10}.seg", .{file_id});
             const file = store.io.open(path, .read) catch |failure| {
                 return if (failure == error.NotFound) false else failure;
             };
@@ -114,11 +114,11 @@ pub fn InventoryType(comptime Store: type) type {
             var block: [frame.header_bytes]u8 align(8) = @splat(0);
             _ = try store.io.pread(file, &block, frame.segment_header_bytes);
             const header = frame.as_header(&block);
-            return header.valid(store.seed, listed.generation, frame.segment_header_bytes);
+            return header.is_valid(store.seed, listed.generation, frame.segment_header_bytes);
         }
 
-        /// What was live below the checkpoint is in its list. A file that claims such a place and
-        /// is not listed was made ready once and never used.
+        /// The checkpoint lists every live segment below its position. An unlisted file in that
+        /// range was prepared but never used.
         fn drop_unlisted(store: *Store, checkpoint: u64) void {
             const table = &store.segments;
             var nth: u32 = 0;
@@ -133,93 +133,93 @@ pub fn InventoryType(comptime Store: type) type {
             }
         }
 
-        /// A segment that was live when the checkpoint was taken. Since then it may have been
-        /// recycled, which its header says; otherwise its file or header is lost.
-        fn listed_segment(
+        /// Handles a segment listed in the checkpoint. If no header has its generation, it was
+        /// either recycled since, or its file or header is lost.
+        fn restore_listed(
             store: *Store,
-            listed: checkpoint_zig.Listed,
+            listed: checkpoint_file.ListedSegment,
         ) Store.Checkpoint.ReadError!void {
-            if (store.segments.by_generation(listed.generation)) |slot| {
-                store.segments.segments[slot].listed = true;
-                store.segments.segments[slot].taken = listed.taken != 0;
+            if (store.segments.by_generation(listed.generation)) |file_id| {
+                store.segments.segments[file_id].listed = true;
+                store.segments.segments[file_id].deducted = listed.deducted != 0;
                 return;
             }
-            if (listed.slot >= store.segments.segments.len) return error.Damaged;
-            const segment = store.segments.at(listed.slot);
+            if (listed.file_id >= store.segments.segments.len) return error.Corrupt;
+            const segment = store.segments.at(listed.file_id);
             switch (segment.state) {
                 .absent => {},
-                .headless => {},
-                // Somebody put another file in its place: what it held is lost.
+                .headerless => {},
+                // The file was replaced externally, so its data is lost.
                 .foreign => return add_lost(store, listed),
-                // Recycled since, or in its next life.
+                // Recycled, and possibly reused, since the checkpoint.
                 else => return,
             }
-            add_live(store, listed.slot, listed) catch |failure| return switch (failure) {
+            add_live(store, listed.file_id, listed) catch |failure| return switch (failure) {
                 error.OutOfMemory => error.OutOfMemory,
                 error.Format => error.Format,
-                error.Damaged => error.Damaged,
+                error.Corrupt => error.Corrupt,
                 else => |other| @as(io_layer.Error, @errorCast(other)),
             };
             segment.used = listed.used;
             segment.listed = true;
-            segment.taken = listed.taken != 0;
+            segment.deducted = listed.deducted != 0;
         }
 
-        fn add_lost(store: *Store, listed: checkpoint_zig.Listed) error{Damaged}!void {
-            const known = store.damage.add(.{
+        fn add_lost(store: *Store, listed: checkpoint_file.ListedSegment) error{Corrupt}!void {
+            const added = store.corruption.add(.{
                 .position = listed.first_position + frame.segment_header_bytes,
                 .end = listed.first_position + @max(listed.used, frame.segment_header_bytes + 1),
-                .end_offset = damage_zig.end_unknown,
+                .end_offset = corruption.end_unknown,
                 .stream = 0,
-                .segment = listed.slot,
+                .segment = listed.file_id,
             });
-            if (!known) return error.Damaged;
+            if (!added) return error.Corrupt;
         }
 
-        /// Segments whose header is lost and which are younger than the checkpoint: their frames
-        /// tell the generation, the segment before them tells the position.
-        fn adopt_headless(store: *Store) OpenError!void {
+        /// Recovers segments newer than the checkpoint whose header is lost. The first frame gives
+        /// the generation, and the previous segment gives the position.
+        fn adopt_headerless(store: *Store) OpenError!void {
             const table = &store.segments;
             var found = true;
             while (found) {
                 found = false;
-                for (0..table.slots) |nth| {
-                    const slot: u32 = @intCast(nth);
-                    if (table.segments[slot].state != .headless) continue;
-                    const generation = try first_generation(store, slot) orelse continue;
+                for (0..table.file_count) |nth| {
+                    const file_id: u32 = @intCast(nth);
+                    if (table.segments[file_id].state != .headerless) continue;
+                    const generation = try first_generation(store, file_id) orelse continue;
                     const before = table.by_generation(generation -| 1) orelse continue;
                     if (table.by_generation(generation) != null) continue;
                     const last = &table.segments[before];
-                    try add_live(store, slot, .{
-                        .slot = slot,
+                    try add_live(store, file_id, .{
+                        .file_id = file_id,
                         .generation = generation,
                         .first_position = last.first_position + last.bytes,
                         .used = 0,
-                        .bytes = table.segments[slot].bytes,
-                        .taken = 0,
+                        .bytes = table.segments[file_id].bytes,
+                        .deducted = 0,
                     });
                     found = true;
                 }
             }
-            for (table.segments[0..table.slots], 0..) |*segment, slot| {
-                if (segment.state != .headless) continue;
-                // Made by a start or a roll that ended before the header was there.
-                segment.state = if (try is_blank(store, @intCast(slot))) .free else .foreign;
+            for (table.segments[0..table.file_count], 0..) |*segment, file_id| {
+                if (segment.state != .headerless) continue;
+                // A blank file is left by a crash before the header was written.
+                segment.state = if (try is_blank(store, @intCast(file_id))) .free else .foreign;
             }
         }
 
-        fn is_blank(store: *Store, slot: u32) OpenError!bool {
+        fn is_blank(store: *Store, file_id: u32) OpenError!bool {
             var buffer: Store.PathBuffer = undefined;
-            const path = store.path_of(&buffer, "{d:0>10}.seg", .{slot});
+            const path = store.path_of(&buffer, "{d:0>10}.seg", .{file_id});
             const file = try store.io.open(path, .read);
             defer store.io.close(file);
 
-            return try Slots.read_header(store, file) == .empty;
+            return try SegmentFile.read_header(store, file) == .empty;
         }
 
-        fn first_generation(store: *Store, slot: u32) OpenError!?u32 {
+        fn first_generation(store: *Store, file_id: u32) OpenError!?u32 {
             var buffer: Store.PathBuffer = undefined;
-            const path = store.path_of(&buffer, "{d:0>10}.seg", .{slot});
+            const path = store.path_of(&buffer, "{d:0>10}.seg", .{file_id});
             const file = try store.io.open(path, .read);
             defer store.io.close(file);
 
@@ -227,7 +227,7 @@ pub fn InventoryType(comptime Store: type) type {
             _ = try store.io.pread(file, &block, frame.segment_header_bytes);
             const header = frame.as_header(&block);
             const generation = header.generation;
-            if (!header.valid(store.seed, generation, frame.segment_header_bytes)) return null;
+            if (!header.is_valid(store.seed, generation, frame.segment_header_bytes)) return null;
             return generation;
         }
     };

@@ -1,46 +1,46 @@
-//! Finds the state of a store again.
+//! Restores a store's state at startup.
 //!
-//! Only bytes that no finished sync covered may be thrown away. Every frame says up to where an
-//! earlier sync had finished when its group closed; the highest such mark, the tail that the last
-//! start synced, and the checkpoint give the durable position.
-//! * A bad frame below it is damage: it stays, and its range is unknown.
-//! * A bad frame beyond it with nothing good behind is a torn tail: cut there.
-//! * A bad frame beyond it with good ones behind is damage after a mere crash of the process,
-//!   because one thread writes in order and the page cache survived; after a power cut, which
-//!   keeps any subset of unsynced pieces, it is a torn tail.
+//! Recovery may discard only bytes that were never synced. The durable position is the maximum of
+//! the checkpoint position, the tail in the boot record, and every frame's `mark`. An invalid frame
+//! is classified as follows:
+//! 1. Below the durable position, it is corruption. It stays and its range is recorded.
+//! 2. Past the durable position with no valid frame after it, it is a torn tail and is discarded.
+//! 3. Past the durable position with valid frames after it, it is corruption after a process crash,
+//!    because writes are sequential and the page cache survived. After a power loss, any subset of
+//!    the unsynced writes may survive, so it is a torn tail.
 
 const std = @import("std");
 const assert = std.debug.assert;
-const damage_zig = @import("corruption.zig");
+const corruption = @import("corruption.zig");
 const frame = @import("../format/frame.zig");
 const io_layer = @import("../../os/io.zig");
 const limits = @import("../limits.zig");
-const replay_zig = @import("replay.zig");
+const segment_replay = @import("replay.zig");
 const segments = @import("../segments.zig");
-const slots = @import("../format/segment_file.zig");
+const segment_file = @import("../format/segment_file.zig");
 
 pub fn RecoveryType(comptime Store: type) type {
     return struct {
         const Recovery = @This();
-        const Slots = slots.SlotsType(Store);
+        const SegmentFile = segment_file.SegmentFileType(Store);
         const Replay = Store.Replay;
         const Scan = Replay.Scan;
         const OpenError = Store.OpenError;
 
-        const Bad = struct { position: u64, end: u64 };
+        const InvalidRange = struct { position: u64, end: u64 };
 
         store: *Store,
         /// Frames below are covered by the checkpoint.
         checkpoint: u64 = 0,
         /// Everything below is durable.
         durable: u64 = 0,
-        /// Behind the last good frame.
+        /// The position after the last valid frame.
         end: u64 = 0,
-        /// The highest position that the medium refused to give.
+        /// The highest position where a read failed.
         unreadable: u64 = 0,
-        bads: [limits.damaged_ranges_max]Bad = undefined,
-        bads_count: u32 = 0,
-        link: replay_zig.Link = .{},
+        invalid_ranges: [limits.corrupt_ranges_max]InvalidRange = undefined,
+        invalid_count: u32 = 0,
+        link: segment_replay.Link = .{},
         /// The last segment ends with its padding frame.
         padded: bool = false,
 
@@ -49,67 +49,67 @@ pub fn RecoveryType(comptime Store: type) type {
             defer std.heap.page_allocator.destroy(recovery);
 
             recovery.* = .{ .store = store };
-            recovery.checkpoint = try Store.Inventory.take(store);
+            recovery.checkpoint = try Store.Inventory.load(store);
             if (store.segments.live_count == 0) return recovery.open_first();
-            try recovery.find_directories();
-            recovery.durable = @max(store.start.tail_before, recovery.checkpoint);
-            if (store.start.clean) {
+            try recovery.load_indexes();
+            recovery.durable = @max(store.boot.previous_tail, recovery.checkpoint);
+            if (store.boot.clean) {
                 recovery.end = recovery.durable;
             } else {
                 try recovery.find_end();
-                try recovery.judge();
+                try recovery.discard_torn_tail();
             }
             try recovery.replay_all();
-            recovery.bound_damage();
+            recovery.bound_corruption();
             try recovery.finish();
         }
 
-        /// Segments whose sorted directory is whole need no walk.
-        fn find_directories(recovery: *Recovery) OpenError!void {
+        /// A segment with a valid index file does not need to be scanned.
+        fn load_indexes(recovery: *Recovery) OpenError!void {
             const store = recovery.store;
             const table = &store.segments;
-            for (table.live[0..table.live_count]) |slot| {
-                const segment = &table.segments[slot];
-                if (recovery.find_directory(slot)) {
+            for (table.live[0..table.live_count]) |file_id| {
+                const segment = &table.segments[file_id];
+                if (recovery.load_index(file_id)) {
                     segment.state = .sealed;
                     continue;
                 } else |failure| switch (failure) {
-                    error.NotFound, error.Damaged => {},
+                    error.NotFound, error.Corrupt => {},
                     else => |other| return other,
                 }
-                try recovery.open_file(slot);
+                try recovery.open_file(file_id);
             }
         }
 
-        /// Null as file: a closed segment whose file is lost.
-        fn open_file(recovery: *Recovery, slot: u32) OpenError!void {
+        /// Leaves `segment.file` null if the file is missing.
+        fn open_file(recovery: *Recovery, file_id: u32) OpenError!void {
             const store = recovery.store;
-            const segment = &store.segments.segments[slot];
+            const segment = &store.segments.segments[file_id];
             var buffer: Store.PathBuffer = undefined;
-            const path = store.path_of(&buffer, "{d:0>10}.seg", .{slot});
+            const path = store.path_of(&buffer, "{d:0>10}.seg", .{file_id});
             segment.file = store.io.open(path, .read_write) catch |failure| {
                 if (failure == error.NotFound) return;
                 return failure;
             };
         }
 
-        fn find_directory(recovery: *Recovery, slot: u32) Store.Sealed.Reader.Error!void {
+        fn load_index(recovery: *Recovery, file_id: u32) Store.SealedIndex.Reader.Error!void {
             const store = recovery.store;
-            const segment = &store.segments.segments[slot];
-            const entry = try Store.Files.acquire(store, .directory, slot, segment.generation);
-            defer Store.Files.release(store, entry);
+            const segment = &store.segments.segments[file_id];
+            const entry = try Store.FdCache.acquire(store, .index, file_id, segment.generation);
+            defer Store.FdCache.release(store, entry);
 
-            var walk = try Store.Sealed.HeaderWalk.init(store, slot, segment.generation, entry.file.?);
-            for (0..walk.file.damages_count) |nth| {
-                const range = try walk.damage(@intCast(nth));
-                if (!store.damage.add(range)) return error.Damaged;
+            var iterator = try Store.SealedIndex.HeaderIterator.init(store, file_id, segment.generation, entry.file.?);
+            for (0..iterator.file.corruptions_count) |nth| {
+                const range = try iterator.corrupt_range(@intCast(nth));
+                if (!store.corruption.add(range)) return error.Corrupt;
             }
-            segment.used = walk.file.used;
+            segment.used = iterator.file.used;
         }
 
-        fn scan_of(recovery: *Recovery, slot: u32, offset: u32) Scan {
+        fn scan_of(recovery: *Recovery, file_id: u32, offset: u32) Scan {
             const store = recovery.store;
-            const segment = &store.segments.segments[slot];
+            const segment = &store.segments.segments[file_id];
             return .{
                 .io = store.io,
                 .file = segment.file.?,
@@ -117,9 +117,9 @@ pub fn RecoveryType(comptime Store: type) type {
                 .generation = segment.generation,
                 .first_position = segment.first_position,
                 .bytes = segment.bytes,
-                .rule = .{
-                    .tail_before = store.start.tail_before,
-                    .starts_before = @truncate(store.start.starts_before),
+                .boot_filter = .{
+                    .previous_tail = store.boot.previous_tail,
+                    .previous_boot_count = @truncate(store.boot.previous_boot_count),
                 },
                 .window = limits.tail_window_bytes,
                 .offset = offset,
@@ -127,16 +127,16 @@ pub fn RecoveryType(comptime Store: type) type {
             };
         }
 
-        /// From the durable position on: the highest mark, the bad ranges, the last good frame.
+        /// Scans from the durable position for the highest mark, invalid ranges and the last frame.
         fn find_end(recovery: *Recovery) OpenError!void {
             const store = recovery.store;
             const table = &store.segments;
             recovery.end = recovery.durable;
-            for (table.live[0..table.live_count]) |slot| {
-                const segment = &table.segments[slot];
+            for (table.live[0..table.live_count]) |file_id| {
+                const segment = &table.segments[file_id];
                 if (segment.first_position + segment.bytes <= recovery.end) continue;
                 if (segment.state == .sealed) {
-                    // Sealed means durable, also when the checkpoint is older.
+                    // A sealed segment is durable even if the checkpoint predates it.
                     recovery.durable = @max(recovery.durable, segment.end_position());
                     recovery.end = @max(recovery.end, segment.end_position());
                     continue;
@@ -146,72 +146,72 @@ pub fn RecoveryType(comptime Store: type) type {
                 if (recovery.end > segment.first_position + start) {
                     start = @intCast(recovery.end - segment.first_position);
                 }
-                var scan = recovery.scan_of(slot, start);
+                var scan = recovery.scan_of(file_id, start);
                 while (true) {
                     switch (scan.next()) {
-                        .frame => |header| recovery.meet(segment, header),
-                        .bad => |bad| try recovery.add_bad(
+                        .frame => |header| recovery.observe_frame(segment, header),
+                        .bad => |bad| try recovery.add_invalid(
                             segment.first_position + bad.offset,
                             segment.first_position + bad.end,
                         ),
                         .end => break,
                     }
                 }
-                if (scan.unreadable) |place| recovery.unreadable = @max(recovery.unreadable, place.last);
+                if (scan.unreadable) |range| recovery.unreadable = @max(recovery.unreadable, range.last);
             }
-            // What cannot be read may be anything: neither a torn tail nor its absence.
+            // An unreadable block might hold acknowledged frames, so it is not a torn tail.
             if (recovery.unreadable > 0 and recovery.unreadable >= recovery.durable) return error.Io;
         }
 
-        fn meet(recovery: *Recovery, segment: *const segments.Segment, header: *const frame.Header) void {
+        fn observe_frame(recovery: *Recovery, segment: *const segments.Segment, header: *const frame.Header) void {
             const position = segment.first_position + header.offset;
             recovery.end = position + header.frame_bytes();
             if (header.mark == frame.mark_none) return;
             recovery.durable = @max(recovery.durable, position -| header.mark);
         }
 
-        fn add_bad(recovery: *Recovery, position: u64, end: u64) OpenError!void {
-            if (recovery.bads_count == recovery.bads.len) return error.Damaged;
-            recovery.bads[recovery.bads_count] = .{ .position = position, .end = end };
-            recovery.bads_count += 1;
+        fn add_invalid(recovery: *Recovery, position: u64, end: u64) OpenError!void {
+            if (recovery.invalid_count == recovery.invalid_ranges.len) return error.Corrupt;
+            recovery.invalid_ranges[recovery.invalid_count] = .{ .position = position, .end = end };
+            recovery.invalid_count += 1;
         }
 
-        /// Finds where the log ends.
-        fn judge(recovery: *Recovery) OpenError!void {
+        /// Sets the end of the log by applying the rules at the top of this file.
+        fn discard_torn_tail(recovery: *Recovery) OpenError!void {
             const store = recovery.store;
             try recovery.check_payloads();
-            std.mem.sort(Bad, recovery.bads[0..recovery.bads_count], {}, bad_before);
-            for (recovery.bads[0..recovery.bads_count]) |bad| {
+            std.mem.sort(InvalidRange, recovery.invalid_ranges[0..recovery.invalid_count], {}, starts_earlier);
+            for (recovery.invalid_ranges[0..recovery.invalid_count]) |bad| {
                 if (bad.position < recovery.durable) continue;
-                if (recovery.good_behind(bad.end) and !store.start.power_cut) continue;
+                if (recovery.has_valid_frame_after(bad.end) and !store.boot.power_loss) continue;
                 store.torn_bytes += recovery.end - bad.position;
                 recovery.end = bad.position;
                 break;
             }
-            // Synced frames that are no longer there: their place stays.
+            // The positions of synced frames are never reused, even if the frames are lost.
             recovery.end = @max(recovery.end, recovery.durable);
         }
 
-        fn bad_before(_: void, a: Bad, b: Bad) bool {
+        fn starts_earlier(_: void, a: InvalidRange, b: InvalidRange) bool {
             return a.position < b.position;
         }
 
         /// Whether a good frame lies between `position` and the end.
-        fn good_behind(recovery: *const Recovery, position: u64) bool {
+        fn has_valid_frame_after(recovery: *const Recovery, position: u64) bool {
             var at = position;
-            for (recovery.bads[0..recovery.bads_count]) |bad| {
+            for (recovery.invalid_ranges[0..recovery.invalid_count]) |bad| {
                 if (bad.position > at) return true;
                 at = @max(at, bad.end);
             }
             return at < recovery.end;
         }
 
-        /// Beyond the durable position also the payloads are in doubt.
+        /// Past the durable position, a valid header may still have a torn payload.
         fn check_payloads(recovery: *Recovery) OpenError!void {
             const store = recovery.store;
             const table = &store.segments;
-            for (table.live[0..table.live_count]) |slot| {
-                const segment = &table.segments[slot];
+            for (table.live[0..table.live_count]) |file_id| {
+                const segment = &table.segments[file_id];
                 if (segment.state == .sealed or segment.file == null) continue;
                 const end = @min(recovery.end, segment.first_position + segment.bytes);
                 if (end <= recovery.durable) continue;
@@ -219,15 +219,15 @@ pub fn RecoveryType(comptime Store: type) type {
                 if (recovery.durable > segment.first_position + start) {
                     start = @intCast(recovery.durable - segment.first_position);
                 }
-                var scan = recovery.scan_of(slot, start);
+                var scan = recovery.scan_of(file_id, start);
                 while (segment.first_position + scan.offset < end) {
                     switch (scan.next()) {
                         .frame => |found| {
                             const header = found.*;
                             const payload = scan.payload_at(header.offset, header.length);
-                            if (frame.payload_valid(&header, payload)) continue;
+                            if (frame.is_payload_valid(&header, payload)) continue;
                             const position = segment.first_position + header.offset;
-                            try recovery.add_bad(position, position + header.frame_bytes());
+                            try recovery.add_invalid(position, position + header.frame_bytes());
                         },
                         .bad => {},
                         .end => break,
@@ -236,204 +236,204 @@ pub fn RecoveryType(comptime Store: type) type {
             }
         }
 
-        /// Rebuilds directories and streams up to the end.
+        /// Rebuilds the indexes and streams up to the end of the log.
         fn replay_all(recovery: *Recovery) OpenError!void {
             const store = recovery.store;
             const table = &store.segments;
             while (table.live_count > 0) {
-                const slot = table.live[table.live_count - 1];
-                const segment = &table.segments[slot];
+                const file_id = table.live[table.live_count - 1];
+                const segment = &table.segments[file_id];
                 if (segment.state == .sealed or segment.first_position < recovery.end) break;
-                // Made ready for the generation behind the last, or of a life that was cut.
+                // Prepared but unused, or entirely within the torn tail.
                 if (segment.file) |file| store.io.close(file);
                 segment.file = null;
                 segment.state = .ready;
-                table.live_remove(slot);
+                table.live_remove(file_id);
             }
-            for (table.live[0..table.live_count], 1..) |slot, nth| {
-                switch (table.segments[slot].state) {
-                    .sealed => try recovery.replay_sealed(slot),
-                    else => try recovery.replay_walked(slot, nth == table.live_count),
+            for (table.live[0..table.live_count], 1..) |file_id, nth| {
+                switch (table.segments[file_id].state) {
+                    .sealed => try recovery.replay_sealed(file_id),
+                    else => try recovery.replay_unsealed(file_id, nth == table.live_count),
                 }
             }
         }
 
-        /// The file that is ready to follow the open segment stays so. Of all others the header
-        /// must say that they are free: the generation that they claim will be another file's.
-        fn settle_ready(recovery: *Recovery) OpenError!void {
+        /// Keeps the prepared successor of the active segment. Marks all other prepared files free,
+        /// because their generations will be assigned to other files.
+        fn resolve_prepared(recovery: *Recovery) OpenError!void {
             const store = recovery.store;
-            const open = &store.segments.segments[store.open_slot];
+            const open = &store.segments.segments[store.open_file_id];
             const next = recovery.find_ready(open.generation + 1, open.first_position + open.bytes);
-            for (0..store.segments.slots) |nth| {
-                const slot: u32 = @intCast(nth);
-                const segment = &store.segments.segments[slot];
+            for (0..store.segments.file_count) |nth| {
+                const file_id: u32 = @intCast(nth);
+                const segment = &store.segments.segments[file_id];
                 if (segment.state != .ready) continue;
-                if (next == slot) {
-                    try recovery.open_file(slot);
+                if (next == file_id) {
+                    try recovery.open_file(file_id);
                     if (segment.file != null) {
-                        recovery.give_table(slot);
-                        store.next_slot = slot;
+                        recovery.assign_table(file_id);
+                        store.next_file_id = file_id;
                         continue;
                     }
                 }
-                try Slots.write_free(store, slot);
+                try SegmentFile.write_free(store, file_id);
                 segment.state = .free;
             }
         }
 
         fn find_ready(recovery: *Recovery, generation: u32, first_position: u64) ?u32 {
             const store = recovery.store;
-            for (store.segments.segments[0..store.segments.slots], 0..) |*segment, slot| {
+            for (store.segments.segments[0..store.segments.file_count], 0..) |*segment, file_id| {
                 if (segment.state != .ready or segment.generation != generation) continue;
                 if (segment.first_position != first_position) continue;
-                if (segment.bytes == store.options.segment_bytes) return @intCast(slot);
+                if (segment.bytes == store.options.segment_bytes) return @intCast(file_id);
             }
             return null;
         }
 
-        fn replay_of(recovery: *Recovery, slot: u32, scan: Scan) Replay {
+        fn replay_of(recovery: *Recovery, file_id: u32, scan: Scan) Replay {
             return .{
                 .store = recovery.store,
-                .slot = slot,
+                .file_id = file_id,
                 .scan = scan,
                 .from = recovery.checkpoint,
                 .end = recovery.end,
             };
         }
 
-        fn replay_sealed(recovery: *Recovery, slot: u32) OpenError!void {
+        fn replay_sealed(recovery: *Recovery, file_id: u32) OpenError!void {
             const store = recovery.store;
-            const segment = &store.segments.segments[slot];
+            const segment = &store.segments.segments[file_id];
             if (segment.end_position() <= recovery.checkpoint) return;
             store.checkpoint.sealed_since += 1;
-            try recovery.open_file(slot);
-            if (segment.file == null) return recovery.lost(slot, frame.segment_header_bytes);
+            try recovery.open_file(file_id);
+            if (segment.file == null) return recovery.record_lost(file_id, frame.segment_header_bytes);
             defer {
                 store.io.close(segment.file.?);
                 segment.file = null;
             }
 
-            var replay = recovery.replay_of(slot, recovery.scan_of(slot, frame.segment_header_bytes));
-            const entry = try Store.Files.acquire(store, .directory, slot, segment.generation);
-            defer Store.Files.release(store, entry);
+            var replay = recovery.replay_of(file_id, recovery.scan_of(file_id, frame.segment_header_bytes));
+            const entry = try Store.FdCache.acquire(store, .index, file_id, segment.generation);
+            defer Store.FdCache.release(store, entry);
 
-            var walk = try Store.Sealed.HeaderWalk.init(store, slot, segment.generation, entry.file.?);
-            replay.run_sealed(&walk) catch |failure| switch (failure) {
-                error.Damaged => {
-                    // The segment itself says it all.
-                    segment.directory_damaged = true;
-                    replay.scan = recovery.scan_of(slot, frame.segment_header_bytes);
+            var iterator = try Store.SealedIndex.HeaderIterator.init(store, file_id, segment.generation, entry.file.?);
+            replay.run_sealed(&iterator) catch |failure| switch (failure) {
+                error.Corrupt => {
+                    // Fall back to scanning the segment.
+                    segment.index_corrupt = true;
+                    replay.scan = recovery.scan_of(file_id, frame.segment_header_bytes);
                     try replay.run();
                 },
                 else => |other| return other,
             };
         }
 
-        fn replay_walked(recovery: *Recovery, slot: u32, last: bool) OpenError!void {
+        fn replay_unsealed(recovery: *Recovery, file_id: u32, last: bool) OpenError!void {
             const store = recovery.store;
-            const segment = &store.segments.segments[slot];
+            const segment = &store.segments.segments[file_id];
             if (segment.file == null) {
                 segment.state = .lost;
-                return recovery.lost(slot, frame.segment_header_bytes);
+                return recovery.record_lost(file_id, frame.segment_header_bytes);
             }
-            const index = store.directory.take() orelse return error.Damaged;
-            _ = store.directory.assign(index, segment.generation, slot, segment.first_position);
+            const index = store.active_index.find_free() orelse return error.Corrupt;
+            _ = store.active_index.assign(index, segment.generation, file_id, segment.first_position);
             segment.table = index;
             segment.used = frame.segment_header_bytes;
-            var replay = recovery.replay_of(slot, recovery.scan_of(slot, frame.segment_header_bytes));
+            var replay = recovery.replay_of(file_id, recovery.scan_of(file_id, frame.segment_header_bytes));
             if (!last) replay.scan.window = segment.bytes;
             try replay.run();
             recovery.link = replay.link;
             recovery.padded = replay.scan.finished;
-            if (replay.scan.finished) return if (last) {} else recovery.seal_early(slot);
-            // Frames up to here are known to have been written; the padding frame, too, if
-            // another segment follows.
-            const known = if (last)
+            if (replay.scan.finished) return if (last) {} else recovery.seal_early(file_id);
+            // Frames were written up to this offset. If another segment follows, so was the padding
+            // frame.
+            const written_end = if (last)
                 @min(recovery.end - segment.first_position, segment.bytes)
             else
                 segment.bytes;
-            if (segment.used < known) {
-                try recovery.lost(slot, segment.used);
-                segment.used = @intCast(known);
+            if (segment.used < written_end) {
+                try recovery.record_lost(file_id, segment.used);
+                segment.used = @intCast(written_end);
                 recovery.link = .{};
             }
-            if (!last) try recovery.seal_early(slot);
+            if (!last) try recovery.seal_early(file_id);
         }
 
-        /// Nobody knows whose frames lay there.
-        fn lost(recovery: *Recovery, slot: u32, offset: u32) OpenError!void {
+        /// Records the segment from `offset` on as corrupt for all streams.
+        fn record_lost(recovery: *Recovery, file_id: u32, offset: u32) OpenError!void {
             const store = recovery.store;
-            const segment = &store.segments.segments[slot];
-            const known = store.damage.add(.{
+            const segment = &store.segments.segments[file_id];
+            const added = store.corruption.add(.{
                 .position = segment.first_position + offset,
                 .end = @max(segment.end_position(), segment.first_position + offset + 1),
-                .end_offset = damage_zig.end_unknown,
+                .end_offset = corruption.end_unknown,
                 .stream = 0,
-                .segment = slot,
+                .segment = file_id,
             });
-            if (!known) return error.Damaged;
+            if (!added) return error.Corrupt;
         }
 
-        /// Now that the ends of the streams are known.
-        fn bound_damage(recovery: *Recovery) void {
+        /// Bounds the offsets of corrupt ranges, now that each stream's end is known.
+        fn bound_corruption(recovery: *Recovery) void {
             const store = recovery.store;
-            for (store.damage.ranges[0..store.damage.count]) |*range| {
-                if (range.end_offset != damage_zig.end_unknown) continue;
+            for (store.corruption.ranges[0..store.corruption.count]) |*range| {
+                if (range.end_offset != corruption.end_unknown) continue;
                 const stream = store.streams.get(range.stream) orelse continue;
-                range.end_offset = damage_zig.end_of_lost(stream.end);
+                range.end_offset = corruption.end_of_lost(stream.end);
             }
         }
 
-        /// A segment whose directory is gone, when others are sealed behind it: what has its
-        /// directory in memory only is always newer than what has it in a file.
-        fn seal_early(recovery: *Recovery, slot: u32) OpenError!void {
+        /// Seals a segment now if a later one is sealed or too many are unsealed. Searches rely on
+        /// the active index covering only the newest segments.
+        fn seal_early(recovery: *Recovery, file_id: u32) OpenError!void {
             const store = recovery.store;
-            const table_of = &store.segments;
-            const newer = table_of.live_from(table_of.segments[slot].generation + 1);
-            for (table_of.live[newer..table_of.live_count]) |live| {
-                if (table_of.segments[live].state == .sealed) break;
-            } else if (table_of.count_in(.closed) < limits.segments_unsealed_max) return;
-            const segment = &store.segments.segments[slot];
-            const settler = &store.settler;
-            const table = &store.directory.tables[segment.table];
-            try Store.Sealed.write(store, slot, table, settler.order, settler.buffer);
-            store.directory.release(segment.table);
+            const segment_table = &store.segments;
+            const newer = segment_table.live_from(segment_table.segments[file_id].generation + 1);
+            for (segment_table.live[newer..segment_table.live_count]) |live| {
+                if (segment_table.segments[live].state == .sealed) break;
+            } else if (segment_table.count_in(.closed) < limits.segments_unsealed_max) return;
+            const segment = &store.segments.segments[file_id];
+            const maintenance = &store.maintenance;
+            const table = &store.active_index.tables[segment.table];
+            try Store.SealedIndex.write(store, file_id, table, maintenance.order, maintenance.buffer);
+            store.active_index.release(segment.table);
             segment.table = segments.table_none;
             segment.state = .sealed;
             store.io.close(segment.file.?);
             segment.file = null;
         }
 
-        /// The tail goes on where the last good frame ends, and is synced before anybody is told
-        /// of it: after a crash of the process it may be only in the page cache.
+        /// Syncs the recovered tail and reopens the log there. After a process crash, the tail may
+        /// exist only in the page cache.
         fn finish(recovery: *Recovery) OpenError!void {
             const store = recovery.store;
             const table = &store.segments;
-            for (table.live[0..table.live_count]) |slot| {
-                if (table.segments[slot].file) |file| try store.io.sync_data(file);
+            for (table.live[0..table.live_count]) |file_id| {
+                if (table.segments[file_id].file) |file| try store.io.sync_data(file);
             }
             if (table.live_count == 0) return recovery.open_first();
-            const slot = table.live[table.live_count - 1];
-            const segment = &table.segments[slot];
-            const full = recovery.padded or
+            const file_id = table.live[table.live_count - 1];
+            const segment = &table.segments[file_id];
+            const is_full = recovery.padded or
                 recovery.end >= segment.first_position + segment.bytes;
-            if (segment.state == .closed and segment.file != null and !full) {
-                return recovery.open_at(slot, @intCast(recovery.end - segment.first_position));
+            if (segment.state == .closed and segment.file != null and !is_full) {
+                return recovery.open_at(file_id, @intCast(recovery.end - segment.first_position));
             }
-            return recovery.open_behind(segment.*);
+            return recovery.open_after(segment.*);
         }
 
         fn open_first(recovery: *Recovery) OpenError!void {
             recovery.end = @max(recovery.end, recovery.checkpoint);
-            // Everything is gone that the checkpoint or the last tail speaks of.
-            if (@max(recovery.end, recovery.store.start.tail_before) > frame.segment_header_bytes) {
-                return error.Damaged;
+            // The checkpoint or boot record proves that there was data, but no segment is left.
+            if (@max(recovery.end, recovery.store.boot.previous_tail) > frame.segment_header_bytes) {
+                return error.Corrupt;
             }
             return recovery.open_new(1, 0);
         }
 
-        /// The segment behind the last one: that is full, sealed, or lost.
-        fn open_behind(recovery: *Recovery, last: segments.Segment) OpenError!void {
+        /// Opens a new segment, because the last one is full, sealed or lost.
+        fn open_after(recovery: *Recovery, last: segments.Segment) OpenError!void {
             var generation = last.generation + 1;
             var first_position = last.first_position + last.bytes;
             const bytes = recovery.store.options.segment_bytes;
@@ -446,70 +446,70 @@ pub fn RecoveryType(comptime Store: type) type {
 
         fn open_new(recovery: *Recovery, generation: u32, first_position: u64) OpenError!void {
             const store = recovery.store;
-            const slot = recovery.find_ready(generation, first_position) orelse
+            const file_id = recovery.find_ready(generation, first_position) orelse
                 store.segments.first_in(.free) orelse
                 store.segments.first_absent() orelse
                 return error.NoSpace;
-            const segment = store.segments.at(slot);
+            const segment = store.segments.at(file_id);
             if (segment.state == .ready) {
-                try recovery.open_file(slot);
-                if (segment.file == null) return error.Damaged;
+                try recovery.open_file(file_id);
+                if (segment.file == null) return error.Corrupt;
             } else {
-                segment.* = .blank(slot);
+                segment.* = .blank(file_id);
                 segment.state = .preparing;
                 segment.generation = generation;
                 segment.first_position = first_position;
                 segment.bytes = store.options.segment_bytes;
-                try Slots.prepare(store, slot);
+                try SegmentFile.prepare(store, file_id);
             }
-            store.segments.live_add(slot);
+            store.segments.live_add(file_id);
             const start = first_position + frame.segment_header_bytes;
             if (recovery.end > start) {
                 segment.used = @intCast(recovery.end - first_position);
-                try recovery.lost(slot, frame.segment_header_bytes);
+                try recovery.record_lost(file_id, frame.segment_header_bytes);
             }
             recovery.end = @max(recovery.end, start);
             recovery.link = .{};
-            return recovery.open_at(slot, @intCast(recovery.end - first_position));
+            return recovery.open_at(file_id, @intCast(recovery.end - first_position));
         }
 
-        fn give_table(recovery: *Recovery, slot: u32) void {
+        fn assign_table(recovery: *Recovery, file_id: u32) void {
             const store = recovery.store;
-            const segment = &store.segments.segments[slot];
+            const segment = &store.segments.segments[file_id];
             if (segment.table != segments.table_none) return;
-            segment.table = store.directory.take().?;
-            _ = store.directory.assign(
+            segment.table = store.active_index.find_free().?;
+            _ = store.active_index.assign(
                 segment.table,
                 segment.generation,
-                slot,
+                file_id,
                 segment.first_position,
             );
         }
 
-        fn open_at(recovery: *Recovery, slot: u32, offset: u32) OpenError!void {
+        fn open_at(recovery: *Recovery, file_id: u32, offset: u32) OpenError!void {
             const store = recovery.store;
-            const segment = &store.segments.segments[slot];
+            const segment = &store.segments.segments[file_id];
             assert(offset >= frame.segment_header_bytes and offset % 8 == 0);
-            recovery.give_table(slot);
+            recovery.assign_table(file_id);
             segment.state = .open;
             segment.used = offset;
             segment.ring_cursor = 0;
-            store.directory.tables[segment.table].ring_cursor = 0;
-            store.directory.tables[segment.table].boundary = offset;
+            store.active_index.tables[segment.table].ring_cursor = 0;
+            store.active_index.tables[segment.table].boundary = offset;
             store.ring.begin(offset);
-            store.open_slot = slot;
+            store.open_file_id = file_id;
             store.link_stream = recovery.link.stream;
             store.link_length = recovery.link.length;
             store.recovered_end = recovery.end;
             store.staged.store(recovery.end, .seq_cst);
             store.written.store(recovery.end, .seq_cst);
             store.durable.store(recovery.end, .seq_cst);
-            Store.Writer.enter(store, slot);
+            Store.Writer.enter(store, file_id);
             store.writer.offset = offset;
-            try Store.Writer.choose_way(store);
-            store.writer.proven = recovery.end;
+            try Store.Writer.select_io_mode(store);
+            store.writer.marked = recovery.end;
             store.streams.collect_free();
-            return recovery.settle_ready();
+            return recovery.resolve_prepared();
         }
     };
 }

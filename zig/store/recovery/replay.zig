@@ -1,13 +1,13 @@
-//! What frames say about streams and directories, read again: at a start, and when a directory is
-//! built anew.
+//! Applies a segment's frames to the stream table and the index, during recovery and when an index
+//! file is rebuilt.
 
 const std = @import("std");
 const assert = std.debug.assert;
-const arrival = @import("../index/active.zig");
-const damage_zig = @import("corruption.zig");
+const active = @import("../index/active.zig");
+const corruption = @import("corruption.zig");
 const frame = @import("../format/frame.zig");
 const limits = @import("../limits.zig");
-const scan_zig = @import("scan.zig");
+const segment_scan = @import("scan.zig");
 const sealed = @import("../index/sealed.zig");
 const segments = @import("../segments.zig");
 const streams = @import("../streams.zig");
@@ -17,25 +17,25 @@ pub const Link = struct { stream: u32 = 0, length: u32 = 0 };
 pub fn ReplayType(comptime Store: type) type {
     return struct {
         const Replay = @This();
-        pub const Scan = scan_zig.ScanType(Store.Io);
-        pub const Error = error{Damaged};
+        pub const Scan = segment_scan.ScanType(Store.Io);
+        pub const Error = error{Corrupt};
 
         store: *Store,
-        slot: u32,
+        file_id: u32,
         scan: Scan,
-        /// Frames below are covered by the checkpoint, frames from here on do not exist.
+        /// The checkpoint covers the frames below `from`. The log ends at `end`.
         from: u64,
         end: u64,
-        /// Runs go here; null: into the arrival directory, with their chains.
-        spare: ?*arrival.Table = null,
-        /// The frame before the one at hand.
+        /// The table to fill when rebuilding an index file. If null, runs go to the active index.
+        spare: ?*active.Table = null,
+        /// The previous frame.
         link: Link = .{},
 
-        /// Everything in the segment below `end`.
+        /// Replays the segment's frames below `end`.
         pub fn run(replay: *Replay) Error!void {
-            const segment = replay.at();
+            const segment = replay.current_segment();
             segment.used = @max(segment.used, frame.segment_header_bytes);
-            defer replay.count_rebuilt(replay.scan.mended);
+            defer replay.count_repaired(replay.scan.repaired);
             while (segment.first_position + replay.scan.offset < replay.end) {
                 switch (replay.scan.next()) {
                     .frame => |found| {
@@ -43,18 +43,18 @@ pub fn ReplayType(comptime Store: type) type {
                         segment.used = @max(segment.used, header.offset + header.frame_bytes());
                         try replay.apply(&header);
                     },
-                    .bad => |bad| try replay.meet_damage(bad.offset, bad.end),
+                    .bad => |bad| try replay.handle_invalid_range(bad.offset, bad.end),
                     .end => break,
                 }
             }
         }
 
-        fn count_rebuilt(replay: *Replay, more: u32) void {
-            _ = replay.store.counters.headers_rebuilt.fetchAdd(more, .monotonic);
+        fn count_repaired(replay: *Replay, delta: u32) void {
+            _ = replay.store.counters.headers_repaired.fetchAdd(delta, .monotonic);
         }
 
-        fn at(replay: *const Replay) *segments.Segment {
-            return &replay.store.segments.segments[replay.slot];
+        fn current_segment(replay: *const Replay) *segments.Segment {
+            return &replay.store.segments.segments[replay.file_id];
         }
 
         fn apply(replay: *Replay, header: *const frame.Header) Error!void {
@@ -71,9 +71,9 @@ pub fn ReplayType(comptime Store: type) type {
 
         fn apply_batch(replay: *Replay, header: *const frame.Header, max_timestamp: i64) Error!void {
             const store = replay.store;
-            const segment = replay.at();
+            const segment = replay.current_segment();
             const position = segment.first_position + header.offset;
-            const placed: arrival.Frame = .{
+            const indexed: active.Frame = .{
                 .epoch = header.epoch,
                 .base = header.base,
                 .count = header.count,
@@ -82,19 +82,19 @@ pub fn ReplayType(comptime Store: type) type {
                 .max_timestamp = max_timestamp,
             };
             if (replay.spare) |table| {
-                if (table.full()) return error.Damaged;
-                _ = store.directory.add_loose(table, header.stream, placed);
+                if (table.is_full()) return error.Corrupt;
+                _ = store.active_index.add_unlinked(table, header.stream, indexed);
                 return;
             }
             const stream = store.streams.get(header.stream) orelse {
-                if (store.streams.known(header.stream) == null) try replay.unknown_stream(header);
+                if (store.streams.get_any(header.stream) == null) try replay.handle_unknown_stream(header);
                 return;
             };
             if (segment.table != segments.table_none) {
-                if (store.directory.tables[segment.table].full()) return error.Damaged;
-                store.directory.add(segment.table, header.stream, stream, placed);
+                if (store.active_index.tables[segment.table].is_full()) return error.Corrupt;
+                store.active_index.add(segment.table, header.stream, stream, indexed);
             }
-            if (position < replay.from or position < stream.ticket) return;
+            if (position < replay.from or position < stream.log_position) return;
             stream.apply_batch(.{
                 .epoch = header.epoch,
                 .base = header.base,
@@ -105,33 +105,33 @@ pub fn ReplayType(comptime Store: type) type {
             });
         }
 
-        /// The frame that named the stream is lost. Its id must not be given out again.
-        fn unknown_stream(replay: *Replay, header: *const frame.Header) Error!void {
+        /// The stream's name frame is lost. Its id must not be reused.
+        fn handle_unknown_stream(replay: *Replay, header: *const frame.Header) Error!void {
             const store = replay.store;
-            const position = replay.at().first_position + header.offset;
-            if (!store.streams.place_deleted(header.stream, position)) return error.Damaged;
-            try replay.add_damage(header.offset, header.offset + header.frame_bytes(), .{});
+            const position = replay.current_segment().first_position + header.offset;
+            if (!store.streams.restore_deleted(header.stream, position)) return error.Corrupt;
+            try replay.add_corruption(header.offset, header.offset + header.frame_bytes(), .{});
         }
 
         fn apply_state(replay: *Replay, header: *const frame.Header) Error!void {
             const store = replay.store;
-            const segment = replay.at();
+            const segment = replay.current_segment();
             const position = segment.first_position + header.offset;
             if (replay.spare) |table| {
-                if (table.full()) return error.Damaged;
+                if (table.is_full()) return error.Corrupt;
                 table.states[table.states_count] = header.offset;
                 table.states_count += 1;
                 return;
             }
             if (segment.table != segments.table_none) {
-                if (store.directory.tables[segment.table].full()) return error.Damaged;
-                store.directory.add_state(segment.table, header.offset);
+                if (store.active_index.tables[segment.table].is_full()) return error.Corrupt;
+                store.active_index.add_state(segment.table, header.offset);
             }
-            const known = store.streams.known(header.stream);
-            if (position < replay.from or (known != null and position < known.?.ticket)) {
-                // The checkpoint says the rest.
-                if (header.kind != .drop) return;
-                if (known) |stream| store.directory.cut(stream, header.base);
+            const known = store.streams.get_any(header.stream);
+            if (position < replay.from or (known != null and position < known.?.log_position)) {
+                // The checkpoint covers everything except the active index.
+                if (header.kind != .truncate) return;
+                if (known) |stream| store.active_index.truncate(stream, header.base);
                 return;
             }
             if (header.kind == .stream) {
@@ -141,11 +141,11 @@ pub fn ReplayType(comptime Store: type) type {
                 }
                 return;
             }
-            if (header.kind == .drop and store.cuts.full()) return error.Damaged;
+            if (header.kind == .truncate and store.truncations.is_full()) return error.Corrupt;
             Store.Append.apply_state(store, header, position);
         }
 
-        /// The header is lost, what it said is not.
+        /// Applies a state frame with a corrupt header from the backup in its payload.
         fn apply_copy(replay: *Replay, offset: u32, copy: *const frame.StateCopy) Error!void {
             var header = std.mem.zeroes(frame.Header);
             header.kind = copy.kind;
@@ -160,119 +160,119 @@ pub fn ReplayType(comptime Store: type) type {
         fn name_stream(replay: *Replay, id: u32, name: *const frame.StreamName) void {
             const store = replay.store;
             if (store.streams.get(id) != null) return;
-            if (store.streams.place(id, &name.topic_id, name.partition)) {
-                store.survey.meet_new(id);
+            if (store.streams.restore(id, &name.topic_id, name.partition)) {
+                store.retention.reset_stream(id);
             }
         }
 
-        /// No good header from `offset` to `end`, where one stands that names the stream and the
-        /// length of the frame before it. What has a checksum over all that it says stands
-        /// without its header; a batch has none.
-        fn meet_damage(replay: *Replay, offset: u32, end: u32) Error!void {
+        /// Handles a range without a valid header. The header at `end` gives the stream and length
+        /// of the frame before it. State frames can be recovered from their payload. Batches
+        /// cannot, because their CRC omits the base offset and epoch.
+        fn handle_invalid_range(replay: *Replay, offset: u32, end: u32) Error!void {
             const store = replay.store;
-            const behind = replay.scan.header_at(end).?;
-            const link: Link = .{ .stream = behind.link_stream, .length = behind.link_length };
-            const single = frame.bytes_of(link.length) == end - offset;
-            if (!single) return replay.add_damage(offset, end, .{});
+            const successor = replay.scan.header_at(end).?;
+            const link: Link = .{ .stream = successor.link_stream, .length = successor.link_length };
+            const is_single_frame = frame.bytes_of(link.length) == end - offset;
+            if (!is_single_frame) return replay.add_corruption(offset, end, .{});
             if (link.stream == 0) {
-                // A mark: nothing but what other marks say as well.
-                return replay.count_rebuilt(1);
+                // A mark frame, which later marks make redundant.
+                return replay.count_repaired(1);
             }
-            // The payload is of that frame, too.
-            if (replay.scan.is_stray(offset)) return replay.add_damage(offset, end, .{ .link = link });
+            // After a misdirected write, the payload belongs to the wrong frame too.
+            if (replay.scan.is_stray(offset)) return replay.add_corruption(offset, end, .{ .link = link });
             const payload = replay.scan.payload_at(offset, link.length);
             if (frame.StreamName.of(payload, store.seed)) |name| {
-                replay.count_rebuilt(1);
+                replay.count_repaired(1);
                 if (replay.spare == null) replay.name_stream(link.stream, name);
                 return;
             }
             if (frame.StateCopy.of(payload, store.seed)) |copy| if (copy.stream == link.stream) {
-                replay.count_rebuilt(1);
+                replay.count_repaired(1);
                 return replay.apply_copy(offset, copy);
             };
-            if (frame.SidecarHead.of(payload, store.seed) != null) {
-                // The one before it, or none, says the same with more batches to look at.
-                return replay.count_rebuilt(1);
+            if (frame.ProducerSnapshotHeader.of(payload, store.seed) != null) {
+                // Producer state can be rebuilt from an older snapshot or from the batches.
+                return replay.count_repaired(1);
             }
-            return replay.add_damage(offset, end, .{ .link = link, .payload = payload });
+            return replay.add_corruption(offset, end, .{ .link = link, .payload = payload });
         }
 
-        const Clue = struct { link: Link = .{}, payload: []const u8 = "" };
+        const Evidence = struct { link: Link = .{}, payload: []const u8 = "" };
 
-        fn add_damage(replay: *Replay, offset: u32, end: u32, clue: Clue) Error!void {
+        fn add_corruption(replay: *Replay, offset: u32, end: u32, evidence: Evidence) Error!void {
             const store = replay.store;
-            const first_position = replay.at().first_position;
-            var range: damage_zig.Range = .{
+            const first_position = replay.current_segment().first_position;
+            var range: corruption.Range = .{
                 .position = first_position + offset,
                 .end = first_position + end,
-                .end_offset = damage_zig.end_unknown,
-                .stream = clue.link.stream,
-                .segment = replay.slot,
+                .end_offset = corruption.end_unknown,
+                .stream = evidence.link.stream,
+                .segment = replay.file_id,
             };
             if (replay.spare != null) store.lock.lock();
             defer if (replay.spare != null) store.lock.unlock();
 
-            if (store.streams.get(clue.link.stream)) |stream| {
-                stream.set("damaged", true);
-                // Offsets that were given out are not given out again.
+            if (store.streams.get(evidence.link.stream)) |stream| {
+                stream.set("corrupt", true);
+                // Never reassign the offsets of the lost batch.
                 if (replay.spare != null) {
-                    range.end_offset = damage_zig.end_of_lost(stream.end);
+                    range.end_offset = corruption.end_of_lost(stream.end);
                 } else if (range.position >= replay.from) {
                     const before = replay.end_before(stream);
-                    stream.end = @max(stream.end, guess_end(before, clue.payload) orelse 0);
+                    stream.end = @max(stream.end, guess_end(before, evidence.payload) orelse 0);
                 }
             } else {
                 range.stream = 0;
             }
-            if (!store.damage.add(range)) return error.Damaged;
+            if (!store.corruption.add(range)) return error.Corrupt;
         }
 
-        /// The stream's end at this place of the log, or something below it.
+        /// Returns a lower bound on the stream's end offset at this point of the replay.
         fn end_before(replay: *Replay, stream: *const streams.Stream) i64 {
             const store = replay.store;
-            var at_run = store.directory.newest(stream);
-            while (at_run) |place| : (at_run = store.directory.previous(place)) {
-                const visible = Store.Tail.visible_end(store, stream, place);
-                if (visible > place.run.base) return visible;
+            var at_run = store.active_index.newest(stream);
+            while (at_run) |ref| : (at_run = store.active_index.previous(ref)) {
+                const visible = Store.Tail.visible_end(store, stream, ref);
+                if (visible > ref.run.base) return visible;
             }
             return stream.log_start;
         }
 
-        /// The end that the damaged batch claims, where the claim fits to what came before.
+        /// Returns the corrupt batch's own end offset, if the batch starts where the stream ended.
         fn guess_end(first: i64, payload: []const u8) ?i64 {
-            if (!frame.Batch.shaped(payload)) return null;
+            if (!frame.Batch.is_well_formed(payload)) return null;
             if (frame.Batch.base_offset(payload) != first) return null;
             const count = frame.Batch.offset_count(payload);
-            if (count <= 0 or count > limits.offsets_guessed_max) return null;
+            if (count <= 0 or count > limits.lost_offsets_max) return null;
             return first + count;
         }
 
-        /// A sealed segment that is newer than the checkpoint: its directory stands for its
-        /// frames, except where the order of frames matters.
-        pub fn run_sealed(replay: *Replay, walk: *Store.Sealed.HeaderWalk) !void {
-            const segment = replay.at();
+        /// Replays a sealed segment newer than the checkpoint from its index. Falls back to a scan
+        /// if the order of its frames matters.
+        pub fn run_sealed(replay: *Replay, iterator: *Store.SealedIndex.HeaderIterator) !void {
+            const segment = replay.current_segment();
             var position: u32 = 0;
-            while (position < walk.file.states_count) : (position += 1) {
-                const header = replay.scan.header_at(try walk.state(position)) orelse
+            while (position < iterator.file.states_count) : (position += 1) {
+                const header = replay.scan.header_at(try iterator.state(position)) orelse
                     return replay.run();
-                // What follows a cut in the same segment counts, what lies before it does not.
-                if (header.kind == .drop) return replay.run();
+                // A truncation affects only the batches before it.
+                if (header.kind == .truncate) return replay.run();
             }
-            // Names first: batches need them. So do names that were taken again: what had them before
-            // is deleted by then. Trims and fences only ever rise.
-            try replay.apply_states(walk, .names);
-            while (try walk.next()) |header| try replay.apply_header(walk, &header);
-            try replay.apply_states(walk, .others);
+            // Create and delete streams first, because batches refer to them and a name may be
+            // reused. Trims and fences are monotonic, so they can be applied last.
+            try replay.apply_states(iterator, .names);
+            while (try iterator.next()) |header| try replay.apply_header(iterator, &header);
+            try replay.apply_states(iterator, .others);
             assert(segment.used >= frame.segment_header_bytes);
         }
 
         fn apply_states(
             replay: *Replay,
-            walk: *Store.Sealed.HeaderWalk,
+            iterator: *Store.SealedIndex.HeaderIterator,
             which: enum { names, others },
         ) !void {
-            for (0..walk.file.states_count) |nth| {
-                const header = replay.scan.header_at(try walk.state(@intCast(nth))).?.*;
+            for (0..iterator.file.states_count) |nth| {
+                const header = replay.scan.header_at(try iterator.state(@intCast(nth))).?.*;
                 const names = header.kind == .stream or header.kind == .delete;
                 if (names == (which == .names)) try replay.apply_state(&header);
             }
@@ -280,23 +280,23 @@ pub fn ReplayType(comptime Store: type) type {
 
         fn apply_header(
             replay: *Replay,
-            walk: *Store.Sealed.HeaderWalk,
+            iterator: *Store.SealedIndex.HeaderIterator,
             header: *const sealed.Header,
         ) !void {
             const store = replay.store;
-            const segment = replay.at();
+            const segment = replay.current_segment();
             const stream = store.streams.get(header.stream) orelse {
-                if (store.streams.known(header.stream) != null) return;
-                if (!store.streams.place_deleted(header.stream, segment.first_position)) {
-                    return error.Damaged;
+                if (store.streams.get_any(header.stream) != null) return;
+                if (!store.streams.restore_deleted(header.stream, segment.first_position)) {
+                    return error.Corrupt;
                 }
-                return replay.add_damage(frame.segment_header_bytes, segment.used, .{});
+                return replay.add_corruption(frame.segment_header_bytes, segment.used, .{});
             };
-            if (stream.ticket >= segment.end_position()) return;
-            const since = @max(stream.ticket, replay.from);
+            if (stream.log_position >= segment.end_position()) return;
+            const since = @max(stream.log_position, replay.from);
             if (since > segment.first_position) {
                 for (0..header.entry_count) |nth| {
-                    const entry = try walk.entry(header, @intCast(nth));
+                    const entry = try iterator.entry(header, @intCast(nth));
                     // A run may have grown after the checkpoint copied its stream.
                     const position = segment.first_position + entry.position;
                     const end = position + entry.length;
@@ -339,27 +339,27 @@ pub fn ReplayType(comptime Store: type) type {
                 .max_timestamp = -1,
             });
             stream.end = @max(stream.end, span.end);
-            if (header.overlaps != 0) stream.disorder();
+            if (header.overlaps != 0) stream.mark_unordered();
             if (span.max_timestamp > known_timestamp) {
                 stream.max_timestamp = span.max_timestamp;
                 stream.max_timestamp_base = span.max_timestamp_base;
             }
         }
 
-        /// The runs of a sealed segment, for its directory; streams stay as they are.
-        pub fn fill_table(store: *Store, slot: u32, table: *arrival.Table) !void {
-            const segment = &store.segments.segments[slot];
-            const entry = try Store.Files.acquire(store, .segment, slot, segment.generation);
-            defer Store.Files.release(store, entry);
+        /// Scans a sealed segment into `table` to rebuild its index file.
+        pub fn fill_table(store: *Store, file_id: u32, table: *active.Table) !void {
+            const segment = &store.segments.segments[file_id];
+            const entry = try Store.FdCache.acquire(store, .segment, file_id, segment.generation);
+            defer Store.FdCache.release(store, entry);
 
             table.generation = segment.generation;
-            table.slot = slot;
+            table.file_id = file_id;
             table.first_position = segment.first_position;
             table.count = 0;
             table.states_count = 0;
             var replay: Replay = .{
                 .store = store,
-                .slot = slot,
+                .file_id = file_id,
                 .scan = .{
                     .io = store.io,
                     .file = entry.file.?,
@@ -367,10 +367,10 @@ pub fn ReplayType(comptime Store: type) type {
                     .generation = segment.generation,
                     .first_position = segment.first_position,
                     .bytes = segment.bytes,
-                    .rule = store.rule(),
+                    .boot_filter = store.boot_filter(),
                     .window = segment.bytes,
                     .offset = frame.segment_header_bytes,
-                    .buffer = store.settler.scan_buffer,
+                    .buffer = store.maintenance.scan_buffer,
                 },
                 .from = 0,
                 .end = segment.end_position(),

@@ -1,17 +1,16 @@
-//! Walks the frames of one segment by their headers, as a start does. One flipped bit of a header
-//! is put right; where a header is bad beyond that, the next good one is looked for at every
-//! eighth byte.
+//! Scans a segment's frame headers sequentially and corrects single-bit errors. After a header that
+//! cannot be repaired, it searches for the next valid one at every 8-byte boundary.
 
 const std = @import("std");
 const assert = std.debug.assert;
 const frame = @import("../format/frame.zig");
 const io_layer = @import("../../os/io.zig");
 
-/// Which count of starts a frame must carry to count.
-pub const Rule = struct {
-    /// Frames at or behind this position are of the last start, or they are void.
-    tail_before: u64,
-    starts_before: u16,
+/// Rejects leftover frames from a torn tail that an earlier boot discarded.
+pub const BootFilter = struct {
+    /// Frames at or after this position are valid only if they carry `previous_boot_count`.
+    previous_tail: u64,
+    previous_boot_count: u16,
 };
 
 pub fn ScanType(comptime IO: type) type {
@@ -20,9 +19,9 @@ pub fn ScanType(comptime IO: type) type {
 
         pub const Step = union(enum) {
             frame: *const frame.Header,
-            /// No good header from `offset` to `end`; a good one stands at `end`.
+            /// There is no valid header from `offset` until the one at `end`.
             bad: struct { offset: u32, end: u32 },
-            /// Nothing good from here to the end of the segment or of the window.
+            /// There is no valid header in the rest of the segment or search window.
             end,
         };
 
@@ -32,28 +31,26 @@ pub fn ScanType(comptime IO: type) type {
         generation: u32,
         first_position: u64,
         bytes: u32,
-        rule: Rule,
-        /// How far to look for a good header.
+        boot_filter: BootFilter,
+        /// How many bytes to search for a valid header.
         window: u32,
-        /// Where the next frame starts, and the count of starts of the one before.
+        /// File offset of the next frame, and the boot count of the previous one.
         offset: u32,
-        starts: ?u16 = null,
-        /// After a padding frame nothing follows.
+        boot_count: ?u16 = null,
+        /// The padding frame, which ends a segment, was reached.
         finished: bool = false,
-        /// Headers of which one bit was put right.
-        mended: u32 = 0,
+        /// Headers in which one bit was corrected.
+        repaired: u32 = 0,
         buffer: []align(8) u8,
         buffer_offset: u32 = 0,
         buffer_bytes: u32 = 0,
-        /// Blocks that the medium refused to give, as positions; their bytes read as zeros.
+        /// Log positions of blocks whose read failed. Their bytes appear as zeros.
         unreadable: ?struct { first: u64, last: u64 } = null,
-        /// The file is open for reads past the page cache, and payloads are read as well: whole
-        /// blocks, into a buffer that has room for one more than the largest frame.
+        /// The file is open for direct I/O, so reads are whole blocks. `buffer` must hold the
+        /// largest frame plus one block.
         direct: bool = false,
-        /// Bytes that were asked for.
-        read_bytes: u64 = 0,
 
-        /// Bytes of the frame before: behind large frames a walk reads headers only.
+        /// Size of the previous frame. After a large frame, the scan reads ahead less.
         frame_bytes: u32 = 0,
 
         const chunk_bytes = 256 << 10;
@@ -62,102 +59,101 @@ pub fn ScanType(comptime IO: type) type {
 
         pub fn next(scan: *Scan) Step {
             if (scan.finished or scan.offset + frame.header_bytes > scan.bytes) return .end;
-            if (scan.header_at(scan.offset) orelse scan.mended_at(scan.offset)) |header| {
+            if (scan.header_at(scan.offset) orelse scan.repair_at(scan.offset)) |header| {
                 scan.frame_bytes = header.frame_bytes();
                 scan.offset += scan.frame_bytes;
-                scan.starts = header.starts;
+                scan.boot_count = header.boot_count;
                 scan.finished = header.kind == .padding;
                 return .{ .frame = header };
             }
             const start = scan.offset;
             scan.frame_bytes = 0;
             const limit = @min(scan.bytes, start +| scan.window);
-            const place = scan.find(start + 8, limit) orelse return .end;
-            scan.offset = place;
-            return .{ .bad = .{ .offset = start, .end = place } };
+            const at = scan.find(start + 8, limit) orelse return .end;
+            scan.offset = at;
+            return .{ .bad = .{ .offset = start, .end = at } };
         }
 
-        /// The next good header below `limit`. Nearly every eighth byte is none and most show it by
-        /// two words, so these are looked at without the bookkeeping of `header_at`.
+        /// Returns the next valid header below `limit`. Comparing two fields rejects nearly every
+        /// candidate without the cost of `header_at`.
         fn find(scan: *Scan, start: u32, limit: u32) ?u32 {
             const at_generation = @offsetOf(frame.Header, "generation");
             const at_offset = @offsetOf(frame.Header, "offset");
-            var place = start;
-            while (place + frame.header_bytes <= limit) {
-                _ = scan.bytes_at(place, frame.header_bytes);
-                const held = scan.buffer[0..scan.buffer_bytes];
+            var at = start;
+            while (at + frame.header_bytes <= limit) {
+                _ = scan.bytes_at(at, frame.header_bytes);
+                const buffered = scan.buffer[0..scan.buffer_bytes];
                 const first = scan.buffer_offset;
                 const last = @min(limit, first + scan.buffer_bytes) - frame.header_bytes;
-                while (place <= last) : (place += 8) {
-                    const words = held[place - first ..][0..frame.header_bytes];
-                    const generation = std.mem.readInt(u32, words[at_generation..][0..4], .little);
+                while (at <= last) : (at += 8) {
+                    const candidate = buffered[at - first ..][0..frame.header_bytes];
+                    const generation = std.mem.readInt(u32, candidate[at_generation..][0..4], .little);
                     if (generation != scan.generation) continue;
-                    const offset = std.mem.readInt(u32, words[at_offset..][0..4], .little);
-                    if (offset == place and scan.header_at(place) != null) return place;
+                    const offset = std.mem.readInt(u32, candidate[at_offset..][0..4], .little);
+                    if (offset == at and scan.header_at(at) != null) return at;
                 }
             }
             return null;
         }
 
-        /// The header at an offset when it is good; lives until the next call.
+        /// Returns the header at `offset` if it is valid. The next call invalidates the pointer.
         pub fn header_at(scan: *Scan, offset: u32) ?*const frame.Header {
             const header = frame.as_header(@alignCast(scan.bytes_at(offset, frame.header_bytes)));
             if (header.generation != scan.generation or header.offset != offset) return null;
-            if (!header.valid(scan.seed, scan.generation, offset)) return null;
+            if (!header.is_valid(scan.seed, scan.generation, offset)) return null;
             if (header.frame_bytes() > scan.bytes - offset) return null;
-            if (scan.first_position + offset >= scan.rule.tail_before) {
-                if (header.starts != scan.rule.starts_before) return null;
-            } else if (scan.starts) |before| {
-                if (!frame.starts_ordered(before, header.starts)) return null;
+            if (scan.first_position + offset >= scan.boot_filter.previous_tail) {
+                if (header.boot_count != scan.boot_filter.previous_boot_count) return null;
+            } else if (scan.boot_count) |before| {
+                if (!frame.are_boots_ordered(before, header.boot_count)) return null;
             }
             return header;
         }
 
-        fn mended_at(scan: *Scan, offset: u32) ?*const frame.Header {
+        fn repair_at(scan: *Scan, offset: u32) ?*const frame.Header {
             const header = frame.as_header(@alignCast(scan.bytes_at(offset, frame.header_bytes)));
-            header.* = header.mended(scan.seed, scan.generation, offset) orelse return null;
+            header.* = header.repaired(scan.seed, scan.generation, offset) orelse return null;
             const good = scan.header_at(offset) orelse return null;
-            scan.mended += 1;
+            scan.repaired += 1;
             return good;
         }
 
-        /// Whether a frame stands at `offset` that does not belong there.
+        /// Whether the rejected header at `offset` is intact, and so is stale or misdirected.
         pub fn is_stray(scan: *Scan, offset: u32) bool {
             const bytes = scan.bytes_at(offset, frame.header_bytes);
-            return frame.as_header(@alignCast(bytes)).whole(scan.seed);
+            return frame.as_header(@alignCast(bytes)).is_intact(scan.seed);
         }
 
-        /// What comes next is read again, and whether it can be read is open again.
+        /// Discards buffered data and read errors, so that the next call reads the disk again.
         pub fn forget(scan: *Scan) void {
             scan.buffer_bytes = 0;
             scan.unreadable = null;
         }
 
-        /// The payload of a frame that starts at `offset`; lives until the next call.
+        /// Returns the payload of the frame at `offset`, valid until the next call.
         pub fn payload_at(scan: *Scan, offset: u32, length: u32) []const u8 {
             return scan.bytes_at(offset + frame.header_bytes, length);
         }
 
         fn bytes_at(scan: *Scan, offset: u32, length: u32) []u8 {
             assert(length <= scan.buffer.len);
-            const held = offset >= scan.buffer_offset and
+            const buffered = offset >= scan.buffer_offset and
                 offset + length <= scan.buffer_offset + scan.buffer_bytes;
-            if (!held) scan.fill(offset, length);
+            if (!buffered) scan.refill(offset, length);
             return scan.buffer[offset - scan.buffer_offset ..][0..length];
         }
 
-        fn fill(scan: *Scan, offset: u32, length: u32) void {
+        fn refill(scan: *Scan, offset: u32, length: u32) void {
             const unit: u32 = if (scan.direct) io_layer.direct_bytes else 8;
             const start = offset - offset % unit;
             const sparse = scan.frame_bytes >= frame_bytes_large and !scan.direct;
             const chunk: u32 = if (sparse) chunk_bytes_sparse else chunk_bytes;
-            const wanted = std.mem.alignForward(u32, @max(length + offset - start, chunk), unit);
-            const size: u32 = @intCast(@min(wanted, scan.buffer.len));
+            const aligned_bytes = std.mem.alignForward(u32, @max(length + offset - start, chunk), unit);
+            const size: u32 = @intCast(@min(aligned_bytes, scan.buffer.len));
             assert(size >= length + offset - start);
-            scan.read_bytes += size;
             const target = scan.buffer[0..size];
             const done = scan.io.pread(scan.file, target, start) catch blk: {
-                scan.fill_by_block(target, start);
+                scan.refill_by_block(target, start);
                 break :blk size;
             };
             @memset(target[done..], 0);
@@ -165,16 +161,16 @@ pub fn ScanType(comptime IO: type) type {
             scan.buffer_bytes = size;
         }
 
-        /// Saves what a failing medium still gives.
-        fn fill_by_block(scan: *Scan, target: []u8, offset: u32) void {
+        /// Retries a failed read one block at a time to salvage the readable blocks.
+        fn refill_by_block(scan: *Scan, target: []u8, offset: u32) void {
             var done: u32 = 0;
             while (done < target.len) {
                 const block = 4096 - (offset + done) % 4096;
                 const piece = target[done..][0..@min(block, target.len - done)];
                 const count = scan.io.pread(scan.file, piece, offset + done) catch blk: {
-                    const place = scan.first_position + offset + done;
-                    const first = if (scan.unreadable) |known| known.first else place;
-                    scan.unreadable = .{ .first = first, .last = place };
+                    const at = scan.first_position + offset + done;
+                    const first = if (scan.unreadable) |range| range.first else at;
+                    scan.unreadable = .{ .first = first, .last = at };
                     break :blk 0;
                 };
                 @memset(piece[count..], 0);

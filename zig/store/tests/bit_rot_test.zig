@@ -53,14 +53,14 @@ fn settle(model: *Model) void {
     for (0..40) |_| {
         _ = model_zig.Store.Writer.step(&model.dir.log);
         _ = model_zig.Store.Flusher.step(&model.dir.log);
-        _ = model_zig.Store.Settler.step(&model.dir.log);
+        _ = model_zig.Store.Maintenance.step(&model.dir.log);
         model.disk.clock_ns += std.time.ns_per_ms;
     }
 }
 
 /// Until a corrupt segment index is rebuilt, every batch that it covers may read as corrupt.
 fn check_before_rebuild(model: *Model, path: []const u8) !void {
-    const lost_max: u32 = if (std.mem.endsWith(u8, path, ".dir")) std.math.maxInt(u32) else 1;
+    const lost_max: u32 = if (std.mem.endsWith(u8, path, ".index")) std.math.maxInt(u32) else 1;
     try model.check_damaged(lost_max);
 }
 
@@ -146,7 +146,7 @@ fn harm_closed(seed: u64) !void {
     switch (status) {
         .ok => {},
         // If irreplaceable state is lost, open must fail instead of starting fresh.
-        .damaged_directory => return,
+        .corrupt_directory => return,
         else => try testing.expectEqual(.ok, status),
     }
     try model.check_wild();
@@ -177,7 +177,7 @@ fn lies(seed: u64) !void {
         switch (model.start()) {
             .ok => {},
             // Recovery may find less data than the boot record guarantees.
-            .damaged_directory, .io => return,
+            .corrupt_directory, .io => return,
             else => |status| try testing.expectEqual(.ok, status),
         }
         try model.rewind(@trunc(model.opened.log_tail));
@@ -232,7 +232,7 @@ fn overwrite(seed: u64, what: Overwritten) !void {
     var prng = std.Random.DefaultPrng.init(seed ^ 0x0fe7);
     const random = prng.random();
     const store = &model.dir.log;
-    const open = &store.segments.segments[store.open_slot];
+    const open = &store.segments.segments[store.open_file_id];
     const first = open.first_position;
     const frame = lost: {
         // Skip the last frame: only a later frame proves that the lost one existed.
@@ -244,7 +244,7 @@ fn overwrite(seed: u64, what: Overwritten) !void {
             for (stream.frames.items) |one| {
                 const fills = one.op.base < stream_end;
                 stream_end = @max(stream_end, one.op.base + one.op.count);
-                if (one.start() < first + 4096 or one.op.ticket >= end) continue;
+                if (one.start() < first + 4096 or one.op.log_position >= end) continue;
                 if (what == .all and !fills) continue;
                 kept += 1;
                 if (random.uintLessThan(usize, kept) == 0) lost = one;
@@ -254,7 +254,7 @@ fn overwrite(seed: u64, what: Overwritten) !void {
     };
     errdefer std.debug.print("seed {d} {any} of the frame at {d}\n", .{ seed, what, frame.start() });
     var path_buffer: [64]u8 = undefined;
-    const path = try std.fmt.bufPrintSentinel(&path_buffer, "/data/log/{d:0>10}.seg", .{open.slot}, 0);
+    const path = try std.fmt.bufPrintSentinel(&path_buffer, "/data/log/{d:0>10}.seg", .{open.file_id}, 0);
     model.abandon();
     model.disk.process_kill();
     {
@@ -263,7 +263,7 @@ fn overwrite(seed: u64, what: Overwritten) !void {
         defer io.close(file);
 
         var bytes: [16 << 10]u8 = @splat(0);
-        const length: usize = @intCast(frame.op.ticket - frame.start());
+        const length: usize = @intCast(frame.op.log_position - frame.start());
         const position = frame.start() - first;
         if (what != .all) _ = try io.pread(file, bytes[0..length], position);
         random.bytes(bytes[0..64]);
@@ -314,12 +314,12 @@ fn rot_cut(seed: u64) !void {
     // The crash may also lose durable marks carried by unsynced frames.
     const synced = store.durable.load(.seq_cst) == store.written.load(.seq_cst);
     // Exclude the final mark frame, which no later mark covers.
-    const proven = store.writer.proven -| 64;
+    const proven = store.writer.marked -| 64;
     // Use the active segment: recovery does not scan sealed segments, which have indexes.
-    const open = &store.segments.segments[store.open_slot];
+    const open = &store.segments.segments[store.open_file_id];
     const first = open.first_position + 4096;
     var path_buffer: [64]u8 = undefined;
-    const path = try std.fmt.bufPrint(&path_buffer, "/data/log/{d:0>10}.seg", .{open.slot});
+    const path = try std.fmt.bufPrint(&path_buffer, "/data/log/{d:0>10}.seg", .{open.file_id});
     const position = open.first_position;
     model.abandon();
     if (random.boolean()) model.disk.power_cut(.subset) else model.disk.process_kill();

@@ -32,7 +32,7 @@ fn run(seed: u64, site: Site, fault: Fault, nth: u64) !bool {
             try model.begin();
             try live(&model, site);
             // Let the maintenance thread record the failure before the crash.
-            for (0..4) |_| model.run_thread(.settler);
+            for (0..4) |_| model.run_thread(.maintenance);
             model.abandon();
         }
         if (!model.disk.power) {
@@ -46,7 +46,7 @@ fn run(seed: u64, site: Site, fault: Fault, nth: u64) !bool {
     model.tolerant = false;
     try model.start_and_check();
     for (0..steps) |_| try model.step();
-    try testing.expect(!model.dir.log.failed());
+    try testing.expect(!model.dir.log.has_failed());
     return struck;
 }
 

@@ -37,7 +37,7 @@ fn raise_version(model: *Model, patch: Patch) !void {
         var bytes: [256]u8 = undefined;
         const record = bytes[0..patch.record_bytes];
         try testing.expectEqual(record.len, try io.pread(file, record, start));
-        std.mem.writeInt(u32, record[8..12], 2, .little);
+        std.mem.writeInt(u32, record[8..12], frame.format_version + 1, .little);
         const covered = record.len - 4;
         std.mem.writeInt(u32, record[covered..][0..4], crc32c(0, record[0..covered]), .little);
         try io.pwrite(file, record, start);
@@ -74,7 +74,7 @@ test "format: a segment from another disk is ignored and left unchanged" {
         .state = .log,
         .cluster_id = @splat(1),
         .disk_id = @splat(2),
-        .slot = 99,
+        .file_id = 99,
         .generation = 1,
         .first_position = 0,
         .segment_bytes = 64 << 10,
@@ -108,5 +108,5 @@ test "format: a data directory with a missing identity file is not treated as ne
     defer model.deinit();
 
     try model.dir.io.unlink("/data/identity");
-    try testing.expectEqual(Status.damaged_directory, model.start());
+    try testing.expectEqual(Status.corrupt_directory, model.start());
 }

@@ -31,7 +31,7 @@ const options: abi.OpenOptions = .{
     .read_slot_bytes = 4 << 10,
     .flags = 0,
     .flush_interval_ms = 5,
-    .fill_bytes_per_s_mib = 1,
+    .prezero_mib_per_s = 1,
     .retention_check_ms = 60_000,
 };
 
@@ -92,7 +92,7 @@ const Golden = struct {
 const Life = struct {
     disk: faulty.Disk,
     dir: *DataDir,
-    opened: abi.Opened = .{},
+    opened: abi.OpenResult = .{},
     open: bool = false,
 
     fn init(life: *Life, dir: *DataDir) void {
@@ -133,7 +133,7 @@ const Life = struct {
         for (0..12) |_| {
             _ = Store.Writer.step(store);
             _ = Store.Flusher.step(store);
-            _ = Store.Settler.step(store);
+            _ = Store.Maintenance.step(store);
             life.disk.clock_ns += std.time.ns_per_ms;
         }
     }
@@ -147,7 +147,7 @@ const Life = struct {
             .offset = offset,
             .limit = end,
             .bytes_max = 1,
-            .first_always = true,
+            .min_one_batch = true,
         }, .timestamp, 0));
         try testing.expect(Store.Reader.step(store, 0));
         while (true) {
@@ -156,7 +156,7 @@ const Life = struct {
             try testing.expectEqual(.ok, store.poll(&poll, &completions));
             try testing.expectEqual(1, poll.completions);
             const done = completions[0];
-            if (done.request != 5 or done.kind == @backingInt(abi.CompletionKind.damage)) continue;
+            if (done.request != 5 or done.kind == @backingInt(abi.CompletionKind.corruption)) continue;
             try testing.expectEqual(.ok, Store.Reader.take_slot(store, done.slot, buffer));
             return .{ .status = @fromBackingInt(done.status), .bytes = buffer[0..done.bytes] };
         }
@@ -184,7 +184,7 @@ const Life = struct {
             const got = try life.read(part.item.stream, base, end, &buffer);
             switch (got.status) {
                 .ok => try testing.expectEqualSlices(u8, part.bytes, got.bytes),
-                .damaged => harm.lost += 1,
+                .corrupt => harm.lost += 1,
                 else => {
                     std.debug.print("status {any}\n", .{got.status});
                     return error.LostWithoutAWord;
@@ -268,7 +268,7 @@ fn record_one(life: *Life, served: *std.ArrayList(u8), ends: []i64, nth: usize) 
         .max_timestamp = @intCast(1000 + nth),
         .seed = nth,
     });
-    var appended: abi.Appended = undefined;
+    var appended: abi.AppendResult = undefined;
     try testing.expectEqual(.ok, Store.Append.append(store, .{
         .stream = entry.stream,
         .epoch = 1,
@@ -347,7 +347,7 @@ test "golden: a bit flip in any byte loses at most the batch that contains it" {
             var harm = try life.compare(&golden);
             if (harm.lost > 1) {
                 // Reads through a corrupt segment index fail until it is rebuilt.
-                try testing.expect(std.mem.endsWith(u8, part.name, ".dir"));
+                try testing.expect(std.mem.endsWith(u8, part.name, ".index"));
                 for (0..4) |_| life.work();
                 harm = try life.compare(&golden);
             }
@@ -388,11 +388,11 @@ test "golden: a truncated file never causes silent data loss or wrong bytes" {
             switch (life.start()) {
                 .ok => {},
                 // If irreplaceable state is lost, open must fail instead of starting fresh.
-                .damaged_directory => continue,
+                .corrupt_directory => continue,
                 else => |status| try testing.expectEqual(.ok, status),
             }
             const harm = try life.compare(&golden);
-            const known = life.dir.log.damage.count > 0;
+            const known = life.dir.log.corruption.count > 0;
             if (harm.missing > 0 or harm.stale) try testing.expect(known);
         }
     }

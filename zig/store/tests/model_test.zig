@@ -53,9 +53,9 @@ fn live(model: *Model, steps: u32, history: *History) !void {
     }
     const counters = &model.dir.log.counters;
     history.scrubbed_bytes += counters.scrubbed_bytes.load(.monotonic);
-    try testing.expectEqual(0, counters.scrub_damage.load(.monotonic));
+    try testing.expectEqual(0, counters.scrub_corruptions.load(.monotonic));
     try testing.expectEqual(0, counters.scrub_errors.load(.monotonic));
-    try testing.expect(!model.log().failed());
+    try testing.expect(!model.log().has_failed());
     try model.crash();
 }
 

@@ -28,7 +28,7 @@ const options: abi.OpenOptions = .{
     .read_slot_bytes = 4 << 10,
     .flags = 0,
     .flush_interval_ms = 1000,
-    .fill_bytes_per_s_mib = 0,
+    .prezero_mib_per_s = 0,
     .retention_check_ms = 10,
 };
 
@@ -56,9 +56,9 @@ const Node = struct {
         node.dir.io = .{ .disk = &node.disk };
         node.dir.threads = false;
         node.dir.wall_ms = null;
-        var opened: abi.Opened = .{};
+        var opened: abi.OpenResult = .{};
         try testing.expectEqual(.ok, node.dir.open("/data", &options, &opened));
-        try testing.expectEqual(0, opened.damaged_ranges);
+        try testing.expectEqual(0, opened.corrupt_ranges);
         var entry: abi.StreamEntry = undefined;
         try testing.expectEqual(.ok, Store.Append.open_stream(node.log(), &@splat(1), 0, &entry));
         node.id = entry.stream;
@@ -87,14 +87,14 @@ const Node = struct {
         for (0..30) |_| {
             _ = Store.Writer.step(node.log());
             _ = Store.Flusher.step(node.log());
-            _ = Store.Settler.step(node.log());
+            _ = Store.Maintenance.step(node.log());
             node.disk.clock_ns += std.time.ns_per_ms;
         }
     }
 
     fn append(node: *Node, producer_id: i64, body: u32, sync: bool) !void {
         var buffer: [16 << 10]u8 = undefined;
-        var appended: abi.Appended = undefined;
+        var appended: abi.AppendResult = undefined;
         while (true) {
             const status = Store.Append.append(node.log(), .{
                 .stream = node.id,
@@ -112,9 +112,9 @@ const Node = struct {
         node.end += 1;
     }
 
-    fn sidecar(node: *Node, state: []const u8) !void {
-        var appended: abi.Appended = undefined;
-        try testing.expectEqual(.ok, Store.Append.sidecar(node.log(), .{
+    fn producer_snapshot(node: *Node, state: []const u8) !void {
+        var appended: abi.AppendResult = undefined;
+        try testing.expectEqual(.ok, Store.Append.producer_snapshot(node.log(), .{
             .stream = node.id,
             .at = node.end,
             .state = state,
@@ -127,7 +127,7 @@ const Node = struct {
             .offset = from,
             .limit = node.end,
             .bytes_max = 1 << 20,
-            .first_always = true,
+            .min_one_batch = true,
         }, .timestamp, 0));
         while (Store.Reader.step(node.log(), 0)) {}
         var poll: abi.Poll = undefined;
@@ -146,8 +146,8 @@ const Node = struct {
     /// Expects the latest producer snapshot to contain `state` and to cover offsets below `at`.
     fn expect(node: *Node, at: i64, state: []const u8) !void {
         var bytes: [20 << 10]u8 = undefined;
-        const found = try node.later(.sidecar, 0, &bytes);
-        try testing.expectEqual(@backingInt(abi.CompletionKind.sidecar), found.kind);
+        const found = try node.later(.producer_snapshot, 0, &bytes);
+        try testing.expectEqual(@backingInt(abi.CompletionKind.producer_snapshot), found.kind);
         try testing.expectEqual(0, found.status);
         try testing.expectEqual(@as(f64, @floatFromInt(at)), found.first_offset);
         try testing.expectEqualSlices(u8, state, bytes[0..found.bytes]);
@@ -155,7 +155,7 @@ const Node = struct {
 
     fn expect_none(node: *Node, status: Status) !void {
         var bytes: [20 << 10]u8 = undefined;
-        const found = try node.later(.sidecar, 0, &bytes);
+        const found = try node.later(.producer_snapshot, 0, &bytes);
         try testing.expectEqual(@backingInt(status), found.status);
         try testing.expectEqual(0, found.bytes);
     }
@@ -176,12 +176,12 @@ test "producer snapshot: the latest is read from the ring, from disk, and after 
 
     try node.expect_none(.absent);
     for (0..10) |_| try node.append(7, 100, true);
-    try node.sidecar("first");
+    try node.producer_snapshot("first");
     try node.expect(10, "first");
     for (0..5) |_| try node.append(7, 100, true);
     // Larger than a read slot.
     const large: [9000]u8 = @splat(3);
-    try node.sidecar(&large);
+    try node.producer_snapshot(&large);
     try node.expect(15, &large);
     node.work();
     try node.kill();
@@ -202,12 +202,12 @@ test "producer snapshot: losing an unsynced snapshot falls back to the previous 
     defer node.deinit();
 
     for (0..3) |_| try node.append(7, 100, true);
-    try node.sidecar("kept");
+    try node.producer_snapshot("kept");
     try node.append(7, 100, true);
     _ = Store.Writer.step(node.log());
     try testing.expectEqual(node.log().staged.load(.seq_cst), node.log().durable.load(.seq_cst));
     try node.append(7, 100, false);
-    try node.sidecar("torn");
+    try node.producer_snapshot("torn");
     const synced = node.log().durable.load(.seq_cst);
     _ = Store.Writer.step(node.log());
     // Writing a snapshot must not trigger a sync.
@@ -224,10 +224,10 @@ test "producer snapshot: does not pin its segment and is dropped when that is re
     defer node.deinit();
 
     for (0..10) |_| try node.append(7, 100, true);
-    try node.sidecar("old");
+    try node.producer_snapshot("old");
     try node.age();
     try node.expect(10, "old");
-    var appended: abi.Appended = undefined;
+    var appended: abi.AppendResult = undefined;
     try testing.expectEqual(.ok, Store.Append.trim(node.log(), node.id, 200, &appended));
     var stats: abi.Stats = undefined;
     for (0..20) |_| {
@@ -243,7 +243,7 @@ test "producer snapshot: does not pin its segment and is dropped when that is re
     node.work();
     try node.kill();
     try node.expect_none(.absent);
-    try node.sidecar("new");
+    try node.producer_snapshot("new");
     try node.expect(node.end, "new");
 }
 
@@ -253,16 +253,16 @@ test "producer snapshot: is invalidated by truncation and by stream deletion" {
     defer node.deinit();
 
     for (0..10) |_| try node.append(7, 100, true);
-    try node.sidecar("cut");
-    var appended: abi.Appended = undefined;
-    try testing.expectEqual(.ok, Store.Append.drop(node.log(), node.id, 1, 6, &appended));
+    try node.producer_snapshot("cut");
+    var appended: abi.AppendResult = undefined;
+    try testing.expectEqual(.ok, Store.Append.truncate(node.log(), node.id, 1, 6, &appended));
     node.end = 6;
     try node.expect_none(.absent);
     node.work();
     try node.kill();
     try testing.expectEqual(6, node.end);
     try node.expect_none(.absent);
-    try node.sidecar("gone");
+    try node.producer_snapshot("gone");
     try testing.expectEqual(.ok, Store.Append.delete_stream(node.log(), node.id));
     node.work();
     try node.kill();
@@ -277,10 +277,10 @@ test "producer snapshot: a header bit flip is repaired; a lost header falls back
         defer node.deinit();
 
         for (0..10) |_| try node.append(7, 100, true);
-        try node.sidecar("older");
+        try node.producer_snapshot("older");
         try node.append(7, 100, true);
         const position = node.log().staged.load(.seq_cst);
-        try node.sidecar("newer");
+        try node.producer_snapshot("newer");
         for (0..10) |_| try node.append(7, 100, true);
         node.work();
         const place = if (rot == .state) frame.header_bytes + 18 else 16;
@@ -290,7 +290,7 @@ test "producer snapshot: a header bit flip is repaired; a lost header falls back
         switch (rot) {
             .bit_of_header => try node.expect(11, "newer"),
             .header => try node.expect(10, "older"),
-            .state => try node.expect_none(.damaged),
+            .state => try node.expect_none(.corrupt),
         }
         try testing.expectEqual(21, node.end);
         var bytes: [4 << 10]u8 = undefined;
@@ -310,15 +310,15 @@ test "producer snapshot: is accepted within the write credit and rejected if ove
     var poll: abi.Poll = undefined;
     try testing.expectEqual(.ok, node.log().poll(&poll, &.{}));
     var credit = poll.credit;
-    while (credit >= cost) : (credit -= cost) try node.sidecar(&state);
-    var appended: abi.Appended = undefined;
+    while (credit >= cost) : (credit -= cost) try node.producer_snapshot(&state);
+    var appended: abi.AppendResult = undefined;
     const large: [segment_bytes]u8 = @splat(1);
-    try testing.expectEqual(.full, Store.Append.sidecar(node.log(), .{
+    try testing.expectEqual(.full, Store.Append.producer_snapshot(node.log(), .{
         .stream = node.id,
         .at = 0,
         .state = &large,
     }, &appended));
-    try testing.expectEqual(.stale, Store.Append.sidecar(node.log(), .{
+    try testing.expectEqual(.stale, Store.Append.producer_snapshot(node.log(), .{
         .stream = 99,
         .at = 0,
         .state = &state,
@@ -340,7 +340,7 @@ test "producer snapshot: a header scan returns only idempotent batches, in bound
         try testing.expectEqual(0, page.status);
         for (0..page.batches) |nth| {
             const header = bytes[nth * 61 ..][0..61];
-            try testing.expect(frame.Batch.idempotent(header));
+            try testing.expect(frame.Batch.is_idempotent(header));
             try testing.expectEqual(count * 2, frame.Batch.base_offset(header));
             count += 1;
         }
@@ -376,5 +376,5 @@ test "producer snapshot: a header scan stops before corruption and reports it on
     try testing.expectEqual(3, page.batches);
     try testing.expectEqual(3, page.next_offset);
     const behind = try node.later(.headers, 3, &bytes);
-    try testing.expectEqual(@backingInt(Status.damaged), behind.status);
+    try testing.expectEqual(@backingInt(Status.corrupt), behind.status);
 }

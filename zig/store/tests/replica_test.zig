@@ -66,7 +66,7 @@ fn rot(seed: u64, sum: *Copies) !void {
     const slot = model.log().segment_at(hit.start()) orelse return;
     const at = hit.start() - slot.first_position;
     var buffer: [64]u8 = undefined;
-    const path = try std.fmt.bufPrint(&buffer, "/data/log/{d:0>10}.seg", .{slot.slot});
+    const path = try std.fmt.bufPrint(&buffer, "/data/log/{d:0>10}.seg", .{slot.file_id});
     try testing.expectEqual(.ok, model.dir.close(true));
     model.open = false;
     if (random.boolean()) {

@@ -38,7 +38,7 @@ fn settle(model: *Model, steps: u32) void {
     for (0..steps) |_| {
         _ = Store.Writer.step(&model.dir.log);
         _ = Store.Flusher.step(&model.dir.log);
-        _ = Store.Settler.step(&model.dir.log);
+        _ = Store.Maintenance.step(&model.dir.log);
         model.disk.clock_ns += std.time.ns_per_ms;
     }
 }
@@ -64,7 +64,7 @@ const Reports = struct {
         var some: [64]abi.Completion = undefined;
         try testing.expectEqual(.ok, store.poll(&out, &some));
         for (some[0..out.completions]) |completion| {
-            if (completion.kind != @backingInt(abi.CompletionKind.damage)) continue;
+            if (completion.kind != @backingInt(abi.CompletionKind.corruption)) continue;
             reports.all[reports.count] = completion;
             reports.count += 1;
         }
@@ -80,12 +80,12 @@ fn counted(store: *Store, comptime name: []const u8) u64 {
     return @field(store.counters, name).load(.monotonic);
 }
 
-fn path_of(buffer: []u8, slot: u32, comptime end: []const u8) ![:0]u8 {
-    return std.fmt.bufPrintSentinel(buffer, "/data/log/{d:0>10}." ++ end, .{slot}, 0);
+fn path_of(buffer: []u8, file_id: u32, comptime end: []const u8) ![:0]u8 {
+    return std.fmt.bufPrintSentinel(buffer, "/data/log/{d:0>10}." ++ end, .{file_id}, 0);
 }
 
 /// Picks a random batch in a sealed segment.
-fn sealed_frame(model: *Model, random: std.Random) ?struct { slot: u32, offset: u32, stream: u32, base: i64, end: i64, bytes: u32 } {
+fn sealed_frame(model: *Model, random: std.Random) ?struct { file_id: u32, offset: u32, stream: u32, base: i64, end: i64, bytes: u32 } {
     const store = &model.dir.log;
     var met: usize = 0;
     var chosen: ?model_zig.Frame = null;
@@ -101,7 +101,7 @@ fn sealed_frame(model: *Model, random: std.Random) ?struct { slot: u32, offset: 
     const one = chosen orelse return null;
     const segment = store.segment_at(one.start()).?;
     return .{
-        .slot = segment.slot,
+        .file_id = segment.file_id,
         .offset = @intCast(one.start() - segment.first_position),
         .stream = one.op.stream,
         .base = one.op.base,
@@ -120,9 +120,9 @@ test "scrub: a healthy store is read completely and reports nothing (seeds 0 to 
         var reports: Reports = .{};
         try reports.take(store);
         try testing.expectEqual(0, reports.count);
-        try testing.expectEqual(0, counted(store, "scrub_damage") + counted(store, "scrub_errors"));
+        try testing.expectEqual(0, counted(store, "scrub_corruptions") + counted(store, "scrub_errors"));
         var used: u64 = 0;
-        for (store.segments.segments[0..store.segments.slots]) |*segment| {
+        for (store.segments.segments[0..store.segments.file_count]) |*segment| {
             if (segment.state == .sealed) used += segment.used;
         }
         try testing.expect(used > 0);
@@ -144,21 +144,21 @@ test "scrub: a bit flip in a sealed segment is reported with its location (seeds
         const hit = sealed_frame(&model, random) orelse continue;
         const at = hit.offset + random.uintLessThan(u32, hit.bytes);
         var buffer: [64]u8 = undefined;
-        model.disk.flip_bit(try path_of(&buffer, hit.slot, "seg"), at, random.int(u3));
+        model.disk.flip_bit(try path_of(&buffer, hit.file_id, "seg"), at, random.int(u3));
         try finish(store);
         var reports: Reports = .{};
         try reports.take(store);
         const told = try reports.only();
-        try testing.expectEqual(@backingInt(Status.damaged), told.status);
-        try testing.expectEqual(hit.slot, told.segment);
+        try testing.expectEqual(@backingInt(Status.corrupt), told.status);
+        try testing.expectEqual(hit.file_id, told.segment);
         try testing.expectEqual(hit.offset, told.file_offset);
-        try testing.expectEqual(@backingInt(abi.DamagedFile.segment), told.file);
-        const first_position = store.segments.segments[hit.slot].first_position;
+        try testing.expectEqual(@backingInt(abi.CorruptFile.segment), told.file);
+        const first_position = store.segments.segments[hit.file_id].first_position;
         try testing.expectEqual(@as(f64, @floatFromInt(first_position + hit.offset)), told.position);
         try testing.expectEqual(hit.stream, told.stream);
         try testing.expectEqual(@as(f64, @floatFromInt(hit.base)), told.first_offset);
         try testing.expectEqual(@as(f64, @floatFromInt(hit.end)), told.next_offset);
-        try testing.expectEqual(1, counted(store, "scrub_damage"));
+        try testing.expectEqual(1, counted(store, "scrub_corruptions"));
         try testing.expectEqual(0, counted(store, "scrub_errors"));
     }
 }
@@ -173,7 +173,7 @@ test "scrub: a frame with a destroyed header is reported with its stream (seeds 
         var prng = std.Random.DefaultPrng.init(seed ^ 0x5c2b);
         const hit = sealed_frame(&model, prng.random()) orelse continue;
         var buffer: [64]u8 = undefined;
-        const path = try path_of(&buffer, hit.slot, "seg");
+        const path = try path_of(&buffer, hit.file_id, "seg");
         for (0..64) |nth| model.disk.flip_bit(path, hit.offset + nth, 3);
         try finish(store);
         var reports: Reports = .{};
@@ -194,26 +194,26 @@ test "scrub: a corrupt segment header is reported, and a corrupt index is rebuil
         var prng = std.Random.DefaultPrng.init(11);
         const hit = sealed_frame(&model, prng.random()).?;
         var buffer: [64]u8 = undefined;
-        model.disk.flip_bit(try path_of(&buffer, hit.slot, "seg"), copy + 40, 1);
+        model.disk.flip_bit(try path_of(&buffer, hit.file_id, "seg"), copy + 40, 1);
         try finish(store);
         var reports: Reports = .{};
         try reports.take(store);
         const told = try reports.only();
-        try testing.expectEqual(hit.slot, told.segment);
+        try testing.expectEqual(hit.file_id, told.segment);
         try testing.expectEqual(copy, told.file_offset);
         try testing.expectEqual(0, told.stream);
 
-        model.disk.flip_bit(try path_of(&buffer, hit.slot, "dir"), 4096 + 100, 1);
+        model.disk.flip_bit(try path_of(&buffer, hit.file_id, "index"), 4096 + 100, 1);
         store.scrub = .{};
         try finish(store);
         try reports.take(store);
         // The header was just reported, so that duplicate is suppressed.
         const told_now = try reports.only();
-        try testing.expectEqual(@backingInt(abi.DamagedFile.directory), told_now.file);
+        try testing.expectEqual(@backingInt(abi.CorruptFile.index), told_now.file);
         try testing.expectEqual(4096, told_now.file_offset);
-        try testing.expect(store.segments.segments[hit.slot].directory_damaged);
+        try testing.expect(store.segments.segments[hit.file_id].index_corrupt);
         settle(&model, 10);
-        try testing.expect(!store.segments.segments[hit.slot].directory_damaged);
+        try testing.expect(!store.segments.segments[hit.file_id].index_corrupt);
         store.scrub = .{};
         try finish(store);
         try reports.take(store);
@@ -231,19 +231,19 @@ test "scrub: an unreadable block is reported as an I/O error (seeds 0 to 29)" {
         var prng = std.Random.DefaultPrng.init(seed ^ 0x5c2b);
         const hit = sealed_frame(&model, prng.random()) orelse continue;
         var buffer: [64]u8 = undefined;
-        model.disk.refuse_block(try path_of(&buffer, hit.slot, "seg"), hit.offset + hit.bytes / 2);
+        model.disk.refuse_block(try path_of(&buffer, hit.file_id, "seg"), hit.offset + hit.bytes / 2);
         try finish(store);
         var reports: Reports = .{};
         try reports.take(store);
         try testing.expect(reports.count > 0);
         for (reports.all[0..reports.count]) |told| {
             try testing.expectEqual(@backingInt(Status.io), told.status);
-            try testing.expectEqual(hit.slot, told.segment);
+            try testing.expectEqual(hit.file_id, told.segment);
         }
         try testing.expect(counted(store, "scrub_errors") >= reports.count);
-        try testing.expectEqual(0, counted(store, "scrub_damage"));
+        try testing.expectEqual(0, counted(store, "scrub_corruptions"));
         // Once the block is readable again, the next pass reports nothing.
-        model.disk.refuse_block(try path_of(&buffer, hit.slot, "seg"), null);
+        model.disk.refuse_block(try path_of(&buffer, hit.file_id, "seg"), null);
         store.scrub = .{};
         try finish(store);
         try reports.take(store);
@@ -252,7 +252,7 @@ test "scrub: an unreadable block is reported as an I/O error (seeds 0 to 29)" {
 }
 
 test "scrub: unreadable or missing files are reported, and the pass continues" {
-    for ([_][]const u8{ "seg", "dir" }) |end| {
+    for ([_][]const u8{ "seg", "index" }) |end| {
         for ([_]?u64{ 0, null }) |block| {
             var model: Model = undefined;
             const store = try build(&model, 3);
@@ -261,7 +261,7 @@ test "scrub: unreadable or missing files are reported, and the pass continues" {
             var prng = std.Random.DefaultPrng.init(11);
             const hit = sealed_frame(&model, prng.random()).?;
             var buffer: [64]u8 = undefined;
-            const path = try std.fmt.bufPrintSentinel(&buffer, "/data/log/{d:0>10}.{s}", .{ hit.slot, end }, 0);
+            const path = try std.fmt.bufPrintSentinel(&buffer, "/data/log/{d:0>10}.{s}", .{ hit.file_id, end }, 0);
             if (block) |position| {
                 model.disk.refuse_block(path, position);
             } else {
@@ -271,9 +271,9 @@ test "scrub: unreadable or missing files are reported, and the pass continues" {
             var reports: Reports = .{};
             try reports.take(store);
             const told = try reports.only();
-            const status: Status = if (block == null) .damaged else .io;
+            const status: Status = if (block == null) .corrupt else .io;
             try testing.expectEqual(@backingInt(status), told.status);
-            try testing.expectEqual(hit.slot, told.segment);
+            try testing.expectEqual(hit.file_id, told.segment);
             try testing.expectEqual(@intFromBool(end[0] == 'd'), told.file);
             if (block == null) _ = try model.dir.io.open(path, .create_or_open);
         }
@@ -290,7 +290,7 @@ test "scrub: a transient bit flip in one read causes at most one report" {
         try finish(store);
         try testing.expectEqual(0, counted(store, "scrub_errors"));
         // Frames are reread before they are reported, but segment headers are read only once.
-        try testing.expect(counted(store, "scrub_damage") <= 1);
+        try testing.expect(counted(store, "scrub_corruptions") <= 1);
         model.disk.heal();
     }
 }
@@ -311,7 +311,7 @@ test "scrub: a segment that is recycled during a pass is skipped (seeds 0 to 19)
         const generation = store.scrub.generation;
         try testing.expect(generation > 0);
         for (&model.streams) |*stream| {
-            var appended: abi.Appended = undefined;
+            var appended: abi.AppendResult = undefined;
             if (!stream.live) continue;
             while (Store.Append.trim(store, stream.id, stream.end, &appended) == .full) settle(&model, 10);
             stream.log_start = stream.end;
@@ -329,7 +329,7 @@ test "scrub: a segment that is recycled during a pass is skipped (seeds 0 to 19)
         var reports: Reports = .{};
         try reports.take(store);
         try testing.expectEqual(0, reports.count);
-        try testing.expectEqual(0, counted(store, "scrub_damage") + counted(store, "scrub_errors"));
+        try testing.expectEqual(0, counted(store, "scrub_corruptions") + counted(store, "scrub_errors"));
     }
     try testing.expect(recycled > 10);
 }
@@ -347,7 +347,7 @@ test "scrub: yields to foreground I/O for a bounded time" {
         .offset = 0,
         .limit = stream.end,
         .bytes_max = 100,
-        .first_always = true,
+        .min_one_batch = true,
     }, .timestamp, 0));
     store.scrub.next_ns = 1;
     for (0..20) |_| {
@@ -355,7 +355,7 @@ test "scrub: yields to foreground I/O for a bounded time" {
         model.disk.clock_ns += std.time.ns_per_s / 40;
     }
     try testing.expectEqual(0, counted(store, "scrubbed_bytes"));
-    model.disk.clock_ns += limits.scrub_patience_ns;
+    model.disk.clock_ns += limits.scrub_yield_ns_max;
     try testing.expect(try Scrub.step(store));
     // After one chunk, the rate limit applies.
     try testing.expect(!try Scrub.step(store));
@@ -369,7 +369,7 @@ test "scrub: is delayed after startup and disabled by a rate of 0" {
 
     store.scrub = .{};
     try testing.expect(!try Scrub.step(store));
-    model.disk.clock_ns += limits.scrub_rest_ns - std.time.ns_per_s;
+    model.disk.clock_ns += limits.scrub_initial_delay_ns - std.time.ns_per_s;
     try testing.expect(!try Scrub.step(store));
     model.disk.clock_ns += 2 * std.time.ns_per_s;
     try testing.expect(try Scrub.step(store));
@@ -394,14 +394,14 @@ test "scrub: direct reads detect a bit flip (real files)" {
     dir.wall_ms = null;
     var options = store_test.options;
     options.scrub_bytes_per_s = std.math.maxInt(u32);
-    var opened: abi.Opened = .{};
+    var opened: abi.OpenResult = .{};
     try testing.expectEqual(.ok, dir.open(place.path(), &options, &opened));
     defer _ = dir.close(true);
 
     const store = &dir.log;
     const id = try fill_real(dir);
     try pass_real(dir);
-    try testing.expectEqual(0, store.counters.scrub_damage.load(.monotonic));
+    try testing.expectEqual(0, store.counters.scrub_corruptions.load(.monotonic));
     try testing.expect(store.counters.scrubbed_bytes.load(.monotonic) > 2 << 20);
     var buffer: [512]u8 = undefined;
     const path = try std.fmt.bufPrintSentinel(&buffer, "{s}/log/{d:0>10}.seg", .{ place.path(), 1 }, 0);
@@ -414,7 +414,7 @@ test "scrub: direct reads detect a bit flip (real files)" {
     try dir.io.pwrite(file, &byte, 700_000);
     try dir.io.sync(file);
     try pass_real(dir);
-    try testing.expectEqual(1, store.counters.scrub_damage.load(.monotonic));
+    try testing.expectEqual(1, store.counters.scrub_corruptions.load(.monotonic));
     var out: abi.Poll = undefined;
     var completions: [8]abi.Completion = undefined;
     try testing.expectEqual(.ok, store.poll(&out, &completions));
@@ -431,7 +431,7 @@ fn fill_real(dir: *RealDir) !u32 {
     try testing.expectEqual(.ok, RealDir.Store.Append.open_stream(store, &@splat(9), 0, &entry));
     var bytes: [70_000]u8 = undefined;
     for (0..4 * 16) |nth| {
-        var appended: abi.Appended = undefined;
+        var appended: abi.AppendResult = undefined;
         while (RealDir.Store.Append.append(store, .{
             .stream = entry.stream,
             .epoch = 1,
@@ -442,7 +442,7 @@ fn fill_real(dir: *RealDir) !u32 {
             .bytes = batches.batch(&bytes, .{ .body = 65_000, .seed = nth }),
         }, &appended) != .ok) {
             _ = RealDir.Store.Writer.step(store);
-            _ = RealDir.Store.Settler.step(store);
+            _ = RealDir.Store.Maintenance.step(store);
         }
     }
     while (store.durable.load(.seq_cst) != store.staged.load(.seq_cst) or
@@ -450,7 +450,7 @@ fn fill_real(dir: *RealDir) !u32 {
     {
         _ = RealDir.Store.Writer.step(store);
         _ = RealDir.Store.Flusher.step(store);
-        _ = RealDir.Store.Settler.step(store);
+        _ = RealDir.Store.Maintenance.step(store);
     }
     return entry.stream;
 }

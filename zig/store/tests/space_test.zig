@@ -29,7 +29,7 @@ const options: abi.OpenOptions = .{
     .read_slot_bytes = 20 << 10,
     .flags = 0,
     .flush_interval_ms = 5,
-    .fill_bytes_per_s_mib = 0,
+    .prezero_mib_per_s = 0,
     .retention_check_ms = 10,
 };
 
@@ -55,7 +55,7 @@ const Node = struct {
     }
 
     fn open(node: *Node) Status {
-        var opened: abi.Opened = .{};
+        var opened: abi.OpenResult = .{};
         return node.dir.open("/data", &options, &opened);
     }
 
@@ -114,7 +114,7 @@ const Node = struct {
 
     fn append(node: *Node, id: u32, body: u32, timestamp: i64) Status {
         var buffer: [16 << 10]u8 = undefined;
-        var appended: abi.Appended = undefined;
+        var appended: abi.AppendResult = undefined;
         const status = Store.Append.append(node.log(), .{
             .stream = id,
             .epoch = 1,
@@ -132,9 +132,9 @@ const Node = struct {
         for (0..30) |_| {
             _ = Store.Writer.step(node.log());
             _ = Store.Flusher.step(node.log());
-            _ = Store.Settler.step(node.log());
+            _ = Store.Maintenance.step(node.log());
             _ = Store.Writer.step(&node.dir.meta);
-            _ = Store.Settler.step(&node.dir.meta);
+            _ = Store.Maintenance.step(&node.dir.meta);
             node.disk.clock_ns += std.time.ns_per_ms;
         }
     }
@@ -173,7 +173,7 @@ const Node = struct {
     }
 
     fn trim(node: *Node, id: u32, offset: i64) !void {
-        var appended: abi.Appended = undefined;
+        var appended: abi.AppendResult = undefined;
         try testing.expectEqual(.ok, Store.Append.trim(node.log(), id, offset, &appended));
     }
 
@@ -322,12 +322,12 @@ test "space: the first sync of a segment also covers its unsynced header" {
     const id = try node.stream(0);
     try node.append_all(id, 10, 1500, 1);
     const store = node.log();
-    const slot = store.next_slot.?;
+    const slot = store.next_file_id.?;
     // Simulate a kill between the header write and its sync: the durable header still says free.
-    const Slots = slots.SlotsType(Store);
-    try Slots.write_free(store, slot);
+    const SegmentFile = slots.SegmentFileType(Store);
+    try SegmentFile.write_free(store, slot);
     const segment = &store.segments.segments[slot];
-    const header = Slots.header_of(store, slot, segment);
+    const header = SegmentFile.header_of(store, slot, segment);
     for ([_]u64{ 0, frame.segment_header_copy }) |at| {
         try node.dir.io.pwrite(segment.file.?, std.mem.asBytes(&header), at);
     }
@@ -356,7 +356,7 @@ test "space: a deleted and recreated partition survives a kill" {
     try node.append_all(back, 60, 1500, 1);
     try testing.expectEqual(0, node.log().checkpoint.count);
     try node.restart();
-    try testing.expectEqual(0, node.log().damage.count);
+    try testing.expectEqual(0, node.log().corruption.count);
     try testing.expectEqual(back, try node.stream(0));
     var entry: abi.StreamEntry = undefined;
     try testing.expectEqual(.ok, node.log().stream_read(back, &entry));
@@ -391,7 +391,7 @@ test "space: a partition can be deleted and recreated during a checkpoint" {
         }
     };
     node.disk.meanwhile = .{ .context = &node, .call = Return.run };
-    try Store.Checkpoint.take(node.log(), node.log().settler.buffer);
+    try Store.Checkpoint.write(node.log(), node.log().maintenance.buffer);
     const checkpoints = node.log().checkpoint.count;
     node.work();
     try testing.expectEqual(checkpoints + 1, node.log().checkpoint.count);
@@ -424,7 +424,7 @@ test "space: a full disk rejects appends, accepts trims, and recovers automatica
         .offset = node.next[id] - 1,
         .limit = node.next[id],
         .bytes_max = 16 << 10,
-        .first_always = true,
+        .min_one_batch = true,
     }, &bytes, &result));
     try node.trim(id, node.next[id] - 5);
     for (0..100) |_| node.work();
@@ -445,7 +445,7 @@ test "space: the metadata store uses the reserve on a full disk, and it is resto
     try testing.expectEqual(.ok, Store.Append.open_stream(meta, &@splat(0), 0, &entry));
     var buffer: [16 << 10]u8 = undefined;
     for (0..200) |n| {
-        var appended: abi.Appended = undefined;
+        var appended: abi.AppendResult = undefined;
         var status: Status = .full;
         for (0..1000) |_| {
             status = Store.Append.append(meta, .{
@@ -647,7 +647,7 @@ test "space: a metadata snapshot replaces older ones, and a corrupt one falls ba
         var text: [50]u8 = @splat(@intCast(index));
         try testing.expectEqual(.ok, Store.Snapshots.write(meta, 9, index, &text));
         try testing.expectEqual(.busy, Store.Snapshots.write(meta, 9, index, &text));
-        try testing.expect(Store.Settler.step(meta));
+        try testing.expect(Store.Maintenance.step(meta));
         var completions: [4]abi.Completion = undefined;
         var polled: abi.Poll = undefined;
         try testing.expectEqual(.ok, meta.poll(&polled, &completions));

@@ -23,7 +23,7 @@ pub const options: abi.OpenOptions = .{
     .read_slot_bytes = 1 << 20,
     .flags = 0,
     .flush_interval_ms = 50,
-    .fill_bytes_per_s_mib = 0,
+    .prezero_mib_per_s = 0,
     .retention_check_ms = 10_000,
 };
 
@@ -68,7 +68,7 @@ pub const Place = struct {
 
 const Node = struct {
     dir: *DataDir,
-    opened: abi.Opened,
+    opened: abi.OpenResult,
 
     /// `direct` enables direct I/O if the file system supports it.
     fn open(place: *const Place, direct: bool) !Node {
@@ -99,7 +99,7 @@ const Node = struct {
 
     fn append(node: *Node, id: u32, base: i64, body: u32) !f64 {
         var buffer: [1 << 18]u8 = undefined;
-        var appended: abi.Appended = undefined;
+        var appended: abi.AppendResult = undefined;
         while (true) {
             const status = Store.Append.append(node.log(), .{
                 .stream = id,
@@ -115,28 +115,28 @@ const Node = struct {
                 continue;
             }
             try testing.expectEqual(.ok, status);
-            return appended.ticket;
+            return appended.log_position;
         }
     }
 
-    fn wait_durable(node: *Node, ticket: f64) !void {
+    fn wait_durable(node: *Node, log_position: f64) !void {
         while (true) {
             var poll: abi.Poll = undefined;
             var none: [0]abi.Completion = .{};
             try testing.expectEqual(.ok, node.log().poll(&poll, &none));
             try testing.expectEqual(0, poll.failure);
-            if (poll.durable >= ticket) return;
+            if (poll.durable >= log_position) return;
             try std.Thread.yield();
         }
     }
 
-    fn read_later(node: *Node, id: u32, offset: i64, out: []u8) !abi.Completion {
+    fn read_async(node: *Node, id: u32, offset: i64, out: []u8) !abi.Completion {
         try testing.expectEqual(.ok, Store.Reader.submit(node.log(), .read, 77, .{
             .stream = id,
             .offset = offset,
             .limit = 1 << 40,
             .bytes_max = 1 << 20,
-            .first_always = true,
+            .min_one_batch = true,
         }, .timestamp, 0));
         while (true) {
             var poll: abi.Poll = undefined;
@@ -176,10 +176,10 @@ test "store: appended batches become durable and are readable after a restart" {
     try testing.expectEqual(0, node.opened.boot_kind);
     const entry = try node.stream(3);
     try testing.expectEqual(1, entry.flags);
-    var ticket: f64 = 0;
+    var log_position: f64 = 0;
     var count: i64 = 2000;
-    for (0..@intCast(count)) |n| ticket = try node.append(entry.stream, @intCast(n), 1000);
-    try node.wait_durable(ticket);
+    for (0..@intCast(count)) |n| log_position = try node.append(entry.stream, @intCast(n), 1000);
+    try node.wait_durable(log_position);
     const buffer = try memory.reserve(u8, 1 << 20);
     defer memory.release(u8, buffer);
 
@@ -192,11 +192,11 @@ test "store: appended batches become durable and are readable after a restart" {
                 .offset = offset,
                 .limit = count,
                 .bytes_max = 100_000,
-                .first_always = true,
+                .min_one_batch = true,
             }, buffer, &result);
             var bytes = result.bytes;
             if (status == .cold) {
-                const done = try node.read_later(entry.stream, offset, buffer);
+                const done = try node.read_async(entry.stream, offset, buffer);
                 try testing.expectEqual(0, done.status);
                 bytes = done.bytes;
             } else {
@@ -215,10 +215,10 @@ test "store: appended batches become durable and are readable after a restart" {
         try testing.expectEqual(count, @as(i64, @trunc(again.end)));
         // Resume appending in a partially filled block.
         for (0..300) |_| {
-            ticket = try node.append(entry.stream, count, 1000);
+            log_position = try node.append(entry.stream, count, 1000);
             count += 1;
         }
-        try node.wait_durable(ticket);
+        try node.wait_durable(log_position);
     }
     try node.close(true);
 }

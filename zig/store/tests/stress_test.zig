@@ -39,7 +39,7 @@ const Shared = struct {
                 .body = body,
                 .seed = @as(u64, @intCast(base)) * 2 + which,
             });
-            var out: abi.Appended = undefined;
+            var out: abi.AppendResult = undefined;
             const status = Store.Append.append(shared.log(), .{
                 .stream = shared.streams[which],
                 .epoch = 1,
@@ -78,12 +78,12 @@ const Shared = struct {
     }
 
     fn read_once(shared: *Shared, which: usize, offset: i64, end: i64, bytes: []u8) ?i64 {
-        const want: @import("../read/tail.zig").Want = .{
+        const want: @import("../read/tail.zig").ReadRequest = .{
             .stream = shared.streams[which],
             .offset = offset,
             .limit = end,
             .bytes_max = 1 << 16,
-            .first_always = true,
+            .min_one_batch = true,
         };
         var result: abi.ReadResult = undefined;
         // Send about a third of the reads to the reader threads, even if the data is in the ring.
@@ -135,7 +135,7 @@ const Shared = struct {
                 if (read < count and shared.wrong.load(.monotonic) == 0) finished = false;
                 const point = read - @rem(read, 500);
                 if (point <= shared.trimmed[which].load(.monotonic)) continue;
-                var out: abi.Appended = undefined;
+                var out: abi.AppendResult = undefined;
                 const status = Store.Append.trim(shared.log(), shared.streams[which], point, &out);
                 if (status == .ok) shared.trimmed[which].store(point, .monotonic);
             }
@@ -158,9 +158,9 @@ test "stress: concurrent appends, reads and trims preserve every byte" {
     dirs[0].threads = true;
     dirs[0].wall_ms = null;
     var options = place_zig.options;
-    options.fill_bytes_per_s_mib = 100;
+    options.prezero_mib_per_s = 100;
     options.flags = 1; // mapped reads of sealed segments
-    var opened: abi.Opened = .{};
+    var opened: abi.OpenResult = .{};
     try testing.expectEqual(.ok, dirs[0].open(place.path(), &options, &opened));
     for (&shared.streams, 0..) |*id, partition| {
         var entry: abi.StreamEntry = undefined;
@@ -200,7 +200,7 @@ test "stress: opening a locked data directory reports the PID of the lock holder
     const dirs = try memory.reserve(DataDir, 2);
     defer memory.release(DataDir, dirs);
 
-    var opened: [2]abi.Opened = @splat(.{});
+    var opened: [2]abi.OpenResult = @splat(.{});
     for (dirs) |*dir| {
         dir.io = .{};
         dir.threads = true;

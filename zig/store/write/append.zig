@@ -1,8 +1,8 @@
-//! Frames on their way into the staging ring: batches, and the frames that change a stream.
+//! Appends batches and state frames to the staging ring.
 //!
-//! A frame is taken only when the ring has room and when file space behind it is already there,
-//! so a frame that was taken never meets a full disk. What a caller may append without being
-//! refused is its credit.
+//! A frame is accepted only if the ring has space and its file space is already allocated, so an
+//! accepted frame never fails on a full disk. The credit is the number of bytes that the caller can
+//! append without being rejected.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -12,7 +12,7 @@ const limits = @import("../limits.zig");
 const segments = @import("../segments.zig");
 const stdx = @import("../../os/stdx.zig");
 const streams = @import("../streams.zig");
-const ring_zig = @import("ring.zig");
+const staging_ring = @import("ring.zig");
 const crc32c = @import("../../codec/crc32c.zig").crc32c;
 const link_none = streams.link_none;
 const Status = @import("../../abi/status.zig").Status;
@@ -21,18 +21,15 @@ pub const Batch = struct {
     stream: u32,
     epoch: u32,
     needs_sync: bool,
-    first_of_block: bool = false,
     count: u32,
     base: i64,
     high_watermark: i64,
-    /// A copy of a batch that another node may send again: one that is there is not stored twice.
-    once: bool = false,
     bytes: []const u8,
 };
 
 pub fn AppendType(comptime Store: type) type {
     return struct {
-        const Refusal = error{ Full, DiskFull };
+        const SpaceError = error{ Full, DiskFull };
         const Class = enum { batch, state };
         const Claim = struct {
             header: *frame.Header,
@@ -41,34 +38,31 @@ pub fn AppendType(comptime Store: type) type {
             offset: u32,
         };
 
-        pub fn append(store: *Store, batch: Batch, out: *abi.Appended) Status {
+        /// Stages a batch. If the active index already has this epoch and base offset, returns the
+        /// existing position instead, because leaders resend batches.
+        pub fn append(store: *Store, batch: Batch, out: *abi.AppendResult) Status {
             const length: u32 = @intCast(@min(batch.bytes.len, std.math.maxInt(u32)));
-            if (!frame.Batch.shaped(batch.bytes)) return .invalid;
+            if (!frame.Batch.is_well_formed(batch.bytes)) return .invalid;
             if (length > limits.payload_bytes_max) return .invalid;
             if (frame.Batch.offset_count(batch.bytes) != batch.count) return .invalid;
             store.lock.lock();
             defer store.lock.unlock();
 
-            if (refused(store)) |answer| return answer;
+            if (check_writable(store)) |status| return status;
             const stream = store.streams.get(batch.stream) orelse return .stale;
-            if (batch.once) {
-                if (Store.Copies.ticket_of(store, stream, batch.epoch, batch.base)) |ticket| {
-                    out.* = answer_of(store, ticket);
-                    return .ok;
-                }
+            if (Store.Digest.find_duplicate(store, stream, batch.epoch, batch.base)) |position| {
+                out.* = result_of(store, position);
+                return .ok;
             }
-            const claim = claim_frame(store, frame.bytes_of(length), .batch) catch |refusal|
-                return status_of(refusal);
+            const claim = claim_frame(store, frame.bytes_of(length), .batch) catch |failure|
+                return status_of(failure);
             const payload = claim.bytes[frame.header_bytes..][0..length];
             stdx.copy(payload, batch.bytes);
-            frame.Batch.stamp_place(payload, batch.base, batch.epoch);
+            frame.Batch.set_offset_and_epoch(payload, batch.base, batch.epoch);
             claim.header.* = .{
-                .starts = @truncate(store.start.starts),
+                .boot_count = @truncate(store.boot.boot_count),
                 .kind = .batch,
-                .flags = @bitCast(frame.Flags{
-                    .first_of_block = batch.first_of_block,
-                    .sync = batch.needs_sync,
-                }),
+                .flags = @bitCast(frame.Flags{ .sync = batch.needs_sync }),
                 .crc = 0,
                 .stream = batch.stream,
                 .epoch = batch.epoch,
@@ -84,7 +78,7 @@ pub fn AppendType(comptime Store: type) type {
                 .link_length = store.link_length,
             };
             const max_timestamp = frame.Batch.max_timestamp(payload);
-            store.directory.add(claim.segment.table, batch.stream, stream, .{
+            store.active_index.add(claim.segment.table, batch.stream, stream, .{
                 .epoch = batch.epoch,
                 .base = batch.base,
                 .count = batch.count,
@@ -106,30 +100,30 @@ pub fn AppendType(comptime Store: type) type {
             return .ok;
         }
 
-        pub const Sidecar = struct { stream: u32, at: i64, state: []const u8 };
+        pub const ProducerSnapshot = struct { stream: u32, at: i64, state: []const u8 };
 
-        /// The producer state that the batches below `at` amount to, all of which were appended
-        /// before. It takes no offsets, and nobody waits for its sync.
-        pub fn sidecar(store: *Store, wanted: Sidecar, out: *abi.Appended) Status {
-            const head_bytes = @sizeOf(frame.SidecarHead);
-            if (wanted.state.len > limits.payload_bytes_max - head_bytes) return .invalid;
-            const length: u32 = @intCast(head_bytes + wanted.state.len);
+        /// Stages the producer state as of offset `at`. All batches below `at` must already be
+        /// appended. The frame uses no offsets and does not force a sync.
+        pub fn producer_snapshot(store: *Store, request: ProducerSnapshot, out: *abi.AppendResult) Status {
+            const head_bytes = @sizeOf(frame.ProducerSnapshotHeader);
+            if (request.state.len > limits.payload_bytes_max - head_bytes) return .invalid;
+            const length: u32 = @intCast(head_bytes + request.state.len);
             store.lock.lock();
             defer store.lock.unlock();
 
-            if (refused(store)) |answer| return answer;
-            if (store.streams.get(wanted.stream) == null) return .stale;
-            const claim = claim_frame(store, frame.bytes_of(length), .batch) catch |refusal|
-                return status_of(refusal);
-            const head: frame.SidecarHead =
-                .init(wanted.at, wanted.stream, wanted.state, store.seed);
+            if (check_writable(store)) |status| return status;
+            if (store.streams.get(request.stream) == null) return .stale;
+            const claim = claim_frame(store, frame.bytes_of(length), .batch) catch |failure|
+                return status_of(failure);
+            const head: frame.ProducerSnapshotHeader =
+                .init(request.at, request.stream, request.state, store.seed);
             const payload = claim.bytes[frame.header_bytes..];
             stdx.copy(payload[0..head_bytes], std.mem.asBytes(&head));
-            stdx.copy(payload[head_bytes..length], wanted.state);
-            state_frame(store, claim, .{
-                .kind = .sidecar,
-                .stream = wanted.stream,
-                .base = wanted.at,
+            stdx.copy(payload[head_bytes..length], request.state);
+            stage_state_frame(store, claim, .{
+                .kind = .producer_snapshot,
+                .stream = request.stream,
+                .base = request.at,
                 .length = length,
                 .sync = false,
             }, out);
@@ -150,17 +144,17 @@ pub fn AppendType(comptime Store: type) type {
                 describe(store, id, false, out);
                 return .ok;
             }
-            if (refused(store)) |answer| return answer;
-            if (store.streams.full()) return .too_many_streams;
+            if (check_writable(store)) |status| return status;
+            if (store.streams.is_full()) return .too_many_streams;
             const name: frame.StreamName = .init(topic_id, partition, store.seed);
             const bytes = frame.bytes_of(@sizeOf(frame.StreamName));
-            const claim = claim_frame(store, bytes, .state) catch |refusal|
-                return status_of(refusal);
+            const claim = claim_frame(store, bytes, .state) catch |failure|
+                return status_of(failure);
             const id = store.streams.create(topic_id, partition).?;
-            store.survey.meet_new(id);
+            store.retention.reset_stream(id);
             stdx.copy(claim.bytes[frame.header_bytes..], std.mem.asBytes(&name));
-            var appended: abi.Appended = undefined;
-            state_frame(store, claim, .{
+            var appended: abi.AppendResult = undefined;
+            stage_state_frame(store, claim, .{
                 .kind = .stream,
                 .stream = id,
                 .length = @sizeOf(frame.StreamName),
@@ -179,30 +173,30 @@ pub fn AppendType(comptime Store: type) type {
                 .high_watermark = @floatFromInt(stream.high_watermark),
                 .bytes = @floatFromInt(stream.bytes),
                 .max_timestamp = @floatFromInt(stream.max_timestamp),
-                .max_timestamp_offset = @floatFromInt(@max(stream.max_timestamp_base, streams.base_none)),
                 .fence = stream.fence,
                 .flags = @as(u32, @intFromBool(created)) |
-                    @as(u32, @intFromBool(stream.flag().damaged)) << 1,
+                    @as(u32, @intFromBool(stream.flag().corrupt)) << 1,
             };
         }
 
-        pub fn trim(store: *Store, id: u32, offset: i64, out: *abi.Appended) Status {
-            return change(store, .{ .kind = .trim, .stream = id, .base = offset }, out);
+        pub fn trim(store: *Store, id: u32, offset: i64, out: *abi.AppendResult) Status {
+            return append_change(store, .{ .kind = .trim, .stream = id, .base = offset }, out);
         }
 
-        /// Batches of this epoch and of older ones from `offset` on are not seen again. That is said
-        /// before the first batch of a later epoch comes: when there is one, it is a repetition.
-        pub fn drop(store: *Store, id: u32, epoch: u32, offset: i64, out: *abi.Appended) Status {
-            return change(store, .{ .kind = .drop, .stream = id, .epoch = epoch, .base = offset }, out);
+        /// Discards the batches of `epoch` and older at or above `offset`. A truncation always
+        /// precedes the first batch of a later epoch, so if one exists, this is a retry and a
+        /// no-op.
+        pub fn truncate(store: *Store, id: u32, epoch: u32, offset: i64, out: *abi.AppendResult) Status {
+            return append_change(store, .{ .kind = .truncate, .stream = id, .epoch = epoch, .base = offset }, out);
         }
 
-        pub fn fence(store: *Store, id: u32, epoch: u32, out: *abi.Appended) Status {
-            return change(store, .{ .kind = .fence, .stream = id, .epoch = epoch }, out);
+        pub fn fence(store: *Store, id: u32, epoch: u32, out: *abi.AppendResult) Status {
+            return append_change(store, .{ .kind = .fence, .stream = id, .epoch = epoch }, out);
         }
 
         pub fn delete_stream(store: *Store, id: u32) Status {
-            var appended: abi.Appended = undefined;
-            return change(store, .{ .kind = .delete, .stream = id }, &appended);
+            var appended: abi.AppendResult = undefined;
+            return append_change(store, .{ .kind = .delete, .stream = id }, &appended);
         }
 
         const StateFrame = struct {
@@ -210,96 +204,96 @@ pub fn AppendType(comptime Store: type) type {
             stream: u32 = 0,
             epoch: u32 = 0,
             base: i64 = 0,
-            /// Of the payload, without padding.
+            /// Payload length without padding.
             length: u32 = @sizeOf(frame.StateCopy),
             sync: bool = true,
         };
 
-        fn change(store: *Store, wanted: StateFrame, out: *abi.Appended) Status {
+        fn append_change(store: *Store, request: StateFrame, out: *abi.AppendResult) Status {
             store.lock.lock();
             defer store.lock.unlock();
 
-            if (refused(store)) |answer| return answer;
-            const stream = store.streams.get(wanted.stream) orelse return .stale;
-            if (wanted.kind == .drop) {
-                if (wanted.epoch < stream.epoch or wanted.base >= stream.end) {
-                    out.* = answer_of(store, store.staged.load(.monotonic));
+            if (check_writable(store)) |status| return status;
+            const stream = store.streams.get(request.stream) orelse return .stale;
+            if (request.kind == .truncate) {
+                if (request.epoch < stream.epoch or request.base >= stream.end) {
+                    out.* = result_of(store, store.staged.load(.monotonic));
                     return .ok;
                 }
-                if (store.cuts.full()) return .full;
+                if (store.truncations.is_full()) return .full;
             }
             const bytes = frame.bytes_of(@sizeOf(frame.StateCopy));
-            const claim = claim_frame(store, bytes, .state) catch |refusal|
-                return status_of(refusal);
+            const claim = claim_frame(store, bytes, .state) catch |failure|
+                return status_of(failure);
             const copy: frame.StateCopy = .init(
-                wanted.kind,
-                wanted.stream,
-                wanted.epoch,
-                wanted.base,
+                request.kind,
+                request.stream,
+                request.epoch,
+                request.base,
                 store.seed,
             );
             stdx.copy(claim.bytes[frame.header_bytes..], std.mem.asBytes(&copy));
-            state_frame(store, claim, wanted, out);
+            stage_state_frame(store, claim, request, out);
             return .ok;
         }
 
-        /// An empty frame that carries the durable mark of everything before it. Null: the store
-        /// takes no frames now, and the newest group stays unproven for longer.
+        /// Appends an empty frame that records the durable position. Returns the position after it,
+        /// or null if there is no space.
         pub fn mark(store: *Store) ?u64 {
             store.lock.lock();
             defer store.lock.unlock();
 
             const claim = claim_frame(store, frame.header_bytes, .state) catch return null;
-            var appended: abi.Appended = undefined;
-            state_frame(store, claim, .{ .kind = .mark, .length = 0 }, &appended);
+            var appended: abi.AppendResult = undefined;
+            stage_state_frame(store, claim, .{ .kind = .mark, .length = 0 }, &appended);
             store.stats.marks += 1;
-            return @trunc(appended.ticket);
+            return @trunc(appended.log_position);
         }
 
-        fn refused(store: *Store) ?Status {
+        fn check_writable(store: *Store) ?Status {
             if (!store.open) return .closed;
-            if (store.failed()) return .failed;
+            if (store.has_failed()) return .failed;
             return null;
         }
 
-        fn status_of(refusal: Refusal) Status {
-            return switch (refusal) {
+        fn status_of(failure: SpaceError) Status {
+            return switch (failure) {
                 error.Full => .full,
                 error.DiskFull => .disk_full,
             };
         }
 
-        fn state_frame(store: *Store, claim: Claim, wanted: StateFrame, out: *abi.Appended) void {
-            const payload = claim.bytes[frame.header_bytes..][0..wanted.length];
+        fn stage_state_frame(store: *Store, claim: Claim, request: StateFrame, out: *abi.AppendResult) void {
+            const payload = claim.bytes[frame.header_bytes..][0..request.length];
             claim.header.* = .{
-                .starts = @truncate(store.start.starts),
-                .kind = wanted.kind,
-                .flags = @bitCast(frame.Flags{ .sync = wanted.sync }),
+                .boot_count = @truncate(store.boot.boot_count),
+                .kind = request.kind,
+                .flags = @bitCast(frame.Flags{ .sync = request.sync }),
                 .crc = 0,
-                .stream = wanted.stream,
-                .epoch = wanted.epoch,
+                .stream = request.stream,
+                .epoch = request.epoch,
                 .generation = claim.segment.generation,
                 .offset = claim.offset,
-                .base = wanted.base,
+                .base = request.base,
                 .high_watermark = 0,
                 .count = 0,
-                .length = wanted.length,
+                .length = request.length,
                 .payload_crc = crc32c(0, payload),
                 .mark = frame.mark_none,
                 .link_stream = store.link_stream,
                 .link_length = store.link_length,
             };
-            store.directory.add_state(claim.segment.table, claim.offset);
+            store.active_index.add_state(claim.segment.table, claim.offset);
             const position = claim.segment.first_position + claim.offset;
             apply_state(store, claim.header, position);
             publish(store, claim, out);
         }
 
-        /// The change that a frame makes which is no batch, when appended and when replayed.
+        /// Applies a state frame, on append and on replay.
         pub fn apply_state(store: *Store, header: *const frame.Header, position: u64) void {
-            if (header.kind == .sidecar) {
-                if (store.streams.get(header.stream)) |stream| stream.sidecar = position;
-                return; // it kills nothing
+            if (header.kind == .producer_snapshot) {
+                if (store.streams.get(header.stream)) |stream| stream.producer_snapshot = position;
+                return; // frees no data, so the recycler need not rescan
             }
             store.change_position = position + header.frame_bytes();
             _ = store.changes.fetchAdd(1, .release);
@@ -310,23 +304,23 @@ pub fn AppendType(comptime Store: type) type {
                 .trim => if (store.streams.get(header.stream)) |stream| {
                     stream.apply_trim(header.base);
                 },
-                .drop => if (store.streams.get(header.stream)) |stream| {
-                    const kept = store.cuts.add(&stream.cuts, .{
+                .truncate => if (store.streams.get(header.stream)) |stream| {
+                    const added = store.truncations.add(&stream.truncations, .{
                         .stream = header.stream,
                         .epoch = header.epoch,
                         .base = header.base,
                         .position = position,
                         .next = link_none,
                     });
-                    assert(kept); // the caller looked for room
-                    // It may speak of what was cut.
-                    stream.sidecar = 0;
-                    store.directory.cut(stream, header.base);
-                    stream.apply_drop(header.base);
+                    assert(added); // the caller checked the capacity
+                    // The snapshot may cover truncated batches.
+                    stream.producer_snapshot = 0;
+                    store.active_index.truncate(stream, header.base);
+                    stream.apply_truncate(header.base);
                 },
                 .delete => {
                     if (store.streams.get(header.stream)) |stream| {
-                        store.cuts.forget(&stream.cuts, std.math.maxInt(u64));
+                        store.truncations.forget(&stream.truncations, std.math.maxInt(u64));
                     }
                     store.streams.delete(header.stream, position);
                 },
@@ -334,33 +328,33 @@ pub fn AppendType(comptime Store: type) type {
             }
         }
 
-        fn publish(store: *Store, claim: Claim, out: *abi.Appended) void {
+        fn publish(store: *Store, claim: Claim, out: *abi.AppendResult) void {
             const header = claim.header;
             store.link_stream = header.stream;
             store.link_length = header.length;
             claim.segment.used = claim.offset + @as(u32, @intCast(claim.bytes.len));
             store.ring.advance(claim.bytes.len);
-            const ticket = claim.segment.end_position();
-            out.* = answer_of(store, ticket);
-            store.staged.store(ticket, .seq_cst);
-            store.writer_bell.ring();
+            const position = claim.segment.end_position();
+            out.* = result_of(store, position);
+            store.staged.store(position, .seq_cst);
+            store.writer_wakeup.ring();
         }
 
-        fn answer_of(store: *const Store, ticket: u64) abi.Appended {
-            return .{ .ticket = @floatFromInt(ticket), .credit = @floatFromInt(credit(store)) };
+        fn result_of(store: *const Store, position: u64) abi.AppendResult {
+            return .{ .log_position = @floatFromInt(position), .credit = @floatFromInt(credit(store)) };
         }
 
         /// Reserves space for a frame in the ring and in a segment.
-        fn claim_frame(store: *Store, bytes: u32, class: Class) Refusal!Claim {
+        fn claim_frame(store: *Store, bytes: u32, class: Class) SpaceError!Claim {
             assert(bytes % 8 == 0);
-            const rolls = !fits(store, &store.segments.segments[store.open_slot], bytes, class);
+            const must_roll = !fits(store, &store.segments.segments[store.open_file_id], bytes, class);
             // A leader with larger segments can send a batch that no segment here can hold.
-            if (rolls and bytes > segment_capacity(store)) return error.Full;
-            if (!rolls or !store.ring.is_oversized(bytes)) return reserve(store, bytes, class, rolls);
+            if (must_roll and bytes > segment_capacity(store)) return error.Full;
+            if (!must_roll or !store.ring.is_oversized(bytes)) return reserve(store, bytes, class, must_roll);
             // An oversized frame could overwrite the padding frame of its own roll, so a mark rolls.
             const claim = try reserve(store, frame.header_bytes, .state, true);
-            var appended: abi.Appended = undefined;
-            state_frame(store, claim, .{ .kind = .mark, .length = 0 }, &appended);
+            var appended: abi.AppendResult = undefined;
+            stage_state_frame(store, claim, .{ .kind = .mark, .length = 0 }, &appended);
             return reserve(store, bytes, class, false);
         }
 
@@ -370,45 +364,45 @@ pub fn AppendType(comptime Store: type) type {
                 2 * frame.header_bytes - state_reserve(store);
         }
 
-        fn reserve(store: *Store, bytes: u32, class: Class, rolls: bool) Refusal!Claim {
-            var segment = &store.segments.segments[store.open_slot];
+        fn reserve(store: *Store, bytes: u32, class: Class, must_roll: bool) SpaceError!Claim {
+            var segment = &store.segments.segments[store.open_file_id];
             var ring_bytes = store.ring.footprint(bytes);
-            if (rolls) {
-                if (store.next_slot == null) {
-                    return if (store.space_refused) error.DiskFull else error.Full;
+            if (must_roll) {
+                if (store.next_file_id == null) {
+                    return if (store.out_of_space) error.DiskFull else error.Full;
                 }
-                ring_bytes += frame.header_bytes + ring_zig.alignment;
+                ring_bytes += frame.header_bytes + staging_ring.alignment;
             }
             const ring_reserve = if (class == .batch) state_ring_bytes(store) else 0;
-            // A run whose start the ring has lost must be written to its end: then a reader
-            // finds it whole in the file.
+            // A run must be fully written before its start leaves the ring, because readers then
+            // read all of it from the file.
             ring_bytes += store.options.index_interval;
             // An empty ring accepts any frame.
             if (@min(ring_bytes + ring_reserve, store.ring.size) > store.ring.free()) return error.Full;
-            if (rolls) {
+            if (must_roll) {
                 roll(store);
-                segment = &store.segments.segments[store.open_slot];
+                segment = &store.segments.segments[store.open_file_id];
                 assert(fits(store, segment, bytes, class));
             }
-            const place = store.ring.slice(store.ring.head, bytes);
-            // The padding of the payload; everything else is written by the caller.
-            @memset(place[bytes - 8 ..], 0);
+            const buffer = store.ring.slice(store.ring.head, bytes);
+            // Zero the padding. The caller writes everything else.
+            @memset(buffer[bytes - 8 ..], 0);
             return .{
-                .header = frame.as_header(place),
-                .bytes = place,
+                .header = frame.as_header(buffer),
+                .bytes = buffer,
                 .segment = segment,
                 .offset = segment.used,
             };
         }
 
-        /// Each segment keeps room for the frame that ends it, and the last one that can be had
-        /// keeps room for state frames: trims are what frees the disk.
+        /// Every segment reserves space for its padding frame. Without a next segment it also
+        /// reserves space for state frames, because freeing the disk requires trims.
         fn fits(store: *Store, segment: *const segments.Segment, bytes: u32, class: Class) bool {
-            if (store.directory.tables[segment.table].full()) return false;
-            var room: u64 = segment.bytes - segment.used;
-            room -|= frame.header_bytes;
-            if (class == .batch and store.next_slot == null) room -|= state_reserve(store);
-            return bytes <= room;
+            if (store.active_index.tables[segment.table].is_full()) return false;
+            var available: u64 = segment.bytes - segment.used;
+            available -|= frame.header_bytes;
+            if (class == .batch and store.next_file_id == null) available -|= state_reserve(store);
+            return bytes <= available;
         }
 
         fn state_reserve(store: *const Store) u32 {
@@ -419,12 +413,12 @@ pub fn AppendType(comptime Store: type) type {
             return @min(limits.state_ring_bytes, store.options.ring_bytes / 16);
         }
 
-        /// Ends the open segment with a padding frame and goes on in the next.
+        /// Closes the active segment with a padding frame and switches to the next one.
         fn roll(store: *Store) void {
-            const old = &store.segments.segments[store.open_slot];
+            const old = &store.segments.segments[store.open_file_id];
             const header = store.ring.header(store.ring.head);
             header.* = std.mem.zeroes(frame.Header);
-            header.starts = @truncate(store.start.starts);
+            header.boot_count = @truncate(store.boot.boot_count);
             header.kind = .padding;
             header.flags = @bitCast(frame.Flags{});
             header.generation = old.generation;
@@ -439,28 +433,28 @@ pub fn AppendType(comptime Store: type) type {
             old.state = .closed;
             store.ring.head += frame.header_bytes;
 
-            const slot = store.next_slot.?;
-            const new = &store.segments.segments[slot];
+            const file_id = store.next_file_id.?;
+            const new = &store.segments.segments[file_id];
             assert(new.state == .ready);
             assert(new.generation == old.generation + 1);
             assert(new.first_position == old.first_position + old.bytes);
-            const head = std.mem.alignForward(u64, store.ring.head, ring_zig.alignment);
+            const head = std.mem.alignForward(u64, store.ring.head, staging_ring.alignment);
             store.ring.head = head;
             new.ring_cursor = head - frame.segment_header_bytes;
             new.used = frame.segment_header_bytes;
             new.state = .open;
-            store.directory.tables[new.table].ring_cursor = new.ring_cursor;
-            store.segments.live_add(slot);
-            store.open_slot = slot;
-            store.next_slot = null;
-            store.settler_bell.ring();
+            store.active_index.tables[new.table].ring_cursor = new.ring_cursor;
+            store.segments.live_add(file_id);
+            store.open_file_id = file_id;
+            store.next_file_id = null;
+            store.maintenance_wakeup.ring();
         }
 
         /// Bytes of batches that can be appended now, counting each as `cost` does.
         pub fn credit(store: *const Store) u64 {
-            if (!store.open or store.failed()) return 0;
-            const segment = &store.segments.segments[store.open_slot];
-            const table = &store.directory.tables[segment.table];
+            if (!store.open or store.has_failed()) return 0;
+            const segment = &store.segments.segments[store.open_file_id];
+            const table = &store.active_index.tables[segment.table];
             const table_rest = @min(
                 table.runs.len - table.count,
                 table.states.len - table.states_count,
@@ -470,18 +464,18 @@ pub fn AppendType(comptime Store: type) type {
                 table_rest * frame.header_bytes,
             );
             const rolls_max = 2;
-            const ring_waste = state_ring_bytes(store) + store.options.index_interval +
-                rolls_max * (frame.header_bytes + ring_zig.alignment);
-            const in_ring = store.ring.free() -| ring_waste;
-            // With a next segment a frame that does not fit here fits there.
-            const in_files = if (store.next_slot != null)
+            const ring_overhead = state_ring_bytes(store) + store.options.index_interval +
+                rolls_max * (frame.header_bytes + staging_ring.alignment);
+            const in_ring = store.ring.free() -| ring_overhead;
+            // A frame that does not fit in this segment goes to the next one.
+            const in_files = if (store.next_file_id != null)
                 @max(rest, segment_capacity(store))
             else
                 rest -| state_reserve(store);
             return @min(in_ring, in_files);
         }
 
-        /// What a batch takes of the credit.
+        /// Returns the credit that a batch of `length` bytes consumes.
         pub fn cost(length: u32) u32 {
             return frame.bytes_of(length);
         }

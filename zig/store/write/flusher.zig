@@ -1,12 +1,12 @@
-//! Syncs what nobody waits for. Frames of `os` durability are acknowledged when they are written;
-//! their sync comes later and must not stop the writer, which goes on writing meanwhile.
+//! Background syncs for `os` durability. Those frames are acknowledged once written, so their sync
+//! runs on this thread and does not block the writer.
 //!
-//! One request is at work at a time. It names a position that is written; when the sync returns,
-//! the log is durable up to there, because the writer syncs a segment before it leaves it.
+//! One request is in flight at a time. Syncing the segment that contains the requested position
+//! makes the whole log durable up to it, because the writer syncs each segment before moving on.
 
 const std = @import("std");
 const assert = std.debug.assert;
-const bell_zig = @import("../../os/wakeup.zig");
+const wakeup_module = @import("../../os/wakeup.zig");
 const io_layer = @import("../../os/io.zig");
 const stdx = @import("../../os/stdx.zig");
 
@@ -14,34 +14,34 @@ pub fn FlusherType(comptime Store: type) type {
     return struct {
         const Flusher = @This();
 
-        bell: bell_zig.Bell = .{},
-        /// Position to sync up to; 0: none. Set by the writer, cleared here when it is done.
-        wanted: std.atomic.Value(u64) = .init(0),
-        /// The segment whose file is in use, or none. The store's lock guards it.
-        slot: ?u32 = null,
+        wakeup: wakeup_module.Bell = .{},
+        /// The position to sync up to, or 0. The writer sets it and the flusher clears it.
+        target: std.atomic.Value(u64) = .init(0),
+        /// The segment being synced. Guarded by the store's lock.
+        file_id: ?u32 = null,
         syncs: std.atomic.Value(u64) = .init(0),
         sync_ns_total: std.atomic.Value(u64) = .init(0),
         sync_ns_max: std.atomic.Value(u64) = .init(0),
 
         pub fn init(flusher: *Flusher) void {
             flusher.* = .{};
-            flusher.bell.init();
+            flusher.wakeup.init();
         }
 
         pub fn deinit(flusher: *Flusher) void {
-            flusher.bell.deinit();
+            flusher.wakeup.deinit();
         }
 
-        pub fn busy(store: *const Store) bool {
-            return store.flusher.wanted.load(.acquire) != 0;
+        pub fn is_busy(store: *const Store) bool {
+            return store.flusher.target.load(.acquire) != 0;
         }
 
-        /// By the writer, while no request is at work.
+        /// Called by the writer, only while no request is in flight.
         pub fn request(store: *Store, position: u64) void {
             assert(position > 0);
-            const before = store.flusher.wanted.swap(position, .seq_cst);
+            const before = store.flusher.target.swap(position, .seq_cst);
             assert(before == 0);
-            store.flusher.bell.ring();
+            store.flusher.wakeup.ring();
         }
 
         pub fn run(store: *Store) void {
@@ -50,25 +50,25 @@ pub fn FlusherType(comptime Store: type) type {
             while (true) {
                 if (step(store)) continue;
                 if (store.stopping.load(.seq_cst)) return;
-                flusher.bell.prepare();
-                if (busy(store) or store.stopping.load(.seq_cst)) {
-                    flusher.bell.cancel();
+                flusher.wakeup.prepare();
+                if (is_busy(store) or store.stopping.load(.seq_cst)) {
+                    flusher.wakeup.cancel();
                 } else {
-                    flusher.bell.sleep(null);
+                    flusher.wakeup.sleep(null);
                 }
             }
         }
 
-        /// False when nothing is wanted.
+        /// Returns false if there is no request.
         pub fn step(store: *Store) bool {
             const flusher = &store.flusher;
-            const position = flusher.wanted.load(.acquire);
+            const position = flusher.target.load(.acquire);
             if (position == 0) return false;
-            if (!store.failed()) {
+            if (!store.has_failed()) {
                 sync(store, position) catch |failure| store.fail(failure);
             }
-            flusher.wanted.store(0, .seq_cst);
-            store.writer_bell.ring();
+            flusher.target.store(0, .seq_cst);
+            store.writer_wakeup.ring();
             store.notify();
             return true;
         }
@@ -80,18 +80,18 @@ pub fn FlusherType(comptime Store: type) type {
                 store.lock.lock();
                 defer store.lock.unlock();
 
-                // The last byte: a position is the end of a frame.
+                // `position` is exclusive, so look up the byte before it.
                 const segment = store.segment_at(position - 1) orelse return;
-                flusher.slot = segment.slot;
-                // Sealed since: then it was durable before.
+                flusher.file_id = segment.file_id;
+                // A segment that was sealed in the meantime is already durable.
                 break :blk segment.file orelse {
-                    flusher.slot = null;
+                    flusher.file_id = null;
                     return;
                 };
             };
             defer {
                 store.lock.lock();
-                flusher.slot = null;
+                flusher.file_id = null;
                 store.lock.unlock();
             }
 

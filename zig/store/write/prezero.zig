@@ -1,8 +1,9 @@
-//! Zeros for new segment files. Blocks that were only reserved cost every sync a change of the
-//! file's extents, so a new file is written once, a little ahead of the writer, at a limited rate
-//! and only while the log grows slowly and nothing waits for the medium: a loaded writer has large
-//! groups, to which the extents are nothing and the zeros half of the bandwidth. The writer never
-//! waits: it only must not meet the piece that is being written, and the pieces lie far ahead.
+//! Writes zeros to new segment files ahead of the writer. The first write to a preallocated block
+//! changes the file's extent metadata, which makes the following sync slower.
+//!
+//! Prezeroing is rate limited and runs only under light load. Under heavy load, large commit groups
+//! amortize the extent updates, and zeros would take half the disk bandwidth. The writer waits only
+//! if it catches up with the chunk being zeroed.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -11,143 +12,143 @@ const limits = @import("../limits.zig");
 const memory = @import("../../os/memory.zig");
 const stdx = @import("../../os/stdx.zig");
 
-const piece_bytes: u32 = 256 << 10;
-/// A store that was just opened has better things to do.
-const rest_ns: u64 = std.time.ns_per_s;
-/// With bytes on their way to the medium it is tried again after this long.
+const chunk_bytes: u32 = 256 << 10;
+/// Delay after opening the store, to keep startup fast.
+const initial_delay_ns: u64 = std.time.ns_per_s;
+/// Retry delay while writes are in flight.
 const retry_ns: u64 = 5 * std.time.ns_per_ms;
-/// The growth of the log is judged over this long: between two bursts it would seem to stand still.
+/// The append rate is averaged over this window, so a pause between bursts does not look idle.
 const window_ns: u64 = 100 * std.time.ns_per_ms;
-/// Growth of the log in bytes per millisecond beyond which nothing is filled.
+/// Append rate, in bytes per millisecond, above which prezeroing pauses.
 const growth_max: u64 = 16 << 10;
-/// How far ahead of the writer zeros reach, and how near to it they may start.
-const ahead_bytes: u32 = 2 * limits.fill_step_bytes;
-const distance_bytes: u32 = limits.fill_step_bytes;
+/// How far ahead of the writer the zeroed range ends, and how far ahead it starts.
+const ahead_bytes: u32 = 2 * limits.prezero_distance_bytes;
+const distance_bytes: u32 = limits.prezero_distance_bytes;
 
-pub fn FillType(comptime Store: type) type {
+pub fn PrezeroType(comptime Store: type) type {
     return struct {
-        const Fill = @This();
+        const Prezero = @This();
 
         zeros: []u8 = &.{},
         next_ns: u64 = 0,
-        /// End of the log when its growth was judged last, and when that was.
-        seen: u64 = 0,
-        seen_ns: u64 = 0,
-        grows: bool = false,
-        /// Held while a piece is written.
+        /// The log tail at the last rate sample, and the time of that sample.
+        sampled_tail: u64 = 0,
+        sampled_ns: u64 = 0,
+        is_loaded: bool = false,
+        /// Held while a chunk is being written.
         lock: stdx.Mutex = .{},
         busy: std.atomic.Value(bool) = .init(false),
-        /// The piece; the store's lock guards it.
-        slot: u32 = 0,
+        /// The current chunk. Guarded by the store's lock.
+        file_id: u32 = 0,
         start: u32 = 0,
         end: u32 = 0,
 
-        pub fn init(fill: *Fill) error{OutOfMemory}!void {
-            fill.* = .{ .zeros = try memory.reserve(u8, piece_bytes) };
+        pub fn init(prezero: *Prezero) error{OutOfMemory}!void {
+            prezero.* = .{ .zeros = try memory.reserve(u8, chunk_bytes) };
         }
 
-        pub fn deinit(fill: *Fill) void {
-            memory.release(u8, fill.zeros);
+        pub fn deinit(prezero: *Prezero) void {
+            memory.release(u8, prezero.zeros);
         }
 
-        /// One piece; false when nothing is to be filled now.
+        /// Zeroes one chunk. Returns false if there is nothing to do now.
         pub fn step(store: *Store) io_layer.Error!bool {
-            const fill = &store.fill;
-            if (store.options.fill_bytes_per_s == 0) return false;
+            const prezero = &store.prezero;
+            if (store.options.prezero_bytes_per_s == 0) return false;
             const now = store.io.now_ns();
-            if (fill.next_ns == 0) fill.next_ns = now + rest_ns;
-            if (now < fill.next_ns) return false;
+            if (prezero.next_ns == 0) prezero.next_ns = now + initial_delay_ns;
+            if (now < prezero.next_ns) return false;
             const staged = store.staged.load(.acquire);
-            if (now >= fill.seen_ns + window_ns) {
-                const spent_ms = (now - fill.seen_ns) / std.time.ns_per_ms;
-                fill.grows = staged - fill.seen > growth_max * spent_ms;
-                fill.seen = staged;
-                fill.seen_ns = now;
+            if (now >= prezero.sampled_ns + window_ns) {
+                const spent_ms = (now - prezero.sampled_ns) / std.time.ns_per_ms;
+                prezero.is_loaded = staged - prezero.sampled_tail > growth_max * spent_ms;
+                prezero.sampled_tail = staged;
+                prezero.sampled_ns = now;
             }
-            if (fill.grows) {
-                fill.next_ns = fill.seen_ns + window_ns;
+            if (prezero.is_loaded) {
+                prezero.next_ns = prezero.sampled_ns + window_ns;
                 return false;
             }
             if (store.durable.load(.acquire) != staged) {
-                fill.next_ns = now + retry_ns;
+                prezero.next_ns = now + retry_ns;
                 return false;
             }
-            fill.lock.lock();
-            defer fill.lock.unlock();
+            prezero.lock.lock();
+            defer prezero.lock.unlock();
 
             const file = claim(store) orelse return false;
-            defer fill.busy.store(false, .seq_cst);
+            defer prezero.busy.store(false, .seq_cst);
 
-            const bytes = fill.zeros[0 .. fill.end - fill.start];
-            try store.io.pwrite(file, bytes, fill.start);
-            // Otherwise the writer's next sync would have to carry them.
+            const bytes = prezero.zeros[0 .. prezero.end - prezero.start];
+            try store.io.pwrite(file, bytes, prezero.start);
+            // Otherwise the writer's next sync would have to flush the zeros.
             try store.io.sync_data(file);
-            fill.next_ns = now + bytes.len * std.time.ns_per_s / store.options.fill_bytes_per_s;
+            prezero.next_ns = now + bytes.len * std.time.ns_per_s / store.options.prezero_bytes_per_s;
             store.lock.lock();
             defer store.lock.unlock();
 
-            store.segments.segments[fill.slot].filled = fill.end;
-            store.stats.filled_bytes += @floatFromInt(bytes.len);
+            store.segments.segments[prezero.file_id].filled = prezero.end;
+            store.stats.prezeroed_bytes += @floatFromInt(bytes.len);
             return true;
         }
 
-        /// When the next piece may be written; null: none is wanted.
+        /// Returns when the next chunk may be written, or null if none is needed.
         pub fn next_time(store: *Store) ?u64 {
-            if (store.options.fill_bytes_per_s == 0) return null;
+            if (store.options.prezero_bytes_per_s == 0) return null;
             store.lock.lock();
             defer store.lock.unlock();
 
-            return if (wanted(store) != null) store.fill.next_ns else null;
+            return if (next_chunk(store) != null) store.prezero.next_ns else null;
         }
 
-        const Wanted = struct { slot: u32, start: u32 };
+        const Chunk = struct { file_id: u32, start: u32 };
 
-        fn wanted(store: *Store) ?Wanted {
-            const open = &store.segments.segments[store.open_slot];
+        fn next_chunk(store: *Store) ?Chunk {
+            const open = &store.segments.segments[store.open_file_id];
             if (open.filled < open.bytes) {
-                const near = open.used + distance_bytes;
+                const earliest = open.used + distance_bytes;
                 const start = if (open.filled >= open.used + distance_bytes / 4)
                     open.filled
                 else
-                    std.mem.alignForward(u32, near, piece_bytes);
+                    std.mem.alignForward(u32, earliest, chunk_bytes);
                 if (start < open.bytes and start < open.used + ahead_bytes) {
-                    return .{ .slot = store.open_slot, .start = start };
+                    return .{ .file_id = store.open_file_id, .start = start };
                 }
             }
-            const next_slot = store.next_slot orelse return null;
-            const next = &store.segments.segments[next_slot];
+            const next_file_id = store.next_file_id orelse return null;
+            const next = &store.segments.segments[next_file_id];
             if (open.bytes - open.used > 2 * ahead_bytes) return null;
             if (next.filled >= @min(next.bytes, ahead_bytes)) return null;
-            return .{ .slot = next_slot, .start = @max(next.filled, 4096) };
+            return .{ .file_id = next_file_id, .start = @max(next.filled, 4096) };
         }
 
-        /// A file that stays open while the piece is written: the writer's own.
+        /// Claims the next chunk and returns its file, which stays open during the write.
         fn claim(store: *Store) ?io_layer.File {
-            const fill = &store.fill;
+            const prezero = &store.prezero;
             store.lock.lock();
             defer store.lock.unlock();
 
-            const found = wanted(store) orelse return null;
-            const segment = &store.segments.segments[found.slot];
-            fill.slot = found.slot;
-            fill.start = found.start;
-            fill.end = @min(segment.bytes, std.mem.alignForward(u32, found.start + 1, piece_bytes));
-            assert(segment.state == .ready or fill.start >= segment.used + distance_bytes / 4);
-            fill.busy.store(true, .seq_cst);
+            const found = next_chunk(store) orelse return null;
+            const segment = &store.segments.segments[found.file_id];
+            prezero.file_id = found.file_id;
+            prezero.start = found.start;
+            prezero.end = @min(segment.bytes, std.mem.alignForward(u32, found.start + 1, chunk_bytes));
+            assert(segment.state == .ready or prezero.start >= segment.used + distance_bytes / 4);
+            prezero.busy.store(true, .seq_cst);
             return segment.file.?;
         }
 
-        /// The writer is about to write there. It looks after it knows what it will write: a
-        /// piece that is claimed later starts behind everything that was staged before.
-        pub fn clear_way(store: *Store, slot: u32, start: u32, end: u32) void {
-            const fill = &store.fill;
-            if (!fill.busy.load(.seq_cst)) return;
+        /// Blocks the writer while an overlapping chunk is being zeroed. Call it after closing the
+        /// group: any chunk claimed later starts past all frames staged so far.
+        pub fn wait_for_overlap(store: *Store, file_id: u32, start: u32, end: u32) void {
+            const prezero = &store.prezero;
+            if (!prezero.busy.load(.seq_cst)) return;
             store.lock.lock();
-            const meets = fill.slot == slot and fill.start < end and fill.end > start;
+            const overlaps = prezero.file_id == file_id and prezero.start < end and prezero.end > start;
             store.lock.unlock();
-            if (!meets) return;
-            fill.lock.lock();
-            fill.lock.unlock();
+            if (!overlaps) return;
+            prezero.lock.lock();
+            prezero.lock.unlock();
         }
     };
 }

@@ -20,7 +20,7 @@ pub const Ring = struct {
     /// Ring memory is overwritten up to this cursor. It equals `head`, except after an oversized
     /// frame, whose part in the overhang does not count.
     filled: u64 = 0,
-    /// Nothing below was ever in this ring.
+    /// The cursor of the first frame ever staged in this ring.
     start: u64 = 0,
     /// Frames below have been written and may be overwritten.
     written: std.atomic.Value(u64) = .init(0),
@@ -52,7 +52,7 @@ pub const Ring = struct {
         ring.head += bytes;
     }
 
-    /// Before the first frame.
+    /// Sets the initial cursor. Call it before the first append.
     pub fn begin(ring: *Ring, cursor: u64) void {
         assert(cursor % 8 == 0);
         ring.head = cursor;
@@ -67,8 +67,8 @@ pub const Ring = struct {
         return ring.size -| (ring.head - written);
     }
 
-    /// Whether a frame that starts at the cursor is still whole.
-    pub fn holds(ring: *const Ring, cursor: u64) bool {
+    /// Whether the frame at `cursor` is in the ring and not yet overwritten.
+    pub fn contains(ring: *const Ring, cursor: u64) bool {
         if (cursor < ring.start or cursor >= ring.head) return false;
         return cursor + ring.size >= ring.filled;
     }
@@ -83,7 +83,7 @@ pub const Ring = struct {
         return frame.as_header(ring.slice(cursor, frame.header_bytes));
     }
 
-    /// Whether what follows a piece that ends at the cursor lies elsewhere in memory.
+    /// Whether the range reaches the end of the ring, so that the next frame is not adjacent to it.
     pub fn crosses(ring: *const Ring, start: u64, end: u64) bool {
         assert(start < end);
         return start / ring.size != end / ring.size;

@@ -1,23 +1,23 @@
-//! The writer: everything that arrived goes out in one write and, when a frame of it asks for
-//! that, one sync; then progress is published. One group is at work at a time and no timer delays
-//! it: at low load a group is one frame, at high load it grows by itself.
+//! The writer thread, which implements group commit. It writes the staged frames in one call, syncs
+//! if any of them requires it, and publishes its progress. One group is in flight at a time and
+//! there is no linger timer, so groups grow with the load.
 //!
-//! A group lies in one segment and in one piece of the ring. Its frames get their durable mark
-//! and their checksum here, because only now it is known what the last sync covered.
+//! A group is contiguous in both the segment and the ring. The writer fills in each frame's `mark`
+//! and `crc`, because only now is the durable position known.
 //!
-//! A failed write or sync is final: what the medium holds since the last good sync is unknown,
-//! and a second sync could succeed without the lost pages.
+//! A failed write or sync fails the store permanently. The state of unsynced data is then unknown,
+//! and a retried sync could succeed even though pages were lost.
 
 const std = @import("std");
 const assert = std.debug.assert;
 const abi = @import("../../abi/abi_types.zig");
-const Edges = @import("alignment.zig").Edges;
+const Aligner = @import("alignment.zig").Aligner;
 const frame = @import("../format/frame.zig");
 const io_layer = @import("../../os/io.zig");
 const limits = @import("../limits.zig");
 const stdx = @import("../../os/stdx.zig");
 
-/// What a system reads and writes at a time.
+/// The page cache's unit of I/O.
 const block_bytes: u32 = 4096;
 const zeros: [block_bytes]u8 = @splat(0);
 
@@ -25,29 +25,29 @@ pub fn WriterType(comptime Store: type) type {
     return struct {
         const Writer = @This();
 
-        slot: u32 = 0,
+        file_id: u32 = 0,
         file: io_layer.File = .{ .fd = -1 },
         generation: u32 = 0,
         first_position: u64 = 0,
         segment_bytes: u32 = 0,
-        /// Writes to the segment go past the page cache.
+        /// This segment is written with direct I/O.
         direct: bool = false,
-        /// Since this process writes to the segment, a sync has covered all of its file: also a
-        /// header that a killed process had only written.
+        /// This process has synced the whole file, including any header that a crashed process left
+        /// unsynced.
         file_synced: bool = false,
-        edges: ?Edges = null,
+        aligner: ?Aligner = null,
         ring_cursor: u64 = 0,
         /// Offset in the segment of the next frame to write.
         offset: u32 = 0,
-        /// Position up to which marks in durable frames prove what is durable.
-        proven: u64 = 0,
-        /// When the oldest bytes were written that no sync covers and no request names.
+        /// The highest durable position recorded in the `mark` of a written frame.
+        marked: u64 = 0,
+        /// When the oldest bytes were written that are neither synced nor handed to the flusher.
         unsynced_since_ns: ?u64 = null,
-        /// When the last group was done.
+        /// When the last group completed.
         idle_since_ns: u64 = 0,
         counters: Counters = .{},
 
-        /// Written by the writer's thread, read by others: only for reports.
+        /// Metrics, updated only by the writer thread.
         const Counters = struct {
             groups: std.atomic.Value(u64) = .init(0),
             syncs: std.atomic.Value(u64) = .init(0),
@@ -65,50 +65,50 @@ pub fn WriterType(comptime Store: type) type {
                 switch (step(store)) {
                     .worked => continue,
                     .failed => if (store.stopping.load(.seq_cst)) return,
-                    .idle => if (store.stopping.load(.seq_cst) and quiet(store)) return,
+                    .idle => if (store.stopping.load(.seq_cst) and is_drained(store)) return,
                 }
-                store.writer_bell.prepare();
-                if (pending(store) or store.stopping.load(.seq_cst)) {
-                    store.writer_bell.cancel();
-                    if (store.failed()) return;
+                store.writer_wakeup.prepare();
+                if (has_pending(store) or store.stopping.load(.seq_cst)) {
+                    store.writer_wakeup.cancel();
+                    if (store.has_failed()) return;
                     continue;
                 }
-                store.writer_bell.sleep(patience_ns(store));
+                store.writer_wakeup.sleep(idle_timeout_ns(store));
             }
         }
 
-        /// Nothing is staged and nothing unsynced.
-        fn quiet(store: *Store) bool {
+        /// Whether every staged frame is durable.
+        fn is_drained(store: *Store) bool {
             const staged = store.staged.load(.seq_cst);
             return store.durable.load(.monotonic) == staged;
         }
 
-        fn pending(store: *Store) bool {
-            if (store.failed()) return false;
+        fn has_pending(store: *Store) bool {
+            if (store.has_failed()) return false;
             return store.staged.load(.seq_cst) != store.written.load(.monotonic);
         }
 
-        /// How long to sleep when no frame comes.
-        fn patience_ns(store: *Store) ?u64 {
+        /// Returns how long to sleep if no frame arrives, or null for no timeout.
+        fn idle_timeout_ns(store: *Store) ?u64 {
             const writer = &store.writer;
-            if (store.failed()) return null;
-            // The flusher rings when it is done.
-            if (Store.Flusher.busy(store)) return null;
+            if (store.has_failed()) return null;
+            // The flusher wakes the writer when it finishes.
+            if (Store.Flusher.is_busy(store)) return null;
             const now = store.io.now_ns();
             if (writer.unsynced_since_ns) |since| {
                 return (since + store.options.flush_interval_ns) -| now + 1;
             }
-            if (writer.proven < store.durable.load(.monotonic)) {
+            if (writer.marked < store.durable.load(.monotonic)) {
                 return (writer.idle_since_ns + limits.mark_idle_ns) -| now + 1;
             }
             return null;
         }
 
-        /// One group, or what is due while nothing arrives.
+        /// Writes one group or, when idle, starts a sync or writes a mark frame if one is due.
         pub fn step(store: *Store) Outcome {
-            if (store.failed()) return .failed;
-            if (pending(store)) {
-                group(store) catch |failure| {
+            if (store.has_failed()) return .failed;
+            if (has_pending(store)) {
+                write_group(store) catch |failure| {
                     store.fail(failure);
                     return .failed;
                 };
@@ -130,7 +130,7 @@ pub fn WriterType(comptime Store: type) type {
                 store.notify();
                 return .worked;
             }
-            if (Store.Flusher.busy(store)) return .idle;
+            if (Store.Flusher.is_busy(store)) return .idle;
             if (store.durable.load(.monotonic) >= written) writer.unsynced_since_ns = null;
             if (writer.unsynced_since_ns) |since| {
                 if (now < since + store.options.flush_interval_ns) return .idle;
@@ -138,46 +138,46 @@ pub fn WriterType(comptime Store: type) type {
                 Store.Flusher.request(store, written);
                 return .worked;
             }
-            if (stopping or writer.proven >= store.durable.load(.monotonic)) return .idle;
+            if (stopping or writer.marked >= store.durable.load(.monotonic)) return .idle;
             if (now < writer.idle_since_ns + limits.mark_idle_ns) return .idle;
-            const ticket = Store.Append.mark(store) orelse {
-                // No room: the newest group stays unproven until something is appended.
-                writer.proven = store.durable.load(.monotonic);
+            const position = Store.Append.mark(store) orelse {
+                // No space. The next append will record the durable position.
+                writer.marked = store.durable.load(.monotonic);
                 return .idle;
             };
-            // Whatever this group holds beside the mark is proven later.
-            try group(store);
-            if (store.durable.load(.monotonic) == ticket) writer.proven = ticket;
+            // Frames staged after the mark frame are covered by a later mark.
+            try write_group(store);
+            if (store.durable.load(.monotonic) == position) writer.marked = position;
             return .worked;
         }
 
-        /// Up to one mebibyte of frames: stamped, written, synced where one of them asks for it.
-        fn group(store: *Store) io_layer.Error!void {
+        /// Writes one commit group, and syncs it if any of its frames requires that.
+        fn write_group(store: *Store) io_layer.Error!void {
             const writer = &store.writer;
-            if (!try position_writer(store)) return;
-            const closed = close_group(store);
+            if (!try advance_segment(store)) return;
+            const group = close_group(store);
             const start_ns = store.io.now_ns();
-            const bytes = store.ring.slice(writer.ring_cursor + writer.offset, closed.bytes);
-            Store.Fill.clear_way(store, writer.slot, writer.offset, writer.offset + closed.bytes);
-            // One call writes and syncs where nothing older waits for a sync.
+            const bytes = store.ring.slice(writer.ring_cursor + writer.offset, group.bytes);
+            Store.Prezero.wait_for_overlap(store, writer.file_id, writer.offset, writer.offset + group.bytes);
+            // If all earlier data is durable, one system call can both write and sync.
             const start = writer.first_position + writer.offset;
-            const is_alone = writer.file_synced and store.durable.load(.monotonic) == start;
-            const reach: io_layer.Reach = if (closed.sync and is_alone) .medium else .cache;
+            const is_prefix_durable = writer.file_synced and store.durable.load(.monotonic) == start;
+            const reach: io_layer.Reach = if (group.sync and is_prefix_durable) .medium else .cache;
             try write(store, bytes, reach);
             const written_ns = store.io.now_ns();
-            writer.offset += closed.bytes;
-            const ticket = writer.first_position + writer.offset;
+            writer.offset += group.bytes;
+            const position = writer.first_position + writer.offset;
             store.ring.written.store(writer.ring_cursor + writer.offset, .release);
-            store.written.store(ticket, .seq_cst);
-            writer.proven = @max(writer.proven, closed.marked);
+            store.written.store(position, .seq_cst);
+            writer.marked = @max(writer.marked, group.marked);
             add(&writer.counters.groups, 1);
-            add(&writer.counters.written_bytes, closed.bytes);
+            add(&writer.counters.written_bytes, group.bytes);
             if (reach == .medium) {
-                synced(store, written_ns - start_ns);
+                record_sync(store, written_ns - start_ns);
             } else {
                 add(&writer.counters.write_ns_total, written_ns - start_ns);
                 if (writer.unsynced_since_ns == null) writer.unsynced_since_ns = written_ns;
-                try sync_due(store, closed.sync, written_ns);
+                try sync_if_due(store, group.sync, written_ns);
             }
             writer.idle_since_ns = store.io.now_ns();
             store.notify();
@@ -186,55 +186,54 @@ pub fn WriterType(comptime Store: type) type {
         fn write(store: *Store, bytes: []const u8, reach: io_layer.Reach) io_layer.Error!void {
             const writer = &store.writer;
             if (!writer.direct) {
-                // To the end of the block: of one that is written in part the system reads the rest
-                // first, from the medium where a segment is written again.
+                // Pad to the block boundary. In a recycled file, a partial block write would make
+                // the kernel read the block first.
                 const end = writer.offset + bytes.len;
                 const rest = std.mem.alignForward(usize, end, block_bytes) - end;
                 const pieces: [2][]const u8 = .{ bytes, zeros[0..rest] };
                 return store.io.pwrite_pieces(writer.file, &pieces, writer.offset, reach);
             }
             const start = writer.offset - writer.offset % io_layer.direct_bytes;
-            const pieces = writer.edges.?.cut(bytes, writer.offset);
+            const pieces = writer.aligner.?.split(bytes, writer.offset);
             return store.io.pwrite_pieces(writer.file, pieces, start, reach);
         }
 
-        /// On a segment that was just entered. One way for the whole of it: the page cache and what
-        /// goes past it are not mixed.
-        pub fn choose_way(store: *Store) io_layer.Error!void {
+        /// Chooses direct or buffered I/O on entering a segment. The two are never mixed.
+        pub fn select_io_mode(store: *Store) io_layer.Error!void {
             const writer = &store.writer;
-            const edges = if (writer.edges) |*edges| edges else return;
-            const block = edges.block();
+            const aligner = if (writer.aligner) |*aligner| aligner else return;
+            const block = aligner.block();
             writer.direct = try store.io.go_direct(writer.file, block);
             if (!writer.direct or writer.offset == frame.segment_header_bytes) return;
             const start = writer.offset - writer.offset % io_layer.direct_bytes;
             const done = try store.io.pread(writer.file, block, start);
-            // A file that has lost its end is damaged, and grows again.
+            // The read is short if the file was truncated externally.
             @memset(block[done..], 0);
         }
 
-        /// A frame that waits for it is synced here; what nobody waits for is left to the flusher,
-        /// as long as that keeps up.
-        fn sync_due(store: *Store, waited_for: bool, now: u64) io_layer.Error!void {
+        /// Syncs inline if an acknowledgment is waiting or the flusher has fallen behind. Otherwise
+        /// leaves the sync to the flusher.
+        fn sync_if_due(store: *Store, needs_sync: bool, now: u64) io_layer.Error!void {
             const writer = &store.writer;
-            const ticket = writer.first_position + writer.offset;
-            const unsynced = ticket - store.durable.load(.monotonic);
-            if (waited_for or unsynced >= limits.unsynced_bytes_max) return sync(store);
-            if (Store.Flusher.busy(store)) return;
+            const position = writer.first_position + writer.offset;
+            const unsynced = position - store.durable.load(.monotonic);
+            if (needs_sync or unsynced >= limits.unsynced_bytes_max) return sync(store);
+            if (Store.Flusher.is_busy(store)) return;
             const overdue = now >= writer.unsynced_since_ns.? + store.options.flush_interval_ns;
             if (!overdue and unsynced < limits.unsynced_bytes_max / 4) return;
             writer.unsynced_since_ns = null;
-            Store.Flusher.request(store, ticket);
+            Store.Flusher.request(store, position);
         }
 
         fn sync(store: *Store) io_layer.Error!void {
             const start_ns = store.io.now_ns();
             try store.io.sync_data(store.writer.file);
             store.writer.file_synced = true;
-            synced(store, store.io.now_ns() - start_ns);
+            record_sync(store, store.io.now_ns() - start_ns);
         }
 
-        /// Everything that is written is on the medium.
-        fn synced(store: *Store, spent_ns: u64) void {
+        /// Records that everything written is now durable.
+        fn record_sync(store: *Store, spent_ns: u64) void {
             const writer = &store.writer;
             writer.unsynced_since_ns = null;
             store.raise_durable(writer.first_position + writer.offset);
@@ -244,25 +243,25 @@ pub fn WriterType(comptime Store: type) type {
             writer.counters.sync_ns_max.store(@max(max, spent_ns), .monotonic);
         }
 
-        /// Moves to the next segment when this one is written to its end. False: nothing staged
-        /// lies there yet.
-        fn position_writer(store: *Store) io_layer.Error!bool {
+        /// Moves to the next segment once this one is fully written. Returns whether there are
+        /// frames to write.
+        fn advance_segment(store: *Store) io_layer.Error!bool {
             const writer = &store.writer;
             const staged = store.staged.load(.acquire);
             if (staged <= writer.first_position + writer.segment_bytes) {
                 return staged > writer.first_position + writer.offset;
             }
             store.lock.lock();
-            const used = store.segments.segments[writer.slot].used;
+            const used = store.segments.segments[writer.file_id].used;
             store.lock.unlock();
             if (writer.offset < used) return true;
-            // Frames of the next segment must not outlive unsynced ones of this.
+            // A power loss must not keep frames of the next segment but lose frames of this one.
             const end = writer.first_position + writer.offset;
             if (store.durable.load(.seq_cst) < end) try sync(store);
             store.lock.lock();
             enter(store, store.segments.by_generation(writer.generation + 1).?);
             store.lock.unlock();
-            try choose_way(store);
+            try select_io_mode(store);
             const start = writer.first_position + writer.offset;
             store.ring.written.store(writer.ring_cursor + writer.offset, .release);
             store.written.store(start, .seq_cst);
@@ -270,11 +269,11 @@ pub fn WriterType(comptime Store: type) type {
             return staged > start;
         }
 
-        /// Under the lock, or before the threads start.
-        pub fn enter(store: *Store, slot: u32) void {
-            const segment = &store.segments.segments[slot];
+        /// Requires the lock once the threads are running.
+        pub fn enter(store: *Store, file_id: u32) void {
+            const segment = &store.segments.segments[file_id];
             const writer = &store.writer;
-            writer.slot = slot;
+            writer.file_id = file_id;
             writer.file = segment.file.?;
             writer.file_synced = false;
             writer.generation = segment.generation;
@@ -284,10 +283,10 @@ pub fn WriterType(comptime Store: type) type {
             writer.offset = frame.segment_header_bytes;
         }
 
-        const Closed = struct { bytes: u32, sync: bool, marked: u64 };
+        const Group = struct { bytes: u32, sync: bool, marked: u64 };
 
-        /// Walks the staged frames to the end of the group and stamps each.
-        fn close_group(store: *Store) Closed {
+        /// Selects the frames of the next group and sets their `mark` and `crc`.
+        fn close_group(store: *Store) Group {
             const writer = &store.writer;
             const staged = store.staged.load(.acquire);
             var end: u32 = undefined;
@@ -295,34 +294,34 @@ pub fn WriterType(comptime Store: type) type {
                 end = @intCast(staged - writer.first_position);
             } else {
                 store.lock.lock();
-                end = store.segments.segments[writer.slot].used;
+                end = store.segments.segments[writer.file_id].used;
                 store.lock.unlock();
             }
             const durable = store.durable.load(.monotonic);
-            var closed: Closed = .{ .bytes = 0, .sync = false, .marked = 0 };
+            var group: Group = .{ .bytes = 0, .sync = false, .marked = 0 };
             const start = writer.ring_cursor + writer.offset;
-            while (writer.offset + closed.bytes < end) {
-                const cursor = start + closed.bytes;
+            while (writer.offset + group.bytes < end) {
+                const cursor = start + group.bytes;
                 const header = store.ring.header(cursor);
                 const bytes = header.frame_bytes();
-                const large = closed.bytes + bytes > limits.group_bytes_max;
-                if (closed.bytes > 0 and large) break;
+                const exceeds_limit = group.bytes + bytes > limits.group_bytes_max;
+                if (group.bytes > 0 and exceeds_limit) break;
                 assert(header.generation == writer.generation);
-                assert(header.offset == writer.offset + closed.bytes);
+                assert(header.offset == writer.offset + group.bytes);
                 const distance = writer.first_position + header.offset - durable;
                 header.mark = if (distance < frame.mark_none) @intCast(distance) else frame.mark_none;
                 header.seal(store.seed);
-                closed.sync = closed.sync or header.flag().sync;
-                closed.bytes += bytes;
+                group.sync = group.sync or header.flag().sync;
+                group.bytes += bytes;
                 if (store.ring.crosses(cursor, cursor + bytes)) break;
             }
-            assert(closed.bytes > 0);
-            closed.marked = durable;
-            return closed;
+            assert(group.bytes > 0);
+            group.marked = durable;
+            return group;
         }
 
-        fn add(counter: *std.atomic.Value(u64), more: u64) void {
-            counter.store(counter.load(.monotonic) + more, .monotonic);
+        fn add(counter: *std.atomic.Value(u64), delta: u64) void {
+            counter.store(counter.load(.monotonic) + delta, .monotonic);
         }
 
         pub fn stats_add(store: *const Store, out: *abi.Stats) void {

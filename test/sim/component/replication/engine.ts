@@ -275,7 +275,7 @@ export class EngineStore extends ModelStore {
       if (expected.kind !== "absent") fail(`is missing slot ${slot} epoch ${epoch} offset ${at}`);
       return { kind: "absent" };
     }
-    if (status === Status.damaged) {
+    if (status === Status.corrupt) {
       const isUncertain = expected.kind === "absent" && this.#isNextToCorruption(slot, at);
       if (expected.kind === "corrupt" || isUncertain) return { kind: "corrupt" };
     }
