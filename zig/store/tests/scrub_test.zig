@@ -274,7 +274,7 @@ test "scrub: unreadable or missing files are reported, and the pass continues" {
             const status: Status = if (block == null) .corrupt else .io;
             try testing.expectEqual(@backingInt(status), told.status);
             try testing.expectEqual(hit.file_id, told.segment);
-            try testing.expectEqual(@intFromBool(end[0] == 'd'), told.file);
+            try testing.expectEqual(@intFromBool(end[0] == 'i'), told.file);
             if (block == null) _ = try model.dir.io.open(path, .create_or_open);
         }
     }
