@@ -19,8 +19,8 @@ pub fn main(init: std.process.Init) !u8 {
     const out = &writer.interface;
 
     const arguments = try init.minimal.args.toSlice(init.arena.allocator());
-    if (arguments.len == 3 and std.mem.eql(u8, arguments[1], "piece")) {
-        try instructions.run_piece(arguments[2]);
+    if (arguments.len == 3 and std.mem.eql(u8, arguments[1], "case")) {
+        try instructions.run_case(arguments[2]);
         return 0;
     }
     if (arguments.len < 2) {

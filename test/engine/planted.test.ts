@@ -63,10 +63,10 @@ const bugs: readonly PlantedBug[] = [
   {
     name: "frees the ring before the bytes are written",
     file: "zig/store/write/writer.zig",
-    original: "try write(store, bytes, reach);",
+    original: "try write(store, bytes, durability);",
     replacement:
       "if (BUG) store.ring.written.store(writer.ring_cursor + writer.offset + group.bytes, .release);\n" +
-      "            try write(store, bytes, reach);",
+      "            try write(store, bytes, durability);",
   },
 ];
 

@@ -490,7 +490,7 @@ fn socket_send(
 }
 
 fn socket_set_user_timeout(socket: i32, timeout_ms: u32) callconv(.c) Status {
-    sockets.limit_silence(socket, timeout_ms);
+    sockets.set_user_timeout(socket, timeout_ms);
     return .ok;
 }
 

@@ -22,7 +22,7 @@ fn call(comptime name: []const u8) blk: {
 fn nothing() callconv(.c) void {}
 
 test "abi: open a directory, append and read a batch, and close it" {
-    var temp: store_test.Place = .{};
+    var temp: store_test.TempDir = .{};
     try temp.init();
     defer temp.remove();
 
@@ -91,7 +91,7 @@ test "abi: open a directory, append and read a batch, and close it" {
 }
 
 test "abi: a resent batch is stored once" {
-    var temp: store_test.Place = .{};
+    var temp: store_test.TempDir = .{};
     try temp.init();
     defer temp.remove();
 

@@ -37,7 +37,7 @@ fn rate(bytes: []const u8, count: u32) !f64 {
     while (true) {
         for (0..rounds) |_| {
             batch.check(bytes, &summary);
-            if (summary.errors != 0) return error.BenchBatchRefused;
+            if (summary.errors != 0) return error.InvalidBatch;
         }
         total += rounds * count;
         const elapsed = cpu_ns() - start;

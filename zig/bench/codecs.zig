@@ -44,11 +44,11 @@ pub fn run(_: *Io, allocator: std.mem.Allocator, out: *std.Io.Writer) !void {
     try out.writeAll("}\n");
 }
 
-fn rate(comptime code: anytype, source: []const u8, target: []u8) !f64 {
+fn rate(comptime transform: anytype, source: []const u8, target: []u8) !f64 {
     var total: u64 = 0;
     const start = cpu_ns();
     while (true) {
-        std.mem.doNotOptimizeAway(try code(source, target));
+        std.mem.doNotOptimizeAway(try transform(source, target));
         total += size;
         const elapsed = cpu_ns() - start;
         if (elapsed >= ns_min) {

@@ -9,10 +9,10 @@ const std = @import("std");
 const abi = @import("../abi/abi_types.zig");
 const batch = @import("../codec/batch.zig");
 const batches = @import("batches.zig");
-const Bed = @import("bed.zig").Bed;
+const Fixture = @import("fixture.zig").Fixture;
 const cpu_ns = @import("clock.zig").cpu_ns;
 const Io = @import("../os/io.zig").Real;
-const Store = @import("bed.zig").Store;
+const Store = @import("fixture.zig").Store;
 
 const value_size = 100;
 const bytes_max = 1 << 18;
@@ -48,107 +48,107 @@ pub fn run(io: *Io, allocator: std.mem.Allocator, out: *std.Io.Writer) !void {
 /// Operations per second of wall time and of thread CPU time.
 const Rate = struct { wall: f64, cpu: f64 };
 
-const Watch = struct {
+const Stopwatch = struct {
     wall_ns: u64,
     thread_ns: u64,
 
-    fn start(io: *Io) Watch {
+    fn start(io: *Io) Stopwatch {
         return .{ .wall_ns = io.now_ns(), .thread_ns = cpu_ns() };
     }
 
-    fn rate(watch: Watch, io: *Io, count: u64) Rate {
+    fn rate(stopwatch: Stopwatch, io: *Io, count: u64) Rate {
         const done: f64 = @floatFromInt(count);
         return .{
-            .wall = done * std.time.ns_per_s / @as(f64, @floatFromInt(io.now_ns() - watch.wall_ns)),
-            .cpu = done * std.time.ns_per_s / @as(f64, @floatFromInt(cpu_ns() - watch.thread_ns)),
+            .wall = done * std.time.ns_per_s / @as(f64, @floatFromInt(io.now_ns() - stopwatch.wall_ns)),
+            .cpu = done * std.time.ns_per_s / @as(f64, @floatFromInt(cpu_ns() - stopwatch.thread_ns)),
         };
     }
 };
 
 fn append_rate(io: *Io, bytes: []const u8, count: u32, rounds: u64) !Rate {
-    var bed: Bed = try .init(.{ .threads = true });
-    defer bed.deinit();
+    var fixture: Fixture = try .init(.{ .threads = true });
+    defer fixture.deinit();
 
-    const id = try bed.stream(0);
-    const watch: Watch = .start(io);
+    const id = try fixture.open_stream(0);
+    const stopwatch: Stopwatch = .start(io);
     for (0..rounds) |round| {
         var summary: batch.Summary = undefined;
         batch.check(bytes, &summary);
-        if (summary.errors != 0) return error.BenchBatchRefused;
-        while (!try bed.append(id, @intCast(round * count), count, bytes)) try std.Thread.yield();
+        if (summary.errors != 0) return error.InvalidBatch;
+        while (!try fixture.append(id, @intCast(round * count), count, bytes)) try std.Thread.yield();
     }
-    return watch.rate(io, rounds * count);
+    return stopwatch.rate(io, rounds * count);
 }
 
 /// Baseline: one pwrite per batch, cycling through a file the size of the store's ring.
 fn write_rate(io: *Io, bytes: []const u8, count: u32, rounds: u64) !Rate {
-    var file: Scratch = try .init(io, 64 << 20);
+    var file: TempFile = try .init(io, 64 << 20);
     defer file.deinit(io);
 
-    const places = file.size / bytes.len;
-    const watch: Watch = .start(io);
-    for (0..rounds) |round| try io.pwrite(file.file, bytes, round % places * bytes.len);
-    return watch.rate(io, rounds * count);
+    const batches_per_file = file.size / bytes.len;
+    const stopwatch: Stopwatch = .start(io);
+    for (0..rounds) |round| try io.pwrite(file.file, bytes, round % batches_per_file * bytes.len);
+    return stopwatch.rate(io, rounds * count);
 }
 
 fn read_rate(io: *Io, bytes: []const u8) !Rate {
-    var bed: Bed = try .init(.{ .threads = true });
-    defer bed.deinit();
+    var fixture: Fixture = try .init(.{ .threads = true });
+    defer fixture.deinit();
 
     var ids: [streams_count]u32 = undefined;
-    for (&ids, 0..) |*id, partition| id.* = try bed.stream(@intCast(partition));
+    for (&ids, 0..) |*id, partition| id.* = try fixture.open_stream(@intCast(partition));
     for (0..read_batches) |index| {
         const base: i64 = @intCast(index / streams_count);
-        while (!try bed.append(ids[index % streams_count], base, 1, bytes)) try std.Thread.yield();
+        while (!try fixture.append(ids[index % streams_count], base, 1, bytes)) try std.Thread.yield();
     }
     var target: [4096]u8 = undefined;
-    const watch: Watch = .start(io);
+    const stopwatch: Stopwatch = .start(io);
     for (0..reads) |index| {
-        const place = index * stride % read_batches;
+        const position = index * stride % read_batches;
         var result: abi.ReadResult = undefined;
-        const status = Store.Tail.read(bed.log(), .{
-            .stream = ids[place % streams_count],
-            .offset = @intCast(place / streams_count),
+        const status = Store.Tail.read(fixture.log(), .{
+            .stream = ids[position % streams_count],
+            .offset = @intCast(position / streams_count),
             .limit = read_batches,
             .bytes_max = 1,
             .min_one_batch = true,
         }, &target, &result);
-        if (status != .ok or result.batches != 1) return error.BenchReadRefused;
+        if (status != .ok or result.batches != 1) return error.ReadFailed;
     }
-    return watch.rate(io, reads);
+    return stopwatch.rate(io, reads);
 }
 
 fn map_rate(io: *Io, allocator: std.mem.Allocator, bytes: []const u8) !Rate {
-    var file: Scratch = try .init(io, read_batches * bytes.len);
+    var file: TempFile = try .init(io, read_batches * bytes.len);
     defer file.deinit(io);
 
-    const zeros = try allocator.alloc(u8, 1 << 20);
-    defer allocator.free(zeros);
+    const filler = try allocator.alloc(u8, 1 << 20);
+    defer allocator.free(filler);
 
-    @memset(zeros, 1);
+    @memset(filler, 1);
     var at: u64 = 0;
-    while (at < file.size) : (at += zeros.len) {
-        try io.pwrite(file.file, zeros[0..@min(zeros.len, file.size - at)], at);
+    while (at < file.size) : (at += filler.len) {
+        try io.pwrite(file.file, filler[0..@min(filler.len, file.size - at)], at);
     }
     const mapping = try io.map_read(file.file, file.size);
     defer io.unmap(mapping);
 
     var target: [4096]u8 = undefined;
-    const watch: Watch = .start(io);
+    const stopwatch: Stopwatch = .start(io);
     for (0..reads) |index| {
-        const place = index * stride % read_batches * bytes.len;
-        @memcpy(target[0..bytes.len], mapping[place..][0..bytes.len]);
+        const position = index * stride % read_batches * bytes.len;
+        @memcpy(target[0..bytes.len], mapping[position..][0..bytes.len]);
         std.mem.doNotOptimizeAway(&target);
     }
-    return watch.rate(io, reads);
+    return stopwatch.rate(io, reads);
 }
 
 /// A temporary file that is deleted on close.
-const Scratch = struct {
+const TempFile = struct {
     file: @import("../os/io.zig").File,
     size: usize,
 
-    fn init(io: *Io, size: usize) !Scratch {
+    fn init(io: *Io, size: usize) !TempFile {
         var id: [8]u8 = undefined;
         io.random(&id);
         const root = std.mem.span(std.c.getenv("TMPDIR") orelse "/tmp");
@@ -162,7 +162,7 @@ const Scratch = struct {
         return .{ .file = file, .size = size };
     }
 
-    fn deinit(scratch: *Scratch, io: *Io) void {
-        io.close(scratch.file);
+    fn deinit(temp: *TempFile, io: *Io) void {
+        io.close(temp.file);
     }
 };

@@ -6,11 +6,11 @@ const std = @import("std");
 const builtin = @import("builtin");
 const batch = @import("../codec/batch.zig");
 const batches = @import("batches.zig");
-const Bed = @import("bed.zig").Bed;
+const Fixture = @import("fixture.zig").Fixture;
 const crc32c = @import("../codec/crc32c.zig").crc32c;
 const frame = @import("../store/format/frame.zig");
 
-const Piece = struct {
+const Case = struct {
     name: [:0]const u8,
     /// Operations per call to `run`.
     count: u32,
@@ -18,7 +18,7 @@ const Piece = struct {
     run: *const fn () callconv(.c) void,
 };
 
-const pieces = [_]Piece{
+const cases = [_]Case{
     .{ .name = "loop", .count = appends, .prepare = prepare_append, .run = measured_loop },
     .{ .name = "append", .count = appends, .prepare = prepare_append, .run = measured_append },
     .{ .name = "check", .count = appends, .prepare = prepare_append, .run = measured_check },
@@ -34,7 +34,7 @@ const value_size = 100;
 const crc_bytes = 64 << 10;
 const small_bytes = 256;
 
-var bed: Bed = undefined;
+var fixture: Fixture = undefined;
 var stream: u32 = 0;
 var batch_buffer: [1 << 18]u8 = undefined;
 var target: [1 << 18]u8 = undefined;
@@ -43,8 +43,8 @@ var headers: [1000]frame.Header = undefined;
 const header_seed = 7;
 
 fn prepare_append() anyerror!void {
-    bed = try .init(.{ .threads = false });
-    stream = try bed.stream(0);
+    fixture = try .init(.{ .threads = false });
+    stream = try fixture.open_stream(0);
     bytes = batches.build(&batch_buffer, value_size, records);
 }
 
@@ -70,8 +70,8 @@ export fn measured_check() callconv(.c) void {
 export fn measured_append() callconv(.c) void {
     for (0..appends) |index| {
         std.mem.doNotOptimizeAway(crc32c(0, bytes[batch.crc_start..]));
-        const taken = bed.append(stream, @intCast(index * records), records, bytes) catch false;
-        if (!taken) @panic("append failed");
+        const accepted = fixture.append(stream, @intCast(index * records), records, bytes) catch false;
+        if (!accepted) @panic("append failed");
     }
 }
 
@@ -86,34 +86,34 @@ const lookup_batches = 20_000;
 fn fill_small() !void {
     bytes = batches.build(&batch_buffer, small_bytes, 1);
     var ids: [lookup_streams]u32 = undefined;
-    for (&ids, 0..) |*id, partition| id.* = try bed.stream(@intCast(partition));
+    for (&ids, 0..) |*id, partition| id.* = try fixture.open_stream(@intCast(partition));
     for (0..lookup_batches) |index| {
         const base: i64 = @intCast(index / lookup_streams);
-        if (!try bed.append(ids[index % lookup_streams], base, 1, bytes)) return error.BenchStore;
+        if (!try fixture.append(ids[index % lookup_streams], base, 1, bytes)) return error.StoreFailed;
     }
     stream = ids[7];
 }
 
 fn prepare_lookup() anyerror!void {
-    bed = try .init(.{ .threads = false });
+    fixture = try .init(.{ .threads = false });
     try fill_small();
 }
 
 /// Resolves a topic ID, partition and offset to the index run that contains the offset.
 export fn measured_lookup() callconv(.c) void {
-    const store = bed.log();
+    const store = fixture.log();
     for (0..1000) |index| {
         const partition: u32 = @intCast(index % lookup_streams);
         const id = store.streams.find(&@splat(9), partition) orelse @panic("stream not found");
         const offset: i64 = @intCast(index * 71 % (lookup_batches / lookup_streams));
-        const place = store.active_index.floor(store.streams.get(id).?, offset);
-        if (place == null) @panic("index run not found");
-        std.mem.doNotOptimizeAway(&place);
+        const position = store.active_index.floor(store.streams.get(id).?, offset);
+        if (position == null) @panic("index run not found");
+        std.mem.doNotOptimizeAway(&position);
     }
 }
 
 fn prepare_header() anyerror!void {
-    bed = try .init(.{ .threads = false });
+    fixture = try .init(.{ .threads = false });
     for (&headers, 0..) |*header, index| {
         header.* = std.mem.zeroes(frame.Header);
         header.kind = .batch;
@@ -133,41 +133,41 @@ export fn measured_header() callconv(.c) void {
 }
 
 fn prepare_recovery() anyerror!void {
-    bed = try .init(.{ .threads = false });
+    fixture = try .init(.{ .threads = false });
     try fill_small();
-    bed.write();
-    bed.close_dirty();
+    fixture.write();
+    fixture.close_unclean();
 }
 
 export fn measured_recovery() callconv(.c) void {
-    bed.open() catch @panic("cannot open the store");
+    fixture.open() catch @panic("cannot open the store");
 }
 
 /// Runs one case. This is the entry point of the child process under valgrind.
-pub fn run_piece(name: []const u8) !void {
-    for (&pieces) |*piece| {
-        if (!std.mem.eql(u8, piece.name, name)) continue;
-        try piece.prepare();
-        piece.run();
-        bed.deinit();
+pub fn run_case(name: []const u8) !void {
+    for (&cases) |*case| {
+        if (!std.mem.eql(u8, case.name, name)) continue;
+        try case.prepare();
+        case.run();
+        fixture.deinit();
         return;
     }
-    return error.NoSuchPiece;
+    return error.UnknownCase;
 }
 
 pub fn run(io: std.Io, allocator: std.mem.Allocator, out: *std.Io.Writer) !void {
     try out.print("{{\"bench\":\"instructions\",\"arch\":\"{s}\"", .{@tagName(builtin.cpu.arch)});
-    var counts: [pieces.len]f64 = undefined;
-    for (&pieces, &counts) |*piece, *count| {
-        const total: f64 = @floatFromInt(try count_piece(io, allocator, piece.name));
-        count.* = total / @as(f64, @floatFromInt(piece.count));
-        try out.print(",\"{s}\":{d:.1}", .{ piece.name, count.* });
+    var counts: [cases.len]f64 = undefined;
+    for (&cases, &counts) |*case, *count| {
+        const total: f64 = @floatFromInt(try count_instructions(io, allocator, case.name));
+        count.* = total / @as(f64, @floatFromInt(case.count));
+        try out.print(",\"{s}\":{d:.1}", .{ case.name, count.* });
     }
     try out.print(",\"append_to_loop\":{d:.3}}}\n", .{counts[1] / counts[0]});
 }
 
 /// Returns the number of instructions executed inside `measured_NAME`.
-fn count_piece(io: std.Io, allocator: std.mem.Allocator, name: []const u8) !u64 {
+fn count_instructions(io: std.Io, allocator: std.mem.Allocator, name: []const u8) !u64 {
     const self = try std.process.executablePathAlloc(io, allocator);
     defer allocator.free(self);
 
@@ -175,7 +175,7 @@ fn count_piece(io: std.Io, allocator: std.mem.Allocator, name: []const u8) !u64 
     const toggle = try std.fmt.bufPrint(&toggle_buffer, "--toggle-collect=measured_{s}", .{name});
     const result = try std.process.run(allocator, io, .{ .argv = &.{
         "valgrind", "--tool=callgrind", "--callgrind-out-file=/dev/null",
-        toggle,     self,               "piece",
+        toggle,     self,               "case",
         name,
     } });
     defer allocator.free(result.stdout);
@@ -185,14 +185,14 @@ fn count_piece(io: std.Io, allocator: std.mem.Allocator, name: []const u8) !u64 
     const mark = "Collected : ";
     const at = std.mem.indexOf(u8, result.stderr, mark) orelse {
         std.debug.print("{s}\n", .{result.stderr});
-        return error.CallgrindSaidNothing;
+        return error.MissingCallgrindOutput;
     };
     const rest = result.stderr[at + mark.len ..];
     const end = std.mem.indexOfNone(u8, rest, "0123456789") orelse rest.len;
     const total = try std.fmt.parseInt(u64, rest[0..end], 10);
     if (result.term != .exited or result.term.exited != 0 or total == 0) {
         std.debug.print("{s}\n", .{result.stderr});
-        return error.PieceFailed;
+        return error.CaseFailed;
     }
     return total;
 }

@@ -26,7 +26,7 @@ pub const Error = error{
 pub const File = struct {
     fd: i32,
     /// Whether the file system honors RWF_DSYNC. Some ignore the flag and report success.
-    syncs_writes: bool = false,
+    supports_dsync: bool = false,
 };
 
 pub const Mode = enum {
@@ -41,14 +41,14 @@ pub const Mode = enum {
 
 pub const direct_bytes: u32 = 4096;
 /// Maximum number of buffers in one vectored write.
-pub const pieces_max = 3;
+pub const buffers_max = 3;
 
 /// What a write guarantees when it returns.
-pub const Reach = enum {
+pub const Durability = enum {
     /// The operating system has the data, but a power failure may lose it.
-    cache,
+    unsynced,
     /// The data and the metadata needed to read it are durable. Earlier writes are not covered.
-    medium,
+    synced,
 };
 
 pub const Space = struct {
@@ -61,23 +61,23 @@ pub const Mapping = []align(std.heap.page_size_min) const u8;
 
 /// Fails the build if `IO` lacks a method of `Real`. Zig analyzes generic code lazily, so a missing
 /// method would otherwise go unnoticed until its first use.
-pub fn assert_surface(comptime IO: type) void {
+pub fn assert_interface(comptime IO: type) void {
     for (.{
-        "open",      "close",         "pread",      "pwrite",      "sync_data", "sync",   "allocate",
-        "size",      "unlink",        "truncate",   "rename",      "make_dir",  "unmap",  "sync_dir",
-        "lock",      "list",          "free_space", "map_read",    "random",    "now_ns", "boot_id",
-        "go_direct", "pwrite_pieces", "exchange",   "modified_ms",
+        "open",             "close",   "pread",      "pwrite",      "sync_data", "sync",   "allocate",
+        "size",             "unlink",  "truncate",   "rename",      "make_dir",  "unmap",  "sync_dir",
+        "lock",             "list",    "free_space", "map_read",    "random",    "now_ns", "boot_id",
+        "enable_direct_io", "pwritev", "exchange",   "modified_ms",
     }) |name| {
         if (!@hasDecl(IO, name)) @compileError(@typeName(IO) ++ " has no " ++ name);
     }
 }
 
 comptime {
-    assert_surface(Real);
+    assert_interface(Real);
 }
 
 /// Magic numbers of ext2/3/4, XFS and btrfs, from linux/magic.h.
-const kinds_that_sync_writes = [_]u64{ 0xef53, 0x58465342, 0x9123683e };
+const dsync_file_systems = [_]u64{ 0xef53, 0x58465342, 0x9123683e };
 
 /// Maximum bytes per read or write system call; macOS rejects 2 GiB or more.
 const chunk_size_max: usize = 1 << 30;
@@ -105,27 +105,27 @@ pub const Real = struct {
         while (true) {
             const fd = c.open(path, flags, @as(c_uint, 0o640));
             if (fd >= 0) {
-                if (mode == .read_direct and builtin.os.tag.isDarwin()) no_cache(fd);
-                const writes = mode != .read and mode != .read_direct;
-                return .{ .fd = fd, .syncs_writes = writes and syncs_writes(fd) };
+                if (mode == .read_direct and builtin.os.tag.isDarwin()) disable_cache(fd);
+                const is_writable = mode != .read and mode != .read_direct;
+                return .{ .fd = fd, .supports_dsync = is_writable and supports_dsync(fd) };
             }
             if (mode == .read_direct and c.errno(fd) == .INVAL) return io.open(path, .read);
             try io.check(fd);
         }
     }
 
-    fn syncs_writes(fd: c.fd_t) bool {
+    fn supports_dsync(fd: c.fd_t) bool {
         if (builtin.os.tag != .linux) return false;
         // The first field of struct statfs is f_type.
         var status: [32]u64 = @splat(0);
         const linux = std.os.linux;
         const rc = linux.syscall2(.fstatfs, @as(u32, @bitCast(fd)), @intFromPtr(&status));
         if (linux.errno(rc) != .SUCCESS) return false;
-        return std.mem.findScalar(u64, &kinds_that_sync_writes, status[0]) != null;
+        return std.mem.findScalar(u64, &dsync_file_systems, status[0]) != null;
     }
 
     /// Best effort: on failure, reads go through the page cache.
-    fn no_cache(fd: c.fd_t) void {
+    fn disable_cache(fd: c.fd_t) void {
         _ = c.fcntl(fd, c.F.NOCACHE, @as(c_int, 1));
     }
 
@@ -140,8 +140,8 @@ pub const Real = struct {
         var done: usize = 0;
         while (done < buffer.len) {
             const rest = buffer[done..];
-            const size_chunk = @min(rest.len, chunk_size_max);
-            const rc = c.pread(file.fd, rest.ptr, size_chunk, @intCast(position + done));
+            const chunk_size = @min(rest.len, chunk_size_max);
+            const rc = c.pread(file.fd, rest.ptr, chunk_size, @intCast(position + done));
             if (rc < 0) {
                 try io.check(rc);
                 continue;
@@ -157,8 +157,8 @@ pub const Real = struct {
         var done: usize = 0;
         while (done < bytes.len) {
             const rest = bytes[done..];
-            const size_chunk = @min(rest.len, chunk_size_max);
-            const rc = c.pwrite(file.fd, rest.ptr, size_chunk, @intCast(position + done));
+            const chunk_size = @min(rest.len, chunk_size_max);
+            const rc = c.pwrite(file.fd, rest.ptr, chunk_size, @intCast(position + done));
             if (rc < 0) {
                 try io.check(rc);
                 continue;
@@ -172,7 +172,7 @@ pub const Real = struct {
     /// Switches `file` to O_DIRECT, after which positions, lengths and buffer addresses must be
     /// multiples of `direct_bytes`. Returns false and leaves the file unchanged if unsupported.
     /// `block` is an aligned scratch buffer of `direct_bytes` bytes.
-    pub fn go_direct(io: *Real, file: File, block: []u8) Error!bool {
+    pub fn enable_direct_io(io: *Real, file: File, block: []u8) Error!bool {
         assert(block.len == direct_bytes and @intFromPtr(block.ptr) % direct_bytes == 0);
         if (builtin.os.tag != .linux) return false;
         const flags = c.fcntl(file.fd, c.F.GETFL, @as(c_int, 0));
@@ -190,27 +190,27 @@ pub const Real = struct {
     }
 
     /// Writes the buffers consecutively at `position`, in one system call if possible.
-    pub fn pwrite_pieces(
+    pub fn pwritev(
         io: *Real,
         file: File,
-        pieces: []const []const u8,
+        buffers: []const []const u8,
         position: u64,
-        reach: Reach,
+        durability: Durability,
     ) Error!void {
-        const in_one = reach == .cache or file.syncs_writes;
+        const is_single_call = durability == .unsynced or file.supports_dsync;
         var done: usize = 0;
         var total: usize = 0;
-        for (pieces) |piece| total += piece.len;
+        for (buffers) |buffer| total += buffer.len;
         if (builtin.os.tag == .linux) {
-            var vectors: [pieces_max]std.posix.iovec_const = undefined;
-            for (pieces, vectors[0..pieces.len]) |piece, *vector| {
-                vector.* = .{ .base = piece.ptr, .len = piece.len };
+            var vectors: [buffers_max]std.posix.iovec_const = undefined;
+            for (buffers, vectors[0..buffers.len]) |buffer, *vector| {
+                vector.* = .{ .base = buffer.ptr, .len = buffer.len };
             }
             const linux = std.os.linux;
-            const flags = if (reach == .medium and in_one) linux.RWF.DSYNC else 0;
+            const flags = if (durability == .synced and is_single_call) linux.RWF.DSYNC else 0;
             while (true) {
                 const at: linux.off_t = @intCast(position);
-                const rc = linux.pwritev2(file.fd, &vectors, pieces.len, at, flags);
+                const rc = linux.pwritev2(file.fd, &vectors, buffers.len, at, flags);
                 switch (linux.errno(rc)) {
                     .SUCCESS => {
                         done = rc;
@@ -222,18 +222,18 @@ pub const Real = struct {
                     else => |code| return io.error_of(code),
                 }
             }
-            if (done == total and in_one) return;
+            if (done == total and is_single_call) return;
         }
         // Write whatever pwritev2 did not.
         var start: usize = 0;
-        for (pieces) |piece| {
-            const skipped = @min(done -| start, piece.len);
-            if (skipped < piece.len) {
-                try io.pwrite(file, piece[skipped..], position + start + skipped);
+        for (buffers) |buffer| {
+            const skipped = @min(done -| start, buffer.len);
+            if (skipped < buffer.len) {
+                try io.pwrite(file, buffer[skipped..], position + start + skipped);
             }
-            start += piece.len;
+            start += buffer.len;
         }
-        if (reach == .medium) try io.sync_data(file);
+        if (durability == .synced) try io.sync_data(file);
     }
 
     /// Makes the file's data, and the metadata needed to read it, durable.
@@ -329,12 +329,12 @@ pub const Real = struct {
 
     /// Atomically swaps two file names. Returns false if that is unsupported or either file is
     /// missing. Durable only after `sync_dir` of the directory.
-    pub fn exchange(io: *Real, one: [:0]const u8, two: [:0]const u8) Error!bool {
+    pub fn exchange(io: *Real, path_a: [:0]const u8, path_b: [:0]const u8) Error!bool {
         if (builtin.os.tag != .linux) return false;
         const linux = std.os.linux;
-        const here = linux.AT.FDCWD;
+        const cwd = linux.AT.FDCWD;
         while (true) {
-            const rc = linux.renameat2(here, one, here, two, .{ .EXCHANGE = true });
+            const rc = linux.renameat2(cwd, path_a, cwd, path_b, .{ .EXCHANGE = true });
             switch (linux.errno(rc)) {
                 .SUCCESS => return true,
                 .INTR => {},
@@ -484,10 +484,10 @@ pub const Real = struct {
             const rc = c.sysctlbyname("kern.bootsessionuuid", &text, &len, null, 0);
             if (rc != 0) len = 0;
         }
-        uuid_bytes(text[0..len], out);
+        parse_uuid(text[0..len], out);
     }
 
-    fn preallocate(io: *Real, file: File, size_more: u64) Error!void {
+    fn preallocate(io: *Real, file: File, extra_bytes: u64) Error!void {
         // fstore_t from <sys/fcntl.h>, with F_ALLOCATEALL and F_PEOFPOSMODE.
         var request: extern struct {
             flags: c_uint = 4,
@@ -495,7 +495,7 @@ pub const Real = struct {
             offset: i64 = 0,
             length: i64,
             allocated: i64 = 0,
-        } = .{ .length = @intCast(size_more) };
+        } = .{ .length = @intCast(extra_bytes) };
         while (true) {
             const rc = c.fcntl(file.fd, c.F.PREALLOCATE, &request);
             if (rc != -1) return;
@@ -586,7 +586,7 @@ comptime {
 }
 
 /// Parses a UUID, ignoring separators. Yields zeros unless `text` has exactly 32 hex digits.
-fn uuid_bytes(text: []const u8, out: *[16]u8) void {
+fn parse_uuid(text: []const u8, out: *[16]u8) void {
     out.* = @splat(0);
     var bytes: [16]u8 = @splat(0);
     var digits: usize = 0;
@@ -610,9 +610,9 @@ test "io: the boot ID is stable and the clock is monotonic" {
     if (builtin.os.tag == .linux) try testing.expect(!std.mem.allEqual(u8, &ids[0], 0));
     const start = io.now_ns();
     try testing.expect(start > 0 and io.now_ns() >= start);
-    uuid_bytes("0f0e-0d0c0b0a09080706050403020100\n", &ids[0]);
+    parse_uuid("0f0e-0d0c0b0a09080706050403020100\n", &ids[0]);
     try testing.expectEqual(0x0f, ids[0][0]);
     try testing.expectEqual(0x01, ids[0][14]);
-    uuid_bytes("0f0e", &ids[0]);
+    parse_uuid("0f0e", &ids[0]);
     try testing.expect(std.mem.allEqual(u8, &ids[0], 0));
 }

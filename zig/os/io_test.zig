@@ -5,7 +5,7 @@ const testing = std.testing;
 const c = std.c;
 const io_layer = @import("io.zig");
 const Real = io_layer.Real;
-const Reach = io_layer.Reach;
+const Durability = io_layer.Durability;
 const direct_bytes = io_layer.direct_bytes;
 
 const TestDirectory = struct {
@@ -111,15 +111,15 @@ test "io: direct writes are visible to buffered reads (real files)" {
     const reader = try io.open(path, .read);
     defer io.close(reader);
 
-    const pieces: [3][]const u8 = .{ &blocks[2], std.mem.sliceAsBytes(blocks[0..2]), &blocks[2] };
+    const vectors: [3][]const u8 = .{ &blocks[2], std.mem.sliceAsBytes(blocks[0..2]), &blocks[2] };
     var read: [5 * direct_bytes]u8 = undefined;
-    for ([_]Reach{ .cache, .medium }) |reach| {
-        try io.pwrite_pieces(file, &pieces, direct_bytes, reach);
+    for ([_]Durability{ .unsynced, .synced }) |durability| {
+        try io.pwritev(file, &vectors, direct_bytes, durability);
         try testing.expectEqual(read.len, try io.pread(reader, &read, 0));
-        const seen = [_]u8{ 0, 3, 1, 2, 3 };
-        for (seen, 0..) |value, nth| try testing.expectEqual(value, read[nth * direct_bytes]);
+        const expected = [_]u8{ 0, 3, 1, 2, 3 };
+        for (expected, 0..) |value, nth| try testing.expectEqual(value, read[nth * direct_bytes]);
         // The second iteration uses direct I/O if the file system supports it.
-        if (!try io.go_direct(file, &blocks[3])) break;
+        if (!try io.enable_direct_io(file, &blocks[3])) break;
     }
 }
 

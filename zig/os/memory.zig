@@ -19,11 +19,11 @@ pub fn reserve(comptime T: type, count: usize) error{OutOfMemory}![]T {
 
 /// Requests transparent huge pages, so that a direct write has fewer pages to pin. Use it only for
 /// buffers that become fully resident anyway.
-pub fn prefer_large_pages(bytes: []u8) void {
+pub fn advise_huge_pages(bytes: []u8) void {
     if (builtin.os.tag != .linux) return;
-    const page_size_large = 2 << 20;
-    const start = std.mem.alignForward(usize, @intFromPtr(bytes.ptr), page_size_large);
-    const end = std.mem.alignBackward(usize, @intFromPtr(bytes.ptr) + bytes.len, page_size_large);
+    const huge_page_size = 2 << 20;
+    const start = std.mem.alignForward(usize, @intFromPtr(bytes.ptr), huge_page_size);
+    const end = std.mem.alignBackward(usize, @intFromPtr(bytes.ptr) + bytes.len, huge_page_size);
     // Best effort: on failure the memory keeps its normal pages.
     if (start < end) _ = std.os.linux.madvise(@ptrFromInt(start), end - start, std.os.linux.MADV.HUGEPAGE);
 }

@@ -14,11 +14,11 @@ pub fn receive(socket: i32, target: []u8) u32 {
 }
 
 /// Sends the buffers in order and returns the number of bytes that the socket accepted.
-pub fn send(socket: i32, pieces: *const [3][]const u8) u32 {
+pub fn send(socket: i32, buffers: *const [3][]const u8) u32 {
     if (builtin.os.tag != .linux) return 0;
-    var vectors: [pieces.len]std.posix.iovec_const = undefined;
-    for (pieces, &vectors) |piece, *vector| {
-        vector.* = .{ .base = piece.ptr, .len = @min(piece.len, bytes_max) };
+    var vectors: [buffers.len]std.posix.iovec_const = undefined;
+    for (buffers, &vectors) |buffer, *vector| {
+        vector.* = .{ .base = buffer.ptr, .len = @min(buffer.len, bytes_max) };
     }
     const message: c.msghdr_const = .{
         .name = null,
@@ -35,9 +35,9 @@ pub fn send(socket: i32, pieces: *const [3][]const u8) u32 {
 
 /// Sets TCP_USER_TIMEOUT: the connection fails if sent data stays unacknowledged for this long. By
 /// default, Linux retransmits for about 15 minutes, with a backoff of up to two minutes.
-pub fn limit_silence(socket: i32, silent_ms: u32) void {
+pub fn set_user_timeout(socket: i32, timeout_ms: u32) void {
     if (builtin.os.tag != .linux) return;
-    const value: c_int = @intCast(silent_ms);
+    const value: c_int = @intCast(timeout_ms);
     const option = std.os.linux.TCP.USER_TIMEOUT;
     _ = c.setsockopt(socket, c.IPPROTO.TCP, option, &value, @sizeOf(c_int));
 }
@@ -49,25 +49,25 @@ const testing = std.testing;
 
 test "sockets: a vectored send round-trips, and an empty or closed socket returns 0" {
     if (builtin.os.tag != .linux) return;
-    var ends: [2]c.fd_t = undefined;
-    try testing.expectEqual(0, c.socketpair(c.AF.UNIX, c.SOCK.STREAM, 0, &ends));
+    var pair: [2]c.fd_t = undefined;
+    try testing.expectEqual(0, c.socketpair(c.AF.UNIX, c.SOCK.STREAM, 0, &pair));
     var target: [16]u8 = undefined;
-    try testing.expectEqual(0, receive(ends[1], &target));
-    try testing.expectEqual(6, send(ends[0], &.{ "a", "", "bcdef" }));
-    try testing.expectEqual(4, receive(ends[1], target[0..4]));
-    try testing.expectEqual(2, receive(ends[1], target[4..]));
+    try testing.expectEqual(0, receive(pair[1], &target));
+    try testing.expectEqual(6, send(pair[0], &.{ "a", "", "bcdef" }));
+    try testing.expectEqual(4, receive(pair[1], target[0..4]));
+    try testing.expectEqual(2, receive(pair[1], target[4..]));
     try testing.expectEqualStrings("abcdef", target[0..6]);
-    _ = c.close(ends[0]);
-    try testing.expectEqual(0, receive(ends[1], &target));
-    try testing.expectEqual(0, send(ends[1], &.{ "a", "", "" }));
-    _ = c.close(ends[1]);
+    _ = c.close(pair[0]);
+    try testing.expectEqual(0, receive(pair[1], &target));
+    try testing.expectEqual(0, send(pair[1], &.{ "a", "", "" }));
+    _ = c.close(pair[1]);
 }
 
 test "sockets: TCP_USER_TIMEOUT is applied to the socket" {
     if (builtin.os.tag != .linux) return;
     const socket = c.socket(c.AF.INET, c.SOCK.STREAM, 0);
     defer _ = c.close(socket);
-    limit_silence(socket, 5000);
+    set_user_timeout(socket, 5000);
     var value: c_int = 0;
     var length: c.socklen_t = @sizeOf(c_int);
     const option = std.os.linux.TCP.USER_TIMEOUT;

@@ -235,11 +235,11 @@ test "stdx: a condition wait ends on a signal or a timeout" {
 test "stdx: the static allocator allocates during init and frees during init and deinit" {
     var static: StaticAllocator = .{ .parent = testing.allocator };
     const allocator = static.allocator();
-    const kept = try allocator.alloc(u8, 100);
+    const buffer = try allocator.alloc(u8, 100);
     allocator.free(try allocator.alloc(u64, 10));
     static.transition_to_static();
     static.transition_to_deinit();
-    allocator.free(kept);
+    allocator.free(buffer);
 }
 
 test "stdx: copy_prefix returns the rest of the target, and disjoint detects overlap" {

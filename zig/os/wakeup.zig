@@ -7,67 +7,67 @@
 const std = @import("std");
 const stdx = @import("stdx.zig");
 
-pub const Bell = struct {
+pub const Wakeup = struct {
     asleep: std.atomic.Value(bool) = .init(false),
     mutex: stdx.Mutex = .{},
     condition: stdx.Condition = .{},
-    rung: bool = false,
+    notified: bool = false,
 
-    pub fn init(bell: *Bell) void {
-        bell.* = .{};
-        bell.condition.init();
+    pub fn init(wakeup: *Wakeup) void {
+        wakeup.* = .{};
+        wakeup.condition.init();
     }
 
-    pub fn deinit(bell: *Bell) void {
-        bell.condition.deinit();
-        bell.* = undefined;
+    pub fn deinit(wakeup: *Wakeup) void {
+        wakeup.condition.deinit();
+        wakeup.* = undefined;
     }
 
-    pub fn ring(bell: *Bell) void {
-        if (!bell.asleep.load(.seq_cst)) return;
-        if (!bell.asleep.swap(false, .seq_cst)) return;
-        bell.mutex.lock();
-        bell.rung = true;
-        bell.condition.signal();
-        bell.mutex.unlock();
+    pub fn notify(wakeup: *Wakeup) void {
+        if (!wakeup.asleep.load(.seq_cst)) return;
+        if (!wakeup.asleep.swap(false, .seq_cst)) return;
+        wakeup.mutex.lock();
+        wakeup.notified = true;
+        wakeup.condition.signal();
+        wakeup.mutex.unlock();
     }
 
     /// Call before the final check for work, then `cancel` if there is work or `sleep` if not.
-    pub fn prepare(bell: *Bell) void {
-        bell.asleep.store(true, .seq_cst);
+    pub fn prepare(wakeup: *Wakeup) void {
+        wakeup.asleep.store(true, .seq_cst);
     }
 
-    pub fn cancel(bell: *Bell) void {
-        bell.asleep.store(false, .seq_cst);
+    pub fn cancel(wakeup: *Wakeup) void {
+        wakeup.asleep.store(false, .seq_cst);
     }
 
-    pub fn sleep(bell: *Bell, timeout_ns: ?u64) void {
-        bell.mutex.lock();
-        defer bell.mutex.unlock();
+    pub fn sleep(wakeup: *Wakeup, timeout_ns: ?u64) void {
+        wakeup.mutex.lock();
+        defer wakeup.mutex.unlock();
 
-        if (!bell.rung) {
+        if (!wakeup.notified) {
             if (timeout_ns) |timeout| {
-                bell.condition.timedwait(&bell.mutex, timeout);
+                wakeup.condition.timedwait(&wakeup.mutex, timeout);
             } else {
-                bell.condition.wait(&bell.mutex);
+                wakeup.condition.wait(&wakeup.mutex);
             }
         }
-        bell.rung = false;
-        bell.asleep.store(false, .seq_cst);
+        wakeup.notified = false;
+        wakeup.asleep.store(false, .seq_cst);
     }
 };
 
 test "wakeup: a notification between prepare and sleep is not lost" {
-    var bell: Bell = undefined;
-    bell.init();
-    defer bell.deinit();
+    var wakeup: Wakeup = undefined;
+    wakeup.init();
+    defer wakeup.deinit();
 
-    bell.prepare();
-    bell.ring();
-    bell.sleep(null);
-    bell.ring();
-    bell.prepare();
-    bell.cancel();
-    bell.prepare();
-    bell.sleep(1000);
+    wakeup.prepare();
+    wakeup.notify();
+    wakeup.sleep(null);
+    wakeup.notify();
+    wakeup.prepare();
+    wakeup.cancel();
+    wakeup.prepare();
+    wakeup.sleep(1000);
 }

@@ -186,8 +186,8 @@ pub fn StoreType(comptime IO: type) type {
         stats: abi.Stats,
         torn_bytes: u64,
 
-        writer_wakeup: wakeup.Bell,
-        maintenance_wakeup: wakeup.Bell,
+        writer_wakeup: wakeup.Wakeup,
+        maintenance_wakeup: wakeup.Wakeup,
         readers_condition: stdx.Condition,
         threads: [limits.readers_max + 3]?std.Thread,
 
@@ -321,7 +321,7 @@ pub fn StoreType(comptime IO: type) type {
 
             if (options.direct) {
                 store.writer.aligner = try .init();
-                memory.prefer_large_pages(store.ring.memory);
+                memory.advise_huge_pages(store.ring.memory);
             }
             errdefer if (store.writer.aligner) |*aligner| aligner.deinit();
 
@@ -376,9 +376,9 @@ pub fn StoreType(comptime IO: type) type {
             store.open = false;
             store.lock.unlock();
             store.stopping.store(true, .seq_cst);
-            store.writer_wakeup.ring();
-            store.maintenance_wakeup.ring();
-            store.flusher.wakeup.ring();
+            store.writer_wakeup.notify();
+            store.maintenance_wakeup.notify();
+            store.flusher.wakeup.notify();
             store.lock.lock();
             store.readers_condition.broadcast();
             store.lock.unlock();
@@ -466,7 +466,7 @@ pub fn StoreType(comptime IO: type) type {
                 -1;
             _ = status.of_io(failure);
             store.failure.store(if (number == 0) -1 else number, .seq_cst);
-            store.maintenance_wakeup.ring();
+            store.maintenance_wakeup.notify();
             store.notify();
         }
 

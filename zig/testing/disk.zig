@@ -15,9 +15,9 @@ const sectors_per_block = block_size / sector_size;
 
 const Bytes = [block_size]u8;
 
-/// An unwritten block is null and reads as zeros. `now` and `durable` share memory, copy-on-write.
+/// An unwritten block is null and reads as zeros. `current` and `durable` share memory, copy-on-write.
 const Block = struct {
-    now: ?*Bytes = null,
+    current: ?*Bytes = null,
     durable: ?*Bytes = null,
     /// One bit per sector that was written since the last sync.
     dirty: u8 = 0,
@@ -25,7 +25,7 @@ const Block = struct {
     cached: bool = false,
 };
 
-pub const View = enum { now, durable };
+pub const View = enum { current, durable };
 
 /// A byte range in a file, rounded outward to whole blocks.
 pub const Range = struct { start: u64 = 0, end: u64 = std.math.maxInt(u64) };
@@ -35,16 +35,16 @@ pub const Inode = struct {
     /// The path at creation. Scheduled faults match on its suffix.
     name: []const u8,
     blocks: std.ArrayList(Block) = .empty,
-    size_now: u64 = 0,
+    size_current: u64 = 0,
     size_durable: u64 = 0,
     /// The descriptor that holds the lock.
     locked_by: ?i32 = null,
     /// Whether writes use direct I/O.
     is_direct: bool = false,
     /// Number of partial writes to uncached blocks, each of which needs a read-modify-write.
-    reads_before_writes: u64 = 0,
+    read_modify_writes: u64 = 0,
     /// Index of a block that fails every read.
-    refused: ?u64 = null,
+    bad_block: ?u64 = null,
 
     pub fn deinit(inode: *Inode) void {
         for (inode.blocks.items) |*block| inode.free(block);
@@ -54,57 +54,57 @@ pub const Inode = struct {
     }
 
     fn free(inode: *Inode, block: *Block) void {
-        if (block.now) |bytes| inode.allocator.destroy(bytes);
+        if (block.current) |bytes| inode.allocator.destroy(bytes);
         if (block.durable) |bytes| {
-            if (block.now != bytes) inode.allocator.destroy(bytes);
+            if (block.current != bytes) inode.allocator.destroy(bytes);
         }
         block.* = .{};
     }
 
     /// Returns whether the range overlaps the bad block.
-    pub fn refuses(inode: *const Inode, position: u64, count: usize) bool {
-        const block = inode.refused orelse return false;
+    pub fn has_bad_block(inode: *const Inode, position: u64, count: usize) bool {
+        const block = inode.bad_block orelse return false;
         return block >= position / block_size and block * block_size < position + count;
     }
 
     pub fn read(inode: *const Inode, view: View, buffer: []u8, position: u64) usize {
-        const size = if (view == .now) inode.size_now else inode.size_durable;
+        const size = if (view == .current) inode.size_current else inode.size_durable;
         if (position >= size) return 0;
         const count: usize = @intCast(@min(buffer.len, size - position));
         var done: usize = 0;
         while (done < count) {
             const at = position + done;
             const start: usize = @intCast(at % block_size);
-            const piece = buffer[done..][0..@min(count - done, block_size - start)];
+            const chunk = buffer[done..][0..@min(count - done, block_size - start)];
             const block = inode.blocks.items[@intCast(at / block_size)];
-            const source = if (view == .now) block.now else block.durable;
+            const source = if (view == .current) block.current else block.durable;
             if (source) |bytes| {
-                @memcpy(piece, bytes[start..][0..piece.len]);
+                @memcpy(chunk, bytes[start..][0..chunk.len]);
             } else {
-                @memset(piece, 0);
+                @memset(chunk, 0);
             }
-            done += piece.len;
+            done += chunk.len;
         }
         return count;
     }
 
     pub fn write(inode: *Inode, bytes: []const u8, position: u64) Allocator.Error!void {
         if (bytes.len == 0) return;
-        try inode.grow(@max(inode.size_now, position + bytes.len));
+        try inode.grow(@max(inode.size_current, position + bytes.len));
         var done: usize = 0;
         while (done < bytes.len) {
             const at = position + done;
             const start: usize = @intCast(at % block_size);
-            const piece = bytes[done..][0..@min(bytes.len - done, block_size - start)];
+            const chunk = bytes[done..][0..@min(bytes.len - done, block_size - start)];
             const block = &inode.blocks.items[@intCast(at / block_size)];
-            done += piece.len;
-            const untouched = block.now == null and block.durable == null;
-            if (!untouched and !block.cached and piece.len < block_size) inode.reads_before_writes += 1;
+            done += chunk.len;
+            const untouched = block.current == null and block.durable == null;
+            if (!untouched and !block.cached and chunk.len < block_size) inode.read_modify_writes += 1;
             block.cached = true;
-            if (untouched and std.mem.allEqual(u8, piece, 0)) continue;
-            const target = try inode.separate(block);
-            @memcpy(target[start..][0..piece.len], piece);
-            const end = start + piece.len - 1;
+            if (untouched and std.mem.allEqual(u8, chunk, 0)) continue;
+            const target = try inode.make_writable(block);
+            @memcpy(target[start..][0..chunk.len], chunk);
+            const end = start + chunk.len - 1;
             for (start / sector_size..end / sector_size + 1) |sector| {
                 block.dirty |= @as(u8, 1) << @intCast(sector);
             }
@@ -118,35 +118,35 @@ pub const Inode = struct {
 
     /// Simulates bit rot: flips one bit in both the current and the durable content.
     pub fn flip_bit(inode: *Inode, position: u64, bit: u3) Allocator.Error!void {
-        assert(position < inode.size_now);
+        assert(position < inode.size_current);
         const block = &inode.blocks.items[@intCast(position / block_size)];
         const at: usize = @intCast(position % block_size);
         const mask = @as(u8, 1) << bit;
-        if (block.now == block.durable) {
-            if (block.now == null) {
-                block.now = try inode.allocator.create(Bytes);
-                block.now.?.* = @splat(0);
-                block.durable = block.now;
+        if (block.current == block.durable) {
+            if (block.current == null) {
+                block.current = try inode.allocator.create(Bytes);
+                block.current.?.* = @splat(0);
+                block.durable = block.current;
             }
-            block.now.?[at] ^= mask;
+            block.current.?[at] ^= mask;
         } else {
-            if (block.now) |bytes| bytes[at] ^= mask;
+            if (block.current) |bytes| bytes[at] ^= mask;
             if (block.durable) |bytes| bytes[at] ^= mask;
         }
     }
 
     pub fn resize(inode: *Inode, size: u64) Allocator.Error!void {
-        if (size >= inode.size_now) return inode.grow(size);
+        if (size >= inode.size_current) return inode.grow(size);
         // The truncated range must read as zeros if the file grows again.
         const first: usize = @intCast(size / block_size);
         for (inode.blocks.items[first..], first..) |*block, i| {
-            if (block.now == null) continue;
+            if (block.current == null) continue;
             const start: usize = if (i == first) @intCast(size % block_size) else 0;
-            const target = try inode.separate(block);
+            const target = try inode.make_writable(block);
             @memset(target[start..], 0);
             block.dirty = 0xff;
         }
-        inode.size_now = size;
+        inode.size_current = size;
     }
 
     fn grow(inode: *Inode, size: u64) Allocator.Error!void {
@@ -154,76 +154,76 @@ pub const Inode = struct {
         if (count > inode.blocks.items.len) {
             try inode.blocks.appendNTimes(inode.allocator, .{}, count - inode.blocks.items.len);
         }
-        inode.size_now = size;
+        inode.size_current = size;
     }
 
-    fn separate(inode: *Inode, block: *Block) Allocator.Error!*Bytes {
-        if (block.now) |bytes| {
+    fn make_writable(inode: *Inode, block: *Block) Allocator.Error!*Bytes {
+        if (block.current) |bytes| {
             if (block.durable != bytes) return bytes;
         }
         const fresh = try inode.allocator.create(Bytes);
-        if (block.now) |bytes| fresh.* = bytes.* else fresh.* = @splat(0);
-        block.now = fresh;
+        if (block.current) |bytes| fresh.* = bytes.* else fresh.* = @splat(0);
+        block.current = fresh;
         return fresh;
     }
 
     pub fn sync(inode: *Inode, range: Range) void {
-        inode.size_durable = inode.size_now;
+        inode.size_durable = inode.size_current;
         const blocks = inode.blocks.items;
         const first: usize = @intCast(range.start / block_size);
-        const end = (@min(range.end, inode.size_now) + block_size - 1) / block_size;
-        for (blocks[first..@max(first, @min(blocks.len, end))]) |*block| inode.settle(block, .now);
+        const end = (@min(range.end, inode.size_current) + block_size - 1) / block_size;
+        for (blocks[first..@max(first, @min(blocks.len, end))]) |*block| inode.persist(block, .current);
     }
 
     /// Makes `view` both the current and the durable content of the block.
-    fn settle(inode: *Inode, block: *Block, view: View) void {
+    fn persist(inode: *Inode, block: *Block, view: View) void {
         block.dirty = 0;
-        if (block.now == block.durable) return;
-        const kept, const dropped = switch (view) {
-            .now => .{ block.now, block.durable },
-            .durable => .{ block.durable, block.now },
+        if (block.current == block.durable) return;
+        const survivor, const dropped = switch (view) {
+            .current => .{ block.current, block.durable },
+            .durable => .{ block.durable, block.current },
         };
         if (dropped) |bytes| inode.allocator.destroy(bytes);
-        block.now = kept;
-        block.durable = kept;
+        block.current = survivor;
+        block.durable = survivor;
     }
 
     /// Simulates a failed sync. Some sectors reach the disk; the rest are lost because the kernel
     /// marks them clean. Later reads return what is on disk.
-    pub fn sync_failed(inode: *Inode, random: std.Random) void {
-        inode.cut(.subset, random);
+    pub fn fail_sync(inode: *Inode, random: std.Random) void {
+        inode.crash(.subset, random);
     }
 
     /// Simulates a power failure, discarding unsynced data according to `keep`.
-    pub fn cut(inode: *Inode, keep: Keep, random: std.Random) void {
-        const size_now = inode.size_now;
+    pub fn crash(inode: *Inode, keep: Keep, random: std.Random) void {
+        const size_current = inode.size_current;
         const size = switch (keep) {
             .none => inode.size_durable,
-            .all => size_now,
-            .subset => if (random.boolean()) size_now else inode.size_durable,
+            .all => size_current,
+            .subset => if (random.boolean()) size_current else inode.size_durable,
         };
         for (inode.blocks.items, 0..) |*block, index| {
-            if (block.now == block.durable) {
+            if (block.current == block.durable) {
                 block.dirty = 0;
                 continue;
             }
             const position = @as(u64, index) * block_size;
-            const drop = keep == .none or (keep == .subset and position >= size_now);
-            if (!drop and keep == .subset) inode.mix(block, random);
-            inode.settle(block, if (drop) .durable else .now);
+            const drop = keep == .none or (keep == .subset and position >= size_current);
+            if (!drop and keep == .subset) inode.tear(block, random);
+            inode.persist(block, if (drop) .durable else .current);
         }
-        inode.size_now = size;
+        inode.size_current = size;
         inode.size_durable = size;
-        inode.clear_behind(size);
+        inode.zero_after(size);
     }
 
     /// Reverts each dirty sector to its durable content with probability 1/2.
-    fn mix(_: *Inode, block: *Block, random: std.Random) void {
-        const now = block.now orelse return;
+    fn tear(_: *Inode, block: *Block, random: std.Random) void {
+        const current = block.current orelse return;
         for (0..sectors_per_block) |sector| {
             if (block.dirty & @as(u8, 1) << @intCast(sector) == 0) continue;
             if (random.boolean()) continue;
-            const target = now[sector * sector_size ..][0..sector_size];
+            const target = current[sector * sector_size ..][0..sector_size];
             if (block.durable) |bytes| {
                 @memcpy(target, bytes[sector * sector_size ..][0..sector_size]);
             } else {
@@ -232,22 +232,22 @@ pub const Inode = struct {
         }
     }
 
-    fn clear_behind(inode: *Inode, size: u64) void {
+    fn zero_after(inode: *Inode, size: u64) void {
         const whole: usize = @intCast(size / block_size);
         for (inode.blocks.items[@min(whole, inode.blocks.items.len)..], whole..) |*block, index| {
             const start: usize = if (index == whole) @intCast(size % block_size) else 0;
-            assert(block.now == block.durable);
-            if (block.now) |bytes| @memset(bytes[start..], 0);
+            assert(block.current == block.durable);
+            if (block.current) |bytes| @memset(bytes[start..], 0);
         }
     }
 
     fn hash(inode: *const Inode, seed: u64) u64 {
         var state = seed;
-        for ([_]u64{ inode.size_now, inode.size_durable }) |size| {
+        for ([_]u64{ inode.size_current, inode.size_durable }) |size| {
             state = std.hash.Wyhash.hash(state, std.mem.asBytes(&size));
         }
         for (inode.blocks.items, 0..) |block, index| {
-            for ([_]?*Bytes{ block.now, block.durable }) |side| {
+            for ([_]?*Bytes{ block.current, block.durable }) |side| {
                 const bytes = side orelse continue;
                 if (std.mem.allEqual(u8, bytes, 0)) continue;
                 state = std.hash.Wyhash.hash(state +% index, bytes);
@@ -280,14 +280,14 @@ const Change = struct {
         add: Name,
         remove: []const u8,
         rename: struct { from: []const u8, to: []const u8 },
-        exchange: struct { one: []const u8, two: []const u8 },
+        exchange: struct { path_a: []const u8, path_b: []const u8 },
     },
 };
 
 /// Maps paths to inodes. The arena owns all strings.
 pub const Namespace = struct {
     arena: std.heap.ArenaAllocator,
-    now: std.ArrayList(Name) = .empty,
+    current: std.ArrayList(Name) = .empty,
     durable: std.ArrayList(Name) = .empty,
     changes: std.ArrayList(Change) = .empty,
 
@@ -296,7 +296,7 @@ pub const Namespace = struct {
     }
 
     pub fn find(names: *const Namespace, path: []const u8) ?Name {
-        for (names.now.items) |name| {
+        for (names.current.items) |name| {
             if (std.mem.eql(u8, name.path, path)) return name;
         }
         return null;
@@ -323,19 +323,19 @@ pub const Namespace = struct {
         });
     }
 
-    pub fn exchange(names: *Namespace, one: []const u8, two: []const u8) Allocator.Error!void {
-        assert(std.mem.eql(u8, parent(one), parent(two)));
-        const first = names.find(one).?.path;
-        const second = names.find(two).?.path;
+    pub fn exchange(names: *Namespace, path_a: []const u8, path_b: []const u8) Allocator.Error!void {
+        assert(std.mem.eql(u8, parent(path_a), parent(path_b)));
+        const first = names.find(path_a).?.path;
+        const second = names.find(path_b).?.path;
         try names.record(.{
             .parent = parent(first),
-            .kind = .{ .exchange = .{ .one = first, .two = second } },
+            .kind = .{ .exchange = .{ .path_a = first, .path_b = second } },
         });
     }
 
     fn record(names: *Namespace, change: Change) Allocator.Error!void {
         try names.changes.append(names.arena.allocator(), change);
-        try names.apply(&names.now, change);
+        try names.apply(&names.current, change);
     }
 
     fn apply(names: *Namespace, list: *std.ArrayList(Name), change: Change) Allocator.Error!void {
@@ -350,11 +350,11 @@ pub const Namespace = struct {
                 try list.append(names.arena.allocator(), renamed);
             },
             .exchange => |paths| {
-                const one = take(list, paths.one) orelse return;
-                const two = take(list, paths.two).?;
+                const entry_a = take(list, paths.path_a) orelse return;
+                const entry_b = take(list, paths.path_b).?;
                 const allocator = names.arena.allocator();
-                try list.append(allocator, .{ .path = paths.one, .inode = two.inode });
-                try list.append(allocator, .{ .path = paths.two, .inode = one.inode });
+                try list.append(allocator, .{ .path = paths.path_a, .inode = entry_b.inode });
+                try list.append(allocator, .{ .path = paths.path_b, .inode = entry_a.inode });
             },
         }
     }
@@ -367,14 +367,14 @@ pub const Namespace = struct {
     }
 
     pub fn sync(names: *Namespace, directory: []const u8) Allocator.Error!void {
-        try names.settle(directory, std.math.maxInt(usize));
+        try names.persist(directory, std.math.maxInt(usize));
     }
 
     /// Makes the first `count` pending changes of `directory` durable.
-    fn settle(names: *Namespace, directory: []const u8, count: usize) Allocator.Error!void {
-        var left = count;
+    fn persist(names: *Namespace, directory: []const u8, count: usize) Allocator.Error!void {
+        var remaining = count;
         var index: usize = 0;
-        while (index < names.changes.items.len and left > 0) {
+        while (index < names.changes.items.len and remaining > 0) {
             const change = names.changes.items[index];
             if (!std.mem.eql(u8, change.parent, directory)) {
                 index += 1;
@@ -382,18 +382,18 @@ pub const Namespace = struct {
             }
             try names.apply(&names.durable, change);
             _ = names.changes.orderedRemove(index);
-            left -= 1;
+            remaining -= 1;
         }
     }
 
-    pub fn cut(names: *Namespace, keep: Keep, random: std.Random) Allocator.Error!void {
+    pub fn crash(names: *Namespace, keep: Keep, random: std.Random) Allocator.Error!void {
         while (names.changes.items.len > 0) {
             const directory = names.changes.items[0].parent;
             var count: usize = 0;
             for (names.changes.items) |change| {
                 if (std.mem.eql(u8, change.parent, directory)) count += 1;
             }
-            try names.settle(directory, switch (keep) {
+            try names.persist(directory, switch (keep) {
                 .none => 0,
                 .subset => random.uintAtMost(usize, count),
                 .all => count,
@@ -408,14 +408,14 @@ pub const Namespace = struct {
                 }
             }
         }
-        names.now.clearRetainingCapacity();
-        try names.now.appendSlice(names.arena.allocator(), names.durable.items);
+        names.current.clearRetainingCapacity();
+        try names.current.appendSlice(names.arena.allocator(), names.durable.items);
         names.drop_orphans();
     }
 
     /// Removes entries whose parent directory was lost.
     fn drop_orphans(names: *Namespace) void {
-        for ([_]*std.ArrayList(Name){ &names.now, &names.durable }) |list| {
+        for ([_]*std.ArrayList(Name){ &names.current, &names.durable }) |list| {
             var index: usize = 0;
             while (index < list.items.len) {
                 const directory = parent(list.items[index].path);
@@ -432,8 +432,8 @@ pub const Namespace = struct {
         }
     }
 
-    pub fn refers(names: *const Namespace, inode: *const Inode) bool {
-        for ([_][]const Name{ names.now.items, names.durable.items }) |list| {
+    pub fn has_reference(names: *const Namespace, inode: *const Inode) bool {
+        for ([_][]const Name{ names.current.items, names.durable.items }) |list| {
             for (list) |name| if (name.inode == inode) return true;
         }
         for (names.changes.items) |change| switch (change.kind) {
@@ -446,7 +446,7 @@ pub const Namespace = struct {
     pub fn hash(names: *const Namespace) u64 {
         // Sum the hashes so that the result does not depend on creation order.
         var total: u64 = 0;
-        for ([_][]const Name{ names.now.items, names.durable.items }, 1..) |list, seed| {
+        for ([_][]const Name{ names.current.items, names.durable.items }, 1..) |list, seed| {
             for (list) |name| {
                 const state = std.hash.Wyhash.hash(seed, name.path);
                 total +%= if (name.inode) |inode| inode.hash(state) else state;

@@ -3,9 +3,9 @@
 //!
 //!     var disk = Disk.init(allocator, .{ .seed = 42 });
 //!     var io: Faulty = .{ .disk = &disk };
-//!     disk.plan(.{ .site = .pwrite, .nth = 3, .fault = .no_space });
+//!     disk.schedule_fault(.{ .site = .pwrite, .nth = 3, .fault = .no_space });
 //!     ... open a store on io, use it, stop its threads ...
-//!     disk.power_cut(.subset);
+//!     disk.power_failure(.subset);
 //!     ... reopen the store and verify it ...
 //!
 //! The same seed and call sequence always produce the same disk contents.
@@ -56,7 +56,7 @@ pub const Fault = enum {
     lost,
     /// The read returns the content as of the last sync.
     stale,
-    /// From now on every call fails, until `power_cut`.
+    /// From now on every call fails, until `power_failure`.
     power_off,
 
     pub fn applies(fault: Fault, site: Site) bool {
@@ -74,7 +74,7 @@ pub const Fault = enum {
 };
 
 /// A fault that fires once.
-pub const Plan = struct {
+pub const ScheduledFault = struct {
     site: Site,
     fault: Fault,
     /// Number of matching calls to skip first.
@@ -90,13 +90,13 @@ pub const Options = struct {
     /// Disk capacity in bytes.
     capacity: u64 = 1 << 30,
     /// Simulates a file system without direct I/O.
-    refuses_direct: bool = false,
+    direct_unsupported: bool = false,
 };
 
-const plans_max = 16;
+const scheduled_max = 16;
 const Rates = std.EnumArray(Fault, u32);
 
-pub const Meanwhile = struct {
+pub const IoHook = struct {
     context: *anyopaque,
     call: *const fn (context: *anyopaque) void,
 };
@@ -112,13 +112,13 @@ pub const Disk = struct {
     descriptors: std.ArrayList(?*Inode) = .empty,
     /// Faults per million calls.
     rates: std.EnumArray(Site, Rates) = .initFill(.initFill(0)),
-    plans: [plans_max]Plan = undefined,
-    plans_count: usize = 0,
+    scheduled: [scheduled_max]ScheduledFault = undefined,
+    scheduled_count: usize = 0,
     counts: std.EnumArray(Site, Count) = .initFill(.{}),
-    power: bool = true,
-    power_cuts: u32 = 0,
+    has_power: bool = true,
+    power_failures: u32 = 0,
     /// Called before each read, write and sync, so that tests can interleave other threads' work.
-    meanwhile: ?Meanwhile = null,
+    before_io: ?IoHook = null,
     clock_ns: u64 = std.time.ns_per_s,
     /// The modification time that every file reports.
     modified_ms: i64 = std.math.maxInt(i64),
@@ -139,10 +139,10 @@ pub const Disk = struct {
         disk.names.deinit();
     }
 
-    pub fn plan(disk: *Disk, what: Plan) void {
-        assert(what.fault.applies(what.site));
-        disk.plans[disk.plans_count] = what;
-        disk.plans_count += 1;
+    pub fn schedule_fault(disk: *Disk, entry: ScheduledFault) void {
+        assert(entry.fault.applies(entry.site));
+        disk.scheduled[disk.scheduled_count] = entry;
+        disk.scheduled_count += 1;
     }
 
     pub fn set_rate(disk: *Disk, site: Site, fault: Fault, per_million: u32) void {
@@ -151,23 +151,23 @@ pub const Disk = struct {
     }
 
     /// Stops injecting faults. Existing corruption remains.
-    pub fn heal(disk: *Disk) void {
+    pub fn clear_faults(disk: *Disk) void {
         disk.rates = .initFill(.initFill(0));
-        disk.plans_count = 0;
+        disk.scheduled_count = 0;
     }
 
     /// Simulates a power failure and reboot: closes all descriptors, releases all locks, and
     /// discards unsynced changes according to `keep`. The disk must not be in use.
-    pub fn power_cut(disk: *Disk, keep: Keep) void {
+    pub fn power_failure(disk: *Disk, keep: Keep) void {
         disk.mutex.lock();
         defer disk.mutex.unlock();
 
         const random = disk.prng.random();
-        disk.names.cut(keep, random) catch @panic("out of memory");
-        for (disk.inodes.items) |inode| inode.cut(keep, random);
+        disk.names.crash(keep, random) catch @panic("out of memory");
+        for (disk.inodes.items) |inode| inode.crash(keep, random);
         disk.close_all();
-        disk.power = true;
-        disk.power_cuts += 1;
+        disk.has_power = true;
+        disk.power_failures += 1;
     }
 
     /// Simulates SIGKILL. Descriptors are closed, but all writes survive in the page cache.
@@ -181,7 +181,7 @@ pub const Disk = struct {
     fn close_all(disk: *Disk) void {
         @memset(disk.descriptors.items, null);
         for (disk.inodes.items) |inode| inode.locked_by = null;
-        disk.collect();
+        disk.free_unreferenced();
     }
 
     /// Simulates bit rot in a file.
@@ -194,12 +194,12 @@ pub const Disk = struct {
     }
 
     /// Makes the block at `position` unreadable. Null makes the whole file readable again.
-    pub fn refuse_block(disk: *Disk, path: []const u8, position: ?u64) void {
+    pub fn set_bad_block(disk: *Disk, path: []const u8, position: ?u64) void {
         disk.mutex.lock();
         defer disk.mutex.unlock();
 
         const inode = disk.names.find(path).?.inode.?;
-        inode.refused = if (position) |at| at / model.block_size else null;
+        inode.bad_block = if (position) |at| at / model.block_size else null;
     }
 
     pub fn hash(disk: *Disk) u64 {
@@ -218,30 +218,30 @@ pub const Disk = struct {
     }
 
     /// Returns the number of read-modify-writes on files whose names end in `suffix`.
-    pub fn reads_before_writes(disk: *Disk, suffix: []const u8) u64 {
+    pub fn read_modify_writes(disk: *Disk, suffix: []const u8) u64 {
         disk.mutex.lock();
         defer disk.mutex.unlock();
 
         var total: u64 = 0;
         for (disk.inodes.items) |inode| {
-            if (std.mem.endsWith(u8, inode.name, suffix)) total += inode.reads_before_writes;
+            if (std.mem.endsWith(u8, inode.name, suffix)) total += inode.read_modify_writes;
         }
         return total;
     }
 
-    fn used(disk: *const Disk) u64 {
+    fn used_bytes(disk: *const Disk) u64 {
         var total: u64 = 0;
-        for (disk.inodes.items) |inode| total += inode.size_now;
+        for (disk.inodes.items) |inode| total += inode.size_current;
         return total;
     }
 
     /// Frees inodes that have no directory entry and no open descriptor.
-    fn collect(disk: *Disk) void {
+    fn free_unreferenced(disk: *Disk) void {
         var index: usize = 0;
         while (index < disk.inodes.items.len) {
             const inode = disk.inodes.items[index];
             const open = std.mem.findScalar(?*Inode, disk.descriptors.items, inode) != null;
-            if (open or disk.names.refers(inode)) {
+            if (open or disk.names.has_reference(inode)) {
                 index += 1;
             } else {
                 inode.deinit();
@@ -252,15 +252,15 @@ pub const Disk = struct {
 
     /// Counts a call and selects its fault, if any. Plain failures are returned as errors; the
     /// caller must simulate any other returned fault.
-    fn enter(disk: *Disk, site: Site, name: []const u8) Error!?Fault {
-        if (!disk.power) return error.Io;
+    fn begin_call(disk: *Disk, site: Site, name: []const u8) Error!?Fault {
+        if (!disk.has_power) return error.Io;
         const count = disk.counts.getPtr(site);
         count.calls += 1;
-        const fault = disk.planned(site, name) orelse disk.drawn(site) orelse return null;
+        const fault = disk.take_scheduled_fault(site, name) orelse disk.draw_random_fault(site) orelse return null;
         count.faults += 1;
         switch (fault) {
             .power_off => {
-                disk.power = false;
+                disk.has_power = false;
                 return error.Io;
             },
             .no_space => return error.NoSpace,
@@ -270,22 +270,22 @@ pub const Disk = struct {
         return fault;
     }
 
-    fn planned(disk: *Disk, site: Site, name: []const u8) ?Fault {
-        for (disk.plans[0..disk.plans_count], 0..) |*entry, index| {
+    fn take_scheduled_fault(disk: *Disk, site: Site, name: []const u8) ?Fault {
+        for (disk.scheduled[0..disk.scheduled_count], 0..) |*entry, index| {
             if (entry.site != site or !std.mem.endsWith(u8, name, entry.suffix)) continue;
             if (entry.nth > 0) {
                 entry.nth -= 1;
                 continue;
             }
             const fault = entry.fault;
-            disk.plans_count -= 1;
-            disk.plans[index] = disk.plans[disk.plans_count];
+            disk.scheduled_count -= 1;
+            disk.scheduled[index] = disk.scheduled[disk.scheduled_count];
             return fault;
         }
         return null;
     }
 
-    fn drawn(disk: *Disk, site: Site) ?Fault {
+    fn draw_random_fault(disk: *Disk, site: Site) ?Fault {
         const rates = disk.rates.getPtr(site);
         for (std.enums.values(Fault)) |fault| {
             const rate = rates.get(fault);
@@ -300,9 +300,9 @@ pub const Disk = struct {
         return disk.descriptors.items[@intCast(file.fd)] orelse error.Io;
     }
 
-    fn room_for(disk: *Disk, inode: *const Inode, size: u64) Error!void {
-        if (size <= inode.size_now) return;
-        if (disk.used() + (size - inode.size_now) > disk.options.capacity) return error.NoSpace;
+    fn check_capacity(disk: *Disk, inode: *const Inode, size: u64) Error!void {
+        if (size <= inode.size_current) return;
+        if (disk.used_bytes() + (size - inode.size_current) > disk.options.capacity) return error.NoSpace;
     }
 };
 
@@ -311,14 +311,14 @@ pub const Faulty = struct {
     errno_last: std.atomic.Value(i32) = .init(0),
 
     comptime {
-        layer.assert_surface(Faulty);
+        layer.assert_interface(Faulty);
     }
 
     pub fn open(io: *Faulty, path: [:0]const u8, mode: layer.Mode) Error!File {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
-        _ = try disk.enter(.open, path);
+        _ = try disk.begin_call(.open, path);
         const found = disk.names.find(path);
         if (found) |name| {
             if (mode == .create_exclusive) return error.Exists;
@@ -338,7 +338,7 @@ pub const Faulty = struct {
     }
 
     pub fn close(io: *Faulty, file: File) void {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
         const inode = disk.inode_of(file) catch return; // already closed by a simulated crash
@@ -347,15 +347,15 @@ pub const Faulty = struct {
     }
 
     pub fn pread(io: *Faulty, file: File, buffer: []u8, position: u64) Error!usize {
-        io.wait();
-        const disk = io.enter();
+        io.run_hook();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
         const inode = try disk.inode_of(file);
-        const fault = try disk.enter(.pread, inode.name);
-        if (inode.refuses(position, buffer.len)) return error.Io;
-        const count = inode.read(.now, buffer, position);
-        if (fault) |what| switch (what) {
+        const fault = try disk.begin_call(.pread, inode.name);
+        if (inode.has_bad_block(position, buffer.len)) return error.Io;
+        const count = inode.read(.current, buffer, position);
+        if (fault) |kind| switch (kind) {
             .stale => {
                 const count_stale = inode.read(.durable, buffer[0..count], position);
                 @memset(buffer[count_stale..count], 0);
@@ -370,17 +370,17 @@ pub const Faulty = struct {
     }
 
     pub fn pwrite(io: *Faulty, file: File, bytes: []const u8, position: u64) Error!void {
-        io.wait();
-        const disk = io.enter();
+        io.run_hook();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
         const inode = try disk.inode_of(file);
         const prng = disk.prng.random();
-        const fault = try disk.enter(.pwrite, inode.name);
-        try disk.room_for(inode, position + bytes.len);
+        const fault = try disk.begin_call(.pwrite, inode.name);
+        try disk.check_capacity(inode, position + bytes.len);
         if (bytes.len == 0) return;
-        const what = fault orelse return write(inode, bytes, position);
-        switch (what) {
+        const kind = fault orelse return write(inode, bytes, position);
+        switch (kind) {
             .short_write => {
                 write(inode, bytes[0..prng.uintLessThan(usize, bytes.len)], position);
                 return error.Io;
@@ -391,9 +391,9 @@ pub const Faulty = struct {
                 inode.flip_bit(at, prng.int(u3)) catch @panic("out of memory");
             },
             .misdirected => {
-                const units = inode.size_now / model.sector_size;
+                const units = inode.size_current / model.sector_size;
                 const target = model.sector_size * prng.uintLessThan(u64, @max(units, 1));
-                try disk.room_for(inode, target + bytes.len);
+                try disk.check_capacity(inode, target + bytes.len);
                 write(inode, bytes, target);
             },
             .lost => {},
@@ -402,44 +402,44 @@ pub const Faulty = struct {
     }
 
     /// Simulated direct I/O only enforces the alignment rules on writes.
-    pub fn go_direct(io: *Faulty, file: File, block: []u8) Error!bool {
+    pub fn enable_direct_io(io: *Faulty, file: File, block: []u8) Error!bool {
         assert(block.len == layer.direct_bytes);
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
         const inode = try disk.inode_of(file);
-        inode.is_direct = !disk.options.refuses_direct;
+        inode.is_direct = !disk.options.direct_unsupported;
         return inode.is_direct;
     }
 
     fn is_direct(io: *Faulty, file: File) Error!bool {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
         return (try disk.inode_of(file)).is_direct;
     }
 
-    pub fn pwrite_pieces(
+    pub fn pwritev(
         io: *Faulty,
         file: File,
-        pieces: []const []const u8,
+        buffers: []const []const u8,
         position: u64,
-        reach: layer.Reach,
+        durability: layer.Durability,
     ) Error!void {
         // Yield before copying, so that a race on the buffers corrupts the write as it really
         // would.
-        io.wait();
+        io.run_hook();
         const allocator = io.disk.allocator;
-        const whole = std.mem.concat(allocator, u8, pieces) catch @panic("out of memory");
+        const whole = std.mem.concat(allocator, u8, buffers) catch @panic("out of memory");
         defer allocator.free(whole);
 
-        if (try io.is_direct(file)) for (pieces) |piece| {
+        if (try io.is_direct(file)) for (buffers) |buffer| {
             assert(position % layer.direct_bytes == 0);
-            assert(piece.len % layer.direct_bytes == 0);
-            assert(@intFromPtr(piece.ptr) % layer.direct_bytes == 0);
+            assert(buffer.len % layer.direct_bytes == 0);
+            assert(@intFromPtr(buffer.ptr) % layer.direct_bytes == 0);
         };
         try io.pwrite(file, whole, position);
-        if (reach == .medium) {
+        if (durability == .synced) {
             try io.sync_as(.sync_data, file, .{ .start = position, .end = position + whole.len });
         }
     }
@@ -453,110 +453,110 @@ pub const Faulty = struct {
     }
 
     fn sync_as(io: *Faulty, site: Site, file: File, range: model.Range) Error!void {
-        io.wait();
-        const disk = io.enter();
+        io.run_hook();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
         const inode = try disk.inode_of(file);
-        if (try disk.enter(site, inode.name)) |fault| {
+        if (try disk.begin_call(site, inode.name)) |fault| {
             assert(fault == .io);
-            inode.sync_failed(disk.prng.random());
+            inode.fail_sync(disk.prng.random());
             return error.Io;
         }
         inode.sync(range);
     }
 
     pub fn allocate(io: *Faulty, file: File, size_new: u64) Error!void {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
         const inode = try disk.inode_of(file);
-        _ = try disk.enter(.allocate, inode.name);
-        try disk.room_for(inode, size_new);
-        if (size_new > inode.size_now) inode.resize(size_new) catch @panic("out of memory");
+        _ = try disk.begin_call(.allocate, inode.name);
+        try disk.check_capacity(inode, size_new);
+        if (size_new > inode.size_current) inode.resize(size_new) catch @panic("out of memory");
     }
 
     pub fn size(io: *Faulty, file: File) Error!u64 {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
         const inode = try disk.inode_of(file);
-        _ = try disk.enter(.size, inode.name);
-        return inode.size_now;
+        _ = try disk.begin_call(.size, inode.name);
+        return inode.size_current;
     }
 
     pub fn modified_ms(io: *Faulty, _: File) Error!i64 {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
         return disk.modified_ms;
     }
 
     pub fn truncate(io: *Faulty, file: File, size_new: u64) Error!void {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
         const inode = try disk.inode_of(file);
-        _ = try disk.enter(.truncate, inode.name);
-        try disk.room_for(inode, size_new);
+        _ = try disk.begin_call(.truncate, inode.name);
+        try disk.check_capacity(inode, size_new);
         inode.resize(size_new) catch @panic("out of memory");
     }
 
     pub fn rename(io: *Faulty, from: [:0]const u8, to: [:0]const u8) Error!void {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
-        _ = try disk.enter(.rename, to);
+        _ = try disk.begin_call(.rename, to);
         if (disk.names.find(from) == null) return error.NotFound;
         disk.names.rename(from, to) catch @panic("out of memory");
     }
 
-    pub fn exchange(io: *Faulty, one: [:0]const u8, two: [:0]const u8) Error!bool {
-        const disk = io.enter();
+    pub fn exchange(io: *Faulty, path_a: [:0]const u8, path_b: [:0]const u8) Error!bool {
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
-        _ = try disk.enter(.rename, two);
-        if (disk.names.find(one) == null or disk.names.find(two) == null) return false;
-        disk.names.exchange(one, two) catch @panic("out of memory");
+        _ = try disk.begin_call(.rename, path_b);
+        if (disk.names.find(path_a) == null or disk.names.find(path_b) == null) return false;
+        disk.names.exchange(path_a, path_b) catch @panic("out of memory");
         return true;
     }
 
     pub fn unlink(io: *Faulty, path: [:0]const u8) Error!void {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
-        _ = try disk.enter(.unlink, path);
+        _ = try disk.begin_call(.unlink, path);
         const name = disk.names.find(path) orelse return error.NotFound;
         if (name.inode == null) return error.Io;
         disk.names.remove(path) catch @panic("out of memory");
     }
 
     pub fn make_dir(io: *Faulty, path: [:0]const u8) Error!void {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
-        _ = try disk.enter(.make_dir, path);
+        _ = try disk.begin_call(.make_dir, path);
         if (disk.names.find(path) != null) return error.Exists;
         try check_parent(disk, path);
         disk.names.add(path, null) catch @panic("out of memory");
     }
 
     pub fn sync_dir(io: *Faulty, path: [:0]const u8) Error!void {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
-        _ = try disk.enter(.sync_dir, path);
+        _ = try disk.begin_call(.sync_dir, path);
         try check_directory(disk, path);
         disk.names.sync(path) catch @panic("out of memory");
-        disk.collect();
+        disk.free_unreferenced();
     }
 
     pub fn lock(io: *Faulty, file: File) Error!void {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
         const inode = try disk.inode_of(file);
-        _ = try disk.enter(.lock, inode.name);
+        _ = try disk.begin_call(.lock, inode.name);
         if (inode.locked_by) |holder| {
             if (holder != file.fd) return error.Locked;
         }
@@ -569,12 +569,12 @@ pub const Faulty = struct {
         context: anytype,
         comptime callback: fn (@TypeOf(context), [:0]const u8) void,
     ) Error!void {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
-        _ = try disk.enter(.list, path);
+        _ = try disk.begin_call(.list, path);
         try check_directory(disk, path);
-        for (disk.names.now.items) |name| {
+        for (disk.names.current.items) |name| {
             if (!std.mem.eql(u8, model.parent(name.path), path)) continue;
             var buffer: [256]u8 = undefined;
             const last = std.fs.path.basenamePosix(name.path);
@@ -584,37 +584,37 @@ pub const Faulty = struct {
     }
 
     pub fn free_space(io: *Faulty, path: [:0]const u8) Error!layer.Space {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
-        _ = try disk.enter(.free_space, path);
+        _ = try disk.begin_call(.free_space, path);
         const capacity = disk.options.capacity;
-        return .{ .free = capacity -| disk.used(), .total = capacity };
+        return .{ .free = capacity -| disk.used_bytes(), .total = capacity };
     }
 
     /// Returns a copy, which is equivalent because only sealed, immutable files are mapped.
     pub fn map_read(io: *Faulty, file: File, len: usize) Error!layer.Mapping {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
         const inode = try disk.inode_of(file);
-        _ = try disk.enter(.map_read, inode.name);
+        _ = try disk.begin_call(.map_read, inode.name);
         const alignment: std.mem.Alignment = comptime .fromByteUnits(std.heap.page_size_min);
         const bytes = disk.allocator.alignedAlloc(u8, alignment, len) catch @panic("out of memory");
-        const count = inode.read(.now, bytes, 0);
+        const count = inode.read(.current, bytes, 0);
         @memset(bytes[count..], 0);
         return bytes;
     }
 
     pub fn unmap(io: *Faulty, mapping: layer.Mapping) void {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
         disk.allocator.free(mapping);
     }
 
     pub fn random(io: *Faulty, buffer: []u8) void {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
         disk.prng.random().bytes(buffer);
@@ -622,7 +622,7 @@ pub const Faulty = struct {
 
     /// Each call advances the clock by 1 microsecond. Tests change `clock_ns` to skip ahead.
     pub fn now_ns(io: *Faulty) u64 {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
         disk.clock_ns += 1000;
@@ -630,19 +630,19 @@ pub const Faulty = struct {
     }
 
     pub fn boot_id(io: *Faulty, out: *[16]u8) void {
-        const disk = io.enter();
+        const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
         out.* = @splat(0);
         std.mem.writeInt(u64, out[0..8], disk.options.seed, .little);
-        std.mem.writeInt(u64, out[8..16], 1 + @as(u64, disk.power_cuts), .little);
+        std.mem.writeInt(u64, out[8..16], 1 + @as(u64, disk.power_failures), .little);
     }
 
-    fn wait(io: *Faulty) void {
-        if (io.disk.meanwhile) |others| others.call(others.context);
+    fn run_hook(io: *Faulty) void {
+        if (io.disk.before_io) |hook| hook.call(hook.context);
     }
 
-    fn enter(io: *Faulty) *Disk {
+    fn lock_disk(io: *Faulty) *Disk {
         io.disk.mutex.lock();
         return io.disk;
     }

@@ -12,7 +12,7 @@ const Keep = faulty.Keep;
 const Site = faulty.Site;
 const testing = std.testing;
 
-fn content(io: *Faulty, path: [:0]const u8, buffer: []u8) ![]u8 {
+fn read_file(io: *Faulty, path: [:0]const u8, buffer: []u8) ![]u8 {
     const file = try io.open(path, .read);
     defer io.close(file);
 
@@ -32,22 +32,22 @@ test "disk: a power failure discards unsynced data and directory changes" {
     var io: Faulty = .{ .disk = &disk };
     try io.make_dir("d");
     try io.sync_dir("");
-    const kept = try make_file(&io, "d/kept", "first");
-    try io.sync_data(kept);
+    const synced_file = try make_file(&io, "d/kept", "first");
+    try io.sync_data(synced_file);
     try io.sync_dir("d");
-    try io.pwrite(kept, "second, longer", 0);
+    try io.pwrite(synced_file, "second, longer", 0);
     _ = try make_file(&io, "d/lost", "x");
     const replacing = try make_file(&io, "d/new", "y");
     try io.sync(replacing);
     try io.rename("d/new", "d/kept");
 
     var buffer: [64]u8 = undefined;
-    try testing.expectEqualStrings("y", try content(&io, "d/kept", &buffer));
-    disk.power_cut(.none);
-    try testing.expectError(error.Io, io.pread(kept, &buffer, 0));
+    try testing.expectEqualStrings("y", try read_file(&io, "d/kept", &buffer));
+    disk.power_failure(.none);
+    try testing.expectError(error.Io, io.pread(synced_file, &buffer, 0));
     try testing.expectError(error.NotFound, io.open("d/lost", .read));
     try testing.expectError(error.NotFound, io.open("d/new", .read));
-    try testing.expectEqualStrings("first", try content(&io, "d/kept", &buffer));
+    try testing.expectEqualStrings("first", try read_file(&io, "d/kept", &buffer));
 }
 
 test "disk: a power failure may keep any subset of the sectors (200 seeds)" {
@@ -64,8 +64,8 @@ test "disk: a power failure may keep any subset of the sectors (200 seeds)" {
         try io.sync_dir("");
         @memset(&bytes, 'b');
         try io.pwrite(file, bytes[100..], 100);
-        disk.power_cut(.subset);
-        const after = try content(&io, "f", &bytes);
+        disk.power_failure(.subset);
+        const after = try read_file(&io, "f", &bytes);
         try testing.expectEqual(bytes.len, after.len);
         for (0..sectors) |sector| {
             const piece = after[sector * model.sector_size ..][0..model.sector_size];
@@ -95,9 +95,9 @@ test "disk: a process kill keeps written data and releases locks" {
     io.boot_id(&ids[1]);
     try testing.expectEqual(ids[0], ids[1]);
     var buffer: [8]u8 = undefined;
-    try testing.expectEqualStrings("17", try content(&io, "LOCK", &buffer));
+    try testing.expectEqualStrings("17", try read_file(&io, "LOCK", &buffer));
     try io.lock(try io.open("LOCK", .read_write));
-    disk.power_cut(.all);
+    disk.power_failure(.all);
     io.boot_id(&ids[1]);
     try testing.expect(!std.mem.eql(u8, &ids[0], &ids[1]));
 }
@@ -112,11 +112,11 @@ test "disk: retrying a failed sync does not recover the lost sectors (100 seeds)
         var bytes: [4096]u8 = @splat('a');
         const file = try make_file(&io, "f", &bytes);
         try io.sync_dir("");
-        disk.plan(.{ .site = .sync_data, .fault = .io, .suffix = "f" });
+        disk.schedule_fault(.{ .site = .sync_data, .fault = .io, .suffix = "f" });
         try testing.expectError(error.Io, io.sync_data(file));
         try io.sync_data(file);
-        disk.power_cut(.none);
-        const after = try content(&io, "f", &bytes);
+        disk.power_failure(.none);
+        const after = try read_file(&io, "f", &bytes);
         if (after.len < bytes.len or !std.mem.allEqual(u8, after, 'a')) lost += 1;
     }
     try testing.expect(lost > 50);
@@ -133,28 +133,28 @@ test "disk: each read and write fault has its documented effect" {
     const ones: [512]u8 = @splat(1);
     var buffer: [8192]u8 = undefined;
 
-    disk.plan(.{ .site = .pwrite, .fault = .lost });
+    disk.schedule_fault(.{ .site = .pwrite, .fault = .lost });
     try io.pwrite(file, &ones, 0);
-    try testing.expect(std.mem.allEqual(u8, try content(&io, "f", &buffer), 0));
+    try testing.expect(std.mem.allEqual(u8, try read_file(&io, "f", &buffer), 0));
 
-    disk.plan(.{ .site = .pwrite, .fault = .short_write });
+    disk.schedule_fault(.{ .site = .pwrite, .fault = .short_write });
     try testing.expectError(error.Io, io.pwrite(file, &ones, 0));
-    const short = std.mem.count(u8, try content(&io, "f", &buffer), "\x01");
+    const short = std.mem.count(u8, try read_file(&io, "f", &buffer), "\x01");
     try testing.expect(short < ones.len);
 
     try io.pwrite(file, &zeros, 0);
-    disk.plan(.{ .site = .pwrite, .fault = .misdirected });
+    disk.schedule_fault(.{ .site = .pwrite, .fault = .misdirected });
     try io.pwrite(file, &ones, 0);
-    const found = std.mem.findScalar(u8, try content(&io, "f", &buffer), 1).?;
+    const found = std.mem.findScalar(u8, try read_file(&io, "f", &buffer), 1).?;
     try testing.expectEqual(0, found % model.sector_size);
 
-    disk.plan(.{ .site = .pread, .fault = .stale });
-    try testing.expect(std.mem.allEqual(u8, try content(&io, "f", &buffer), 0));
+    disk.schedule_fault(.{ .site = .pread, .fault = .stale });
+    try testing.expect(std.mem.allEqual(u8, try read_file(&io, "f", &buffer), 0));
 
     try io.pwrite(file, &zeros, 0);
-    disk.plan(.{ .site = .pwrite, .fault = .bit_flip });
+    disk.schedule_fault(.{ .site = .pwrite, .fault = .bit_flip });
     try io.pwrite(file, &ones, 0);
-    try testing.expectEqual(511, std.mem.count(u8, try content(&io, "f", &buffer), "\x01"));
+    try testing.expectEqual(511, std.mem.count(u8, try read_file(&io, "f", &buffer), "\x01"));
 
     try testing.expectError(error.NoSpace, io.allocate(file, 64 * 1024 + 1));
     try io.allocate(file, 64 * 1024);
@@ -162,7 +162,7 @@ test "disk: each read and write fault has its documented effect" {
     try testing.expectEqual(7, disk.counts.get(.pwrite).calls);
     try testing.expectEqual(4, disk.counts.get(.pwrite).faults);
 
-    disk.plan(.{ .site = .pwrite, .fault = .power_off });
+    disk.schedule_fault(.{ .site = .pwrite, .fault = .power_off });
     try testing.expectError(error.Io, io.pwrite(file, &ones, 0));
     try testing.expectError(error.Io, io.pread(file, &buffer, 0));
     try testing.expectError(error.Io, io.open("f", .read));
@@ -181,13 +181,13 @@ test "disk: a flipped bit is visible in a mapping and survives a power failure" 
     defer io.unmap(mapping);
 
     try testing.expectEqualStrings("accd", mapping);
-    disk.power_cut(.none);
+    disk.power_failure(.none);
     var buffer: [8]u8 = undefined;
-    try testing.expectEqualStrings("accd", try content(&io, "f", &buffer));
+    try testing.expectEqualStrings("accd", try read_file(&io, "f", &buffer));
 }
 
 /// Runs seeded random operations and faults on a few files, and returns the disk's hash.
-fn storm(seed: u64) !u64 {
+fn run_random_workload(seed: u64) !u64 {
     var disk: Disk = .init(testing.allocator, .{ .seed = seed, .capacity = 1 << 20 });
     defer disk.deinit();
 
@@ -203,7 +203,7 @@ fn storm(seed: u64) !u64 {
     var buffer: [16_384]u8 = undefined;
     for (0..300) |step| {
         rng.bytes(buffer[0..64]);
-        if (step % 100 == 99) disk.power_cut(rng.enumValue(Keep));
+        if (step % 100 == 99) disk.power_failure(rng.enumValue(Keep));
         const path = paths[rng.uintLessThan(usize, paths.len)];
         if (rng.uintLessThan(u8, 8) == 0) {
             io.rename(path, paths[rng.uintLessThan(usize, paths.len)]) catch {};
@@ -227,8 +227,8 @@ fn storm(seed: u64) !u64 {
 
 test "disk: the seed determines the disk contents (20 seeds)" {
     for (0..20) |seed| {
-        const first = try storm(seed);
-        try testing.expectEqual(first, try storm(seed));
-        try testing.expect(first != try storm(seed + 1000));
+        const first = try run_random_workload(seed);
+        try testing.expectEqual(first, try run_random_workload(seed));
+        try testing.expect(first != try run_random_workload(seed + 1000));
     }
 }

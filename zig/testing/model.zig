@@ -12,7 +12,7 @@ const assert = std.debug.assert;
 const testing = std.testing;
 const abi = @import("../abi/abi_types.zig");
 const batches = @import("batches.zig");
-const Copies = @import("copies.zig").Copies;
+const ReplicaWorkload = @import("replica_workload.zig").ReplicaWorkload;
 const data_dir = @import("../store/data_dir.zig");
 const faulty = @import("io.zig");
 const memory = @import("../os/memory.zig");
@@ -42,7 +42,7 @@ const options: abi.OpenOptions = .{
 pub const Op = struct {
     log_position: u64,
     stream: u32,
-    kind: enum { create, append, producer_snapshot, trim, drop, delete, fence },
+    kind: enum { create, append, producer_snapshot, trim, truncate, delete, fence },
     epoch: u32 = 0,
     base: i64 = 0,
     count: u32 = 0,
@@ -55,7 +55,7 @@ pub const Op = struct {
 
 pub const Frame = struct {
     op: Op,
-    hidden: bool = false,
+    truncated: bool = false,
 
     /// Returns the log position of the frame's first byte. `op` holds its end position.
     pub fn start(frame: *const Frame) u64 {
@@ -74,10 +74,10 @@ pub const Stream = struct {
     end: i64 = 0,
     fence: u32 = 0,
     /// The highest epoch of any appended batch.
-    top: u32 = 0,
+    epoch_max: u32 = 0,
     frames: std.ArrayList(Frame) = .empty,
     /// Producer snapshots since the last truncation, oldest first.
-    sidecars: std.ArrayList(Op) = .empty,
+    producer_snapshots: std.ArrayList(Op) = .empty,
 };
 
 pub const streams_max = 6;
@@ -93,37 +93,37 @@ pub const Model = struct {
     streams: [streams_max]Stream = @splat(.{}),
     topics: u32 = 0,
     wall: std.atomic.Value(i64) = .init(0),
-    open: bool = false,
+    is_open: bool = false,
     /// The highest log position that the store has reported durable.
     durable: u64 = 0,
     sync_always: bool = true,
     sparse: bool = false,
-    opens: u32 = 0,
+    boot_count: u32 = 0,
     /// Allows reads to report I/O errors or corruption. Wrong bytes still fail the test.
-    tolerant: bool = false,
+    allow_read_errors: bool = false,
     /// Restricts the workload to appends. Needed when writes are silently lost, because the model
     /// and the store then disagree about end offsets.
     appends_only: bool = false,
     /// Enables the scrubber, which runs on the maintenance thread.
-    scrubbed: bool = false,
+    scrub_enabled: bool = false,
     ring_bytes: f64 = options.log_ring_bytes,
     /// Reads sealed segments through mmap.
     mapped: bool = false,
     /// If set, this workload generates the appends, trims and truncations.
-    copies: ?*Copies = null,
+    workload: ?*ReplicaWorkload = null,
     /// Whether any staged frame was unsynced at the last digest request.
     unsynced: bool = false,
     /// Runs other threads while one is blocked in I/O.
     interleaved: bool = false,
-    order: std.Random.DefaultPrng,
+    schedule_prng: std.Random.DefaultPrng,
     /// Threads that are in the middle of a step. Interleaved steps nest on the call stack.
     busy: std.EnumSet(Thread) = .empty,
     /// True while the model calls the store or compares results; no append may interleave then.
-    calling: bool = true,
+    in_call: bool = true,
     /// Number of steps that ran while another thread was blocked.
     switches: u64 = 0,
     /// An error from an interleaved append, which `step` returns.
-    wrong: ?anyerror = null,
+    interleaved_error: ?anyerror = null,
     opened: abi.OpenResult = .{},
 
     pub fn init(model: *Model, seed: u64) !void {
@@ -131,7 +131,7 @@ pub const Model = struct {
             .disk = .init(testing.allocator, .{ .seed = seed }),
             .dir = &(try memory.reserve(DataDir, 1))[0],
             .prng = .init(seed ^ 0x5eed),
-            .order = .init(seed ^ 0x07de7),
+            .schedule_prng = .init(seed ^ 0x07de7),
         };
         const random = model.prng.random();
         model.sync_always = random.boolean();
@@ -143,10 +143,10 @@ pub const Model = struct {
     }
 
     pub fn deinit(model: *Model) void {
-        if (model.open) _ = model.dir.close(true);
+        if (model.is_open) _ = model.dir.close(true);
         for (&model.streams) |*stream| {
             stream.frames.deinit(testing.allocator);
-            stream.sidecars.deinit(testing.allocator);
+            stream.producer_snapshots.deinit(testing.allocator);
         }
         model.ops.deinit(testing.allocator);
         memory.release(DataDir, model.dir[0..1]);
@@ -162,27 +162,27 @@ pub const Model = struct {
         model.dir.threads = false;
         model.dir.wall_ms = &model.wall;
         model.opened = .{};
-        var chosen = options;
-        chosen.log_ring_bytes = model.ring_bytes;
-        if (model.scrubbed) chosen.scrub_bytes_per_s = 1 << 20;
-        if (model.mapped) chosen.flags |= 1;
+        var open_options = options;
+        open_options.log_ring_bytes = model.ring_bytes;
+        if (model.scrub_enabled) open_options.scrub_bytes_per_s = 1 << 20;
+        if (model.mapped) open_options.flags |= 1;
         // Alternate between direct and buffered writes across restarts.
-        if ((model.disk.options.seed + model.opens) % 2 == 0) chosen.flags |= 2;
-        model.disk.meanwhile = .{ .context = model, .call = meanwhile };
-        const status = model.dir.open("/data", &chosen, &model.opened);
-        model.open = status == .ok;
-        if (model.open) model.opens += 1;
+        if ((model.disk.options.seed + model.boot_count) % 2 == 0) open_options.flags |= 2;
+        model.disk.before_io = .{ .context = model, .call = interleave };
+        const status = model.dir.open("/data", &open_options, &model.opened);
+        model.is_open = status == .ok;
+        if (model.is_open) model.boot_count += 1;
         return status;
     }
 
     /// Opens the store and compares all of its contents with the model.
     pub fn start_and_check(model: *Model) !void {
         try testing.expectEqual(.ok, model.start());
-        try model.begin();
+        try model.check_recovery();
     }
 
     /// Checks that recovery lost nothing durable, rewinds the model to match, and compares them.
-    pub fn begin(model: *Model) !void {
+    pub fn check_recovery(model: *Model) !void {
         const tail: u64 = @trunc(model.opened.log_tail);
         if (tail < model.durable) {
             std.debug.print("tail {d} durable {d}\n", .{ tail, model.durable });
@@ -204,17 +204,17 @@ pub const Model = struct {
 
     /// Discards the operations after log position `tail` and rebuilds the model from the rest.
     pub fn rewind(model: *Model, tail: u64) !void {
-        var kept: usize = 0;
-        while (kept < model.ops.items.len and model.ops.items[kept].log_position <= tail) kept += 1;
-        model.ops.shrinkRetainingCapacity(kept);
+        var surviving: usize = 0;
+        while (surviving < model.ops.items.len and model.ops.items[surviving].log_position <= tail) surviving += 1;
+        model.ops.shrinkRetainingCapacity(surviving);
         for (&model.streams) |*stream| {
             const topic = stream.topic;
             stream.frames.clearRetainingCapacity();
-            stream.sidecars.clearRetainingCapacity();
+            stream.producer_snapshots.clearRetainingCapacity();
             stream.* = .{
                 .topic = topic,
                 .frames = stream.frames,
-                .sidecars = stream.sidecars,
+                .producer_snapshots = stream.producer_snapshots,
             };
         }
         for (model.ops.items) |op| try model.apply(op);
@@ -237,9 +237,9 @@ pub const Model = struct {
             stream.end = 0;
             stream.epoch = 1;
             stream.fence = 0;
-            stream.top = 0;
+            stream.epoch_max = 0;
             stream.frames.clearRetainingCapacity();
-            stream.sidecars.clearRetainingCapacity();
+            stream.producer_snapshots.clearRetainingCapacity();
             return;
         }
         const stream = model.by_id(op.stream);
@@ -249,20 +249,20 @@ pub const Model = struct {
                 try stream.frames.append(testing.allocator, .{ .op = op });
                 stream.end = @max(stream.end, op.base + op.count);
                 stream.epoch = @max(stream.epoch, op.epoch);
-                stream.top = @max(stream.top, op.epoch);
+                stream.epoch_max = @max(stream.epoch_max, op.epoch);
             },
             .trim => if (op.base > stream.log_start) {
                 stream.log_start = op.base;
                 stream.end = @max(stream.end, op.base);
             },
-            .producer_snapshot => try stream.sidecars.append(testing.allocator, op),
-            .drop => {
+            .producer_snapshot => try stream.producer_snapshots.append(testing.allocator, op),
+            .truncate => {
                 // A truncation that removes nothing writes no frame, so snapshots stay valid.
-                if (op.count > 0) stream.sidecars.clearRetainingCapacity();
+                if (op.count > 0) stream.producer_snapshots.clearRetainingCapacity();
                 for (stream.frames.items) |*frame| {
-                    if (frame.op.epoch <= op.epoch and frame.op.base >= op.base) frame.hidden = true;
+                    if (frame.op.epoch <= op.epoch and frame.op.base >= op.base) frame.truncated = true;
                 }
-                if (op.epoch >= stream.top and op.base < stream.end) {
+                if (op.epoch >= stream.epoch_max and op.base < stream.end) {
                     stream.end = @max(stream.log_start, op.base);
                 }
             },
@@ -277,29 +277,29 @@ pub const Model = struct {
     }
 
     /// Runs while a thread is blocked in I/O: steps other threads, and appends if that is allowed.
-    fn meanwhile(context: *anyopaque) void {
+    fn interleave(context: *anyopaque) void {
         const model: *Model = @ptrCast(@alignCast(context));
         if (!model.interleaved or model.busy.count() == 0) return;
         const store = model.log();
         model.durable = @max(model.durable, store.durable.load(.seq_cst));
         // The writer could block on the chunk being prezeroed, which would deadlock this thread.
         if (store.prezero.busy.load(.seq_cst)) return;
-        const random = model.order.random();
+        const random = model.schedule_prng.random();
         if (random.uintLessThan(u8, 3) > 0) return;
         // Sometimes simulate I/O so slow that other threads fill a whole segment.
-        const long = model.busy.count() == 1 and random.uintLessThan(u8, 8) == 0;
-        const steps: usize = if (long) 150 else random.uintLessThan(usize, 10);
+        const is_slow = model.busy.count() == 1 and random.uintLessThan(u8, 8) == 0;
+        const steps: usize = if (is_slow) 150 else random.uintLessThan(usize, 10);
         for (0..steps) |_| {
-            if (model.calling or random.uintLessThan(u8, 3) > 0) {
+            if (model.in_call or random.uintLessThan(u8, 3) > 0) {
                 model.run_thread(random.enumValue(Thread));
             } else {
-                model.calling = true;
-                defer model.calling = false;
+                model.in_call = true;
+                defer model.in_call = false;
 
                 // Occasionally append more than the ring can hold.
                 const appends: usize = if (random.uintLessThan(u8, 32) == 0) 150 else 1;
                 for (0..appends) |_| model.append_one() catch |failure| {
-                    model.wrong = failure;
+                    model.interleaved_error = failure;
                 };
             }
         }
@@ -322,8 +322,8 @@ pub const Model = struct {
 
     /// Steps the writer, flusher and maintenance threads, allowing appends to interleave.
     fn run_threads(model: *Model, rounds: u32) void {
-        model.calling = false;
-        defer model.calling = true;
+        model.in_call = false;
+        defer model.in_call = true;
 
         for (0..rounds) |_| {
             for ([_]Thread{ .writer, .flusher, .maintenance }) |thread| model.run_thread(thread);
@@ -331,23 +331,23 @@ pub const Model = struct {
     }
 
     fn run_one(model: *Model, thread: Thread) void {
-        model.calling = false;
-        defer model.calling = true;
+        model.in_call = false;
+        defer model.in_call = true;
 
         model.run_thread(thread);
     }
 
     pub fn step(model: *Model) !void {
         const random = model.prng.random();
-        const what = random.uintLessThan(u8, 100);
-        const other = (what >= 42 and what < 56) or (what >= 85 and what < 95);
+        const choice = random.uintLessThan(u8, 100);
+        const other = (choice >= 42 and choice < 56) or (choice >= 85 and choice < 95);
         // The replica workload issues its own trims and truncations.
-        const own = model.copies != null and what >= 45 and what < 53;
-        switch (if (own or (model.appends_only and other)) 0 else what) {
+        const is_replica_op = model.workload != null and choice >= 45 and choice < 53;
+        switch (if (is_replica_op or (model.appends_only and other)) 0 else choice) {
             0...41 => try model.append_one(),
-            42...44 => try model.sidecar_one(),
+            42...44 => try model.write_producer_snapshot(),
             45...49 => try model.trim_one(),
-            50...52 => try model.drop_one(),
+            50...52 => try model.truncate_one(),
             53...53 => try model.delete_one(),
             54...55 => try model.fence_one(),
             56...72 => model.run_one(.writer),
@@ -355,14 +355,14 @@ pub const Model = struct {
             75...84 => model.run_one(.maintenance),
             85...94 => try model.check_one(),
             95...97 => model.disk.clock_ns += random.uintLessThan(u64, 20) * std.time.ns_per_ms,
-            98 => model.disk.clock_ns += if (model.scrubbed) 11 * std.time.ns_per_min else 61 * std.time.ns_per_s,
+            98 => model.disk.clock_ns += if (model.scrub_enabled) 11 * std.time.ns_per_min else 61 * std.time.ns_per_s,
             else => model.run_threads(20),
         }
-        if (model.wrong) |failure| return failure;
+        if (model.interleaved_error) |failure| return failure;
         model.durable = @max(model.durable, model.log().durable.load(.seq_cst));
     }
 
-    pub fn pick(model: *Model) !?*Stream {
+    pub fn pick_stream(model: *Model) !?*Stream {
         const random = model.prng.random();
         const index = random.uintLessThan(usize, streams_max);
         const stream = &model.streams[index];
@@ -401,9 +401,9 @@ pub const Model = struct {
     }
 
     fn append_one(model: *Model) !void {
-        if (model.copies) |copies| return copies.act(model);
+        if (model.workload) |workload| return workload.step(model);
         const random = model.prng.random();
-        const stream = try model.pick() orelse return;
+        const stream = try model.pick_stream() orelse return;
         const body = if (random.uintLessThan(u8, 12) == 0)
             random.uintLessThan(u32, 12 << 10)
         else
@@ -414,7 +414,7 @@ pub const Model = struct {
         if (model.sparse and random.boolean()) {
             // Leave an offset gap, or fill an earlier one.
             base += random.uintLessThan(u8, 20);
-            if (random.uintLessThan(u8, 3) == 0) base = model.gap(stream, count) orelse base;
+            if (random.uintLessThan(u8, 3) == 0) base = model.find_gap(stream, count) orelse base;
         }
         const op: Op = .{
             .log_position = 0,
@@ -455,14 +455,14 @@ pub const Model = struct {
         // An append within the write credit must be accepted.
         if (credit >= cost) try testing.expect(status == .ok or model.log().has_failed());
         if (!try model.expect_append(status)) return;
-        var done = op;
-        done.log_position = @trunc(appended.log_position);
-        try model.record(done);
+        var applied = op;
+        applied.log_position = @trunc(appended.log_position);
+        try model.record(applied);
     }
 
-    fn sidecar_one(model: *Model) !void {
+    fn write_producer_snapshot(model: *Model) !void {
         const random = model.prng.random();
-        const stream = try model.pick() orelse return;
+        const stream = try model.pick_stream() orelse return;
         const op: Op = .{
             .log_position = 0,
             .stream = stream.id,
@@ -479,9 +479,9 @@ pub const Model = struct {
             .state = state_of(op, &buffer),
         }, &appended);
         if (!try model.expect_append(status)) return;
-        var done = op;
-        done.log_position = @trunc(appended.log_position);
-        try model.record(done);
+        var applied = op;
+        applied.log_position = @trunc(appended.log_position);
+        try model.record(applied);
     }
 
     fn state_of(op: Op, buffer: []u8) []u8 {
@@ -491,42 +491,42 @@ pub const Model = struct {
     }
 
     /// Checks that the latest producer snapshot reads back intact, unless its segment was recycled.
-    pub fn check_sidecar(model: *Model, stream: *Stream) !void {
+    pub fn check_producer_snapshot(model: *Model, stream: *Stream) !void {
         var bytes: [20 << 10]u8 = undefined;
-        const answer = try model.read_sidecar(stream, &bytes);
-        const status: Status = @fromBackingInt(answer.status);
-        if (model.tolerant and (status == .io or status == .corrupt)) return;
-        const newest = stream.sidecars.getLastOrNull() orelse
+        const completion = try model.read_producer_snapshot(stream, &bytes);
+        const status: Status = @fromBackingInt(completion.status);
+        if (model.allow_read_errors and (status == .io or status == .corrupt)) return;
+        const newest = stream.producer_snapshots.getLastOrNull() orelse
             return testing.expectEqual(.absent, status);
         var buffer: [4096]u8 = undefined;
-        const want = state_of(newest, &buffer);
-        const position = newest.log_position - 64 - std.mem.alignForward(u64, 16 + want.len, 8);
+        const expected = state_of(newest, &buffer);
+        const position = newest.log_position - 64 - std.mem.alignForward(u64, 16 + expected.len, 8);
         const is_live = model.log().segment_at(position) != null;
         // The segment may have been recycled just after the read.
         const raced = !is_live and model.interleaved and status == .ok;
         if (!is_live and !raced) return testing.expectEqual(.absent, status);
         try testing.expectEqual(.ok, status);
-        try testing.expectEqual(@as(f64, @floatFromInt(newest.base)), answer.first_offset);
-        try testing.expectEqualSlices(u8, want, bytes[0..answer.bytes]);
+        try testing.expectEqual(@as(f64, @floatFromInt(newest.base)), completion.first_offset);
+        try testing.expectEqualSlices(u8, expected, bytes[0..completion.bytes]);
     }
 
     /// After corruption, a read may fail or return an older snapshot, but never wrong bytes.
-    fn check_sidecar_wild(model: *Model, stream: *Stream) !void {
+    fn check_snapshot_after_corruption(model: *Model, stream: *Stream) !void {
         var bytes: [20 << 10]u8 = undefined;
-        const answer = try model.read_sidecar(stream, &bytes);
-        switch (@as(Status, @fromBackingInt(answer.status))) {
+        const completion = try model.read_producer_snapshot(stream, &bytes);
+        switch (@as(Status, @fromBackingInt(completion.status))) {
             .absent, .corrupt, .io => {},
-            .ok => for (stream.sidecars.items) |written| {
+            .ok => for (stream.producer_snapshots.items) |written| {
                 var buffer: [4096]u8 = undefined;
-                if (@as(f64, @floatFromInt(written.base)) != answer.first_offset) continue;
-                if (std.mem.eql(u8, state_of(written, &buffer), bytes[0..answer.bytes])) break;
-            } else return error.SidecarOfNobody,
+                if (@as(f64, @floatFromInt(written.base)) != completion.first_offset) continue;
+                if (std.mem.eql(u8, state_of(written, &buffer), bytes[0..completion.bytes])) break;
+            } else return error.UnknownProducerSnapshot,
             else => |status| try testing.expectEqual(.ok, status),
         }
     }
 
-    fn read_sidecar(model: *Model, stream: *Stream, bytes: []u8) !abi.Completion {
-        return model.later(.producer_snapshot, .{
+    fn read_producer_snapshot(model: *Model, stream: *Stream, bytes: []u8) !abi.Completion {
+        return model.read_async(.producer_snapshot, .{
             .stream = stream.id,
             .offset = 0,
             .limit = 0,
@@ -536,13 +536,13 @@ pub const Model = struct {
     }
 
     /// Returns the start of an offset gap that fits `count` records, if there is one.
-    fn gap(_: *Model, stream: *Stream, count: u32) ?i64 {
+    fn find_gap(_: *Model, stream: *Stream, count: u32) ?i64 {
         for (stream.frames.items) |*frame| {
             const end = frame.op.base + frame.op.count;
-            if (frame.hidden or end < stream.log_start) continue;
+            if (frame.truncated or end < stream.log_start) continue;
             var next: i64 = stream.end;
             for (stream.frames.items) |*other| {
-                if (other.hidden or other.op.base < end) continue;
+                if (other.truncated or other.op.base < end) continue;
                 next = @min(next, other.op.base);
             }
             if (next - end >= count) return end;
@@ -552,7 +552,7 @@ pub const Model = struct {
 
     fn trim_one(model: *Model) !void {
         const random = model.prng.random();
-        const stream = try model.pick() orelse return;
+        const stream = try model.pick_stream() orelse return;
         const offset = random.intRangeAtMost(i64, stream.log_start, stream.end);
         var appended: abi.AppendResult = undefined;
         const status = Store.Append.trim(model.log(), stream.id, offset, &appended);
@@ -582,16 +582,16 @@ pub const Model = struct {
     }
 
     /// Truncates a stream at the base offset of a random batch in its latest epoch.
-    fn drop_one(model: *Model) !void {
+    fn truncate_one(model: *Model) !void {
         const random = model.prng.random();
-        const stream = try model.pick() orelse return;
+        const stream = try model.pick_stream() orelse return;
         if (stream.frames.items.len == 0) return;
         const nth = random.uintLessThan(usize, stream.frames.items.len);
         const frame = &stream.frames.items[nth];
-        if (frame.hidden or frame.op.epoch != stream.epoch) return;
+        if (frame.truncated or frame.op.epoch != stream.epoch) return;
         for (stream.frames.items) |*other| {
             if (other.op.epoch < stream.epoch and other.op.base >= frame.op.base) return;
-            if (!other.hidden and other.op.base < frame.op.base and
+            if (!other.truncated and other.op.base < frame.op.base and
                 other.op.base + other.op.count > frame.op.base) return;
         }
         var appended: abi.AppendResult = undefined;
@@ -600,7 +600,7 @@ pub const Model = struct {
         try model.record(.{
             .log_position = @trunc(appended.log_position),
             .stream = stream.id,
-            .kind = .drop,
+            .kind = .truncate,
             .epoch = stream.epoch,
             .base = frame.op.base,
             .count = 1,
@@ -608,7 +608,7 @@ pub const Model = struct {
     }
 
     fn delete_one(model: *Model) !void {
-        const stream = try model.pick() orelse return;
+        const stream = try model.pick_stream() orelse return;
         const status = Store.Append.delete_stream(model.log(), stream.id);
         if (!try model.expect_append(status)) return;
         try model.record(.{
@@ -619,7 +619,7 @@ pub const Model = struct {
     }
 
     fn fence_one(model: *Model) !void {
-        const stream = try model.pick() orelse return;
+        const stream = try model.pick_stream() orelse return;
         var appended: abi.AppendResult = undefined;
         const status = Store.Append.fence(model.log(), stream.id, stream.epoch + 1, &appended);
         if (!try model.expect_append(status)) return;
@@ -645,7 +645,7 @@ pub const Model = struct {
             for (stream.frames.items) |*frame| {
                 const bytes = Store.Append.cost(61 + frame.op.body);
                 bytes_max += bytes;
-                if (frame.hidden or frame.op.base + frame.op.count <= stream.log_start) continue;
+                if (frame.truncated or frame.op.base + frame.op.count <= stream.log_start) continue;
                 bytes_min += bytes;
             }
             // Size-based retention keeps too much if this is low, and deletes too much if it is
@@ -653,13 +653,13 @@ pub const Model = struct {
             try testing.expect(entry.bytes >= @as(f64, @floatFromInt(bytes_min)));
             try testing.expect(entry.bytes <= @as(f64, @floatFromInt(bytes_max)));
             try model.check_from(stream, stream.log_start, std.math.maxInt(usize));
-            try model.check_sidecar(stream);
+            try model.check_producer_snapshot(stream);
         }
     }
 
     /// Checks that the store matches the model, except that up to `lost_max` batches may be
     /// corrupt.
-    pub fn check_damaged(model: *Model, lost_max: u32) !void {
+    pub fn check_bounded_loss(model: *Model, lost_max: u32) !void {
         var lost: u32 = 0;
         for (&model.streams) |*stream| {
             if (!stream.live) continue;
@@ -667,38 +667,38 @@ pub const Model = struct {
             try testing.expectEqual(.ok, model.log().stream_read(stream.id, &entry));
             try testing.expectEqual(@as(f64, @floatFromInt(stream.log_start)), entry.log_start);
             try testing.expectEqual(@as(f64, @floatFromInt(stream.end)), entry.end);
-            try model.check_sidecar_wild(stream);
+            try model.check_snapshot_after_corruption(stream);
             var offset = stream.log_start;
             while (offset < stream.end) {
                 var bytes: [20 << 10]u8 = undefined;
-                const got = try model.read(stream, offset, &bytes);
-                const want = model.expected(stream, offset);
-                if (try gap_behind(want, offset, got)) |next| {
+                const actual = try model.read(stream, offset, &bytes);
+                const expected = model.expected_frame(stream, offset);
+                if (try check_gap(expected, offset, actual)) |next| {
                     offset = next;
                     continue;
                 }
-                if (got.status == .corrupt) {
+                if (actual.status == .corrupt) {
                     const unbounded = lost_max == std.math.maxInt(u32);
-                    const frame = want orelse {
+                    const frame = expected orelse {
                         if (unbounded) break;
-                        return error.DamageWhereNothingWas;
+                        return error.CorruptionInEmptyRange;
                     };
                     lost += 1;
                     const frame_end = frame.op.base + frame.op.count;
-                    if (got.next > frame_end and !unbounded) {
+                    if (actual.next > frame_end and !unbounded) {
                         model.dump(stream, offset);
-                        return error.DamageTooWide;
+                        return error.CorruptRangeTooWide;
                     }
                     offset = frame_end;
                     continue;
                 }
-                if (want == null) {
-                    try testing.expectEqual(.absent, got.status);
+                if (expected == null) {
+                    try testing.expectEqual(.absent, actual.status);
                     break;
                 }
-                if (got.status != .ok) model.dump(stream, offset);
-                try testing.expectEqual(.ok, got.status);
-                offset = try model.compare(stream, offset, bytes[0..got.bytes]);
+                if (actual.status != .ok) model.dump(stream, offset);
+                try testing.expectEqual(.ok, actual.status);
+                offset = try model.compare(stream, offset, bytes[0..actual.bytes]);
             }
         }
         try testing.expect(lost <= lost_max);
@@ -706,52 +706,52 @@ pub const Model = struct {
 
     /// Checks the guarantees that hold after arbitrary corruption: a read returns correct bytes or
     /// an error, and an end offset regresses only if the store has detected corruption.
-    pub fn check_wild(model: *Model) !void {
+    pub fn check_no_silent_loss(model: *Model) !void {
         for (&model.streams) |*stream| {
             if (!stream.live) continue;
             var entry: abi.StreamEntry = undefined;
-            const known = model.log().stream_read(stream.id, &entry);
-            if (known == .stale) {
+            const stream_status = model.log().stream_read(stream.id, &entry);
+            if (stream_status == .stale) {
                 // The whole stream was lost, so the store must have detected corruption.
                 if (model.log().corruption.count == 0) {
                     model.dump_segments();
-                    std.debug.print("stream {d} kind {d} boot {d} streams {any}\n", .{ stream.id, model.opened.boot_kind, model.opens, model.log().streams.streams[stream.id] });
+                    std.debug.print("stream {d} kind {d} boot {d} streams {any}\n", .{ stream.id, model.opened.boot_kind, model.boot_count, model.log().streams.streams[stream.id] });
                     for (stream.frames.items) |frame| std.debug.print("  {d}+{d} epoch {d} position {d}\n", .{ frame.op.base, frame.op.count, frame.op.epoch, frame.op.log_position });
                     for (model.ops.items) |op| if (op.kind == .create) std.debug.print("create {any}\n", .{op});
                 }
                 try testing.expect(model.log().corruption.count > 0);
                 continue;
             }
-            try testing.expectEqual(.ok, known);
+            try testing.expectEqual(.ok, stream_status);
             const end: i64 = @trunc(entry.end);
             if (end < stream.end and model.log().corruption.count == 0) {
                 model.dump(stream, end);
-                std.debug.print("kind {d} boot {d} end {d} want {d} stream {d}\n", .{ model.opened.boot_kind, model.opens, end, stream.end, stream.id });
+                std.debug.print("kind {d} boot {d} end {d} want {d} stream {d}\n", .{ model.opened.boot_kind, model.boot_count, end, stream.end, stream.id });
             }
             if (end < stream.end) try testing.expect(model.log().corruption.count > 0);
-            try model.check_sidecar_wild(stream);
+            try model.check_snapshot_after_corruption(stream);
             var offset = @max(stream.log_start, @as(i64, @trunc(entry.log_start)));
             while (offset < @min(stream.end, end)) {
                 var bytes: [20 << 10]u8 = undefined;
-                const got = try model.read(stream, offset, &bytes);
-                const want = model.expected(stream, offset);
-                if (try gap_behind(want, offset, got)) |next| {
+                const actual = try model.read(stream, offset, &bytes);
+                const expected = model.expected_frame(stream, offset);
+                if (try check_gap(expected, offset, actual)) |next| {
                     offset = next;
                     continue;
                 }
-                switch (got.status) {
-                    .ok => offset = try model.compare(stream, offset, bytes[0..got.bytes]),
+                switch (actual.status) {
+                    .ok => offset = try model.compare(stream, offset, bytes[0..actual.bytes]),
                     .corrupt, .io => {
-                        try testing.expect(got.status == .io or got.next > offset);
-                        const frame = want orelse break;
+                        try testing.expect(actual.status == .io or actual.next > offset);
+                        const frame = expected orelse break;
                         offset = frame.op.base + frame.op.count;
                     },
                     .absent => {
-                        if (want) |_| model.dump(stream, offset);
-                        if (want) |_| return error.DamageTakenForNothing;
+                        if (expected) |_| model.dump(stream, offset);
+                        if (expected) |_| return error.CorruptionReportedAsAbsent;
                         break;
                     },
-                    else => try testing.expectEqual(.ok, got.status),
+                    else => try testing.expectEqual(.ok, actual.status),
                 }
             }
         }
@@ -762,20 +762,20 @@ pub const Model = struct {
         const stream = &model.streams[random.uintLessThan(usize, streams_max)];
         if (!stream.live) return;
         const offset = random.intRangeAtMost(i64, stream.log_start, stream.end);
-        if (model.copies) |copies| if (random.boolean()) return copies.check(model, stream);
+        if (model.workload) |workload| if (random.boolean()) return workload.check(model, stream);
         switch (random.uintLessThan(u8, 4)) {
             0 => try model.check_from(stream, offset, 3),
             1 => try model.check_lookup(stream),
-            2 => try model.check_sidecar(stream),
+            2 => try model.check_producer_snapshot(stream),
             else => try model.check_headers(stream, offset),
         }
     }
 
     /// Returns the untruncated frame that contains `offset`, or else the next one.
-    fn expected(_: *Model, stream: *Stream, offset: i64) ?*Frame {
+    fn expected_frame(_: *Model, stream: *Stream, offset: i64) ?*Frame {
         var best: ?*Frame = null;
         for (stream.frames.items) |*frame| {
-            if (frame.hidden or frame.op.base + frame.op.count <= offset) continue;
+            if (frame.truncated or frame.op.base + frame.op.count <= offset) continue;
             if (best == null or frame.op.base < best.?.op.base) best = frame;
         }
         return best;
@@ -783,10 +783,10 @@ pub const Model = struct {
 
     /// If `offset` is in a gap, checks that the read reported `absent` or an error instead of
     /// skipping ahead, and returns the next batch's base offset. Otherwise returns null.
-    fn gap_behind(next: ?*const Frame, offset: i64, got: Got) !?i64 {
+    fn check_gap(next: ?*const Frame, offset: i64, actual: ReadOutcome) !?i64 {
         const frame = next orelse return null;
         if (frame.op.base <= offset) return null;
-        if (got.status != .corrupt and got.status != .io) try testing.expectEqual(.absent, got.status);
+        if (actual.status != .corrupt and actual.status != .io) try testing.expectEqual(.absent, actual.status);
         return frame.op.base;
     }
 
@@ -795,24 +795,24 @@ pub const Model = struct {
         for (0..reads_max) |_| {
             if (offset >= stream.end) return;
             var bytes: [20 << 10]u8 = undefined;
-            const got = try model.read(stream, offset, &bytes);
-            if (model.tolerant and (got.status == .io or got.status == .corrupt)) return;
-            const want = model.expected(stream, offset);
-            if (want == null) {
-                try testing.expectEqual(.absent, got.status);
+            const actual = try model.read(stream, offset, &bytes);
+            if (model.allow_read_errors and (actual.status == .io or actual.status == .corrupt)) return;
+            const expected = model.expected_frame(stream, offset);
+            if (expected == null) {
+                try testing.expectEqual(.absent, actual.status);
                 return;
             }
-            if (try gap_behind(want, offset, got)) |next| {
-                try testing.expectEqual(.absent, got.status);
+            if (try check_gap(expected, offset, actual)) |next| {
+                try testing.expectEqual(.absent, actual.status);
                 offset = next;
                 continue;
             }
-            if (got.status != .ok) {
+            if (actual.status != .ok) {
                 model.dump(stream, offset);
             }
-            try testing.expectEqual(.ok, got.status);
-            try testing.expect(got.bytes > 0);
-            offset = try model.compare(stream, offset, bytes[0..got.bytes]);
+            try testing.expectEqual(.ok, actual.status);
+            try testing.expect(actual.bytes > 0);
+            offset = try model.compare(stream, offset, bytes[0..actual.bytes]);
         }
     }
 
@@ -823,7 +823,7 @@ pub const Model = struct {
         });
         for (stream.frames.items) |frame| {
             std.debug.print("  {d}+{d} epoch {d} position {d} truncated {any}\n", .{
-                frame.op.base, frame.op.count, frame.op.epoch, frame.op.log_position, frame.hidden,
+                frame.op.base, frame.op.count, frame.op.epoch, frame.op.log_position, frame.truncated,
             });
         }
         model.dump_segments();
@@ -839,13 +839,13 @@ pub const Model = struct {
         }
     }
 
-    const Got = struct { status: Status, bytes: u32, next: i64 };
+    const ReadOutcome = struct { status: Status, bytes: u32, next: i64 };
 
-    fn read(model: *Model, stream: *Stream, offset: i64, bytes: []u8) !Got {
+    fn read(model: *Model, stream: *Stream, offset: i64, bytes: []u8) !ReadOutcome {
         const random = model.prng.random();
         const store = model.log();
         var result: abi.ReadResult = undefined;
-        const want: @import("../store/read/tail.zig").ReadRequest = .{
+        const request: @import("../store/read/tail.zig").ReadRequest = .{
             .stream = stream.id,
             .offset = offset,
             .limit = stream.end,
@@ -853,34 +853,34 @@ pub const Model = struct {
             .min_one_batch = true,
         };
         if (random.uintLessThan(u8, 4) > 0) {
-            const status = Store.Tail.read(store, want, bytes, &result);
+            const status = Store.Tail.read(store, request, bytes, &result);
             if (status != .cold) return .{
                 .status = status,
                 .bytes = result.bytes,
                 .next = @trunc(result.next_offset),
             };
         }
-        const answer = try model.later(.read, want, .timestamp, 0, bytes);
+        const completion = try model.read_async(.read, request, .timestamp, 0, bytes);
         return .{
-            .status = @fromBackingInt(answer.status),
-            .bytes = answer.bytes,
-            .next = @trunc(answer.next_offset),
+            .status = @fromBackingInt(completion.status),
+            .bytes = completion.bytes,
+            .next = @trunc(completion.next_offset),
         };
     }
 
-    pub fn later(
+    pub fn read_async(
         model: *Model,
         kind: @import("../store/read/reader.zig").Kind,
-        want: @import("../store/read/tail.zig").ReadRequest,
+        request: @import("../store/read/tail.zig").ReadRequest,
         by: @import("../store/read/reader.zig").LookupMode,
         value: i64,
         bytes: []u8,
     ) !abi.Completion {
         const store = model.log();
-        try testing.expectEqual(.ok, Store.Reader.submit(store, kind, 5, want, by, value));
+        try testing.expectEqual(.ok, Store.Reader.submit(store, kind, 5, request, by, value));
         if (model.interleaved) {
             // Run random threads until the reader has served the request.
-            const random = model.order.random();
+            const random = model.schedule_prng.random();
             while (store.reader.queue_count > 0) model.run_thread(random.enumValue(Thread));
         } else try testing.expect(Store.Reader.step(store, 0));
         while (true) {
@@ -899,26 +899,26 @@ pub const Model = struct {
         var offset = from;
         var at: usize = 0;
         while (at < bytes.len) {
-            const frame = model.expected(stream, offset) orelse return error.MoreThanWasWritten;
-            if (frame.op.base > offset) return error.PassedOverAGap;
+            const frame = model.expected_frame(stream, offset) orelse return error.UnexpectedBatch;
+            if (frame.op.base > offset) return error.SkippedOffsetGap;
             var buffer: [16 << 10]u8 = undefined;
-            const want = bytes_of(frame, &buffer);
+            const expected = bytes_of(frame, &buffer);
             const rest = bytes[at..];
-            if (rest.len < want.len or !std.mem.eql(u8, want, rest[0..want.len])) {
+            if (rest.len < expected.len or !std.mem.eql(u8, expected, rest[0..expected.len])) {
                 std.debug.print("expected base offset {d}, got {d}\n", .{
                     frame.op.base, std.mem.readInt(i64, rest[0..8], .big),
                 });
                 model.dump(stream, offset);
                 return error.WrongBytes;
             }
-            at += want.len;
+            at += expected.len;
             offset = frame.op.base + frame.op.count;
         }
         return offset;
     }
 
     pub fn bytes_of(frame: *const Frame, buffer: []u8) []u8 {
-        const want = batches.batch(buffer, .{
+        const expected = batches.batch(buffer, .{
             .count = frame.op.count,
             .body = frame.op.body,
             .max_timestamp = frame.op.timestamp,
@@ -926,40 +926,40 @@ pub const Model = struct {
             .control = frame.op.control,
             .seed = frame.op.seed,
         });
-        std.mem.writeInt(i64, want[0..8], frame.op.base, .big);
-        std.mem.writeInt(u32, want[12..16], frame.op.epoch, .big);
-        return want;
+        std.mem.writeInt(i64, expected[0..8], frame.op.base, .big);
+        std.mem.writeInt(u32, expected[12..16], frame.op.epoch, .big);
+        return expected;
     }
 
     /// Checks one page of a header scan: the header of every idempotent, non-control batch that
     /// starts at or after `from`, and the offset of the next page.
     fn check_headers(model: *Model, stream: *Stream, from: i64) !void {
         var bytes: [20 << 10]u8 = undefined;
-        const answer = try model.later(.headers, .{
+        const completion = try model.read_async(.headers, .{
             .stream = stream.id,
             .offset = from,
             .limit = stream.end,
             .bytes_max = std.math.maxInt(u32),
             .min_one_batch = true,
         }, .timestamp, 0, &bytes);
-        const status: Status = @fromBackingInt(answer.status);
-        if (model.tolerant and (status == .io or status == .corrupt)) return;
+        const status: Status = @fromBackingInt(completion.status);
+        if (model.allow_read_errors and (status == .io or status == .corrupt)) return;
         try testing.expectEqual(.ok, status);
-        const next: i64 = @trunc(answer.next_offset);
-        if (!model.tolerant) try testing.expectEqual(stream.end, next);
+        const next: i64 = @trunc(completion.next_offset);
+        if (!model.allow_read_errors) try testing.expectEqual(stream.end, next);
         var at: usize = 0;
         var offset = from;
-        while (model.expected(stream, offset)) |frame| {
+        while (model.expected_frame(stream, offset)) |frame| {
             if (frame.op.base >= next) break;
             offset = frame.op.base + frame.op.count;
             // A batch that straddles `from` is not included.
             if (frame.op.base < from or frame.op.producer_id < 0 or frame.op.control) continue;
             var buffer: [16 << 10]u8 = undefined;
-            const want = bytes_of(frame, &buffer);
-            try testing.expectEqualSlices(u8, want[0..61], bytes[at..][0..61]);
+            const expected = bytes_of(frame, &buffer);
+            try testing.expectEqualSlices(u8, expected[0..61], bytes[at..][0..61]);
             at += 61;
         }
-        try testing.expectEqual(at, answer.bytes);
+        try testing.expectEqual(at, completion.bytes);
     }
 
     /// Checks a lookup by timestamp or by maximum timestamp.
@@ -969,36 +969,36 @@ pub const Model = struct {
         const value: i64 = 1000 + random.uintLessThan(u32, 500);
         const from = if (random.boolean()) 0 else random.intRangeAtMost(i64, 0, stream.end);
         const lowest = @max(stream.log_start, from);
-        var want: ?*Frame = null;
+        var expected: ?*Frame = null;
         for (stream.frames.items) |*frame| {
-            if (frame.hidden or frame.op.base + frame.op.count <= lowest) continue;
+            if (frame.truncated or frame.op.base + frame.op.count <= lowest) continue;
             if (frame.op.base + frame.op.count > stream.end) continue;
             if (by_time) {
                 if (frame.op.timestamp < value) continue;
-                if (want == null or frame.op.base < want.?.op.base) want = frame;
+                if (expected == null or frame.op.base < expected.?.op.base) expected = frame;
             } else {
-                if (want == null or frame.op.timestamp > want.?.op.timestamp) want = frame;
+                if (expected == null or frame.op.timestamp > expected.?.op.timestamp) expected = frame;
             }
         }
         var bytes: [20 << 10]u8 = undefined;
-        const answer = try model.later(.lookup, .{
+        const completion = try model.read_async(.lookup, .{
             .stream = stream.id,
             .offset = from,
             .limit = stream.end,
             .bytes_max = std.math.maxInt(u32),
             .min_one_batch = true,
         }, if (by_time) .timestamp else .max_timestamp, value, &bytes);
-        const status: Status = @fromBackingInt(answer.status);
-        if (model.tolerant and (status == .io or status == .corrupt)) return;
+        const status: Status = @fromBackingInt(completion.status);
+        if (model.allow_read_errors and (status == .io or status == .corrupt)) return;
         try testing.expectEqual(.ok, status);
-        if (want == null) return testing.expectEqual(0, answer.bytes);
-        try testing.expect(answer.bytes > 0);
+        if (expected == null) return testing.expectEqual(0, completion.bytes);
+        try testing.expect(completion.bytes > 0);
         if (by_time) {
             var buffer: [16 << 10]u8 = undefined;
-            try testing.expectEqualSlices(u8, bytes_of(want.?, &buffer), bytes[0..answer.bytes]);
+            try testing.expectEqualSlices(u8, bytes_of(expected.?, &buffer), bytes[0..completion.bytes]);
         } else {
-            const found = @import("../store/format/frame.zig").Batch.max_timestamp(bytes[0..answer.bytes]);
-            try testing.expectEqual(want.?.op.timestamp, found);
+            const found = @import("../store/format/frame.zig").Batch.max_timestamp(bytes[0..completion.bytes]);
+            try testing.expectEqual(expected.?.op.timestamp, found);
         }
     }
 
@@ -1016,14 +1016,14 @@ pub const Model = struct {
             },
             2 => {
                 model.abandon();
-                model.disk.power_cut(.subset);
+                model.disk.power_failure(.subset);
             },
             else => {
                 model.abandon();
-                model.disk.power_cut(.none);
+                model.disk.power_failure(.none);
             },
         }
-        model.open = false;
+        model.is_open = false;
     }
 
     /// Returns the log position after the last operation, which a clean shutdown makes durable.
@@ -1034,7 +1034,7 @@ pub const Model = struct {
 
     /// Frees the stores without writing anything, as a crash would.
     pub fn abandon(model: *Model) void {
-        model.open = false;
+        model.is_open = false;
         model.dir.log.deinit();
         model.dir.meta.deinit();
     }

@@ -170,7 +170,7 @@ pub fn CheckpointType(comptime Store: type) type {
             checkpoint.required_position = store.staged.load(.acquire);
             checkpoint.requested = false;
             // At shutdown, no later frame will trigger a sync.
-            store.writer_wakeup.ring();
+            store.writer_wakeup.notify();
         }
 
         /// Table sizes including free entries, which may be filled before they are written.

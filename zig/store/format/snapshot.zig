@@ -65,7 +65,7 @@ pub fn SnapshotsType(comptime Store: type) type {
             snapshots.pending = bytes;
             snapshots.request = request;
             snapshots.index = index;
-            store.maintenance_wakeup.ring();
+            store.maintenance_wakeup.notify();
             return .ok;
         }
 

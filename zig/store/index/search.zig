@@ -329,7 +329,7 @@ pub fn SearchType(comptime Store: type) type {
             }, end);
             cursor.corruption.file = .index;
             if (!corrupt) cursor.outcome = .io_error;
-            store.maintenance_wakeup.ring();
+            store.maintenance_wakeup.notify();
         }
 
         /// Hands the best chunk to the cursor, or requests a retry if its segment was recycled.

@@ -8,16 +8,16 @@ const faulty = @import("../../testing/io.zig");
 const model_zig = @import("../../testing/model.zig");
 const Model = model_zig.Model;
 
-const Chosen = struct { path: []const u8, position: u64, bit: u3 };
+const BitLocation = struct { path: []const u8, position: u64, bit: u3 };
 
 /// Picks a random bit in the written part of a file that the store reads. The caller frees `path`.
-fn choose(model: *Model, random: std.Random) !?Chosen {
+fn pick_bit(model: *Model, random: std.Random) !?BitLocation {
     var total: u64 = 0;
-    for (model.disk.names.now.items) |name| total += weight(&name);
+    for (model.disk.names.current.items) |name| total += written_bytes(&name);
     if (total == 0) return null;
     var at = random.uintLessThan(u64, total);
-    for (model.disk.names.now.items) |name| {
-        const bytes = weight(&name);
+    for (model.disk.names.current.items) |name| {
+        const bytes = written_bytes(&name);
         if (at >= bytes) {
             at -= bytes;
             continue;
@@ -28,15 +28,15 @@ fn choose(model: *Model, random: std.Random) !?Chosen {
     unreachable;
 }
 
-fn weight(name: anytype) u64 {
+fn written_bytes(name: anytype) u64 {
     const inode = name.inode orelse return 0;
     for ([_][]const u8{ ".new", "LOCK", "reserve" }) |other| {
         if (std.mem.endsWith(u8, name.path, other)) return 0;
     }
     // Skip the trailing zeros after the last written block; the store never reads them.
     var blocks = inode.blocks.items.len;
-    while (blocks > 0 and inode.blocks.items[blocks - 1].now == null) blocks -= 1;
-    return @min(inode.size_now, blocks * 4096);
+    while (blocks > 0 and inode.blocks.items[blocks - 1].current == null) blocks -= 1;
+    return @min(inode.size_current, blocks * 4096);
 }
 
 fn build(model: *Model, seed: u64, steps: u32) !void {
@@ -44,12 +44,12 @@ fn build(model: *Model, seed: u64, steps: u32) !void {
     errdefer model.deinit();
 
     try testing.expectEqual(.ok, model.start());
-    try model.begin();
+    try model.check_recovery();
     for (0..steps) |_| try model.step();
 }
 
 /// Runs the background threads long enough to rebuild corrupt segment indexes.
-fn settle(model: *Model) void {
+fn run_background(model: *Model) void {
     for (0..40) |_| {
         _ = model_zig.Store.Writer.step(&model.dir.log);
         _ = model_zig.Store.Flusher.step(&model.dir.log);
@@ -61,56 +61,56 @@ fn settle(model: *Model) void {
 /// Until a corrupt segment index is rebuilt, every batch that it covers may read as corrupt.
 fn check_before_rebuild(model: *Model, path: []const u8) !void {
     const lost_max: u32 = if (std.mem.endsWith(u8, path, ".index")) std.math.maxInt(u32) else 1;
-    try model.check_damaged(lost_max);
+    try model.check_bounded_loss(lost_max);
 }
 
-fn rot_closed(seed: u64) !void {
+fn flip_while_closed(seed: u64) !void {
     var model: Model = undefined;
     try build(&model, seed, 150);
     defer model.deinit();
 
     var random = std.Random.DefaultPrng.init(seed ^ 0xb17);
     try testing.expectEqual(.ok, model.dir.close(true));
-    model.open = false;
-    const chosen = try choose(&model, random.random()) orelse return;
-    defer testing.allocator.free(chosen.path);
+    model.is_open = false;
+    const target = try pick_bit(&model, random.random()) orelse return;
+    defer testing.allocator.free(target.path);
 
     errdefer std.debug.print("seed {d} {s} position {d} bit {d}\n", .{
-        seed, chosen.path, chosen.position, chosen.bit,
+        seed, target.path, target.position, target.bit,
     });
-    model.disk.flip_bit(chosen.path, chosen.position, chosen.bit);
+    model.disk.flip_bit(target.path, target.position, target.bit);
     try testing.expectEqual(.ok, model.start());
-    try check_before_rebuild(&model, chosen.path);
-    settle(&model);
-    try model.check_damaged(1);
+    try check_before_rebuild(&model, target.path);
+    run_background(&model);
+    try model.check_bounded_loss(1);
     // The result must be the same after another restart.
     try testing.expectEqual(.ok, model.dir.close(true));
     try testing.expectEqual(.ok, model.start());
-    try model.check_damaged(1);
+    try model.check_bounded_loss(1);
 }
 
-fn rot_open(seed: u64) !void {
+fn flip_while_open(seed: u64) !void {
     var model: Model = undefined;
     try build(&model, seed, 200);
     defer model.deinit();
 
     var random = std.Random.DefaultPrng.init(seed ^ 0xb17);
-    const chosen = try choose(&model, random.random()) orelse return;
-    defer testing.allocator.free(chosen.path);
+    const target = try pick_bit(&model, random.random()) orelse return;
+    defer testing.allocator.free(target.path);
 
     errdefer std.debug.print("seed {d} {s} position {d} bit {d}\n", .{
-        seed, chosen.path, chosen.position, chosen.bit,
+        seed, target.path, target.position, target.bit,
     });
-    model.disk.flip_bit(chosen.path, chosen.position, chosen.bit);
-    try check_before_rebuild(&model, chosen.path);
-    settle(&model);
-    try model.check_damaged(1);
+    model.disk.flip_bit(target.path, target.position, target.bit);
+    try check_before_rebuild(&model, target.path);
+    run_background(&model);
+    try model.check_bounded_loss(1);
 }
 
-const Harm = enum { sector, block, tail, file };
+const LossKind = enum { sector, block, tail, file };
 
 /// Injects larger faults: zeroed sectors or blocks, truncated files and deleted files.
-fn harm_closed(seed: u64) !void {
+fn erase_while_closed(seed: u64) !void {
     var model: Model = undefined;
     try build(&model, seed, 300);
     defer model.deinit();
@@ -118,15 +118,15 @@ fn harm_closed(seed: u64) !void {
     var prng = std.Random.DefaultPrng.init(seed ^ 0xbad);
     const random = prng.random();
     try testing.expectEqual(.ok, model.dir.close(true));
-    model.open = false;
-    const chosen = try choose(&model, random) orelse return;
-    defer testing.allocator.free(chosen.path);
+    model.is_open = false;
+    const target = try pick_bit(&model, random) orelse return;
+    defer testing.allocator.free(target.path);
 
-    const harm = random.enumValue(Harm);
+    const loss = random.enumValue(LossKind);
     errdefer std.debug.print("seed {d} {any} of {s} at {d}\n", .{
-        seed, harm, chosen.path, chosen.position,
+        seed, loss, target.path, target.position,
     });
-    const path = try testing.allocator.dupeSentinel(u8, chosen.path, 0);
+    const path = try testing.allocator.dupeSentinel(u8, target.path, 0);
     defer testing.allocator.free(path);
 
     const io = &model.dir.io;
@@ -135,10 +135,10 @@ fn harm_closed(seed: u64) !void {
         defer io.close(file);
 
         const zeros: [4096]u8 = @splat(0);
-        switch (harm) {
-            .sector => try io.pwrite(file, zeros[0..512], chosen.position & ~@as(u64, 511)),
-            .block => try io.pwrite(file, &zeros, chosen.position & ~@as(u64, 4095)),
-            .tail => try io.truncate(file, chosen.position),
+        switch (loss) {
+            .sector => try io.pwrite(file, zeros[0..512], target.position & ~@as(u64, 511)),
+            .block => try io.pwrite(file, &zeros, target.position & ~@as(u64, 4095)),
+            .tail => try io.truncate(file, target.position),
             .file => try io.unlink(path),
         }
     }
@@ -149,22 +149,22 @@ fn harm_closed(seed: u64) !void {
         .corrupt_directory => return,
         else => try testing.expectEqual(.ok, status),
     }
-    try model.check_wild();
-    settle(&model);
-    try model.check_wild();
+    try model.check_no_silent_loss();
+    run_background(&model);
+    try model.check_no_silent_loss();
     try testing.expectEqual(.ok, model.dir.close(true));
     try testing.expectEqual(.ok, model.start());
-    try model.check_wild();
+    try model.check_no_silent_loss();
 }
 
 test "bit rot: zeroed sectors and truncated or missing files never yield wrong bytes (seeds 0 to 149)" {
     const range = model_zig.seeds(0, 150);
-    for (range[0]..range[1]) |seed| try harm_closed(seed);
+    for (range[0]..range[1]) |seed| try erase_while_closed(seed);
 }
 
 /// Injects segment faults that the disk does not report: misdirected, lost or bit-flipped writes,
 /// and stale or bit-flipped reads.
-fn lies(seed: u64) !void {
+fn inject_silent_faults(seed: u64) !void {
     var model: Model = undefined;
     try model.init(seed);
     defer model.deinit();
@@ -181,43 +181,43 @@ fn lies(seed: u64) !void {
             else => |status| try testing.expectEqual(.ok, status),
         }
         try model.rewind(@trunc(model.opened.log_tail));
-        try model.check_wild();
+        try model.check_no_silent_loss();
         for (0..1 + random.uintLessThan(usize, 2)) |_| {
             const fault = ([_]faulty.Fault{ .misdirected, .lost, .bit_flip })[random.uintLessThan(usize, 3)];
-            model.disk.plan(.{
+            model.disk.schedule_fault(.{
                 .site = .pwrite,
                 .fault = fault,
                 .nth = random.uintLessThan(u64, 40),
                 .suffix = ".seg",
             });
         }
-        model.disk.plan(.{
+        model.disk.schedule_fault(.{
             .site = .pread,
             .fault = if (random.boolean()) .stale else .bit_flip,
             .nth = random.uintLessThan(u64, 30),
             .suffix = ".seg",
         });
         for (0..150) |_| try model.step();
-        model.disk.heal();
-        try model.check_wild();
+        model.disk.clear_faults();
+        try model.check_no_silent_loss();
         model.abandon();
-        if (random.boolean()) model.disk.power_cut(.subset) else model.disk.process_kill();
+        if (random.boolean()) model.disk.power_failure(.subset) else model.disk.process_kill();
     }
 }
 
 test "bit rot: lost, misdirected and bit-flipped writes are detected (seeds 0 to 149, 2326, 4681)" {
     const range = model_zig.seeds(0, 150);
-    for (range[0]..range[1]) |seed| try lies(seed);
-    for ([_]u64{ 2326, 4681 }) |seed| try lies(seed);
+    for (range[0]..range[1]) |seed| try inject_silent_faults(seed);
+    for ([_]u64{ 2326, 4681 }) |seed| try inject_silent_faults(seed);
 }
 
-const Overwritten = enum { base, epoch, all };
+const OverwriteScope = enum { base, epoch, all };
 
 /// Destroys a frame header in the active segment, along with something that recovery might use to
 /// infer the frame's offsets:
 /// - `base`, `epoch`: that field of the batch, which the batch CRC does not cover.
 /// - `all`: the whole of a frame that filled an earlier gap, so its log position is misleading.
-fn overwrite(seed: u64, what: Overwritten) !void {
+fn overwrite(seed: u64, scope: OverwriteScope) !void {
     var model: Model = undefined;
     try model.init(seed);
     defer model.deinit();
@@ -225,9 +225,9 @@ fn overwrite(seed: u64, what: Overwritten) !void {
     model.appends_only = true;
     model.sparse = true;
     try testing.expectEqual(.ok, model.start());
-    try model.begin();
+    try model.check_recovery();
     for (0..150) |_| try model.step();
-    settle(&model);
+    run_background(&model);
 
     var prng = std.Random.DefaultPrng.init(seed ^ 0x0fe7);
     const random = prng.random();
@@ -237,22 +237,22 @@ fn overwrite(seed: u64, what: Overwritten) !void {
     const frame = lost: {
         // Skip the last frame: only a later frame proves that the lost one existed.
         const end = store.written.load(.seq_cst);
-        var kept: usize = 0;
+        var candidates: usize = 0;
         var lost: ?model_zig.Frame = null;
         for (&model.streams) |*stream| {
             var stream_end: i64 = 0;
-            for (stream.frames.items) |one| {
-                const fills = one.op.base < stream_end;
-                stream_end = @max(stream_end, one.op.base + one.op.count);
-                if (one.start() < first + 4096 or one.op.log_position >= end) continue;
-                if (what == .all and !fills) continue;
-                kept += 1;
-                if (random.uintLessThan(usize, kept) == 0) lost = one;
+            for (stream.frames.items) |candidate| {
+                const fills_gap = candidate.op.base < stream_end;
+                stream_end = @max(stream_end, candidate.op.base + candidate.op.count);
+                if (candidate.start() < first + 4096 or candidate.op.log_position >= end) continue;
+                if (scope == .all and !fills_gap) continue;
+                candidates += 1;
+                if (random.uintLessThan(usize, candidates) == 0) lost = candidate;
             }
         }
         break :lost lost orelse return;
     };
-    errdefer std.debug.print("seed {d} {any} of the frame at {d}\n", .{ seed, what, frame.start() });
+    errdefer std.debug.print("seed {d} {any} of the frame at {d}\n", .{ seed, scope, frame.start() });
     var path_buffer: [64]u8 = undefined;
     const path = try std.fmt.bufPrintSentinel(&path_buffer, "/data/log/{d:0>10}.seg", .{open.file_id}, 0);
     model.abandon();
@@ -265,9 +265,9 @@ fn overwrite(seed: u64, what: Overwritten) !void {
         var bytes: [16 << 10]u8 = @splat(0);
         const length: usize = @intCast(frame.op.log_position - frame.start());
         const position = frame.start() - first;
-        if (what != .all) _ = try io.pread(file, bytes[0..length], position);
+        if (scope != .all) _ = try io.pread(file, bytes[0..length], position);
         random.bytes(bytes[0..64]);
-        switch (what) {
+        switch (scope) {
             .base => random.bytes(bytes[64..72]),
             .epoch => random.bytes(bytes[76..80]),
             .all => {},
@@ -276,34 +276,34 @@ fn overwrite(seed: u64, what: Overwritten) !void {
     }
     for (0..2) |_| {
         try testing.expectEqual(.ok, model.start());
-        try model.check_wild();
-        settle(&model);
-        try model.check_wild();
+        try model.check_no_silent_loss();
+        run_background(&model);
+        try model.check_no_silent_loss();
         try testing.expectEqual(.ok, model.dir.close(true));
-        model.open = false;
+        model.is_open = false;
     }
 }
 
 test "bit rot: recovery does not trust unchecksummed fields of a lost frame (seeds 0 to 49)" {
     const range = model_zig.seeds(0, 50);
     for (range[0]..range[1]) |seed| {
-        for (std.enums.values(Overwritten)) |what| try overwrite(seed, what);
+        for (std.enums.values(OverwriteScope)) |scope| try overwrite(seed, scope);
     }
 }
 
 test "bit rot: a bit flip in a closed store loses at most one batch (seeds 0 to 149)" {
     const range = model_zig.seeds(0, 150);
-    for (range[0]..range[1]) |seed| try rot_closed(seed);
+    for (range[0]..range[1]) |seed| try flip_while_closed(seed);
 }
 
 test "bit rot: a bit flip in an open store loses at most one batch (seeds 0 to 149)" {
     const range = model_zig.seeds(0, 150);
-    for (range[0]..range[1]) |seed| try rot_open(seed);
+    for (range[0]..range[1]) |seed| try flip_while_open(seed);
 }
 
 /// Crashes and flips a bit below the durable mark. Recovery must treat it as corruption instead of
 /// truncating it as a torn write.
-fn rot_cut(seed: u64) !void {
+fn flip_below_durable_mark(seed: u64) !void {
     var model: Model = undefined;
     try build(&model, seed, 200);
     defer model.deinit();
@@ -322,7 +322,7 @@ fn rot_cut(seed: u64) !void {
     const path = try std.fmt.bufPrint(&path_buffer, "/data/log/{d:0>10}.seg", .{open.file_id});
     const position = open.first_position;
     model.abandon();
-    if (random.boolean()) model.disk.power_cut(.subset) else model.disk.process_kill();
+    if (random.boolean()) model.disk.power_failure(.subset) else model.disk.process_kill();
     if (!model.sync_always or !synced or proven <= first) return;
     const at = first + random.uintLessThan(u64, proven - first);
     errdefer std.debug.print("seed {d} {s} position {d}\n", .{ seed, path, at - position });
@@ -331,10 +331,10 @@ fn rot_cut(seed: u64) !void {
     const tail: u64 = @trunc(model.opened.log_tail);
     try testing.expect(tail >= model.durable);
     try model.rewind(tail);
-    try model.check_damaged(1);
+    try model.check_bounded_loss(1);
 }
 
 test "bit rot: recovery never truncates below the durable mark (seeds 0 to 149)" {
     const range = model_zig.seeds(0, 150);
-    for (range[0]..range[1]) |seed| try rot_cut(seed);
+    for (range[0]..range[1]) |seed| try flip_below_durable_mark(seed);
 }

@@ -10,11 +10,11 @@ const Model = model_zig.Model;
 const Fault = faulty.Fault;
 const Site = faulty.Site;
 
-const lives = 2;
+const boots = 2;
 const steps = 120;
 
 /// Number of injected faults, by I/O call and fault type.
-const Struck = std.EnumArray(Site, std.EnumArray(Fault, u32));
+const Coverage = std.EnumArray(Site, std.EnumArray(Fault, u32));
 
 /// Runs with one scheduled fault, then verifies a fault-free boot. Returns whether the fault fired.
 fn run(seed: u64, site: Site, fault: Fault, nth: u64) !bool {
@@ -23,34 +23,34 @@ fn run(seed: u64, site: Site, fault: Fault, nth: u64) !bool {
     defer model.deinit();
 
     errdefer std.debug.print("seed {d} site {any} fault {any} nth {d}\n", .{ seed, site, fault, nth });
-    model.tolerant = true;
+    model.allow_read_errors = true;
     model.interleaved = seed % 2 == 1;
     model.mapped = site == .map_read;
-    model.disk.plan(.{ .site = site, .fault = fault, .nth = nth });
-    for (0..lives) |_| {
+    model.disk.schedule_fault(.{ .site = site, .fault = fault, .nth = nth });
+    for (0..boots) |_| {
         if (model.start() == .ok) {
-            try model.begin();
-            try live(&model, site);
+            try model.check_recovery();
+            try run_workload(&model, site);
             // Let the maintenance thread record the failure before the crash.
             for (0..4) |_| model.run_thread(.maintenance);
             model.abandon();
         }
-        if (!model.disk.power) {
-            model.disk.power_cut(.subset);
+        if (!model.disk.has_power) {
+            model.disk.power_failure(.subset);
         } else {
             model.disk.process_kill();
         }
     }
-    const struck = model.disk.plans_count == 0;
-    model.disk.heal();
-    model.tolerant = false;
+    const fired = model.disk.scheduled_count == 0;
+    model.disk.clear_faults();
+    model.allow_read_errors = false;
     try model.start_and_check();
     for (0..steps) |_| try model.step();
     try testing.expect(!model.dir.log.has_failed());
-    return struck;
+    return fired;
 }
 
-fn live(model: *Model, site: Site) !void {
+fn run_workload(model: *Model, site: Site) !void {
     for (0..steps) |_| try model.step();
     if (site != .unlink) return;
     // Unlink is called only when a segment is recycled, which takes a trim and then a checkpoint.
@@ -61,14 +61,14 @@ fn live(model: *Model, site: Site) !void {
     }
 }
 
-fn sweep(fault: Fault, seed_first: u64, places: u64, struck: *Struck) !void {
+fn sweep(fault: Fault, seed_first: u64, attempts: u64, coverage: *Coverage) !void {
     for (std.enums.values(Site)) |site| {
         if (!fault.applies(site)) continue;
         // Small values of `nth` hit startup; larger ones hit normal operation.
         var nth: u64 = 0;
-        for (0..places) |place| {
-            if (try run(seed_first + place, site, fault, nth)) {
-                struck.getPtr(site).getPtr(fault).* += 1;
+        for (0..attempts) |attempt| {
+            if (try run(seed_first + attempt, site, fault, nth)) {
+                coverage.getPtr(site).getPtr(fault).* += 1;
                 nth += 1 + nth / 3;
             } else if (nth > 0) break;
         }
@@ -76,33 +76,33 @@ fn sweep(fault: Fault, seed_first: u64, places: u64, struck: *Struck) !void {
 }
 
 test "fault: acknowledged data survives every failure of every I/O call" {
-    var struck: Struck = .initFill(.initFill(0));
-    try sweep(.power_off, 1000, 14, &struck);
-    try sweep(.io, 2000, 14, &struck);
-    try sweep(.no_space, 3000, 14, &struck);
-    try sweep(.short_write, 4000, 20, &struck);
-    if (std.c.getenv("PYRALOG_FAULTS") != null) print(&struck);
+    var coverage: Coverage = .initFill(.initFill(0));
+    try sweep(.power_off, 1000, 14, &coverage);
+    try sweep(.io, 2000, 14, &coverage);
+    try sweep(.no_space, 3000, 14, &coverage);
+    try sweep(.short_write, 4000, 20, &coverage);
+    if (std.c.getenv("PYRALOG_FAULTS") != null) print(&coverage);
     // Check coverage: every applicable fault must have fired.
     for (std.enums.values(Site)) |site| {
-        for (swept) |fault| {
+        for (tested_faults) |fault| {
             if (!fault.applies(site)) continue;
             errdefer std.debug.print("{any} was never injected with {any}\n", .{ site, fault });
-            try testing.expect(struck.get(site).get(fault) > 0);
+            try testing.expect(coverage.get(site).get(fault) > 0);
         }
     }
 }
 
-const swept = [_]Fault{ .power_off, .io, .no_space, .short_write };
+const tested_faults = [_]Fault{ .power_off, .io, .no_space, .short_write };
 
 /// Prints the coverage table. Enabled by `PYRALOG_FAULTS=1`.
-fn print(struck: *const Struck) void {
+fn print(coverage: *const Coverage) void {
     std.debug.print("\n{s:<12}", .{"call"});
-    for (swept) |fault| std.debug.print("{s:>12}", .{@tagName(fault)});
+    for (tested_faults) |fault| std.debug.print("{s:>12}", .{@tagName(fault)});
     for (std.enums.values(Site)) |site| {
         std.debug.print("\n{s:<12}", .{@tagName(site)});
-        for (swept) |fault| {
+        for (tested_faults) |fault| {
             if (fault.applies(site)) {
-                std.debug.print("{d:>12}", .{struck.get(site).get(fault)});
+                std.debug.print("{d:>12}", .{coverage.get(site).get(fault)});
             } else {
                 std.debug.print("{s:>12}", .{"-"});
             }
@@ -113,7 +113,7 @@ fn print(struck: *const Struck) void {
 
 /// An interrupted segment roll leaves a file without a header. Recovery may reuse that file only
 /// after successfully reading it and finding it blank.
-fn cannot_look(site: Site) !void {
+fn check_unreadable_file(site: Site) !void {
     var model: Model = undefined;
     try model.init(5);
     defer model.deinit();
@@ -121,7 +121,7 @@ fn cannot_look(site: Site) !void {
     try testing.expectEqual(.ok, model.start());
     for (0..50) |_| try model.step();
     try testing.expectEqual(.ok, model.dir.close(true));
-    model.open = false;
+    model.is_open = false;
     const path = "/data/log/0000000077.seg";
     {
         const io = &model.dir.io;
@@ -132,10 +132,10 @@ fn cannot_look(site: Site) !void {
     }
     // Recovery opens and reads the file three times: header, first frame, and zero check.
     for (0..3) |nth| {
-        model.disk.plan(.{ .site = site, .fault = .io, .nth = nth, .suffix = "77.seg" });
+        model.disk.schedule_fault(.{ .site = site, .fault = .io, .nth = nth, .suffix = "77.seg" });
         // The suffix matches the file's original name for reads, and the given path for opens.
         try testing.expectEqual(.io, model.start());
-        try testing.expectEqual(0, model.disk.plans_count);
+        try testing.expectEqual(0, model.disk.scheduled_count);
     }
     try testing.expectEqual(.ok, model.start());
     const state = model.dir.log.segments.segments[77].state;
@@ -143,6 +143,6 @@ fn cannot_look(site: Site) !void {
 }
 
 test "fault: an unreadable segment file is not treated as blank" {
-    try cannot_look(.open);
-    try cannot_look(.pread);
+    try check_unreadable_file(.open);
+    try check_unreadable_file(.pread);
 }

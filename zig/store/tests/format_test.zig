@@ -14,10 +14,10 @@ fn build(model: *Model) !void {
     errdefer model.deinit();
 
     try testing.expectEqual(.ok, model.start());
-    try model.begin();
+    try model.check_recovery();
     for (0..300) |_| try model.step();
     try testing.expectEqual(.ok, model.dir.close(true));
-    model.open = false;
+    model.is_open = false;
 }
 
 const Patch = struct {

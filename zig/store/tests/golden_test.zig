@@ -39,7 +39,7 @@ const streams_count = 3;
 const batches_count = 14;
 
 /// Header of an entry in the golden file: either a data directory file or an expected batch.
-const Item = extern struct {
+const EntryHeader = extern struct {
     kind: enum(u32) { file, batch },
     /// Length of the file name. The name is followed by `bytes` bytes of content, without a file's
     /// trailing zeros.
@@ -50,11 +50,11 @@ const Item = extern struct {
     value: u64,
 };
 
-const Part = struct { item: Item, name: []const u8, bytes: []const u8 };
+const GoldenEntry = struct { header: EntryHeader, name: []const u8, bytes: []const u8 };
 
 const Golden = struct {
     content: []u8,
-    parts: []Part,
+    parts: []GoldenEntry,
 
     fn load() !Golden {
         var io: io_layer.Real = .{};
@@ -64,20 +64,20 @@ const Golden = struct {
         const content = try testing.allocator.alloc(u8, @intCast(try io.size(file)));
         errdefer testing.allocator.free(content);
         try testing.expectEqual(content.len, try io.pread(file, content, 0));
-        var parts: std.ArrayList(Part) = .empty;
+        var parts: std.ArrayList(GoldenEntry) = .empty;
         errdefer parts.deinit(testing.allocator);
         var at: usize = 0;
         while (at < content.len) {
-            const item = std.mem.bytesToValue(Item, content[at..][0..@sizeOf(Item)]);
-            at += @sizeOf(Item);
-            const name = content[at..][0..item.name_bytes];
-            at += item.name_bytes;
+            const header = std.mem.bytesToValue(EntryHeader, content[at..][0..@sizeOf(EntryHeader)]);
+            at += @sizeOf(EntryHeader);
+            const name = content[at..][0..header.name_bytes];
+            at += header.name_bytes;
             try parts.append(testing.allocator, .{
-                .item = item,
+                .header = header,
                 .name = name,
-                .bytes = content[at..][0..item.bytes],
+                .bytes = content[at..][0..header.bytes],
             });
-            at += item.bytes;
+            at += header.bytes;
         }
         return .{ .content = content, .parts = try parts.toOwnedSlice(testing.allocator) };
     }
@@ -89,59 +89,59 @@ const Golden = struct {
 };
 
 /// An instance of the golden store on its own simulated disk.
-const Life = struct {
+const Fixture = struct {
     disk: faulty.Disk,
     dir: *DataDir,
     opened: abi.OpenResult = .{},
     open: bool = false,
 
-    fn init(life: *Life, dir: *DataDir) void {
-        life.* = .{ .disk = .init(std.heap.c_allocator, .{ .seed = 1 }), .dir = dir };
-        life.dir.io = .{ .disk = &life.disk };
-        life.dir.threads = false;
-        life.dir.wall_ms = null;
+    fn init(fixture: *Fixture, dir: *DataDir) void {
+        fixture.* = .{ .disk = .init(std.heap.c_allocator, .{ .seed = 1 }), .dir = dir };
+        fixture.dir.io = .{ .disk = &fixture.disk };
+        fixture.dir.threads = false;
+        fixture.dir.wall_ms = null;
     }
 
-    fn deinit(life: *Life) void {
-        if (life.open) _ = life.dir.close(true);
-        life.disk.deinit();
+    fn deinit(fixture: *Fixture) void {
+        if (fixture.open) _ = fixture.dir.close(true);
+        fixture.disk.deinit();
     }
 
-    fn put(life: *Life, golden: *const Golden) !void {
-        const io = &life.dir.io;
+    fn restore(fixture: *Fixture, golden: *const Golden) !void {
+        const io = &fixture.dir.io;
         for ([_][:0]const u8{ "/data", "/data/log", "/data/meta" }) |path| try io.make_dir(path);
         for (golden.parts) |part| {
-            if (part.item.kind != .file) continue;
-            const file = try io.open(try z(part.name), .create_or_open);
+            if (part.header.kind != .file) continue;
+            const file = try io.open(try to_sentinel(part.name), .create_or_open);
             try io.pwrite(file, part.bytes, 0);
-            try io.truncate(file, part.item.value);
+            try io.truncate(file, part.header.value);
             try io.sync(file);
             io.close(file);
         }
-        life.disk.process_kill();
+        fixture.disk.process_kill();
     }
 
-    fn start(life: *Life) Status {
-        life.opened = .{};
-        const status = life.dir.open("/data", &options, &life.opened);
-        life.open = status == .ok;
+    fn start(fixture: *Fixture) Status {
+        fixture.opened = .{};
+        const status = fixture.dir.open("/data", &options, &fixture.opened);
+        fixture.open = status == .ok;
         return status;
     }
 
-    fn work(life: *Life) void {
-        const store = &life.dir.log;
+    fn run_background(fixture: *Fixture) void {
+        const store = &fixture.dir.log;
         for (0..12) |_| {
             _ = Store.Writer.step(store);
             _ = Store.Flusher.step(store);
             _ = Store.Maintenance.step(store);
-            life.disk.clock_ns += std.time.ns_per_ms;
+            fixture.disk.clock_ns += std.time.ns_per_ms;
         }
     }
 
     const Read = struct { status: Status, bytes: []const u8 };
 
-    fn read(life: *Life, stream: u32, offset: i64, end: i64, buffer: []u8) !Read {
-        const store = &life.dir.log;
+    fn read(fixture: *Fixture, stream: u32, offset: i64, end: i64, buffer: []u8) !Read {
+        const store = &fixture.dir.log;
         try testing.expectEqual(.ok, Store.Reader.submit(store, .read, 5, .{
             .stream = stream,
             .offset = offset,
@@ -162,50 +162,50 @@ const Life = struct {
         }
     }
 
-    const Harm = struct { lost: u32 = 0, missing: u32 = 0, stale: bool = false };
+    const Loss = struct { lost: u32 = 0, missing: u32 = 0, stale: bool = false };
 
     /// Reads every expected batch and counts the losses. Fails if a read returns wrong bytes.
-    fn compare(life: *Life, golden: *const Golden) !Harm {
-        var harm: Harm = .{};
+    fn compare(fixture: *Fixture, golden: *const Golden) !Loss {
+        var loss: Loss = .{};
         for (golden.parts) |part| {
-            if (part.item.kind != .batch) continue;
+            if (part.header.kind != .batch) continue;
             var entry: abi.StreamEntry = undefined;
-            if (life.dir.log.stream_read(part.item.stream, &entry) != .ok) {
-                harm.stale = true;
+            if (fixture.dir.log.stream_read(part.header.stream, &entry) != .ok) {
+                loss.stale = true;
                 continue;
             }
-            const base: i64 = @intCast(part.item.value);
+            const base: i64 = @intCast(part.header.value);
             const end: i64 = @trunc(entry.end);
             if (base >= end) {
-                harm.missing += 1;
+                loss.missing += 1;
                 continue;
             }
             var buffer: [4 << 10]u8 = undefined;
-            const got = try life.read(part.item.stream, base, end, &buffer);
-            switch (got.status) {
-                .ok => try testing.expectEqualSlices(u8, part.bytes, got.bytes),
-                .corrupt => harm.lost += 1,
+            const actual = try fixture.read(part.header.stream, base, end, &buffer);
+            switch (actual.status) {
+                .ok => try testing.expectEqualSlices(u8, part.bytes, actual.bytes),
+                .corrupt => loss.lost += 1,
                 else => {
-                    std.debug.print("status {any}\n", .{got.status});
-                    return error.LostWithoutAWord;
+                    std.debug.print("status {any}\n", .{actual.status});
+                    return error.UnexpectedReadStatus;
                 },
             }
         }
-        return harm;
+        return loss;
     }
 };
 
 var name_buffer: [128]u8 = undefined;
 
-fn z(name: []const u8) ![:0]const u8 {
+fn to_sentinel(name: []const u8) ![:0]const u8 {
     return std.fmt.bufPrintSentinel(&name_buffer, "{s}", .{name}, 0);
 }
 
-fn open_dir() ![]DataDir {
+fn reserve_dir() ![]DataDir {
     return memory.reserve(DataDir, 1);
 }
 
-fn recording() bool {
+fn is_recording() bool {
     const value = std.c.getenv("PYRALOG_GOLDEN") orelse return false;
     return std.mem.eql(u8, std.mem.span(value), "record");
 }
@@ -215,32 +215,32 @@ fn recording() bool {
 fn record(dir: *DataDir) !void {
     var served: std.ArrayList(u8) = .empty;
     defer served.deinit(testing.allocator);
-    var life: Life = undefined;
-    life.init(dir);
-    defer life.deinit();
+    var fixture: Fixture = undefined;
+    fixture.init(dir);
+    defer fixture.deinit();
 
     var ends: [streams_count]i64 = @splat(0);
-    for (0..2) |turn| {
-        try testing.expectEqual(.ok, life.start());
-        for (0..batches_count) |nth| try record_one(&life, &served, &ends, turn * batches_count + nth);
-        for (0..20) |_| life.work();
+    for (0..2) |boot| {
+        try testing.expectEqual(.ok, fixture.start());
+        for (0..batches_count) |nth| try record_one(&fixture, &served, &ends, boot * batches_count + nth);
+        for (0..20) |_| fixture.run_background();
         try testing.expectEqual(.ok, dir.close(true));
-        life.open = false;
+        fixture.open = false;
     }
     var all: std.ArrayList(u8) = .empty;
     defer all.deinit(testing.allocator);
-    for (life.disk.names.now.items) |name| {
+    for (fixture.disk.names.current.items) |name| {
         const inode = name.inode orelse continue;
         if (std.mem.endsWith(u8, name.path, "LOCK") or std.mem.endsWith(u8, name.path, "reserve")) continue;
-        const bytes = try testing.allocator.alloc(u8, @intCast(inode.size_now));
+        const bytes = try testing.allocator.alloc(u8, @intCast(inode.size_current));
         defer testing.allocator.free(bytes);
-        _ = inode.read(.now, bytes, 0);
+        _ = inode.read(.current, bytes, 0);
         const used = std.mem.trimEnd(u8, bytes, "\x00");
-        try all.appendSlice(testing.allocator, std.mem.asBytes(&Item{
+        try all.appendSlice(testing.allocator, std.mem.asBytes(&EntryHeader{
             .kind = .file,
             .name_bytes = @intCast(name.path.len),
             .bytes = @intCast(used.len),
-            .value = inode.size_now,
+            .value = inode.size_current,
         }));
         try all.appendSlice(testing.allocator, name.path);
         try all.appendSlice(testing.allocator, used);
@@ -254,8 +254,8 @@ fn record(dir: *DataDir) !void {
     try io.pwrite(file, all.items, 0);
 }
 
-fn record_one(life: *Life, served: *std.ArrayList(u8), ends: []i64, nth: usize) !void {
-    const store = &life.dir.log;
+fn record_one(fixture: *Fixture, served: *std.ArrayList(u8), ends: []i64, nth: usize) !void {
+    const store = &fixture.dir.log;
     const at = nth % streams_count;
     var topic_id: [16]u8 = @splat(@intCast(at + 1));
     var entry: abi.StreamEntry = undefined;
@@ -280,7 +280,7 @@ fn record_one(life: *Life, served: *std.ArrayList(u8), ends: []i64, nth: usize) 
     }, &appended));
     std.mem.writeInt(i64, bytes[0..8], ends[at], .big);
     std.mem.writeInt(u32, bytes[12..16], 1, .big);
-    try served.appendSlice(testing.allocator, std.mem.asBytes(&Item{
+    try served.appendSlice(testing.allocator, std.mem.asBytes(&EntryHeader{
         .kind = .batch,
         .bytes = @intCast(bytes.len),
         .stream = entry.stream,
@@ -288,35 +288,35 @@ fn record_one(life: *Life, served: *std.ArrayList(u8), ends: []i64, nth: usize) 
     }));
     try served.appendSlice(testing.allocator, bytes);
     ends[at] += count;
-    if (nth % 3 == 2) life.work();
+    if (nth % 3 == 2) fixture.run_background();
 }
 
 test "golden: the recorded store serves every expected batch" {
-    const dirs = try open_dir();
+    const dirs = try reserve_dir();
     defer memory.release(DataDir, dirs);
-    if (recording()) try record(&dirs[0]);
+    if (is_recording()) try record(&dirs[0]);
     var golden = try Golden.load();
     defer golden.deinit();
 
-    var life: Life = undefined;
-    life.init(&dirs[0]);
-    defer life.deinit();
+    var fixture: Fixture = undefined;
+    fixture.init(&dirs[0]);
+    defer fixture.deinit();
 
-    try life.put(&golden);
-    try testing.expectEqual(.ok, life.start());
-    try testing.expectEqual(1, life.opened.boot_kind);
-    try testing.expectEqual(Life.Harm{}, try life.compare(&golden));
+    try fixture.restore(&golden);
+    try testing.expectEqual(.ok, fixture.start());
+    try testing.expectEqual(1, fixture.opened.boot_kind);
+    try testing.expectEqual(Fixture.Loss{}, try fixture.compare(&golden));
 }
 
 /// Returns the next position to corrupt, or null if the entry is a batch or a metadata store file.
 /// Sampling is enough for index and checkpoint blocks, which have one checksum each, and for the
 /// padding between the two copies of a segment header.
-fn next_place(part: Part, position: usize) ?usize {
-    if (part.item.kind != .file or std.mem.startsWith(u8, part.name, "/data/meta")) return null;
-    const header = position < 80 or (position >= 2048 and position < 2128);
-    const frames = position >= 4096;
-    const each = std.mem.endsWith(u8, part.name, ".seg") and (header or frames);
-    if (each) return position + 1;
+fn next_position(part: GoldenEntry, position: usize) ?usize {
+    if (part.header.kind != .file or std.mem.startsWith(u8, part.name, "/data/meta")) return null;
+    const in_header = position < 80 or (position >= 2048 and position < 2128);
+    const in_frames = position >= 4096;
+    const is_exhaustive = std.mem.endsWith(u8, part.name, ".seg") and (in_header or in_frames);
+    if (is_exhaustive) return position + 1;
     // Do not skip the start of a region that is tested byte by byte.
     const step = position + 41;
     for ([_]usize{ 2048, 4096 }) |stop| if (position < stop and step > stop) return stop;
@@ -324,7 +324,7 @@ fn next_place(part: Part, position: usize) ?usize {
 }
 
 test "golden: a bit flip in any byte loses at most the batch that contains it" {
-    const dirs = try open_dir();
+    const dirs = try reserve_dir();
     defer memory.release(DataDir, dirs);
     var golden = try Golden.load();
     defer golden.deinit();
@@ -333,29 +333,29 @@ test "golden: a bit flip in any byte loses at most the batch that contains it" {
     var lost: u32 = 0;
     for (golden.parts) |part| {
         var position: usize = 0;
-        while (position < part.bytes.len) : (position = next_place(part, position).?) {
-            if (next_place(part, position) == null) break;
+        while (position < part.bytes.len) : (position = next_position(part, position).?) {
+            if (next_position(part, position) == null) break;
             const bit: u3 = @truncate(position *% 5 +% 3);
             errdefer std.debug.print("{s} position {d} bit {d}\n", .{ part.name, position, bit });
-            var life: Life = undefined;
-            life.init(&dirs[0]);
-            defer life.deinit();
+            var fixture: Fixture = undefined;
+            fixture.init(&dirs[0]);
+            defer fixture.deinit();
 
-            try life.put(&golden);
-            life.disk.flip_bit(part.name, position, bit);
-            try testing.expectEqual(.ok, life.start());
-            var harm = try life.compare(&golden);
-            if (harm.lost > 1) {
+            try fixture.restore(&golden);
+            fixture.disk.flip_bit(part.name, position, bit);
+            try testing.expectEqual(.ok, fixture.start());
+            var loss = try fixture.compare(&golden);
+            if (loss.lost > 1) {
                 // Reads through a corrupt segment index fail until it is rebuilt.
                 try testing.expect(std.mem.endsWith(u8, part.name, ".index"));
-                for (0..4) |_| life.work();
-                harm = try life.compare(&golden);
+                for (0..4) |_| fixture.run_background();
+                loss = try fixture.compare(&golden);
             }
-            try testing.expect(!harm.stale);
-            try testing.expectEqual(0, harm.missing);
-            try testing.expect(harm.lost <= 1);
+            try testing.expect(!loss.stale);
+            try testing.expectEqual(0, loss.missing);
+            try testing.expect(loss.lost <= 1);
             flips += 1;
-            lost += harm.lost;
+            lost += loss.lost;
         }
     }
     try testing.expect(flips > 6000);
@@ -363,37 +363,37 @@ test "golden: a bit flip in any byte loses at most the batch that contains it" {
 }
 
 test "golden: a truncated file never causes silent data loss or wrong bytes" {
-    const dirs = try open_dir();
+    const dirs = try reserve_dir();
     defer memory.release(DataDir, dirs);
     var golden = try Golden.load();
     defer golden.deinit();
 
     for (golden.parts) |part| {
         var size: usize = 0;
-        while (size < part.bytes.len) : (size = next_place(part, size).?) {
-            if (next_place(part, size) == null) break;
+        while (size < part.bytes.len) : (size = next_position(part, size).?) {
+            if (next_position(part, size) == null) break;
             errdefer std.debug.print("{s} truncated at {d}\n", .{ part.name, size });
-            var life: Life = undefined;
-            life.init(&dirs[0]);
-            defer life.deinit();
+            var fixture: Fixture = undefined;
+            fixture.init(&dirs[0]);
+            defer fixture.deinit();
 
-            try life.put(&golden);
+            try fixture.restore(&golden);
             {
-                const io = &life.dir.io;
-                const file = try io.open(try z(part.name), .read_write);
+                const io = &fixture.dir.io;
+                const file = try io.open(try to_sentinel(part.name), .read_write);
                 defer io.close(file);
 
                 try io.truncate(file, size);
             }
-            switch (life.start()) {
+            switch (fixture.start()) {
                 .ok => {},
                 // If irreplaceable state is lost, open must fail instead of starting fresh.
                 .corrupt_directory => continue,
                 else => |status| try testing.expectEqual(.ok, status),
             }
-            const harm = try life.compare(&golden);
-            const known = life.dir.log.corruption.count > 0;
-            if (harm.missing > 0 or harm.stale) try testing.expect(known);
+            const loss = try fixture.compare(&golden);
+            const is_detected = fixture.dir.log.corruption.count > 0;
+            if (loss.missing > 0 or loss.stale) try testing.expect(is_detected);
         }
     }
 }

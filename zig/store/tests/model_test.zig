@@ -9,20 +9,20 @@ const seeds = model_zig.seeds;
 
 const History = struct { scrubbed_bytes: u64 = 0, switches: u64 = 0, hash: u64 = 0 };
 
-fn run(seed: u64, lives: u32, steps: u32) !History {
+fn run(seed: u64, boots: u32, steps: u32) !History {
     var model: Model = undefined;
     try model.init(seed);
     defer model.deinit();
 
     errdefer std.debug.print("seed {d}\n", .{seed});
-    model.scrubbed = seed % 2 == 1;
+    model.scrub_enabled = seed % 2 == 1;
     // Batches have up to 12 KiB, so some are larger than this ring.
     if (seed % 3 == 2) model.ring_bytes = 8 << 10;
     model.interleaved = true;
     var history: History = .{};
-    for (0..lives) |_| {
+    for (0..boots) |_| {
         try model.start_and_check();
-        try live(&model, steps, &history);
+        try run_boot(&model, steps, &history);
     }
     try model.start_and_check();
     history.switches = model.switches;
@@ -32,24 +32,24 @@ fn run(seed: u64, lives: u32, steps: u32) !History {
 
 /// Runs one boot of at most `steps` steps. Half of the boots schedule a power failure at a random
 /// I/O call.
-fn live(model: *Model, steps: u32, history: *History) !void {
-    const random = model.order.random();
+fn run_boot(model: *Model, steps: u32, history: *History) !void {
+    const random = model.schedule_prng.random();
     const sites = [_]faulty.Site{ .pwrite, .sync_data, .sync, .rename, .unlink, .sync_dir };
-    model.tolerant = random.boolean();
-    if (model.tolerant) model.disk.plan(.{
+    model.allow_read_errors = random.boolean();
+    if (model.allow_read_errors) model.disk.schedule_fault(.{
         .site = sites[random.uintLessThan(usize, sites.len)],
         .fault = .power_off,
         .nth = random.uintLessThan(u64, 60),
     });
     for (0..steps) |_| {
         try model.step();
-        if (!model.disk.power) break;
+        if (!model.disk.has_power) break;
     }
-    model.disk.heal();
-    model.tolerant = false;
-    if (!model.disk.power) {
+    model.disk.clear_faults();
+    model.allow_read_errors = false;
+    if (!model.disk.has_power) {
         model.abandon();
-        return model.disk.power_cut(if (random.boolean()) .subset else .none);
+        return model.disk.power_failure(if (random.boolean()) .subset else .none);
     }
     const counters = &model.dir.log.counters;
     history.scrubbed_bytes += counters.scrubbed_bytes.load(.monotonic);

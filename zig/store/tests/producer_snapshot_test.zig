@@ -72,10 +72,10 @@ const Node = struct {
         try node.start();
     }
 
-    fn power_cut(node: *Node) !void {
+    fn power_failure(node: *Node) !void {
         node.dir.log.deinit();
         node.dir.meta.deinit();
-        node.disk.power_cut(.none);
+        node.disk.power_failure(.none);
         try node.start();
     }
 
@@ -83,7 +83,7 @@ const Node = struct {
         return &node.dir.log;
     }
 
-    fn work(node: *Node) void {
+    fn run_background(node: *Node) void {
         for (0..30) |_| {
             _ = Store.Writer.step(node.log());
             _ = Store.Flusher.step(node.log());
@@ -107,12 +107,12 @@ const Node = struct {
             }, &appended);
             if (status == .ok) break;
             try testing.expectEqual(.full, status);
-            node.work();
+            node.run_background();
         }
         node.end += 1;
     }
 
-    fn producer_snapshot(node: *Node, state: []const u8) !void {
+    fn write_snapshot(node: *Node, state: []const u8) !void {
         var appended: abi.AppendResult = undefined;
         try testing.expectEqual(.ok, Store.Append.producer_snapshot(node.log(), .{
             .stream = node.id,
@@ -121,7 +121,7 @@ const Node = struct {
         }, &appended));
     }
 
-    fn later(node: *Node, kind: @import("../read/reader.zig").Kind, from: i64, out: []u8) !abi.Completion {
+    fn read_async(node: *Node, kind: @import("../read/reader.zig").Kind, from: i64, out: []u8) !abi.Completion {
         try testing.expectEqual(.ok, Store.Reader.submit(node.log(), kind, 1, .{
             .stream = node.id,
             .offset = from,
@@ -146,7 +146,7 @@ const Node = struct {
     /// Expects the latest producer snapshot to contain `state` and to cover offsets below `at`.
     fn expect(node: *Node, at: i64, state: []const u8) !void {
         var bytes: [20 << 10]u8 = undefined;
-        const found = try node.later(.producer_snapshot, 0, &bytes);
+        const found = try node.read_async(.producer_snapshot, 0, &bytes);
         try testing.expectEqual(@backingInt(abi.CompletionKind.producer_snapshot), found.kind);
         try testing.expectEqual(0, found.status);
         try testing.expectEqual(@as(f64, @floatFromInt(at)), found.first_offset);
@@ -155,16 +155,16 @@ const Node = struct {
 
     fn expect_none(node: *Node, status: Status) !void {
         var bytes: [20 << 10]u8 = undefined;
-        const found = try node.later(.producer_snapshot, 0, &bytes);
+        const found = try node.read_async(.producer_snapshot, 0, &bytes);
         try testing.expectEqual(@backingInt(status), found.status);
         try testing.expectEqual(0, found.bytes);
     }
 
     /// Appends until all earlier frames are in sealed segments covered by a checkpoint.
-    fn age(node: *Node) !void {
+    fn seal_and_checkpoint(node: *Node) !void {
         for (0..300) |_| try node.append(-1, 1000, true);
         node.disk.clock_ns += 61 * std.time.ns_per_s;
-        node.work();
+        node.run_background();
         try testing.expect(node.log().checkpoint.count > 0);
     }
 };
@@ -176,18 +176,18 @@ test "producer snapshot: the latest is read from the ring, from disk, and after 
 
     try node.expect_none(.absent);
     for (0..10) |_| try node.append(7, 100, true);
-    try node.producer_snapshot("first");
+    try node.write_snapshot("first");
     try node.expect(10, "first");
     for (0..5) |_| try node.append(7, 100, true);
     // Larger than a read slot.
     const large: [9000]u8 = @splat(3);
-    try node.producer_snapshot(&large);
+    try node.write_snapshot(&large);
     try node.expect(15, &large);
-    node.work();
+    node.run_background();
     try node.kill();
     try testing.expectEqual(15, node.end);
     try node.expect(15, &large);
-    try node.age();
+    try node.seal_and_checkpoint();
     try node.expect(15, &large);
     try node.kill();
     try node.expect(15, &large);
@@ -202,18 +202,18 @@ test "producer snapshot: losing an unsynced snapshot falls back to the previous 
     defer node.deinit();
 
     for (0..3) |_| try node.append(7, 100, true);
-    try node.producer_snapshot("kept");
+    try node.write_snapshot("kept");
     try node.append(7, 100, true);
     _ = Store.Writer.step(node.log());
     try testing.expectEqual(node.log().staged.load(.seq_cst), node.log().durable.load(.seq_cst));
     try node.append(7, 100, false);
-    try node.producer_snapshot("torn");
+    try node.write_snapshot("torn");
     const synced = node.log().durable.load(.seq_cst);
     _ = Store.Writer.step(node.log());
     // Writing a snapshot must not trigger a sync.
     try testing.expectEqual(synced, node.log().durable.load(.seq_cst));
     try node.expect(5, "torn");
-    try node.power_cut();
+    try node.power_failure();
     try testing.expectEqual(4, node.end);
     try node.expect(3, "kept");
 }
@@ -224,14 +224,14 @@ test "producer snapshot: does not pin its segment and is dropped when that is re
     defer node.deinit();
 
     for (0..10) |_| try node.append(7, 100, true);
-    try node.producer_snapshot("old");
-    try node.age();
+    try node.write_snapshot("old");
+    try node.seal_and_checkpoint();
     try node.expect(10, "old");
     var appended: abi.AppendResult = undefined;
     try testing.expectEqual(.ok, Store.Append.trim(node.log(), node.id, 200, &appended));
     var stats: abi.Stats = undefined;
     for (0..20) |_| {
-        node.work();
+        node.run_background();
         node.disk.clock_ns += 2 * std.time.ns_per_s;
         try testing.expectEqual(.ok, node.log().stats_read(&stats));
         if (stats.segments_recycled > 0) break;
@@ -240,10 +240,10 @@ test "producer snapshot: does not pin its segment and is dropped when that is re
     // The snapshot must be absent even though its bytes have not been overwritten yet.
     try node.expect_none(.absent);
     node.disk.clock_ns += 61 * std.time.ns_per_s;
-    node.work();
+    node.run_background();
     try node.kill();
     try node.expect_none(.absent);
-    try node.producer_snapshot("new");
+    try node.write_snapshot("new");
     try node.expect(node.end, "new");
 }
 
@@ -253,48 +253,48 @@ test "producer snapshot: is invalidated by truncation and by stream deletion" {
     defer node.deinit();
 
     for (0..10) |_| try node.append(7, 100, true);
-    try node.producer_snapshot("cut");
+    try node.write_snapshot("truncated");
     var appended: abi.AppendResult = undefined;
     try testing.expectEqual(.ok, Store.Append.truncate(node.log(), node.id, 1, 6, &appended));
     node.end = 6;
     try node.expect_none(.absent);
-    node.work();
+    node.run_background();
     try node.kill();
     try testing.expectEqual(6, node.end);
     try node.expect_none(.absent);
-    try node.producer_snapshot("gone");
+    try node.write_snapshot("gone");
     try testing.expectEqual(.ok, Store.Append.delete_stream(node.log(), node.id));
-    node.work();
+    node.run_background();
     try node.kill();
     try node.expect_none(.absent);
 }
 
 test "producer snapshot: a header bit flip is repaired; a lost header falls back to the previous one" {
-    const Rot = enum { bit_of_header, header, state };
-    for (std.enums.values(Rot)) |rot| {
+    const Target = enum { header_bit, header, state };
+    for (std.enums.values(Target)) |target| {
         var node: Node = undefined;
         try node.init();
         defer node.deinit();
 
         for (0..10) |_| try node.append(7, 100, true);
-        try node.producer_snapshot("older");
+        try node.write_snapshot("older");
         try node.append(7, 100, true);
         const position = node.log().staged.load(.seq_cst);
-        try node.producer_snapshot("newer");
+        try node.write_snapshot("newer");
         for (0..10) |_| try node.append(7, 100, true);
-        node.work();
-        const place = if (rot == .state) frame.header_bytes + 18 else 16;
-        node.disk.flip_bit("/data/log/0000000000.seg", position + place, 1);
-        if (rot == .header) node.disk.flip_bit("/data/log/0000000000.seg", position + place, 2);
+        node.run_background();
+        const byte_offset = if (target == .state) frame.header_bytes + 18 else 16;
+        node.disk.flip_bit("/data/log/0000000000.seg", position + byte_offset, 1);
+        if (target == .header) node.disk.flip_bit("/data/log/0000000000.seg", position + byte_offset, 2);
         try node.kill();
-        switch (rot) {
-            .bit_of_header => try node.expect(11, "newer"),
+        switch (target) {
+            .header_bit => try node.expect(11, "newer"),
             .header => try node.expect(10, "older"),
             .state => try node.expect_none(.corrupt),
         }
         try testing.expectEqual(21, node.end);
         var bytes: [4 << 10]u8 = undefined;
-        const headers = try node.later(.headers, 0, &bytes);
+        const headers = try node.read_async(.headers, 0, &bytes);
         try testing.expectEqual(0, headers.status);
         try testing.expectEqual(21, headers.batches);
     }
@@ -310,7 +310,7 @@ test "producer snapshot: is accepted within the write credit and rejected if ove
     var poll: abi.Poll = undefined;
     try testing.expectEqual(.ok, node.log().poll(&poll, &.{}));
     var credit = poll.credit;
-    while (credit >= cost) : (credit -= cost) try node.producer_snapshot(&state);
+    while (credit >= cost) : (credit -= cost) try node.write_snapshot(&state);
     var appended: abi.AppendResult = undefined;
     const large: [segment_bytes]u8 = @splat(1);
     try testing.expectEqual(.full, Store.Append.producer_snapshot(node.log(), .{
@@ -336,7 +336,7 @@ test "producer snapshot: a header scan returns only idempotent batches, in bound
     var count: u32 = 0;
     var pages: u32 = 0;
     while (from < node.end) : (pages += 1) {
-        const page = try node.later(.headers, from, &bytes);
+        const page = try node.read_async(.headers, from, &bytes);
         try testing.expectEqual(0, page.status);
         for (0..page.batches) |nth| {
             const header = bytes[nth * 61 ..][0..61];
@@ -351,12 +351,12 @@ test "producer snapshot: a header scan returns only idempotent batches, in bound
     try testing.expectEqual(2, pages);
     // A long scan without matches returns early, so that it does not hog the reader thread.
     while (node.end < 1500) try node.append(-1, 14 << 10, true);
-    const page = try node.later(.headers, from, &bytes);
+    const page = try node.read_async(.headers, from, &bytes);
     try testing.expectEqual(0, page.status);
     try testing.expectEqual(0, page.bytes);
     const next: i64 = @trunc(page.next_offset);
     try testing.expect(next > from and next < node.end);
-    const last = try node.later(.headers, next, &bytes);
+    const last = try node.read_async(.headers, next, &bytes);
     try testing.expectEqual(@as(f64, @floatFromInt(node.end)), last.next_offset);
 }
 
@@ -368,13 +368,13 @@ test "producer snapshot: a header scan stops before corruption and reports it on
     for (0..3) |_| try node.append(7, 100, true);
     const position = node.log().staged.load(.seq_cst);
     for (0..100) |_| try node.append(7, 1000, true);
-    node.work();
+    node.run_background();
     node.disk.flip_bit("/data/log/0000000000.seg", position + frame.header_bytes + 30, 1);
     var bytes: [20 << 10]u8 = undefined;
-    const page = try node.later(.headers, 0, &bytes);
+    const page = try node.read_async(.headers, 0, &bytes);
     try testing.expectEqual(0, page.status);
     try testing.expectEqual(3, page.batches);
     try testing.expectEqual(3, page.next_offset);
-    const behind = try node.later(.headers, 3, &bytes);
-    try testing.expectEqual(@backingInt(Status.corrupt), behind.status);
+    const next_page = try node.read_async(.headers, 3, &bytes);
+    try testing.expectEqual(@backingInt(Status.corrupt), next_page.status);
 }

@@ -22,18 +22,18 @@ fn build(model: *Model, seed: u64) !*Store {
     errdefer model.deinit();
 
     model.appends_only = true;
-    model.scrubbed = true;
+    model.scrub_enabled = true;
     try testing.expectEqual(.ok, model.start());
-    try model.begin();
+    try model.check_recovery();
     for (0..250) |_| try model.step();
-    settle(model, 40);
+    run_background(model, 40);
     model.dir.log.scrub = .{ .next_ns = 1 };
     model.dir.log.counters = .{};
     return &model.dir.log;
 }
 
 /// Runs the background threads with the scrubber paused.
-fn settle(model: *Model, steps: u32) void {
+fn run_background(model: *Model, steps: u32) void {
     model.dir.log.scrub.next_ns = limits.never_ns;
     for (0..steps) |_| {
         _ = Store.Writer.step(&model.dir.log);
@@ -44,14 +44,14 @@ fn settle(model: *Model, steps: u32) void {
 }
 
 /// Runs the scrubber until the current pass completes.
-fn finish(store: *Store) !void {
+fn finish_pass(store: *Store) !void {
     const before = store.counters.scrub_passes.load(.monotonic);
     for (0..10_000) |_| {
         store.scrub.next_ns = 1;
         _ = try Scrub.step(store);
         if (store.counters.scrub_passes.load(.monotonic) > before) return;
     }
-    return error.PassWithoutEnd;
+    return error.ScrubPassDidNotFinish;
 }
 
 const Reports = struct {
@@ -61,9 +61,9 @@ const Reports = struct {
     fn take(reports: *Reports, store: *Store) !void {
         var out: abi.Poll = undefined;
         reports.count = 0;
-        var some: [64]abi.Completion = undefined;
-        try testing.expectEqual(.ok, store.poll(&out, &some));
-        for (some[0..out.completions]) |completion| {
+        var completions: [64]abi.Completion = undefined;
+        try testing.expectEqual(.ok, store.poll(&out, &completions));
+        for (completions[0..out.completions]) |completion| {
             if (completion.kind != @backingInt(abi.CompletionKind.corruption)) continue;
             reports.all[reports.count] = completion;
             reports.count += 1;
@@ -76,7 +76,7 @@ const Reports = struct {
     }
 };
 
-fn counted(store: *Store, comptime name: []const u8) u64 {
+fn counter(store: *Store, comptime name: []const u8) u64 {
     return @field(store.counters, name).load(.monotonic);
 }
 
@@ -85,28 +85,28 @@ fn path_of(buffer: []u8, file_id: u32, comptime end: []const u8) ![:0]u8 {
 }
 
 /// Picks a random batch in a sealed segment.
-fn sealed_frame(model: *Model, random: std.Random) ?struct { file_id: u32, offset: u32, stream: u32, base: i64, end: i64, bytes: u32 } {
+fn pick_sealed_frame(model: *Model, random: std.Random) ?struct { file_id: u32, offset: u32, stream: u32, base: i64, end: i64, bytes: u32 } {
     const store = &model.dir.log;
-    var met: usize = 0;
+    var candidates: usize = 0;
     var chosen: ?model_zig.Frame = null;
     for (&model.streams) |*stream| {
         if (!stream.live) continue;
-        for (stream.frames.items) |one| {
-            const segment = store.segment_at(one.start()) orelse continue;
+        for (stream.frames.items) |candidate| {
+            const segment = store.segment_at(candidate.start()) orelse continue;
             if (segment.state != .sealed) continue;
-            met += 1;
-            if (random.uintLessThan(usize, met) == 0) chosen = one;
+            candidates += 1;
+            if (random.uintLessThan(usize, candidates) == 0) chosen = candidate;
         }
     }
-    const one = chosen orelse return null;
-    const segment = store.segment_at(one.start()).?;
+    const candidate = chosen orelse return null;
+    const segment = store.segment_at(candidate.start()).?;
     return .{
         .file_id = segment.file_id,
-        .offset = @intCast(one.start() - segment.first_position),
-        .stream = one.op.stream,
-        .base = one.op.base,
-        .end = one.op.base + one.op.count,
-        .bytes = 64 + 61 + one.op.body,
+        .offset = @intCast(candidate.start() - segment.first_position),
+        .stream = candidate.op.stream,
+        .base = candidate.op.base,
+        .end = candidate.op.base + candidate.op.count,
+        .bytes = 64 + 61 + candidate.op.body,
     };
 }
 
@@ -116,17 +116,17 @@ test "scrub: a healthy store is read completely and reports nothing (seeds 0 to 
         const store = try build(&model, seed);
         defer model.deinit();
 
-        try finish(store);
+        try finish_pass(store);
         var reports: Reports = .{};
         try reports.take(store);
         try testing.expectEqual(0, reports.count);
-        try testing.expectEqual(0, counted(store, "scrub_corruptions") + counted(store, "scrub_errors"));
+        try testing.expectEqual(0, counter(store, "scrub_corruptions") + counter(store, "scrub_errors"));
         var used: u64 = 0;
         for (store.segments.segments[0..store.segments.file_count]) |*segment| {
             if (segment.state == .sealed) used += segment.used;
         }
         try testing.expect(used > 0);
-        try testing.expect(counted(store, "scrubbed_bytes") >= used);
+        try testing.expect(counter(store, "scrubbed_bytes") >= used);
         // The next pass is due a day later.
         try testing.expect(store.scrub.next_ns > model.disk.clock_ns + 23 * std.time.ns_per_hour);
     }
@@ -141,25 +141,25 @@ test "scrub: a bit flip in a sealed segment is reported with its location (seeds
         errdefer std.debug.print("seed {d}\n", .{seed});
         var prng = std.Random.DefaultPrng.init(seed ^ 0x5c2b);
         const random = prng.random();
-        const hit = sealed_frame(&model, random) orelse continue;
-        const at = hit.offset + random.uintLessThan(u32, hit.bytes);
+        const target = pick_sealed_frame(&model, random) orelse continue;
+        const at = target.offset + random.uintLessThan(u32, target.bytes);
         var buffer: [64]u8 = undefined;
-        model.disk.flip_bit(try path_of(&buffer, hit.file_id, "seg"), at, random.int(u3));
-        try finish(store);
+        model.disk.flip_bit(try path_of(&buffer, target.file_id, "seg"), at, random.int(u3));
+        try finish_pass(store);
         var reports: Reports = .{};
         try reports.take(store);
-        const told = try reports.only();
-        try testing.expectEqual(@backingInt(Status.corrupt), told.status);
-        try testing.expectEqual(hit.file_id, told.segment);
-        try testing.expectEqual(hit.offset, told.file_offset);
-        try testing.expectEqual(@backingInt(abi.CorruptFile.segment), told.file);
-        const first_position = store.segments.segments[hit.file_id].first_position;
-        try testing.expectEqual(@as(f64, @floatFromInt(first_position + hit.offset)), told.position);
-        try testing.expectEqual(hit.stream, told.stream);
-        try testing.expectEqual(@as(f64, @floatFromInt(hit.base)), told.first_offset);
-        try testing.expectEqual(@as(f64, @floatFromInt(hit.end)), told.next_offset);
-        try testing.expectEqual(1, counted(store, "scrub_corruptions"));
-        try testing.expectEqual(0, counted(store, "scrub_errors"));
+        const report = try reports.only();
+        try testing.expectEqual(@backingInt(Status.corrupt), report.status);
+        try testing.expectEqual(target.file_id, report.segment);
+        try testing.expectEqual(target.offset, report.file_offset);
+        try testing.expectEqual(@backingInt(abi.CorruptFile.segment), report.file);
+        const first_position = store.segments.segments[target.file_id].first_position;
+        try testing.expectEqual(@as(f64, @floatFromInt(first_position + target.offset)), report.position);
+        try testing.expectEqual(target.stream, report.stream);
+        try testing.expectEqual(@as(f64, @floatFromInt(target.base)), report.first_offset);
+        try testing.expectEqual(@as(f64, @floatFromInt(target.end)), report.next_offset);
+        try testing.expectEqual(1, counter(store, "scrub_corruptions"));
+        try testing.expectEqual(0, counter(store, "scrub_errors"));
     }
 }
 
@@ -171,17 +171,17 @@ test "scrub: a frame with a destroyed header is reported with its stream (seeds 
 
         errdefer std.debug.print("seed {d}\n", .{seed});
         var prng = std.Random.DefaultPrng.init(seed ^ 0x5c2b);
-        const hit = sealed_frame(&model, prng.random()) orelse continue;
+        const target = pick_sealed_frame(&model, prng.random()) orelse continue;
         var buffer: [64]u8 = undefined;
-        const path = try path_of(&buffer, hit.file_id, "seg");
-        for (0..64) |nth| model.disk.flip_bit(path, hit.offset + nth, 3);
-        try finish(store);
+        const path = try path_of(&buffer, target.file_id, "seg");
+        for (0..64) |nth| model.disk.flip_bit(path, target.offset + nth, 3);
+        try finish_pass(store);
         var reports: Reports = .{};
         try reports.take(store);
-        const told = try reports.only();
-        try testing.expectEqual(hit.offset, told.file_offset);
-        try testing.expectEqual(hit.stream, told.stream);
-        try testing.expectEqual(-1, told.first_offset);
+        const report = try reports.only();
+        try testing.expectEqual(target.offset, report.file_offset);
+        try testing.expectEqual(target.stream, report.stream);
+        try testing.expectEqual(-1, report.first_offset);
     }
 }
 
@@ -192,30 +192,30 @@ test "scrub: a corrupt segment header is reported, and a corrupt index is rebuil
         defer model.deinit();
 
         var prng = std.Random.DefaultPrng.init(11);
-        const hit = sealed_frame(&model, prng.random()).?;
+        const target = pick_sealed_frame(&model, prng.random()).?;
         var buffer: [64]u8 = undefined;
-        model.disk.flip_bit(try path_of(&buffer, hit.file_id, "seg"), copy + 40, 1);
-        try finish(store);
+        model.disk.flip_bit(try path_of(&buffer, target.file_id, "seg"), copy + 40, 1);
+        try finish_pass(store);
         var reports: Reports = .{};
         try reports.take(store);
-        const told = try reports.only();
-        try testing.expectEqual(hit.file_id, told.segment);
-        try testing.expectEqual(copy, told.file_offset);
-        try testing.expectEqual(0, told.stream);
+        const report = try reports.only();
+        try testing.expectEqual(target.file_id, report.segment);
+        try testing.expectEqual(copy, report.file_offset);
+        try testing.expectEqual(0, report.stream);
 
-        model.disk.flip_bit(try path_of(&buffer, hit.file_id, "index"), 4096 + 100, 1);
+        model.disk.flip_bit(try path_of(&buffer, target.file_id, "index"), 4096 + 100, 1);
         store.scrub = .{};
-        try finish(store);
+        try finish_pass(store);
         try reports.take(store);
         // The header was just reported, so that duplicate is suppressed.
-        const told_now = try reports.only();
-        try testing.expectEqual(@backingInt(abi.CorruptFile.index), told_now.file);
-        try testing.expectEqual(4096, told_now.file_offset);
-        try testing.expect(store.segments.segments[hit.file_id].index_corrupt);
-        settle(&model, 10);
-        try testing.expect(!store.segments.segments[hit.file_id].index_corrupt);
+        const index_report = try reports.only();
+        try testing.expectEqual(@backingInt(abi.CorruptFile.index), index_report.file);
+        try testing.expectEqual(4096, index_report.file_offset);
+        try testing.expect(store.segments.segments[target.file_id].index_corrupt);
+        run_background(&model, 10);
+        try testing.expect(!store.segments.segments[target.file_id].index_corrupt);
         store.scrub = .{};
-        try finish(store);
+        try finish_pass(store);
         try reports.take(store);
         try testing.expectEqual(copy, (try reports.only()).file_offset);
     }
@@ -229,23 +229,23 @@ test "scrub: an unreadable block is reported as an I/O error (seeds 0 to 29)" {
 
         errdefer std.debug.print("seed {d}\n", .{seed});
         var prng = std.Random.DefaultPrng.init(seed ^ 0x5c2b);
-        const hit = sealed_frame(&model, prng.random()) orelse continue;
+        const target = pick_sealed_frame(&model, prng.random()) orelse continue;
         var buffer: [64]u8 = undefined;
-        model.disk.refuse_block(try path_of(&buffer, hit.file_id, "seg"), hit.offset + hit.bytes / 2);
-        try finish(store);
+        model.disk.set_bad_block(try path_of(&buffer, target.file_id, "seg"), target.offset + target.bytes / 2);
+        try finish_pass(store);
         var reports: Reports = .{};
         try reports.take(store);
         try testing.expect(reports.count > 0);
-        for (reports.all[0..reports.count]) |told| {
-            try testing.expectEqual(@backingInt(Status.io), told.status);
-            try testing.expectEqual(hit.file_id, told.segment);
+        for (reports.all[0..reports.count]) |report| {
+            try testing.expectEqual(@backingInt(Status.io), report.status);
+            try testing.expectEqual(target.file_id, report.segment);
         }
-        try testing.expect(counted(store, "scrub_errors") >= reports.count);
-        try testing.expectEqual(0, counted(store, "scrub_corruptions"));
+        try testing.expect(counter(store, "scrub_errors") >= reports.count);
+        try testing.expectEqual(0, counter(store, "scrub_corruptions"));
         // Once the block is readable again, the next pass reports nothing.
-        model.disk.refuse_block(try path_of(&buffer, hit.file_id, "seg"), null);
+        model.disk.set_bad_block(try path_of(&buffer, target.file_id, "seg"), null);
         store.scrub = .{};
-        try finish(store);
+        try finish_pass(store);
         try reports.take(store);
         try testing.expectEqual(0, reports.count);
     }
@@ -259,22 +259,22 @@ test "scrub: unreadable or missing files are reported, and the pass continues" {
             defer model.deinit();
 
             var prng = std.Random.DefaultPrng.init(11);
-            const hit = sealed_frame(&model, prng.random()).?;
+            const target = pick_sealed_frame(&model, prng.random()).?;
             var buffer: [64]u8 = undefined;
-            const path = try std.fmt.bufPrintSentinel(&buffer, "/data/log/{d:0>10}.{s}", .{ hit.file_id, end }, 0);
+            const path = try std.fmt.bufPrintSentinel(&buffer, "/data/log/{d:0>10}.{s}", .{ target.file_id, end }, 0);
             if (block) |position| {
-                model.disk.refuse_block(path, position);
+                model.disk.set_bad_block(path, position);
             } else {
                 try model.dir.io.unlink(path);
             }
-            try finish(store);
+            try finish_pass(store);
             var reports: Reports = .{};
             try reports.take(store);
-            const told = try reports.only();
+            const report = try reports.only();
             const status: Status = if (block == null) .corrupt else .io;
-            try testing.expectEqual(@backingInt(status), told.status);
-            try testing.expectEqual(hit.file_id, told.segment);
-            try testing.expectEqual(@intFromBool(end[0] == 'i'), told.file);
+            try testing.expectEqual(@backingInt(status), report.status);
+            try testing.expectEqual(target.file_id, report.segment);
+            try testing.expectEqual(@intFromBool(end[0] == 'i'), report.file);
             if (block == null) _ = try model.dir.io.open(path, .create_or_open);
         }
     }
@@ -286,12 +286,12 @@ test "scrub: a transient bit flip in one read causes at most one report" {
         const store = try build(&model, 5);
         defer model.deinit();
 
-        model.disk.plan(.{ .site = .pread, .fault = .bit_flip, .nth = 3 * nth + 1, .suffix = ".seg" });
-        try finish(store);
-        try testing.expectEqual(0, counted(store, "scrub_errors"));
+        model.disk.schedule_fault(.{ .site = .pread, .fault = .bit_flip, .nth = 3 * nth + 1, .suffix = ".seg" });
+        try finish_pass(store);
+        try testing.expectEqual(0, counter(store, "scrub_errors"));
         // Frames are reread before they are reported, but segment headers are read only once.
-        try testing.expect(counted(store, "scrub_corruptions") <= 1);
-        model.disk.heal();
+        try testing.expect(counter(store, "scrub_corruptions") <= 1);
+        model.disk.clear_faults();
     }
 }
 
@@ -313,23 +313,23 @@ test "scrub: a segment that is recycled during a pass is skipped (seeds 0 to 19)
         for (&model.streams) |*stream| {
             var appended: abi.AppendResult = undefined;
             if (!stream.live) continue;
-            while (Store.Append.trim(store, stream.id, stream.end, &appended) == .full) settle(&model, 10);
+            while (Store.Append.trim(store, stream.id, stream.end, &appended) == .full) run_background(&model, 10);
             stream.log_start = stream.end;
         }
         // Advance past the minimum interval between checkpoints.
         for (0..4) |_| {
-            settle(&model, 60);
+            run_background(&model, 60);
             model.disk.clock_ns += std.time.ns_per_min;
         }
         recycled += @intFromBool(store.segments.by_generation(generation) == null);
         // Overwrite the recycled files.
         for (0..150) |_| try model.step();
-        settle(&model, 40);
-        try finish(store);
+        run_background(&model, 40);
+        try finish_pass(store);
         var reports: Reports = .{};
         try reports.take(store);
         try testing.expectEqual(0, reports.count);
-        try testing.expectEqual(0, counted(store, "scrub_corruptions") + counted(store, "scrub_errors"));
+        try testing.expectEqual(0, counter(store, "scrub_corruptions") + counter(store, "scrub_errors"));
     }
     try testing.expect(recycled > 10);
 }
@@ -339,8 +339,8 @@ test "scrub: yields to foreground I/O for a bounded time" {
     const store = try build(&model, 3);
     defer model.deinit();
 
-    const stream = for (&model.streams) |*one| {
-        if (one.live and one.end > 0) break one;
+    const stream = for (&model.streams) |*candidate| {
+        if (candidate.live and candidate.end > 0) break candidate;
     } else unreachable;
     try testing.expectEqual(.ok, Store.Reader.submit(store, .read, 9, .{
         .stream = stream.id,
@@ -354,7 +354,7 @@ test "scrub: yields to foreground I/O for a bounded time" {
         try testing.expect(!try Scrub.step(store));
         model.disk.clock_ns += std.time.ns_per_s / 40;
     }
-    try testing.expectEqual(0, counted(store, "scrubbed_bytes"));
+    try testing.expectEqual(0, counter(store, "scrubbed_bytes"));
     model.disk.clock_ns += limits.scrub_yield_ns_max;
     try testing.expect(try Scrub.step(store));
     // After one chunk, the rate limit applies.
@@ -381,9 +381,9 @@ test "scrub: is delayed after startup and disabled by a rate of 0" {
 const RealDir = data_dir.DataDirType(io_zig.Real);
 
 test "scrub: direct reads detect a bit flip (real files)" {
-    var place: store_test.Place = .{};
-    try place.init();
-    defer place.remove();
+    var temp_dir: store_test.TempDir = .{};
+    try temp_dir.init();
+    defer temp_dir.remove();
 
     const dirs = try memory.reserve(RealDir, 1);
     defer memory.release(RealDir, dirs);
@@ -395,7 +395,7 @@ test "scrub: direct reads detect a bit flip (real files)" {
     var options = store_test.options;
     options.scrub_bytes_per_s = std.math.maxInt(u32);
     var opened: abi.OpenResult = .{};
-    try testing.expectEqual(.ok, dir.open(place.path(), &options, &opened));
+    try testing.expectEqual(.ok, dir.open(temp_dir.path(), &options, &opened));
     defer _ = dir.close(true);
 
     const store = &dir.log;
@@ -404,7 +404,7 @@ test "scrub: direct reads detect a bit flip (real files)" {
     try testing.expectEqual(0, store.counters.scrub_corruptions.load(.monotonic));
     try testing.expect(store.counters.scrubbed_bytes.load(.monotonic) > 2 << 20);
     var buffer: [512]u8 = undefined;
-    const path = try std.fmt.bufPrintSentinel(&buffer, "{s}/log/{d:0>10}.seg", .{ place.path(), 1 }, 0);
+    const path = try std.fmt.bufPrintSentinel(&buffer, "{s}/log/{d:0>10}.seg", .{ temp_dir.path(), 1 }, 0);
     const file = try dir.io.open(path, .read_write);
     defer dir.io.close(file);
 

@@ -40,11 +40,11 @@ const Node = struct {
     next: [8]i64 = @splat(0),
 
     fn init(node: *Node, capacity: u64) !void {
-        try node.place(capacity);
+        try node.init_disk(capacity);
         try testing.expectEqual(.ok, node.open());
     }
 
-    fn place(node: *Node, capacity: u64) !void {
+    fn init_disk(node: *Node, capacity: u64) !void {
         node.* = .{
             .disk = .init(testing.allocator, .{ .seed = 7, .capacity = capacity }),
             .dir = &(try memory.reserve(DataDir, 1))[0],
@@ -88,14 +88,14 @@ const Node = struct {
         try node.dir.io.unlink("/hog");
         try node.dir.io.sync_dir("/");
         node.disk.clock_ns += 3 * std.time.ns_per_s;
-        for (0..10) |_| node.work();
+        for (0..10) |_| node.run_background();
     }
 
     /// Appends until the disk is full.
-    fn append_to_end(node: *Node, id: u32) !void {
+    fn append_until_full(node: *Node, id: u32) !void {
         for (0..10_000) |_| switch (node.append(id, 1500, 1)) {
             .ok => {},
-            .full => node.work(),
+            .full => node.run_background(),
             .disk_full => return,
             else => |status| try testing.expectEqual(.ok, status),
         };
@@ -106,7 +106,7 @@ const Node = struct {
         return &node.dir.log;
     }
 
-    fn stream(node: *Node, partition: u32) !u32 {
+    fn open_stream(node: *Node, partition: u32) !u32 {
         var entry: abi.StreamEntry = undefined;
         try testing.expectEqual(.ok, Store.Append.open_stream(node.log(), &@splat(1), partition, &entry));
         return entry.stream;
@@ -128,7 +128,7 @@ const Node = struct {
         return status;
     }
 
-    fn work(node: *Node) void {
+    fn run_background(node: *Node) void {
         for (0..30) |_| {
             _ = Store.Writer.step(node.log());
             _ = Store.Flusher.step(node.log());
@@ -143,12 +143,12 @@ const Node = struct {
         for (0..count) |_| {
             var status = node.append(id, body, timestamp);
             while (status == .full) {
-                node.work();
+                node.run_background();
                 status = node.append(id, body, timestamp);
             }
             try testing.expectEqual(.ok, status);
         }
-        node.work();
+        node.run_background();
     }
 
     fn poll(node: *Node, completions: []abi.Completion) !abi.Poll {
@@ -161,7 +161,7 @@ const Node = struct {
     fn trim_due(node: *Node, id: u32) !i64 {
         var due: i64 = -1;
         for (0..10) |_| {
-            node.work();
+            node.run_background();
             var completions: [16]abi.Completion = undefined;
             const out = try node.poll(&completions);
             for (completions[0..out.completions]) |*completion| {
@@ -189,8 +189,8 @@ test "space: time-based retention expires whole index runs, including in the act
     try node.init(1 << 30);
     defer node.deinit();
 
-    const id = try node.stream(0);
-    const other = try node.stream(1);
+    const id = try node.open_stream(0);
+    const other = try node.open_stream(1);
     try node.append_all(id, 200, 1500, 1_000_000);
     try node.append_all(other, 10, 1500, 1_000_000);
     try node.append_all(id, 100, 1500, 1_060_000);
@@ -212,7 +212,7 @@ test "space: records without a timestamp expire by append time, and never early"
     try node.init(1 << 30);
     defer node.deinit();
 
-    const id = try node.stream(0);
+    const id = try node.open_stream(0);
     try testing.expectEqual(.ok, node.log().stream_configure(id, 60_000, -1));
     node.wall.store(1_000_000, .monotonic);
     try node.append_all(id, 1, 5000, -1);
@@ -233,7 +233,7 @@ test "space: sealed records without a timestamp expire by file time on the first
     try node.init(1 << 30);
     defer node.deinit();
 
-    const id = try node.stream(0);
+    const id = try node.open_stream(0);
     try node.append_all(id, 300, 1500, -1);
     node.disk.modified_ms = 1_000_000;
     node.wall.store(1_061_000, .monotonic);
@@ -247,7 +247,7 @@ test "space: size-based retention keeps at least the limit, and trims update the
     try node.init(1 << 30);
     defer node.deinit();
 
-    const id = try node.stream(0);
+    const id = try node.open_stream(0);
     const body = 1024 - 61 - frame.header_bytes;
     try node.append_all(id, 400, body, 1);
     var entry: abi.StreamEntry = undefined;
@@ -257,7 +257,7 @@ test "space: size-based retention keeps at least the limit, and trims update the
     const due = try node.trim_due(id);
     try testing.expect(due > 290 and due <= 300);
     try node.trim(id, due);
-    for (0..5) |_| node.work();
+    for (0..5) |_| node.run_background();
     try testing.expectEqual(.ok, node.log().stream_read(id, &entry));
     const left: f64 = @floatFromInt((400 - due) << 10);
     try testing.expectEqual(left, entry.bytes);
@@ -269,29 +269,29 @@ test "space: trimmed and deleted segments are recycled, so disk usage stays flat
     try node.init(1 << 30);
     defer node.deinit();
 
-    const id = try node.stream(0);
-    const keeper = try node.stream(1);
+    const id = try node.open_stream(0);
+    const live_stream = try node.open_stream(1);
     var bytes_before: f64 = 0;
     for (0..12) |round| {
         try node.append_all(id, 150, 1500, 1);
         try node.trim(id, node.next[id] - 20);
-        for (0..10) |_| node.work();
+        for (0..10) |_| node.run_background();
         const stats = try node.stats();
         if (round == 3) bytes_before = stats.disk_bytes;
         if (round > 3) try testing.expect(stats.disk_bytes <= bytes_before + 2 * segment_bytes);
     }
     try testing.expect((try node.stats()).segments_recycled > 20);
     // A single live batch pins its segment until its stream is deleted.
-    try node.append_all(keeper, 1, 100, 1);
+    try node.append_all(live_stream, 1, 100, 1);
     try node.append_all(id, 300, 1500, 1);
     try node.trim(id, node.next[id]);
     node.disk.clock_ns += 61 * std.time.ns_per_s;
-    for (0..10) |_| node.work();
-    const kept = (try node.stats()).segments_live;
-    try testing.expectEqual(.ok, Store.Append.delete_stream(node.log(), keeper));
+    for (0..10) |_| node.run_background();
+    const live_before = (try node.stats()).segments_live;
+    try testing.expectEqual(.ok, Store.Append.delete_stream(node.log(), live_stream));
     node.disk.clock_ns += 61 * std.time.ns_per_s;
-    for (0..10) |_| node.work();
-    try testing.expect((try node.stats()).segments_live < kept);
+    for (0..10) |_| node.run_background();
+    try testing.expect((try node.stats()).segments_live < live_before);
 }
 
 test "space: overwriting an uncached recycled segment causes no read-modify-write" {
@@ -299,19 +299,19 @@ test "space: overwriting an uncached recycled segment causes no read-modify-writ
     try node.init(1 << 30);
     defer node.deinit();
 
-    const id = try node.stream(0);
+    const id = try node.open_stream(0);
     for (0..6) |_| {
         try node.append_all(id, 150, 1500, 1);
         try node.trim(id, node.next[id] - 20);
-        for (0..10) |_| node.work();
+        for (0..10) |_| node.run_background();
     }
     const recycled = (try node.stats()).segments_recycled;
     try testing.expect(recycled > 0);
     node.disk.evict();
-    const before = node.disk.reads_before_writes(".seg");
+    const before = node.disk.read_modify_writes(".seg");
     for (0..200) |_| try node.append_all(id, 1, 1500, 1);
     // Allow one read, for the partial block at the end of the previous write.
-    try testing.expect(node.disk.reads_before_writes(".seg") <= before + 1);
+    try testing.expect(node.disk.read_modify_writes(".seg") <= before + 1);
 }
 
 test "space: the first sync of a segment also covers its unsynced header" {
@@ -319,7 +319,7 @@ test "space: the first sync of a segment also covers its unsynced header" {
     try node.init(1 << 30);
     defer node.deinit();
 
-    const id = try node.stream(0);
+    const id = try node.open_stream(0);
     try node.append_all(id, 10, 1500, 1);
     const store = node.log();
     const slot = store.next_file_id.?;
@@ -336,7 +336,7 @@ test "space: the first sync of a segment also covers its unsynced header" {
     const ends = node.next[id];
     node.dir.log.deinit();
     node.dir.meta.deinit();
-    node.disk.power_cut(.none);
+    node.disk.power_failure(.none);
     try testing.expectEqual(.ok, node.open());
     var entry: abi.StreamEntry = undefined;
     try testing.expectEqual(.ok, node.log().stream_read(id, &entry));
@@ -348,18 +348,18 @@ test "space: a deleted and recreated partition survives a kill" {
     try node.init(1 << 30);
     defer node.deinit();
 
-    const gone = try node.stream(0);
-    try node.append_all(gone, 5, 1500, 1);
-    try testing.expectEqual(.ok, Store.Append.delete_stream(node.log(), gone));
-    const back = try node.stream(0);
+    const old_id = try node.open_stream(0);
+    try node.append_all(old_id, 5, 1500, 1);
+    try testing.expectEqual(.ok, Store.Append.delete_stream(node.log(), old_id));
+    const new_id = try node.open_stream(0);
     // Enough batches to seal the segment, but too few to trigger a checkpoint.
-    try node.append_all(back, 60, 1500, 1);
+    try node.append_all(new_id, 60, 1500, 1);
     try testing.expectEqual(0, node.log().checkpoint.count);
     try node.restart();
     try testing.expectEqual(0, node.log().corruption.count);
-    try testing.expectEqual(back, try node.stream(0));
+    try testing.expectEqual(new_id, try node.open_stream(0));
     var entry: abi.StreamEntry = undefined;
-    try testing.expectEqual(.ok, node.log().stream_read(back, &entry));
+    try testing.expectEqual(.ok, node.log().stream_read(new_id, &entry));
     try testing.expectEqual(60, entry.end);
 }
 
@@ -370,8 +370,8 @@ test "space: a partition can be deleted and recreated during a checkpoint" {
 
     // More streams than fit in one checkpoint write.
     for (0..2500) |partition| {
-        if (partition % 100 == 0) node.work();
-        _ = try node.stream(@intCast(partition));
+        if (partition % 100 == 0) node.run_background();
+        _ = try node.open_stream(@intCast(partition));
     }
     const free = 2400;
     try testing.expectEqual(.ok, Store.Append.delete_stream(node.log(), free));
@@ -379,28 +379,28 @@ test "space: a partition can be deleted and recreated during a checkpoint" {
     try node.trim(1, 100);
     for (0..3) |_| {
         node.disk.clock_ns += 61 * std.time.ns_per_s;
-        for (0..10) |_| node.work();
+        for (0..10) |_| node.run_background();
     }
     try testing.expectEqual(free, node.log().streams.free_first);
-    const Return = struct {
+    const Recreate = struct {
         fn run(context: *anyopaque) void {
             const self: *Node = @ptrCast(@alignCast(context));
-            self.disk.meanwhile = null;
+            self.disk.before_io = null;
             _ = Store.Append.delete_stream(self.log(), 2);
-            _ = self.stream(1) catch {};
+            _ = self.open_stream(1) catch {};
         }
     };
-    node.disk.meanwhile = .{ .context = &node, .call = Return.run };
+    node.disk.before_io = .{ .context = &node, .call = Recreate.run };
     try Store.Checkpoint.write(node.log(), node.log().maintenance.buffer);
     const checkpoints = node.log().checkpoint.count;
-    node.work();
+    node.run_background();
     try testing.expectEqual(checkpoints + 1, node.log().checkpoint.count);
     try node.restart();
     try testing.expectEqual(null, node.log().streams.get(2));
-    try testing.expectEqual(free, try node.stream(1));
+    try testing.expectEqual(free, try node.open_stream(1));
     for (2..2500) |partition| {
         if (partition + 1 == free) continue;
-        try testing.expectEqual(partition + 1, try node.stream(@intCast(partition)));
+        try testing.expectEqual(partition + 1, try node.open_stream(@intCast(partition)));
     }
 }
 
@@ -409,9 +409,9 @@ test "space: a full disk rejects appends, accepts trims, and recovers automatica
     try node.init(2 << 20);
     defer node.deinit();
 
-    const id = try node.stream(0);
-    try node.append_to_end(id);
-    node.work();
+    const id = try node.open_stream(0);
+    try node.append_until_full(id);
+    node.run_background();
     var out = try node.poll(&.{});
     try testing.expectEqual(1, out.disk_state);
     try testing.expectEqual(0, out.failure);
@@ -427,7 +427,7 @@ test "space: a full disk rejects appends, accepts trims, and recovers automatica
         .min_one_batch = true,
     }, &bytes, &result));
     try node.trim(id, node.next[id] - 5);
-    for (0..100) |_| node.work();
+    for (0..100) |_| node.run_background();
     out = try node.poll(&.{});
     try testing.expectEqual(0, out.disk_state);
     try node.append_all(id, 100, 1500, 1);
@@ -458,7 +458,7 @@ test "space: the metadata store uses the reserve on a full disk, and it is resto
                 .bytes = batches.batch(&buffer, .{ .body = 1500 }),
             }, &appended);
             if (status == .ok) break;
-            node.work();
+            node.run_background();
         }
         try testing.expectEqual(.ok, status);
     }
@@ -472,15 +472,15 @@ test "space: the store starts on a full disk, and deleting a stream frees space"
     try node.init(1 << 30);
     defer node.deinit();
 
-    const id = try node.stream(0);
-    const keeper = try node.stream(1);
+    const id = try node.open_stream(0);
+    const live_stream = try node.open_stream(1);
     try node.append_all(id, 300, 1500, 1);
-    try node.append_all(keeper, 1, 100, 1);
+    try node.append_all(live_stream, 1, 100, 1);
     try node.fill_disk();
     for (0..3) |_| {
-        try node.append_to_end(id);
+        try node.append_until_full(id);
         try node.restart();
-        node.work();
+        node.run_background();
         try testing.expectEqual(1, (try node.poll(&.{})).disk_state);
     }
     var entry: abi.StreamEntry = undefined;
@@ -490,11 +490,11 @@ test "space: the store starts on a full disk, and deleting a stream frees space"
     try testing.expectEqual(.ok, Store.Append.delete_stream(node.log(), id));
     for (0..10) |_| {
         node.disk.clock_ns += 2 * std.time.ns_per_s;
-        node.work();
+        node.run_background();
     }
     try testing.expectEqual(0, (try node.poll(&.{})).disk_state);
     try testing.expect((try node.stats()).segments_live < live);
-    try node.append_all(keeper, 100, 1500, 1);
+    try node.append_all(live_stream, 100, 1500, 1);
 }
 
 test "space: after starting on a full disk without a reserve, writes resume once space is freed" {
@@ -502,14 +502,14 @@ test "space: after starting on a full disk without a reserve, writes resume once
     try node.init(1 << 30);
     defer node.deinit();
 
-    const id = try node.stream(0);
+    const id = try node.open_stream(0);
     try node.append_all(id, 100, 1500, 1);
     try testing.expect(try node.dir.reserve.release());
     try node.fill_disk();
     for (0..3) |_| {
         try node.restart();
-        try node.append_to_end(id);
-        node.work();
+        try node.append_until_full(id);
+        node.run_background();
         try testing.expectEqual(1, (try node.poll(&.{})).disk_state);
     }
     try node.free_disk();
@@ -523,30 +523,30 @@ test "space: deleting a stream frees space on a full disk even without a reserve
     try node.init(1 << 30);
     defer node.deinit();
 
-    const id = try node.stream(0);
-    const keeper = try node.stream(1);
+    const id = try node.open_stream(0);
+    const live_stream = try node.open_stream(1);
     // Two checkpoints: one is in use, one is the spare.
     for (0..2) |_| {
         try node.append_all(id, 150, 1500, 1);
         node.disk.clock_ns += 61 * std.time.ns_per_s;
-        node.work();
+        node.run_background();
     }
     try testing.expect(node.disk.names.find("/data/log/checkpoint.new") != null);
     try testing.expect(try node.dir.reserve.release());
     try node.fill_disk();
-    try node.append_to_end(id);
-    node.work();
+    try node.append_until_full(id);
+    node.run_background();
     try testing.expectEqual(1, (try node.poll(&.{})).disk_state);
     const live = (try node.stats()).segments_live;
     try testing.expectEqual(.ok, Store.Append.delete_stream(node.log(), id));
     for (0..10) |_| {
         node.disk.clock_ns += 2 * std.time.ns_per_s;
         try node.fill_disk();
-        node.work();
+        node.run_background();
     }
     try testing.expectEqual(0, (try node.poll(&.{})).disk_state);
     try testing.expect((try node.stats()).segments_live < live);
-    try node.append_all(keeper, 10, 1500, 1);
+    try node.append_all(live_stream, 10, 1500, 1);
 }
 
 test "space: a checkpoint swap left unsynced by a kill is synced before the spare is reused (seeds 0 to 19)" {
@@ -556,23 +556,23 @@ test "space: a checkpoint swap left unsynced by a kill is synced before the spar
         defer node.deinit();
 
         node.disk.prng = .init(seed);
-        const id = try node.stream(0);
+        const id = try node.open_stream(0);
         for (0..2) |_| {
             try node.append_all(id, 20, 1500, 1);
             node.disk.clock_ns += 61 * std.time.ns_per_s;
-            node.work();
+            node.run_background();
         }
         // Both checkpoints are valid here, so recovery may read either one.
         try testing.expect(try node.dir.io.exchange("/data/log/checkpoint.new", "/data/log/checkpoint"));
         try node.restart();
-        node.disk.plan(.{ .site = .sync, .fault = .power_off, .suffix = "checkpoint.new" });
+        node.disk.schedule_fault(.{ .site = .sync, .fault = .power_off, .suffix = "checkpoint.new" });
         try node.append_all(id, 20, 1500, 1);
         node.disk.clock_ns += 61 * std.time.ns_per_s;
-        node.work();
-        try testing.expectEqual(0, node.disk.plans_count);
+        node.run_background();
+        try testing.expectEqual(0, node.disk.scheduled_count);
         node.dir.log.deinit();
         node.dir.meta.deinit();
-        node.disk.power_cut(.subset);
+        node.disk.power_failure(.subset);
         try testing.expectEqual(.ok, node.open());
         // A file that mixed blocks of two checkpoints would lose the appends between them.
         var entry: abi.StreamEntry = undefined;
@@ -589,9 +589,9 @@ test "space: a failure to delete the reserve is an I/O error, not a missing rese
     const reserve = &node.dir.reserve;
     for ([_]faulty.Site{ .unlink, .sync_dir }) |site| {
         try testing.expect(node.disk.names.find("/data/reserve") != null);
-        node.disk.plan(.{ .site = site, .fault = .io });
+        node.disk.schedule_fault(.{ .site = site, .fault = .io });
         try testing.expectError(error.Io, reserve.release());
-        try testing.expectEqual(0, node.disk.plans_count);
+        try testing.expectEqual(0, node.disk.scheduled_count);
         // The reserve is rechecked after a second and recreated if it is missing.
         node.disk.clock_ns += 2 * std.time.ns_per_s;
         try testing.expect(try reserve.restore());
@@ -602,14 +602,14 @@ test "space: a failure to delete the reserve is an I/O error, not a missing rese
 
 test "space: startup reports an I/O error, not a full disk, if it cannot delete the reserve" {
     var node: Node = undefined;
-    try node.place(1 << 30);
+    try node.init_disk(1 << 30);
     defer node.deinit();
 
     // Run out of space at the metadata segment, after the log segment and reserve are created.
-    node.disk.plan(.{ .site = .allocate, .fault = .no_space, .nth = 1, .suffix = ".seg" });
-    node.disk.plan(.{ .site = .unlink, .fault = .io, .suffix = "reserve" });
+    node.disk.schedule_fault(.{ .site = .allocate, .fault = .no_space, .nth = 1, .suffix = ".seg" });
+    node.disk.schedule_fault(.{ .site = .unlink, .fault = .io, .suffix = "reserve" });
     try testing.expectEqual(.io, node.open());
-    try testing.expectEqual(0, node.disk.plans_count);
+    try testing.expectEqual(0, node.disk.scheduled_count);
     try testing.expectEqual(.ok, node.open());
 }
 
@@ -618,7 +618,7 @@ test "space: listing streams is paginated" {
     try node.init(1 << 30);
     defer node.deinit();
 
-    for (0..7) |partition| _ = try node.stream(@intCast(partition));
+    for (0..7) |partition| _ = try node.open_stream(@intCast(partition));
     try testing.expectEqual(.ok, Store.Append.delete_stream(node.log(), 3));
     var names: [3]abi.StreamName = undefined;
     var page: abi.StreamPage = .{ .next = 1 };

@@ -27,40 +27,40 @@ pub const options: abi.OpenOptions = .{
     .retention_check_ms = 10_000,
 };
 
-pub const Place = struct {
+pub const TempDir = struct {
     buffer: [256]u8 = undefined,
     len: usize = 0,
 
-    pub fn init(place: *Place) !void {
+    pub fn init(temp_dir: *TempDir) !void {
         var io: io_zig.Real = .{};
         var id: [8]u8 = undefined;
         io.random(&id);
         const root = std.mem.span(std.c.getenv("TMPDIR") orelse "/tmp");
-        const text = try std.fmt.bufPrint(&place.buffer, "{s}/pyralog-store-{x}", .{ root, id });
-        place.len = text.len;
+        const text = try std.fmt.bufPrint(&temp_dir.buffer, "{s}/pyralog-store-{x}", .{ root, id });
+        temp_dir.len = text.len;
     }
 
-    pub fn path(place: *const Place) []const u8 {
-        return place.buffer[0..place.len];
+    pub fn path(temp_dir: *const TempDir) []const u8 {
+        return temp_dir.buffer[0..temp_dir.len];
     }
 
-    pub fn remove(place: *const Place) void {
+    pub fn remove(temp_dir: *const TempDir) void {
         var io: io_zig.Real = .{};
         for ([_][]const u8{ "/log", "/meta", "" }) |name| {
-            const Sweep = struct {
+            const Cleanup = struct {
                 io: *io_zig.Real,
                 dir: []const u8,
 
-                fn add(sweep: *@This(), file: [:0]const u8) void {
+                fn add(cleanup: *@This(), file: [:0]const u8) void {
                     var buffer: [512]u8 = undefined;
-                    const full = std.fmt.bufPrintSentinel(&buffer, "{s}/{s}", .{ sweep.dir, file }, 0) catch return;
-                    sweep.io.unlink(full) catch {};
+                    const full = std.fmt.bufPrintSentinel(&buffer, "{s}/{s}", .{ cleanup.dir, file }, 0) catch return;
+                    cleanup.io.unlink(full) catch {};
                 }
             };
             var buffer: [512]u8 = undefined;
-            const dir = std.fmt.bufPrintSentinel(&buffer, "{s}{s}", .{ place.path(), name }, 0) catch return;
-            var sweep: Sweep = .{ .io = &io, .dir = dir };
-            io.list(dir, &sweep, Sweep.add) catch {};
+            const dir = std.fmt.bufPrintSentinel(&buffer, "{s}{s}", .{ temp_dir.path(), name }, 0) catch return;
+            var cleanup: Cleanup = .{ .io = &io, .dir = dir };
+            io.list(dir, &cleanup, Cleanup.add) catch {};
             _ = std.c.rmdir(dir);
         }
     }
@@ -71,14 +71,14 @@ const Node = struct {
     opened: abi.OpenResult,
 
     /// `direct` enables direct I/O if the file system supports it.
-    fn open(place: *const Place, direct: bool) !Node {
+    fn open(temp_dir: *const TempDir, direct: bool) !Node {
         const dirs = try memory.reserve(DataDir, 1);
         dirs[0].io = .{};
         dirs[0].threads = true;
         var node: Node = .{ .dir = &dirs[0], .opened = .{} };
         var chosen = options;
         if (direct) chosen.flags |= 2;
-        try testing.expectEqual(.ok, node.dir.open(place.path(), &chosen, &node.opened));
+        try testing.expectEqual(.ok, node.dir.open(temp_dir.path(), &chosen, &node.opened));
         return node;
     }
 
@@ -91,7 +91,7 @@ const Node = struct {
         return &node.dir.log;
     }
 
-    fn stream(node: *Node, partition: u32) !abi.StreamEntry {
+    fn open_stream(node: *Node, partition: u32) !abi.StreamEntry {
         var entry: abi.StreamEntry = undefined;
         try testing.expectEqual(.ok, Store.Append.open_stream(node.log(), &@splat(9), partition, &entry));
         return entry;
@@ -168,13 +168,13 @@ fn expect_batches(bytes: []const u8, first: i64, body: u32) !u32 {
 }
 
 test "store: appended batches become durable and are readable after a restart" {
-    var place: Place = .{};
-    try place.init();
-    defer place.remove();
+    var temp_dir: TempDir = .{};
+    try temp_dir.init();
+    defer temp_dir.remove();
 
-    var node = try Node.open(&place, true);
+    var node = try Node.open(&temp_dir, true);
     try testing.expectEqual(0, node.opened.boot_kind);
-    const entry = try node.stream(3);
+    const entry = try node.open_stream(3);
     try testing.expectEqual(1, entry.flags);
     var log_position: f64 = 0;
     var count: i64 = 2000;
@@ -183,7 +183,7 @@ test "store: appended batches become durable and are readable after a restart" {
     const buffer = try memory.reserve(u8, 1 << 20);
     defer memory.release(u8, buffer);
 
-    for (0..3) |life| {
+    for (0..3) |boot| {
         var offset: i64 = 0;
         while (offset < count) {
             var result: abi.ReadResult = undefined;
@@ -206,13 +206,13 @@ test "store: appended batches become durable and are readable after a restart" {
             offset += try expect_batches(buffer[0..bytes], offset, 1000);
         }
         try testing.expectEqual(count, offset);
-        try node.close(life % 2 == 0);
-        node = try Node.open(&place, life != 1);
-        const kind: u32 = if (life % 2 == 0) 1 else 2;
+        try node.close(boot % 2 == 0);
+        node = try Node.open(&temp_dir, boot != 1);
+        const kind: u32 = if (boot % 2 == 0) 1 else 2;
         try testing.expectEqual(kind, node.opened.boot_kind);
-        const again = try node.stream(3);
-        try testing.expectEqual(0, again.flags);
-        try testing.expectEqual(count, @as(i64, @trunc(again.end)));
+        const reopened = try node.open_stream(3);
+        try testing.expectEqual(0, reopened.flags);
+        try testing.expectEqual(count, @as(i64, @trunc(reopened.end)));
         // Resume appending in a partially filled block.
         for (0..300) |_| {
             log_position = try node.append(entry.stream, count, 1000);

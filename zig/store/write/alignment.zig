@@ -6,7 +6,7 @@
 const std = @import("std");
 const assert = std.debug.assert;
 const direct_bytes = @import("../../os/io.zig").direct_bytes;
-const pieces_max = @import("../../os/io.zig").pieces_max;
+const buffers_max = @import("../../os/io.zig").buffers_max;
 const memory = @import("../../os/memory.zig");
 const stdx = @import("../../os/stdx.zig");
 
@@ -14,7 +14,7 @@ pub const Aligner = struct {
     /// Two blocks. The one at `newest` holds the last partial block written.
     blocks: []u8,
     newest: u1 = 0,
-    pieces: [pieces_max][]const u8 = undefined,
+    buffers: [buffers_max][]const u8 = undefined,
 
     pub fn init() error{OutOfMemory}!Aligner {
         return .{ .blocks = try memory.reserve(u8, 2 * direct_bytes) };
@@ -41,13 +41,13 @@ pub const Aligner = struct {
             const copied = @min(direct_bytes - prefix_bytes, rest.len);
             stdx.copy(first[prefix_bytes..][0..copied], rest[0..copied]);
             @memset(first[prefix_bytes + copied ..], 0);
-            aligner.pieces[count] = first;
+            aligner.buffers[count] = first;
             count += 1;
             rest = rest[copied..];
         }
         const aligned_bytes = rest.len - rest.len % direct_bytes;
         if (aligned_bytes > 0) {
-            aligner.pieces[count] = rest[0..aligned_bytes];
+            aligner.buffers[count] = rest[0..aligned_bytes];
             count += 1;
             rest = rest[aligned_bytes..];
         }
@@ -56,10 +56,10 @@ pub const Aligner = struct {
             const last = aligner.block();
             stdx.copy(last[0..rest.len], rest);
             @memset(last[rest.len..], 0);
-            aligner.pieces[count] = last;
+            aligner.buffers[count] = last;
             count += 1;
         }
-        return aligner.pieces[0..count];
+        return aligner.buffers[0..count];
     }
 };
 
@@ -81,11 +81,11 @@ test "alignment: any group becomes whole blocks and preserves earlier bytes" {
         const longest: usize = if (random.random().boolean()) 100 else 3 * direct_bytes;
         const end = @min(size, offset + 8 * random.random().intRangeAtMost(usize, 1, longest / 8));
         var at = offset - offset % direct_bytes;
-        for (aligner.split(log[offset..end], offset)) |piece| {
-            try testing.expectEqual(0, piece.len % direct_bytes);
-            try testing.expectEqual(0, @intFromPtr(piece.ptr) % direct_bytes);
-            @memcpy(file[at..][0..piece.len], piece);
-            at += piece.len;
+        for (aligner.split(log[offset..end], offset)) |buffer| {
+            try testing.expectEqual(0, buffer.len % direct_bytes);
+            try testing.expectEqual(0, @intFromPtr(buffer.ptr) % direct_bytes);
+            @memcpy(file[at..][0..buffer.len], buffer);
+            at += buffer.len;
         }
         try testing.expectEqualSlices(u8, log[0..end], file[0..end]);
         try testing.expect(std.mem.allEqual(u8, file[end..at], 0));

@@ -337,7 +337,7 @@ pub fn AppendType(comptime Store: type) type {
             const position = claim.segment.end_position();
             out.* = result_of(store, position);
             store.staged.store(position, .seq_cst);
-            store.writer_wakeup.ring();
+            store.writer_wakeup.notify();
         }
 
         fn result_of(store: *const Store, position: u64) abi.AppendResult {
@@ -447,7 +447,7 @@ pub fn AppendType(comptime Store: type) type {
             store.segments.live_add(file_id);
             store.open_file_id = file_id;
             store.next_file_id = null;
-            store.maintenance_wakeup.ring();
+            store.maintenance_wakeup.notify();
         }
 
         /// Bytes of batches that can be appended now, counting each as `cost` does.

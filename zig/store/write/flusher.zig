@@ -14,7 +14,7 @@ pub fn FlusherType(comptime Store: type) type {
     return struct {
         const Flusher = @This();
 
-        wakeup: wakeup_module.Bell = .{},
+        wakeup: wakeup_module.Wakeup = .{},
         /// The position to sync up to, or 0. The writer sets it and the flusher clears it.
         target: std.atomic.Value(u64) = .init(0),
         /// The segment being synced. Guarded by the store's lock.
@@ -41,7 +41,7 @@ pub fn FlusherType(comptime Store: type) type {
             assert(position > 0);
             const before = store.flusher.target.swap(position, .seq_cst);
             assert(before == 0);
-            store.flusher.wakeup.ring();
+            store.flusher.wakeup.notify();
         }
 
         pub fn run(store: *Store) void {
@@ -68,7 +68,7 @@ pub fn FlusherType(comptime Store: type) type {
                 sync(store, position) catch |failure| store.fail(failure);
             }
             flusher.target.store(0, .seq_cst);
-            store.writer_wakeup.ring();
+            store.writer_wakeup.notify();
             store.notify();
             return true;
         }

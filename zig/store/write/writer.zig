@@ -162,8 +162,8 @@ pub fn WriterType(comptime Store: type) type {
             // If all earlier data is durable, one system call can both write and sync.
             const start = writer.first_position + writer.offset;
             const is_prefix_durable = writer.file_synced and store.durable.load(.monotonic) == start;
-            const reach: io_layer.Reach = if (group.sync and is_prefix_durable) .medium else .cache;
-            try write(store, bytes, reach);
+            const durability: io_layer.Durability = if (group.sync and is_prefix_durable) .synced else .unsynced;
+            try write(store, bytes, durability);
             const written_ns = store.io.now_ns();
             writer.offset += group.bytes;
             const position = writer.first_position + writer.offset;
@@ -172,7 +172,7 @@ pub fn WriterType(comptime Store: type) type {
             writer.marked = @max(writer.marked, group.marked);
             add(&writer.counters.groups, 1);
             add(&writer.counters.written_bytes, group.bytes);
-            if (reach == .medium) {
+            if (durability == .synced) {
                 record_sync(store, written_ns - start_ns);
             } else {
                 add(&writer.counters.write_ns_total, written_ns - start_ns);
@@ -183,19 +183,19 @@ pub fn WriterType(comptime Store: type) type {
             store.notify();
         }
 
-        fn write(store: *Store, bytes: []const u8, reach: io_layer.Reach) io_layer.Error!void {
+        fn write(store: *Store, bytes: []const u8, durability: io_layer.Durability) io_layer.Error!void {
             const writer = &store.writer;
             if (!writer.direct) {
                 // Pad to the block boundary. In a recycled file, a partial block write would make
                 // the kernel read the block first.
                 const end = writer.offset + bytes.len;
                 const rest = std.mem.alignForward(usize, end, block_bytes) - end;
-                const pieces: [2][]const u8 = .{ bytes, zeros[0..rest] };
-                return store.io.pwrite_pieces(writer.file, &pieces, writer.offset, reach);
+                const buffers: [2][]const u8 = .{ bytes, zeros[0..rest] };
+                return store.io.pwritev(writer.file, &buffers, writer.offset, durability);
             }
             const start = writer.offset - writer.offset % io_layer.direct_bytes;
-            const pieces = writer.aligner.?.split(bytes, writer.offset);
-            return store.io.pwrite_pieces(writer.file, pieces, start, reach);
+            const buffers = writer.aligner.?.split(bytes, writer.offset);
+            return store.io.pwritev(writer.file, buffers, start, durability);
         }
 
         /// Chooses direct or buffered I/O on entering a segment. The two are never mixed.
@@ -203,7 +203,7 @@ pub fn WriterType(comptime Store: type) type {
             const writer = &store.writer;
             const aligner = if (writer.aligner) |*aligner| aligner else return;
             const block = aligner.block();
-            writer.direct = try store.io.go_direct(writer.file, block);
+            writer.direct = try store.io.enable_direct_io(writer.file, block);
             if (!writer.direct or writer.offset == frame.segment_header_bytes) return;
             const start = writer.offset - writer.offset % io_layer.direct_bytes;
             const done = try store.io.pread(writer.file, block, start);

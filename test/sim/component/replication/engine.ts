@@ -24,10 +24,10 @@ const symbols = {
     args: ["u32", "u32", "u32", "f64", "u32", "f64", "u32", "u32", "ptr"],
     returns: "i32",
   },
-  sim_change: { args: ["u32", "u32", "u32", "u32", "f64", "ptr"], returns: "i32" },
-  sim_damage: { args: ["u32", "f64"], returns: "u32" },
-  sim_work: { args: ["u32", "ptr"], returns: "void" },
-  sim_ask: {
+  sim_apply: { args: ["u32", "u32", "u32", "u32", "f64", "ptr"], returns: "i32" },
+  sim_corrupt: { args: ["u32", "f64"], returns: "u32" },
+  sim_step: { args: ["u32", "ptr"], returns: "void" },
+  sim_read: {
     args: ["u32", "u32", "u32", "f64", "f64", "u32", "ptr", "usize", "ptr"],
     returns: "i32",
   },
@@ -163,7 +163,7 @@ export class EngineStore extends ModelStore {
   #change(what: number, slot: Slot, epoch: number, at: number): number | null {
     const stream = this.#streamOf(slot);
     if (stream === null) return null;
-    const status = this.#engine.sim_change(this.#node, what, stream, epoch, at, out);
+    const status = this.#engine.sim_apply(this.#node, what, stream, epoch, at, out);
     if (status === Status.full) return null;
     if (status !== Status.ok) fail(`rejected change ${what} with status ${status}`);
     const [logPosition = 0] = out;
@@ -175,7 +175,7 @@ export class EngineStore extends ModelStore {
   #changeWithRetry(what: number, slot: Slot, epoch: number, at: number): void {
     for (let turn = 0; this.#change(what, slot, epoch, at) === null; turn += 1) {
       if (turn === turnsMax) fail("never freed space");
-      this.#engine.sim_work(this.#node, out);
+      this.#engine.sim_step(this.#node, out);
     }
   }
 
@@ -201,7 +201,7 @@ export class EngineStore extends ModelStore {
 
   override corrupt(entry: StoredBatch): boolean {
     if (this.#storedTwice.has(entry)) return false;
-    return this.#engine.sim_damage(this.#node, entry.logPosition) === 1 && super.corrupt(entry);
+    return this.#engine.sim_corrupt(this.#node, entry.logPosition) === 1 && super.corrupt(entry);
   }
 
   override readDigest(
@@ -241,7 +241,7 @@ export class EngineStore extends ModelStore {
 
   #query(stream: number, epoch: number, from: number, to: number, level: number): number {
     const length = page.byteLength;
-    return this.#engine.sim_ask(
+    return this.#engine.sim_read(
       ...([this.#node, stream, epoch, from, to, level, page, length, out] as const),
     );
   }
@@ -317,7 +317,7 @@ export class EngineStore extends ModelStore {
   }
 
   #work(): void {
-    this.#engine.sim_work(this.#node, out);
+    this.#engine.sim_step(this.#node, out);
     const [written = 0, durable = 0] = out;
     this.written = written;
     this.durable = durable;

@@ -40,21 +40,21 @@ const Partition = struct {
     }
 };
 
-pub const Copies = struct {
+pub const ReplicaWorkload = struct {
     partitions: [model_zig.streams_max]Partition = @splat(.{}),
     /// Coverage counters. Tests assert that each case occurred.
     late: u32 = 0,
-    again: u32 = 0,
-    dropped: u32 = 0,
+    duplicates: u32 = 0,
+    truncated: u32 = 0,
     repaired: u32 = 0,
-    doubted: u32 = 0,
+    inconclusive: u32 = 0,
     listed: u32 = 0,
 
-    pub fn partition_of(copies: *Copies, model: *Model, stream: *const model_zig.Stream) *Partition {
-        const index = for (&model.streams, 0..) |*one, index| {
-            if (one == stream) break index;
+    pub fn partition_of(workload: *ReplicaWorkload, model: *Model, stream: *const model_zig.Stream) *Partition {
+        const index = for (&model.streams, 0..) |*candidate, index| {
+            if (candidate == stream) break index;
         } else unreachable;
-        const partition = &copies.partitions[index];
+        const partition = &workload.partitions[index];
         if (partition.topic != stream.topic) {
             partition.* = .{ .topic = stream.topic, .count = 1 };
             partition.epochs[0] = .{ .number = 1, .start = 0, .count = 3, .next = 0 };
@@ -62,10 +62,10 @@ pub const Copies = struct {
         return partition;
     }
 
-    pub fn act(copies: *Copies, model: *Model) !void {
+    pub fn step(workload: *ReplicaWorkload, model: *Model) !void {
         const random = model.prng.random();
-        const stream = try model.pick() orelse return;
-        const partition = copies.partition_of(model, stream);
+        const stream = try model.pick_stream() orelse return;
+        const partition = workload.partition_of(model, stream);
         const epoch = partition.newest();
         switch (random.uintLessThan(u8, 40)) {
             // Leave a gap: these batches belong to copysets on other nodes.
@@ -75,16 +75,16 @@ pub const Copies = struct {
                 const written = chosen.batches_below(chosen.end orelse chosen.next);
                 if (written == 0) return;
                 const nth = random.intRangeLessThan(i64, 0, written);
-                try copies.store(model, stream, chosen, chosen.start + nth * chosen.count);
+                try workload.store(model, stream, chosen, chosen.start + nth * chosen.count);
             },
             8...9 => if (epoch.next > epoch.start) {
-                try copies.store(model, stream, epoch, epoch.next - epoch.count);
+                try workload.store(model, stream, epoch, epoch.next - epoch.count);
             },
-            10 => try copies.seal(model, stream, partition),
+            10 => try workload.seal(model, stream, partition),
             11 => try trim(model, stream, epoch.next),
             else => {
                 epoch.next += epoch.count;
-                try copies.store(model, stream, epoch, epoch.next - epoch.count);
+                try workload.store(model, stream, epoch, epoch.next - epoch.count);
             },
         }
     }
@@ -107,17 +107,17 @@ pub const Copies = struct {
     }
 
     /// Appends each unreadable batch of the epoch again, as if fetched from another replica.
-    pub fn repair(copies: *Copies, model: *Model, stream: *model_zig.Stream, epoch: *const Epoch) !void {
+    pub fn repair(workload: *ReplicaWorkload, model: *Model, stream: *model_zig.Stream, epoch: *const Epoch) !void {
         for (stream.frames.items) |*frame| {
-            if (frame.hidden or frame.op.epoch != epoch.number or frame.op.base < stream.log_start) continue;
-            const status, _ = try read_copy(model, stream, epoch, frame.op.base);
+            if (frame.truncated or frame.op.epoch != epoch.number or frame.op.base < stream.log_start) continue;
+            const status, _ = try read_batch(model, stream, epoch, frame.op.base);
             if (status == .ok) continue;
             const staged = model.log().staged.load(.seq_cst);
-            var again = frame.op;
-            again.log_position = 0;
-            while (again.log_position == 0) : (model.run_thread(.writer)) again.log_position = try append(model, again) orelse 0;
-            try testing.expect(again.log_position > staged);
-            copies.repaired += 1;
+            var retry = frame.op;
+            retry.log_position = 0;
+            while (retry.log_position == 0) : (model.run_thread(.writer)) retry.log_position = try append(model, retry) orelse 0;
+            try testing.expect(retry.log_position > staged);
+            workload.repaired += 1;
         }
         while (model.log().durable.load(.seq_cst) < model.log().staged.load(.seq_cst)) {
             model.run_thread(.writer);
@@ -126,22 +126,22 @@ pub const Copies = struct {
         }
     }
 
-    fn store(copies: *Copies, model: *Model, stream: *model_zig.Stream, epoch: *const Epoch, base: i64) !void {
+    fn store(workload: *ReplicaWorkload, model: *Model, stream: *model_zig.Stream, epoch: *const Epoch, base: i64) !void {
         var op = op_of(stream, epoch, base);
         const staged = model.log().staged.load(.seq_cst);
         const late = base < stream.end;
         op.log_position = try append(model, op) orelse return;
         if (op.log_position > staged) {
-            copies.late += @intFromBool(late);
+            workload.late += @intFromBool(late);
             return model.record(op);
         }
-        copies.again += 1;
+        workload.duplicates += 1;
         // The append was deduplicated, so the returned position must cover an existing batch.
         for (stream.frames.items) |*frame| {
             const same = frame.op.epoch == op.epoch and frame.op.base == base;
-            if (same and !frame.hidden and frame.op.log_position <= op.log_position) return;
+            if (same and !frame.truncated and frame.op.log_position <= op.log_position) return;
         }
-        return error.TicketOfNothing;
+        return error.AcknowledgedMissingBatch;
     }
 
     fn append(model: *Model, op: Op) !?u64 {
@@ -166,7 +166,7 @@ pub const Copies = struct {
     }
 
     /// Seals the current epoch at a batch boundary at or above the log start, and opens the next.
-    fn seal(copies: *Copies, model: *Model, stream: *model_zig.Stream, partition: *Partition) !void {
+    fn seal(workload: *ReplicaWorkload, model: *Model, stream: *model_zig.Stream, partition: *Partition) !void {
         const random = model.prng.random();
         if (partition.count == epochs_max) return;
         const epoch = partition.newest();
@@ -177,7 +177,7 @@ pub const Copies = struct {
         const end = epoch.start + epoch.count * random.intRangeAtMost(i64, near, highest);
         const number = epoch.number + 1 + random.uintLessThan(u8, 2);
         // The new epoch takes effect only after the store has accepted the truncation.
-        if (!try copies.drop(model, stream, number, end)) return;
+        if (!try workload.truncate(model, stream, number, end)) return;
         epoch.end = end;
         partition.epochs[partition.count] = .{
             .number = number,
@@ -189,20 +189,20 @@ pub const Copies = struct {
     }
 
     /// Truncates batches of earlier epochs from `start` on. Returns false if the store rejects it.
-    fn drop(copies: *Copies, model: *Model, stream: *model_zig.Stream, epoch: u32, start: i64) !bool {
+    fn truncate(workload: *ReplicaWorkload, model: *Model, stream: *model_zig.Stream, epoch: u32, start: i64) !bool {
         var appended: abi.AppendResult = undefined;
         const staged = model.log().staged.load(.seq_cst);
         const status = Store.Append.truncate(model.log(), stream.id, epoch - 1, start, &appended);
         if (!try model.expect_append(status)) return false;
         for (stream.frames.items) |*frame| {
             const orphan = frame.op.epoch < epoch and frame.op.base >= start;
-            copies.dropped += @intFromBool(orphan and !frame.hidden);
+            workload.truncated += @intFromBool(orphan and !frame.truncated);
         }
         // Record it even if the store wrote no frame; reads then verify that none was needed.
         try model.record(.{
             .log_position = @trunc(appended.log_position),
             .stream = stream.id,
-            .kind = .drop,
+            .kind = .truncate,
             .epoch = epoch - 1,
             .base = start,
             .count = @intFromBool(appended.log_position > @as(f64, @floatFromInt(staged))),
@@ -226,31 +226,31 @@ pub const Copies = struct {
     }
 
     /// Repeats every truncation, as a node does when it replays its metadata after a restart.
-    pub fn restarted(copies: *Copies, model: *Model) !void {
+    pub fn replay_truncations(workload: *ReplicaWorkload, model: *Model) !void {
         for (&model.streams) |*stream| {
             if (!stream.live) continue;
-            const partition = copies.partition_of(model, stream);
+            const partition = workload.partition_of(model, stream);
             for (partition.epochs[1..partition.count]) |*epoch| {
-                _ = try copies.drop(model, stream, epoch.number, epoch.start);
+                _ = try workload.truncate(model, stream, epoch.number, epoch.start);
             }
         }
     }
 
-    pub fn check(copies: *Copies, model: *Model, stream: *model_zig.Stream) !void {
+    pub fn check(workload: *ReplicaWorkload, model: *Model, stream: *model_zig.Stream) !void {
         const random = model.prng.random();
-        const partition = copies.partition_of(model, stream);
+        const partition = workload.partition_of(model, stream);
         const epoch = &partition.epochs[random.uintLessThan(u32, partition.count)];
         const highest = @max(epoch.next, epoch.start) + 3;
         const from = random.intRangeAtMost(i64, epoch.start, highest);
-        if (random.boolean()) return check_copy(model, stream, epoch, from);
+        if (random.boolean()) return check_batch(model, stream, epoch, from);
         const to = random.intRangeAtMost(i64, from, highest + 10);
-        const certain = try copies.check_digest(model, stream, epoch, from, to);
-        // Without corruption, only unsynced writes can make a digest uncertain.
-        if (!certain and !model.tolerant) try testing.expect(model.unsynced);
+        const is_conclusive = try workload.check_digest(model, stream, epoch, from, to);
+        // Without corruption, only unsynced writes can make a digest inconclusive.
+        if (!is_conclusive and !model.allow_read_errors) try testing.expect(model.unsynced);
     }
 
-    fn read_copy(model: *Model, stream: *model_zig.Stream, epoch: *const Epoch, at: i64) !struct { Status, u32 } {
-        const answer = try model.later(.replica_read, .{
+    fn read_batch(model: *Model, stream: *model_zig.Stream, epoch: *const Epoch, at: i64) !struct { Status, u32 } {
+        const completion = try model.read_async(.replica_read, .{
             .stream = stream.id,
             .offset = at,
             .limit = std.math.maxInt(i64),
@@ -258,17 +258,17 @@ pub const Copies = struct {
             .min_one_batch = true,
             .epoch = epoch.number,
         }, .timestamp, 0, &read_bytes);
-        return .{ @fromBackingInt(answer.status), answer.bytes };
+        return .{ @fromBackingInt(completion.status), completion.bytes };
     }
 
     var read_bytes: [20 << 10]u8 = undefined;
 
-    fn check_copy(model: *Model, stream: *model_zig.Stream, epoch: *const Epoch, at: i64) !void {
-        const status, const size = try read_copy(model, stream, epoch, at);
-        if (model.tolerant and (status == .io or status == .corrupt)) return;
+    fn check_batch(model: *Model, stream: *model_zig.Stream, epoch: *const Epoch, at: i64) !void {
+        const status, const size = try read_batch(model, stream, epoch, at);
+        if (model.allow_read_errors and (status == .io or status == .corrupt)) return;
         if (at < stream.log_start) return testing.expectEqual(.out_of_range, status);
         for (stream.frames.items) |*frame| {
-            if (frame.hidden or frame.op.epoch != epoch.number or frame.op.base > at) continue;
+            if (frame.truncated or frame.op.epoch != epoch.number or frame.op.base > at) continue;
             if (frame.op.base + frame.op.count <= at) continue;
             try testing.expectEqual(.ok, status);
             var buffer: [16 << 10]u8 = undefined;
@@ -277,10 +277,10 @@ pub const Copies = struct {
         return testing.expectEqual(.absent, status);
     }
 
-    /// Checks that the digest of [from, to) lists only stored batches and, where it is certain,
-    /// every durable one. Returns whether the whole digest is certain.
+    /// Checks that the digest of [from, to) lists only stored batches and, where it is conclusive,
+    /// every durable one. Returns whether the whole digest is conclusive.
     pub fn check_digest(
-        copies: *Copies,
+        workload: *ReplicaWorkload,
         model: *Model,
         stream: *model_zig.Stream,
         epoch: *const Epoch,
@@ -290,10 +290,10 @@ pub const Copies = struct {
         const durable = model.log().durable.load(.seq_cst);
         model.unsynced = durable < model.log().staged.load(.seq_cst);
         var offset = @max(from, stream.log_start);
-        var certain = true;
+        var is_conclusive = true;
         while (offset < to) {
             var bytes: [20 << 10]u8 align(8) = undefined;
-            const answer = try model.later(.digest, .{
+            const completion = try model.read_async(.digest, .{
                 .stream = stream.id,
                 .offset = offset,
                 .limit = to,
@@ -301,10 +301,10 @@ pub const Copies = struct {
                 .min_one_batch = true,
                 .epoch = epoch.number,
             }, .timestamp, 0, &bytes);
-            try testing.expectEqual(0, answer.status);
-            const numbers: []const f64 = @ptrCast(bytes[0..answer.bytes]);
-            certain = certain and numbers[0] == 1;
-            const next: i64 = @trunc(answer.next_offset);
+            try testing.expectEqual(0, completion.status);
+            const numbers: []const f64 = @ptrCast(bytes[0..completion.bytes]);
+            is_conclusive = is_conclusive and numbers[0] == 1;
+            const next: i64 = @trunc(completion.next_offset);
             try testing.expect(next > offset);
             var triples = numbers[1..];
             while (triples.len > 0) : (triples = triples[3..]) {
@@ -312,32 +312,32 @@ pub const Copies = struct {
                 if (numbers[0] == 1) try expect_none(stream, epoch, offset, base, durable);
                 try expect_listed(stream, epoch, base, triples);
                 offset = base + epoch.count;
-                copies.listed += 1;
+                workload.listed += 1;
             }
             if (numbers[0] == 1) try expect_none(stream, epoch, offset, next, durable);
             offset = next;
         }
-        return certain;
+        return is_conclusive;
     }
 
     fn expect_listed(stream: *model_zig.Stream, epoch: *const Epoch, base: i64, triple: []const f64) !void {
         for (stream.frames.items) |*frame| {
-            if (frame.hidden or frame.op.epoch != epoch.number or frame.op.base != base) continue;
+            if (frame.truncated or frame.op.epoch != epoch.number or frame.op.base != base) continue;
             var buffer: [16 << 10]u8 = undefined;
             const bytes = Model.bytes_of(frame, &buffer);
             const crc = std.mem.readInt(u32, bytes[17..21], .big);
             try testing.expectEqual(@as(f64, @floatFromInt(frame.op.count)), triple[1]);
             return testing.expectEqual(@as(f64, @floatFromInt(crc)), triple[2]);
         }
-        return error.ListedThoughNotThere;
+        return error.DigestListsMissingBatch;
     }
 
     fn expect_none(stream: *model_zig.Stream, epoch: *const Epoch, from: i64, to: i64, durable: u64) !void {
         for (stream.frames.items) |*frame| {
-            if (frame.hidden or frame.op.epoch != epoch.number or frame.op.log_position > durable) continue;
+            if (frame.truncated or frame.op.epoch != epoch.number or frame.op.log_position > durable) continue;
             // A batch belongs to the range that contains its base offset.
             const inside = frame.op.base >= from and frame.op.base < to;
-            if (inside and frame.op.base >= stream.log_start) return error.DeniedThoughStored;
+            if (inside and frame.op.base >= stream.log_start) return error.DigestOmitsStoredBatch;
         }
     }
 };

@@ -5,28 +5,28 @@ const abi = @import("../abi/abi_types.zig");
 const data_dir = @import("../store/data_dir.zig");
 const io_zig = @import("../os/io.zig");
 const memory = @import("../os/memory.zig");
-const Place = @import("../store/tests/store_test.zig").Place;
+const TempDir = @import("../store/tests/store_test.zig").TempDir;
 
 const DataDir = data_dir.DataDirType(io_zig.Real);
 pub const Store = DataDir.Store;
 
-pub const Bed = struct {
-    place: Place = .{},
+pub const Fixture = struct {
+    temp_dir: TempDir = .{},
     dir: *DataDir = undefined,
     options: abi.OpenOptions,
 
-    pub const Choice = struct {
+    pub const Config = struct {
         /// Without threads nothing is written until `write` is called.
         threads: bool,
         segment_bytes: u32 = 64 << 20,
         ring_bytes: u32 = 64 << 20,
     };
 
-    pub fn init(choice: Choice) !Bed {
-        var bed: Bed = .{ .options = .{
-            .log_segment_bytes = choice.segment_bytes,
+    pub fn init(config: Config) !Fixture {
+        var fixture: Fixture = .{ .options = .{
+            .log_segment_bytes = config.segment_bytes,
             .meta_segment_bytes = 1 << 20,
-            .log_ring_bytes = choice.ring_bytes,
+            .log_ring_bytes = config.ring_bytes,
             .meta_ring_bytes = 1 << 20,
             .streams_max = 1 << 16,
             .index_interval = 4096,
@@ -38,46 +38,46 @@ pub const Bed = struct {
             .prezero_mib_per_s = 0,
             .retention_check_ms = 10_000,
         } };
-        try bed.place.init();
-        bed.dir = &(try memory.reserve(DataDir, 1))[0];
-        bed.dir.io = .{};
-        bed.dir.threads = choice.threads;
-        try bed.open();
-        return bed;
+        try fixture.temp_dir.init();
+        fixture.dir = &(try memory.reserve(DataDir, 1))[0];
+        fixture.dir.io = .{};
+        fixture.dir.threads = config.threads;
+        try fixture.open();
+        return fixture;
     }
 
-    pub fn open(bed: *Bed) !void {
+    pub fn open(fixture: *Fixture) !void {
         var opened: abi.OpenResult = .{};
-        if (bed.dir.open(bed.place.path(), &bed.options, &opened) != .ok) return error.BenchStore;
+        if (fixture.dir.open(fixture.temp_dir.path(), &fixture.options, &opened) != .ok) return error.StoreFailed;
     }
 
     /// Shuts down uncleanly, so the next open must recover the log.
-    pub fn close_dirty(bed: *Bed) void {
-        _ = bed.dir.close(false);
+    pub fn close_unclean(fixture: *Fixture) void {
+        _ = fixture.dir.close(false);
     }
 
-    pub fn deinit(bed: *Bed) void {
-        _ = bed.dir.close(true);
-        const dirs: [*]DataDir = @ptrCast(bed.dir);
+    pub fn deinit(fixture: *Fixture) void {
+        _ = fixture.dir.close(true);
+        const dirs: [*]DataDir = @ptrCast(fixture.dir);
         memory.release(DataDir, dirs[0..1]);
-        bed.place.remove();
+        fixture.temp_dir.remove();
     }
 
-    pub fn log(bed: *Bed) *Store {
-        return &bed.dir.log;
+    pub fn log(fixture: *Fixture) *Store {
+        return &fixture.dir.log;
     }
 
-    pub fn stream(bed: *Bed, partition: u32) !u32 {
+    pub fn open_stream(fixture: *Fixture, partition: u32) !u32 {
         var entry: abi.StreamEntry = undefined;
-        const status = Store.Append.open_stream(bed.log(), &@splat(9), partition, &entry);
-        if (status != .ok) return error.BenchStore;
+        const status = Store.Append.open_stream(fixture.log(), &@splat(9), partition, &entry);
+        if (status != .ok) return error.StoreFailed;
         return entry.stream;
     }
 
     /// Returns false if the write ring is full; retry after the writer has caught up.
-    pub fn append(bed: *Bed, id: u32, base: i64, count: u32, bytes: []const u8) !bool {
+    pub fn append(fixture: *Fixture, id: u32, base: i64, count: u32, bytes: []const u8) !bool {
         var appended: abi.AppendResult = undefined;
-        const status = Store.Append.append(bed.log(), .{
+        const status = Store.Append.append(fixture.log(), .{
             .stream = id,
             .epoch = 1,
             .needs_sync = false,
@@ -87,12 +87,12 @@ pub const Bed = struct {
             .bytes = bytes,
         }, &appended);
         if (status == .full) return false;
-        if (status != .ok) return error.BenchStore;
+        if (status != .ok) return error.StoreFailed;
         return true;
     }
 
     /// Writes all staged frames on the calling thread.
-    pub fn write(bed: *Bed) void {
-        while (Store.Writer.step(bed.log()) == .worked) {}
+    pub fn write(fixture: *Fixture) void {
+        while (Store.Writer.step(fixture.log()) == .worked) {}
     }
 };

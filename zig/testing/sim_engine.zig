@@ -79,14 +79,14 @@ export fn sim_start(node: u32, out: [*]f64) i32 {
 
 /// Crashes the node: 0 = process kill, 1 = power failure that loses some unsynced writes, 2 = power
 /// failure that loses all of them.
-export fn sim_stop(node: u32, how: u32) void {
+export fn sim_stop(node: u32, mode: u32) void {
     const self = nodes[node].?;
     self.dir.log.deinit();
     self.dir.meta.deinit();
-    switch (how) {
+    switch (mode) {
         0 => self.disk.process_kill(),
-        1 => self.disk.power_cut(.subset),
-        else => self.disk.power_cut(.none),
+        1 => self.disk.power_failure(.subset),
+        else => self.disk.power_failure(.none),
     }
 }
 
@@ -138,10 +138,10 @@ export fn sim_append(
 }
 
 /// Applies an operation: 0 = fence, 1 = truncate, 2 = trim, 3 = delete. `out`: log position.
-export fn sim_change(node: u32, what: u32, stream: u32, epoch: u32, offset: f64, out: [*]f64) i32 {
+export fn sim_apply(node: u32, operation: u32, stream: u32, epoch: u32, offset: f64, out: [*]f64) i32 {
     const log = log_of(node);
     var appended: abi.AppendResult = undefined;
-    const status = switch (what) {
+    const status = switch (operation) {
         0 => Store.Append.fence(log, stream, epoch, &appended),
         1 => Store.Append.truncate(log, stream, epoch, @trunc(offset), &appended),
         2 => Store.Append.trim(log, stream, @trunc(offset), &appended),
@@ -152,7 +152,7 @@ export fn sim_change(node: u32, what: u32, stream: u32, epoch: u32, offset: f64,
 }
 
 /// Steps the writer, flusher and maintenance threads. `out`: written and durable log positions.
-export fn sim_work(node: u32, out: [*]f64) void {
+export fn sim_step(node: u32, out: [*]f64) void {
     const log = log_of(node);
     _ = Store.Writer.step(log);
     _ = Store.Flusher.step(log);
@@ -165,7 +165,7 @@ export fn sim_work(node: u32, out: [*]f64) void {
 /// Flips a bit in the batch that ends at the given log position and returns 1. Returns 0 if the
 /// batch is still served from the ring, or is in an unsealed segment, where recovery could treat it
 /// as a torn write.
-export fn sim_damage(node: u32, log_position: f64) u32 {
+export fn sim_corrupt(node: u32, log_position: f64) u32 {
     const position = @as(u64, @trunc(log_position)) - 8;
     const log = log_of(node);
     const segment = log.segment_at(position) orelse return 0;
@@ -180,7 +180,7 @@ export fn sim_damage(node: u32, log_position: f64) u32 {
 
 /// Reads a digest (`level` 0 = fsync, 1 = os) or, for any other level, one batch into `target`.
 /// `out`: next offset, byte count.
-export fn sim_ask(
+export fn sim_read(
     node: u32,
     stream: u32,
     epoch: u32,
@@ -192,7 +192,7 @@ export fn sim_ask(
     out: [*]f64,
 ) i32 {
     const log = log_of(node);
-    const want: ReadRequest = .{
+    const request: ReadRequest = .{
         .stream = stream,
         .offset = @trunc(from),
         .limit = @trunc(to),
@@ -200,7 +200,7 @@ export fn sim_ask(
         .min_one_batch = true,
         .epoch = epoch,
     };
-    const submitted = Store.Reader.submit(log, if (level > 1) .replica_read else .digest, 1, want, .timestamp, level);
+    const submitted = Store.Reader.submit(log, if (level > 1) .replica_read else .digest, 1, request, .timestamp, level);
     if (submitted != .ok) return @backingInt(submitted);
     while (Store.Reader.step(log, 0)) {}
     while (true) {
@@ -211,7 +211,7 @@ export fn sim_ask(
         if (abi.is_event(done.kind)) continue;
         out[0] = done.next_offset;
         out[1] = if (done.status == 0) @floatFromInt(done.bytes) else 0;
-        const taken = Store.Reader.take_slot(log, done.slot, target[0..target_length]);
-        return if (taken == .ok) done.status else @backingInt(taken);
+        const status = Store.Reader.take_slot(log, done.slot, target[0..target_length]);
+        return if (status == .ok) done.status else @backingInt(status);
     }
 }
