@@ -61,7 +61,7 @@ function sideOf({ name, system }: Server, options: Options, samples: Latency[]):
 }
 
 function merged(runs: readonly Latency[]): Record<string, number> {
-  const at = (share: number) => rounded(mergedPercentileMicros(runs, share));
+  const at = (quantile: number) => rounded(mergedPercentileMicros(runs, quantile));
   const count = runs.reduce((sum, run) => sum + run.count, 0);
   return { count, p50_us: at(0.5), p90_us: at(0.9), p99_us: at(0.99), p999_us: at(0.999) };
 }

@@ -75,10 +75,10 @@ export function rounded(value: number): number {
   return Number(value.toPrecision(3));
 }
 
-/** Returns the nearest-rank percentile. `share` is between 0 and 1. */
-export function percentile(values: readonly number[], share: number): number {
+/** Returns the nearest-rank percentile. `quantile` is between 0 and 1. */
+export function percentile(values: readonly number[], quantile: number): number {
   const sorted = [...values].sort((left, right) => left - right);
-  return sorted[Math.ceil(sorted.length * share) - 1] ?? Number.NaN;
+  return sorted[Math.ceil(sorted.length * quantile) - 1] ?? Number.NaN;
 }
 
 export function p95(values: readonly number[]): number {

@@ -45,7 +45,7 @@ export interface Shape {
   readonly rate: number | undefined;
   readonly lingerMs: number;
   readonly batchRecords: number;
-  /** Largest batch; undefined = librdkafka's default of 1,000,000. */
+  /** The producer's batch.size. Defaults to librdkafka's 1,000,000 bytes. */
   readonly batchBytes: number | undefined;
 }
 

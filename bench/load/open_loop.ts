@@ -28,7 +28,7 @@ export interface Latency {
   /** The generator's own send delay. It is included in every latency, equally for all systems. */
   readonly send_late_p50_us: number;
   readonly send_late_p99_us: number;
-  /** [largest value of the bucket, count], ascending; histograms of several runs may be added. */
+  /** [bucket upper bound, count] pairs in ascending order. They can be summed across runs. */
   readonly histogram_ns: readonly (readonly [number, number])[];
 }
 
@@ -55,8 +55,8 @@ export function latencyFigures(result: Latency): Record<string, number> {
   return { p50_us, p90_us, p99_us, p999_us, max_us };
 }
 
-/** Returns a percentile over several runs, in microseconds. `share` is between 0 and 1. */
-export function mergedPercentileMicros(runs: readonly Latency[], share: number): number {
+/** Returns a percentile over several runs, in microseconds. `quantile` is between 0 and 1. */
+export function mergedPercentileMicros(runs: readonly Latency[], quantile: number): number {
   const buckets = new Map<number, number>();
   let total = 0;
   for (const run of runs) {
@@ -68,7 +68,7 @@ export function mergedPercentileMicros(runs: readonly Latency[], share: number):
   let seen = 0;
   for (const [value, count] of [...buckets].sort(([left], [right]) => left - right)) {
     seen += count;
-    if (seen >= share * total) return value / 1000;
+    if (seen >= quantile * total) return value / 1000;
   }
   return 0;
 }

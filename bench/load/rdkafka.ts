@@ -26,8 +26,10 @@ export function rdkafkaPerformance(): string {
     // The install script would build the Node add-on, which is not needed.
     run([process.execPath, "install", "--ignore-scripts", "--no-save"], scratch);
     const source = join(scratch, "node_modules/node-rdkafka/deps/librdkafka");
-    const without = ["ssl", "gssapi", "curl", "zstd", "lz4-ext"].map((name) => `--disable-${name}`);
-    run(["./configure", "--enable-static", ...without], source);
+    const disableFlags = ["ssl", "gssapi", "curl", "zstd", "lz4-ext"].map(
+      (name) => `--disable-${name}`,
+    );
+    run(["./configure", "--enable-static", ...disableFlags], source);
     const jobs = `-j${Math.max(1, Math.min(4, availableParallelism()))}`;
     run([make, jobs, "-C", "src", "librdkafka.a"], source);
     run([make, "-C", "examples", "rdkafka_performance"], source);
@@ -43,11 +45,11 @@ export interface ProduceLoad {
   readonly count: number;
   readonly lingerMs: number;
   readonly batchRecords: number;
-  /** Largest batch; undefined = librdkafka's default of 1,000,000. */
+  /** The producer's batch.size. Defaults to librdkafka's 1,000,000 bytes. */
   readonly batchBytes?: number;
   readonly idempotent?: boolean;
   readonly codec?: string;
-  /** Records per second; undefined = unbounded. */
+  /** Records per second. Unlimited by default. */
   readonly rate?: number;
 }
 
@@ -127,10 +129,10 @@ function runLoad(args: readonly string[], codes: readonly number[] = [0]): Promi
 
 /** Splits the load among several producers. The duration is that of the slowest. */
 export async function produceInParallel(load: ProduceLoad, producers: number): Promise<LoadResult> {
-  const share = Math.ceil(load.count / producers);
+  const countPerProducer = Math.ceil(load.count / producers);
   const rate = load.rate === undefined ? {} : { rate: Math.ceil(load.rate / producers) };
   const results = await Promise.all(
-    Array.from({ length: producers }, () => produce({ ...load, ...rate, count: share })),
+    Array.from({ length: producers }, () => produce({ ...load, ...rate, count: countPerProducer })),
   );
   return {
     records: results.reduce((sum, each) => sum + each.records, 0),

@@ -1,14 +1,14 @@
 // "Did you mean ...?" suggestions for mistyped names.
 
 /** Edits that turn `a` into `b`: insertions, deletions, substitutions and adjacent swaps. */
-function distance(a: string, b: string): number {
+function editDistance(a: string, b: string): number {
   let beforeLast: number[] = [];
   let last = Array.from({ length: b.length + 1 }, (_, i) => i);
   for (let i = 1; i <= a.length; i += 1) {
     const row = [i];
     for (let j = 1; j <= b.length; j += 1) {
-      const same = a[i - 1] === b[j - 1] ? 0 : 1;
-      let best = Math.min(at(last, j) + 1, at(row, j - 1) + 1, at(last, j - 1) + same);
+      const substitutionCost = a[i - 1] === b[j - 1] ? 0 : 1;
+      let best = Math.min(at(last, j) + 1, at(row, j - 1) + 1, at(last, j - 1) + substitutionCost);
       const swapped = i > 1 && j > 1 && a[i - 1] === b[j - 2] && a[i - 2] === b[j - 1];
       if (swapped) best = Math.min(best, at(beforeLast, j - 2) + 1);
       row.push(best);
@@ -30,7 +30,7 @@ export function nearest(name: string, candidates: Iterable<string>): string | nu
   for (const candidate of candidates) {
     // The name may come from a client and be very long.
     if (Math.abs(name.length - candidate.length) >= bestDistance) continue;
-    const edits = distance(name, candidate);
+    const edits = editDistance(name, candidate);
     if (edits >= bestDistance) continue;
     best = candidate;
     bestDistance = edits;

@@ -51,11 +51,11 @@ export async function dev(
   };
   try {
     for (const { node } of nodes.ports) nodes.start(node);
-    const late = await Promise.race([stopped, awaitNodes(nodes, shutdown.signal)]);
-    if (late === undefined) return;
+    const unreadyNodes = await Promise.race([stopped, awaitNodes(nodes, shutdown.signal)]);
+    if (unreadyNodes === undefined) return;
     isReady = true;
     printBanner(nodes, version, performance.now() - startMs);
-    for (const node of late)
+    for (const node of unreadyNodes)
       printMessage(`  node ${node} has not joined: see ${nodes.directory}/node-${node}.log`);
     await stopped;
   } finally {
@@ -101,15 +101,15 @@ export async function wipe(
  * Waits for the nodes to start. Returns those still not ready `joinTimeoutMs` after the first one.
  */
 async function awaitNodes({ ports }: DevNodes, shutdown: AbortSignal): Promise<readonly number[]> {
-  const late = new Set(ports.map(({ node }) => node));
+  const unreadyNodes = new Set(ports.map(({ node }) => node));
   const all = ports.map(({ node, kafka }) =>
-    awaitReady(kafka, shutdown).then(() => late.delete(node)),
+    awaitReady(kafka, shutdown).then(() => unreadyNodes.delete(node)),
   );
   await Promise.any(all).catch(({ errors }: AggregateError) => {
     throw errors[0];
   });
   await Promise.race([Promise.allSettled(all), sleep(joinTimeoutMs, undefined, { ref: false })]);
-  return [...late];
+  return [...unreadyNodes];
 }
 
 async function awaitReady(port: number, shutdown: AbortSignal): Promise<void> {

@@ -124,9 +124,9 @@ export class DevNodes {
     return Array.from({ length: count }, (_, i) => {
       const defaults = defaultPorts(i + 1, count);
       const { node, kafka, http } = saved[i] ?? defaults;
-      const known = saved[i]?.peer ?? 0;
-      if (known !== 0 && !isFree(known)) {
-        const message = `peer port ${known} of node ${node} is in use`;
+      const savedPeerPort = saved[i]?.peer ?? 0;
+      if (savedPeerPort !== 0 && !isFree(savedPeerPort)) {
+        const message = `peer port ${savedPeerPort} of node ${node} is in use`;
         throw new CommandError(
           CommandExit.failed,
           message,
@@ -137,7 +137,10 @@ export class DevNodes {
         node,
         kafka: this.#assignPort(kafka, taken),
         http: this.#assignPort(http, taken),
-        peer: known !== 0 || defaults.peer === 0 ? known : this.#assignPort(defaults.peer, taken),
+        peer:
+          savedPeerPort !== 0 || defaults.peer === 0
+            ? savedPeerPort
+            : this.#assignPort(defaults.peer, taken),
       };
     });
   }
@@ -259,9 +262,9 @@ export class DevNodes {
     // A paused process cannot handle SIGTERM.
     child.kill("SIGCONT");
     child.kill("SIGTERM");
-    const late = setTimeout(() => child.kill("SIGKILL"), stopMsMax);
+    const killTimer = setTimeout(() => child.kill("SIGKILL"), stopMsMax);
     await child.exited;
-    clearTimeout(late);
+    clearTimeout(killTimer);
   }
 
   pause(node: number): void {

@@ -47,8 +47,8 @@ export class Latencies {
     const largest = Math.max(1, ...rows.map(({ count }) => count));
     return rows.map(({ from, to, count }) => {
       const bar = "█".repeat(Math.round((count / largest) * barWidth)).padEnd(barWidth);
-      const share = ((count / Math.max(1, this.count)) * 100).toFixed(1).padStart(5);
-      return `${label(from)} – ${label(to)} ms  ${bar} ${share} %`;
+      const percent = ((count / Math.max(1, this.count)) * 100).toFixed(1).padStart(5);
+      return `${label(from)} – ${label(to)} ms  ${bar} ${percent} %`;
     });
   }
 

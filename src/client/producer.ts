@@ -90,7 +90,7 @@ interface PendingRecord {
 
 interface Topic {
   metadata: TopicMetadata | null;
-  since: number;
+  metadataRequestedAt: number;
   loading: boolean;
   /** Partitions that have a leader, or all partitions if none has. */
   usable: readonly number[];
@@ -148,19 +148,19 @@ export class Producer {
    */
   send(record: OutgoingRecord): Promise<Delivered> {
     const { promise, resolve, reject } = Promise.withResolvers<Delivered>();
-    const take = (): void =>
+    const enqueue = (): void =>
       this.enqueue(record, (error, delivered) => {
         if (delivered === null) reject(error ?? new UsageError("not delivered"));
         else resolve(delivered);
       });
-    if (this.#capacityWaiters.length === 0 && this.hasCapacity) take();
+    if (this.#capacityWaiters.length === 0 && this.hasCapacity) enqueue();
     else if (this.#capacityWaiters.length >= waitingMax) {
       reject(
         new UsageError(
           `${waitingMax} records are waiting for buffer capacity; await some sends first`,
         ),
       );
-    } else this.#capacityWaiters.push(take);
+    } else this.#capacityWaiters.push(enqueue);
     return promise;
   }
 
@@ -228,12 +228,12 @@ export class Producer {
   #topic(name: string, now: number): Topic {
     const known = this.#topics.get(name);
     if (known !== undefined) {
-      if (now - known.since > metadataAgeMs) this.#load(name, known);
+      if (now - known.metadataRequestedAt > metadataAgeMs) this.#load(name, known);
       return known;
     }
     const topic: Topic = {
       metadata: null,
-      since: now,
+      metadataRequestedAt: now,
       loading: false,
       usable: [],
       sticky: new StickyPartitioner(),
@@ -249,7 +249,7 @@ export class Producer {
   #load(name: string, topic: Topic): void {
     if (topic.loading) return;
     topic.loading = true;
-    topic.since = performance.now();
+    topic.metadataRequestedAt = performance.now();
     this.#network
       .topic(name)
       .then((metadata) => this.#applyMetadata(name, topic, metadata))
@@ -353,10 +353,10 @@ export class Producer {
           if (queues === undefined) byLeader.set(leader, [queue]);
           else queues.push(queue);
         } else if (topic.loading) continue;
-        else if (now - topic.since > 100) {
+        else if (now - topic.metadataRequestedAt > 100) {
           this.#network.invalidate(name);
           this.#load(name, topic);
-        } else next = Math.min(next, topic.since + 101);
+        } else next = Math.min(next, topic.metadataRequestedAt + 101);
       }
     }
     if (this.#needsIdentity) this.#initProducerId();

@@ -60,7 +60,8 @@ function traced<T extends Readonly<Record<string, (...args: never[]) => unknown>
     for (const [name, { count, samples }] of timings) {
       if (count === 0) continue;
       samples.sort((a, b) => a - b);
-      const at = (share: number): number => samples[Math.floor((samples.length - 1) * share)] ?? 0;
+      const at = (quantile: number): number =>
+        samples[Math.floor((samples.length - 1) * quantile)] ?? 0;
       process.stderr.write(`ffi ${name} ${count} calls p50 ${at(0.5)} ns p99 ${at(0.99)} ns\n`);
     }
   });

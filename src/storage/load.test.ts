@@ -61,7 +61,7 @@ test("storage: if every location fails, each is reported with its error", () => 
     "/proc/none",
     loader(() => true),
   );
-  if (resolved.kind === "found") throw new Error("a library was found");
+  if (resolved.kind === "found") throw new Error("expected no library to be found");
   expect(resolved.tried).toHaveLength(3);
   expect(resolved.tried[0]).toBe("the temporary directory: failed to map segment");
   expect(resolved.tried[1]).toBe("anonymous memory: failed to map segment");
@@ -76,7 +76,7 @@ test("storage: PYRALOG_NATIVE_LIB is used without any fallback", () => {
     folder,
     loader(() => false, join(folder, "absent.so")),
   );
-  if (resolved.kind === "found") throw new Error("a library was found");
+  if (resolved.kind === "found") throw new Error("expected no library to be found");
   expect(resolved.tried).toHaveLength(1);
   expect(resolved.tried[0]).toStartWith("PYRALOG_NATIVE_LIB: ");
 });

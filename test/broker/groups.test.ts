@@ -491,9 +491,9 @@ describe("group administration", () => {
       { groupId: "g", protocolType: "consumer", groupState: "Stable" },
     ]);
     expect(list(4, { statesFilter: ["EMPTY"] }).length).toBe(20);
-    expect(list(4, { statesFilter: ["Nonsense"] })).toEqual([]);
+    expect(list(4, { statesFilter: ["NoSuchState"] })).toEqual([]);
     expect(list(5, { typesFilter: ["Classic"] })[0]?.groupType).toBe("classic");
-    expect(list(5, { typesFilter: ["consumer", "nonsense"] })).toEqual([]);
+    expect(list(5, { typesFilter: ["consumer", "unknown-type"] })).toEqual([]);
   });
 
   test("DescribeGroups reports existing and unknown groups in every version", () => {

@@ -23,7 +23,7 @@ function write(path: string, text: string, sync: boolean): void {
 for (const fileSystem of ["ext4", "xfs"] satisfies FileSystem[]) {
   for (const drop of ["everything", "data-only"] satisfies LossMode[]) {
     test(
-      `power cut: synced bytes survive and unsynced bytes are lost (${fileSystem}, ${drop})`,
+      `power failure: synced bytes survive and unsynced bytes are lost (${fileSystem}, ${drop})`,
       async () => {
         const volume = new Volume(fileSystem);
         volumes.push(volume);

@@ -35,20 +35,20 @@ const { values } = parseArgs({
 exitOnSignals();
 
 const classes = values.class.split(",");
-const chosen = loadEntries()
+const selected = loadEntries()
   .filter((entry) => classes.includes(entry.class))
   .filter((entry) => !values.quick || entry.quick)
   .filter(
     (entry) =>
       values.entry.length === 0 || values.entry.some((each) => entry.name.startsWith(each)),
   );
-if (chosen.length === 0) {
+if (selected.length === 0) {
   console.error("no entry of test/conformance/librdkafka/entries.tsv matches");
   process.exit(2);
 }
 
 const logFolder = join(cacheDir, "logs");
-const outcomes = await runEntries(chosen, { quick: values.quick, logFolder });
+const outcomes = await runEntries(selected, { quick: values.quick, logFolder });
 const allowed = loadAllowList();
 const hasPassed = (outcome: Outcome): boolean => outcome.state === "PASSED";
 const isRequired = (outcome: Outcome): boolean => testsKafka || allowed.has(outcome.entry.name);
@@ -64,12 +64,12 @@ const newlyPassing = outcomes.filter(
 if (!testsKafka && newlyPassing.length > 0) {
   const names = newlyPassing.map((outcome) => outcome.entry.name);
   if (values.add) appendFileSync(allowListPath, names.map((name) => `${name}\n`).join(""));
-  else console.error(`passed and not on the allow-list (--add): ${names.join(" ")}`);
+  else console.error(`newly passing (use --add to put them on the allow-list): ${names.join(" ")}`);
 }
 const failed = outcomes.filter((outcome) => isRequired(outcome) && !hasPassed(outcome));
-for (const { entry, state } of failed) console.error(`${state}: ${entry.name} has to pass`);
+for (const { entry, state } of failed) console.error(`${state}: ${entry.name} is required to pass`);
 const removed = removedFromAllowList();
-for (const name of removed) console.error(`${name} was taken off the allow-list, which only grows`);
+for (const name of removed) console.error(`${name} was removed from the allow-list; restore it`);
 if (failed.length > 0) console.error(`see the runner's output in ${logFolder}`);
 
 const passedCount = outcomes.filter((outcome) => hasPassed(outcome)).length;

@@ -129,7 +129,7 @@ export class InProcessNode {
   }
 
   /** Why connections were closed, and how often. */
-  get refusals(): ReadonlyMap<string, number> {
+  get rejections(): ReadonlyMap<string, number> {
     return this.#host.counters.rejections;
   }
 

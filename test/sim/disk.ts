@@ -5,7 +5,7 @@
 export interface DiskContents {
   readonly staged: number;
   readonly written: number;
-  /** Moves all staged data to the page cache, where it survives a crash but not a power cut. */
+  /** Moves all staged data to the page cache, where it survives a crash but not a power failure. */
   write(): void;
   sync(upTo: number): void;
 }

@@ -60,7 +60,7 @@ export function drawParameters(
     faultIntervalMs: number("faultIntervalMs", 100, 250, 600),
     /** 1: faults start before the cluster has bootstrapped. */
     earlyFaults: number("earlyFaults", 0, 0, 0, 0, 0, 0, 0, 1),
-    /** 1: power cuts may exceed what durability "os" tolerates. */
+    /** 1: power failures may exceed what durability "os" tolerates. */
     allowDataLoss: number("allowDataLoss", 0, 0, 0, 1),
     /** The mean pause between a client's requests. */
     thinkMs: number("thinkMs", 30, 60, 120),

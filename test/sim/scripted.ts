@@ -253,7 +253,7 @@ export class ScriptedCluster {
     this.runUntilIdle();
   }
 
-  /** Restarts the node after a power cut, or on an empty disk. */
+  /** Restarts the node after a power failure, or on an empty disk. */
   restart(id: number, { losesDisk = false } = {}): ScriptedNode {
     const machine = this.#cluster.node(id);
     machine.cutPower(0);

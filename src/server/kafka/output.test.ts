@@ -12,7 +12,7 @@ import { Output } from "./output.ts";
 const folder = mkdtempSync(join(tmpdir(), "pyralog-output-"));
 const library = resolveLibrary(folder);
 if (library.kind !== "found") throw new Error(library.tried.join("\n"));
-Store.of(library.path, 0); // loads it
+Store.of(library.path, 0); // Loads the native library.
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
 /** Writes responses with records of these sizes. Returns whether a late reader gets them intact. */

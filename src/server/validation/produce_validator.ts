@@ -1,4 +1,4 @@
-// Every Produce request passes through here on its way to the broker, whichever listener received it.
+// Every Produce request from every listener is validated here before it reaches the broker.
 // Each batch is summarized; a compressed one is decompressed and its records are validated; it is
 // converted to the topic's compression.type; and its header gets the true max timestamp, which the
 // time index and retention rely on. Source: Kafka's LogValidator.

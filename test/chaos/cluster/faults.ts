@@ -22,8 +22,8 @@ export const faultDescriptions: Readonly<Record<FaultName, string>> = {
   kill: "kill -9 of one node",
   pause: "SIGSTOP and SIGCONT of one node",
   network: "two-way and one-way partitions, connection resets, packet loss",
-  power: "power cut of one node's volume",
-  blackout: "power cut of all nodes at once",
+  power: "power failure of one node's volume",
+  blackout: "power failure of all nodes at once",
   corrupt: "bit flips in the log of one node per round",
   roll: "rolling restart",
 };

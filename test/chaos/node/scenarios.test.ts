@@ -16,7 +16,7 @@ const variants = [
 ] as const;
 for (const [fs, io] of variants) {
   test(
-    `chaos: power cuts lose nothing that was acknowledged (${fs}, ${io})`,
+    `chaos: power failures lose nothing that was acknowledged (${fs}, ${io})`,
     async () => {
       const summary = await powercut(fs, io, rounds, seed);
       expect(summary.messages).toEqual([]);
@@ -57,7 +57,7 @@ if (!testsKafka) {
 }
 
 test(
-  "chaos: power cuts do lose what was acknowledged before it was synced (control)",
+  "chaos: power failures do lose what was acknowledged before it was synced (control)",
   async () => {
     // A power loss right after a flush loses nothing, so retry with other seeds.
     let lost = 0;

@@ -1,5 +1,5 @@
-// At durability "os" a power cut can lose acknowledged batches. The node must enter limbo before it
-// serves again, or a recovery would take its missing batches as never committed.
+// At durability "os" a power failure can lose acknowledged batches. The node must enter limbo
+// before it serves again, or a recovery would treat its missing batches as never committed.
 
 import type { SimNode } from "../node/node.ts";
 import type { Scenario } from "../scenario.ts";
@@ -19,7 +19,7 @@ export function checkLimbo({ cluster: { image }, parameters }: Scenario): Checke
     },
     onOutcome({ machine }, outcome) {
       if (outcome.kind === "register" && outcome.result.code === 0 && unreported.has(machine))
-        fail(`node ${machine.id} skipped limbo after a power cut`);
+        fail(`node ${machine.id} skipped limbo after a power failure`);
     },
   };
 }

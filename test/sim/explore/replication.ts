@@ -34,7 +34,7 @@ export interface Bounds {
   readonly states: number;
   /** Random walks to a terminal state, run before the systematic search. */
   readonly walks: number;
-  /** Maximum power cuts, disk losses and ticks of the first leader, respectively. */
+  /** Maximum power failures, disk losses and ticks of the first leader, respectively. */
   readonly restarts: number;
   readonly lossy: number;
   readonly ticks: number;

@@ -318,7 +318,7 @@ export const clusterBugs: readonly PlantedBug[] = [
   },
   {
     name: "joining-node-not-redirected",
-    description: "a joining node is not told where the controller is",
+    description: "a joining node is not redirected to the controller",
     edits: [
       ["src/core/controller/controller.ts", "return this.#redirectToController(from);", "return;"],
     ],
@@ -400,7 +400,7 @@ export const clusterBugs: readonly PlantedBug[] = [
   },
   {
     name: "power-cut-forgotten",
-    description: "a power cut is forgotten if the next boot dies before it registers",
+    description: "a power failure is forgotten if the next boot dies before it registers",
     edits: [
       [
         "src/core/metadata/plan/plan_nodes.ts",

@@ -382,7 +382,7 @@ export const replicationBugs: readonly PlantedBug[] = [
   },
   {
     name: "wait-for-the-lost",
-    description: "recovery waits forever for batches that a cluster-wide power cut destroyed",
+    description: "recovery waits forever for batches that a cluster-wide power failure destroyed",
     edits: [
       [
         "src/core/replication/recovery.ts",

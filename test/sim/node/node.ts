@@ -35,7 +35,7 @@ export class SimNode {
   drive: Drive;
   process: { readonly control: ControlThread; readonly data: DataThread } | null = null;
   hasPower = true;
-  /** Whether the previous process ended in a power cut. */
+  /** Whether the previous process ended in a power failure. */
   lostPageCache = false;
 
   // Injected faults.

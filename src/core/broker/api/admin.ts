@@ -13,16 +13,16 @@ import type { Environment } from "../../partition/partition.ts";
 /** The value of an authorized operations field that was not requested. */
 export const operationsNotRequested = -2147483648;
 
-// One bit per operation, by Kafka's number: read 3, write 4, create 5, delete 6, alter 7, describe
-// 8, cluster action 9, describe configs 10, alter configs 11, idempotent write 12. Without an
-// authorizer every operation that applies to a resource is allowed.
+// One bit per operation, by AclOperation code: read 3, write 4, create 5, delete 6, alter 7,
+// describe 8, cluster action 9, describe configs 10, alter configs 11, idempotent write 12. Without
+// an authorizer every operation that applies to a resource is allowed.
 
 /** Create, alter, describe, cluster action, describe and alter configs, idempotent write. */
 export const clusterOperations = 0b1_1111_1010_0000;
 /** Read, write, create, delete, alter, describe, describe and alter configs. */
 export const topicOperations = 0b1101_1111_1000;
 
-/** Resource types of the configuration APIs, by Kafka's numbers. */
+/** Kafka's resource type codes in the config APIs. */
 export const ResourceType = {
   topic: 2,
   broker: 4,

@@ -144,9 +144,9 @@ function shuffled(nodes: readonly NodeId[], random: Random): NodeId[] {
 function interleaveRacks(candidates: readonly Candidate[]): readonly NodeId[] {
   const racks = new Map<string, NodeId[]>();
   for (const { node, rack } of candidates.toSorted((a, b) => a.node - b.node)) {
-    const same = racks.get(rack);
-    if (same === undefined) racks.set(rack, [node]);
-    else same.push(node);
+    const sameRack = racks.get(rack);
+    if (sameRack === undefined) racks.set(rack, [node]);
+    else sameRack.push(node);
   }
   const byRack = [...racks.values()];
   const out: NodeId[] = [];

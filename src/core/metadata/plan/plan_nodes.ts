@@ -117,7 +117,7 @@ function possibleLoss(
   const isNewDisk = existing.memberId !== command.diskId;
   if (command.isLossy || isRolledBack || wasLossy || isNewDisk) return "all";
   if (existing.isLimbo) return "unsynced";
-  // Only the first boot after a power cut detects it, and that boot may have died unregistered.
+  // Only the first boot after a power failure detects it, and that boot may have died unregistered.
   const mayHaveLostCache = command.lostCache || command.bootCount > existing.bootCount + 1;
   return mayHaveLostCache && hasUnsyncedTopics(image) ? "unsynced" : "nothing";
 }

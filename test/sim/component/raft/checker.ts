@@ -182,7 +182,7 @@ export class RaftChecker {
     return stored !== undefined && (stored.term === entry.term || stored.kind === "corrupt");
   }
 
-  /** A message must not depend on state that a power cut could lose. */
+  /** A message must not depend on state that a power failure could lose. */
   checkMessage(member: CheckedMember, message: Message): void {
     const { id, disk } = member;
     const image = disk.durableImage;

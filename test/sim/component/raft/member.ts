@@ -94,7 +94,7 @@ export class SimMember implements RaftEffects {
     this.raft = new Raft(settings, this.disk.stored());
   }
 
-  /** Ends the process. A power cut may also lose unsynced writes. */
+  /** Ends the process. A power failure may also lose unsynced writes. */
   stop(power: boolean): void {
     const { unsynced } = this.disk;
     this.disk.loseUnsynced(power ? this.#environment.random.below(unsynced + 1) : unsynced);

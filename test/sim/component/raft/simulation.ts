@@ -1,7 +1,7 @@
 // Component simulation of Raft. Faults include lost, duplicated, delayed and reordered messages,
-// symmetric and asymmetric partitions, crashes, power cuts, disk stalls, pauses, corrupt entries,
-// membership changes and leadership transfers. Safety is checked throughout, and the group must
-// converge within a deadline after the faults stop.
+// symmetric and asymmetric partitions, crashes, power failures, disk stalls, pauses, corrupt
+// entries, membership changes and leadership transfers. Safety is checked throughout, and the group
+// must converge within a deadline after the faults stop.
 
 import { type MemberId, memberId } from "../../../../src/base/ids.ts";
 import { Random } from "../../../../src/base/random.ts";

@@ -1,6 +1,6 @@
-// The contents of one Raft member's disk. A crash preserves all writes. A power cut preserves the
-// synced writes and a prefix of the rest. Corruption destroys an entry's payload and possibly its
-// header.
+// The contents of one Raft member's disk. A crash preserves all writes. A power failure preserves
+// the synced writes and a prefix of the rest. Corruption destroys an entry's payload and possibly
+// its header.
 
 import {
   type Entry,
@@ -118,7 +118,7 @@ export class RaftDisk {
     this.durable = Math.max(this.durable, position);
   }
 
-  /** The number of writes that a power cut can lose. */
+  /** The number of writes that a power failure can lose. */
   get unsynced(): number {
     return this.#unsynced.length;
   }

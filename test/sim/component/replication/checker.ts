@@ -51,7 +51,7 @@ export class Checker {
   readonly #fences = new Map<string, number>();
   ackedCount = 0;
   reads = 0;
-  /** Single-node failures that lost data. Cluster-wide power cuts are counted separately. */
+  /** Single-node failures that lost data. Cluster-wide power failures are counted separately. */
   lossyFailures = 0;
   clusterPowerCuts = 0;
 
@@ -233,7 +233,7 @@ export class Checker {
   onReassigned(slot: Slot, { ...record }: EpochRecord, partition: PartitionEpochs): void {
     const { epoch, start, end, placement } = record;
     const model = this.#of(slot);
-    // A cluster-wide power cut may have destroyed every replica of a batch.
+    // A cluster-wide power failure may have destroyed every replica of a batch.
     if (this.clusterPowerCuts > 0 && this.#metadata().rules.durability === "os") return;
     for (let at = Math.max(start, partition.logStart); at < end; ) {
       const value = model.values.get(keyOf(epoch, at));

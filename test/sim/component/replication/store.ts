@@ -1,6 +1,7 @@
 // The contents of one node's disk: replica batches and fences, which are staged, written and synced
-// in that order. A crash loses staged data, a power cut loses any subset of unsynced data, and a
-// disk replacement loses everything. Fields are `private`, not `#`, so the explorer can clone them.
+// in that order. A crash loses staged data, a power failure loses any subset of unsynced data, and
+// a disk replacement loses everything. Fields are `private`, not `#`, so the explorer can clone
+// them.
 
 import type { ReplicaBatch, BatchOutcome } from "../../../../src/base/replica_batch.ts";
 import type { Random } from "../../../../src/base/random.ts";
@@ -177,7 +178,7 @@ export class ModelStore {
     );
   }
 
-  /** A power cut that loses every unsynced write. */
+  /** A power failure that loses every unsynced write. */
   crashToDurable(): void {
     this.keep(
       (logPosition) => logPosition <= this.durable,
