@@ -5,7 +5,12 @@ import { dirname, join } from "node:path";
 import { runStep } from "./progress.ts";
 
 /** Each Worker needs its own entry point. */
-const entries = ["src/main.ts", "src/server/workers/batch.ts", "src/server/workers/control.ts"];
+const entries = [
+  "src/main.ts",
+  "src/server/workers/batch.ts",
+  "src/server/workers/chunk.ts",
+  "src/server/workers/control.ts",
+];
 
 /**
  * - Autoloading is off, or the executable would run code from a bunfig.toml or .env in its working

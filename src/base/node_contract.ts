@@ -5,6 +5,7 @@
 // performs or queues them, and never calls back into the node during a step.
 
 import type { BatchRejection } from "./batch_summary.ts";
+import type { ChunkResult, ChunkTask } from "./chunk_tasks.ts";
 import type { Command, Outcome } from "./commands.ts";
 import type { BatchOutcome } from "./replica_batch.ts";
 import type {
@@ -195,6 +196,7 @@ export type PartitionInput =
   | { readonly kind: "trim-due"; readonly slot: Slot; readonly offset: Offset }
   /** A message from another node, in send order. The bytes are valid only during the step. */
   | { readonly kind: "peer"; readonly from: NodeId; readonly message: Uint8Array }
+  | { readonly kind: "chunk-task-done"; readonly request: number; readonly result: ChunkResult }
   | { readonly kind: "digest-read"; readonly request: number; readonly outcome: DigestOutcome }
   | { readonly kind: "batch-read"; readonly request: number; readonly outcome: BatchOutcome };
 
@@ -281,6 +283,8 @@ export interface Effects {
   sweep(owns: (topic: TopicId, partition: PartitionIndex) => boolean): void;
   /** Disk usage of an open stream, in bytes. Reflects a trim after a delay. */
   bytesOf(slot: Slot): number;
+  /** Completed by `chunk-task-done`. */
+  runChunkTask(request: number, task: ChunkTask): void;
   /** Sends a command to the control thread. Completed by `proposed`. */
   propose(request: number, command: Command): void;
   /** `waited` marks a long poll, which is excluded from latency metrics. */

@@ -7,7 +7,7 @@ const preamble = `
   import { Host } from ${JSON.stringify(join(import.meta.dir, "host.ts"))};
   const settings = { nodeId: 1, clusterId: "c", version: "v", starts: 1, segmentBytes: 1, durability: "fsync",
     replicationFactor: 1, writeQuorum: 1, copysetStrategy: "per_partition", kafka: new Map(), seed: [1, 2, 3, 4] };
-  const host = new Host(settings, {}, {}, { debug() {}, info() {}, warn() {}, error() {} });
+  const host = new Host(settings, {}, { runChunkTask() {} }, {}, { debug() {}, info() {}, warn() {}, error() {} });
 `;
 const script = `
   ${preamble}

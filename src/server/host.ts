@@ -5,6 +5,7 @@
 // Responses are encoded immediately and written at the end of the event.
 
 import { nativeCrc32c } from "../storage/storage.ts";
+import type { ChunkTask } from "../base/chunk_tasks.ts";
 import type { Command, Outcome } from "../base/commands.ts";
 import {
   type LeaderEpoch,
@@ -124,6 +125,7 @@ export class Host implements Effects {
   /** Null if the node has no peer listener. */
   peers: PeerNetwork | null = null;
   readonly #disk: HostDisk;
+  readonly #chunks: Pick<Effects, "runChunkTask">;
   readonly #control: ControlPort;
   readonly #log: Log;
   readonly #onBug: (message: string) => never;
@@ -139,6 +141,7 @@ export class Host implements Effects {
   constructor(
     settings: Settings,
     disk: HostDisk,
+    chunks: Pick<Effects, "runChunkTask">,
     control: ControlPort,
     log: Log,
     onBug: (message: string) => never = exitOnBug,
@@ -150,6 +153,7 @@ export class Host implements Effects {
       whenWritable: (bytes, submit) => this.#whenWritable(bytes, submit),
     });
     this.#disk = disk;
+    this.#chunks = chunks;
     this.#control = control;
     this.#log = log;
     this.#onBug = onBug;
@@ -389,6 +393,10 @@ export class Host implements Effects {
 
   bytesOf(slot: Slot): number {
     return this.#disk.bytesOf(slot);
+  }
+
+  runChunkTask(request: number, task: ChunkTask): void {
+    this.#chunks.runChunkTask(request, task);
   }
 
   propose(request: number, command: Command): void {

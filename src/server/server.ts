@@ -4,10 +4,12 @@
 import { closeSync, openSync, statfsSync } from "node:fs";
 import { resolve } from "node:path";
 import { isLoopback, parseAddress } from "../base/address.ts";
+import type { ChunkTask } from "../base/chunk_tasks.ts";
 import { nodeId, type NodeId, type Slot } from "../base/ids.ts";
 import { connectionsMax } from "../base/limits.ts";
 import { featureLevelMax } from "../core/metadata/metadata.ts";
 import type { Completion, Directory } from "../storage/storage.ts";
+import { ChunkWorkers } from "./cleaner/chunk_workers.ts";
 import {
   type Certificates,
   describeCertificate,
@@ -86,6 +88,7 @@ class Node {
   readonly #log: NodeLog;
   readonly #directory: Directory;
   readonly #host: Host;
+  readonly #chunks: ChunkWorkers;
   readonly #control: ControlThread;
   /** Null until the metadata is loaded. */
   #listener: KafkaListener | null = null;
@@ -122,9 +125,16 @@ class Node {
       });
     }
     const disk = new Disk(directory.log);
-    const host = new Host(settings, disk, control, log);
+    const chunks = new ChunkWorkers(config.server.data_dir);
+    const runChunkTask = (request: number, task: ChunkTask): void =>
+      chunks.run(task, (result) => {
+        if (!host.isStepping) host.wake();
+        host.input({ kind: "chunk-task-done", request, result });
+        host.flush();
+      });
+    const host = new Host(settings, disk, { runChunkTask }, control, log);
     host.node.broker.image.configs.loggers = log.loggers;
-    const node = new Node(startup, log, host, disk);
+    const node = new Node(startup, log, host, disk, chunks);
     // Signals are handled during startup too.
     void stopSignal.then(() => node.stop());
     // The seed reproduces the core's random choices.
@@ -254,7 +264,13 @@ class Node {
     return reasons;
   }
 
-  private constructor(startup: Startup, log: NodeLog, host: Host, disk: Disk) {
+  private constructor(
+    startup: Startup,
+    log: NodeLog,
+    host: Host,
+    disk: Disk,
+    chunks: ChunkWorkers,
+  ) {
     const { config } = startup;
     this.#config = config;
     this.#loopMonitor = new EventLoopMonitor(startup.loopStats?.data ?? null);
@@ -262,6 +278,7 @@ class Node {
     this.#log = log;
     this.#directory = startup.directory;
     this.#host = host;
+    this.#chunks = chunks;
     this.#control = startup.control;
     this.#ticks = startup.ticks;
     this.stopped = new Promise((resolve) => {
@@ -365,6 +382,7 @@ class Node {
     await this.#control.stop();
     // Close the peers first, because replication writes need the store.
     this.#host.peers?.close();
+    this.#chunks.close();
     this.#directory.close(true);
     await this.#log.last("stopped");
     // Startup is still waiting for the registration and would never return.

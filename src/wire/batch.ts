@@ -129,6 +129,11 @@ export function stampCrc(
   view.setUint32(at + 17, checksum(bytes, at + crcStart, at + batchBytes(view, at)));
 }
 
+/** `view` starts at `batch`, which is exactly one batch. */
+export function hasValidCrc(batch: Uint8Array, view: DataView, checksum: Checksum): boolean {
+  return batchCrc(view, 0) === checksum(batch, crcStart, batch.length);
+}
+
 /** Overwrites the max timestamp and updates the CRC. */
 export function stampMaxTimestamp(batch: Uint8Array, timestamp: number, checksum: Checksum): void {
   const view = new DataView(batch.buffer, batch.byteOffset, batch.byteLength);
@@ -152,13 +157,18 @@ export function stampProducer(
 
 /**
  * Returns a new batch with the header of `batch` and the records in `section`, which is compressed
- * with `codec`. Pass `count` if records were removed; the offset range stays, as after compaction.
+ * with `codec`. If records were removed, `options` overrides the header fields that change.
  */
 export function replaceRecords(
   batch: Uint8Array,
   section: Uint8Array,
   codec: number,
-  options: { readonly count?: number; readonly checksum?: Checksum } = {},
+  options: {
+    readonly count?: number;
+    readonly lastOffsetDelta?: number;
+    readonly maxTimestamp?: number;
+    readonly checksum?: Checksum;
+  } = {},
 ): Uint8Array {
   const bytes = new Uint8Array(batchHeaderBytes + section.length);
   bytes.set(batch.subarray(0, batchHeaderBytes));
@@ -167,6 +177,8 @@ export function replaceRecords(
   view.setInt32(8, bytes.length - batchPrefixBytes);
   view.setUint16(21, (batchAttributes(view, 0) & ~Attribute.codecMask) | codec);
   if (options.count !== undefined) view.setInt32(57, options.count);
+  if (options.lastOffsetDelta !== undefined) view.setInt32(23, options.lastOffsetDelta);
+  if (options.maxTimestamp !== undefined) setInt64(view, 35, options.maxTimestamp);
   stampCrc(bytes, view, 0, options.checksum);
   return bytes;
 }
@@ -269,11 +281,15 @@ export class RecordCursor {
   /** The producer's timestamp, in Unix ms. Rounded if it is not a safe integer. */
   createTime = 0;
   hasKey = false;
+  hasValue = false;
   headerCount = 0;
   /** Positions in `records`: after the length prefix, at the key length, and after the record. */
   bodyStart = 0;
   payloadStart = 0;
   end = 0;
+  /** The key is `records[keyStart..keyEnd)`. */
+  keyStart = 0;
+  keyEnd = 0;
   readonly #header: DataView;
   readonly #varints = new Varints();
 
@@ -320,7 +336,12 @@ export class RecordCursor {
     this.payloadStart = varints.position;
     const keyLength = varints.int32(end);
     this.hasKey = keyLength !== -1;
-    if (varints.failed || !varints.skip(keyLength, end, -1) || !this.#skipField(-1)) return false;
+    this.keyStart = varints.position;
+    if (varints.failed || !varints.skip(keyLength, end, -1)) return false;
+    this.keyEnd = varints.position;
+    const valueLength = varints.int32(end);
+    this.hasValue = valueLength !== -1;
+    if (varints.failed || !varints.skip(valueLength, end, -1)) return false;
     this.headerCount = varints.int32(end);
     if (varints.failed || this.headerCount < 0) return false;
     for (let i = 0; i < this.headerCount; i += 1) {

@@ -294,6 +294,8 @@ export class Partitions {
         const { digest, isConclusive } = input.outcome;
         return this.#started.onDigest(input.request, digest, isConclusive, this.#host);
       }
+      case "chunk-task-done":
+        return;
       case "batch-read":
         return this.#started.onBatchRead(input.request, input.outcome, this.#host);
       case "corrupt":

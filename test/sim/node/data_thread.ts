@@ -182,6 +182,8 @@ export class DataThread implements Effects {
     });
   }
 
+  runChunkTask(_request: number, _task: unknown): void {}
+
   bytesOf(slot: Slot): number {
     return this.store.bytesOf(slot);
   }

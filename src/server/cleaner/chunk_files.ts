@@ -1,0 +1,115 @@
+// The directory of chunk files. All calls block, so the server makes them on workers.
+
+import {
+  closeSync,
+  fdatasyncSync,
+  fsyncSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  readSync,
+  renameSync,
+  rmSync,
+  statfsSync,
+  statSync,
+  writeSync,
+} from "node:fs";
+import { dirname, join } from "node:path";
+
+/** A failed call throws an error with a `code`, as in node:fs: "ENOENT" if the file is missing. */
+export interface ChunkFiles {
+  /** Makes the directory durable and returns its file names. */
+  list(): string[];
+  size(name: string): number;
+  /** Returns a new buffer, which is shorter than `size` only at the end of the file. */
+  read(name: string, position: number, size: number): Uint8Array;
+  /** Position 0 creates or truncates the file. */
+  write(name: string, position: number, bytes: Uint8Array): void;
+  /** Syncs a file, renames it atomically and syncs the directory. */
+  commit(temporary: string, name: string): void;
+  /** Succeeds if the file is missing. */
+  remove(name: string): void;
+}
+
+/** The log's fsync may have to wait for a chunk's writeback, so each writeback is kept short. */
+const syncIntervalBytes = 1024 * 1024;
+/**
+ * Half of the free space at which the log rejects produce requests. Compaction can therefore free
+ * space on a full disk, and the other half remains for segment merges and metadata.
+ */
+const headroom = { fraction: 0.025, bytesMax: 2.5 * 1024 ** 3 };
+
+export class ChunkDirectory implements ChunkFiles {
+  readonly #path: string;
+  #isCreated = false;
+
+  /** The directory is created on first use. */
+  constructor(path: string) {
+    this.#path = path;
+  }
+
+  list(): string[] {
+    this.#create();
+    withFile(this.#path, "r", fsyncSync);
+    return readdirSync(this.#path);
+  }
+
+  size(name: string): number {
+    return statSync(join(this.#path, name)).size;
+  }
+
+  read(name: string, position: number, size: number): Uint8Array {
+    return withFile(join(this.#path, name), "r", (file) => {
+      const bytes = new Uint8Array(size);
+      let filled = 0;
+      while (filled < size) {
+        const count = readSync(file, bytes, filled, size - filled, position + filled);
+        if (count === 0) break;
+        filled += count;
+      }
+      return bytes.subarray(0, filled);
+    });
+  }
+
+  write(name: string, position: number, bytes: Uint8Array): void {
+    this.#create();
+    const { bavail, blocks, bsize } = statfsSync(this.#path);
+    const reserved = Math.min(headroom.bytesMax, blocks * bsize * headroom.fraction);
+    if (bavail * bsize - bytes.length < reserved) {
+      const message = `the disk of ${this.#path} is full; free space so that compaction can continue`;
+      throw Object.assign(new Error(message), { code: "ENOSPC" });
+    }
+    withFile(join(this.#path, name), position === 0 ? "w" : "r+", (file) => {
+      for (let at = 0; at < bytes.length; ) {
+        at += writeSync(file, bytes, at, bytes.length - at, position + at);
+      }
+      if ((position % syncIntervalBytes) + bytes.length >= syncIntervalBytes) fdatasyncSync(file);
+    });
+  }
+
+  commit(temporary: string, name: string): void {
+    withFile(join(this.#path, temporary), "r+", fsyncSync);
+    renameSync(join(this.#path, temporary), join(this.#path, name));
+    withFile(this.#path, "r", fsyncSync);
+  }
+
+  remove(name: string): void {
+    rmSync(join(this.#path, name), { force: true });
+  }
+
+  #create(): void {
+    if (this.#isCreated) return;
+    mkdirSync(this.#path, { recursive: true, mode: 0o700 });
+    withFile(dirname(this.#path), "r", fsyncSync);
+    this.#isCreated = true;
+  }
+}
+
+function withFile<T>(path: string, flags: string, use: (file: number) => T): T {
+  const file = openSync(path, flags, 0o600);
+  try {
+    return use(file);
+  } finally {
+    closeSync(file);
+  }
+}
