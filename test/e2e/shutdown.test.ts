@@ -3,7 +3,7 @@
 import { expect, test } from "bun:test";
 import { createTopic, listOffset, produce } from "../harness/kafka/apis.ts";
 import { encodeBatch } from "../harness/kafka/batch.ts";
-import { Connection } from "../harness/kafka/connection.ts";
+import { Connection, ConnectionLost } from "../harness/kafka/connection.ts";
 import { Server } from "../harness/servers/server.ts";
 
 const connections = 8;
@@ -26,7 +26,7 @@ test("e2e: a clean shutdown acknowledges every record that it stores", async () 
       Array.from({ length: connections }, () => Connection.open(server.address)),
     );
     const loops = clients.flatMap((client) =>
-      Array.from({ length: inFlight }, () => send(client).catch(() => undefined)),
+      Array.from({ length: inFlight }, () => send(client).catch((error: unknown) => expect(error).toBeInstanceOf(ConnectionLost))),
     );
     while (ackCount < 500) await Bun.sleep(1);
     await server.stop();

@@ -143,61 +143,6 @@ pub fn disjoint(a: []const u8, b: []const u8) bool {
     return a_start + a.len <= b_start or b_start + b.len <= a_start;
 }
 
-/// Allows allocation only while a store opens. A later allocation fails an assertion, because it
-/// would make memory use depend on traffic.
-pub const StaticAllocator = struct {
-    parent: std.mem.Allocator,
-    state: State = .init,
-
-    const State = enum { init, static, deinit };
-
-    pub fn allocator(static: *StaticAllocator) std.mem.Allocator {
-        return .{ .ptr = static, .vtable = &.{
-            .alloc = alloc,
-            .resize = resize,
-            .remap = remap,
-            .free = free,
-        } };
-    }
-
-    pub fn transition_to_static(static: *StaticAllocator) void {
-        assert(static.state == .init);
-        static.state = .static;
-    }
-
-    pub fn transition_to_deinit(static: *StaticAllocator) void {
-        assert(static.state != .deinit);
-        static.state = .deinit;
-    }
-
-    const Alignment = std.mem.Alignment;
-
-    fn alloc(raw: *anyopaque, len: usize, alignment: Alignment, address: usize) ?[*]u8 {
-        const static: *StaticAllocator = @ptrCast(@alignCast(raw));
-        assert(static.state == .init);
-        return static.parent.rawAlloc(len, alignment, address);
-    }
-
-    fn resize(raw: *anyopaque, memory: []u8, alignment: Alignment, len: usize, at: usize) bool {
-        const static: *StaticAllocator = @ptrCast(@alignCast(raw));
-        assert(static.state == .init);
-        return static.parent.rawResize(memory, alignment, len, at);
-    }
-
-    fn remap(raw: *anyopaque, memory: []u8, alignment: Alignment, len: usize, at: usize) ?[*]u8 {
-        const static: *StaticAllocator = @ptrCast(@alignCast(raw));
-        assert(static.state == .init);
-        return static.parent.rawRemap(memory, alignment, len, at);
-    }
-
-    /// Also allowed during initialization, so that a failed open can clean up.
-    fn free(raw: *anyopaque, memory: []u8, alignment: Alignment, address: usize) void {
-        const static: *StaticAllocator = @ptrCast(@alignCast(raw));
-        assert(static.state != .static);
-        static.parent.rawFree(memory, alignment, address);
-    }
-};
-
 const testing = std.testing;
 
 test "stdx: a condition wait ends on a signal or a timeout" {
@@ -230,16 +175,6 @@ test "stdx: a condition wait ends on a signal or a timeout" {
     shared.mutex.unlock();
     thread.join();
     try testing.expectEqual(2, shared.turn);
-}
-
-test "stdx: the static allocator allocates during init and frees during init and deinit" {
-    var static: StaticAllocator = .{ .parent = testing.allocator };
-    const allocator = static.allocator();
-    const buffer = try allocator.alloc(u8, 100);
-    allocator.free(try allocator.alloc(u64, 10));
-    static.transition_to_static();
-    static.transition_to_deinit();
-    allocator.free(buffer);
 }
 
 test "stdx: copy_prefix returns the rest of the target, and disjoint detects overlap" {

@@ -90,6 +90,7 @@ async function startOf(
       { pointer: "/from" },
     );
   }
+  for (const partition of explicit.keys()) partitionOf(topic, partition);
   // Partitions that were added later start at offset 0.
   return (partition) => explicit.get(partition) ?? 0;
 }
