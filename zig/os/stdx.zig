@@ -1,5 +1,4 @@
-//! Extensions to the standard library: locks that do not need `std.Io`, thread setup, checked
-//! copies, and an allocator that forbids allocation after startup.
+//! Extensions to the standard library: locks without `std.Io`, thread setup and checked copies.
 
 const std = @import("std");
 const builtin = @import("builtin");
