@@ -26,7 +26,9 @@ test("e2e: a clean shutdown acknowledges every record that it stores", async () 
       Array.from({ length: connections }, () => Connection.open(server.address)),
     );
     const loops = clients.flatMap((client) =>
-      Array.from({ length: inFlight }, () => send(client).catch((error: unknown) => expect(error).toBeInstanceOf(ConnectionLost))),
+      Array.from({ length: inFlight }, () =>
+        send(client).catch((error: unknown) => expect(error).toBeInstanceOf(ConnectionLost)),
+      ),
     );
     while (ackCount < 500) await Bun.sleep(1);
     await server.stop();

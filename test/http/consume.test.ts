@@ -100,6 +100,7 @@ test("[system] http: an out-of-range offset is 416 with the valid range, unless 
   expect([beyond.status, slugOf(beyond)]).toEqual([416, "offset-out-of-range"]);
   expect([beyond.body.start, beyond.body.end]).toEqual([0, 2]);
   expect((await get(`${url}?from=offset:9&clamp=true`)).body.next).toBe("0:2");
+  expect((await get(`${url}?from=9:0`)).body.detail).toContain("has no partition 9");
   const head = await fetch(url, { method: "HEAD" });
   expect(head.headers.get("pyralog-offsets")).toBe("0:0-2");
 });
