@@ -14,14 +14,17 @@ export const stagingBytes = 64 * 1024 * 1024;
 export const stagingBytesMin = 32 * 1024 * 1024;
 /** Disk credit that an idle store always has. No request or batch waits for more than this. */
 export const creditRequiredMax = segmentBytesMin / 2;
-/** Requests, and their bytes, that one connection may have in flight before its reads pause. */
-export const connectionRequestsMax = 16;
+/**
+ * Requests, and their bytes, that one connection may have in flight before its reads pause. librdkafka
+ * sends one partition per request, so the count limits how many small batches share an fsync.
+ */
+export const connectionRequestsMax = 64;
 /**
  * Pipelined requests other than Produce that a connection may send per second. Each further one is
  * delayed by 1 ms.
  */
 export const pipelinedRequestsPerSecondMax = 200;
-export const connectionBytesInFlightMax = 32 * 1024 * 1024;
+export const connectionBytesInFlightMax = 16 * 1024 * 1024;
 /** Tagged fields of one structure; unknown ones are skipped. */
 export const taggedFieldsMax = 64;
 /** Nesting depth of a decoded message. */
