@@ -19,6 +19,7 @@ import {
   struct,
   uuid,
 } from "../schema.ts";
+import { chunkId, prefix } from "./metadata.ts";
 
 function singleVersion<F extends Fields>(name: string, fields: F): Message<F> {
   return message(name, { versions: [0, 0], flexible: 0, fields });
@@ -145,6 +146,15 @@ export const commandTables = {
       partitions: array({ ...partition, since: int64 }),
     }),
   },
+  "commit-prefix": {
+    type: 22,
+    table: singleVersion("CommitPrefix", {
+      ...partition,
+      parent: struct(chunkId),
+      prefix,
+      acks: array({ ...incarnationFields, sequences: array(int64) }),
+    }),
+  },
 } as const;
 
 const resultFields = { code: int16, message: string.nullable() };
@@ -199,6 +209,7 @@ export const outcomeTables = {
   },
   "declare-lost": { type: 20, table: singleVersion("DeclaredLost", noFields) },
   "caught-up": { type: 21, table: singleVersion("CatchUpRecorded", noFields) },
+  "commit-prefix": { type: 22, table: singleVersion("PrefixCommitted", noFields) },
   rejected: { type: 100, table: singleVersion("Rejected", { result }) },
 } as const;
 

@@ -24,6 +24,7 @@ import {
   message,
   partitionIndex,
   string,
+  struct,
   uuid,
 } from "../schema.ts";
 
@@ -50,6 +51,17 @@ const placementList = {
 };
 
 const assignment = { leader: node, placement: int32 };
+
+export const chunkId = { epoch: int32, sequence: int64 };
+
+/** The compacted part of a partition. src/base/prefix.ts documents the fields. */
+export const prefix = struct({
+  version: struct(chunkId),
+  end: int64,
+  chunks: array({ ...chunkId, end: int64, bytes: int64, maxTimestamp: int64 }),
+  tombstones: array({ end: int64, ageMs: int64 }),
+  cleanedAt: int64,
+});
 
 const registration = {
   node,
@@ -213,6 +225,9 @@ const TrimsRecord = record("TrimsRecord", {
   }),
 });
 
+/** Replaces the prefix of a partition. */
+const PrefixRecord = record("PrefixRecord", { topicId: uuid, partition: partitionIndex, prefix });
+
 /** Begins a snapshot of the image at `index`. All records of the snapshot share that index. */
 const SnapshotRecord = record("SnapshotRecord", { index: int64 });
 
@@ -235,6 +250,7 @@ const PartitionStatesRecord = record("PartitionStatesRecord", {
     since: epoch,
     logStart: offset,
     intoBatch,
+    prefix: prefix.nullable(),
     placement: int32,
     /** The placement that the next epoch will use. */
     desired: int32,
@@ -279,6 +295,7 @@ export const metadataTables = {
   placements: { type: 16, table: PlacementsRecord },
   "start-reassignment": { type: 17, table: StartReassignmentRecord },
   "caught-up": { type: 18, table: CaughtUpRecord },
+  prefix: { type: 19, table: PrefixRecord },
   snapshot: { type: 100, table: SnapshotRecord },
   node: { type: 101, table: NodeRecord },
   "partition-states": { type: 102, table: PartitionStatesRecord },

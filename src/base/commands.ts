@@ -11,6 +11,7 @@ import type {
   PartitionIndex,
   TopicId,
 } from "./ids.ts";
+import type { Prefix } from "./prefix.ts";
 
 /**
  * - `fenced`: unreachable, or not yet stable after returning.
@@ -74,6 +75,13 @@ export interface QuorumMember {
   readonly node: NodeId | None;
   /** One past the last entry that is known to be durable on the member. */
   readonly end: number;
+}
+
+/** The new chunks that one run of a node has synced, by `ChunkId.sequence`. */
+export interface ChunkAck {
+  readonly node: NodeId;
+  readonly incarnation: number;
+  readonly sequences: readonly number[];
 }
 
 /** Commands that may change the metadata. */
@@ -165,6 +173,16 @@ export type PlannedCommand =
         readonly intoBatch: number;
       })[];
     }
+  /**
+   * Replaces a partition's prefix. Skipped unless its version is `parent`, the proposer is still the
+   * leader, and enough replicas have acknowledged each new chunk.
+   */
+  | (PartitionName & {
+      readonly kind: "commit-prefix";
+      readonly parent: Prefix["version"];
+      readonly prefix: Prefix;
+      readonly acks: readonly ChunkAck[];
+    })
   /** The node is unreachable. Like the next three, skipped if the node has registered again. */
   | { readonly kind: "fence"; readonly node: NodeId; readonly incarnation: number }
   | { readonly kind: "unfence"; readonly node: NodeId; readonly incarnation: number }
@@ -230,6 +248,7 @@ export type Outcome =
   | { readonly kind: "soft-bumps" }
   | { readonly kind: "resigns" }
   | { readonly kind: "trim" }
+  | { readonly kind: "commit-prefix" }
   | { readonly kind: "fence" }
   | { readonly kind: "unfence" }
   | { readonly kind: "declare-lost" }

@@ -44,8 +44,8 @@ export interface PartitionEpochs {
   /** The newest epoch. */
   readonly current: LeaderEpoch;
   /**
-   * Base offset of the oldest retained batch. The client-visible log start may be inside that
-   * batch.
+   * Base offset of the oldest batch in the replicated log. The client-visible log start may be inside
+   * that batch, or below it if the partition is compacted.
    */
   readonly logStart: Offset;
   readonly durability: Durability;

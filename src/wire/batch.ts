@@ -46,6 +46,13 @@ export function batchBytes(view: DataView, at: number): number {
   return view.getInt32(at + 8) + batchPrefixBytes;
 }
 
+/** Splits whole, valid batches into one view each. */
+export function* batchesOf(bytes: Uint8Array): Generator<Uint8Array> {
+  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+  for (let at = 0; at < bytes.byteLength; at += batchBytes(view, at))
+    yield bytes.subarray(at, at + batchBytes(view, at));
+}
+
 export function batchLeaderEpoch(view: DataView, at: number): number {
   return view.getInt32(at + 12);
 }
@@ -70,6 +77,11 @@ export function batchCodec(batch: Uint8Array): number {
 
 export function batchLastOffsetDelta(view: DataView, at: number): number {
   return view.getInt32(at + 23);
+}
+
+/** The offset after the batch. */
+export function batchEndOffset(view: DataView, at: number): number {
+  return batchBaseOffset(view, at) + batchLastOffsetDelta(view, at) + 1;
 }
 
 export function batchMaxTimestamp(view: DataView, at: number): number {

@@ -42,6 +42,14 @@ const assignment = { leader: nodeId(3), placement: 0 };
 const named = { partition: partitionIndex(1), epoch: leaderEpoch(5) };
 
 /** One record of each kind, with optional parts both present and absent. */
+const prefix = {
+  version: { epoch: 4, sequence: 2 ** 40 },
+  end: 9,
+  chunks: [{ epoch: 3, sequence: 7, end: 9, bytes: 2 ** 33, maxTimestamp: -1 }],
+  tombstones: [{ end: 5, ageMs: 2 ** 35 }],
+  cleanedAt: 2 ** 41,
+};
+
 const samples: readonly MetadataRecord[] = [
   { kind: "cluster", clusterId: "AAAAAAAAAAAAAAAAAAAAAQ" },
   { kind: "feature-level", level: 1 },
@@ -120,6 +128,7 @@ const samples: readonly MetadataRecord[] = [
     nodes: [nodeId(3)],
     topics: [{ topicId: id, partitions: [{ partition: partitionIndex(1) }] }],
   },
+  { kind: "prefix", topicId: id, partition: partitionIndex(1), prefix },
   {
     kind: "caught-up",
     node: nodeId(3),
@@ -140,6 +149,7 @@ const samples: readonly MetadataRecord[] = [
         since: leaderEpoch(4),
         logStart: offset(1),
         intoBatch: 1,
+        prefix,
         placement: 0,
         desired: 0,
         target: leaderEpoch(2),

@@ -13,6 +13,7 @@ import {
   batchCodec,
   checkBatch,
   RecordCursor,
+  replaceRecords,
   stampBatch,
   stampCrc,
 } from "./batch.ts";
@@ -62,6 +63,13 @@ export function buildBatch(
   const batch = new BatchBuilder();
   for (const record of records) batch.add(record);
   return batch.finish(options);
+}
+
+/** Returns a batch without records. It moves a consumer past `offset` (KAFKA-5490). */
+export function buildEmptyBatch(offset: number, leaderEpoch: number): Uint8Array {
+  const record = { key: null, value: null, timestamp: -1 };
+  const batch = buildBatch([record], { baseOffset: offset, leaderEpoch });
+  return replaceRecords(batch, new Uint8Array(0), Codec.none, { count: 0 });
 }
 
 /** Builds a batch incrementally. `add` copies the record's bytes. */

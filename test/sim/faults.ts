@@ -96,6 +96,13 @@ export const faults: Readonly<Record<string, Fault>> = {
     };
   },
 
+  slowChunkWorker(node, { random }) {
+    node.chunkWorkerDelayMs = random.pick([100, 700]);
+    return () => {
+      node.chunkWorkerDelayMs = 0;
+    };
+  },
+
   /** The engine may reject an append despite its credit, for example while it switches segments. */
   failedAppends(node) {
     node.failedAppendsPerMille = 300;
@@ -117,6 +124,7 @@ export const faults: Readonly<Record<string, Fault>> = {
     const setFull = (isFull: boolean): void => {
       drive.log.failsOpens = isFull;
       drive.log.failsDeletes = isFull;
+      drive.chunks.isFull = isFull;
       node.failsSnapshots = isFull;
       process?.data.post({ kind: "disk-state", isWritable: !isFull });
     };
@@ -125,9 +133,13 @@ export const faults: Readonly<Record<string, Fault>> = {
   },
 
   /** The wall clock steps in either direction, or the monotonic clock jumps forward. */
-  clockJump(node, { random }) {
+  clockJump(node, scenario) {
+    const { random } = scenario;
     if (random.chance(500)) node.wallSkewMs = random.below(120_000) - 60_000;
-    else node.monotonicSkewMs += random.below(5000);
+    else {
+      node.monotonicSkewMs += random.below(5000);
+      scenario.count("monotonicJumps");
+    }
     return noRepair;
   },
 

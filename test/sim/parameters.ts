@@ -70,6 +70,8 @@ export function drawParameters(
     rebuildDelayMs: number("rebuildDelayMs", 800, 600_000),
     snapshotAfterBytes: number("snapshotAfterBytes", 1500, 6000, 1 << 20),
     blockShift: number("blockShift", 1, 3, 5),
+    chunkBytes: number("chunkBytes", 600, 1 << 20),
+    keyMapBytes: number("keyMapBytes", 400, 1 << 20),
   };
   if (unused.size > 0)
     throw new Error(
@@ -88,6 +90,10 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
     ["offsets.topic.replication.factor", `${replicationFactor}`],
     ["group.initial.rebalance.delay.ms", "20"],
     ["group.min.session.timeout.ms", "100"],
+    ["log.cleaner.backoff.ms", "50"],
+    ["log.cleaner.dedupe.buffer.size", `${parameters.keyMapBytes}`],
+    ["log.cleaner.io.buffer.size", "1000"],
+    ["log.roll.ms", "700"],
   ]);
   return {
     settings: {
@@ -115,6 +121,10 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
       const thread = new DataThread(node, settings);
       // Write a producer snapshot every few batches.
       thread.node.broker.partitions.producers.snapshotInterval = { bytes: 500, times: 1 };
+      const { cleaner, chunks, reads } = thread.node.broker.partitions;
+      cleaner.limits = { chunkBytes: parameters.chunkBytes, replicaTimeoutMs: 300 };
+      chunks.pageBytes = 1000;
+      reads.prefix.lease.leaseMsMin = 300;
       return thread;
     },
   };

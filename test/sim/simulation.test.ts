@@ -26,6 +26,8 @@ test("cluster: 60 seeds pass, and cover every strategy, durability mode, fault a
       "recordsFetched",
       "produceRetries",
       "rebalances",
+      "compactions",
+      "tableScans",
       "offsetCommits",
       "adminOperations",
       "snapshotsRestored",

@@ -7,6 +7,7 @@
 //
 // To cover a new feature, add to `workloads` or `checkers` below, or to `faults` in faults.ts.
 
+import { checkChunks } from "./checkers/compaction.ts";
 import { awaitConvergence, checkUnfencing } from "./checkers/convergence.ts";
 import { checkErrorLogs } from "./checkers/error_logs.ts";
 import { checkLimbo } from "./checkers/limbo.ts";
@@ -19,6 +20,7 @@ import { SimRandom } from "./random.ts";
 import { Scenario, type Task } from "./scenario.ts";
 import type { Overrides, Trace } from "./simulators.ts";
 import { admin } from "./workloads/admin.ts";
+import { compaction } from "./workloads/compaction.ts";
 import { consumers, deleteRecords } from "./workloads/consumers.ts";
 import { fetchSessions } from "./workloads/fetch_sessions.ts";
 import { groups } from "./workloads/groups.ts";
@@ -43,6 +45,7 @@ const workloads: Readonly<Record<string, Workload>> = {
   offsets,
   admin,
   topicChurn,
+  compaction,
 };
 
 const checkers: readonly ((scenario: Scenario) => Checker)[] = [
@@ -50,6 +53,7 @@ const checkers: readonly ((scenario: Scenario) => Checker)[] = [
   checkErrorLogs,
   checkLimbo,
   checkLogs,
+  checkChunks,
 ];
 
 function* startWorkloads(scenario: Scenario): Task {

@@ -67,6 +67,18 @@ const commands: ByKind<Command> = {
   "declare-lost": incarnation,
   repaired: incarnation,
   "caught-up": { ...incarnation, partitions: [{ ...partition, since: 2 ** 40 }] },
+  "commit-prefix": {
+    ...partition,
+    parent: { epoch: 1, sequence: 2 },
+    prefix: {
+      version: { epoch: 4, sequence: 2 ** 40 },
+      end: 9,
+      chunks: [{ epoch: 3, sequence: 7, end: 9, bytes: 2 ** 33, maxTimestamp: -1 }],
+      tombstones: [{ end: 5, ageMs: 2 ** 35 }],
+      cleanedAt: 2 ** 41,
+    },
+    acks: [{ ...incarnation, sequences: [7] }],
+  },
   drain: { node },
   undrain: { node },
   unregister: { node, force: true },
@@ -107,6 +119,7 @@ const outcomes: ByKind<Outcome> = {
   "declare-lost": {},
   repaired: {},
   "caught-up": {},
+  "commit-prefix": {},
   drain: { result },
   undrain: { result },
   unregister: { result: done },
@@ -139,7 +152,7 @@ test("controller: decoding a corrupt command or outcome never throws", () => {
     ...listOf<Outcome>(outcomes).map(encodeOutcome),
   ].map((each) => new Uint8Array(each));
   expect(decodeCommand(new Uint8Array(0))).toMatchObject({ kind: "rejected" });
-  expect(all.length).toBe(43);
+  expect(all.length).toBe(45);
   fc.assert(
     fc.property(
       fc.constantFrom(...all),

@@ -162,7 +162,7 @@ describe("metadata: epochs of a partition", () => {
     expect(copysets.size).toBe(20);
   });
 
-  test("striped partitions start in different copysets, and compacted topics are not striped", () => {
+  test("striped partitions start in different copysets, and compacted topics are striped too", () => {
     const fixture = new MetadataFixture(
       { ...replicated, "pyralog.copyset.strategy": "per_record_coordinator" },
       10,
@@ -177,7 +177,7 @@ describe("metadata: epochs of a partition", () => {
     expect(salts.size).toBe(6);
     fixture.create("c", 1, { "cleanup.policy": "compact" });
     const { table } = fixture.image.epochsOf(fixture.slot("c")).placement;
-    expect([table.strategy, table.members.length]).toEqual(["per_partition", 3]);
+    expect(table.strategy).toBe("per_record_coordinator");
   });
 
   test("the replication factor is limited to 31", () => {

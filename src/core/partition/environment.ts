@@ -1,7 +1,7 @@
 // The part of the data node that every component may use: metadata, time and effects.
 
-import type { Command, OutcomeOf } from "../../base/commands.ts";
-import type { Slot } from "../../base/ids.ts";
+import { type Command, isOffline, type OutcomeOf } from "../../base/commands.ts";
+import type { NodeId, Slot } from "../../base/ids.ts";
 import type { Effects } from "../../base/node_contract.ts";
 import type { Settings } from "../../base/settings.ts";
 import type { ClusterImage } from "../metadata/metadata.ts";
@@ -16,6 +16,8 @@ export interface Environment {
   readonly now: number;
   /** Unix time of the last tick, in milliseconds. */
   readonly wall: number;
+  /** `then` gets true once all metadata committed before the call is applied, or false on failure. */
+  readonly metadataBarrier: { wait(then: (isCurrent: boolean) => void): void };
   /** Proposes a metadata command. `done` runs in a later step, after the result is applied here. */
   propose<C extends Command>(command: C, done: (outcome: OutcomeOf<C>) => void): void;
 }
@@ -33,4 +35,8 @@ export function logPartition(
 /** Whether the partition's batches must be synced to disk before they are acknowledged. */
 export function isSynced({ image }: Environment, slot: Slot): boolean {
   return image.slotTopic(slot)?.durability !== "os";
+}
+
+export function isOnline({ image }: Environment, node: NodeId): boolean {
+  return !isOffline(image.nodeOf(node)?.state ?? "lost");
 }

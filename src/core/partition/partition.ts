@@ -4,6 +4,7 @@
 //   open     metadata -> stream_states -> replicator (recover, seal) -> open for clients
 //   append   offsets -> replicator -> write quorum -> high watermark -> `CommitWaiter`
 //   read     local store -> recent batches -> other replicas (reads.ts)
+//   compact  tail -> chunk files -> metadata -> every replica (compaction/cleaner.ts)
 //   trim     retention or DeleteRecords -> metadata -> every replica
 //
 // A partition is *open* while this node leads it and has sealed the previous epoch. It is *local* if
@@ -41,6 +42,10 @@ import {
   replicationLimits,
   Replicator,
 } from "../replication/replication.ts";
+import { ChunkReplicas } from "./compaction/chunk_replicas.ts";
+import { Cleaner } from "./compaction/cleaner.ts";
+import { PrefixReads } from "./compaction/prefix_reads.ts";
+import { ReadLease } from "./compaction/read_lease.ts";
 import { DiskCredit } from "./disk_credit.ts";
 import { type Environment, logPartition } from "./environment.ts";
 import { type FetchWaiters, FollowerFetch } from "./follower_fetch.ts";
@@ -79,6 +84,8 @@ export class Partitions {
   readonly reads: Reads;
   readonly timeLookups: TimeLookups;
   readonly followerFetch: FollowerFetch;
+  readonly chunks: ChunkReplicas;
+  readonly cleaner: Cleaner;
   readonly #env: Environment;
   readonly #listener: PartitionListener;
   readonly #offsets = new LogOffsets();
@@ -108,10 +115,14 @@ export class Partitions {
     this.#peers = new PeerChannel(env);
     this.#streams = new StreamStates(env);
     this.#host = new ReplicationHost(env, this.#peers, this.disk, this.#streams);
-    this.#loader = new ProducerLoader(env, this.#peers, this.disk);
+    const lease = new ReadLease(env);
+    this.chunks = new ChunkReplicas(env, this.#peers, lease);
+    const prefix = new PrefixReads(env, this.chunks, lease);
+    this.#loader = new ProducerLoader(env, this.#peers, this.disk, prefix);
     this.producers = new ProducerStates(env, this, this.#loader);
-    this.timeLookups = new TimeLookups(env, this.#peers);
-    this.reads = new Reads(env, this.#peers, this.timeLookups);
+    this.timeLookups = new TimeLookups(env, this.#peers, prefix);
+    this.reads = new Reads(env, this.#peers, this.timeLookups, prefix);
+    this.cleaner = new Cleaner(env, this.#peers, this);
     this.followerFetch = new FollowerFetch(env, this.#peers, this, listener);
   }
 
@@ -244,6 +255,7 @@ export class Partitions {
     waiter: CommitWaiter,
   ): void {
     this.#offsets.commit(slot, base, end);
+    this.cleaner.onCommitted(slot, bytes);
     if (copy !== null && this.#remote.has(slot)) {
       stampBatch(viewOf(copy), 0, base, this.epochOf(slot));
       this.reads.recent.add(slot, base, end, copy);
@@ -294,15 +306,17 @@ export class Partitions {
         const { digest, isConclusive } = input.outcome;
         return this.#started.onDigest(input.request, digest, isConclusive, this.#host);
       }
-      case "chunk-task-done":
-        return;
       case "batch-read":
         return this.#started.onBatchRead(input.request, input.outcome, this.#host);
       case "corrupt":
         // A local partition has no other replica to repair from.
         if (!this.isLocal(input.slot)) this.#replicator?.onCorruption(input.slot);
         return;
+      case "chunk-task-done":
+        return this.chunks.io.local.complete(input.request, input.result);
       case "trim-due":
+        // The store sees only the tail. The cleaner applies retention to the chunks before it.
+        if (this.reads.prefix.overlaps(input.slot, 0)) return;
         if (this.#env.image.slotTopic(input.slot)?.deletes) this.trim(input.slot, input.offset);
         return;
       case "peer": {
@@ -315,6 +329,13 @@ export class Partitions {
   readonly #receive = (from: NodeId, message: AnyMessage): void => {
     if (message.kind === "ping") return this.#peers.send(from, { ...message, kind: "pong" });
     if (message.kind === "pong") return this.#listener.onPong(from, message.request);
+    if (message.kind === "chunk-offer") return this.chunks.onOffer(from, message);
+    if (message.kind === "chunk-stored") return this.cleaner.onMessage(from, message);
+    if (message.kind === "chunk-response") return this.chunks.io.onResponse(from, message);
+    if (message.kind === "chunk-request") {
+      this.cleaner.onMessage(from, message);
+      return this.chunks.io.onRequest(from, message);
+    }
     // The sender's metadata may be older or newer than this node's. The member buffers early batches
     // and high watermarks; all other requests are retried.
     const canBuffer = message.kind === "store" || message.kind === "release";
@@ -355,6 +376,9 @@ export class Partitions {
     this.producers.tick();
     this.timeLookups.tick();
     this.followerFetch.tick();
+    this.reads.prefix.lease.tick();
+    this.chunks.tick();
+    this.cleaner.tick();
     this.#replicator.tick(now, this.#host, intervalMs);
     effects.sweep(this.#isAssigned);
   }
@@ -371,8 +395,9 @@ export class Partitions {
   }
 
   readonly #canPropose = (proposal: Proposal): boolean => {
-    if (proposal.kind === "repaired") return this.#registered.size === 0;
+    if (proposal.kind === "repaired") return this.#registered.size === 0 && this.chunks.isRepaired;
     if (proposal.kind !== "caught-up") return true;
+    if (!this.chunks.isComplete(proposal.slot)) return false;
     return this.isStored(proposal.slot) && this.#loader.pullSnapshot(proposal.slot, proposal.since);
   };
 
@@ -394,6 +419,8 @@ export class Partitions {
       const slot = slotOf(each);
       if (change.kind === "topic-deleted") this.#remove(slot, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
       else if (this.isStored(slot)) this.#configureRetention(slot);
+      this.chunks.onMetadataChange(slot);
+      this.cleaner.update(slot);
     }
   }
 
@@ -413,6 +440,7 @@ export class Partitions {
         this.#registered.set(slot, image.epochsOf(slot));
       this.#streams.openEventually(slot);
     }
+    this.chunks.start();
     replicator.tick(now, this.#host);
   }
 
@@ -447,6 +475,7 @@ export class Partitions {
 
   /** Brings this node's role in line with the metadata. */
   #reconcile(slot: Slot): void {
+    this.chunks.onMetadataChange(slot);
     if (this.#replicator === null) return;
     if (!this.isStored(slot)) {
       if (this.#registered.has(slot) && !this.#streams.isAssigned(slot))
@@ -456,6 +485,7 @@ export class Partitions {
     if (!this.#streams.isAssigned(slot))
       return this.#remove(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
     this.#applyEpochs(slot);
+    this.cleaner.update(slot);
     this.followerFetch.onMetadataChange(slot);
     // Until a local partition's first append in an epoch, its replication state follows from the
     // metadata. Dropping it keeps an idle partition down to a few array elements.
@@ -501,6 +531,7 @@ export class Partitions {
   #stepDown(slot: Slot, code: number): void {
     if (!this.isOpen(slot)) return;
     this.#offsets.close(slot);
+    this.cleaner.update(slot);
     this.#leaders.delete(slot);
     this.#remote.delete(slot);
     for (const { waiter } of this.#commitWaiters.get(slot) ?? []) waiter.failed(slot);

@@ -3,6 +3,7 @@
 // The leader periodically sends a producer snapshot to the current copyset. A load takes the newest
 // valid snapshot from a read quorum and then replays the headers of all later batches. A snapshot is
 // valid only up to the sealed end of its epoch. Without a readable one, all headers are replayed.
+// Compacted batches are never replayed: the last chunk has the state at the end of the prefix.
 
 import { noBytes, viewOf } from "../../base/arrays.ts";
 import { Attribute } from "../../base/batch_summary.ts";
@@ -29,6 +30,8 @@ import {
   batchProducerId,
 } from "../../wire/batch.ts";
 import type { MessageOf } from "../replication/replication.ts";
+import type { PrefixReads } from "./compaction/prefix_reads.ts";
+import { run } from "./compaction/steps.ts";
 import { epochsBetween, isCovered, isOrphan, membersOf } from "./coverage.ts";
 import type { DiskCredit } from "./disk_credit.ts";
 import { type Environment, logPartition } from "./environment.ts";
@@ -53,7 +56,7 @@ interface Load {
   readonly limit: Offset;
   readonly needsHeaders: boolean;
   readonly done: (load: Load | null) => void;
-  phase: "snapshot" | "headers";
+  phase: "snapshot" | "prefix" | "headers";
   snapshot: MessageOf<"producer-snapshot"> | null;
   /** The state after all batches below `replayedTo`. */
   table: ProducerTable;
@@ -71,6 +74,7 @@ export class ProducerLoader {
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #disk: DiskCredit;
+  readonly #prefix: PrefixReads;
   readonly #loads = new Map<Slot, Load>();
   /** The reassignment, by metadata index, for which the newest snapshot was last pulled. */
   readonly #pulled = new Map<Slot, number>();
@@ -78,7 +82,8 @@ export class ProducerLoader {
   readonly #queues = new Map<Slot, { readonly from: NodeId; readonly message: Request }[]>();
   #lastId = 0;
 
-  constructor(env: Environment, peers: PeerChannel, disk: DiskCredit) {
+  constructor(env: Environment, peers: PeerChannel, disk: DiskCredit, prefix: PrefixReads) {
+    this.#prefix = prefix;
     this.#env = env;
     this.#peers = peers;
     this.#disk = disk;
@@ -212,9 +217,11 @@ export class ProducerLoader {
         state: state.subarray(epochBytes),
       });
     }
+    // The requester continues from the chunks once its metadata has them.
+    if ("from" in served.message && this.#prefix.overlaps(slot, served.message.from)) return;
     const { status, headers, nextOffset } = input.outcome;
     const isTrimmed = status === "out-of-range";
-    const next = isTrimmed ? this.#env.image.firstBatchOffsetOf(slot) : nextOffset;
+    const next = isTrimmed ? this.#env.image.tailStartOf(slot) : nextOffset;
     this.#peers.send(served.from, {
       kind: "headers-response",
       slot,
@@ -248,7 +255,7 @@ export class ProducerLoader {
   }
 
   #progressOf({ slot, replicas, replayedTo }: Load, node: NodeId): Progress {
-    const next = offset(Math.max(this.#env.image.firstBatchOffsetOf(slot), replayedTo));
+    const next = offset(Math.max(this.#env.image.tailStartOf(slot), replayedTo));
     const progress = replicas.get(node) ?? { next, isConclusive: true, hasFailed: false };
     replicas.set(node, progress);
     return progress;
@@ -303,6 +310,9 @@ export class ProducerLoader {
   #advance(load: Load): readonly NodeId[] {
     const { image, settings } = this.#env;
     const { slot, limit, replicas } = load;
+    if (load.phase === "headers" && this.#prefix.overlaps(slot, load.replayedTo))
+      this.#loadPrefix(load);
+    if (load.phase === "prefix") return [];
     const epochs = epochsBetween(image.epochsOf(slot), load.replayedTo, limit);
     const members = membersOf(epochs);
     const nexts =
@@ -336,6 +346,27 @@ export class ProducerLoader {
     return [];
   }
 
+  /** Continues from the end of the prefix. */
+  #loadPrefix(load: Load): void {
+    const { slot } = load;
+    load.phase = "prefix";
+    run(this.#prefix.readProducers(slot), ({ status, bytes, searchedTo: end }) => {
+      if (this.#loads.get(slot) !== load) return;
+      load.phase = "headers";
+      // The next tick tries again.
+      if (status === "failed") return;
+      const table = ProducerTable.fromSnapshot(bytes, end);
+      const because = "the last chunk is corrupt or lost on every replica";
+      if (table === null)
+        logPartition(this.#env, slot, "error", "producers-incomplete", { because });
+      load.table = table ?? new ProducerTable();
+      load.replayedTo = end;
+      load.replicas.clear();
+      load.headers.clear();
+      this.#sendRequests(load);
+    });
+  }
+
   /** Applies buffered headers below `to`, in offset order. */
   #replay(load: Load, to: number): void {
     if (to <= load.replayedTo) return;
@@ -357,7 +388,7 @@ export class ProducerLoader {
  * A producer that expires too early may write a duplicate. Only LogAppendTime shows when the producer
  * was last active; a CreateTime may be years old, so such a batch counts as written now.
  */
-function replayHeader(table: ProducerTable, header: DataView, wall: number): void {
+export function replayHeader(table: ProducerTable, header: DataView, wall: number): void {
   const timestamp = batchMaxTimestamp(header, 0);
   const isAppendTime = (batchAttributes(header, 0) & Attribute.logAppendTime) !== 0;
   table.recordBatch(

@@ -1,5 +1,5 @@
 // Reads committed batches from the first source that has them: the local store, the leader's cache of
-// recent batches, then other replicas one at a time.
+// recent batches, then other replicas one at a time. Compacted offsets come from their chunks instead.
 //
 // Members of the offset's copyset are tried first, those in this node's rack before the others. The
 // rest of the nodeset follows, because the batch that contains the offset may start in the previous
@@ -12,8 +12,11 @@ import { ownerOf } from "../../base/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import { retryIntervalMs, recentBytesMax, remoteReadMsMax } from "../../base/limits.ts";
 import type { ReadOutcome, ReadPart, ReadStatus } from "../../base/node_contract.ts";
-import { batchBaseOffset } from "../../wire/batch.ts";
+import { batchBaseOffset, batchEndOffset, batchesOf } from "../../wire/batch.ts";
+import { buildEmptyBatch } from "../../wire/records.ts";
 import type { MessageOf } from "../replication/replication.ts";
+import type { PrefixReads } from "./compaction/prefix_reads.ts";
+import { run, type Steps, waitFor } from "./compaction/steps.ts";
 import { type Environment, isSynced, logPartition } from "./environment.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 import { RecentBatches } from "./recent_batches.ts";
@@ -41,6 +44,7 @@ export class Reads {
   /** Reads from the local store, completed by its inputs. */
   readonly local = new Callbacks<readonly ReadOutcome[]>();
   readonly recent = new RecentBatches(recentBytesMax);
+  readonly prefix: PrefixReads;
   /** Total bytes read from other replicas. */
   remoteBytes = 0;
   readonly #env: Environment;
@@ -51,7 +55,8 @@ export class Reads {
   readonly #lossLoggedTo = new Map<Slot, Offset>();
   #lastId = 0;
 
-  constructor(env: Environment, peers: PeerChannel, lookups: TimeLookups) {
+  constructor(env: Environment, peers: PeerChannel, lookups: TimeLookups, prefix: PrefixReads) {
+    this.prefix = prefix;
     this.#env = env;
     this.#peers = peers;
     this.#lookups = lookups;
@@ -60,11 +65,35 @@ export class Reads {
   /**
    * Reads whole batches, about `bytesMax` in total. `done` runs in a later step with one outcome per
    * part, and the records are valid only during that call. `connection` is the client connection whose
-   * send budget applies, or 0.
+   * send budget applies, or 0. A compacted log has gaps, and may end with a batch without records.
    */
   read(parts: readonly ReadPart[], bytesMax: number, done: OnParts, connection = 0): void {
+    const { lease } = this.prefix;
+    const isExpired = ({ slot }: ReadPart): boolean => lease.isExpired(slot);
+    if (connection === 0 || !parts.some(isExpired))
+      return this.#read(parts, bytesMax, done, connection);
+    run(lease.confirm(), () => {
+      const allowed = parts.map((part) => !isExpired(part));
+      const merge: OnParts = (outcomes) => {
+        let next = 0;
+        done(
+          parts.map((part, i) =>
+            allowed[i] ? elementAt(outcomes, next++) : empty("failed", part),
+          ),
+        );
+      };
+      this.#read(
+        parts.filter((_, i) => allowed[i]),
+        bytesMax,
+        merge,
+        connection,
+      );
+    });
+  }
+
+  #read(parts: readonly ReadPart[], bytesMax: number, done: OnParts, connection: number): void {
     const id = this.local.add((outcomes) => {
-      if (outcomes.every(isFinal)) done(outcomes);
+      if (outcomes.every(isFinal) && !parts.some(this.#isCompacted)) done(outcomes);
       else this.#fillIn(parts, bytesMax, outcomes.map(retained), done);
     });
     this.#env.effects.read(id, parts, bytesMax, connection);
@@ -84,7 +113,8 @@ export class Reads {
     let budget = bytesMax;
     for (const [i, requested] of parts.entries()) {
       const local = elementAt(outcomes, i);
-      if (isFinal(local)) {
+      const isCompacted = this.#isCompacted(requested);
+      if (isFinal(local) && !isCompacted) {
         budget -= local.records.byteLength;
         continue;
       }
@@ -95,19 +125,59 @@ export class Reads {
       }
       const part = { ...requested, bytesMax: Math.max(0, Math.min(requested.bytesMax, budget)) };
       const recent = this.recent.read(part.slot, part.offset, part.limit, part.bytesMax);
-      if (recent !== null) {
+      if (recent !== null && !isCompacted) {
         outcomes[i] = { status: "ok", records: recent.records, nextOffset: offset(recent.next) };
         budget -= recent.records.byteLength;
         continue;
       }
       budget -= Math.max(1, part.bytesMax);
       pending += 1;
-      this.#readRemote(part, local.status, (outcome) => {
+      run(this.#readElsewhere(part, local.status), (outcome) => {
         outcomes[i] = retained(outcome);
         finish();
       });
     }
     finish();
+  }
+
+  /** The store may still have such an offset, but its records may be deleted ones. */
+  readonly #isCompacted = ({ slot, offset: from }: ReadPart): boolean =>
+    this.prefix.overlaps(slot, from) && from >= this.#env.image.logStartOf(slot);
+
+  *#readElsewhere(part: ReadPart, localStatus: ReadStatus): Steps<ReadOutcome> {
+    if (this.#isCompacted(part)) return yield* this.#readCompacted(part);
+    let outcome = yield* waitFor<ReadOutcome>((done) => this.#readRemote(part, localStatus, done));
+    if (outcome.status === "out-of-range" && !this.#isDeleted(part)) {
+      // That replica has newer metadata, in which the offset is either deleted or compacted.
+      yield* this.prefix.lease.confirm();
+      if (!this.#isDeleted(part)) outcome = empty("failed", part);
+    }
+    return this.#isCompacted(part) ? yield* this.#readCompacted(part) : outcome;
+  }
+
+  #isDeleted({ slot, offset: from }: ReadPart): boolean {
+    return from < this.#env.image.logStartOf(slot);
+  }
+
+  /** Returns the next surviving batches, or an empty batch if there are none below the limit. */
+  *#readCompacted(part: ReadPart): Steps<ReadOutcome> {
+    const { image } = this.#env;
+    const { slot, limit } = part;
+    const { status, bytes, searchedTo } = yield* this.prefix.readBatches(part);
+    if (image.slotTopic(slot) === undefined) return empty("failed", part);
+    if (this.#isDeleted(part)) return empty("out-of-range", part);
+    if (status === "absent") this.#logMissing(part);
+    if (status !== "ok") return empty(status, part);
+    if (bytes.byteLength === 0 && searchedTo < limit) {
+      const rest = { ...part, offset: offset(searchedTo) };
+      return yield* waitFor<ReadOutcome>((done) =>
+        this.read([rest], part.bytesMax, (outcomes) => done(elementAt(outcomes, 0))),
+      );
+    }
+    const outcome = batchesBelow(bytes, limit);
+    if (outcome.records.byteLength > 0) return outcome;
+    const epoch = ownerOf(image.epochsOf(slot), limit - 1)?.epoch ?? -1;
+    return { status, records: buildEmptyBatch(limit - 1, epoch), nextOffset: limit };
   }
 
   #readRemote(part: ReadPart, status: ReadStatus, done: OnPart): void {
@@ -209,8 +279,12 @@ export class Reads {
   #finish({ id, part, done }: RemoteRead, outcome: ReadOutcome): void {
     this.#remote.delete(id);
     if (outcome.status !== "absent") return done(outcome);
-    const { slot, offset: from, limit } = part;
-    if (!isSynced(this.#env, slot)) return this.#skipLostRecords(part, done);
+    if (!isSynced(this.#env, part.slot)) return this.#skipLostRecords(part, done);
+    this.#logMissing(part);
+    done(outcome);
+  }
+
+  #logMissing({ slot, offset: from, limit }: ReadPart): void {
     if (!this.#lossLoggedTo.has(slot)) {
       this.#lossLoggedTo.set(slot, from);
       logPartition(this.#env, slot, "error", "records-missing", {
@@ -218,7 +292,6 @@ export class Reads {
         highWatermark: limit,
       });
     }
-    done(outcome);
   }
 
   /** At durability "os" a power loss may take committed records, so readers continue after the gap. */
@@ -237,6 +310,18 @@ export class Reads {
       this.read([{ ...part, offset: toOffset }], part.bytesMax, (rest) => done(elementAt(rest, 0)));
     });
   }
+}
+
+function batchesBelow(bytes: Uint8Array, limit: Offset): ReadOutcome {
+  let size = 0;
+  let next = 0;
+  for (const batch of batchesOf(bytes)) {
+    const end = batchEndOffset(viewOf(batch), 0);
+    if (end > limit) break;
+    size += batch.byteLength;
+    next = end;
+  }
+  return { status: "ok", records: bytes.subarray(0, size), nextOffset: offset(next) };
 }
 
 function isFinal({ status }: ReadOutcome): boolean {

@@ -3,11 +3,13 @@
 
 import { noBytes, viewOf } from "../../base/arrays.ts";
 import { Callbacks } from "../../base/callbacks.ts";
-import type { NodeId, Offset, Slot } from "../../base/ids.ts";
+import { type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import { retryIntervalMs, lookupWaitMsMax } from "../../base/limits.ts";
 import type { LookupBy, ReadOutcome } from "../../base/node_contract.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../wire/batch.ts";
 import type { MessageOf } from "../replication/replication.ts";
+import type { PrefixReads } from "./compaction/prefix_reads.ts";
+import { run, type Steps, waitFor } from "./compaction/steps.ts";
 import { epochsBetween, isCovered, isOrphan, membersOf } from "./coverage.ts";
 import type { Environment } from "./environment.ts";
 import type { PeerChannel } from "./peer_channel.ts";
@@ -27,12 +29,14 @@ export class TimeLookups {
   readonly local = new Callbacks<ReadOutcome>();
   readonly #env: Environment;
   readonly #peers: PeerChannel;
+  readonly #prefix: PrefixReads;
   readonly #lookups = new Map<number, Lookup>();
   /** Requests being served. A retry must not decompress the same large batch again. */
   readonly #serving = new Set<string>();
   #lastId = 0;
 
-  constructor(env: Environment, peers: PeerChannel) {
+  constructor(env: Environment, peers: PeerChannel, prefix: PrefixReads) {
+    this.#prefix = prefix;
     this.#env = env;
     this.#peers = peers;
   }
@@ -42,6 +46,51 @@ export class TimeLookups {
    * "ok" with the matching batch, which the host may reduce to one record, or with no batch.
    */
   find(
+    slot: Slot,
+    by: LookupBy,
+    value: number,
+    from: Offset,
+    limit: Offset,
+    done: Lookup["done"],
+  ): void {
+    run(this.#search(slot, by, value, from, limit), (best) =>
+      done({ status: best === null ? "failed" : "ok", records: best ?? noBytes, nextOffset: from }),
+    );
+  }
+
+  /** Searches the chunks and then the tail, and starts over if a pass moves the boundary. */
+  *#search(
+    slot: Slot,
+    by: LookupBy,
+    value: number,
+    from: Offset,
+    limit: Offset,
+  ): Steps<Uint8Array | null> {
+    const { image } = this.#env;
+    for (;;) {
+      const { status, bytes, searchedTo } = yield* this.#prefix.lookup(
+        slot,
+        by,
+        value,
+        from,
+        limit,
+      );
+      if (status !== "ok" || image.slotTopic(slot) === undefined) return null;
+      if (searchedTo >= limit || (by === "timestamp" && bytes.byteLength > 0)) return bytes;
+      const tail = yield* waitFor<ReadOutcome>((done) =>
+        this.#findInTail(slot, by, value, offset(searchedTo), limit, done),
+      );
+      if (tail.status !== "ok" && image.slotTopic(slot)?.compacts)
+        yield* this.#prefix.lease.confirm();
+      if (this.#prefix.overlaps(slot, searchedTo)) continue;
+      if (tail.status !== "ok") return null;
+      return tail.records.byteLength > 0 && isBetter(by, tail.records, bytes)
+        ? tail.records
+        : bytes;
+    }
+  }
+
+  #findInTail(
     slot: Slot,
     by: LookupBy,
     value: number,
@@ -81,7 +130,8 @@ export class TimeLookups {
     this.#serving.add(key);
     const id = this.local.add(({ status, records }) => {
       this.#serving.delete(key);
-      const isConclusive = status === "ok" || status === "absent";
+      const isConclusive =
+        (status === "ok" || status === "absent") && !this.#prefix.overlaps(slot, from);
       this.#peers.send(to, {
         kind: "lookup-response",
         slot,

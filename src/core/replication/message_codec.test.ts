@@ -36,7 +36,23 @@ function kind<K extends AnyMessage["kind"]>(name: K) {
 const bytes = fc.uint8Array({ maxLength: 99 });
 const by = fc.constantFrom("timestamp" as const, "max-timestamp" as const);
 
+const chunk = fc.record({ epoch, sequence: unsigned });
+const query = fc.oneof(
+  fc.record({ kind: fc.constant("producers" as const) }),
+  fc.record({ kind: by, from: at, value: fc.integer() }),
+  fc.record({
+    kind: fc.constantFrom("batches" as const, "file" as const),
+    from: at,
+    bytesMax: unsigned,
+  }),
+);
+const status = fc.constantFrom(...(["ok", "absent", "corrupt", "failed"] as const));
+
 const messages: fc.Arbitrary<AnyMessage> = fc.oneof(
+  fc.record({ ...kind("chunk-request"), request: unsigned, chunk, query }),
+  fc.record({ ...kind("chunk-response"), request: unsigned, status, bytes }),
+  fc.record({ ...kind("chunk-offer"), chunk, bytes: unsigned }),
+  fc.record({ ...kind("chunk-stored"), chunk, incarnation: unsigned }),
   fc.record({ ...kind("producer-snapshot"), epoch, at, state: bytes }),
   fc.record({ ...kind("snapshot-request"), request: unsigned }),
   fc.record({

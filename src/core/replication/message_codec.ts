@@ -6,10 +6,11 @@
 //   48 count u32   52 batch CRC u32  56 id f64     64 message checksum i32
 //
 // In recovery messages `epoch` is the recovering epoch and `other` the one being sealed. `id` is an
-// incarnation or a request id.
+// incarnation or a request id. Chunk messages have the chunk's sequence in place of the high watermark.
 
 import type { ReplicaBatch } from "../../base/replica_batch.ts";
 import { assert } from "../../base/assert.ts";
+import type { ChunkId, ChunkQuery } from "../../base/chunk_tasks.ts";
 import type { LeaderEpoch, Offset, Slot } from "../../base/ids.ts";
 import { digestStride, noDigest, type ReadResult, type AnyMessage } from "./messages.ts";
 
@@ -57,6 +58,10 @@ const kinds = [
   "lookup-response",
   "ping",
   "pong",
+  "chunk-request",
+  "chunk-response",
+  "chunk-offer",
+  "chunk-stored",
 ] as const satisfies readonly AnyMessage["kind"][];
 
 const readResults = [
@@ -67,6 +72,9 @@ const readResults = [
   "elsewhere",
   "trimmed",
 ] as const satisfies readonly ReadResult["kind"][];
+
+const chunkQueries = ["batches", "timestamp", "max-timestamp", "producers", "file"] as const;
+const chunkStatuses = ["ok", "absent", "corrupt", "failed"] as const;
 
 const noPayload = new Uint8Array(0);
 
@@ -88,6 +96,12 @@ function putRange(
 ): void {
   header.setFloat64(at.base, from, true);
   header.setFloat64(at.highWatermark, to, true);
+}
+
+function putChunk(header: DataView, { epoch, sequence }: ChunkId, id: number): void {
+  putEpochs(header, epoch, 0);
+  header.setFloat64(at.highWatermark, sequence, true);
+  header.setFloat64(at.id, id, true);
 }
 
 function digestBytes(digest: Float64Array): Uint8Array {
@@ -206,6 +220,24 @@ export function encodeMessage(message: AnyMessage, header: DataView): Uint8Array
       header.setUint8(at.flag, message.isConclusive ? 1 : 0);
       header.setFloat64(at.id, message.request, true);
       return message.batch;
+    case "chunk-request": {
+      const { chunk, request, query } = message;
+      putChunk(header, chunk, request);
+      header.setUint8(at.flag, chunkQueries.indexOf(query.kind));
+      if (query.kind === "producers") return noPayload;
+      header.setFloat64(at.base, query.from, true);
+      return numberBytes("value" in query ? query.value : query.bytesMax);
+    }
+    case "chunk-response":
+      header.setUint8(at.flag, chunkStatuses.indexOf(message.status));
+      header.setFloat64(at.id, message.request, true);
+      return message.bytes;
+    case "chunk-offer":
+      putChunk(header, message.chunk, message.bytes);
+      return noPayload;
+    case "chunk-stored":
+      putChunk(header, message.chunk, message.incarnation);
+      return noPayload;
   }
 }
 
@@ -330,15 +362,43 @@ export function decodeMessage(bytes: Uint8Array, slot: Slot): AnyMessage | null 
       return { kind, slot, request: id, isConclusive, next: base, headers: payload };
     }
     case "lookup-request": {
-      if (payload.byteLength !== 8) return null;
-      const value = new DataView(payload.buffer, payload.byteOffset, 8).getFloat64(0, true);
-      if (!Number.isSafeInteger(value)) return null;
+      const value = numberOf(payload);
+      if (value === null) return null;
       const by = flag === 0 ? "timestamp" : "max-timestamp";
       return { kind, slot, request: id, by, value, from: base, limit: highWatermark };
     }
     case "lookup-response":
       return { kind, slot, request: id, isConclusive: flag === 1, batch: payload };
+    case "chunk-request": {
+      const query = chunkQueryOf(chunkQueries[flag], base, numberOf(payload));
+      return query && { kind, slot, request: id, chunk: { epoch, sequence: highWatermark }, query };
+    }
+    case "chunk-response": {
+      const status = chunkStatuses[flag];
+      return status === undefined ? null : { kind, slot, request: id, status, bytes: payload };
+    }
+    case "chunk-offer":
+      return { kind, slot, chunk: { epoch, sequence: highWatermark }, bytes: id };
+    case "chunk-stored":
+      return { kind, slot, chunk: { epoch, sequence: highWatermark }, incarnation: id };
   }
+}
+
+function numberOf(payload: Uint8Array): number | null {
+  if (payload.byteLength !== 8) return null;
+  const value = new DataView(payload.buffer, payload.byteOffset, 8).getFloat64(0, true);
+  return Number.isSafeInteger(value) ? value : null;
+}
+
+function chunkQueryOf(
+  kind: ChunkQuery["kind"] | undefined,
+  from: number,
+  value: number | null,
+): ChunkQuery | null {
+  if (kind === "producers") return { kind };
+  if (kind === undefined || value === null) return null;
+  if (kind === "timestamp" || kind === "max-timestamp") return { kind, from, value };
+  return value < 0 ? null : { kind, from, bytesMax: value };
 }
 
 function readResultOf(

@@ -3,6 +3,7 @@
 //
 // `slot` is local to a process. On the wire a partition is its topic id and index.
 
+import type { ChunkError, ChunkId, ChunkQuery } from "../../base/chunk_tasks.ts";
 import type { ReplicaBatch } from "../../base/replica_batch.ts";
 import type { LeaderEpoch, Offset, Slot } from "../../base/ids.ts";
 import type { LookupBy } from "../../base/node_contract.ts";
@@ -209,12 +210,43 @@ type LookupMessage =
       readonly batch: Uint8Array;
     };
 
+/** Reads and replicates compacted data; see `partition/compaction`. */
+type ChunkMessage =
+  | {
+      readonly kind: "chunk-request";
+      readonly slot: Slot;
+      readonly request: number;
+      readonly chunk: ChunkId;
+      readonly query: ChunkQuery;
+    }
+  | {
+      readonly kind: "chunk-response";
+      readonly slot: Slot;
+      readonly request: number;
+      readonly status: "ok" | ChunkError["status"];
+      readonly bytes: Uint8Array;
+    }
+  /** Leader to replica: pull this uncommitted file of `bytes` from the sender. */
+  | {
+      readonly kind: "chunk-offer";
+      readonly slot: Slot;
+      readonly chunk: ChunkId;
+      readonly bytes: number;
+    }
+  /** Acknowledges `chunk-offer`: the file is verified and synced. */
+  | {
+      readonly kind: "chunk-stored";
+      readonly slot: Slot;
+      readonly chunk: ChunkId;
+      readonly incarnation: number;
+    };
+
 /** Checks that a partition leader is reachable. */
 type PingMessage =
   | { readonly kind: "ping"; readonly slot: Slot; readonly request: number }
   | { readonly kind: "pong"; readonly slot: Slot; readonly request: number };
 
-export type AnyMessage = PeerMessage | ProducerMessage | LookupMessage | PingMessage;
+export type AnyMessage = PeerMessage | ProducerMessage | LookupMessage | ChunkMessage | PingMessage;
 
 export type MessageOf<K extends AnyMessage["kind"]> = Extract<AnyMessage, { kind: K }>;
 

@@ -1,21 +1,36 @@
 // What clients have observed of a topic. Workloads report every response, and the model throws as
 // soon as two observations conflict. Record values are unique, so a value identifies its record.
 
-import { batchBytes } from "../../../src/wire/batch.ts";
-import { readBatch } from "../../../src/wire/records.ts";
+import { batchBaseOffset, batchBytes } from "../../../src/wire/batch.ts";
+import { type NewRecord, readBatch } from "../../../src/wire/records.ts";
 import { isRejected } from "../../../src/wire/rejection.ts";
 import type { Scenario } from "../scenario.ts";
 import { fail } from "../violation.ts";
 
 const decoder = new TextDecoder();
+const encoder = new TextEncoder();
+
+/** What a value stands for in a compacted topic. Keys fall out of use, so some stay deleted. */
+export function keyedRecordOf(value: string): { key: string; isTombstone: boolean } {
+  const hash = Bun.hash.xxHash32(value);
+  const key = `k${(hash % 8) + Math.floor(Number.parseInt(value, 10) / 20)}`;
+  return { key, isTombstone: hash % 3 === 0 };
+}
 
 export class TopicModel {
   readonly name: string;
   readonly partitions: readonly PartitionModel[];
+  readonly isCompacted: boolean;
   /** Set after deletion, which stops the topic's clients. */
   isDeleted = false;
 
-  constructor(scenario: Scenario, name: string, partitionCount: number) {
+  constructor(
+    scenario: Scenario,
+    name: string,
+    partitionCount: number,
+    { isCompacted = false } = {},
+  ) {
+    this.isCompacted = isCompacted;
     this.name = name;
     this.partitions = Array.from(
       { length: partitionCount },
@@ -53,6 +68,19 @@ export class PartitionModel {
     this.#scenario.checkDurable(condition, () => `${this.name}: ${describe()}`);
   }
 
+  /** A tombstone carries its identifying value in a header. */
+  recordOf(text: string, timestamp: number): NewRecord {
+    const value = encoder.encode(text);
+    if (!this.topic.isCompacted) return { key: null, value, timestamp };
+    const { key, isTombstone } = keyedRecordOf(text);
+    const record = { key: encoder.encode(key), value, timestamp };
+    return isTombstone ? { ...record, value: null, headers: [{ key: "id", value }] } : record;
+  }
+
+  valueAt(offset: number): string | undefined {
+    return this.#values.get(offset);
+  }
+
   onSend(values: readonly string[], producerId: number, baseSequence: number): void {
     for (const [i, value] of values.entries())
       this.#sent.set(value, { producerId, sequence: baseSequence + i });
@@ -87,6 +115,7 @@ export class PartitionModel {
   onFetch(
     fetchOffset: number,
     response: { records: Uint8Array | null; highWatermark: number; logStartOffset: number },
+    received?: Set<number>,
   ): number {
     const { highWatermark, logStartOffset } = response;
     if (logStartOffset > this.requestedLogStart)
@@ -98,12 +127,18 @@ export class PartitionModel {
       const records = readBatch(bytes, position);
       if (isRejected(records)) fail(`${this.name}: fetched a malformed batch`);
       this.#scenario.count("recordsFetched", records.length);
-      for (const { offset, value } of records) {
+      if (records.length === 0 && this.topic.isCompacted)
+        next = batchBaseOffset(view, position) + 1;
+      for (const { offset, value, headers } of records) {
         if (offset >= highWatermark)
           fail(`${this.name}: fetched offset ${offset} above the high watermark`);
-        this.#observe(offset, decoder.decode(value ?? undefined));
+        this.#observe(offset, decoder.decode(value ?? headers[0]?.value ?? undefined));
         if (offset < fetchOffset) continue;
-        this.check(offset === next, () => `fetched offset ${offset} instead of ${next}`);
+        received?.add(offset);
+        this.check(
+          this.topic.isCompacted ? offset >= next : offset === next,
+          () => `fetched offset ${offset} instead of ${next}`,
+        );
         next = offset + 1;
       }
     }

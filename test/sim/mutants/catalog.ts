@@ -4,6 +4,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { SimulatorName } from "../simulators.ts";
 import { clusterBugs } from "./cluster.ts";
+import { compactionBugs } from "./compaction.ts";
 import type { PlantedBug } from "./plant.ts";
 import { raftBugs } from "./raft.ts";
 import { replicationBugs } from "./replication.ts";
@@ -28,6 +29,7 @@ function entries(
 
 export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, clusterBugs),
+  ...entries("cluster", 1000, compactionBugs),
   ...entries("raft", 10_000, raftBugs),
   ...entries("replication", 10_000, replicationBugs),
 ];

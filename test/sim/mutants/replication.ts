@@ -489,8 +489,8 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/metadata/image/partition_epochs.ts",
-        "offset(partition.logStart - partition.intoBatch)",
-        "offset(partition.logStart)",
+        "partition.logStart - partition.intoBatch",
+        "partition.logStart",
       ],
     ],
     violation: /I2|I6|I13|I17|I20|never decreases|hole/,

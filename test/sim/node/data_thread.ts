@@ -2,6 +2,7 @@
 // disk. It performs the effects that src/server/host.ts performs in production.
 
 import { summaryStride } from "../../../src/base/batch_summary.ts";
+import type { ChunkTask } from "../../../src/base/chunk_tasks.ts";
 import type { Command } from "../../../src/base/commands.ts";
 import {
   type NodeId,
@@ -22,6 +23,7 @@ import {
 import type { Settings } from "../../../src/base/settings.ts";
 import type { ClusterImage } from "../../../src/core/metadata/metadata.ts";
 import { DataNode } from "../../../src/core/node/node.ts";
+import { ChunkTasks } from "../../../src/server/cleaner/chunk_tasks.ts";
 import { type ApiName, apis } from "../../../src/wire/apis.ts";
 import { checkBatch } from "../../../src/wire/batch.ts";
 import { crc32c } from "../../../src/wire/crc32c.ts";
@@ -54,6 +56,7 @@ export class DataThread implements Effects {
   /** Set once the node is registered and accepts clients. */
   isReady = false;
   readonly #disk: Disk;
+  readonly #chunkTasks: ChunkTasks;
   #lastTickMs = 0;
   #requestCount = 0;
 
@@ -61,6 +64,7 @@ export class DataThread implements Effects {
     this.machine = machine;
     this.settings = settings;
     this.store = machine.drive.log;
+    this.#chunkTasks = new ChunkTasks(machine.drive.chunks);
     this.node = new DataNode(settings);
     this.loop = new EventLoop(machine.cluster.clock);
     this.transport = new Transport(machine, "data", this);
@@ -182,8 +186,6 @@ export class DataThread implements Effects {
     });
   }
 
-  runChunkTask(_request: number, _task: unknown): void {}
-
   bytesOf(slot: Slot): number {
     return this.store.bytesOf(slot);
   }
@@ -235,6 +237,16 @@ export class DataThread implements Effects {
       slot: args[0],
       outcome: this.store.readHeaders(...args),
     }));
+  }
+
+  runChunkTask(request: number, task: ChunkTask): void {
+    this.loop.schedule(this.machine.chunkWorkerDelayMs, () =>
+      this.readLater(() => ({
+        kind: "chunk-task-done",
+        request,
+        result: this.#chunkTasks.run(task),
+      })),
+    );
   }
 
   crc32c(bytes: Uint8Array): number {

@@ -3,6 +3,7 @@
 import type { NodeId } from "../../../src/base/ids.ts";
 import type { Cluster } from "../cluster.ts";
 import type { DiskLatency } from "../disk.ts";
+import { ChunkStore } from "./chunk_store.ts";
 import { ControlThread } from "./control_thread.ts";
 import type { DataThread } from "./data_thread.ts";
 import { LogStore } from "./log_store.ts";
@@ -15,6 +16,7 @@ export const wallClockStartMs = 1_700_000_000_000;
 interface Drive {
   readonly id: string;
   readonly log: LogStore;
+  readonly chunks: ChunkStore;
   readonly metadata: MetadataStore;
   bootCount: number;
 }
@@ -42,6 +44,7 @@ export class SimNode {
   monotonicSkewMs = 0;
   wallSkewMs = 0;
   diskDelayMs = 0;
+  chunkWorkerDelayMs = 0;
   failsSnapshots = false;
   bitFlipsPerMille = 0;
   failedAppendsPerMille = 0;
@@ -76,6 +79,7 @@ export class SimNode {
     return {
       id: random.id(),
       log: new LogStore(options.ringBytes),
+      chunks: new ChunkStore(),
       metadata: new MetadataStore(),
       bootCount: 0,
     };

@@ -43,6 +43,7 @@ export function* fetch(
   partition: PartitionModel,
   fetchOffset: number,
   limits = { maxWaitMs: 100, minBytes: 1, maxBytes: 1 << 20 },
+  received?: Set<number>,
 ): Task<number | null> {
   const before = partition.highWatermark;
   const partitions = [{ partition: partition.index, fetchOffset, partitionMaxBytes: 1 << 20 }];
@@ -61,7 +62,7 @@ export function* fetch(
   }
   if (!result || !isOk(result)) return null;
   partition.onHighWatermark(result.highWatermark, before);
-  return partition.onFetch(fetchOffset, result);
+  return partition.onFetch(fetchOffset, result, received);
 }
 
 /** Returns the offset for a timestamp, or null after an error. */
@@ -82,8 +83,8 @@ export function* listOffset(
   return result.offset;
 }
 
-export function deleteRecords(scenario: Scenario): void {
-  const { random, topic } = scenario;
+export function deleteRecords(scenario: Scenario, topic = scenario.topic): void {
+  const { random } = scenario;
   const client = new Client(scenario);
   function* run(): Task {
     while (scenario.isActive) {

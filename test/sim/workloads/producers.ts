@@ -9,7 +9,6 @@ import type { Scenario, Task } from "../scenario.ts";
 
 /** Kafka's max.in.flight.requests.per.connection. */
 const inFlightMax = 5;
-const encoder = new TextEncoder();
 
 interface Batch {
   readonly values: readonly string[];
@@ -53,6 +52,8 @@ class Producer {
   readonly #inFlight = new Set<Batch>();
   /** After an error, in-flight requests drain before retries start from the oldest batch. */
   #isDraining = false;
+  /** A response was lost. The retry waits until the batch may have been compacted. */
+  #hasTimedOut = false;
   #nextSequence = 0;
   #batchesLeft: number;
 
@@ -72,6 +73,8 @@ class Producer {
     while (!topic.isDeleted && this.#batchesLeft + this.#unacknowledged.length > 0) {
       if (this.#batchesLeft > 0 && this.#unacknowledged.length < inFlightMax) this.#addBatch();
       if (!scenario.isActive) this.#batchesLeft = 0;
+      if (this.#hasTimedOut) yield* scenario.sleep(500);
+      this.#hasTimedOut = false;
       if (this.#inFlight.size === 0) {
         leader = this.#client.guessLeader(topic.name, index);
         process = leader.process;
@@ -95,7 +98,7 @@ class Producer {
     const timestamp = wallClockStartMs + Math.floor(cluster.clock.now);
     const [producerId, baseSequence] = [this.#producerId, this.#nextSequence];
     const records = buildBatch(
-      values.map((value) => ({ key: null, value: encoder.encode(value), timestamp })),
+      values.map((value) => this.#partition.recordOf(value, timestamp)),
       producerId < 0 ? {} : { producerId, producerEpoch: 0, baseSequence },
     );
     this.#partition.onSend(values, producerId, baseSequence);
@@ -119,7 +122,9 @@ class Producer {
     );
     this.#client.send(leader, "Produce", 9, { acks: -1, timeoutMs: 300, topics }, (response) => {
       this.#inFlight.delete(batch);
-      const result = response?.topics[0]?.partitions[0];
+      const isLost = partition.topic.isCompacted && this.#scenario.random.chance(30);
+      this.#hasTimedOut ||= isLost;
+      const result = isLost ? undefined : response?.topics[0]?.partitions[0];
       if (result && isOk(result, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)) {
         partition.onAcknowledge(batch.values, result.baseOffset);
         // The window does not slide past an unacknowledged batch, which the leader would forget.

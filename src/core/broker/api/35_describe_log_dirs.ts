@@ -1,5 +1,5 @@
 // DescribeLogDirs (35), v1-5. A node has one log directory. Partitions share segments, so a
-// partition's size is its live bytes in them, or 0 if this node has not opened it. A repeated
+// partition's size is its live bytes in them plus its chunks, or 0 if this node has not opened it. A repeated
 // partition is returned once, as in Kafka.
 
 import type {
@@ -50,7 +50,9 @@ function describe(broker: Broker, topic: Topic, partitions: Iterable<number>): T
     const partitionIndex = broker.image.slotPartition(slot);
     responses.push({
       partitionIndex,
-      partitionSize: broker.partitions.isStored(slot) ? broker.effects.bytesOf(slot) : 0,
+      partitionSize: broker.partitions.isStored(slot)
+        ? broker.effects.bytesOf(slot) + broker.partitions.chunks.bytesOf(slot)
+        : 0,
       offsetLag: 0,
       isFutureKey: false,
     });

@@ -78,6 +78,7 @@ export interface TopicConfigs {
   /** Negative means no limit. */
   readonly retentionMs: number;
   readonly segmentBytes: number;
+  readonly segmentMs: number;
   readonly timestampAfterMaxMs: number;
   readonly timestampBeforeMaxMs: number;
 }
@@ -119,6 +120,7 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
   ["retention.bytes", (draft, text) => (draft.retentionBytes = numberOf(text))],
   ["retention.ms", (draft, text) => (draft.retentionMs = numberOf(text))],
   ["segment.bytes", (draft, text) => (draft.segmentBytes = numberOf(text))],
+  ["segment.ms", (draft, text) => (draft.segmentMs = numberOf(text))],
 ] as const satisfies readonly (readonly [string, (draft: Draft, text: string) => void])[]);
 
 function strategyOf(text: string): CopysetStrategy {
@@ -152,6 +154,7 @@ const blank: TopicConfigs = {
   retentionBytes: -1,
   retentionMs: -1,
   segmentBytes: 0,
+  segmentMs: 0,
   timestampAfterMaxMs: 0,
   timestampBeforeMaxMs: 0,
 };

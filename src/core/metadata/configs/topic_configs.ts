@@ -252,7 +252,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "per_partition",
     oneOf(...copysetStrategies),
     ["pyralog.copyset.strategy"],
-    "How the replicas of a record are chosen. Compacted topics always use per_partition.",
+    "How the replicas of a record are chosen. Internal topics always use per_partition.",
   ),
   setting(
     "pyralog.durability",

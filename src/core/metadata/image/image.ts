@@ -23,6 +23,7 @@ import {
   type LogPosition,
   type TopicId,
 } from "../../../base/ids.ts";
+import type { Prefix } from "../../../base/prefix.ts";
 import type { Settings } from "../../../base/settings.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { ConfigResource, Configs } from "../configs/configs.ts";
@@ -70,7 +71,7 @@ export interface Node {
 export type MetadataChange =
   | { readonly kind: "topic-deleted"; readonly topic: Topic; readonly slots: Int32Array }
   | { readonly kind: "configs-changed"; readonly topic: Topic; readonly slots: Int32Array }
-  /** The partition is new, or the result of `epochsOf` changed. */
+  /** The partition is new, or the result of `epochsOf` or `prefixOf` changed. */
   | { readonly kind: "epochs-changed"; readonly slot: Slot }
   /** The node registered, changed state or was unregistered. */
   | { readonly kind: "node-changed"; readonly node: NodeId }
@@ -246,9 +247,13 @@ export class ClusterImage {
   logStartOf(slot: Slot): Offset {
     return this.#partitions.logStartOf(slot);
   }
-  /** The base offset of the batch that contains the log start offset. */
-  firstBatchOffsetOf(slot: Slot): Offset {
-    return this.#partitions.firstBatchOffsetOf(slot);
+  /** The base offset of the oldest batch that is neither deleted nor compacted. */
+  tailStartOf(slot: Slot): Offset {
+    return this.#partitions.tailStartOf(slot);
+  }
+  /** Empty for a partition that was never compacted, or is deleted. */
+  prefixOf(slot: Slot): Prefix {
+    return this.#partitions.prefixOf(slot);
   }
   chainOf(slot: Slot): EpochStart[] {
     return this.#partitions.chainOf(slot);
@@ -404,6 +409,11 @@ export class ClusterImage {
         return this.#eachPartition(record.topics, onChange, (slot, { offset, intoBatch }) => {
           if (!this.#partitions.trim(slot, offset, intoBatch)) return false;
           onChange({ kind: "trimmed", slot, offset });
+          return true;
+        });
+      case "prefix":
+        return this.#eachPartition([{ ...record, partitions: [record] }], onChange, (slot) => {
+          this.#partitions.setPrefix(slot, record.prefix);
           return true;
         });
       case "node":

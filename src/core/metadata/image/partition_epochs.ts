@@ -40,7 +40,9 @@ export function partitionEpochs(
     epochs.push({ ...past, ...unsealed, state: "open", start });
     epochs.push({ ...current, ...unsealed, state: "recovering", start: none });
   }
-  const logStart = offset(partition.logStart - partition.intoBatch);
+  const logStart = offset(
+    Math.max(partition.logStart - partition.intoBatch, partition.prefix?.end ?? 0),
+  );
   const next = { placement: placements.at(partition.desired), reassignment };
   return { current: epoch, logStart, durability, ...next, epochs };
 }

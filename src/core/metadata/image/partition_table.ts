@@ -30,6 +30,7 @@ import {
   type Slot,
   slot,
 } from "../../../base/ids.ts";
+import { emptyPrefix, type Prefix } from "../../../base/prefix.ts";
 
 export interface EpochStart {
   readonly epoch: LeaderEpoch;
@@ -56,6 +57,8 @@ export interface PartitionState {
   readonly logStart: Offset;
   /** The number of deleted records in the batch that contains the log start offset. */
   readonly intoBatch: number;
+  /** Null if the partition was never compacted. */
+  readonly prefix: Prefix | null;
   readonly placement: number;
   /** The placement that the next epoch will use. */
   readonly desired: number;
@@ -87,6 +90,7 @@ export class PartitionTable {
   #logStart = new Float64Array(initialSlots);
   /** Only for partitions whose log start offset is inside a batch. */
   readonly #intoBatch = new Map<Slot, number>();
+  readonly #prefixes = new Map<Slot, Prefix>();
   /** The cell of the newest sealed epoch, or -1. */
   #sealed = new Int32Array(initialSlots);
 
@@ -138,6 +142,7 @@ export class PartitionTable {
     assert(this.topicOf(at) >= 0, "a slot is freed once");
     this.#releaseFrom(i32At(this.#sealed, at));
     this.#sealed[at] = -1;
+    this.#prefixes.delete(at);
     this.#topic[at] = -1;
     this.#leader[at] = -1;
   }
@@ -173,9 +178,22 @@ export class PartitionTable {
   logStartOf(at: Slot): Offset {
     return offset(f64At(this.#logStart, at));
   }
-  /** The base offset of the batch that contains the log start offset. */
-  firstBatchOffsetOf(at: Slot): Offset {
-    return offset(f64At(this.#logStart, at) - (this.#intoBatch.get(at) ?? 0));
+  /** The base offset of the oldest batch that is neither deleted nor compacted. */
+  tailStartOf(at: Slot): Offset {
+    const firstBatch = f64At(this.#logStart, at) - (this.#intoBatch.get(at) ?? 0);
+    return offset(Math.max(firstBatch, this.prefixOf(at).end));
+  }
+
+  prefixOf(at: Slot): Prefix {
+    return this.#prefixes.get(at) ?? emptyPrefix;
+  }
+
+  /** Leaves out whatever is below the log start offset. */
+  setPrefix(at: Slot, prefix: Prefix): void {
+    assert(prefix.end >= this.prefixOf(at).end, "the end of the prefix never decreases");
+    const isRetained = ({ end }: { end: number }): boolean => end > this.logStartOf(at);
+    const chunks = prefix.chunks.filter(isRetained);
+    this.#prefixes.set(at, { ...prefix, chunks, tombstones: prefix.tombstones.filter(isRetained) });
   }
 
   isOpen(at: Slot): boolean {
@@ -289,6 +307,7 @@ export class PartitionTable {
   }
 
   #canEndAt(at: Slot, end: number): boolean {
+    if (end < this.prefixOf(at).end) return false;
     return end >= f64At(this.#targetStart, at) && end >= f64At(this.#logStart, at);
   }
 
@@ -313,6 +332,7 @@ export class PartitionTable {
   trim(at: Slot, to: number, intoBatch = 0): boolean {
     if (to <= f64At(this.#logStart, at)) return false;
     this.#setLogStart(at, to, intoBatch);
+    if (this.#prefixes.has(at)) this.setPrefix(at, this.prefixOf(at));
     this.#dropTrimmed(at, f64At(this.#targetStart, at));
     return true;
   }
@@ -357,6 +377,7 @@ export class PartitionTable {
       since: this.leaderSinceOf(at),
       logStart: this.logStartOf(at),
       intoBatch: this.#intoBatch.get(at) ?? 0,
+      prefix: this.#prefixes.get(at) ?? null,
       placement: this.placementOf(at),
       desired: this.desiredOf(at),
       target: this.targetOf(at),
@@ -374,6 +395,7 @@ export class PartitionTable {
     this.#epoch[at] = of.epoch;
     this.#since[at] = of.since;
     this.#setLogStart(at, of.logStart, of.intoBatch);
+    if (of.prefix !== null) this.setPrefix(at, of.prefix);
     this.#placement[at] = of.placement;
     this.#desired[at] = of.desired;
     this.#target[at] = of.target;

@@ -13,17 +13,14 @@ export interface PlacementRules {
   readonly writeQuorum: number;
 }
 
-/**
- * Compacted topics are never striped, because compaction needs all records of a key on one node.
- */
+/** Internal topics are never striped, so that a coordinator loads them from its own disk. */
 export function rulesOf(
   topic: Pick<Topic, "configs" | "internal" | "replicationFactor">,
 ): PlacementRules {
   const { configs, internal, replicationFactor: width } = topic;
-  const needsSingleCopyset = internal || configs.compacts;
   const writeQuorum = Math.min(configs.minInsyncReplicas, width);
   return {
-    strategy: needsSingleCopyset ? "per_partition" : configs.copysetStrategy,
+    strategy: internal ? "per_partition" : configs.copysetStrategy,
     width,
     writeQuorum,
   };

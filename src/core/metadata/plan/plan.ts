@@ -19,6 +19,7 @@ import {
   planTransfer,
   planTrims,
 } from "./plan_partitions.ts";
+import { planPrefix } from "./plan_prefix.ts";
 import { planCreatePartitions, planCreateTopics, planDeleteTopics } from "./plan_topics.ts";
 import { success, type Plan } from "./plan_result.ts";
 
@@ -60,6 +61,8 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return planCaughtUp(image, command);
     case "trim":
       return planTrims(command);
+    case "commit-prefix":
+      return planPrefix(image, command);
     default:
       return assertNever(command);
   }

@@ -520,6 +520,8 @@ describe("metadata: leader and placement changes", () => {
     set("min.insync.replicas", "3");
     expect([placement().writeQuorum, image.isReassigning(slot)]).toEqual([3, true]);
     set("cleanup.policy", "compact");
+    expect(placement().table.strategy).toBe("per_record_coordinator");
+    set("pyralog.copyset.strategy", "per_partition");
     expect(placement().table.strategy).toBe("per_partition");
     expect(replicasOf(fixture, slot)).toContain(image.leaderOf(slot));
   });

@@ -1,0 +1,40 @@
+// Plans the commit of a compaction pass. The leader sees the result only in the metadata.
+
+import type { Command } from "../../../base/commands.ts";
+import type { Slot } from "../../../base/ids.ts";
+import { compareIds, isReplicated } from "../../../base/prefix.ts";
+import type { ClusterImage } from "../image/image.ts";
+import type { Plan } from "./plan_result.ts";
+
+type CommitPrefix = Extract<Command, { kind: "commit-prefix" }>;
+
+export function planPrefix(image: ClusterImage, command: CommitPrefix): Plan {
+  const { kind, topic: topicId, partition, prefix } = command;
+  const slot = image.topicById(topicId)?.slotOf(partition);
+  if (slot === undefined || !canCommit(image, slot, command))
+    return { records: [], outcome: { kind } };
+  return { records: [{ kind: "prefix", topicId, partition, prefix }], outcome: { kind } };
+}
+
+function canCommit(
+  image: ClusterImage,
+  slot: Slot,
+  { parent, prefix, acks }: CommitPrefix,
+): boolean {
+  // In both cases the replicas may already have deleted the chunks as garbage.
+  if (prefix.version.epoch < image.leaderSinceOf(slot)) return false;
+  if (compareIds(parent, image.prefixOf(slot).version) !== 0) return false;
+
+  const added = prefix.chunks.filter((chunk) => compareIds(chunk, parent) > 0);
+  if (added.length > 0 && image.slotTopic(slot)?.compacts !== true) return false;
+  // A node that has registered again may have a new disk.
+  const valid = acks.filter((ack) => image.nodeOf(ack.node)?.incarnation === ack.incarnation);
+  const epochs = image.epochsOf(slot);
+  return added.every(
+    (chunk) =>
+      chunk.end <= image.logStartOf(slot) ||
+      isReplicated(epochs, chunk, (node) =>
+        valid.some((ack) => ack.node === node && ack.sequences.includes(chunk.sequence)),
+      ),
+  );
+}

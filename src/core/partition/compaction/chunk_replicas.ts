@@ -1,0 +1,314 @@
+// Keeps this node's chunk files in line with the metadata: pulls the missing ones, replaces corrupt
+// ones and deletes garbage. It also pulls the uncommitted chunks that a leader offers.
+//
+// Garbage collection needs no clock. A chunk can be committed only while its id is above the prefix
+// version and its writer is still the leader. Neither becomes true again, so stale metadata can only
+// delay a deletion.
+
+import type { ChunkId, ChunkName } from "../../../base/chunk_tasks.ts";
+import type { NodeId, Slot } from "../../../base/ids.ts";
+import { type Chunk, compareIds, replicasOf, totalBytes } from "../../../base/prefix.ts";
+import type { MessageOf } from "../../replication/replication.ts";
+import { type Environment, isOnline, logPartition } from "../environment.ts";
+import type { PeerChannel } from "../peer_channel.ts";
+import { ChunkIo, type ChunkRead } from "./chunk_io.ts";
+import type { ReadLease } from "./read_lease.ts";
+import { run, Signal, type Steps } from "./steps.ts";
+
+interface ChunkFile {
+  readonly name: ChunkName;
+  /**
+   * - `stored`: complete and synced.
+   * - `busy`: being pulled or deleted.
+   * - `missing`: absent, partial or corrupt.
+   * - `lost`: missing, and every other replica reported it absent.
+   */
+  state: "stored" | "busy" | "missing" | "lost";
+  /** Monotonic time before which a failed pull or deletion is not repeated. */
+  retryAt: number;
+}
+
+/** Concurrent pulls and deletions. Repair leaves capacity for the chunks that leaders offer. */
+const jobsMax = 8;
+const repairJobsMax = 2;
+const partitionsPerTick = 64;
+const retryMs = 1_000;
+const lostRetryMs = 60_000;
+/** One file is verified per interval. */
+const scrubIntervalMs = 60_000;
+
+export class ChunkReplicas {
+  /** Bytes per request of a pull. Repair sends one request per tick. Simulations lower it. */
+  pageBytes = 256 * 1024;
+  readonly io: ChunkIo;
+  readonly #env: Environment;
+  readonly #peers: PeerChannel;
+  readonly #lease: ReadLease;
+  readonly #files = new Map<Slot, Map<string, ChunkFile>>();
+  /** Partitions whose files may differ from the metadata, in the order of their next visit. */
+  readonly #unsettled = new Set<Slot>();
+  readonly #ticked = new Signal();
+  #isListed = false;
+  #jobCount = 0;
+
+  constructor(env: Environment, peers: PeerChannel, lease: ReadLease) {
+    this.#lease = lease;
+    this.#env = env;
+    this.#peers = peers;
+    this.io = new ChunkIo(env, peers, (...lost) => this.#onLost(...lost));
+  }
+
+  /** False until the files on disk are known. No chunk may be written before that. */
+  get isListed(): boolean {
+    return this.#isListed;
+  }
+
+  /** Committed chunks that this node should store and does not. */
+  get missingCount(): number {
+    let count = 0;
+    for (const slot of this.#unsettled)
+      count += this.#assigned(slot).filter((chunk) => !this.#isStored(slot, chunk)).length;
+    return count;
+  }
+
+  /** Size of the partition's committed chunks on this node. */
+  bytesOf(slot: Slot): number {
+    const { chunks } = this.#env.image.prefixOf(slot);
+    return totalBytes(chunks.filter((chunk) => this.#isStored(slot, chunk)));
+  }
+
+  /** Whether this node has every chunk of the partition that it should store and can still get. */
+  isComplete(slot: Slot): boolean {
+    return this.#assigned(slot).every((chunk) => {
+      const state = this.#find(slot, chunk)?.state;
+      return state === "stored" || state === "lost";
+    });
+  }
+
+  get isRepaired(): boolean {
+    return this.#unsettled.values().every((slot) => this.isComplete(slot));
+  }
+
+  /** The nodes to read a committed chunk from: this one, then its rack, and offline nodes last. */
+  sourcesOf(slot: Slot, chunk: Chunk): readonly NodeId[] {
+    const { image, settings } = this.#env;
+    const distance = (node: NodeId): number => {
+      if (node === settings.nodeId) return 0;
+      if (!isOnline(this.#env, node)) return 3;
+      return image.nodeOf(node)?.rack === image.nodeOf(settings.nodeId)?.rack ? 1 : 2;
+    };
+    return replicasOf(image.epochsOf(slot), chunk)
+      .filter((node) => image.nodeOf(node) !== undefined)
+      .sort((a, b) => distance(a) - distance(b));
+  }
+
+  /** Call once this boot is registered. From then on, an unknown topic is a deleted one. */
+  start(): void {
+    run(this.#list(), () => run(this.#scrub(), () => {}));
+  }
+
+  onMetadataChange(slot: Slot): void {
+    if (this.#files.has(slot) || this.#env.image.prefixOf(slot).chunks.length > 0)
+      this.#unsettled.add(slot);
+  }
+
+  /** Takes ownership of a file that the cleaner has written, or may have written in part. */
+  adopt(slot: Slot, name: ChunkName, isStored: boolean): void {
+    this.#track(slot, name).state = isStored ? "stored" : "missing";
+    this.#unsettled.add(slot);
+  }
+
+  /** Pulls an uncommitted chunk and acknowledges it. The leader repeats an offer that is ignored. */
+  onOffer(leader: NodeId, { slot, chunk, bytes }: MessageOf<"chunk-offer">): void {
+    const { image, settings, now } = this.#env;
+    const name = this.io.nameOf(slot, chunk);
+    const incarnation = image.nodeOf(settings.nodeId)?.incarnation;
+    if (!this.#isListed || name === null || incarnation === undefined) return;
+    if (!this.#canBeCommitted(slot, chunk)) return;
+    const file = this.#track(slot, name);
+    const acknowledge = (): void => {
+      if (file.state === "stored")
+        this.#peers.send(leader, { kind: "chunk-stored", slot, chunk, incarnation });
+    };
+    if (file.state === "missing" && now >= file.retryAt && this.#jobCount < jobsMax)
+      this.#startJob(file, this.#pull(slot, name, bytes, [leader]), acknowledge);
+    else acknowledge();
+  }
+
+  tick(): void {
+    this.io.tick();
+    this.#ticked.notify();
+    if (this.#unsettled.size === 0 || !this.#isListed || this.#env.image.isLoadingSnapshot) return;
+    for (const slot of this.#unsettled.values().take(partitionsPerTick).toArray()) {
+      this.#unsettled.delete(slot);
+      if (!this.#reconcile(slot)) this.#unsettled.add(slot);
+    }
+  }
+
+  /** Starts pulls and deletions. Returns true if none is needed. */
+  #reconcile(slot: Slot): boolean {
+    const assigned = new Map<ChunkFile, Chunk>();
+    for (const chunk of this.#assigned(slot)) {
+      const name = this.io.nameOf(slot, chunk);
+      if (name !== null) assigned.set(this.#track(slot, name), chunk);
+    }
+    let isSettled = true;
+    for (const file of this.#files.get(slot)?.values() ?? []) {
+      const { name, state, retryAt } = file;
+      const chunk = assigned.get(file);
+      if (chunk === undefined ? this.#canBeCommitted(slot, name) : state === "stored") continue;
+      isSettled = false;
+      if (state === "busy" || this.#env.now < retryAt) continue;
+      if (chunk === undefined && this.#jobCount < jobsMax)
+        this.#startJob(file, this.#delete(slot, name));
+      else if (chunk !== undefined && this.#jobCount < repairJobsMax)
+        this.#startJob(file, this.#pull(slot, name, chunk.bytes, this.sourcesOf(slot, chunk)));
+    }
+    return isSettled;
+  }
+
+  #assigned(slot: Slot): readonly Chunk[] {
+    const { image, settings } = this.#env;
+    const { chunks } = image.prefixOf(slot);
+    if (chunks.length === 0) return chunks;
+    const epochs = image.epochsOf(slot);
+    return chunks.filter((chunk) => replicasOf(epochs, chunk).includes(settings.nodeId));
+  }
+
+  #canBeCommitted(slot: Slot, id: ChunkId): boolean {
+    const { image } = this.#env;
+    if (image.slotTopic(slot) === undefined || id.epoch < image.leaderSinceOf(slot)) return false;
+    return compareIds(id, image.prefixOf(slot).version) > 0;
+  }
+
+  #startJob(file: ChunkFile, job: Steps<ChunkFile["state"]>, done?: () => void): void {
+    this.#jobCount += 1;
+    file.state = "busy";
+    run(job, (state) => {
+      this.#jobCount -= 1;
+      file.state = state;
+      if (state !== "stored")
+        file.retryAt = this.#env.now + (state === "lost" ? lostRetryMs : retryMs);
+      done?.();
+    });
+  }
+
+  *#pull(
+    slot: Slot,
+    name: ChunkName,
+    size: number,
+    sources: readonly NodeId[],
+  ): Steps<ChunkFile["state"]> {
+    let isAbsent = true;
+    for (const source of sources) {
+      if (source === this.#env.settings.nodeId) continue;
+      const status = yield* this.#copy(slot, name, size, source);
+      if (status === "ok") return "stored";
+      isAbsent &&= status === "absent";
+    }
+    // The sources may have newer metadata, in which the chunk is garbage or stored elsewhere.
+    if (!isAbsent || !(yield* this.#lease.confirm())) return "missing";
+    const chunk = this.#assigned(slot).find((each) => compareIds(each, name) === 0);
+    const hasTriedAll =
+      chunk && this.sourcesOf(slot, chunk).every((node) => sources.includes(node));
+    return hasTriedAll === true ? "lost" : "missing";
+  }
+
+  *#copy(slot: Slot, chunk: ChunkName, size: number, source: NodeId): Steps<ChunkRead["status"]> {
+    for (let position = 0; position < size; ) {
+      if (position > 0 && !this.#canBeCommitted(slot, chunk)) yield* this.#ticked.wait();
+      const query = { kind: "file", from: position, bytesMax: this.pageBytes } as const;
+      const page = yield* this.io.read(source, slot, chunk, query);
+      if (page.status !== "ok") return page.status;
+      if (page.bytes.byteLength === 0) return "corrupt";
+      const end = position + page.bytes.byteLength;
+      const [bytes, isLast] = [new Uint8Array(page.bytes), end >= size];
+      const result = yield* this.io.run({ kind: "import", chunk, position, bytes, isLast });
+      if (result.kind === "error") {
+        const fields = { chunk: keyOf(chunk), source, because: result.message };
+        logPartition(this.#env, slot, "warn", "chunk-copy-failed", fields);
+        return "failed";
+      }
+      position = end;
+    }
+    return "ok";
+  }
+
+  *#delete(slot: Slot, chunk: ChunkName): Steps<"missing"> {
+    const files = this.#files.get(slot);
+    if (yield* this.#deleteFile(chunk)) files?.delete(keyOf(chunk));
+    if (files?.size === 0) this.#files.delete(slot);
+    return "missing";
+  }
+
+  *#deleteFile(chunk: ChunkName): Steps<boolean> {
+    const result = yield* this.io.run({ kind: "delete", chunk });
+    if (result.kind !== "error") return true;
+    this.#env.effects.log("warn", "chunk-delete-failed", { because: result.message });
+    return false;
+  }
+
+  *#list(): Steps {
+    const { image } = this.#env;
+    let result = yield* this.io.run({ kind: "list" });
+    while (result.kind === "error") {
+      this.#env.effects.log("error", "chunks-not-listed", { because: result.message });
+      yield* this.#sleep(retryMs);
+      result = yield* this.io.run({ kind: "list" });
+    }
+    while (image.isLoadingSnapshot) yield* this.#ticked.wait();
+    const orphans: ChunkName[] = [];
+    for (const name of result.chunks) {
+      const slot = image.topicById(name.topic)?.slotOf(name.partition);
+      if (slot === undefined) orphans.push(name);
+      else this.adopt(slot, name, true);
+    }
+    this.#isListed = true;
+    for (const name of orphans) yield* this.#deleteFile(name);
+  }
+
+  /** Finds corruption in files that no consumer reads, while other replicas are still intact. */
+  *#scrub(): Steps {
+    for (;;) {
+      yield* this.#sleep(scrubIntervalMs);
+      for (const [slot, files] of this.#files)
+        for (const file of files.values().toArray()) {
+          if (file.state !== "stored") continue;
+          const result = yield* this.io.run({ kind: "verify", chunk: file.name });
+          if (result.kind === "error") this.#onLost(slot, file.name, result.message);
+          yield* this.#sleep(scrubIntervalMs);
+        }
+    }
+  }
+
+  *#sleep(ms: number): Steps {
+    for (const end = this.#env.now + ms; this.#env.now < end; ) yield* this.#ticked.wait();
+  }
+
+  /** A corrupt file stays until a pull replaces it, because parts of it may be readable. */
+  #onLost(slot: Slot, id: ChunkId, because: string): void {
+    const file = this.#find(slot, id);
+    if (file?.state !== "stored") return;
+    logPartition(this.#env, slot, "warn", "chunk-unreadable", { chunk: keyOf(id), because });
+    this.adopt(slot, file.name, false);
+  }
+
+  #isStored(slot: Slot, id: ChunkId): boolean {
+    return this.#find(slot, id)?.state === "stored";
+  }
+
+  #find(slot: Slot, id: ChunkId): ChunkFile | undefined {
+    return this.#files.get(slot)?.get(keyOf(id));
+  }
+
+  #track(slot: Slot, name: ChunkName): ChunkFile {
+    const file = this.#find(slot, name) ?? { name, state: "missing", retryAt: 0 };
+    const files = this.#files.get(slot) ?? new Map<string, ChunkFile>();
+    this.#files.set(slot, files.set(keyOf(name), file));
+    return file;
+  }
+}
+
+function keyOf({ epoch, sequence }: ChunkId): string {
+  return `${epoch}-${sequence}`;
+}

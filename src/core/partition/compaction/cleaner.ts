@@ -1,0 +1,361 @@
+// Key compaction (ADR 34). The leader compacts a partition once, and its replicas adopt the result from the
+// metadata, so a replica that was offline cannot bring a deleted key back.
+//
+//   cleaner.ts          decides when a partition is due, and commits the new prefix
+//   pass.ts             writes and replicates the chunks
+//   chunk_replicas.ts   repairs and deletes chunk files, on every node
+//   prefix_reads.ts     reads them
+//
+// Every log.cleaner.backoff.ms the cleaner visits the partitions that this node leads, one at a time.
+//
+// Invariants: chunks and tail cover every retained offset; replaying them gives the same table as
+// replaying the full log; a tombstone stays for delete.retention.ms plus the read lease after the
+// commit that removed the key's older records.
+
+import { elementAt, viewOf } from "../../../base/arrays.ts";
+import type { ChunkId } from "../../../base/chunk_tasks.ts";
+import type { ChunkAck } from "../../../base/commands.ts";
+import { type NodeId, type Offset, offset, type Slot } from "../../../base/ids.ts";
+import type { ReadOutcome } from "../../../base/node_contract.ts";
+import { compareIds, type Prefix, type TombstoneAge, totalBytes } from "../../../base/prefix.ts";
+import { batchBaseOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
+import type { Topic } from "../../metadata/metadata.ts";
+import type { MessageOf } from "../../replication/replication.ts";
+import { type Environment, logPartition } from "../environment.ts";
+import type { PeerChannel } from "../peer_channel.ts";
+import type { Reads } from "../reads.ts";
+import type { TimeLookups } from "../time_lookups.ts";
+import type { ChunkReplicas } from "./chunk_replicas.ts";
+import { DirtyTail } from "./dirty_tail.ts";
+import { Pass, type PassError, type PassHost, type PassPlan } from "./pass.ts";
+import { retainedFrom } from "./retention.ts";
+import { run, type Steps, waitFor } from "./steps.ts";
+import { addTombstones, expiredBelow } from "./tombstones.ts";
+
+interface PartitionLogs {
+  readonly reads: Reads;
+  readonly timeLookups: TimeLookups;
+  readonly chunks: ChunkReplicas;
+  isOpen(slot: Slot): boolean;
+  highWatermarkOf(slot: Slot): Offset;
+  trim(slot: Slot, logStart: Offset): void;
+}
+
+/** An open partition that is compacted or has chunks. Replaced when leadership changes. */
+interface Led {
+  readonly slot: Slot;
+  readonly topic: Topic;
+  readonly tail: DirtyTail;
+  error: PassError;
+  /** Consecutive failures, and the monotonic time before which no pass starts because of them. */
+  failures: number;
+  retryAt: number;
+  /** The last chunk that was written. It stays on disk until the prefix version passes it. */
+  lastWritten: ChunkId | null;
+}
+
+const visitsPerTick = 256;
+/** The pause between rounds while there is work. log.cleaner.backoff.ms applies when there is none. */
+const busyBackoffMs = 2_000;
+/** How much of an inherited tail is read to estimate its size. */
+const sampleBytes = 64 * 1024;
+/** Tombstone ages are committed this often, which bounds what a restart loses. */
+const ageCommitIntervalMs = 3_600_000;
+/** A failing partition backs off for up to 2^this visits. */
+const backoffExponentMax = 5;
+const interrupted = "the leader or the prefix changed";
+
+export class Cleaner implements PassHost {
+  /** The target size of a chunk, and how long a pass waits for a replica. Simulations lower both. */
+  limits = { chunkBytes: 64 * 1024 * 1024, replicaTimeoutMs: 10_000 };
+  /** Totals since this process started. */
+  readonly stats = {
+    passes: 0,
+    failedPasses: 0,
+    readBytes: 0,
+    writtenBytes: 0,
+    unreadableBatches: 0,
+  };
+  readonly env: Environment;
+  readonly peers: PeerChannel;
+  readonly reads: Reads;
+  readonly chunks: ChunkReplicas;
+  readonly #logs: PartitionLogs;
+  readonly #led = new Map<Slot, Led>();
+  /** When this node first ticked with the current version of each prefix that has tombstones. */
+  readonly #appliedAt = new WeakMap<ChunkId, number>();
+  readonly #newVersions: ChunkId[] = [];
+  /** The rest of the current round, last first. */
+  #queue: Led[] = [];
+  #roundEndedAt = 0;
+  /** This round has rolled or cleaned a partition, so the next one probably has work. */
+  #hasMoreWork = false;
+  #isVisiting = false;
+  #visitsLeft = 0;
+  #pass: Pass | null = null;
+  #sequence = 0;
+
+  constructor(env: Environment, peers: PeerChannel, logs: PartitionLogs) {
+    this.env = env;
+    this.peers = peers;
+    this.reads = logs.reads;
+    this.chunks = logs.chunks;
+    this.#logs = logs;
+  }
+
+  /**
+   * Returns the estimated uncompacted bytes, the progress of a running pass from 0 to 1, and why the
+   * last attempt failed. Null unless this node leads the partition and it is compacted.
+   */
+  describe(slot: Slot): { dirtyBytes: number; progress: number | null; error: PassError } | null {
+    const led = this.#led.get(slot);
+    if (led?.topic.compacts !== true) return null;
+    const dirtyBytes = Math.round(led.tail.cleanableBytes + led.tail.activeBytes);
+    const progress = this.#pass?.plan.slot === slot ? this.#pass.progress : null;
+    return { dirtyBytes, progress, error: led.error };
+  }
+
+  /** Sums `describe` over all partitions. */
+  backlog(): { dirtyBytes: number; uncleanablePartitions: number } {
+    const all = [...this.#led.keys()].flatMap((slot) => this.describe(slot) ?? []);
+    return {
+      dirtyBytes: all.reduce((sum, { dirtyBytes }) => sum + dirtyBytes, 0),
+      uncleanablePartitions: all.filter(({ error }) => error !== null).length,
+    };
+  }
+
+  /** An epoch belongs to one process, so the id is unique. */
+  nextId(slot: Slot): ChunkId {
+    this.#sequence += 1;
+    return { epoch: this.env.image.epochOf(slot), sequence: this.#sequence };
+  }
+
+  /** Call after a stored partition's metadata or leadership has changed. */
+  update(slot: Slot): void {
+    const { image } = this.env;
+    const topic = image.slotTopic(slot);
+    const { chunks, tombstones, version } = image.prefixOf(slot);
+    if (tombstones.length > 0 && !this.#appliedAt.has(version)) this.#newVersions.push(version);
+    if (topic === undefined || !this.#logs.isOpen(slot) || (!topic.compacts && chunks.length === 0))
+      return void this.#led.delete(slot);
+    const [start, highWatermark] = [image.tailStartOf(slot), this.#logs.highWatermarkOf(slot)];
+    const led = this.#led.get(slot);
+    if (led !== undefined) return led.tail.advanceTo(start, highWatermark);
+    const tail = new DirtyTail(start, highWatermark);
+    this.#led.set(slot, {
+      slot,
+      topic,
+      tail,
+      error: null,
+      failures: 0,
+      retryAt: 0,
+      lastWritten: null,
+    });
+  }
+
+  onCommitted(slot: Slot, bytes: number): void {
+    if (this.#led.size > 0) this.#led.get(slot)?.tail.append(bytes, this.env.now);
+  }
+
+  onMessage(from: NodeId, message: MessageOf<"chunk-request" | "chunk-stored">): void {
+    this.#pass?.onMessage(from, message);
+  }
+
+  tick(): void {
+    const { now, image } = this.env;
+    // Between ticks, `now` can be earlier than the commit.
+    for (const version of this.#newVersions.splice(0)) this.#appliedAt.set(version, now);
+    this.#pass?.tick();
+    if (this.#led.size === 0 || !this.chunks.isListed || image.isLoadingSnapshot) return;
+    if (this.#isVisiting || this.#queue.length > 0) this.#roundEndedAt = now;
+    else if (
+      now - this.#roundEndedAt >=
+      Math.min(this.#backoffMs, this.#hasMoreWork ? busyBackoffMs : Infinity)
+    ) {
+      this.#hasMoreWork = false;
+      // Internal topics go first, because their size determines coordinator failover time.
+      const rank = ({ topic }: Led): number => Number(topic.internal);
+      this.#queue = [...this.#led.values()].sort((a, b) => rank(a) - rank(b));
+      this.#roundEndedAt = now;
+    }
+    this.#visitsLeft = visitsPerTick;
+    this.#visitNext();
+  }
+
+  get #backoffMs(): number {
+    return this.env.image.configs.brokerNumber("log.cleaner.backoff.ms");
+  }
+
+  #visitNext(): void {
+    const led = this.#isVisiting || this.#visitsLeft === 0 ? undefined : this.#queue.pop();
+    if (led === undefined) return;
+    this.#visitsLeft -= 1;
+    if (this.#led.get(led.slot) !== led) return this.#visitNext();
+    this.#isVisiting = true;
+    const finish = (error: PassError): void =>
+      run(this.#endVisit(led, error), () => this.#visitNext());
+    run(this.#visit(led), finish, () => (this.#isSuperseded(led) ? interrupted : undefined));
+  }
+
+  /** The partitions of a deleted topic are closed one by one, so this also checks the metadata. */
+  #isSuperseded(led: Led): boolean {
+    const { image } = this.env;
+    if (this.#led.get(led.slot) !== led || image.slotTopic(led.slot) === undefined) return true;
+    const parent = this.#pass?.parent.version;
+    return parent !== undefined && compareIds(parent, image.prefixOf(led.slot).version) !== 0;
+  }
+
+  *#visit(led: Led): Steps<PassError> {
+    const { slot, topic } = led;
+    this.reads.prefix.lease.renewIfDue(slot);
+    if (this.#needsNewVersion(led)) {
+      const prefix = this.env.image.prefixOf(slot);
+      const error = yield* this.#commit(led, { ...prefix, tombstones: this.#agesOf(prefix) }, []);
+      if (error !== null) return error;
+    }
+    if (topic.deletes) {
+      const logStart = yield* retainedFrom(this.env, this.reads.prefix, led);
+      if (topic.deletes) this.#logs.trim(slot, logStart);
+    }
+    if (this.env.now < led.retryAt) return null;
+    const plan = (yield* this.#measureInherited(led)) ?? (yield* this.#planPass(led));
+    if (plan === null || typeof plan === "string") return plan;
+    const pass = new Pass(this, plan);
+    this.#pass = pass;
+    return (yield* pass.run()) ?? (yield* this.#commitPass(led, pass));
+  }
+
+  *#endVisit(led: Led, error: PassError): Steps {
+    yield* this.#endPass(led);
+    this.#isVisiting = false;
+    if (error === interrupted || this.env.now < led.retryAt) return;
+    led.error = error;
+    led.failures = error === null ? 0 : led.failures + 1;
+    if (error === null) return;
+    led.retryAt =
+      this.env.now + this.#backoffMs * 2 ** Math.min(led.failures - 1, backoffExponentMax);
+    this.stats.failedPasses += 1;
+    logPartition(this.env, led.slot, "warn", "compaction-failed", { because: error });
+  }
+
+  *#endPass(led: Led): Steps {
+    if (this.#pass === null) return;
+    led.lastWritten = this.#pass.lastWritten;
+    this.#pass = null;
+    yield* this.chunks.io.run({ kind: "end-pass" });
+  }
+
+  /** Committing the same chunks again frees those of a failed pass and saves the tombstone ages. */
+  #needsNewVersion({ slot, lastWritten }: Led): boolean {
+    const { image, now } = this.env;
+    const { version } = image.prefixOf(slot);
+    if (lastWritten !== null && compareIds(lastWritten, version) > 0) return true;
+    return now - (this.#appliedAt.get(version) ?? now) >= ageCommitIntervalMs;
+  }
+
+  #agesOf({ version, tombstones }: Prefix): readonly TombstoneAge[] {
+    const { now } = this.env;
+    const elapsedMs = Math.floor(now - (this.#appliedAt.get(version) ?? now));
+    return tombstones.map(({ end, ageMs }) => ({ end, ageMs: ageMs + elapsedMs }));
+  }
+
+  /** The leader of a striped partition may store none of it, so it extrapolates from a sample. */
+  *#measureInherited({ slot, tail }: Led): Steps<PassError> {
+    const { image } = this.env;
+    const from = offset(Math.max(tail.start, image.logStartOf(slot)));
+    if (tail.inheritedTo <= from) return null;
+    const part = { slot, offset: from, limit: offset(tail.inheritedTo), bytesMax: sampleBytes };
+    const { status, records, nextOffset } = yield* waitFor<ReadOutcome>((done) =>
+      this.reads.read([part], sampleBytes, (outcomes) => done(elementAt(outcomes, 0))),
+    );
+    if (status !== "ok") return `offset ${from} cannot be read (${status})`;
+    if (records.byteLength === 0) return null;
+    const first = viewOf(records);
+    const base = batchBaseOffset(first, 0);
+    const bytes = (records.byteLength * (part.limit - base)) / (nextOffset - base);
+    // A CreateTime may be far in the past or in the future.
+    const since = Math.max(batchMaxTimestamp(first, 0), image.prefixOf(slot).cleanedAt);
+    tail.inherit(bytes, this.env.now - Math.max(0, this.env.wall - since));
+    return null;
+  }
+
+  /** Returns null if no pass is due. Source: Kafka's LogCleanerManager. */
+  *#planPass({ slot, topic, tail }: Led): Steps<PassPlan | PassError> {
+    const { image, now, wall } = this.env;
+    const { configs } = topic;
+    if (!configs.compacts) return null;
+    // What rolls now is cleaned in the next round, which gives caught-up consumers time to read it.
+    let limit = tail.rolledTo;
+    tail.rollIfDue(topic, this.#logs.highWatermarkOf(slot), now);
+    this.#hasMoreWork ||= tail.rolledTo > limit;
+    if (configs.minCompactionLagMs > 0 && limit > tail.start) {
+      const young = yield* this.#findTime(
+        slot,
+        Math.floor(wall) - configs.minCompactionLagMs + 1,
+        tail.start,
+        limit,
+      );
+      if (young === null)
+        return "too few replicas responded to the lookup for min.compaction.lag.ms";
+      limit = young;
+    }
+    limit = Math.max(limit, tail.start);
+    if (limit <= image.logStartOf(slot)) return null;
+
+    const prefix = image.prefixOf(slot);
+    const dirtyBytes = limit > tail.start ? tail.bytesBelow(limit) : 0;
+    const isDirty =
+      dirtyBytes > configs.minCleanableRatio * (dirtyBytes + totalBytes(prefix.chunks));
+    const isOverdue = limit > tail.start && now - tail.cleanableSince >= configs.maxCompactionLagMs;
+    const retentionMs = configs.deleteRetentionMs + this.reads.prefix.lease.leaseMsOf(slot);
+    const expired = expiredBelow(this.#agesOf(prefix), retentionMs);
+    if (!isDirty && !isOverdue && expired === 0) return null;
+    return { slot, topic, limit, dirtyBytes, expiredBelow: expired, aborted: [] };
+  }
+
+  /** The base offset of the first batch that reaches `timestamp`, or else `limit`. Null on failure. */
+  *#findTime(slot: Slot, timestamp: number, from: number, limit: number): Steps<number | null> {
+    const { status, records } = yield* waitFor<ReadOutcome>((done) =>
+      this.#logs.timeLookups.find(slot, "timestamp", timestamp, offset(from), offset(limit), done),
+    );
+    if (status !== "ok") return null;
+    return records.byteLength === 0 ? limit : batchBaseOffset(viewOf(records), 0);
+  }
+
+  *#commitPass(led: Led, pass: Pass): Steps<PassError> {
+    const { plan, parent, end, chunks, lastTombstone } = pass;
+    const ages = this.#agesOf(parent).filter((age) => age.end > plan.expiredBelow);
+    const tombstones = lastTombstone < parent.end ? ages : addTombstones(ages, lastTombstone + 1);
+    yield* this.#endPass(led);
+    const prefix = { ...parent, end, chunks, tombstones, cleanedAt: Math.floor(this.env.wall) };
+    const error = yield* this.#commit(led, prefix, pass.acks);
+    if (error !== null) return error;
+    this.stats.passes += 1;
+    this.#hasMoreWork = true;
+    const { tail, topic } = led;
+    // Unless the key map filled up, the rest was too young to clean.
+    const youngSince = this.env.now - topic.configs.minCompactionLagMs;
+    if (end === plan.limit && topic.configs.minCompactionLagMs > 0)
+      tail.cleanableSince = Math.max(tail.cleanableSince, youngSince);
+    const fields = { end, chunks: chunks.length, bytes: totalBytes(chunks) };
+    logPartition(this.env, led.slot, "debug", "compacted", fields);
+    return null;
+  }
+
+  /** Commits `draft` under a new version. It still has the version of the prefix that it replaces. */
+  *#commit({ slot, topic }: Led, draft: Prefix, acks: readonly ChunkAck[]): Steps<PassError> {
+    const { image } = this.env;
+    const prefix = { ...draft, version: this.nextId(slot) };
+    const name = { topic: topic.id, partition: image.slotPartition(slot) };
+    const command = {
+      kind: "commit-prefix",
+      ...name,
+      parent: draft.version,
+      prefix,
+      acks,
+    } as const;
+    yield* waitFor((done) => this.env.propose(command, done));
+    const isCommitted = compareIds(image.prefixOf(slot).version, prefix.version) === 0;
+    return isCommitted ? null : "the controller is unavailable, or the replicas changed";
+  }
+}

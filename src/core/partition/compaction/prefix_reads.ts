@@ -1,0 +1,107 @@
+// Reads the compacted part of a partition from the first replica that has the chunk.
+//
+// A pass replaces chunks at any time. So a reader keeps only its offset, and finds the chunk in the
+// current metadata before each attempt.
+
+import { noBytes, viewOf } from "../../../base/arrays.ts";
+import type { ChunkQuery } from "../../../base/chunk_tasks.ts";
+import type { Slot } from "../../../base/ids.ts";
+import type { LookupBy, ReadPart } from "../../../base/node_contract.ts";
+import { type Chunk, compareIds } from "../../../base/prefix.ts";
+import { batchBaseOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
+import type { Environment } from "../environment.ts";
+import { type ChunkRead, failedRead } from "./chunk_io.ts";
+import type { ChunkReplicas } from "./chunk_replicas.ts";
+import type { ReadLease } from "./read_lease.ts";
+import type { Steps } from "./steps.ts";
+
+/** `searchedTo` is the offset at which the caller continues if there was no match. */
+type Search = ChunkRead & { readonly searchedTo: number };
+
+export class PrefixReads {
+  readonly lease: ReadLease;
+  readonly #env: Environment;
+  readonly #chunks: ChunkReplicas;
+
+  constructor(env: Environment, chunks: ChunkReplicas, lease: ReadLease) {
+    this.#env = env;
+    this.#chunks = chunks;
+    this.lease = lease;
+  }
+
+  /** Whether some offset at or above `from` is stored in a chunk. */
+  overlaps(slot: Slot, from: number): boolean {
+    const { chunks, end } = this.#env.image.prefixOf(slot);
+    return from < end && chunks.length > 0;
+  }
+
+  /** Reads the first surviving batches at or above the part's offset. They may exceed its limit. */
+  *readBatches({ slot, offset, limit, bytesMax }: ReadPart): Steps<Search> {
+    for (let from: number = offset; ; ) {
+      const chunk = this.#chunkAt(slot, from);
+      if (chunk === undefined || from >= limit)
+        return { status: "ok", bytes: noBytes, searchedTo: from };
+      const read = yield* this.#read(slot, chunk, { kind: "batches", from, bytesMax });
+      if (read === "replaced") continue;
+      if (read.status !== "ok" || read.bytes.byteLength > 0) return { ...read, searchedTo: from };
+      from = chunk.end;
+    }
+  }
+
+  /** Like `TimeLookups.find`, for the chunks. The caller owns the result. */
+  *lookup(slot: Slot, by: LookupBy, value: number, start: number, limit: number): Steps<Search> {
+    let best = noBytes;
+    let minimum = by === "timestamp" ? value : 0;
+    for (let from = start; ; ) {
+      const chunk = this.#chunkAt(slot, from);
+      if (chunk === undefined || (by === "timestamp" && best.byteLength > 0))
+        return { status: "ok", bytes: best, searchedTo: from };
+      if (chunk.maxTimestamp >= minimum) {
+        const read = yield* this.#read(slot, chunk, { kind: by, from, value });
+        if (read === "replaced") continue;
+        if (read.status !== "ok") return { ...read, searchedTo: from };
+        const view = viewOf(read.bytes);
+        if (
+          view.byteLength > 0 &&
+          batchBaseOffset(view, 0) < limit &&
+          batchMaxTimestamp(view, 0) >= minimum
+        ) {
+          best = new Uint8Array(read.bytes);
+          minimum = batchMaxTimestamp(view, 0) + 1;
+        }
+      }
+      from = chunk.end;
+    }
+  }
+
+  /** Reads the producer snapshot as of `searchedTo`, the end of the prefix. Requires a chunk. */
+  *readProducers(slot: Slot): Steps<Search> {
+    for (;;) {
+      const chunk = this.#env.image.prefixOf(slot).chunks.at(-1);
+      if (chunk === undefined) return { ...failedRead, searchedTo: 0 };
+      const read = yield* this.#read(slot, chunk, { kind: "producers" });
+      if (read !== "replaced") return { ...read, searchedTo: chunk.end };
+    }
+  }
+
+  #chunkAt(slot: Slot, from: number): Chunk | undefined {
+    return this.#env.image.prefixOf(slot).chunks.find(({ end }) => end > from);
+  }
+
+  /** The result is "absent" or "corrupt" only if no replica has a readable copy. */
+  *#read(slot: Slot, chunk: Chunk, query: ChunkQuery): Steps<ChunkRead | "replaced"> {
+    const sources = this.#chunks.sourcesOf(slot, chunk);
+    let status: ChunkRead["status"] = "absent";
+    for (const source of sources) {
+      const read = yield* this.#chunks.io.read(source, slot, chunk, query);
+      if (read.status === "ok") return read;
+      if (status === "absent" || read.status === "failed") status = read.status;
+    }
+    // The replicas may have deleted the chunk because their metadata is newer.
+    const isCurrent = yield* this.lease.confirm();
+    const { chunks } = this.#env.image.prefixOf(slot);
+    if (!chunks.some((each) => compareIds(each, chunk) === 0)) return "replaced";
+    const hasMoved = this.#chunks.sourcesOf(slot, chunk).some((node) => !sources.includes(node));
+    return isCurrent && !hasMoved ? { status, bytes: noBytes } : failedRead;
+  }
+}

@@ -1,0 +1,57 @@
+// Applies retention.ms and retention.bytes to chunks, for "compact,delete" and for topics that are no
+// longer compacted. The store applies them to the tail once no chunk is left.
+
+import { viewOf } from "../../../base/arrays.ts";
+import { type Offset, offset, type Slot } from "../../../base/ids.ts";
+import { totalBytes } from "../../../base/prefix.ts";
+import { batchEndOffset, batchesOf, batchMaxTimestamp } from "../../../wire/batch.ts";
+import type { Topic } from "../../metadata/metadata.ts";
+import type { Environment } from "../environment.ts";
+import type { DirtyTail } from "./dirty_tail.ts";
+import type { PrefixReads } from "./prefix_reads.ts";
+import type { Steps } from "./steps.ts";
+
+const scanBytes = 512 * 1024;
+
+/** Returns the log start offset that retention calls for. */
+export function* retainedFrom(
+  { image, wall }: Environment,
+  reads: PrefixReads,
+  { slot, topic, tail }: { readonly slot: Slot; readonly topic: Topic; readonly tail: DirtyTail },
+): Steps<Offset> {
+  const { chunks, end, cleanedAt } = image.prefixOf(slot);
+  let start = image.logStartOf(slot);
+  if (topic.retentionBytes >= 0) {
+    // Like a segment in Kafka, a chunk is deleted only if the rest still reaches the limit.
+    let rest = totalBytes(chunks) + tail.cleanableBytes + tail.activeBytes;
+    for (const chunk of chunks) {
+      rest -= chunk.bytes;
+      if (rest >= topic.retentionBytes) start = offset(chunk.end);
+    }
+  }
+  if (topic.retentionMs < 0) return start;
+
+  // Data without a timestamp is as old as its file.
+  const isExpired = (timestamp: number): boolean =>
+    wall - (timestamp < 0 ? cleanedAt : timestamp) > topic.retentionMs;
+  for (const chunk of chunks) {
+    if (!isExpired(chunk.maxTimestamp)) break;
+    start = offset(Math.max(start, chunk.end));
+  }
+  // A chunk mixes old and new batches. The gap after the last expired one stays, because the records
+  // that were in it may be recent, and a consumer may be positioned there.
+  for (let bytesMax = 1; start < end; bytesMax = scanBytes) {
+    const { bytes } = yield* reads.readBatches({
+      slot,
+      offset: start,
+      limit: offset(end),
+      bytesMax,
+    });
+    if (bytes.byteLength === 0) break;
+    for (const batch of batchesOf(bytes)) {
+      if (!isExpired(batchMaxTimestamp(viewOf(batch), 0))) return start;
+      start = offset(batchEndOffset(viewOf(batch), 0));
+    }
+  }
+  return start;
+}

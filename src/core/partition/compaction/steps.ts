@@ -1,0 +1,46 @@
+// Work that spans many steps is written as a generator, with `yield*` where other code would use
+// `await`. Unlike a promise it resumes inside the step that completes the wait, so it is deterministic
+// and may use effects. The metadata can change across every `yield*`.
+
+import { elementAt } from "../../../base/arrays.ts";
+
+export type Steps<T = void> = Generator<(resume: () => void) => void, T, void>;
+
+/** Suspends until `start` calls `done`, which it must do exactly once. */
+export function* waitFor<T>(start: (done: (result: T) => void) => void): Steps<T> {
+  const results: T[] = [];
+  yield (resume) =>
+    start((result) => {
+      results.push(result);
+      resume();
+    });
+  return elementAt(results, 0);
+}
+
+/** Runs `steps` and passes their result to `done`. After each wait, `interrupt` may supply it instead. */
+export function run<T>(
+  steps: Steps<T>,
+  done: (result: T) => void,
+  interrupt: () => T | undefined = () => undefined,
+): void {
+  const next = steps.next();
+  if (next.done === true) return done(next.value);
+  next.value(() => {
+    const result = interrupt();
+    if (result === undefined) run(steps, done, interrupt);
+    else done(result);
+  });
+}
+
+/** A condition variable. */
+export class Signal {
+  readonly #waiters: (() => void)[] = [];
+
+  *wait(): Steps {
+    yield (resume) => this.#waiters.push(resume);
+  }
+
+  notify(): void {
+    if (this.#waiters.length > 0) for (const resume of this.#waiters.splice(0)) resume();
+  }
+}

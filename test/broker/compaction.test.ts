@@ -1,0 +1,335 @@
+// Compaction on in-memory nodes: when a pass runs, and what clients see afterward.
+
+import { describe, expect, test } from "bun:test";
+import { elementAt } from "../../src/base/arrays.ts";
+import { copysetStrategies } from "../../src/base/copyset.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { offset, type Slot } from "../../src/base/ids.ts";
+import { batchesOf } from "../../src/wire/batch.ts";
+import {
+  type BatchOptions,
+  buildBatch,
+  readBatch,
+  type StoredRecord,
+} from "../../src/wire/records.ts";
+import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
+import {
+  baseOffsets,
+  createTopic,
+  fetchPartition,
+  listOffset,
+  produceBatch,
+} from "./data_requests.ts";
+import { commit, committedOffset, shardSlot, startCoordinator } from "./group_requests.ts";
+
+const slot = 0 as Slot;
+const fastCleaner = { "log.cleaner.backoff.ms": "100" };
+const never = `${2 ** 40}`;
+const largeValue = "v".repeat(300_000);
+
+/** A cluster with the compacted topic "t", which by default is cleaned as soon as possible. */
+class Table {
+  readonly cluster: ScriptedCluster;
+
+  constructor(configs: Record<string, string> = {}, nodes = 1, options: ScriptedOptions = {}) {
+    this.cluster = new ScriptedCluster(nodes, {
+      ...options,
+      kafka: { ...fastCleaner, ...options.kafka },
+    });
+    const all = {
+      "cleanup.policy": "compact",
+      "segment.ms": "1",
+      "min.cleanable.dirty.ratio": "0",
+      ...configs,
+    };
+    createTopic(
+      this.cluster.node(1),
+      "t",
+      1,
+      Object.entries(all).map(([name, value]) => ({ name, value })),
+    );
+  }
+
+  get leader(): ScriptedNode {
+    return this.cluster.node(this.cluster.image.leaderOf(slot));
+  }
+
+  get followers(): ScriptedNode[] {
+    return [...this.cluster.nodes.values()].filter((node) => node !== this.leader);
+  }
+
+  get prefix() {
+    return this.cluster.image.prefixOf(slot);
+  }
+
+  get logStart(): number {
+    return this.cluster.image.logStartOf(slot);
+  }
+
+  /** Writes "a=1 b" as one batch, in which b is a tombstone. Returns its base offset. */
+  write(entries: string, timestamp = this.cluster.wall, options: BatchOptions = {}) {
+    const records = entries.split(" ").map((entry) => {
+      const [key = null, value = null] = entry.split("=").map((text) => Buffer.from(text));
+      return { key, value, timestamp };
+    });
+    const response = produceBatch(this.leader, buildBatch(records, options));
+    expect(response?.errorCode).toBe(ErrorCode.NONE);
+    return Number(response?.baseOffset);
+  }
+
+  /** Reads the whole log as "offset:key" pairs. */
+  read(node = this.leader): string {
+    const pairs: string[] = [];
+    for (let next = this.logStart; ; ) {
+      const response = fetchPartition(node, next, { rackId: "elsewhere" });
+      expect(response?.errorCode).toBe(ErrorCode.NONE);
+      const batches = [...batchesOf(response?.records ?? new Uint8Array(0))];
+      const records = batches.flatMap((batch) => readBatch(batch) as StoredRecord[]);
+      if (records.length === 0) return pairs.join(" ");
+      for (const record of records) {
+        pairs.push(`${record.offset}:${Buffer.from(record.key ?? []).toString()}`);
+        next = record.offset + 1;
+      }
+    }
+  }
+
+  wait(ms = 500): void {
+    this.cluster.tick(ms, Math.max(100, ms / 100));
+  }
+
+  configure(name: string, value: string): void {
+    const operations = [{ name, operation: "set", value }] as const;
+    const changes = [{ resource: "topic", name: "t", replace: false, operations }] as const;
+    this.cluster.commit({ kind: "alter-configs", changes, validateOnly: false });
+  }
+}
+
+function filesOf(node: ScriptedNode): Uint8Array[] {
+  return [...node.machine.drive.chunks.files.values()];
+}
+
+describe("compaction: scheduling", () => {
+  for (const name of ["segment.ms", "max.compaction.lag.ms", "min.compaction.lag.ms"])
+    test(`nothing is cleaned before ${name}, and a restart does not reset it`, () => {
+      const table = new Table({
+        "segment.ms": name.startsWith("max") ? never : "1",
+        [name]: "5000",
+      });
+      table.write("a=1 a=2");
+      table.wait(3000);
+      table.leader.powerCut();
+      table.wait(1800);
+      expect(table.read()).toBe("0:a 1:a");
+      table.wait();
+      expect(table.read()).toBe("1:a");
+    });
+
+  test("old timestamps do not roll the active part, but segment.bytes does", () => {
+    const table = new Table({ "segment.ms": "60000", "segment.bytes": "1048576" });
+    for (let i = 0; i < 3; i += 1) table.write(`a=${largeValue}`, 1);
+    table.wait();
+    expect(table.read()).toBe("0:a 1:a 2:a");
+    table.write(`a=${largeValue}`, 1);
+    table.wait();
+    table.write("a=1");
+    table.wait();
+    expect(table.read()).toBe("3:a 4:a");
+  });
+
+  test("a pass waits for the dirty ratio or the maximum lag", () => {
+    const table = new Table({
+      "min.cleanable.dirty.ratio": "0.4",
+      "max.compaction.lag.ms": "5000",
+    });
+    const logs = [`a=${largeValue} b=1`, "b=2", `a=${largeValue}`, "b=3"].map((entries) => {
+      table.write(entries);
+      table.wait();
+      return table.read();
+    });
+    expect(logs).toEqual(["0:a 1:b", "0:a 1:b 2:b", "2:b 3:a", "2:b 3:a 4:b"]);
+    table.wait(5000);
+    expect(table.read()).toBe("3:a 4:b");
+  });
+
+  test("log.cleaner.io.max.bytes.per.second slows a pass down", () => {
+    const table = new Table({}, 1, { kafka: { "log.cleaner.io.max.bytes.per.second": "100000" } });
+    table.write(`a=${largeValue} a=1`);
+    table.wait(2500);
+    expect(table.leader.node.broker.partitions.cleaner.describe(slot)?.progress).toBe(0.5);
+    table.wait(1000);
+    expect(table.read()).toBe("1:a");
+  });
+
+  test("tombstones expire even if the node restarts more often than delete.retention.ms", () => {
+    const hourMs = 3_600_000;
+    const table = new Table({ "delete.retention.ms": `${2.8 * hourMs}` });
+    table.write("a=1 a b=1");
+    for (let i = 0; i < 2; i += 1) {
+      table.wait(1.3 * hourMs);
+      table.leader.powerCut();
+    }
+    expect(table.read()).toBe("1:a 2:b");
+    table.wait(hourMs);
+    expect(table.read()).toBe("2:b");
+  });
+});
+
+describe("compaction: clients", () => {
+  test("a fetch in a gap gets the next batch, or an empty one at the end of the log", () => {
+    const table = new Table({ "delete.retention.ms": "0" });
+    for (const entries of ["a=1", "a=2 b=1", "b"]) table.write(entries);
+    table.wait();
+    const fetchAll = () =>
+      [0, 1, 2, 3].map((from) => baseOffsets(fetchPartition(table.leader, from)?.records));
+    expect([table.read(), table.logStart]).toEqual(["1:a", 0]);
+    expect(fetchAll()).toEqual([[1], [1], [3], [3]]);
+    table.write("c=1");
+    expect(fetchAll()).toEqual([[1], [1], [4], [4]]);
+  });
+
+  test("ListOffsets finds only surviving records, in chunks and in the tail", () => {
+    const table = new Table({}, 1, { kafka: { "log.cleaner.io.buffer.size": "1" } });
+    table.leader.node.broker.partitions.cleaner.limits.chunkBytes = 1;
+    for (const [key, time] of [
+      ["a", 90],
+      ["b", 20],
+      ["c", 50],
+      ["a", 30],
+    ] as const)
+      table.write(`${key}=1`, time);
+    table.wait();
+    expect(table.prefix.chunks).toHaveLength(3);
+    const lookUp = () =>
+      [0, 21, 51, -3].map((time) => Number(listOffset(table.leader, time)?.offset));
+    table.write("d=1", 50);
+    expect(lookUp()).toEqual([1, 2, -1, 2]);
+    table.write("e=1", 60);
+    expect(lookUp()).toEqual([1, 2, 5, 5]);
+  });
+
+  test("a retry gets its original offset after its batch was compacted away", () => {
+    const table = new Table();
+    const send = () => table.write("a=1", 1, { producerId: 7, producerEpoch: 0, baseSequence: 0 });
+    send();
+    for (const entries of ["a=2", "a=3"]) {
+      table.write(entries);
+      table.wait();
+      table.leader.powerCut();
+    }
+    expect([send(), table.read()]).toEqual([0, "2:a"]);
+  });
+
+  test("committed offsets survive the compaction of __consumer_offsets", () => {
+    const node = startCoordinator({ ...fastCleaner, "log.roll.ms": "1" });
+    for (let i = 1; i <= 50; i += 1) commit(node, 9, i);
+    node.cluster.tick(500);
+    expect(node.store.bytesOf(shardSlot(node))).toBe(0);
+    expect(node.node.broker.partitions.chunks.bytesOf(shardSlot(node))).toBeLessThan(400);
+    expect(committedOffset(node.powerCut())).toBe(50);
+  });
+});
+
+describe("compaction: retention", () => {
+  for (const policy of ["compact,delete", "delete"])
+    test(`retention.ms deletes old batches of a chunk, but not the gap after them (${policy})`, () => {
+      const table = new Table({ "retention.ms": "5000" });
+      table.write("a=1");
+      table.wait(6000);
+      for (const entries of ["b=1", "b=2"]) table.write(entries);
+      table.wait();
+      expect(table.read()).toBe("0:a 2:b");
+      table.configure("cleanup.policy", policy);
+      // The store's retention scan does not know about the chunks.
+      table.leader.post({ kind: "trim-due", slot, offset: offset(3) });
+      table.wait();
+      expect([table.read(), table.logStart]).toEqual(["2:b", 1]);
+      table.wait(5000);
+      expect([table.logStart, filesOf(table.leader)]).toEqual([3, []]);
+    });
+
+  test("retention.bytes deletes whole chunks, and keeps at least that much", () => {
+    const table = new Table({
+      "cleanup.policy": "compact,delete",
+      "segment.bytes": "1048576",
+      "retention.bytes": "1000000",
+    });
+    for (const key of "abcdefghi") table.write(`${key}=${largeValue}`);
+    table.wait();
+    expect(table.read()).toBe("4:e 5:f 6:g 7:h 8:i");
+  });
+
+  test("deleting the topic deletes its chunks, also on a node that was offline", () => {
+    const table = new Table({}, 3);
+    const { cluster } = table;
+    table.write("a=1");
+    table.wait();
+    expect([...cluster.nodes.values()].flatMap(filesOf)).toHaveLength(3);
+    cluster.kill(3);
+    cluster.commit({
+      kind: "delete-topics",
+      topics: [...cluster.image.topics()].map(({ id }) => id),
+    });
+    cluster.restart(3);
+    table.wait();
+    expect([...cluster.nodes.values()].flatMap(filesOf)).toEqual([]);
+  });
+});
+
+describe("compaction: faults", () => {
+  for (const strategy of copysetStrategies)
+    test(`a replica that missed a tombstone does not bring the key back (${strategy})`, () => {
+      const table = new Table({ "delete.retention.ms": "0" }, 4, { strategy });
+      table.write("a=1 b=1");
+      table.wait();
+      const { id } = elementAt(
+        table.followers.filter((node) => filesOf(node).length > 0),
+        0,
+      ).machine;
+      table.cluster.kill(id);
+      table.cluster.fence(id);
+      table.write("a");
+      table.wait(3000);
+      expect([table.read(), table.read(table.cluster.restart(id))]).toEqual(["1:b", "1:b"]);
+    });
+
+  test("a corrupt chunk is read from another replica and replaced", () => {
+    const table = new Table({}, 3);
+    table.write("a=1 a=2");
+    table.wait();
+    const intact = structuredClone(filesOf(table.leader));
+    const corrupt = (node: ScriptedNode) => elementAt(filesOf(node), 0).fill(7, 30, 40);
+    corrupt(table.leader);
+    expect(table.read()).toBe("1:a");
+    table.wait();
+    expect(filesOf(table.leader)).toEqual(intact);
+
+    // Only the scrubber reads this one.
+    const follower = elementAt(table.followers, 0);
+    corrupt(follower);
+    table.wait(70_000);
+    expect(filesOf(follower)).toEqual(intact);
+
+    for (const node of table.cluster.nodes.values()) corrupt(node);
+    expect(fetchPartition(table.leader, 0)?.errorCode).toBe(ErrorCode.CORRUPT_MESSAGE);
+    table.write("b=1");
+    table.wait();
+    expect(table.prefix.end).toBe(2);
+  });
+
+  test("passes that fail on full replicas are reported, and leave no files behind", () => {
+    const table = new Table({}, 3);
+    const { cleaner } = table.leader.node.broker.partitions;
+    for (const { machine } of table.followers) machine.drive.chunks.isFull = true;
+    table.write("a=1 a=2");
+    table.wait(40_000);
+    expect(cleaner.stats.failedPasses).toBe(3);
+    expect(cleaner.describe(slot)?.error).toContain("too few replicas");
+    expect([table.read(), filesOf(table.leader).length]).toEqual(["0:a 1:a", 1]);
+    elementAt(table.followers, 0).machine.drive.chunks.isFull = false;
+    table.wait(15_000);
+    expect([table.read(), cleaner.backlog()]).toEqual([
+      "1:a",
+      { dirtyBytes: 0, uncleanablePartitions: 0 },
+    ]);
+  });
+});

@@ -1,0 +1,112 @@
+// Invariants of compaction: what readers of a compacted partition may see, and where its chunks are.
+
+import { copysetAt } from "../../../src/base/copyset.ts";
+import { ownerOf } from "../../../src/base/epochs.ts";
+import type { Slot } from "../../../src/base/ids.ts";
+import type { Cluster } from "../cluster.ts";
+import type { Scenario } from "../scenario.ts";
+import type { Checker } from "../simulation.ts";
+import { fail } from "../violation.ts";
+import { keyedRecordOf, type PartitionModel } from "./topic_model.ts";
+
+/** What one consumer received while it read offsets [start, end). */
+export interface Scan {
+  readonly start: number;
+  readonly end: number;
+  readonly offsets: ReadonlySet<number>;
+  /** The end of the prefix afterward. Only a record below it can have replaced another. */
+  readonly compactedTo: number;
+  /** Tombstones from this offset on had been in the prefix for less than delete.retention.ms. */
+  readonly unexpiredFrom: number;
+  /** The consumer finished within delete.retention.ms. */
+  readonly isTimely: boolean;
+}
+
+/** Compares a scan with the full history, once every batch is acknowledged. Returns the live keys. */
+export function verifyScan(partition: PartitionModel, scan: Scan): number {
+  const { start, end, offsets, compactedTo, unexpiredFrom, isTimely } = scan;
+  const latest = new Map<string, { offset: number; isTombstone: boolean }>();
+  const table = new Set<string>();
+  for (let offset = start; offset < Math.max(end, compactedTo); offset += 1) {
+    const value = partition.valueAt(offset);
+    if (value === undefined) {
+      // A producer gives up on a batch only if DeleteRecords has removed it.
+      partition.check(offset < partition.requestedLogStart, () => `duplicate at offset ${offset}`);
+      return Infinity;
+    }
+    const { key, isTombstone } = keyedRecordOf(value);
+    latest.set(key, { offset, isTombstone });
+    if (!offsets.has(offset))
+      partition.check(offset < compactedTo, () => `offset ${offset} is missing from the tail`);
+    else if (isTombstone) table.delete(key);
+    else table.add(key);
+  }
+  for (const [key, { offset, isTombstone }] of latest) {
+    if (offset >= end || offsets.has(offset)) continue;
+    partition.check(isTombstone, () => `the latest value of ${key}, offset ${offset}, is missing`);
+    partition.check(
+      !table.has(key) || !isTimely,
+      () => `deleted key ${key} came back: its tombstone at offset ${offset} is missing`,
+    );
+    partition.check(
+      offset < unexpiredFrom,
+      () => `the tombstone at offset ${offset} expired early`,
+    );
+  }
+  return table.size;
+}
+
+/** Committed chunks always have enough replicas. In the end they have all, and nothing else is left. */
+export function checkChunks(scenario: Scenario): Checker {
+  const { cluster, counters } = scenario;
+  let checkedIndex = 0;
+  return {
+    onLog(_node, _level, event) {
+      if (event === "compacted") scenario.count("compactions");
+    },
+    onCommitted() {
+      const { image } = cluster;
+      if (image.index === checkedIndex) return;
+      checkedIndex = image.index;
+      for (const { label, copyset, missing } of chunksOf(cluster)) {
+        // A replaced disk counts as a replica until its node has reported that it is repaired.
+        const unexcused = missing.filter((id) => {
+          const node = image.nodeOf(id);
+          const isReplaced = node?.memberId !== cluster.node(id).drive.id || node.isLimbo;
+          return !(isReplaced && "diskLoss" in counters);
+        });
+        if (2 * unexcused.length >= copyset.length)
+          fail(`${label} is under-replicated: nodes ${missing.join()} do not store it`);
+      }
+    },
+    verify() {
+      scenario.spawn(
+        "chunk repair",
+        scenario.waitFor(() => findChunkProblem(cluster)),
+      );
+    },
+  };
+}
+
+function* chunksOf(cluster: Cluster) {
+  const { image } = cluster;
+  for (const topic of image.topics())
+    for (const slot of topic.slots as Iterable<number> as Iterable<Slot>)
+      for (const { epoch, sequence, end } of image.prefixOf(slot).chunks) {
+        const name = { topic: topic.id, partition: image.slotPartition(slot), epoch, sequence };
+        const label = `chunk ${epoch}-${sequence} of ${topic.name}/${name.partition}`;
+        const owner = ownerOf(image.epochsOf(slot), end - 1) ?? fail(`${label} has no epoch`);
+        const copyset = copysetAt(owner.placement, end - 1);
+        const missing = copyset.filter((id) => !cluster.node(id).drive.chunks.has(name));
+        yield { label, copyset, missing };
+      }
+}
+
+function findChunkProblem(cluster: Cluster): string | null {
+  let garbage = cluster.nodes.reduce((sum, { drive }) => sum + drive.chunks.files.size, 0);
+  for (const { label, copyset, missing } of chunksOf(cluster)) {
+    if (missing.length > 0) return `nodes ${missing.join()} do not store ${label}`;
+    garbage -= copyset.length;
+  }
+  return garbage === 0 ? null : `${garbage} garbage files are left`;
+}

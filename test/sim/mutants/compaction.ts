@@ -1,0 +1,180 @@
+// Planted bugs in compaction, for the cluster simulator.
+
+import type { PlantedBug } from "./plant.ts";
+
+const cleaner = "src/core/partition/compaction/cleaner.ts";
+const replicas = "src/core/partition/compaction/chunk_replicas.ts";
+const plan = "src/core/metadata/plan/plan_prefix.ts";
+const partition = "src/core/partition/partition.ts";
+const pass = "src/core/partition/compaction/pass.ts";
+
+const oneNode = { nodes: 1, durability: "fsync", faults: "", workloads: "compaction", thinkMs: 30 };
+const threeNodes = { ...oneNode, nodes: 3, replicationFactor: 3, writeQuorum: 2, diskMsMax: 5 };
+const moving = {
+  ...oneNode,
+  nodes: 3,
+  replicationFactor: 1,
+  faults: "slowChunkWorker",
+  faultIntervalMs: 600,
+  durationMs: 6000,
+  workloads: "compaction,admin",
+};
+
+export const compactionBugs: readonly PlantedBug[] = [
+  {
+    name: "tombstone-dropped-in-first-pass",
+    description: "a pass removes the tombstones that it has just mapped",
+    edits: [[cleaner, "expiredBelow: expired,", "expiredBelow: limit,"]],
+    violation: /came back|expired early/,
+    overrides: oneNode,
+  },
+  {
+    name: "tombstones-age-by-wall-clock",
+    description: "a wall clock jump expires tombstones",
+    edits: [
+      [
+        cleaner,
+        "expiredBelow(this.#agesOf(prefix), retentionMs)",
+        "expiredBelow(prefix.tombstones, retentionMs - (wall - prefix.cleanedAt))",
+      ],
+    ],
+    violation: /came back|expired early/,
+    overrides: { ...oneNode, faults: "clockJump", faultIntervalMs: 600 },
+  },
+  {
+    name: "prefix-passes-full-key-map",
+    description: "the prefix includes batches that did not fit in the key map",
+    edits: [
+      [pass, "firstUnmapped ?? read.nextOffset", "read.nextOffset"],
+      [pass, "tailBytes === this.#mappedBytes", "true"],
+    ],
+    violation: /came back|records are left/,
+    overrides: { ...oneNode, keyMapBytes: 100 },
+  },
+  {
+    name: "no-read-lease",
+    description: "a node with stale metadata keeps serving a compacted partition",
+    edits: [
+      ["src/core/partition/compaction/read_lease.ts", "return leaseMs > 0 &&", "return false &&"],
+    ],
+    violation: /came back/,
+    overrides: { ...threeNodes, faults: "partition", faultIntervalMs: 600, durationMs: 6000 },
+  },
+  {
+    name: "chunk-without-producer-state",
+    description: "a pass forgets the producers of the batches that it compacts",
+    edits: [[pass, "if (hasProducer(batch))", "if (false)"]],
+    violation: /duplicate|as out of order/,
+    overrides: { ...oneNode, faults: "crash", faultIntervalMs: 250 },
+  },
+  {
+    name: "tail-trimmed-before-commit",
+    description: "the leader trims its log before the new prefix is committed",
+    edits: [
+      [
+        pass,
+        "const chunks = this.chunks.filter(",
+        "env.effects.trim(slot, this.end); const chunks = this.chunks.filter(",
+      ],
+    ],
+    violation: /reported as out of range|liveness/,
+    overrides: { ...oneNode, faults: "crash" },
+  },
+  {
+    name: "chunk-acknowledged-before-sync",
+    description: "a replica acknowledges a chunk that it is still pulling",
+    edits: [[replicas, 'if (file.state === "stored") this.#peers', "this.#peers"]],
+    violation: /under-replicated/,
+    overrides: { ...threeNodes, faults: "slowDisk,diskFull" },
+  },
+  {
+    name: "chunk-committed-without-quorum",
+    description: "one replica of a chunk is enough",
+    edits: [["src/base/prefix.ts", ".length >= quorum", ".length >= 1"]],
+    violation: /under-replicated/,
+    overrides: { ...threeNodes, faults: "diskFull,partition" },
+  },
+  {
+    name: "uncommitted-chunk-collected",
+    description: "a replica deletes a chunk that is newer than the prefix",
+    edits: [
+      [
+        replicas,
+        "chunk === undefined ? this.#canBeCommitted(slot, name)",
+        "chunk === undefined ? false",
+      ],
+    ],
+    violation: /under-replicated/,
+    overrides: oneNode,
+  },
+  {
+    name: "deposed-leader-commits-prefix",
+    description: "the controller accepts a prefix from a former leader",
+    edits: [[plan, "prefix.version.epoch < image.leaderSinceOf(slot)", "false"]],
+    violation: /under-replicated|do not store|records-missing|never decreases/,
+    overrides: {
+      ...threeNodes,
+      faults: "pause,suspend",
+      faultIntervalMs: 250,
+      workloads: "compaction,admin",
+    },
+  },
+  {
+    name: "reassignment-without-chunks",
+    description: "a reassignment or drain completes before the chunks have moved",
+    edits: [[partition, "!this.chunks.isComplete(proposal.slot)", "false"]],
+    violation: /under-replicated/,
+    overrides: moving,
+  },
+  {
+    name: "pass-ignores-reassignment",
+    description: "new chunks are not sent to the targets of a reassignment",
+    edits: [
+      ["src/base/prefix.ts", "&& targets.every(isStoredOn)", ""],
+      [pass, "replicasOf(epochs, chunk)", "replicasOf({ ...epochs, reassignment: null }, chunk)"],
+    ],
+    violation: /under-replicated/,
+    overrides: moving,
+  },
+  {
+    name: "repaired-without-chunks",
+    description: "a node with a new disk leaves limbo before it has its chunks",
+    edits: [[partition, "&& this.chunks.isRepaired", ""]],
+    violation: /under-replicated/,
+    overrides: {
+      ...threeNodes,
+      replicationFactor: 2,
+      chunkBytes: 100,
+      diskMsMax: 20,
+      durationMs: 6000,
+      faults: "diskLoss,slowChunkWorker",
+      faultIntervalMs: 1000,
+    },
+  },
+  {
+    name: "compacted-offset-out-of-range",
+    description: "a replica's trimmed tail is reported to the client as deleted",
+    edits: [
+      [
+        "src/core/partition/reads.ts",
+        'outcome.status === "out-of-range" && !this.#isDeleted(part)',
+        "false",
+      ],
+    ],
+    violation: /reported as out of range/,
+    overrides: {
+      ...threeNodes,
+      nodes: 5,
+      strategy: "per_record_coordinator",
+      faults: "partition",
+      faultIntervalMs: 250,
+    },
+  },
+  {
+    name: "replaced-chunks-kept",
+    description: "chunks are deleted only when their leader changes",
+    edits: [[replicas, "return compareIds(id, image.prefixOf(slot).version) > 0;", "return true;"]],
+    violation: /garbage files/,
+    overrides: oneNode,
+  },
+];

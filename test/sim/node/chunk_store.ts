@@ -1,0 +1,59 @@
+// A node's chunk directory in memory. The production cleaner and file format run on top of it.
+
+import type { ChunkName } from "../../../src/base/chunk_tasks.ts";
+import type { ChunkFiles } from "../../../src/server/cleaner/chunk_files.ts";
+import { chunkFileName } from "../../../src/server/cleaner/chunk_format.ts";
+import { library, resolveLibrary } from "../../../src/storage/storage.ts";
+
+// The cleaner uses the native CRC-32C.
+const resolved = resolveLibrary(".");
+if (resolved.kind !== "found")
+  throw new Error('the native library is missing; run "bun run build"');
+library(resolved.path);
+
+export class ChunkStore implements ChunkFiles {
+  /** All of them survive a crash: a committed file is synced, and startup removes the others. */
+  readonly files = new Map<string, Uint8Array>();
+  isFull = false;
+
+  has(chunk: ChunkName): boolean {
+    return this.files.has(chunkFileName(chunk));
+  }
+
+  list(): string[] {
+    return [...this.files.keys()];
+  }
+
+  size(name: string): number {
+    return this.#open(name).byteLength;
+  }
+
+  read(name: string, position: number, size: number): Uint8Array {
+    return this.#open(name).slice(position, position + size);
+  }
+
+  write(name: string, position: number, bytes: Uint8Array): void {
+    if (this.isFull) throwSystemError("ENOSPC", name);
+    const file = new Uint8Array(position + bytes.byteLength);
+    if (position > 0) file.set(this.#open(name));
+    file.set(bytes, position);
+    this.files.set(name, file);
+  }
+
+  commit(temporary: string, name: string): void {
+    this.files.set(name, this.#open(temporary));
+    this.remove(temporary);
+  }
+
+  remove(name: string): void {
+    this.files.delete(name);
+  }
+
+  #open(name: string): Uint8Array {
+    return this.files.get(name) ?? throwSystemError("ENOENT", name);
+  }
+}
+
+function throwSystemError(code: string, name: string): never {
+  throw Object.assign(new Error(`${code}: ${name}`), { code });
+}

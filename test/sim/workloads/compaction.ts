@@ -1,0 +1,103 @@
+// A compacted topic with updates and tombstones, and consumers that rebuild its table while they move
+// between nodes. All producers are idempotent, so their acknowledgments give the full history.
+
+import type { Slot } from "../../../src/base/ids.ts";
+import { type Scan, verifyScan } from "../checkers/compaction.ts";
+import { awaitConvergence } from "../checkers/convergence.ts";
+import { type PartitionModel, TopicModel } from "../checkers/topic_model.ts";
+import { Client } from "../client.ts";
+import type { SimNode } from "../node/node.ts";
+import type { Scenario, Task } from "../scenario.ts";
+import { fail } from "../violation.ts";
+import { consume, deleteRecords, fetch } from "./consumers.ts";
+import { produce } from "./producers.ts";
+import { createTopic } from "./topics.ts";
+
+const deleteRetentionMs = 300;
+
+interface Table {
+  readonly partition: PartitionModel;
+  readonly slot: Slot;
+  /** The end of the prefix at each metadata commit, in virtual time. */
+  readonly prefixEnds: { readonly at: number; readonly end: number }[];
+}
+
+export function compaction(scenario: Scenario): void {
+  scenario.spawn("compaction", run(scenario));
+}
+
+function* run(scenario: Scenario): Task {
+  const { random, cluster } = scenario;
+  const topic = new TopicModel(scenario, "table", 1, { isCompacted: true });
+  const partition = random.pick(topic.partitions);
+  const deletes = random.chance(300);
+  yield* createTopic(scenario, topic, {
+    "cleanup.policy": deletes ? "compact,delete" : "compact",
+    "delete.retention.ms": `${deleteRetentionMs}`,
+    "min.cleanable.dirty.ratio": "0",
+    "segment.ms": random.pick(["1", "300"]),
+  });
+  const slot = cluster.image.topicByName(topic.name)?.slotOf(0) ?? fail("a topic disappeared");
+  if (deletes) deleteRecords(scenario, topic);
+  scenario.spawn("table consumer", consume(scenario, topic));
+  let producerCount = 0;
+  function* write(): Task {
+    producerCount += 1;
+    while (scenario.isActive) yield* produce(scenario, partition, true);
+    producerCount -= 1;
+  }
+  for (let i = 0; i < 2; i += 1) scenario.spawn("table producer", write());
+
+  const client = new Client(scenario);
+  const leader = (): SimNode => client.guessLeader(topic.name, 0);
+  const anyReplica = (): SimNode => (random.chance(700) ? client.anyNode() : leader());
+  const scans: Scan[] = [];
+  const table: Table = { partition, slot, prefixEnds: [] };
+  cluster.observers.push({
+    onCommitted: () =>
+      table.prefixEnds.push({ at: cluster.clock.now, end: cluster.image.prefixOf(slot).end }),
+  });
+  while (scenario.isActive) {
+    scans.push(yield* scan(scenario, table, anyReplica));
+    yield* scenario.think(2);
+  }
+  yield* scenario.waitFor(() => (producerCount === 0 ? null : "table producers"));
+  for (const each of scans) verifyScan(partition, each);
+  if (scenario.mayHaveLostData) return;
+
+  yield* scenario.waitFor(() => {
+    const { end, tombstones } = cluster.image.prefixOf(slot);
+    if (Math.max(end, cluster.image.logStartOf(slot)) < partition.highWatermark)
+      return `the log is compacted only up to offset ${end}`;
+    return tombstones.length === 0 ? null : "tombstones do not expire";
+  });
+  yield* awaitConvergence(scenario);
+  const last = yield* scan(scenario, table, leader);
+  const keyCount = verifyScan(partition, { ...last, isTimely: true });
+  if (last.offsets.size > keyCount)
+    fail(`${last.offsets.size} records are left for ${keyCount} keys`);
+  partition.verify(last.start, last.end);
+}
+
+/** Reads up to the high watermark that clients have seen. Starts over if records are deleted. */
+function* scan(scenario: Scenario, table: Table, pickNode: () => SimNode): Task<Scan> {
+  const { partition, slot, prefixEnds } = table;
+  const { clock, image } = scenario.cluster;
+  const client = new Client(scenario);
+  const [start, target, startedAt] = [image.logStartOf(slot), partition.highWatermark, clock.now];
+  const offsets = new Set<number>();
+  let end: number = start;
+  while (end < target && (scenario.isActive || !scenario.mayHaveLostData)) {
+    if (image.logStartOf(slot) > end) return yield* scan(scenario, table, pickNode);
+    const limits = { maxWaitMs: 20, minBytes: 1, maxBytes: scenario.random.pick([300, 1 << 20]) };
+    const next = yield* fetch(client, pickNode(), partition, end, limits, offsets);
+    if (next === null) yield* scenario.sleep(10);
+    else end = next;
+  }
+  scenario.count("tableScans");
+  // A monotonic clock that jumps ages tombstones by that much.
+  const horizon = "monotonicJumps" in scenario.counters ? Infinity : clock.now - deleteRetentionMs;
+  const unexpiredFrom = prefixEnds.findLast(({ at }) => at <= horizon)?.end ?? 0;
+  const isTimely = startedAt >= horizon;
+  return { start, end, offsets, compactedTo: image.prefixOf(slot).end, unexpiredFrom, isTimely };
+}
