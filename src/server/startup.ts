@@ -94,6 +94,7 @@ function openDirectory(config: Config, libraryPath: string): Directory {
   makeDirectory(config.server.data_dir);
   const opened = Directory.open(libraryPath, config.server.data_dir, {
     segmentBytes: storage.segment_max_size,
+    spareSegmentsMax: storage.max_spare_segments,
     ringBytes: storage.cache.max_size,
     indexInterval: storage.index_interval,
     enableMmap: storage.enable_mmap,
@@ -156,7 +157,7 @@ function openFailure(config: Config, failure: OpenFailure): FatalError {
     case "disk_full":
       return new FatalError(
         ExitCode.diskFull,
-        `not enough disk space in ${path} to start. Free some space; a new node needs two segments of storage.segment_max_size and two of 16 MiB.`,
+        `not enough disk space in ${path} to start. Free some space; a new node needs 64 MB plus storage.segment_max_size.`,
       );
     default:
       return new FatalError(

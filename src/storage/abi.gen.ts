@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0x43f61767;
+export const abiHash = 0xf303a7d1;
 
 export const Status = {
   ok: 0,
@@ -48,7 +48,9 @@ export const layouts = {
     retention_check_ms: 64,
     scrub_bytes_per_s: 68,
     scrub_interval_ms: 72,
-    size: 80,
+    initial_file_bytes: 80,
+    spare_segments_max: 84,
+    size: 88,
   },
   OpenResult: {
     dir: 0,

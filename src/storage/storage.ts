@@ -6,6 +6,7 @@
 // if the request was queued, or `Status.busy` if no read slot is free.
 
 import { assert } from "../base/assert.ts";
+import { creditRequiredMax } from "../base/limits.ts";
 import type { LeaderEpoch, Offset, PartitionIndex, LogPosition, TopicId } from "../base/ids.ts";
 import { partitionIndex, toLogPosition, topicId } from "../base/ids.ts";
 import { JSCallback, type Pointer, toArrayBuffer } from "bun:ffi";
@@ -47,6 +48,8 @@ const noBytes = new Uint8Array(0);
 
 export interface DirectoryOptions {
   readonly segmentBytes: number;
+  /** Free segment files that may be kept for reuse. */
+  readonly spareSegmentsMax: number;
   readonly ringBytes: number;
   readonly indexInterval: number;
   readonly enableMmap: boolean;
@@ -140,6 +143,8 @@ export interface Progress {
 
 /** Metadata is small: 16 MiB segments, and a ring that holds several of its largest batches. */
 const metaSegmentBytes = 16 * 1024 * 1024;
+/** A new segment file holds `creditRequiredMax` besides its header and 1 MiB for state frames. */
+const initialFileBytes = creditRequiredMax + 2 * 1024 * 1024;
 const metaRingBytes = 16 * 1024 * 1024;
 const streamsMax = 1 << 20;
 const readers = 2;
@@ -221,6 +226,8 @@ function optionsStruct(options: DirectoryOptions): Uint8Array {
   view.setFloat64(at.meta_segment_bytes, metaSegmentBytes, true);
   view.setFloat64(at.log_ring_bytes, safeInteger(options.ringBytes), true);
   view.setFloat64(at.meta_ring_bytes, metaRingBytes, true);
+  view.setUint32(at.initial_file_bytes, initialFileBytes, true);
+  view.setUint32(at.spare_segments_max, u32(options.spareSegmentsMax), true);
   view.setUint32(at.streams_max, streamsMax, true);
   view.setUint32(at.index_interval, u32(options.indexInterval), true);
   view.setUint32(at.readers, readers, true);

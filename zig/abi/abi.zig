@@ -171,6 +171,7 @@ fn are_options_valid(options: *const OpenOptions) bool {
     const segment_min: f64 = 1 << 20;
     const segment_max: f64 = 1 << 31;
     const ring_max: f64 = 1 << 34;
+    if (options.initial_file_bytes < 2 << 20 or options.initial_file_bytes % 4096 != 0) return false;
     for ([_]f64{ options.log_segment_bytes, options.meta_segment_bytes }) |bytes| {
         const count = to_unsigned(bytes) orelse return false;
         if (bytes < segment_min or bytes >= segment_max or @mod(count, 4096) != 0) return false;

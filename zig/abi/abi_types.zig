@@ -20,6 +20,10 @@ pub const OpenOptions = extern struct {
     scrub_bytes_per_s: u32 = 0,
     /// Time between the starts of consecutive scrub passes.
     scrub_interval_ms: f64 = 24 * 3600 * 1000,
+    /// Size of a new segment file, which then grows to the segment size. A multiple of 4096.
+    initial_file_bytes: u32 = 1 << 31,
+    /// Free segment files that a store may keep for reuse.
+    spare_segments_max: u32 = 8,
 };
 
 pub const OpenResult = extern struct {

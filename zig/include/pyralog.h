@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0x43f61767u
+#define PYRALOG_ABI_HASH 0xf303a7d1u
 
 typedef int32_t pyralog_status;
 
@@ -55,6 +55,8 @@ struct pyralog_open_options {
   uint32_t retention_check_ms;
   uint32_t scrub_bytes_per_s;
   double scrub_interval_ms;
+  uint32_t initial_file_bytes;
+  uint32_t spare_segments_max;
 };
 
 static_assert(offsetof(struct pyralog_open_options, log_segment_bytes) == 0, "offset");
@@ -72,7 +74,9 @@ static_assert(offsetof(struct pyralog_open_options, prezero_mib_per_s) == 60, "o
 static_assert(offsetof(struct pyralog_open_options, retention_check_ms) == 64, "offset");
 static_assert(offsetof(struct pyralog_open_options, scrub_bytes_per_s) == 68, "offset");
 static_assert(offsetof(struct pyralog_open_options, scrub_interval_ms) == 72, "offset");
-static_assert(sizeof(struct pyralog_open_options) == 80, "size");
+static_assert(offsetof(struct pyralog_open_options, initial_file_bytes) == 80, "offset");
+static_assert(offsetof(struct pyralog_open_options, spare_segments_max) == 84, "offset");
+static_assert(sizeof(struct pyralog_open_options) == 88, "size");
 
 struct pyralog_open_result {
   uint32_t dir;

@@ -429,6 +429,8 @@ pub fn DataDirType(comptime IO: type) type {
             try store.init(&dir.io, &dir.reserve, dir.path(&buffer, name, .{}), .{
                 .which = which,
                 .segment_bytes = @trunc(segment_bytes),
+                .initial_file_bytes = options.initial_file_bytes,
+                .spare_segments_max = options.spare_segments_max,
                 .ring_bytes = @trunc(ring_bytes),
                 .streams_max = if (is_log) @min(options.streams_max, limits.streams_max) else 16,
                 .index_interval = options.index_interval,

@@ -18,8 +18,8 @@ pub const segments_max: u32 = 1 << 16;
 pub const index_entries_max: u32 = 1 << 20;
 /// Segments without an index file. Recovery scans the frame headers of each.
 pub const segments_unsealed_max: u32 = 3;
-/// Free segment files kept for reuse. Any others are deleted.
-pub const segments_free_max: u32 = 8;
+/// The write rate, which sizes preallocation and the spare pool, is measured over two such windows.
+pub const write_rate_window_ns: u64 = 15 * std.time.ns_per_s;
 /// Upper bound on the `streams_max` option.
 pub const streams_max: u32 = 1 << 20;
 /// Truncations that a store can track.
@@ -56,7 +56,7 @@ pub fn free_space_min(total: u64) u64 {
 /// After this much idle time, a mark frame records that the last commit group is durable.
 pub const mark_idle_ns: u64 = 5 * std.time.ns_per_ms;
 /// Prezeroing starts this far ahead of the writer.
-pub const prezero_distance_bytes: u32 = 16 << 20;
+pub const prezero_distance_bytes: u32 = 4 << 20;
 /// A checkpoint is taken after this many sealed segments or this much time with changes.
 pub const checkpoint_segments: u32 = 16;
 /// Minimum interval between the checkpoints that segment recycling requests.

@@ -40,8 +40,10 @@ pub const Segment = struct {
     file_id: u32,
     generation: u32,
     first_position: u64,
-    /// File size according to the segment header.
+    /// The log positions that it spans, and so the largest size of its file.
     bytes: u32,
+    /// How much shorter than `bytes` the file is.
+    unallocated: u32 = 0,
     /// File offset after the last frame.
     used: u32,
     /// Ring cursor of the first byte, or null if this process never appended to the segment.
@@ -95,6 +97,21 @@ pub const Segment = struct {
         var segment: Segment = .none;
         segment.file_id = file_id;
         return segment;
+    }
+
+    pub fn allocated(segment: *const Segment) u32 {
+        return segment.bytes - segment.unallocated;
+    }
+
+    /// Allocated bytes after the last frame.
+    pub fn available(segment: *const Segment) u32 {
+        return segment.allocated() -| segment.used;
+    }
+
+    /// A partial last block does not count, because writes are padded to whole blocks.
+    pub fn set_file_size(segment: *Segment, size: u64) void {
+        const whole = std.mem.alignBackward(u64, size, io.direct_bytes);
+        segment.unallocated = if (size >= segment.bytes) 0 else @intCast(segment.bytes - whole);
     }
 
     pub fn end_position(segment: *const Segment) u64 {

@@ -38,6 +38,8 @@ pub const StoreKind = enum(u32) { log = 0, meta = 1 };
 pub const Options = struct {
     which: StoreKind,
     segment_bytes: u32,
+    initial_file_bytes: u32,
+    spare_segments_max: u32,
     ring_bytes: u64,
     streams_max: u32,
     index_interval: u32 = 4096,
@@ -97,6 +99,7 @@ pub fn StoreType(comptime IO: type) type {
     return struct {
         const Store = @This();
         pub const Io = IO;
+        pub const Allocation = @import("background/allocation.zig").AllocationType(Store);
         pub const Append = @import("write/append.zig").AppendType(Store);
         pub const Tail = @import("read/tail.zig").TailType(Store);
         pub const Writer = @import("write/writer.zig").WriterType(Store);
@@ -150,6 +153,7 @@ pub fn StoreType(comptime IO: type) type {
         written: std.atomic.Value(u64),
         durable: std.atomic.Value(u64),
 
+        allocation: Allocation,
         writer: Writer,
         flusher: Flusher,
         reader: Reader,
@@ -270,6 +274,7 @@ pub fn StoreType(comptime IO: type) type {
             store.corrupt_frames = .{};
             store.counters = .{};
             store.threads = @splat(null);
+            store.allocation = .{};
             store.writer = .{};
             store.flusher.init();
             store.fd_cache = .{};
@@ -542,7 +547,7 @@ pub fn StoreType(comptime IO: type) type {
                 @field(out, name) = @floatFromInt(@field(store.counters, name).load(.monotonic));
             }
             var bytes: u64 = 0;
-            for (store.segments.segments[0..store.segments.file_count]) |*segment| bytes += segment.bytes;
+            for (store.segments.segments[0..store.segments.file_count]) |*segment| bytes += segment.allocated();
             out.disk_bytes = @floatFromInt(bytes);
             return .ok;
         }

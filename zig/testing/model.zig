@@ -165,6 +165,7 @@ pub const Model = struct {
         var open_options = options;
         open_options.log_ring_bytes = model.ring_bytes;
         if (model.scrub_enabled) open_options.scrub_bytes_per_s = 1 << 20;
+        if (model.disk.options.seed % 4 >= 2) open_options.initial_file_bytes = segment_bytes / 2;
         if (model.mapped) open_options.flags |= 1;
         // Alternate between direct and buffered writes across restarts.
         if ((model.disk.options.seed + model.boot_count) % 2 == 0) open_options.flags |= 2;

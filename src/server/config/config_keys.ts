@@ -306,6 +306,11 @@ export const configKeys = {
       { min: segmentBytesMin, max: 2_147_483_648, step: 4096 },
       "Size in bytes of a segment of the log, which all partitions share.",
     ),
+    max_spare_segments: integer(
+      8,
+      { min: 0, max: 1024 },
+      "Most freed segment files kept for reuse, which makes syncs faster. A node keeps enough for 30 seconds of writes, and none when idle.",
+    ),
     index_interval: integer(
       4096,
       { min: 512, max: 1_048_576 },

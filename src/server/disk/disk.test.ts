@@ -31,6 +31,7 @@ beforeAll(() => {
   if (library.kind !== "found") throw new Error(library.tried.join("\n"));
   const opened = Directory.open(library.path, folder, {
     segmentBytes: 16 * 1024 * 1024,
+    spareSegmentsMax: 8,
     ringBytes: 32 * 1024 * 1024,
     indexInterval: 4096,
     enableMmap: false,

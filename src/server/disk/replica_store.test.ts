@@ -48,6 +48,7 @@ function start(): void {
   if (library.kind !== "found") throw new Error(library.tried.join("\n"));
   const opened = Directory.open(library.path, join(folder, `${testCount}`), {
     segmentBytes: 1024 * 1024,
+    spareSegmentsMax: 8,
     ringBytes: 1024 * 1024,
     indexInterval: 4096,
     enableMmap: false,

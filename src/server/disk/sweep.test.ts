@@ -47,6 +47,7 @@ interface TestNode {
 function open(name: string): TestNode {
   const directory = Directory.open(library, join(path, name), {
     segmentBytes: 1024 * 1024,
+    spareSegmentsMax: 8,
     ringBytes: 1024 * 1024,
     indexInterval: 4096,
     enableMmap: false,

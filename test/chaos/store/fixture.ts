@@ -19,6 +19,7 @@ import { Random } from "../payload.ts";
 
 const options: DirectoryOptions = {
   segmentBytes: 1024 * 1024,
+  spareSegmentsMax: 8,
   ringBytes: 1024 * 1024,
   indexInterval: 4096,
   enableMmap: true,

@@ -116,6 +116,8 @@ pub fn MaintenanceType(comptime Store: type) type {
         }
 
         fn work(store: *Store) io_layer.Error!bool {
+            // If a file cannot grow, the log rolls early. That must not block the work below.
+            if (Store.Allocation.grow(store) catch false) return true;
             var is_out_of_space = false;
             if (seal(store) catch |failure| no_space: {
                 if (failure != error.NoSpace) return failure;
@@ -123,6 +125,7 @@ pub fn MaintenanceType(comptime Store: type) type {
                 break :no_space false;
             }) return true;
             if (try prepare_next(store)) return true;
+            try Store.Allocation.release_surplus(store);
             if (try Store.Checkpoint.install(store)) return true;
             if (Store.Checkpoint.is_due(store)) {
                 try Store.Checkpoint.write(store, store.maintenance.buffer);
@@ -133,7 +136,7 @@ pub fn MaintenanceType(comptime Store: type) type {
             // Report this only now, because the steps above can free space.
             if (is_out_of_space) return error.NoSpace;
             if (try rebuild_index(store)) return true;
-            if (try Store.Recycle.shrink(store, limits.segments_free_max)) return true;
+            if (try Store.Recycle.shrink(store, try Store.Allocation.spares_max(store))) return true;
             if (try store.reserve_file.restore()) return true;
             if (try Store.Prezero.step(store)) return true;
             return Store.Scrub.step(store);
@@ -309,7 +312,7 @@ pub fn MaintenanceType(comptime Store: type) type {
         }
 
         /// Only the partition log observes the free space minimum.
-        fn has_space(store: *Store) io_layer.Error!bool {
+        pub fn has_space(store: *Store) io_layer.Error!bool {
             if (store.options.which == .meta) return true;
             var buffer: Store.PathBuffer = undefined;
             const space = try store.io.free_space(store.path_z(&buffer));

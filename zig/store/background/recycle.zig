@@ -282,6 +282,7 @@ pub fn RecycleType(comptime Store: type) type {
                 if (segment.state != .free) continue;
                 if (segment.freed_at < store.checkpoint.count) return file_id;
             }
+            store.checkpoint.requested = true;
             return null;
         }
     };

@@ -87,11 +87,12 @@ pub fn SegmentFileType(comptime Store: type) type {
             errdefer store.io.close(file);
 
             const size = try store.io.size(file);
-            if (size != segment.bytes) {
+            const size_new = std.math.clamp(size, Store.Allocation.initial_bytes(store), segment.bytes);
+            if (size != size_new) {
                 errdefer store.io.unlink(path) catch {};
 
                 if (size > segment.bytes) try store.io.truncate(file, segment.bytes);
-                try store.io.allocate(file, segment.bytes);
+                try store.io.allocate(file, size_new);
                 segment.filled = 0;
             }
             try write_header(store, file, header_of(store, file_id, segment));
@@ -99,6 +100,10 @@ pub fn SegmentFileType(comptime Store: type) type {
                 var dir_buffer: Store.PathBuffer = undefined;
                 try store.io.sync_dir(store.path_z(&dir_buffer));
             }
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            segment.set_file_size(size_new);
             segment.file = file;
         }
     };

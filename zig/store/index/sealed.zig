@@ -10,6 +10,8 @@ const blocks = @import("../format/blocks.zig");
 const corruption = @import("../recovery/corruption.zig");
 const frame = @import("../format/frame.zig");
 const io_layer = @import("../../os/io.zig");
+const Chunk = @import("../read/cursor.zig").Chunk;
+const Lookahead = @import("../read/lookahead.zig").Lookahead;
 
 pub const FileHeader = extern struct {
     magic: [8]u8 = magic_expected,
@@ -332,6 +334,26 @@ pub fn SealedIndexType(comptime Store: type) type {
                 if (found.key <= best.key) result.found = found;
             }
             return result;
+        }
+
+        /// Adds the runs that follow `chunk` to `lookahead`. The chunk's segment must be pinned.
+        pub fn list_runs(store: *Store, stream: u32, chunk: *const Chunk, lookahead: *Lookahead) Reader.Error!void {
+            const cached = try Store.FdCache.acquire(store, .index, chunk.file_id, chunk.generation);
+            defer Store.FdCache.release(store, cached);
+
+            var iterator = try HeaderIterator.init(store, chunk.file_id, chunk.generation, cached.file.?);
+            iterator.nth = try first_header(&iterator.reader, &iterator.file, stream);
+            const header = while (try iterator.next()) |header| {
+                if (header.stream != stream) return;
+                if (header.epoch == chunk.epoch and header.end > chunk.end) break header;
+            } else return;
+            if (header.overlaps != 0) return;
+            var nth = try first_entry_after(&iterator.reader, &iterator.file, &header, chunk.end);
+            while (nth < header.entry_count) : (nth += 1) {
+                const run = try iterator.entry(&header, nth);
+                const base = header.first + run.base_delta;
+                if (!lookahead.add(base, .{ .offset = run.position, .length = run.length, .end = base + run.extent })) return;
+            }
         }
 
         /// Returns the number of the first header whose stream id is at least `stream`.

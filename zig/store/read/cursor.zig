@@ -10,6 +10,7 @@ const active = @import("../index/active.zig");
 const corruption = @import("../recovery/corruption.zig");
 const frame = @import("../format/frame.zig");
 const io_layer = @import("../../os/io.zig");
+const lookahead = @import("lookahead.zig");
 const search = @import("../index/search.zig");
 const stdx = @import("../../os/stdx.zig");
 const streams = @import("../streams.zig");
@@ -70,6 +71,11 @@ pub fn CursorType(comptime Store: type) type {
         /// Base offset of the frame at `at`.
         base_next: i64 = 0,
         repaired: frame.Header = undefined,
+        lookahead: lookahead.Lookahead = .{},
+        /// The segment in which the lookahead last found nothing.
+        exhausted_generation: u32 = 0,
+        /// The file range that a coalesced read left at the start of `scratch`.
+        buffered: struct { start: u32 = 0, end: u32 = 0 } = .{},
 
         pub fn init(store: *Store, query: tail.ReadRequest, scratch: []u8) Cursor {
             return .{
@@ -123,6 +129,8 @@ pub fn CursorType(comptime Store: type) type {
         fn release_chunk(cursor: *Cursor) void {
             if (cursor.mapped) |entry| Store.FdCache.release(cursor.store, entry);
             cursor.mapped = null;
+            cursor.lookahead.clear();
+            cursor.buffered = .{};
             if (cursor.pinned) {
                 const chunk = &cursor.chunk.?;
                 cursor.store.unpin_at(chunk.file_id, cursor.query.stream, cursor.next_offset);
@@ -231,6 +239,7 @@ pub fn CursorType(comptime Store: type) type {
                     return cursor.finish(.absent);
                 }
             }
+            if (cursor.select_following()) return cursor.read_chunk();
             cursor.release_chunk();
             store.lock.lock();
             const planned = Search.plan(cursor);
@@ -246,6 +255,32 @@ pub fn CursorType(comptime Store: type) type {
                 .finished => return,
                 .search => if (!Search.run(cursor)) return,
             }
+            cursor.read_chunk();
+        }
+
+        /// Moves to the next run in the pinned segment without a search, if possible.
+        fn select_following(cursor: *Cursor) bool {
+            if (!cursor.pinned or cursor.minimum_timestamp != std.math.minInt(i64)) return false;
+            const chunk = &cursor.chunk.?;
+            if (cursor.next_offset != chunk.end) return false;
+            const run = cursor.lookahead.take() orelse refill: {
+                if (chunk.length >= lookahead.chunk_bytes_min) return false;
+                if (chunk.generation == cursor.exhausted_generation) return false;
+                cursor.lookahead.fill(Store, cursor);
+                break :refill cursor.lookahead.take() orelse {
+                    cursor.exhausted_generation = chunk.generation;
+                    return false;
+                };
+            };
+            chunk.offset = run.offset;
+            chunk.length = run.length;
+            chunk.base = chunk.end;
+            chunk.end = run.end;
+            chunk.visible_end = run.end;
+            return true;
+        }
+
+        fn read_chunk(cursor: *Cursor) void {
             cursor.read_file() catch {
                 cursor.outcome = .io_error;
                 cursor.corruption.end = cursor.chunk.?.end;
@@ -357,6 +392,13 @@ pub fn CursorType(comptime Store: type) type {
             const store = cursor.store;
             const chunk = &cursor.chunk.?;
             assert(cursor.pinned and chunk.length <= cursor.scratch.len);
+            if (cursor.mapped) |entry| {
+                return cursor.start_chunk(@alignCast(entry.mapping.?[chunk.offset..][0..chunk.length]));
+            }
+            if (chunk.offset >= cursor.buffered.start and chunk.offset + chunk.length <= cursor.buffered.end) {
+                const at = chunk.offset - cursor.buffered.start;
+                return cursor.start_chunk(@alignCast(cursor.scratch[at..][0..chunk.length]));
+            }
             const entry = try Store.FdCache.acquire(store, .segment, chunk.file_id, chunk.generation);
             // A mapped file stays acquired until the chunk is released.
             defer if (cursor.mapped == null) Store.FdCache.release(store, entry);
@@ -366,12 +408,14 @@ pub fn CursorType(comptime Store: type) type {
                 cursor.start_chunk(@alignCast(mapping[chunk.offset..][0..chunk.length]));
                 return;
             }
-            const source = if (chunk.length <= cursor.output.len) cursor.output else cursor.scratch;
-            const target = source[0..chunk.length];
+            const length = cursor.lookahead.read_bytes(chunk);
+            const in_place = length == chunk.length and length <= cursor.output.len;
+            const target = (if (in_place) cursor.output else cursor.scratch)[0..length];
             const done = try store.io.pread(entry.file.?, target, chunk.offset);
             @memset(target[done..], 0);
-            cursor.start_chunk(target);
-            _ = store.counters.cold_bytes.fetchAdd(chunk.length, .monotonic);
+            if (!in_place) cursor.buffered = .{ .start = chunk.offset, .end = chunk.offset + length };
+            cursor.start_chunk(target[0..chunk.length]);
+            _ = store.counters.cold_bytes.fetchAdd(length, .monotonic);
         }
 
         /// Returns the maximum timestamp in the requested range, or null if it is empty or

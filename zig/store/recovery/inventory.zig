@@ -90,7 +90,9 @@ pub fn InventoryType(comptime Store: type) type {
             const segment = &store.segments.segments[file_id];
             segment.generation = listed.generation;
             segment.first_position = listed.first_position;
+            const size = segment.allocated();
             segment.bytes = listed.bytes;
+            segment.set_file_size(size);
             segment.used = frame.segment_header_bytes;
             segment.state = .ready;
             // If two files have the same generation, one was abandoned during preparation.
@@ -190,12 +192,18 @@ pub fn InventoryType(comptime Store: type) type {
                     const before = table.by_generation(generation -| 1) orelse continue;
                     if (table.by_generation(generation) != null) continue;
                     const last = &table.segments[before];
+                    const first_position = last.first_position + last.bytes;
+                    // The file may be shorter than the range of positions that the segment spans.
+                    const span = if (table.by_generation(generation + 1)) |after|
+                        std.math.lossyCast(u32, table.segments[after].first_position -| first_position)
+                    else
+                        store.options.segment_bytes;
                     try add_live(store, file_id, .{
                         .file_id = file_id,
                         .generation = generation,
-                        .first_position = last.first_position + last.bytes,
+                        .first_position = first_position,
                         .used = 0,
-                        .bytes = table.segments[file_id].bytes,
+                        .bytes = @max(span, table.segments[file_id].bytes),
                         .deducted = 0,
                     });
                     found = true;

@@ -16,6 +16,7 @@ const DataDir = data_dir.DataDirType(faulty.Faulty);
 const Store = DataDir.Store;
 
 const segment_bytes = 64 << 10;
+const initial_bytes = 256 << 10;
 
 const options: abi.OpenOptions = .{
     .log_segment_bytes = segment_bytes,
@@ -38,10 +39,66 @@ const Node = struct {
     dir: *DataDir,
     wall: std.atomic.Value(i64) = .init(1_000_000),
     next: [8]i64 = @splat(0),
+    options: abi.OpenOptions = options,
 
     fn init(node: *Node, capacity: u64) !void {
         try node.init_disk(capacity);
         try testing.expectEqual(.ok, node.open());
+    }
+
+    /// Opens a store whose 1 MiB segments start as files of `initial_bytes`.
+    fn init_growing(node: *Node) !void {
+        try node.init_disk(1 << 30);
+        node.options.log_segment_bytes = 1 << 20;
+        node.options.initial_file_bytes = initial_bytes;
+        try testing.expectEqual(.ok, node.open());
+    }
+
+    /// Lets 80 seconds pass without an append.
+    fn idle(node: *Node) void {
+        for (0..16) |_| {
+            node.disk.clock_ns += 5 * std.time.ns_per_s;
+            node.run_background();
+        }
+    }
+
+    fn file_bytes(node: *Node) !u64 {
+        var bytes: u64 = 0;
+        for (0..node.log().segments.file_count) |file_id| {
+            var buffer: Store.PathBuffer = undefined;
+            const file = node.dir.io.open(node.log().path_of(&buffer, "{d:0>10}.seg", .{file_id}), .read) catch continue;
+            defer node.dir.io.close(file);
+
+            bytes += try node.dir.io.size(file);
+        }
+        try testing.expectEqual(@as(f64, @floatFromInt(bytes)), (try node.stats()).disk_bytes);
+        return bytes;
+    }
+
+    /// Reads a whole stream, checks its offsets, and returns the number of I/O calls.
+    fn replay(node: *Node, id: u32) !u32 {
+        const Counter = struct {
+            fn add(calls: *anyopaque) void {
+                @as(*u32, @ptrCast(@alignCast(calls))).* += 1;
+            }
+        };
+        var calls: u32 = 0;
+        node.disk.before_io = .{ .context = &calls, .call = Counter.add };
+        defer node.disk.before_io = null;
+
+        var cursor: Store.Reader.Cursor = .init(node.log(), .{
+            .stream = id,
+            .offset = 0,
+            .limit = node.next[id],
+            .bytes_max = 1 << 20,
+            .min_one_batch = true,
+        }, node.log().reader.scratch);
+        defer cursor.deinit();
+
+        var offset: i64 = 0;
+        while (cursor.next()) |found| : (offset += 1) try testing.expectEqual(offset, found.header.base);
+        try testing.expectEqual(node.next[id], offset);
+        return calls;
     }
 
     fn init_disk(node: *Node, capacity: u64) !void {
@@ -56,7 +113,7 @@ const Node = struct {
 
     fn open(node: *Node) Status {
         var opened: abi.OpenResult = .{};
-        return node.dir.open("/data", &options, &opened);
+        return node.dir.open("/data", &node.options, &opened);
     }
 
     fn deinit(node: *Node) void {
@@ -292,6 +349,85 @@ test "space: trimmed and deleted segments are recycled, so disk usage stays flat
     node.disk.clock_ns += 61 * std.time.ns_per_s;
     for (0..10) |_| node.run_background();
     try testing.expect((try node.stats()).segments_live < live_before);
+}
+
+test "space: the spare pool is bounded by its option and empties when writes stop" {
+    for ([_]u32{ 0, 3 }) |spares| {
+        var node: Node = undefined;
+        try node.init_disk(1 << 30);
+        defer node.deinit();
+
+        node.options.spare_segments_max = spares;
+        try testing.expectEqual(.ok, node.open());
+        const id = try node.open_stream(0);
+        node.idle();
+        try node.append_all(id, 400, 1500, 1);
+        node.disk.clock_ns += 15 * std.time.ns_per_s;
+        try node.trim(id, 400);
+        for (0..150) |_| node.run_background();
+        try testing.expectEqual(spares, node.log().segments.count_in(.free));
+        node.idle();
+        try testing.expectEqual(2 * segment_bytes, try node.file_bytes());
+        try node.restart();
+        try testing.expectEqual(0, node.log().corruption.count);
+    }
+}
+
+test "space: files grow under load, shrink when idle, and a dead active segment is freed" {
+    var node: Node = undefined;
+    try node.init_growing();
+    defer node.deinit();
+
+    const id = try node.open_stream(0);
+    node.run_background();
+    try testing.expectEqual(2 * initial_bytes, try node.file_bytes());
+    try node.append_all(id, 300, 1500, 1);
+    try testing.expectEqual(2 << 20, try node.file_bytes());
+    node.idle();
+    const open = &node.log().segments.segments[node.log().open_file_id];
+    try testing.expectEqual(1, open.generation);
+    try testing.expect(try node.file_bytes() <= open.used + 2 * initial_bytes + 4096);
+    try node.restart();
+    _ = try node.replay(id);
+    try node.trim(id, 300);
+    node.idle();
+    try testing.expect(try node.file_bytes() <= 2 * initial_bytes + 8192);
+    try node.restart();
+    try testing.expectEqual(0, node.log().corruption.count);
+    try testing.expectEqual(300, node.log().end_of(id));
+}
+
+test "space: files that cannot grow on a full disk lose nothing, and writes resume later" {
+    var node: Node = undefined;
+    try node.init_growing();
+    defer node.deinit();
+
+    const id = try node.open_stream(0);
+    node.run_background();
+    try node.fill_disk();
+    for (0..2) |_| {
+        try node.append_until_full(id);
+        node.run_background();
+        try testing.expectEqual(1, (try node.poll(&.{})).disk_state);
+        try node.restart();
+    }
+    try node.free_disk();
+    try node.append_all(id, 300, 1500, 1);
+    _ = try node.replay(id);
+}
+
+test "space: small interleaved batches share reads, in sealed and active segments" {
+    var node: Node = undefined;
+    try node.init_growing();
+    defer node.deinit();
+
+    const ids = [_]u32{ try node.open_stream(0), try node.open_stream(1), try node.open_stream(2) };
+    for (0..2000) |_| for (ids) |id| {
+        while (node.append(id, 150, 1) == .full) node.run_background();
+    };
+    node.run_background();
+    try node.restart();
+    for (ids) |id| try testing.expect(try node.replay(id) < 100);
 }
 
 test "space: overwriting an uncached recycled segment causes no read-modify-write" {

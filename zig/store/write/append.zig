@@ -338,6 +338,7 @@ pub fn AppendType(comptime Store: type) type {
             out.* = result_of(store, position);
             store.staged.store(position, .seq_cst);
             store.writer_wakeup.notify();
+            if (Store.Allocation.is_low(store, claim.segment)) store.maintenance_wakeup.notify();
         }
 
         fn result_of(store: *const Store, position: u64) abi.AppendResult {
@@ -349,19 +350,32 @@ pub fn AppendType(comptime Store: type) type {
             assert(bytes % 8 == 0);
             const must_roll = !fits(store, &store.segments.segments[store.open_file_id], bytes, class);
             // A leader with larger segments can send a batch that no segment here can hold.
-            if (must_roll and bytes > segment_capacity(store)) return error.Full;
+            if (must_roll and bytes > capacity(store, store.options.segment_bytes)) return error.Full;
+            if (must_roll and store.next_file_id != null and bytes > next_capacity(store)) {
+                store.allocation.rejected_bytes = @max(store.allocation.rejected_bytes, bytes);
+                store.maintenance_wakeup.notify();
+                return error.Full;
+            }
             if (!must_roll or !store.ring.is_oversized(bytes)) return reserve(store, bytes, class, must_roll);
             // An oversized frame could overwrite the padding frame of its own roll, so a mark rolls.
-            const claim = try reserve(store, frame.header_bytes, .state, true);
-            var appended: abi.AppendResult = undefined;
-            stage_state_frame(store, claim, .{ .kind = .mark, .length = 0 }, &appended);
+            try roll_now(store);
             return reserve(store, bytes, class, false);
         }
 
+        /// Closes the active segment and starts the next with a mark frame. Requires the lock.
+        pub fn roll_now(store: *Store) SpaceError!void {
+            const claim = try reserve(store, frame.header_bytes, .state, true);
+            var appended: abi.AppendResult = undefined;
+            stage_state_frame(store, claim, .{ .kind = .mark, .length = 0 }, &appended);
+        }
+
         /// Bytes of batch frames that a new segment holds, besides a mark and the padding frame.
-        fn segment_capacity(store: *const Store) u64 {
-            return store.options.segment_bytes - frame.segment_header_bytes -
-                2 * frame.header_bytes - state_reserve(store);
+        fn capacity(store: *const Store, file_bytes: u32) u64 {
+            return file_bytes -| (frame.segment_header_bytes + 2 * frame.header_bytes + state_reserve(store));
+        }
+
+        fn next_capacity(store: *const Store) u64 {
+            return capacity(store, store.segments.segments[store.next_file_id.?].allocated());
         }
 
         fn reserve(store: *Store, bytes: u32, class: Class, must_roll: bool) SpaceError!Claim {
@@ -399,7 +413,7 @@ pub fn AppendType(comptime Store: type) type {
         /// reserves space for state frames, because freeing the disk requires trims.
         fn fits(store: *Store, segment: *const segments.Segment, bytes: u32, class: Class) bool {
             if (store.active_index.tables[segment.table].is_full()) return false;
-            var available: u64 = segment.bytes - segment.used;
+            var available: u64 = segment.available();
             available -|= frame.header_bytes;
             if (class == .batch and store.next_file_id == null) available -|= state_reserve(store);
             return bytes <= available;
@@ -460,7 +474,7 @@ pub fn AppendType(comptime Store: type) type {
                 table.states.len - table.states_count,
             );
             const rest = @min(
-                @as(u64, segment.bytes - segment.used) -| frame.header_bytes,
+                @as(u64, segment.available()) -| frame.header_bytes,
                 table_rest * frame.header_bytes,
             );
             const rolls_max = 2;
@@ -469,7 +483,7 @@ pub fn AppendType(comptime Store: type) type {
             const in_ring = store.ring.free() -| ring_overhead;
             // A frame that does not fit in this segment goes to the next one.
             const in_files = if (store.next_file_id != null)
-                @max(rest, segment_capacity(store))
+                @max(rest, next_capacity(store))
             else
                 rest -| state_reserve(store);
             return @min(in_ring, in_files);

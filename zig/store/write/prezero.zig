@@ -22,7 +22,7 @@ const window_ns: u64 = 100 * std.time.ns_per_ms;
 /// Append rate, in bytes per millisecond, above which prezeroing pauses.
 const growth_max: u64 = 16 << 10;
 /// How far ahead of the writer the zeroed range ends, and how far ahead it starts.
-const ahead_bytes: u32 = 2 * limits.prezero_distance_bytes;
+const ahead_bytes: u32 = 32 << 20;
 const distance_bytes: u32 = limits.prezero_distance_bytes;
 
 pub fn PrezeroType(comptime Store: type) type {
@@ -82,7 +82,11 @@ pub fn PrezeroType(comptime Store: type) type {
             const bytes = prezero.zeros[0 .. prezero.end - prezero.start];
             try store.io.pwrite(file, bytes, prezero.start);
             // Otherwise the writer's next sync would have to flush the zeros.
-            try store.io.sync_data(file);
+            store.io.sync_data(file) catch |failure| {
+                // The error may concern the writer's pages, and the kernel reports it only once.
+                store.fail(failure);
+                return failure;
+            };
             prezero.next_ns = now + bytes.len * std.time.ns_per_s / store.options.prezero_bytes_per_s;
             store.lock.lock();
             defer store.lock.unlock();
@@ -105,20 +109,20 @@ pub fn PrezeroType(comptime Store: type) type {
 
         fn next_chunk(store: *Store) ?Chunk {
             const open = &store.segments.segments[store.open_file_id];
-            if (open.filled < open.bytes) {
+            if (open.filled < open.allocated()) {
                 const earliest = open.used + distance_bytes;
                 const start = if (open.filled >= open.used + distance_bytes / 4)
                     open.filled
                 else
                     std.mem.alignForward(u32, earliest, chunk_bytes);
-                if (start < open.bytes and start < open.used + ahead_bytes) {
+                if (start < open.allocated() and start < open.used + ahead_bytes) {
                     return .{ .file_id = store.open_file_id, .start = start };
                 }
             }
             const next_file_id = store.next_file_id orelse return null;
             const next = &store.segments.segments[next_file_id];
             if (open.bytes - open.used > 2 * ahead_bytes) return null;
-            if (next.filled >= @min(next.bytes, ahead_bytes)) return null;
+            if (next.filled >= @min(next.allocated(), ahead_bytes)) return null;
             return .{ .file_id = next_file_id, .start = @max(next.filled, 4096) };
         }
 
@@ -132,7 +136,7 @@ pub fn PrezeroType(comptime Store: type) type {
             const segment = &store.segments.segments[found.file_id];
             prezero.file_id = found.file_id;
             prezero.start = found.start;
-            prezero.end = @min(segment.bytes, std.mem.alignForward(u32, found.start + 1, chunk_bytes));
+            prezero.end = @min(segment.allocated(), std.mem.alignForward(u32, found.start + 1, chunk_bytes));
             assert(segment.state == .ready or prezero.start >= segment.used + distance_bytes / 4);
             prezero.busy.store(true, .seq_cst);
             return segment.file.?;
