@@ -51,6 +51,16 @@ describe("bench", () => {
   );
 
   test(
+    "[system] bench: replay reads interleaved batches back",
+    () => {
+      expect(quickBench("replay", "--vs", "none")).toMatchObject({
+        ours: { records_per_s: twoFigures, cpu_us_per_record: twoFigures },
+      });
+    },
+    limitMs,
+  );
+
+  test(
     "[system] bench: fetch reads every record back",
     () => {
       const line = quickBench("fetch", "--count", "50000", "--vs", "null,floor");

@@ -11,6 +11,7 @@ import { benchLatency } from "./cases/latency.ts";
 import { benchMemory } from "./cases/memory.ts";
 import { benchDurability, benchProduce } from "./cases/produce.ts";
 import { benchRecovery } from "./cases/recovery.ts";
+import { benchReplay } from "./cases/replay.ts";
 import { benchScale } from "./cases/scale.ts";
 import { benchStartup } from "./cases/startup.ts";
 import { benchSyscalls } from "./cases/syscalls.ts";
@@ -51,6 +52,13 @@ export const cases: Readonly<Record<string, Case>> = {
     sides: ["null", "kafka", "os", "nats", "baseline", "floor"],
     shapes: ["B1", "S5"],
     ...{ vs: "null", defaultShapes: ["B1"], pairs },
+  },
+  replay: {
+    description: "server CPU to replay single-record batches interleaved over 50 partitions",
+    run: benchReplay,
+    sides: ["kafka", "baseline"],
+    shapes: ["B1"],
+    ...{ vs: "kafka", defaultShapes: ["B1"], pairs: 5 },
   },
   latency: {
     description: "latency of single-record requests at a fixed rate, open loop",

@@ -87,7 +87,7 @@ interface Sample {
 }
 
 /** Returns the disk space and inodes of the files in a folder. */
-function diskUse(folder: string): { bytes: number; inodes: Set<number> } {
+export function diskUse(folder: string): { bytes: number; inodes: Set<number> } {
   let bytes = 0;
   const inodes = new Set<number>();
   for (const name of readdirSync(folder, { recursive: true, encoding: "utf8" })) {

@@ -147,5 +147,11 @@ export const suites: readonly Suite[] = [
   long.command("long-full-disk", "20 full disks", "bun test/chaos/full_disk.ts", machine),
   long.command("long-cluster", "cluster faults", "bun test/chaos/cluster.ts", machine),
   long.command("long-soak", "15 minutes of steady load", "bun bench/endurance/soak.ts", machine),
+  long.command(
+    "long-disk-use",
+    "15 minutes of mixed retention",
+    "bun bench/endurance/disk_use.ts",
+    machine,
+  ),
   long.command("long-hostile", "10,000 hostile clients", "bun bench/endurance/hostile.ts", machine),
 ];
