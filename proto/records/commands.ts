@@ -109,7 +109,7 @@ export const commandTables = {
   "soft-bumps": {
     type: 8,
     table: singleVersion("SoftBumps", {
-      bumps: array({ ...partition, epoch, incarnation: int64, end: offset }),
+      bumps: array({ ...partition, epoch, incarnation: int64, end: offset, isTransactional: bool }),
     }),
   },
   resigns: {

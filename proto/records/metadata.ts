@@ -175,7 +175,13 @@ const SealsRecord = record("SealsRecord", {
 const BumpsRecord = record("BumpsRecord", {
   topics: array({
     topicId: uuid,
-    partitions: array({ partition: partitionIndex, epoch, incarnation: int64, end: offset }),
+    partitions: array({
+      partition: partitionIndex,
+      epoch,
+      incarnation: int64,
+      end: offset,
+      isTransactional: bool,
+    }),
   }),
 });
 
@@ -250,6 +256,7 @@ const PartitionStatesRecord = record("PartitionStatesRecord", {
     since: epoch,
     logStart: offset,
     intoBatch,
+    isTransactional: bool,
     prefix: prefix.nullable(),
     placement: int32,
     /** The placement that the next epoch will use. */

@@ -158,6 +158,8 @@ export type PlannedCommand =
         /** The incarnation of the leader's node. */
         readonly incarnation: number;
         readonly end: Offset;
+        /** Marks the partition as transactional from the new epoch on. */
+        readonly isTransactional: boolean;
       })[];
     }
   /** Leaders that cannot make progress hand the partition to another node, if there is one. */

@@ -49,6 +49,8 @@ export interface PartitionEpochs {
    */
   readonly logStart: Offset;
   readonly durability: Durability;
+  /** New batches are synced even at durability "os", which still applies to older ones. */
+  readonly isTransactional?: boolean;
   /** The target placement. A leader whose epoch has a different one bumps the epoch. */
   readonly placement: Placement;
   readonly reassignment: Reassignment | null;

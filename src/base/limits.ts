@@ -44,6 +44,10 @@ export const producersPerNodeMax = 2_000_000;
 export const batchesPerProducerMax = 5;
 /** New producers per partition whose rejected batch must be retried before their later ones. */
 export const rejectedProducersMax = 1000;
+/** Aborted transactions that a leader indexes per partition. Older ones are read from the log. */
+export const abortedPerPartitionMax = 4096;
+/** Scans for those older transactions that a node keeps. Each is about as large as one index. */
+export const abortScansMax = 256;
 
 /** Cap on max_wait_ms. A longer poll gets an empty response and the client polls again. */
 export const fetchWaitMsMax = 300_000;

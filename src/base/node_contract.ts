@@ -127,7 +127,7 @@ export interface ProducerSnapshotOutcome {
 /** A page of batch headers. */
 export interface HeadersOutcome {
   readonly status: ReadStatus;
-  /** 61 bytes each, in offset order. Only batches with a producer id are included. */
+  /** Of the batches with a producer id, in offset order: 61 bytes each, or a whole marker. */
   readonly headers: Uint8Array;
   /** Where the next page starts. Equals the limit after the last page. */
   readonly nextOffset: Offset;

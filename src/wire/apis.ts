@@ -33,6 +33,7 @@ import { ListPartitionReassignments } from "../../proto/kafka/46_list_partition_
 import { OffsetDelete } from "../../proto/kafka/47_offset_delete.ts";
 import { DescribeQuorum } from "../../proto/kafka/55_describe_quorum.ts";
 import { DescribeCluster } from "../../proto/kafka/60_describe_cluster.ts";
+import { DescribeProducers } from "../../proto/kafka/61_describe_producers.ts";
 import { UnregisterBroker } from "../../proto/kafka/64_unregister_broker.ts";
 import { ListConfigResources } from "../../proto/kafka/74_list_config_resources.ts";
 import { DescribeTopicPartitions } from "../../proto/kafka/75_describe_topic_partitions.ts";
@@ -72,6 +73,7 @@ export const apis = {
   OffsetDelete,
   DescribeQuorum,
   DescribeCluster,
+  DescribeProducers,
   UnregisterBroker,
   ListConfigResources,
   DescribeTopicPartitions,

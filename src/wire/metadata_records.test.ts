@@ -111,7 +111,12 @@ const samples: readonly MetadataRecord[] = [
   },
   {
     kind: "bumps",
-    topics: [{ topicId: id, partitions: [{ ...named, incarnation: 7, end: offset(2 ** 45) }] }],
+    topics: [
+      {
+        topicId: id,
+        partitions: [{ ...named, isTransactional: true, incarnation: 7, end: offset(2 ** 45) }],
+      },
+    ],
   },
   {
     kind: "assigns",
@@ -150,6 +155,7 @@ const samples: readonly MetadataRecord[] = [
         logStart: offset(1),
         intoBatch: 1,
         prefix,
+        isTransactional: true,
         placement: 0,
         desired: 0,
         target: leaderEpoch(2),

@@ -932,7 +932,7 @@ pub const Model = struct {
         return expected;
     }
 
-    /// Checks one page of a header scan: the header of every idempotent, non-control batch that
+    /// Checks one page of a header scan: the header of every idempotent batch and marker that
     /// starts at or after `from`, and the offset of the next page.
     fn check_headers(model: *Model, stream: *Stream, from: i64) !void {
         var bytes: [20 << 10]u8 = undefined;
@@ -954,11 +954,12 @@ pub const Model = struct {
             if (frame.op.base >= next) break;
             offset = frame.op.base + frame.op.count;
             // A batch that straddles `from` is not included.
-            if (frame.op.base < from or frame.op.producer_id < 0 or frame.op.control) continue;
+            if (frame.op.base < from or frame.op.producer_id < 0) continue;
             var buffer: [16 << 10]u8 = undefined;
             const expected = bytes_of(frame, &buffer);
-            try testing.expectEqualSlices(u8, expected[0..61], bytes[at..][0..61]);
-            at += 61;
+            const size: usize = if (frame.op.control) @min(expected.len, 78) else 61;
+            try testing.expectEqualSlices(u8, expected[0..size], bytes[at..][0..size]);
+            at += size;
         }
         try testing.expectEqual(at, completion.bytes);
     }

@@ -32,6 +32,7 @@ import { listPartitionReassignments } from "./api/46_list_partition_reassignment
 import { offsetDelete } from "./api/47_offset_delete.ts";
 import { describeQuorum } from "./api/55_describe_quorum.ts";
 import { describeCluster } from "./api/60_describe_cluster.ts";
+import { describeProducers } from "./api/61_describe_producers.ts";
 import { unregisterBroker } from "./api/64_unregister_broker.ts";
 import { listConfigResources } from "./api/74_list_config_resources.ts";
 import { describeTopicPartitions } from "./api/75_describe_topic_partitions.ts";
@@ -72,6 +73,7 @@ export const handlers: readonly ApiHandler[] = [
   offsetDelete,
   describeQuorum,
   describeCluster,
+  describeProducers,
   unregisterBroker,
   listConfigResources,
   describeTopicPartitions,

@@ -20,6 +20,8 @@ import { LeaderProbes } from "./leader_probes.ts";
 import { MetadataBarrier } from "./metadata_barrier.ts";
 import { ProducerIds } from "./producer_ids.ts";
 import { TopicCounts } from "./topic_counts.ts";
+import { TransactionalBatches } from "./transactional_batches.ts";
+import { ErrorCode } from "../../base/error_code.ts";
 
 /** The handler of one Kafka API. ApiVersions advertises those registered in `apis.ts`. */
 export interface ApiHandler {
@@ -56,9 +58,15 @@ export class Broker implements Environment, PartitionListener {
   readonly partitions: Partitions = new Partitions(this, this);
   readonly fetches: Fetches;
   readonly groups: Groups;
+  /** There is no coordinator, so no transaction can include a partition. */
+  readonly transactions = {
+    verify: (_slot: Slot, _producer: object, _mode: string, then: (code: number) => void): void =>
+      then(ErrorCode.TRANSACTION_ABORTABLE),
+  };
   readonly producerIds: ProducerIds = new ProducerIds(this);
   readonly metadataBarrier: MetadataBarrier = new MetadataBarrier(this);
   readonly topicCounts: TopicCounts;
+  readonly transactionalBatches: TransactionalBatches = new TransactionalBatches(this);
   readonly leaderProbes = new LeaderProbes((...probe) => this.partitions.ping(...probe));
   readonly expiring = new Set<Expiring>();
   readonly random: Random;

@@ -59,7 +59,9 @@ const commands: ByKind<Command> = {
   "commit-seals": {
     seals: [{ ...partition, target: epoch, epoch, end: offset(2 ** 50), lossPossible: true }],
   },
-  "soft-bumps": { bumps: [{ ...partition, epoch, incarnation: 9, end: offset(0) }] },
+  "soft-bumps": {
+    bumps: [{ ...partition, epoch, incarnation: 9, end: offset(0), isTransactional: true }],
+  },
   resigns: { resigns: [{ ...partition, epoch }] },
   trim: { trims: [{ ...partition, offset: offset(17), intoBatch: 2 }] },
   fence: incarnation,

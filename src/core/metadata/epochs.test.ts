@@ -114,6 +114,7 @@ describe("metadata: epochs of a partition", () => {
               const leaderIncarnation = incarnation - (each.isOld ? 1 : 0);
               const epoch = leaderEpoch(current.epoch);
               const bump = {
+                isTransactional: false,
                 ...partition,
                 epoch,
                 incarnation: leaderIncarnation,
@@ -226,7 +227,13 @@ describe("metadata: epochs of a partition", () => {
     const { image } = fixture;
     const partitionName = { topic, partition: partitionIndex(0) };
     const incarnation = image.nodeOf(image.leaderOf(slot))?.incarnation ?? 0;
-    const bump = { ...partitionName, epoch: leaderEpoch(1), incarnation, end: offset(10) };
+    const bump = {
+      isTransactional: false,
+      ...partitionName,
+      epoch: leaderEpoch(1),
+      incarnation,
+      end: offset(10),
+    };
     fixture.run({ kind: "soft-bumps", bumps: [bump, { ...bump, end: offset(11) }] });
     fixture.start(image.leaderOf(slot));
     const seal = {

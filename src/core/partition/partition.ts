@@ -57,8 +57,10 @@ import { Reads } from "./reads.ts";
 import { ReplicationHost } from "./replication_host.ts";
 import { StreamStates } from "./stream_states.ts";
 import { TimeLookups } from "./time_lookups.ts";
+import { PartitionTransactions } from "./transactions/transactions.ts";
 
 export type { Environment } from "./environment.ts";
+export type { StableRange } from "./transactions/transaction_index.ts";
 
 /** Receives the outcome of one append, exactly once. */
 export interface CommitWaiter {
@@ -81,6 +83,7 @@ type OnReady = (code: number) => void;
 export class Partitions {
   readonly disk = new DiskCredit();
   readonly producers: ProducerStates;
+  readonly transactions: PartitionTransactions;
   readonly reads: Reads;
   readonly timeLookups: TimeLookups;
   readonly followerFetch: FollowerFetch;
@@ -123,6 +126,9 @@ export class Partitions {
     this.timeLookups = new TimeLookups(env, this.#peers, prefix);
     this.reads = new Reads(env, this.#peers, this.timeLookups, prefix);
     this.cleaner = new Cleaner(env, this.#peers, this);
+    this.transactions = new PartitionTransactions(env, this.#peers, this, (slot) =>
+      listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER),
+    );
     this.followerFetch = new FollowerFetch(env, this.#peers, this, listener);
   }
 
@@ -268,6 +274,13 @@ export class Partitions {
     if (waiters.length === 0) this.#commitWaiters.delete(slot);
   }
 
+  /** Starts the epoch bump that makes an open partition transactional. Repeat it until that happens. */
+  makeTransactional(slot: Slot): void {
+    if (!this.#leaders.has(slot)) this.#applyEpochs(slot);
+    this.#host.transactional.add(slot);
+    this.#started.bump(slot, this.#host);
+  }
+
   /** Proposes a new log start offset: a batch boundary, capped at the high watermark. */
   trim(slot: Slot, logStart: Offset): void {
     const { image } = this.#env;
@@ -349,6 +362,9 @@ export class Partitions {
       case "headers-request":
       case "headers-response":
         return this.#loader.receive(from, message);
+      case "stable-request":
+      case "stable-response":
+        return this.transactions.receive(from, message);
       case "lookup-request":
         return this.timeLookups.onRequest(from, message);
       case "lookup-response":
@@ -374,6 +390,7 @@ export class Partitions {
     this.reads.tick();
     this.#loader.tick();
     this.producers.tick();
+    this.transactions.tick();
     this.timeLookups.tick();
     this.followerFetch.tick();
     this.reads.prefix.lease.tick();
@@ -494,6 +511,7 @@ export class Partitions {
       this.#leaders.delete(slot);
       this.#replicator.remove(slot);
     }
+    this.transactions.update(slot);
   }
 
   #applyEpochs(slot: Slot): void {
@@ -523,7 +541,10 @@ export class Partitions {
       logPartition(this.#env, slot, "error", "records-may-be-lost", fields);
     }
     this.#offsets.open(slot, current, end);
-    this.producers.open(slot, this.#host.idempotent.has(slot));
+    this.producers.open(
+      slot,
+      this.#host.idempotent.has(slot) || this.#env.image.isTransactional(slot),
+    );
     this.#finishOpen(slot, ErrorCode.NONE);
     this.#listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
   }
@@ -539,6 +560,8 @@ export class Partitions {
     this.reads.cancel(slot);
     this.producers.close(slot, code);
     this.#listener.onLeadershipLost(slot);
+    this.#host.transactional.delete(slot);
+    this.transactions.update(slot);
     this.#listener.fetches.wake(slot, Number.MAX_SAFE_INTEGER);
   }
 

@@ -37,6 +37,7 @@ import type { DiskCredit } from "./disk_credit.ts";
 import { type Environment, logPartition } from "./environment.ts";
 import type { PeerChannel } from "./peer_channel.ts";
 import { ProducerTable } from "./producers.ts";
+import { readMarker } from "../../wire/markers.ts";
 
 type Request = MessageOf<"snapshot-request" | "headers-request">;
 
@@ -97,7 +98,8 @@ export class ProducerLoader {
 
   /**
    * Loads the state after all batches below `limit`. Unless the load is canceled, `done` runs in a
-   * later step, with null if I/O errors prevent a read quorum. Waits for unreachable replicas.
+   * later step, with null if I/O errors prevent a read quorum or a marker may be missing.
+   * Waits for unreachable replicas.
    */
   load(slot: Slot, limit: Offset, done: (table: ProducerTable | null) => void): void {
     this.#start(slot, limit, true, (load) => done(load?.table ?? null));
@@ -219,9 +221,17 @@ export class ProducerLoader {
     }
     // The requester continues from the chunks once its metadata has them.
     if ("from" in served.message && this.#prefix.overlaps(slot, served.message.from)) return;
+    // The requester must see the trim in its own metadata; see `#skipTrimmed`.
+    const { image } = this.#env;
+    if (
+      "from" in served.message &&
+      image.isTransactional(slot) &&
+      served.message.from < image.tailStartOf(slot)
+    )
+      return;
     const { status, headers, nextOffset } = input.outcome;
     const isTrimmed = status === "out-of-range";
-    const next = isTrimmed ? this.#env.image.tailStartOf(slot) : nextOffset;
+    const next = isTrimmed ? image.tailStartOf(slot) : nextOffset;
     this.#peers.send(served.from, {
       kind: "headers-response",
       slot,
@@ -291,8 +301,10 @@ export class ProducerLoader {
     if (load.phase !== "headers") return;
     const epochs = this.#env.image.epochsOf(load.slot);
     const { buffer } = new Uint8Array(message.headers);
-    for (let at = 0; at + batchHeaderBytes <= buffer.byteLength; at += batchHeaderBytes) {
-      const header = new DataView(buffer, at, batchHeaderBytes);
+    for (let at = 0; at + batchHeaderBytes <= buffer.byteLength; ) {
+      const header = new DataView(buffer, at);
+      const isMarker = (batchAttributes(header, 0) & Attribute.control) !== 0;
+      at += Math.max(batchHeaderBytes, isMarker ? batchBytes(header, 0) : 0);
       const base = batchBaseOffset(header, 0);
       if (base >= load.replayedTo && !isOrphan(epochs, header, 0)) load.headers.set(base, header);
     }
@@ -313,6 +325,8 @@ export class ProducerLoader {
     if (load.phase === "headers" && this.#prefix.overlaps(slot, load.replayedTo))
       this.#loadPrefix(load);
     if (load.phase === "prefix") return [];
+    const isTransactional = image.isTransactional(slot);
+    if (isTransactional && load.phase === "headers") this.#skipTrimmed(load);
     const epochs = epochsBetween(image.epochsOf(slot), load.replayedTo, limit);
     const members = membersOf(epochs);
     const nexts =
@@ -336,11 +350,17 @@ export class ProducerLoader {
       const because = "batches are corrupt or lost on too many replicas";
       if (!hasQuorum) logPartition(this.#env, slot, "error", "producers-incomplete", { because });
       this.#replay(load, limit);
-      this.#finish(load, true);
+      // Without one of the markers, aborted records would be served as committed.
+      this.#finish(load, hasQuorum || !isTransactional);
     } else if (members.every((node) => isDone(node) || replicas.get(node)?.hasFailed === true)) {
+      logPartition(this.#env, slot, "error", "producers-not-loaded", { because: "I/O error" });
       this.#finish(load, false);
     } else {
-      this.#replay(load, Math.min(...nexts));
+      if (
+        !isTransactional ||
+        isCovered(epochs, (node) => replicas.get(node)?.isConclusive === true)
+      )
+        this.#replay(load, Math.min(...nexts));
       return members;
     }
     return [];
@@ -367,14 +387,28 @@ export class ProducerLoader {
     });
   }
 
+  /**
+   * Retention may have removed the marker of a transaction that the table has as open, which would then
+   * never end. The replay finds the open transactions that still have records.
+   */
+  #skipTrimmed(load: Load): void {
+    const start = offset(Math.min(load.limit, this.#env.image.tailStartOf(load.slot)));
+    if (start <= load.replayedTo) return;
+    this.#replay(load, start);
+    load.table.transactions.open.clear();
+    for (const progress of load.replicas.values()) if (progress.next < start) progress.next = start;
+  }
+
   /** Applies buffered headers below `to`, in offset order. */
   #replay(load: Load, to: number): void {
     if (to <= load.replayedTo) return;
     const ready = [...load.headers].filter(([base]) => base < to).sort(([a], [b]) => a - b);
     for (const [base, header] of ready) {
       replayHeader(load.table, header, this.#env.wall);
+      load.table.bytesSinceSnapshot += batchBytes(header, 0);
       load.headers.delete(base);
     }
+    load.table.pruneAborted(this.#env.image.tailStartOf(load.slot));
     load.replayedTo = to;
   }
 
@@ -388,17 +422,29 @@ export class ProducerLoader {
  * A producer that expires too early may write a duplicate. Only LogAppendTime shows when the producer
  * was last active; a CreateTime may be years old, so such a batch counts as written now.
  */
-export function replayHeader(table: ProducerTable, header: DataView, wall: number): void {
+export function replayHeader(
+  table: ProducerTable,
+  header: DataView,
+  wall: number,
+  base = batchBaseOffset(header, 0),
+): void {
   const timestamp = batchMaxTimestamp(header, 0);
+  if ((batchAttributes(header, 0) & Attribute.transactional) !== 0) {
+    const marker = readMarker(
+      new Uint8Array(header.buffer, header.byteOffset, header.byteLength),
+      0,
+    );
+    if (marker !== null) return table.recordMarker(marker, base, timestamp, wall);
+    table.transactions.recordBatch(batchProducerId(header, 0), base, wall);
+  }
   const isAppendTime = (batchAttributes(header, 0) & Attribute.logAppendTime) !== 0;
   table.recordBatch(
     batchProducerId(header, 0),
     batchProducerEpoch(header, 0),
     batchBaseSequence(header, 0),
     batchLastOffsetDelta(header, 0) + 1,
-    batchBaseOffset(header, 0),
+    base,
     timestamp,
     isAppendTime ? Math.min(timestamp, wall) : wall,
   );
-  table.bytesSinceSnapshot += batchBytes(header, 0);
 }

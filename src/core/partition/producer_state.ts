@@ -16,11 +16,12 @@ import {
   producerSnapshotIntervalBytes,
   producerSnapshotIntervalRatio,
 } from "../../base/limits.ts";
-import { type Environment, logPartition } from "./environment.ts";
+import type { Environment } from "./environment.ts";
 import type { ProducerLoader } from "./producer_loader.ts";
 import { ProducerTable } from "./producers.ts";
 
 interface PartitionLogs {
+  readonly transactions: { update(slot: Slot): void };
   epochOf(slot: Slot): LeaderEpoch;
   endOf(slot: Slot): Offset;
   whenOpen(slot: Slot, then: (code: number) => void): void;
@@ -87,6 +88,19 @@ export class ProducerStates {
       if (now < (this.#retryAt.get(slot) ?? now)) return then(ErrorCode.KAFKA_STORAGE_ERROR);
       this.#load(slot).push({ isIdempotent, then });
     });
+  }
+
+  /** Loads an open partition's state without delaying batches. Returns false after a recent failure. */
+  preload(slot: Slot): boolean {
+    if (this.isLoaded(slot) || this.#loads.has(slot)) return true;
+    if (this.#env.now < (this.#retryAt.get(slot) ?? 0)) return false;
+    this.#load(slot);
+    return true;
+  }
+
+  /** The partitions that have a table. */
+  slots(): Iterable<Slot> {
+    return this.#tables.keys();
   }
 
   /** The table that validates the partition's sequence numbers. Requires `isLoaded`. */
@@ -169,14 +183,15 @@ export class ProducerStates {
     this.#expireAt = this.#env.now + expiryIntervalMs;
     this.#count = 0;
     for (const [slot, table] of this.#tables) {
-      this.#expire(table);
+      this.#expire(slot, table);
       this.#count += table.count;
       if (table.isEmpty) this.#tables.delete(slot);
     }
   }
 
-  #expire(table: ProducerTable): void {
+  #expire(slot: Slot, table: ProducerTable): void {
     const { wall, image } = this.#env;
+    table.pruneAborted(image.tailStartOf(slot));
     table.expire(wall - image.configs.brokerNumber("producer.id.expiration.ms"));
   }
 
@@ -203,18 +218,20 @@ export class ProducerStates {
       // The partitions of a deleted topic are closed one by one.
       if (this.#running.has(slot) || this.#env.image.slotTopic(slot) === undefined) continue;
       this.#running.add(slot);
-      this.#loader.load(slot, this.#logs.endOf(slot), (table) => this.#onLoaded(slot, table));
+      this.#loader.load(slot, this.#logs.endOf(slot), (table) => {
+        this.#onLoaded(slot, table);
+        this.#logs.transactions.update(slot);
+      });
     }
   }
 
   #onLoaded(slot: Slot, table: ProducerTable | null): void {
     assert(!this.isLoaded(slot), "producer state is loaded once per leadership");
     if (table === null) {
-      logPartition(this.#env, slot, "error", "producers-not-loaded", { because: "I/O error" });
       this.#retryAt.set(slot, this.#env.now + producerLoadRetryMs);
       return this.#release(slot, ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NONE);
     }
-    this.#expire(table);
+    this.#expire(slot, table);
     this.#replaceTable(slot, table);
     this.#isLoaded[slot] = 1;
     this.#release(slot, ErrorCode.NONE, ErrorCode.NONE);

@@ -16,18 +16,22 @@
 //                             18 batches kept uint16       16 first sequence int32
 //                                                          20 records uint32
 //
+// In version 2 a producer may have no batches, and the transaction index follows the producers.
 // Any other version or a malformed snapshot is ignored, and state is rebuilt from batch headers.
 
 import { f64At, ensureCapacity, i32At, u8At } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { keyedProducerIdMin } from "../../base/ids.ts";
 import {
+  abortedPerPartitionMax,
   stagingBytes,
   keyedProducersPerPartitionMax,
   batchesPerProducerMax,
   producersPerPartitionMax,
   rejectedProducersMax,
 } from "../../base/limits.ts";
+import type { Marker } from "../../wire/markers.ts";
+import { TransactionIndex } from "./transactions/transaction_index.ts";
 
 export type SequenceCheck =
   | { readonly kind: "append" }
@@ -57,7 +61,7 @@ interface RejectedBatch {
 
 const sequenceModulus = 2147483648;
 
-const snapshotVersion = 1;
+const SnapshotVersion = { idempotent: 1, transactional: 2 } as const;
 const snapshotHeaderBytes = 8;
 const producerBytes = 20;
 const batchBytes = 24;
@@ -95,11 +99,61 @@ export class ProducerTable {
   #lastOffset = new Float64Array(4 * batchesPerProducerMax);
   #timestamp = new Float64Array(4 * batchesPerProducerMax);
 
-  /** By producer id, oldest first. Consulted only for producers without a row. */
+  /** By producer id, oldest first. Consulted only for producers without batches. */
   readonly #rejected = new Map<number, RejectedBatch>();
 
   /** Bytes appended to the partition since the last snapshot. May be an overestimate. */
   bytesSinceSnapshot = 0;
+
+  #transactions: TransactionIndex | null = null;
+
+  /** Created on first use. */
+  get transactions(): TransactionIndex {
+    return (this.#transactions ??= new TransactionIndex());
+  }
+
+  isInTransaction(producerId: number): boolean {
+    return this.#transactions?.open.has(producerId) === true;
+  }
+
+  /** -1 for an unknown producer. */
+  epochOf(producerId: number): number {
+    const row = this.#rows.get(producerId);
+    return row === undefined ? -1 : i32At(this.#epochs, row);
+  }
+
+  /** Whether a batch of the producer's current epoch is known. */
+  hasBatches(producerId: number): boolean {
+    const row = this.#rows.get(producerId);
+    return row !== undefined && u8At(this.#batchCounts, row) > 0;
+  }
+
+  /** The Kafka producers, as in a DescribeProducers response (KIP-664). */
+  describe() {
+    return [...this.#rows]
+      .filter(([id]) => id < keyedProducerIdMin)
+      .map(([producerId, row]) => {
+        const hasBatches = this.hasBatches(producerId);
+        const { coordinatorEpoch = -1, timestamp = -1 } =
+          this.#transactions?.lastMarkers.get(producerId) ?? {};
+        return {
+          producerId,
+          producerEpoch: i32At(this.#epochs, row),
+          lastSequence: hasBatches ? i32At(this.#lastSequence, this.#newestBatch(row)) : -1,
+          lastTimestamp:
+            hasBatches && timestamp < 0
+              ? f64At(this.#timestamp, this.#newestBatch(row))
+              : timestamp,
+          coordinatorEpoch,
+          currentTxnStartOffset: this.#transactions?.open.get(producerId)?.firstOffset ?? -1,
+        };
+      });
+  }
+
+  #newestBatch(row: number): number {
+    const index = (u8At(this.#next, row) + batchesPerProducerMax - 1) % batchesPerProducerMax;
+    return row * batchesPerProducerMax + index;
+  }
 
   get count(): number {
     return this.#rows.size;
@@ -111,21 +165,33 @@ export class ProducerTable {
     return producerId < keyedProducerIdMin || this.#keyed.size < keyedProducersPerPartitionMax;
   }
 
-  /** Whether there are no producers and no rejected batches. */
+  /** Whether there are no producers, rejected batches or aborted transactions. */
   get isEmpty(): boolean {
-    return this.#rows.size === 0 && this.#rejected.size === 0;
+    return (
+      this.#rows.size === 0 && this.#rejected.size === 0 && (this.#transactions?.isEmpty ?? true)
+    );
   }
 
   /**
    * Checks the epoch and sequence of a batch of `count` records. Source: Kafka's
-   * ProducerAppendInfo.
+   * ProducerAppendInfo. `startsAtZero` is for transaction version 2, which has an epoch per transaction.
    */
-  validate(producerId: number, epoch: number, firstSequence: number, count: number): SequenceCheck {
+  validate(
+    producerId: number,
+    epoch: number,
+    firstSequence: number,
+    count: number,
+    startsAtZero = false,
+  ): SequenceCheck {
     const row = this.#rows.get(producerId);
-    if (row === undefined) return this.#validateUnknown(producerId, epoch, firstSequence);
-    const known = i32At(this.#epochs, row);
+    const known = row === undefined ? epoch : i32At(this.#epochs, row);
     if (epoch < known) return fenced;
-    if (epoch > known) return firstSequence === 0 ? append : outOfOrder;
+    if (epoch > known || (startsAtZero && !this.hasBatches(producerId)))
+      return firstSequence === 0 ? append : outOfOrder;
+    // A producer may be known only from a marker, because retention has removed its batches.
+    if (row === undefined || u8At(this.#batchCounts, row) === 0)
+      return this.#validateUnknown(producerId, epoch, firstSequence);
+
     const lastSequence = sequenceAdd(firstSequence, count - 1);
     const batchCount = u8At(this.#batchCounts, row);
     const start = row * batchesPerProducerMax;
@@ -139,9 +205,7 @@ export class ProducerTable {
         timestamp: f64At(this.#timestamp, start + i),
       };
     }
-    if (batchCount === 0) return append;
-    const newest =
-      start + ((u8At(this.#next, row) + batchesPerProducerMax - 1) % batchesPerProducerMax);
+    const newest = this.#newestBatch(row);
     return isNextSequence(i32At(this.#lastSequence, newest), firstSequence) ? append : outOfOrder;
   }
 
@@ -169,7 +233,7 @@ export class ProducerTable {
   /** Copies the rejections in `before` of producers that this table does not know. */
   inheritRejections(before: ProducerTable): void {
     for (const [id, { epoch, firstSequence, wall }] of before.#rejected)
-      if (!this.#rows.has(id)) this.recordRejection(id, epoch, firstSequence, wall);
+      if (!this.hasBatches(id)) this.recordRejection(id, epoch, firstSequence, wall);
   }
 
   /**
@@ -185,6 +249,30 @@ export class ProducerTable {
     timestamp: number,
     wall: number,
   ): void {
+    const row = this.#touch(producerId, epoch, wall);
+    if (this.#rejected.size > 0) this.#rejected.delete(producerId);
+    const next = u8At(this.#next, row);
+    const at = row * batchesPerProducerMax + next;
+    this.#firstSequence[at] = firstSequence;
+    this.#lastSequence[at] = sequenceAdd(firstSequence, count - 1);
+    this.#baseOffset[at] = baseOffset;
+    this.#lastOffset[at] = baseOffset + count - 1;
+    this.#timestamp[at] = timestamp;
+    this.#next[row] = (next + 1) % batchesPerProducerMax;
+    if (u8At(this.#batchCounts, row) < batchesPerProducerMax)
+      this.#batchCounts[row] = u8At(this.#batchCounts, row) + 1;
+  }
+
+  /** Records a marker at `offset`. A higher epoch in it fences the producer's earlier batches. */
+  recordMarker(marker: Marker, offset: number, timestamp: number, wall: number): void {
+    const { producerId, producerEpoch, coordinatorEpoch } = marker;
+    this.#touch(producerId, producerEpoch, wall);
+    this.transactions.lastMarkers.set(producerId, { coordinatorEpoch, timestamp });
+    this.transactions.recordMarker(marker, offset);
+  }
+
+  /** Makes the producer the most recently active one, and returns its row. */
+  #touch(producerId: number, epoch: number, wall: number): number {
     let row = this.#rows.get(producerId);
     if (row === undefined) {
       row = this.#newRow(producerId >= keyedProducerIdMin);
@@ -196,29 +284,25 @@ export class ProducerTable {
       this.#rows.set(producerId, row);
     }
     this.#newestId = producerId;
-    if (this.#rejected.size > 0) this.#rejected.delete(producerId);
     if (i32At(this.#epochs, row) !== epoch) {
       this.#epochs[row] = epoch;
       this.#batchCounts[row] = 0;
       this.#next[row] = 0;
     }
-    const next = u8At(this.#next, row);
-    const at = row * batchesPerProducerMax + next;
-    this.#firstSequence[at] = firstSequence;
-    this.#lastSequence[at] = sequenceAdd(firstSequence, count - 1);
-    this.#baseOffset[at] = baseOffset;
-    this.#lastOffset[at] = baseOffset + count - 1;
-    this.#timestamp[at] = timestamp;
-    this.#next[row] = (next + 1) % batchesPerProducerMax;
-    if (u8At(this.#batchCounts, row) < batchesPerProducerMax)
-      this.#batchCounts[row] = u8At(this.#batchCounts, row) + 1;
     this.#lastSeen[row] = wall;
+    return row;
+  }
+
+  /** Drops aborted transactions that end below `tailStart` or exceed the limit. */
+  pruneAborted(tailStart: number): void {
+    this.#transactions?.prune(tailStart, abortedPerPartitionMax);
   }
 
   /** Removes producers that were last active before `wall` (producer.id.expiration.ms). */
   expire(wall: number): void {
     for (const [id, row] of this.#rows) {
-      if (f64At(this.#lastSeen, row) >= wall) continue;
+      if (f64At(this.#lastSeen, row) >= wall || this.isInTransaction(id)) continue;
+      this.#transactions?.lastMarkers.delete(id);
       this.#rows.delete(id);
       this.#keyed.delete(id);
       this.#free.push(row);
@@ -251,13 +335,17 @@ export class ProducerTable {
   }
 
   get snapshotBytesMax(): number {
-    return snapshotBytesMax(this.#rows.size);
+    return snapshotBytesMax(this.#rows.size) + (this.#transactions?.encodedBytes ?? 0);
   }
 
   snapshot(): Uint8Array {
     const bytes = new Uint8Array(this.snapshotBytesMax);
     const view = new DataView(bytes.buffer);
-    view.setUint16(0, snapshotVersion, true);
+    view.setUint16(
+      0,
+      this.#transactions === null ? SnapshotVersion.idempotent : SnapshotVersion.transactional,
+      true,
+    );
     view.setUint32(4, this.#rows.size, true);
     let at = snapshotHeaderBytes;
     for (const [id, row] of this.#rows) {
@@ -277,7 +365,9 @@ export class ProducerTable {
         view.setUint32(at + 20, f64At(this.#lastOffset, batch) - base + 1, true);
       }
     }
-    return bytes.subarray(0, at);
+    if (this.#transactions === null) return bytes.subarray(0, at);
+    bytes.set(this.#transactions.encode(), at);
+    return bytes.subarray(0, at + this.#transactions.encodedBytes);
   }
 
   /**
@@ -286,8 +376,8 @@ export class ProducerTable {
    */
   static fromSnapshot(state: Uint8Array, end: number): ProducerTable | null {
     const view = new DataView(state.buffer, state.byteOffset, state.byteLength);
-    if (state.byteLength < snapshotHeaderBytes || view.getUint16(0, true) !== snapshotVersion)
-      return null;
+    if (state.byteLength < snapshotHeaderBytes) return null;
+    const version = view.getUint16(0, true);
     const count = view.getUint32(4, true);
     const table = new ProducerTable();
     let at = snapshotHeaderBytes;
@@ -295,7 +385,11 @@ export class ProducerTable {
       at = table.#readProducer(view, at, end);
       if (at < 0) return null;
     }
-    return at === state.byteLength && table.count === count ? table : null;
+    if (table.count !== count) return null;
+    if (version === SnapshotVersion.idempotent) return at === state.byteLength ? table : null;
+    if (version === SnapshotVersion.transactional)
+      table.#transactions = TransactionIndex.decode(state.subarray(at));
+    return table.#transactions === null ? null : table;
   }
 
   /** Returns the position after the producer, or -1 if it is malformed. */
@@ -306,8 +400,10 @@ export class ProducerTable {
     const lastSeen = view.getFloat64(start + 8, true);
     const batchCount = view.getUint16(start + 18, true);
     if (!Number.isSafeInteger(id) || id < 0 || !Number.isSafeInteger(lastSeen)) return -1;
-    if (batchCount === 0 || batchCount > batchesPerProducerMax) return -1;
+    if (batchCount > batchesPerProducerMax) return -1;
     if (at + batchCount * batchBytes > view.byteLength) return -1;
+    const epoch = view.getInt16(start + 16, true);
+    this.#touch(id, epoch, lastSeen);
     for (let i = 0; i < batchCount; i += 1, at += batchBytes) {
       const base = view.getFloat64(at, true);
       const timestamp = view.getFloat64(at + 8, true);
@@ -315,7 +411,7 @@ export class ProducerTable {
       const count = view.getUint32(at + 20, true);
       if (!Number.isSafeInteger(base) || base < 0 || !Number.isSafeInteger(timestamp)) return -1;
       if (firstSequence < 0 || count === 0 || base + count > end) return -1;
-      const epoch = view.getInt16(start + 16, true);
+
       this.recordBatch(id, epoch, firstSequence, count, base, timestamp, lastSeen);
     }
     return at;

@@ -15,6 +15,8 @@ import type { StreamStates } from "./stream_states.ts";
 export class ReplicationHost implements ReplicationEffects {
   /** Partitions for which this process has stored a batch from an idempotent producer. */
   readonly idempotent = new Set<Slot>();
+  /** Partitions that their next epoch bump makes transactional. */
+  readonly transactional = new Set<Slot>();
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #disk: DiskCredit;
@@ -44,7 +46,7 @@ export class ReplicationHost implements ReplicationEffects {
     // A large batch can exceed any credit. The store itself decides whether it fits now.
     if (!this.#disk.canStage(Math.min(batch.byteLength, creditRequiredMax))) return null;
     if (hasProducer(batch)) this.idempotent.add(slot);
-    const sync = isSynced(this.#env, slot);
+    const sync = isSynced(this.#env, slot) || this.#env.image.isTransactional(slot);
     const position = this.#env.effects.append(slot, epoch, base, count, highWatermark, sync, batch);
     // No progress report follows a rejected or already written batch to give its credit back.
     if (position !== null && position > this.#disk.written) this.#disk.take(batch.byteLength, 0);
@@ -121,7 +123,13 @@ export class ReplicationHost implements ReplicationEffects {
       if (topic === undefined || !isReady(each)) continue;
       const partition = image.slotPartition(each.slot);
       if (each.kind === "commit-seal") seals.push({ ...each, topic, partition, epoch: each.by });
-      else if (each.kind === "soft-bump") bumps.push({ ...each, topic, partition });
+      else if (each.kind === "soft-bump")
+        bumps.push({
+          ...each,
+          topic,
+          partition,
+          isTransactional: this.transactional.has(each.slot),
+        });
       else if (each.kind === "caught-up") reassigned.push({ ...each, topic, partition });
       else resigns.push({ topic, partition, epoch: each.epoch });
     }

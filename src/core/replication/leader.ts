@@ -328,7 +328,7 @@ export class Leader {
   }
 
   /** Stops appending, and proposes a soft bump once every uncommitted batch can be resent. */
-  private freeze(now: number, effects: ReplicationEffects): void {
+  freeze(now: number, effects: ReplicationEffects): void {
     if (this.isFrozen) return;
     this.state = this.uncommitted().some(({ batch }) => batch === null) ? "draining" : "frozen";
     if (this.state === "frozen") this.propose(now, effects);

@@ -526,8 +526,9 @@ export class Member {
 
   /** A retry of a batch that is already durable is acknowledged without waiting for the disk. */
   private ackWhenDurable(ack: Ack, effects: ReplicationEffects): void {
+    const epochs = this.metadata.get(ack.slot);
     const isWritten =
-      ack.kind !== "recovery-stored" && this.metadata.get(ack.slot)?.durability === "os";
+      ack.kind !== "recovery-stored" && epochs?.durability === "os" && !epochs.isTransactional;
     const queue = isWritten ? this.writeAcks : this.syncAcks;
     queue.push(ack);
     this.releaseAcks(queue, isWritten ? this.writtenPosition : this.durablePosition, effects);

@@ -54,6 +54,15 @@ const messages: fc.Arbitrary<AnyMessage> = fc.oneof(
   fc.record({ ...kind("chunk-offer"), chunk, bytes: unsigned }),
   fc.record({ ...kind("chunk-stored"), chunk, incarnation: unsigned }),
   fc.record({ ...kind("producer-snapshot"), epoch, at, state: bytes }),
+  fc.record({ ...kind("stable-request"), from: at }),
+  fc.record({
+    ...kind("stable-response"),
+    from: at,
+    to: at,
+    lastStable: at,
+    highWatermark: at,
+    aborted: fc.array(fc.record({ producerId: unsigned, firstOffset: at, lastOffset: at })),
+  }),
   fc.record({ ...kind("snapshot-request"), request: unsigned }),
   fc.record({
     ...kind("snapshot-response"),

@@ -13,6 +13,7 @@ import { assert } from "../../base/assert.ts";
 import type { ChunkId, ChunkQuery } from "../../base/chunk_tasks.ts";
 import type { LeaderEpoch, Offset, Slot } from "../../base/ids.ts";
 import { digestStride, noDigest, type ReadResult, type AnyMessage } from "./messages.ts";
+import { f64At } from "../../base/arrays.ts";
 
 export const messageHeaderBytes = 68;
 /** Positions of the header fields that the caller writes and reads. */
@@ -62,6 +63,8 @@ const kinds = [
   "chunk-response",
   "chunk-offer",
   "chunk-stored",
+  "stable-request",
+  "stable-response",
 ] as const satisfies readonly AnyMessage["kind"][];
 
 const readResults = [
@@ -210,6 +213,19 @@ export function encodeMessage(message: AnyMessage, header: DataView): Uint8Array
       header.setFloat64(at.base, message.next, true);
       header.setFloat64(at.id, message.request, true);
       return message.headers;
+    case "stable-request":
+      header.setFloat64(at.base, message.from, true);
+      return noPayload;
+    case "stable-response": {
+      const { from, to, lastStable, highWatermark, aborted } = message;
+      header.setFloat64(at.highWatermark, highWatermark, true);
+      const entries = aborted.flatMap((each) => [
+        each.producerId,
+        each.firstOffset,
+        each.lastOffset,
+      ]);
+      return digestBytes(Float64Array.from([from, to, lastStable, ...entries]));
+    }
     case "lookup-request":
       header.setUint8(at.flag, message.by === "timestamp" ? 0 : 1);
       header.setFloat64(at.base, message.from, true);
@@ -361,6 +377,10 @@ export function decodeMessage(bytes: Uint8Array, slot: Slot): AnyMessage | null 
       const isConclusive = flag === 1;
       return { kind, slot, request: id, isConclusive, next: base, headers: payload };
     }
+    case "stable-request":
+      return { kind, slot, from: base };
+    case "stable-response":
+      return stableResponseOf(slot, highWatermark, digestOf(payload));
     case "lookup-request": {
       const value = numberOf(payload);
       if (value === null) return null;
@@ -399,6 +419,24 @@ function chunkQueryOf(
   if (kind === undefined || value === null) return null;
   if (kind === "timestamp" || kind === "max-timestamp") return { kind, from, value };
   return value < 0 ? null : { kind, from, bytesMax: value };
+}
+
+/** The payload consists of triples, like a digest: the range, then each aborted transaction. */
+function stableResponseOf(
+  slot: Slot,
+  highWatermark: Offset,
+  numbers: Float64Array | null,
+): AnyMessage | null {
+  if (numbers === null || numbers.length === 0) return null;
+  const triple = (i: number) =>
+    [f64At(numbers, i), f64At(numbers, i + 1), f64At(numbers, i + 2)] as const;
+  const [from, to, lastStable] = triple(0);
+  const aborted = [];
+  for (let i = digestStride; i < numbers.length; i += digestStride) {
+    const [producerId, firstOffset, lastOffset] = triple(i);
+    aborted.push({ producerId, firstOffset, lastOffset });
+  }
+  return { kind: "stable-response", slot, from, to, lastStable, highWatermark, aborted };
 }
 
 function readResultOf(

@@ -3,7 +3,7 @@
 //
 // `slot` is local to a process. On the wire a partition is its topic id and index.
 
-import type { ChunkError, ChunkId, ChunkQuery } from "../../base/chunk_tasks.ts";
+import type { AbortedRange, ChunkError, ChunkId, ChunkQuery } from "../../base/chunk_tasks.ts";
 import type { ReplicaBatch } from "../../base/replica_batch.ts";
 import type { LeaderEpoch, Offset, Slot } from "../../base/ids.ts";
 import type { LookupBy } from "../../base/node_contract.ts";
@@ -178,7 +178,7 @@ type ProducerMessage =
       readonly limit: Offset;
     }
   /**
-   * One page, `batchHeaderBytes` per header. The next starts at `next`, which is 0 after an I/O
+   * One page, as in `HeadersOutcome`. The next starts at `next`, which is 0 after an I/O
    * error.
    */
   | {
@@ -241,12 +241,31 @@ type ChunkMessage =
       readonly incarnation: number;
     };
 
+/** A follower's read_committed fetches; see `StableRange` in `partition/transactions`. */
+type StableMessage =
+  | { readonly kind: "stable-request"; readonly slot: Slot; readonly from: Offset }
+  | {
+      readonly kind: "stable-response";
+      readonly slot: Slot;
+      readonly from: number;
+      readonly to: number;
+      readonly lastStable: number;
+      readonly highWatermark: Offset;
+      readonly aborted: readonly AbortedRange[];
+    };
+
 /** Checks that a partition leader is reachable. */
 type PingMessage =
   | { readonly kind: "ping"; readonly slot: Slot; readonly request: number }
   | { readonly kind: "pong"; readonly slot: Slot; readonly request: number };
 
-export type AnyMessage = PeerMessage | ProducerMessage | LookupMessage | ChunkMessage | PingMessage;
+export type AnyMessage =
+  | PeerMessage
+  | ProducerMessage
+  | LookupMessage
+  | StableMessage
+  | ChunkMessage
+  | PingMessage;
 
 export type MessageOf<K extends AnyMessage["kind"]> = Extract<AnyMessage, { kind: K }>;
 

@@ -119,6 +119,12 @@ export class Replicator {
     this.applyEpochs(slot, epochs, effects);
   }
 
+  /** Has the partition's leader continue in a new epoch. */
+  bump(slot: Slot, effects: ReplicationEffects): void {
+    this.busy.add(slot);
+    this.leaders.get(slot)?.freeze(this.now, effects);
+  }
+
   /** The store has found corruption, so the partition is compared with other replicas again. */
   onCorruption(slot: Slot): void {
     const epochs = this.member.epochsOf(slot);

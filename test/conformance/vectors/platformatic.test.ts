@@ -63,6 +63,7 @@ const args: Readonly<Record<string, readonly string[]>> = {
   DescribeConfigs: ["resources", "includeSynonyms", "includeDocumentation"],
   DescribeGroups: ["groups", "includeAuthorizedOperations"],
   DescribeLogDirs: ["topics"],
+  DescribeProducers: ["topics"],
   DescribeQuorum: ["topics"],
   DescribeTopicPartitions: ["topics", "responsePartitionLimit", "cursor"],
   Fetch: [

@@ -60,11 +60,7 @@ export const clusterBugs: readonly PlantedBug[] = [
     name: "fetch-above-high-watermark",
     description: "a fetch reads up to the log end offset",
     edits: [
-      [
-        "src/core/broker/fetch/fetches.ts",
-        "limit: offset(part.highWatermark)",
-        "limit: offset(part.highWatermark + 100)",
-      ],
+      ["src/core/broker/fetch/fetches.ts", "limit: offset(limit)", "limit: offset(limit + 100)"],
     ],
     violation: /above the high watermark/,
     overrides: { nodes: 1, faults: "", workloads: "consumers" },
@@ -80,8 +76,8 @@ export const clusterBugs: readonly PlantedBug[] = [
       ],
       [
         "src/core/broker/fetch/fetches.ts",
-        "if (part.fetchOffset >= part.highWatermark) continue;",
-        "if (part.fetchOffset >= part.highWatermark || part.records !== null) continue;",
+        "if (part.fetchOffset >= limit) continue;",
+        "if (part.fetchOffset >= limit || part.records !== null) continue;",
       ],
     ],
     violation: /malformed batch|never sent/,

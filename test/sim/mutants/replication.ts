@@ -361,7 +361,7 @@ export const replicationBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/member.ts",
-        'this.metadata.get(ack.slot)?.durability === "os";',
+        'epochs?.durability === "os" && !epochs.isTransactional;',
         "true;",
       ],
     ],

@@ -294,10 +294,14 @@ export class LogStore extends Store {
       .filter(
         ({ base, end, view }) => base >= from && end <= limit && batchProducerId(view, 0) >= 0,
       )
-      .filter(({ view }) => (batchAttributes(view, 0) & Attribute.control) === 0)
+
       .slice(0, headersPerPage);
     this.headersRead.push(...page.map(({ base }) => base));
-    const headers = this.#buffer(page.map(({ bytes }) => bytes.subarray(0, batchHeaderBytes)));
+    const headers = this.#buffer(
+      page.map(({ bytes, view }) =>
+        batchAttributes(view, 0) & Attribute.control ? bytes : bytes.subarray(0, batchHeaderBytes),
+      ),
+    );
     return { status, headers, nextOffset: offset(page[headersPerPage - 1]?.end ?? limit) };
   }
 

@@ -321,9 +321,18 @@ pub const Batch = struct {
         return std.mem.readInt(i64, bytes[35..43], .big);
     }
 
-    /// Whether the batch has a producer id and is not a control batch.
+    /// Whether the batch has a producer id.
     pub fn is_idempotent(bytes: []const u8) bool {
-        return std.mem.readInt(i64, bytes[43..51], .big) >= 0 and bytes[22] & 0x20 == 0;
+        return std.mem.readInt(i64, bytes[43..51], .big) >= 0;
+    }
+
+    /// Size of a transaction marker, the only control batch that a partition contains.
+    pub const marker_bytes = 78;
+
+    /// What producer state is rebuilt from: the header, plus the record of a marker.
+    pub fn producer_prefix(bytes: []const u8) []const u8 {
+        const is_control = bytes[22] & 0x20 != 0;
+        return if (is_control) bytes[0..@min(bytes.len, marker_bytes)] else bytes[0..Batch.header_bytes];
     }
 
     /// Whether the length field matches and the magic byte is 2.

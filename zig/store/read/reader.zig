@@ -366,7 +366,7 @@ pub fn ReaderType(comptime Store: type) type {
             var rest = target;
             var scanned_bytes: u64 = 0;
             result.first = cursor.query.offset;
-            while (rest.len >= frame.Batch.header_bytes and scanned_bytes < limits.headers_page_bytes) {
+            while (rest.len >= frame.Batch.marker_bytes and scanned_bytes < limits.headers_page_bytes) {
                 const found = cursor.next() orelse {
                     const is_complete = cursor.outcome == .empty or cursor.outcome == .absent;
                     // Return the headers before a corrupt range. The next page reports the error.
@@ -379,8 +379,9 @@ pub fn ReaderType(comptime Store: type) type {
                 // A batch that starts before the offset was already covered.
                 if (found.header.base < cursor.query.offset) continue;
                 if (!frame.Batch.is_idempotent(found.payload)) continue;
-                rest = stdx.copy_prefix(rest, found.payload[0..frame.Batch.header_bytes]);
-                add_batch(result, found, frame.Batch.header_bytes);
+                const prefix = frame.Batch.producer_prefix(found.payload);
+                rest = stdx.copy_prefix(rest, prefix);
+                add_batch(result, found, @intCast(prefix.len));
             }
             return .ok;
         }

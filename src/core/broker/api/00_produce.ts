@@ -38,6 +38,10 @@ import { endpointsOf, hintOf, noHint } from "./leader_hints.ts";
 const topicIdsSince = 13;
 /** The first version that allows zstd (KIP-110). */
 const zstdSince = 7;
+/** The first version that knows TRANSACTION_ABORTABLE (KIP-890). */
+const abortableSince = 11;
+/** The first version of transaction version 2, in which Produce adds the partition (KIP-890). */
+const addsPartitionSince = 12;
 
 type PartitionResult = Mutable<ProduceResponse["topics"][number]["partitions"][number]>;
 type TopicResult = ProduceResponse["topics"][number];
@@ -286,17 +290,22 @@ function planPartition(
   }
   pending.bytes += records.byteLength + frameOverheadBytes;
   pending.isReplicated ||= !broker.partitions.isLocal(slot);
-  const idempotent = f64At(summaries, at + BatchSummary.producerId) >= 0;
-  if (broker.partitions.isOpen(slot) && broker.partitions.producers.isReady(slot, idempotent)) {
+  const producerId = f64At(summaries, at + BatchSummary.producerId);
+  const producerEpoch = f64At(summaries, at + BatchSummary.producerEpoch);
+  const transactionalId = isTransactional(summaries, at) ? pending.request.transactionalId : null;
+  const isReady =
+    transactionalId === null
+      ? broker.partitions.isOpen(slot) && broker.partitions.producers.isReady(slot, producerId >= 0)
+      : broker.transactionalBatches.canAppend(slot, producerId, producerEpoch);
+  if (isReady) {
     return appendBatch(broker, pending, topic, slot, result, records, summaries, at);
   }
-  // The partition is not ready. The batch outlives this step, so copy it and its summary. Later
-  // batches for the partition queue behind it.
+  // The batch outlives this step, so copy it and its summary. Later batches queue behind it.
   const batch = new Uint8Array(records); // a copy; `slice` of a Buffer would not be one
   const summary = summaries.slice(at, at + summaryStride);
   pending.addBatch();
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
-  broker.partitions.producers.whenReady(slot, idempotent, (code) => {
+  const resume = (code: number): void => {
     if (pending.isComplete) return reserveSequenceOf(broker, slot, summary, 0);
     result.errorCode = ErrorCode.NONE;
     if (code === ErrorCode.NONE) {
@@ -305,11 +314,58 @@ function planPartition(
       rejectNotLeader(broker, pending, slot, result);
       reserveSequenceOf(broker, slot, summary, 0);
     } else {
-      reject(result, code, storageMessage(broker, "the partition could not be loaded"));
-      if (code === ErrorCode.KAFKA_STORAGE_ERROR) reserveSequenceOf(broker, slot, summary, 0);
+      reject(result, ...admissionError(broker, code, pending.version));
+      if (retriableAdmissionErrors.includes(code)) reserveSequenceOf(broker, slot, summary, 0);
     }
     pending.completeBatch();
-  });
+  };
+  if (transactionalId === null)
+    return broker.partitions.producers.whenReady(slot, producerId >= 0, resume);
+  const mode = pending.version >= addsPartitionSince ? "add" : "verify";
+  broker.transactionalBatches.admit(
+    slot,
+    { transactionalId, producerId, producerEpoch },
+    mode,
+    resume,
+  );
+}
+
+function isTransactional(summaries: Float64Array, at: number): boolean {
+  return (f64At(summaries, at + BatchSummary.attributes) & Attribute.transactional) !== 0;
+}
+
+const retriableAdmissionErrors: readonly number[] = [
+  ErrorCode.KAFKA_STORAGE_ERROR,
+  ErrorCode.CONCURRENT_TRANSACTIONS,
+  ErrorCode.COORDINATOR_NOT_AVAILABLE,
+];
+
+/** Older clients treat coordinator errors as fatal in Produce, so they get NOT_ENOUGH_REPLICAS. */
+function admissionError(
+  broker: Broker,
+  code: number,
+  version: number,
+): [code: number, message: string] {
+  switch (code) {
+    case ErrorCode.TRANSACTION_ABORTABLE:
+      return [
+        version >= abortableSince ? code : ErrorCode.INVALID_TXN_STATE,
+        "the partition is not part of an ongoing transaction; abort the transaction",
+      ];
+    case ErrorCode.CONCURRENT_TRANSACTIONS:
+      return [
+        version >= addsPartitionSince ? code : ErrorCode.NOT_ENOUGH_REPLICAS,
+        "the previous transaction is still completing",
+      ];
+    case ErrorCode.COORDINATOR_NOT_AVAILABLE:
+      return [ErrorCode.NOT_ENOUGH_REPLICAS, "the transaction coordinator is unavailable"];
+    case ErrorCode.INVALID_PRODUCER_EPOCH:
+      return [code, "the transaction timed out, or another producer uses its transactional.id"];
+    case ErrorCode.INVALID_PRODUCER_ID_MAPPING:
+      return [code, "the producer id does not belong to this transactional.id"];
+    default:
+      return [code, storageMessage(broker, "the partition could not be loaded")];
+  }
 }
 
 function reject(result: PartitionResult, code: number, message: string | null): void {
@@ -356,12 +412,12 @@ function validateRequest(
       "a produce request needs exactly one record batch per partition",
     );
   }
-  if ((attributes & Attribute.transactional) !== 0) {
-    const code =
-      request.transactionalId === null
-        ? ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-        : ErrorCode.INVALID_TXN_STATE;
-    return fail(result, code, "the partition is not part of a transaction");
+  if (isTransactional(summaries, at) && request.transactionalId === null) {
+    return fail(
+      result,
+      ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+      "a transactional batch needs a transactional.id",
+    );
   }
   if (request.acks !== -1 && request.acks !== 0 && request.acks !== 1) {
     return fail(result, ErrorCode.INVALID_REQUIRED_ACKS, null);
@@ -457,19 +513,22 @@ function appendBatch(
 ): void {
   const count = f64At(summaries, at + BatchSummary.recordsCount);
   const producerId = f64At(summaries, at + BatchSummary.producerId);
+  const inTransaction = isTransactional(summaries, at);
   const waiter = new PendingBatch(broker, pending, result, summaries, at);
   if (producerId >= 0) {
-    const outcome = broker.partitions.producers
-      .tableOf(slot)
-      .validate(
-        producerId,
-        f64At(summaries, at + BatchSummary.producerEpoch),
-        f64At(summaries, at + BatchSummary.baseSequence),
-        count,
-      );
+    const table = broker.partitions.producers.tableOf(slot);
+    const epoch = f64At(summaries, at + BatchSummary.producerEpoch);
+    const sequence = f64At(summaries, at + BatchSummary.baseSequence);
+    const startsAtZero = inTransaction && pending.version >= addsPartitionSince;
+    const outcome = table.validate(producerId, epoch, sequence, count, startsAtZero);
     switch (outcome.kind) {
       case "append":
-        break;
+        if (inTransaction || !table.isInTransaction(producerId)) break;
+        return reject(
+          result,
+          ErrorCode.INVALID_TXN_STATE,
+          "the producer has an open transaction, but the batch is not transactional",
+        );
       case "fenced":
         return reject(
           result,
@@ -523,17 +582,17 @@ function appendBatch(
   waiter.markPending();
   const base = broker.partitions.append(slot, batch, count, logAppendTime, waiter);
   if (producerId >= 0) {
-    broker.partitions.producers
-      .tableOf(slot)
-      .recordBatch(
-        producerId,
-        f64At(summaries, at + BatchSummary.producerEpoch),
-        f64At(summaries, at + BatchSummary.baseSequence),
-        count,
-        base,
-        timestamp,
-        broker.wall,
-      );
+    const table = broker.partitions.producers.tableOf(slot);
+    if (inTransaction) table.transactions.recordBatch(producerId, base, broker.wall);
+    table.recordBatch(
+      producerId,
+      f64At(summaries, at + BatchSummary.producerEpoch),
+      f64At(summaries, at + BatchSummary.baseSequence),
+      count,
+      base,
+      timestamp,
+      broker.wall,
+    );
   }
   broker.partitions.producers.onAppended(slot, batch.byteLength);
   result.baseOffset = base;

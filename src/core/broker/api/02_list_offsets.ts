@@ -2,6 +2,7 @@
 // watermark), -2 earliest, -3 max timestamp (v7), -4 earliest local (v8), -5 latest tiered (v9), -6
 // earliest pending upload (v11). There is no tiered storage, so -5 and -6 return no offset.
 //
+// With read_committed, latest is the last stable offset, and no record at or above it is returned.
 // A record below the log start offset is never returned, even if its batch is still stored.
 //
 // Errors per partition: UNKNOWN_TOPIC_OR_PARTITION, UNSUPPORTED_VERSION (special timestamp too new
@@ -33,6 +34,7 @@ import { isRejected } from "../../../wire/rejection.ts";
 import { findRecord, type OffsetAndTimestamp } from "../../../wire/records.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { PartitionSet } from "./partition_set.ts";
+import { readCommitted } from "../../../wire/markers.ts";
 
 const Time = {
   latest: -1,
@@ -116,7 +118,9 @@ function listPartition(
   const slot = broker.image.topicByName(name)?.slots[query.partitionIndex];
   if (slot === undefined) return reject(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION);
   const knownSlot = slot as Slot; // proof: the image stores only valid slots
-  broker.partitions.whenOpen(knownSlot, (code) => {
+  const { partitions } = broker;
+  const isCommitted = call.request.isolationLevel === readCommitted;
+  const list = (code: number): void => {
     if (code !== ErrorCode.NONE) return reject(code);
     const epoch = broker.partitions.epochOf(knownSlot);
     if (query.currentLeaderEpoch > epoch) return reject(ErrorCode.UNKNOWN_LEADER_EPOCH);
@@ -125,30 +129,37 @@ function listPartition(
       query.currentLeaderEpoch < broker.image.leaderSinceOf(knownSlot)
     )
       return reject(ErrorCode.FENCED_LEADER_EPOCH);
-    if (query.timestamp < 0) return bySpecialTimestamp(broker, knownSlot, query, epoch, done);
-    byTime(broker, knownSlot, query, offset(0), done);
-  });
+    const end = isCommitted
+      ? offset(partitions.transactions.lastStableOf(knownSlot))
+      : partitions.highWatermarkOf(knownSlot);
+    const ifVisible = (found: PartitionResponse): void =>
+      done(isCommitted && found.offset >= end ? noOffset(query, ErrorCode.NONE) : found);
+    if (query.timestamp === Time.maxTimestamp) byMaxTimestamp(broker, knownSlot, query, ifVisible);
+    else if (query.timestamp < 0) bySpecialTimestamp(broker, knownSlot, query, end, done);
+    else byTime(broker, knownSlot, query, offset(0), ifVisible);
+  };
+  if (isCommitted) partitions.transactions.whenReadable(knownSlot, list);
+  else partitions.whenOpen(knownSlot, list);
 }
 
 function bySpecialTimestamp(
   broker: Broker,
   slot: Slot,
   query: RequestPartition,
-  epoch: LeaderEpoch,
+  end: Offset,
   done: (found: PartitionResponse) => void,
 ): void {
   const found = (at: Offset | None, leaderEpoch: LeaderEpoch | None): void =>
     done(partitionResponse(query.partitionIndex, ErrorCode.NONE, at, -1, leaderEpoch));
   switch (query.timestamp) {
     case Time.latest:
-      return found(broker.partitions.highWatermarkOf(slot), epoch);
+      return found(end, broker.partitions.epochOf(slot));
     case Time.earliest:
     case Time.earliestLocal: {
       const start = broker.partitions.logStartOf(slot);
       return found(start, epochAt(broker, slot, start));
     }
-    case Time.maxTimestamp:
-      return byMaxTimestamp(broker, slot, query, done);
+
     default:
       return found(none, none);
   }

@@ -3,8 +3,9 @@
 // A fetch reads all its partitions up to their high watermarks in one effect. It completes when
 // min_bytes are available, a partition fails or max_wait_ms expires. Otherwise it parks until a
 // high watermark advances. Records are valid only during the step that delivers them, so a parked
-// fetch holds none.
+// fetch holds none. A read_committed fetch stops at the last stable offset.
 
+import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
@@ -15,6 +16,7 @@ import {
   noTopicId,
   type Offset,
   offset,
+  producerId,
   type Slot,
   type TopicId,
 } from "../../../base/ids.ts";
@@ -22,10 +24,11 @@ import { fetchBytesMax, fetchSessionsMax, fetchWaitMsMax } from "../../../base/l
 import type { Call, ReadOutcome, ReadPart } from "../../../base/node_contract.ts";
 import type { FetchRequest, FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
 import type { Random } from "../../../base/random.ts";
-import type { Environment, Partitions } from "../../partition/partition.ts";
+import type { Environment, Partitions, StableRange } from "../../partition/partition.ts";
 import type { TopicCounts } from "../topic_counts.ts";
 import { endpointsOf, hintOf, noHint } from "../api/leader_hints.ts";
 import { type FetchPartition, type FetchSession, FetchSessions } from "./fetch_sessions.ts";
+import { readCommitted } from "../../../wire/markers.ts";
 
 interface FetchHost extends Environment {
   readonly partitions: Partitions;
@@ -57,6 +60,8 @@ export class FetchJob {
   hasWaited = false;
   /** The preferred read replica of each partition that is redirected (KIP-392). */
   preferred: Map<FetchPartition, NodeId> | null = null;
+  /** What may be read of each transactional partition. */
+  ranges: Map<FetchPartition, StableRange> | null = null;
   constructor(
     call: FetchCall,
     parts: readonly FetchPartition[],
@@ -207,6 +212,7 @@ export class Fetches {
     this.#unpark(job);
     job.newBytes = 0;
     job.availableBytes = 0;
+    job.ranges = null;
     const requested: FetchPartition[] = [];
     const reads: ReadPart[] = [];
     let failed = false;
@@ -218,12 +224,13 @@ export class Fetches {
         failed = true;
         continue;
       }
-      if (part.fetchOffset >= part.highWatermark) continue;
+      const limit = this.#limitOf(part, job);
+      if (part.fetchOffset >= limit) continue;
       requested.push(part);
       reads.push({
         slot: part.slot as Slot, // proof: a validated partition
         offset: offset(part.fetchOffset),
-        limit: offset(part.highWatermark),
+        limit: offset(limit),
         bytesMax: part.bytesMax,
       });
     }
@@ -235,11 +242,67 @@ export class Fetches {
       if (job.isDone) return;
       for (const [i, part] of requested.entries())
         failed = this.#onRead(part, outcomes[i]) || failed;
-      job.availableBytes = availableBytes(requested, outcomes);
+      if (job.ranges !== null && !this.#narrowRanges(job.ranges, requested, outcomes)) {
+        for (const part of requested) part.records = null;
+        return this.#read(job);
+      }
+      job.availableBytes = availableBytes(requested, outcomes, reads);
       limitRecords(requested, job.bytesMax);
       this.#completeOrPark(job, failed);
     };
     broker.partitions.reads.read(reads, job.bytesMax, found, job.call.connection);
+  }
+
+  /** The offset below which a valid partition may be read. */
+  #limitOf(part: FetchPartition, job: FetchJob): number {
+    const { partitions, image } = this.#broker;
+    const slot = part.slot as Slot; // proof: a validated partition
+    if (!image.isTransactional(slot)) return part.highWatermark;
+    const { transactions, followerFetch } = partitions;
+    const from = part.fetchOffset;
+    const range =
+      job.call.request.isolationLevel === readCommitted
+        ? transactions.stableRange(slot, from)
+        : {
+            from,
+            to: part.highWatermark,
+            lastStable: transactions.lastStableOf(slot),
+            aborted: [],
+          };
+    // As during recovery, the fetch waits and reads its other partitions meanwhile.
+    if (
+      range === null ||
+      (from >= range.to && !partitions.isOpen(slot) && !followerFetch.follow(slot))
+    ) {
+      part.code = ErrorCode.OFFSET_NOT_AVAILABLE;
+      part.highWatermark = -1;
+      return 0;
+    }
+    (job.ranges ??= new Map()).set(part, range);
+    return range.to;
+  }
+
+  /**
+   * Keeps only the aborted transactions that overlap what was read. Returns false if one was compacted
+   * during the read: without its marker, the client would skip the producer's later records too.
+   */
+  #narrowRanges(
+    ranges: Map<FetchPartition, StableRange>,
+    parts: readonly FetchPartition[],
+    outcomes: readonly ReadOutcome[],
+  ): boolean {
+    for (const [i, part] of parts.entries()) {
+      const range = ranges.get(part);
+      if (range?.aborted[0] === undefined) continue;
+      const slot = part.slot as Slot; // proof: read from it
+      if (range.aborted[0].lastOffset < this.#broker.image.prefixOf(slot).end) return false;
+      const to = elementAt(outcomes, i).nextOffset;
+      ranges.set(part, {
+        ...range,
+        aborted: range.aborted.filter(({ firstOffset }) => firstOffset < to),
+      });
+    }
+    return true;
   }
 
   /** Stores the outcome of a read. Returns true if it is an error. */
@@ -404,7 +467,7 @@ export class Fetches {
         last = { topic: part.name, topicId: part.id, partitions: [] };
         responses.push(last);
       }
-      last.partitions.push(partitionResponse(part, preferred, this.#broker));
+      last.partitions.push(partitionResponse(job, part, preferred, this.#broker));
       this.#recordMetrics(part);
       if (session === null) continue;
       // After an error, the next incremental response includes the partition again.
@@ -433,16 +496,17 @@ export class Fetches {
 
 /**
  * Bytes that count toward min_bytes: what each partition has, up to its partition_max_bytes (Kafka's
- * DelayedFetch). A read that stops below the high watermark does not reveal how much is left, so its
+ * DelayedFetch). A read that stops below its limit does not reveal how much is left, so its
  * partition counts as full.
  */
 function availableBytes(
   parts: readonly FetchPartition[],
   outcomes: readonly ReadOutcome[],
+  reads: readonly ReadPart[],
 ): number {
   if (outcomes.every(({ records }) => records.byteLength === 0)) return 0;
-  return parts.reduce((sum, { records, highWatermark, bytesMax }, i) => {
-    const isComplete = outcomes[i]?.nextOffset === highWatermark;
+  return parts.reduce((sum, { records, bytesMax }, i) => {
+    const isComplete = outcomes[i]?.nextOffset === reads[i]?.limit;
     return sum + Math.max(records?.byteLength ?? 0, isComplete ? 0 : bytesMax);
   }, 0);
 }
@@ -470,7 +534,29 @@ function hasChanged(part: FetchPartition): boolean {
 const noDivergence = { epoch: none, endOffset: none } as const;
 const noSnapshot = { endOffset: none, epoch: none } as const;
 
+const noAborts: PartitionResponse["abortedTransactions"] = [];
+
+function abortedOf(job: FetchJob, part: FetchPartition): PartitionResponse["abortedTransactions"] {
+  if (job.call.request.isolationLevel !== readCommitted || part.code !== ErrorCode.NONE)
+    return null;
+  const aborted = part.records === null ? undefined : job.ranges?.get(part)?.aborted;
+  return (
+    aborted?.map((each) => ({
+      producerId: producerId(each.producerId),
+      firstOffset: offset(each.firstOffset),
+    })) ?? noAborts
+  );
+}
+
+function lastStableOf(job: FetchJob, part: FetchPartition, { image }: FetchHost): Offset | None {
+  const isTransactional = image.isTransactional(part.slot as Slot); // proof: false for -1
+  const lastStable =
+    job.ranges?.get(part)?.lastStable ?? (isTransactional ? -1 : part.highWatermark);
+  return lastStable < 0 ? none : offset(lastStable);
+}
+
 function partitionResponse(
+  job: FetchJob,
   part: FetchPartition,
   preferred: NodeId | None,
   broker: FetchHost,
@@ -480,7 +566,7 @@ function partitionResponse(
     partitionIndex: part.partition,
     errorCode: part.code,
     highWatermark,
-    lastStableOffset: highWatermark,
+    lastStableOffset: lastStableOf(job, part, broker),
     logStartOffset: part.logStart < 0 ? none : offset(part.logStart),
     divergingEpoch:
       part.divergingEpoch < 0
@@ -491,7 +577,7 @@ function partitionResponse(
           },
     currentLeader: needsLeaderHint(part.code) ? hintOf(broker, part.slot as Slot) : noHint, // proof: these errors imply a known slot
     snapshotId: noSnapshot,
-    abortedTransactions: null,
+    abortedTransactions: abortedOf(job, part),
     preferredReadReplica: preferred,
     records: part.records ?? noRecords,
   };

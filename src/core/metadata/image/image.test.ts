@@ -183,6 +183,7 @@ function perform(fixture: MetadataFixture, of: Action): void {
       if (slot === undefined) return;
       const leader = fixture.image.nodeOf(fixture.image.leaderOf(slot));
       const bump = {
+        isTransactional: true,
         topic: idOf(of.name),
         partition: partitionIndex(of.partition),
         epoch: fixture.image.epochOf(slot),

@@ -255,6 +255,10 @@ export class ClusterImage {
   prefixOf(slot: Slot): Prefix {
     return this.#partitions.prefixOf(slot);
   }
+  /** Whether the partition may contain transactional batches. Never reverts while it exists. */
+  isTransactional(slot: Slot): boolean {
+    return this.#partitions.transactional.has(slot);
+  }
   chainOf(slot: Slot): EpochStart[] {
     return this.#partitions.chainOf(slot);
   }
@@ -391,7 +395,9 @@ export class ClusterImage {
         return this.#eachPartition(record.topics, onChange, (slot, bump) => {
           const leader = this.#nodes.get(this.leaderOf(slot));
           if (leader?.incarnation !== bump.incarnation) return false;
-          return this.#partitions.bump(slot, bump.epoch, bump.end);
+          if (!this.#partitions.bump(slot, bump.epoch, bump.end)) return false;
+          if (bump.isTransactional) this.#partitions.transactional.add(slot);
+          return true;
         });
       case "assigns":
         return this.#assign(record, onChange);

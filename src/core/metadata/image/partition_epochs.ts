@@ -44,7 +44,8 @@ export function partitionEpochs(
     Math.max(partition.logStart - partition.intoBatch, partition.prefix?.end ?? 0),
   );
   const next = { placement: placements.at(partition.desired), reassignment };
-  return { current: epoch, logStart, durability, ...next, epochs };
+  const { isTransactional } = partition;
+  return { current: epoch, logStart, durability, isTransactional, ...next, epochs };
 }
 
 /** Translates placement numbers between an image and a snapshot record, which has its own list. */

@@ -57,6 +57,7 @@ export interface PartitionState {
   readonly logStart: Offset;
   /** The number of deleted records in the batch that contains the log start offset. */
   readonly intoBatch: number;
+  readonly isTransactional: boolean;
   /** Null if the partition was never compacted. */
   readonly prefix: Prefix | null;
   readonly placement: number;
@@ -90,6 +91,8 @@ export class PartitionTable {
   #logStart = new Float64Array(initialSlots);
   /** Only for partitions whose log start offset is inside a batch. */
   readonly #intoBatch = new Map<Slot, number>();
+  /** Partitions that may contain transactional batches. */
+  readonly transactional = new Set<Slot>();
   readonly #prefixes = new Map<Slot, Prefix>();
   /** The cell of the newest sealed epoch, or -1. */
   #sealed = new Int32Array(initialSlots);
@@ -143,6 +146,7 @@ export class PartitionTable {
     this.#releaseFrom(i32At(this.#sealed, at));
     this.#sealed[at] = -1;
     this.#prefixes.delete(at);
+    this.transactional.delete(at);
     this.#topic[at] = -1;
     this.#leader[at] = -1;
   }
@@ -377,6 +381,7 @@ export class PartitionTable {
       since: this.leaderSinceOf(at),
       logStart: this.logStartOf(at),
       intoBatch: this.#intoBatch.get(at) ?? 0,
+      isTransactional: this.transactional.has(at),
       prefix: this.#prefixes.get(at) ?? null,
       placement: this.placementOf(at),
       desired: this.desiredOf(at),
@@ -396,6 +401,7 @@ export class PartitionTable {
     this.#since[at] = of.since;
     this.#setLogStart(at, of.logStart, of.intoBatch);
     if (of.prefix !== null) this.setPrefix(at, of.prefix);
+    if (of.isTransactional) this.transactional.add(at);
     this.#placement[at] = of.placement;
     this.#desired[at] = of.desired;
     this.#target[at] = of.target;

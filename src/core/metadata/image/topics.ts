@@ -72,8 +72,9 @@ export class Topic {
     if (codec === Codec.lz4) return this.configs.lz4Level;
     return codec === Codec.zstd ? this.configs.zstdLevel : 0;
   }
+  /** Losing a coordinator's records could give a transaction two outcomes. */
   get durability(): "fsync" | "os" {
-    return this.configs.durability;
+    return this.internal ? "fsync" : this.configs.durability;
   }
   get logAppendTime(): boolean {
     return this.configs.logAppendTime;

@@ -487,6 +487,7 @@ describe("metadata: leader and placement changes", () => {
     expect([image.isReassigning(slot), replicasOf(fixture, slot)]).toEqual([false, before]);
     place([leader, ...others]);
     const bump = {
+      isTransactional: false,
       ...partitionName,
       epoch: leaderEpoch(1),
       incarnation: incarnation(fixture, leader),
@@ -593,7 +594,13 @@ describe("metadata: reassignment of sealed epochs", () => {
       const seal = { ...partitionName, target, epoch, end: end(), lossPossible: false };
       fixture.run({ kind: "commit-seals", seals: [seal] });
       const bootId = incarnation(fixture, image.leaderOf(slot));
-      const bump = { ...partitionName, epoch, incarnation: bootId, end: end() };
+      const bump = {
+        isTransactional: false,
+        ...partitionName,
+        epoch,
+        incarnation: bootId,
+        end: end(),
+      };
       const { placement, epochs } = image.epochsOf(slot);
       if (epochs.at(-1)?.placement !== placement)
         fixture.run({ kind: "soft-bumps", bumps: [bump] });

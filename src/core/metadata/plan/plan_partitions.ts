@@ -64,9 +64,12 @@ export function planSeals(
 
 export function planBumps(command: CommandOf<"soft-bumps">): Plan<{ readonly kind: "soft-bumps" }> {
   assert(command.bumps.length <= sealsPerCommandMax, "bumps per command are within the limit");
-  const topics = groupByTopic(command.bumps, ({ partition, epoch, incarnation, end }) => ({
-    ...{ partition, epoch, incarnation, end },
-  }));
+  const topics = groupByTopic(
+    command.bumps,
+    ({ partition, epoch, incarnation, end, isTransactional }) => ({
+      ...{ partition, epoch, incarnation, end, isTransactional },
+    }),
+  );
   const records: MetadataRecord[] = topics.length === 0 ? [] : [{ kind: "bumps", topics }];
   return { records, outcome: { kind: "soft-bumps" } };
 }

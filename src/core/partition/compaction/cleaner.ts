@@ -31,10 +31,12 @@ import { Pass, type PassError, type PassHost, type PassPlan } from "./pass.ts";
 import { retainedFrom } from "./retention.ts";
 import { run, type Steps, waitFor } from "./steps.ts";
 import { addTombstones, expiredBelow } from "./tombstones.ts";
+import type { PartitionTransactions } from "../transactions/transactions.ts";
 
 interface PartitionLogs {
   readonly reads: Reads;
   readonly timeLookups: TimeLookups;
+  readonly transactions: PartitionTransactions;
   readonly chunks: ChunkReplicas;
   isOpen(slot: Slot): boolean;
   highWatermarkOf(slot: Slot): Offset;
@@ -299,7 +301,8 @@ export class Cleaner implements PassHost {
         return "too few replicas responded to the lookup for min.compaction.lag.ms";
       limit = young;
     }
-    limit = Math.max(limit, tail.start);
+    const { transactions } = this.#logs;
+    limit = Math.max(Math.min(limit, transactions.lastStableOf(slot)), tail.start);
     if (limit <= image.logStartOf(slot)) return null;
 
     const prefix = image.prefixOf(slot);
@@ -310,7 +313,10 @@ export class Cleaner implements PassHost {
     const retentionMs = configs.deleteRetentionMs + this.reads.prefix.lease.leaseMsOf(slot);
     const expired = expiredBelow(this.#agesOf(prefix), retentionMs);
     if (!isDirty && !isOverdue && expired === 0) return null;
-    return { slot, topic, limit, dirtyBytes, expiredBelow: expired, aborted: [] };
+    const stable = transactions.stableRange(slot, tail.start, limit);
+    if (stable === null) return null;
+    limit = Math.min(limit, stable.to);
+    return { slot, topic, limit, dirtyBytes, expiredBelow: expired, aborted: stable.aborted };
   }
 
   /** The base offset of the first batch that reaches `timestamp`, or else `limit`. Null on failure. */

@@ -207,6 +207,7 @@ export class Pass {
         for (const batch of batchesOf(read.records))
           if (hasProducer(batch)) replayHeader(this.#producers, viewOf(batch), env.wall);
       }
+      this.#producers.pruneAborted(this.end);
       const result = yield* chunks.io.run({
         kind: "filter",
         batches: new Uint8Array(read.records),

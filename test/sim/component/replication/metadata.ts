@@ -229,7 +229,7 @@ export class Metadata {
       case "soft-bump": {
         const { slot, epoch, incarnation, end } = proposal;
         const before = this.partition(slot).current;
-        const bump = { ...this.nameOf(slot), epoch, incarnation, end };
+        const bump = { isTransactional: false, ...this.nameOf(slot), epoch, incarnation, end };
         this.run({ kind: "soft-bumps", bumps: [bump] });
         if (this.partition(slot).current > before) this.softBumps += 1;
         return;

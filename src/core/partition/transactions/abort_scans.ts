@@ -1,0 +1,127 @@
+// Finds aborted transactions that the leader's index has evicted, by reading the log ahead of the
+// consumer. A scan can start at any offset: a batch's outcome is the next marker of its producer.
+//
+// A scan that has found its share of aborted transactions is *full*. It only follows the open ones to
+// their markers, and the consumer continues with a new scan.
+
+import { elementAt, viewOf } from "../../../base/arrays.ts";
+import { Attribute } from "../../../base/batch_summary.ts";
+import { type Offset, offset, type Slot } from "../../../base/ids.ts";
+import { abortedPerPartitionMax, abortScansMax } from "../../../base/limits.ts";
+import type { ReadOutcome } from "../../../base/node_contract.ts";
+import {
+  batchAttributes,
+  batchBaseOffset,
+  batchesOf,
+  batchProducerId,
+} from "../../../wire/batch.ts";
+import { readMarker } from "../../../wire/markers.ts";
+import type { Environment } from "../environment.ts";
+import type { Reads } from "../reads.ts";
+import { overlapping, type StableRange, TransactionIndex } from "./transaction_index.ts";
+
+export interface ScannedLogs {
+  readonly reads: Reads;
+  highWatermarkOf(slot: Slot): Offset;
+}
+
+interface Scan {
+  readonly slot: Slot;
+  readonly from: number;
+  readonly index: TransactionIndex;
+  /** Where the next read starts. */
+  next: number;
+  /** Transactions that start at or above this offset are ignored. Infinite until the scan is full. */
+  fullAt: number;
+  /** The scan pauses once it knows every outcome below this offset. */
+  target: number;
+  isReading: boolean;
+}
+
+export class AbortScans {
+  /** Aborted transactions per index, scans per node, and bytes per read. Simulations lower them. */
+  limits = { aborted: abortedPerPartitionMax, scans: abortScansMax, readBytes: 4 * 1024 * 1024 };
+  /** Total since this process started. */
+  readBytes = 0;
+  readonly #env: Environment;
+  readonly #logs: ScannedLogs;
+  readonly #onProgress: (slot: Slot) => void;
+  /** Least recently used first. */
+  readonly #scans = new Set<Scan>();
+
+  constructor(env: Environment, logs: ScannedLogs, onProgress: (slot: Slot) => void) {
+    this.#env = env;
+    this.#logs = logs;
+    this.#onProgress = onProgress;
+  }
+
+  /** Returns what is known from `from` on, or null if nothing is, and scans on toward `target`. */
+  find(slot: Slot, from: number, target: number, lastStable: number): StableRange | null {
+    const covers = (each: Scan): boolean =>
+      each.slot === slot && each.from <= from && from <= each.next && from < each.fullAt;
+    const scan = this.#scans.values().find(covers) ?? this.#create(slot, from);
+    if (scan === null) return null;
+    this.#scans.delete(scan);
+    this.#scans.add(scan);
+    scan.target = Math.max(scan.target, Math.min(target, lastStable));
+    this.#resume(scan);
+    const to = Math.min(stableEnd(scan), lastStable);
+    if (to <= from) return null;
+    return { from, to, lastStable, aborted: overlapping(scan.index.aborted, from, to) };
+  }
+
+  cancel(slot: Slot): void {
+    for (const scan of this.#scans) if (scan.slot === slot) this.#scans.delete(scan);
+  }
+
+  #create(slot: Slot, from: number): Scan | null {
+    if (this.#scans.size >= this.limits.scans) {
+      const paused = this.#scans.values().find(({ isReading }) => !isReading);
+      if (paused === undefined) return null;
+      this.#scans.delete(paused);
+    }
+    const index = new TransactionIndex();
+    return { slot, from, index, next: from, fullAt: Infinity, target: from, isReading: false };
+  }
+
+  #resume(scan: Scan): void {
+    const { slot, next, target, fullAt } = scan;
+    const limit = this.#logs.highWatermarkOf(slot);
+    if (scan.isReading || next >= limit || stableEnd(scan) >= Math.min(target, fullAt)) return;
+    scan.isReading = true;
+    const part = { slot, offset: offset(next), limit, bytesMax: this.limits.readBytes };
+    this.#logs.reads.read([part], part.bytesMax, (outcomes) =>
+      this.#onRead(scan, elementAt(outcomes, 0)),
+    );
+  }
+
+  #onRead(scan: Scan, { records, nextOffset }: ReadOutcome): void {
+    scan.isReading = false;
+    // After an error, the consumer's next fetch tries again.
+    if (!this.#scans.has(scan) || records.byteLength === 0) return;
+    // Compaction removes markers.
+    if (scan.next < this.#env.image.tailStartOf(scan.slot)) return void this.#scans.delete(scan);
+    this.readBytes += records.byteLength;
+    for (const batch of batchesOf(records)) this.#replay(scan, batch);
+    scan.next = nextOffset;
+    this.#resume(scan);
+    this.#onProgress(scan.slot);
+  }
+
+  #replay(scan: Scan, batch: Uint8Array): void {
+    const view = viewOf(batch);
+    if ((batchAttributes(view, 0) & Attribute.transactional) === 0) return;
+    const base = batchBaseOffset(view, 0);
+    const marker = readMarker(batch, 0);
+    if (marker !== null) {
+      scan.index.recordMarker(marker, base);
+      if (scan.index.aborted.length >= this.limits.aborted)
+        scan.fullAt = Math.min(scan.fullAt, base + 1);
+    } else if (base < scan.fullAt)
+      scan.index.recordBatch(batchProducerId(view, 0), base, this.#env.wall);
+  }
+}
+
+function stableEnd({ index, next, fullAt }: Scan): number {
+  return index.lastStable(Math.min(next, fullAt));
+}

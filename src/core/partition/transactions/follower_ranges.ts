@@ -1,0 +1,98 @@
+// A follower keeps no transaction state, and may store only part of the log. To serve read_committed
+// it requests stable ranges from the leader. A range stays true, so a late response is harmless.
+
+import { type Offset, offset, type Slot } from "../../../base/ids.ts";
+import { followerFetchIdleMs, retryIntervalMs } from "../../../base/limits.ts";
+import type { MessageOf } from "../../replication/replication.ts";
+import type { Environment } from "../environment.ts";
+import type { PeerChannel } from "../peer_channel.ts";
+import { overlapping, type StableRange } from "./transaction_index.ts";
+
+interface Followed {
+  /** Oldest first. */
+  readonly ranges: StableRange[];
+  /** When each outstanding request was sent, by start offset. */
+  readonly requests: Map<number, number>;
+  /** The highest values that a leader has reported, or -1. */
+  lastStable: number;
+  highWatermark: number;
+  receivedAt: number;
+  readAt: number;
+}
+
+/** A partition needs one for each consumer position. */
+const rangesPerPartitionMax = 8;
+
+export class FollowerRanges {
+  readonly #env: Environment;
+  readonly #peers: PeerChannel;
+  readonly #wake: (slot: Slot) => void;
+  readonly #followed = new Map<Slot, Followed>();
+
+  constructor(env: Environment, peers: PeerChannel, wake: (slot: Slot) => void) {
+    this.#env = env;
+    this.#peers = peers;
+    this.#wake = wake;
+  }
+
+  /** -1 until the leader has responded. */
+  lastStableOf(slot: Slot, highWatermark: Offset): number {
+    return Math.min(highWatermark, this.#followed.get(slot)?.lastStable ?? -1);
+  }
+
+  /** The range is empty while a request is in flight. The response wakes waiting fetches. */
+  find(slot: Slot, from: number, highWatermark: Offset): StableRange {
+    const { now, image } = this.#env;
+    const followed = this.#followed.get(slot) ?? this.#follow(slot);
+    followed.readAt = now;
+    const range = followed.ranges.findLast((each) => each.from <= from && from < each.to);
+    const mayHaveMore = from < followed.lastStable || highWatermark > followed.highWatermark;
+    const isStale = now - followed.receivedAt >= retryIntervalMs;
+    if ((isStale || (range === undefined && mayHaveMore)) && !followed.requests.has(from)) {
+      followed.requests.set(from, now);
+      this.#peers.send(image.leaderOf(slot), { kind: "stable-request", slot, from: offset(from) });
+    }
+    const lastStable = this.lastStableOf(slot, highWatermark);
+    const to = Math.min(range?.to ?? from, lastStable);
+    return { from, to, lastStable, aborted: overlapping(range?.aborted ?? [], from, to) };
+  }
+
+  #follow(slot: Slot): Followed {
+    const followed = {
+      ranges: [],
+      requests: new Map(),
+      lastStable: -1,
+      highWatermark: -1,
+      receivedAt: -Infinity,
+      readAt: 0,
+    };
+    this.#followed.set(slot, followed);
+    return followed;
+  }
+
+  onResponse(response: MessageOf<"stable-response">): void {
+    const { slot, from, to, lastStable, highWatermark } = response;
+    const followed = this.#followed.get(slot);
+    // The request stays outstanding, so that it is not repeated at once.
+    if (followed === undefined || lastStable < followed.lastStable) return;
+    followed.requests.delete(from);
+    followed.lastStable = lastStable;
+    followed.highWatermark = Math.max(followed.highWatermark, highWatermark);
+    followed.receivedAt = this.#env.now;
+    if (from < to && followed.ranges.push(response) > rangesPerPartitionMax)
+      followed.ranges.shift();
+    this.#wake(slot);
+  }
+
+  /** A fetch that still needs a lost response repeats the request when it is woken. */
+  tick(): void {
+    const { now } = this.#env;
+    for (const [slot, { requests, readAt }] of this.#followed) {
+      if (now - readAt >= followerFetchIdleMs) this.#followed.delete(slot);
+      const count = requests.size;
+      for (const [from, sentAt] of requests)
+        if (now - sentAt >= retryIntervalMs) requests.delete(from);
+      if (requests.size < count) this.#wake(slot);
+    }
+  }
+}

@@ -1,0 +1,132 @@
+// The open and the recently aborted transactions of one partition. It is a function of the log.
+//
+// In a producer snapshot it is a list of little-endian float64s: `abortedFrom`, the lengths of the
+// three lists, then three numbers per open transaction, last marker and aborted transaction.
+
+import { f64At } from "../../../base/arrays.ts";
+import type { AbortedRange } from "../../../base/chunk_tasks.ts";
+import type { Marker } from "../../../wire/markers.ts";
+
+/** Offsets [from, to) contain only transactions that have ended. Once true, that never changes. */
+export interface StableRange {
+  readonly from: number;
+  readonly to: number;
+  /** The partition's last stable offset, which is at or above `to`. */
+  readonly lastStable: number;
+  /** Every aborted transaction that overlaps the range, by marker offset (`lastOffset`). */
+  readonly aborted: readonly AbortedRange[];
+}
+
+const headerNumbers = 4;
+const entryNumbers = 3;
+
+/** Selects the transactions that overlap [from, to) from a list that is ordered by marker offset. */
+export function overlapping(
+  aborted: readonly AbortedRange[],
+  from: number,
+  to: number,
+): AbortedRange[] {
+  const first = aborted.findLastIndex(({ lastOffset }) => lastOffset < from) + 1;
+  return aborted.slice(first).filter(({ firstOffset }) => firstOffset < to);
+}
+
+export class TransactionIndex {
+  /** By producer id, in offset order. `startedAt` is Unix ms. */
+  readonly open = new Map<number, { readonly firstOffset: number; readonly startedAt: number }>();
+  /** By producer id. `timestamp` is -1 once a batch has followed the marker. */
+  readonly lastMarkers = new Map<
+    number,
+    { readonly coordinatorEpoch: number; timestamp: number }
+  >();
+  /** Ordered by marker offset. Complete for retained markers at or above `abortedFrom`. */
+  readonly aborted: AbortedRange[] = [];
+  abortedFrom = 0;
+  /** Transactions whose marker may not be committed yet, by marker offset. */
+  readonly #ending: { readonly firstOffset: number; readonly markerOffset: number }[] = [];
+
+  get isEmpty(): boolean {
+    return this.#entryCount === 0 && this.abortedFrom === 0;
+  }
+
+  get #entryCount(): number {
+    return this.open.size + this.lastMarkers.size + this.aborted.length;
+  }
+
+  recordBatch(producerId: number, baseOffset: number, wall: number): void {
+    if (this.open.has(producerId)) return;
+    this.open.set(producerId, { firstOffset: baseOffset, startedAt: Math.floor(wall) });
+    const marker = this.lastMarkers.get(producerId);
+    if (marker !== undefined) marker.timestamp = -1;
+  }
+
+  /** Ends the producer's open transaction, if it has one. */
+  recordMarker({ producerId, isCommit }: Marker, markerOffset: number): void {
+    const firstOffset = this.open.get(producerId)?.firstOffset;
+    if (firstOffset === undefined) return;
+    this.open.delete(producerId);
+    if (!isCommit) this.aborted.push({ producerId, firstOffset, lastOffset: markerOffset });
+  }
+
+  /** Call before recording an uncommitted marker: the next leader may not have it. */
+  holdUntilCommitted(producerId: number, markerOffset: number): void {
+    const firstOffset = this.open.get(producerId)?.firstOffset;
+    if (firstOffset !== undefined) this.#ending.push({ firstOffset, markerOffset });
+  }
+
+  onCommitted(highWatermark: number): void {
+    while ((this.#ending[0]?.markerOffset ?? Infinity) < highWatermark) this.#ending.shift();
+  }
+
+  /** The first offset of the oldest transaction without a committed marker, at most `highWatermark`. */
+  lastStable(highWatermark: number): number {
+    this.onCommitted(highWatermark);
+    let stable = Math.min(highWatermark, this.open.values().next().value?.firstOffset ?? Infinity);
+    for (const { firstOffset } of this.#ending) stable = Math.min(stable, firstOffset);
+    return stable;
+  }
+
+  /** Drops the aborted transactions that end below `tailStart`, and all but the last `countMax`. */
+  prune(tailStart: number, countMax: number): void {
+    const evicted = this.aborted.splice(0, this.aborted.length - countMax).at(-1);
+    if (evicted !== undefined) this.abortedFrom = evicted.lastOffset + 1;
+    while ((this.aborted[0]?.lastOffset ?? Infinity) < tailStart) this.aborted.shift();
+    if (this.abortedFrom <= tailStart) this.abortedFrom = 0;
+  }
+
+  get encodedBytes(): number {
+    return (headerNumbers + entryNumbers * this.#entryCount) * Float64Array.BYTES_PER_ELEMENT;
+  }
+
+  encode(): Uint8Array {
+    const { open, lastMarkers, aborted } = this;
+    const numbers = [this.abortedFrom, open.size, lastMarkers.size, aborted.length];
+    for (const [id, each] of open) numbers.push(id, each.firstOffset, each.startedAt);
+    for (const [id, each] of lastMarkers) numbers.push(id, each.coordinatorEpoch, each.timestamp);
+    for (const each of aborted) numbers.push(each.producerId, each.firstOffset, each.lastOffset);
+    return new Uint8Array(Float64Array.from(numbers).buffer);
+  }
+
+  /** Returns null if `bytes` is malformed. */
+  static decode(bytes: Uint8Array): TransactionIndex | null {
+    if (bytes.byteLength % Float64Array.BYTES_PER_ELEMENT !== 0) return null;
+    const numbers = new Float64Array(new Uint8Array(bytes).buffer);
+    if (numbers.length < headerNumbers || !numbers.every(Number.isSafeInteger)) return null;
+    const openEnd = headerNumbers + entryNumbers * f64At(numbers, 1);
+    const markersEnd = openEnd + entryNumbers * f64At(numbers, 2);
+    if (numbers.length !== markersEnd + entryNumbers * f64At(numbers, 3)) return null;
+    const index = new TransactionIndex();
+    index.abortedFrom = f64At(numbers, 0);
+    for (let at = headerNumbers; at < numbers.length; at += entryNumbers) {
+      const [id, first, second] = [
+        f64At(numbers, at),
+        f64At(numbers, at + 1),
+        f64At(numbers, at + 2),
+      ];
+      if (at < openEnd) index.open.set(id, { firstOffset: first, startedAt: second });
+      else if (at < markersEnd)
+        index.lastMarkers.set(id, { coordinatorEpoch: first, timestamp: second });
+      else index.aborted.push({ producerId: id, firstOffset: first, lastOffset: second });
+    }
+    return index;
+  }
+}
