@@ -5,7 +5,6 @@
 const ignoredConfigs: readonly (readonly [names: RegExp, reason: string])[] = [
   [/^log\.cleaner\.|compaction\.lag|cleanable|^delete\.retention/, "compaction is not supported"],
   [/^(log\.)?(remote|local)\.|\.tiered\./, "tiered storage is not supported"],
-  [/^transaction(al)?\./, "transactions are not supported"],
   [/^(group\.)?(consumer|share|streams)\.|deadletterqueue/, "only classic groups are supported"],
   [/\.threads|\.fetchers$|cached\.buffer/, "Pyralog sizes its own threads and buffers"],
   [/\.throttled\.|creation\.rate$/, "this kind of throttling is not supported"],

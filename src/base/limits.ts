@@ -122,27 +122,27 @@ export const frameOverheadBytes = 64 + 8;
 /** Characters of the client id or instance id that prefix a member id. */
 export const memberIdPrefixMax = 1024;
 assert((memberIdPrefixMax + 64) * 3 <= stringBytesMax, "a member id fits in a string");
-/** Requests waiting for a group shard to load. Further ones get a retriable error. */
-export const groupRequestsParkedMax = 10_000;
-/** Uncommitted batches per group shard. Further requests get a retriable error. */
-export const groupAppendsMax = 1024;
-/** Target size of a batch in `__consumer_offsets`. */
-export const groupBatchBytes = 256 * 1024;
+/** Requests waiting for a coordinator shard to load. Further ones get a retriable error. */
+export const coordinatorRequestsParkedMax = 10_000;
+/** Uncommitted batches per coordinator shard. Further requests get a retriable error. */
+export const coordinatorAppendsMax = 1024;
+/** Target size of a batch in a coordinator's topic. */
+export const coordinatorBatchBytes = 256 * 1024;
 /** One group metadata record, or the records of one OffsetCommit (1 MiB in Kafka). */
 export const groupMetadataBytesMax = 4 * 1024 * 1024;
-/** Size of each read while a group shard loads. */
-export const groupLoadBytes = 1024 * 1024;
-/** A shard's live records are rewritten once its log has grown by this and by their own size. */
-export const groupLogGrowthMax = 16 * 1024 * 1024;
+/** Size of each read while a coordinator shard loads. */
+export const coordinatorLoadBytes = 1024 * 1024;
+/** The `segment.bytes` of a coordinator's topic: how far a partition grows before it is compacted. */
+export const coordinatorSegmentBytes = 16 * 1024 * 1024;
 
 assert(
-  groupMetadataBytesMax + groupBatchBytes < segmentBytesMin / 2,
+  groupMetadataBytesMax + coordinatorBatchBytes < segmentBytesMin / 2,
   "a group's metadata fits in a batch",
 );
-/**
- * Segments that a group shard may keep from being recycled before its live records are rewritten.
- */
-export const groupLogSegmentsMax = 4;
+/** Estimated memory for the transactional ids that one node coordinates. Only new ids are rejected. */
+export const transactionMemoryBytesMax = 512 * 1024 * 1024;
+/** Estimated memory of one transaction, which also bounds its record: about 250,000 partitions. */
+export const transactionBytesMax = groupMetadataBytesMax;
 /** Entries in the `record_errors` of one partition. */
 export const recordErrorsMax = 10_000;
 /** Partitions that load producer state concurrently. Batches for further partitions wait. */

@@ -21,6 +21,11 @@ import { DeleteTopics } from "../../proto/kafka/20_delete_topics.ts";
 import { DeleteRecords } from "../../proto/kafka/21_delete_records.ts";
 import { InitProducerId } from "../../proto/kafka/22_init_producer_id.ts";
 import { OffsetForLeaderEpoch } from "../../proto/kafka/23_offset_for_leader_epoch.ts";
+import { AddPartitionsToTxn } from "../../proto/kafka/24_add_partitions_to_txn.ts";
+import { AddOffsetsToTxn } from "../../proto/kafka/25_add_offsets_to_txn.ts";
+import { EndTxn } from "../../proto/kafka/26_end_txn.ts";
+import { WriteTxnMarkers } from "../../proto/kafka/27_write_txn_markers.ts";
+import { TxnOffsetCommit } from "../../proto/kafka/28_txn_offset_commit.ts";
 import { DescribeConfigs } from "../../proto/kafka/32_describe_configs.ts";
 import { AlterConfigs } from "../../proto/kafka/33_alter_configs.ts";
 import { DescribeLogDirs } from "../../proto/kafka/35_describe_log_dirs.ts";
@@ -35,6 +40,8 @@ import { DescribeQuorum } from "../../proto/kafka/55_describe_quorum.ts";
 import { DescribeCluster } from "../../proto/kafka/60_describe_cluster.ts";
 import { DescribeProducers } from "../../proto/kafka/61_describe_producers.ts";
 import { UnregisterBroker } from "../../proto/kafka/64_unregister_broker.ts";
+import { DescribeTransactions } from "../../proto/kafka/65_describe_transactions.ts";
+import { ListTransactions } from "../../proto/kafka/66_list_transactions.ts";
 import { ListConfigResources } from "../../proto/kafka/74_list_config_resources.ts";
 import { DescribeTopicPartitions } from "../../proto/kafka/75_describe_topic_partitions.ts";
 import { DescribeCopysets } from "../../proto/kafka/1000_describe_copysets.ts";
@@ -61,6 +68,11 @@ export const apis = {
   DeleteRecords,
   InitProducerId,
   OffsetForLeaderEpoch,
+  AddPartitionsToTxn,
+  AddOffsetsToTxn,
+  EndTxn,
+  WriteTxnMarkers,
+  TxnOffsetCommit,
   DescribeConfigs,
   AlterConfigs,
   DescribeLogDirs,
@@ -75,6 +87,8 @@ export const apis = {
   DescribeCluster,
   DescribeProducers,
   UnregisterBroker,
+  DescribeTransactions,
+  ListTransactions,
   ListConfigResources,
   DescribeTopicPartitions,
   DescribeCopysets,

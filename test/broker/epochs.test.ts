@@ -67,7 +67,6 @@ describe("producer ids, epochs and deleted records", () => {
   });
 
   const rejected: readonly (readonly [string, Record<string, unknown>, number])[] = [
-    ["transactions are off", { transactionalId: "tx" }, ErrorCode.UNSUPPORTED_VERSION],
     ["an empty transactional id", { transactionalId: "" }, ErrorCode.INVALID_REQUEST],
     ["an id without epoch", { producerId: 5 }, ErrorCode.INVALID_REQUEST],
     ["an epoch without id", { producerEpoch: 5 }, ErrorCode.INVALID_REQUEST],

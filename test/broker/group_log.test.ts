@@ -1,5 +1,4 @@
-// A group shard's log on an in-memory node: loading, power failures, a full disk, limits and
-// rewrites.
+// A group shard's log on an in-memory node: loading, power failures, a full disk, and limits.
 
 import { describe, expect, test } from "bun:test";
 import type { JoinGroupResponse } from "../../proto/kafka/11_join_group.ts";
@@ -8,13 +7,11 @@ import type { OffsetFetchResponse } from "../../proto/kafka/09_offset_fetch.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { noTopicId } from "../../src/base/ids.ts";
 import {
-  groupAppendsMax,
-  groupBatchBytes,
-  groupLoadBytes,
-  groupLogGrowthMax,
-  groupLogSegmentsMax,
+  coordinatorAppendsMax,
+  coordinatorBatchBytes,
+  coordinatorLoadBytes,
   groupMetadataBytesMax,
-  groupRequestsParkedMax,
+  coordinatorRequestsParkedMax,
 } from "../../src/base/limits.ts";
 import type { Call } from "../../src/base/node_contract.ts";
 import { shardOf } from "../../src/core/coordinator/coordinator.ts";
@@ -90,7 +87,7 @@ describe("group log", () => {
     };
     for (let i = 0; i < 10; i += 1) again.tick(1_000);
     const events = again.logs.map(({ event }) => event);
-    expect(events).toContain("group-log-unreadable");
+    expect(events).toContain("coordinator-log-unreadable");
     expect(events).toContain("group-loaded");
   });
 
@@ -205,56 +202,6 @@ describe("group log", () => {
     expect(committedOffset(again)).toBe(5);
   });
 
-  test(
-    "a large log is rewritten and trimmed without changing the state",
-    () => {
-      const node = startCoordinator();
-      const { memberId, generationId } = joinAndSync(node);
-      const member = { memberId, generationIdOrMemberEpoch: generationId };
-      for (let i = 0; i < 500; i += 1)
-        commit(node, 9, i, { groupId: "g", partition: i % 3, ...member });
-      const slot = shardSlot(node);
-      const { partitions } = node.node.broker;
-      expect(partitions.logStartOf(slot) as number).toBe(0);
-      const metadata = "m".repeat(4_096);
-      const commits = Math.ceil(groupLogGrowthMax / 4_096) + 10;
-      for (let i = 0; i < commits; i += 1)
-        commit(node, 9, 10_000 + i, { partition: i % 3, metadata, ...member });
-      for (let i = 0; i < 5; i += 1) node.tick(10);
-      const start = partitions.logStartOf(slot) as number;
-      expect(start).toBeGreaterThan(commits - 20);
-      expect((partitions.endOf(slot) as number) - start).toBeLessThan(30);
-      const again = node.powerCut();
-      findCoordinator(again);
-      const last = 10_000 + commits - 1;
-      const shown = [0, 1, 2].map((partition) => committedOffset(again, "g", "t", partition) ?? -1);
-      expect(shown.sort()).toEqual([last - 2, last - 1, last]);
-      expect(describeGroup(again)).toMatchObject({ groupState: "Stable", members: [{ memberId }] });
-    },
-    longMs,
-  );
-
-  test("live records are rewritten when they pin old segments", () => {
-    const node = startCoordinator();
-    const { memberId, generationId } = joinAndSync(node);
-    commit(node, 9, 33, { memberId, generationIdOrMemberEpoch: generationId });
-    const slot = shardSlot(node);
-    const { broker } = node.node;
-    const before = broker.partitions.endOf(slot) as number;
-    // Simulate writes to other partitions. The shard reads only this counter.
-    broker.partitions.disk.appendedBytes +=
-      (groupLogSegmentsMax - 1) * broker.settings.segmentBytes;
-    for (let i = 0; i < 5; i += 1) node.tick(10);
-    expect(broker.partitions.logStartOf(slot) as number).toBe(0);
-    broker.partitions.disk.appendedBytes += 2 * broker.settings.segmentBytes;
-    for (let i = 0; i < 5; i += 1) node.tick(10);
-    expect(broker.partitions.logStartOf(slot) as number).toBe(before);
-    const again = node.powerCut();
-    findCoordinator(again);
-    expect(committedOffset(again, "g", "t", 0) as number).toBe(33);
-    expect(describeGroup(again)).toMatchObject({ groupState: "Stable", members: [{ memberId }] });
-  });
-
   test("COORDINATOR_NOT_AVAILABLE is returned while __consumer_offsets cannot be created", () => {
     const node = startNode({ "offsets.topic.replication.factor": "3" });
     for (let i = 0; i < 2; i += 1) {
@@ -273,7 +220,7 @@ describe("group log", () => {
     () => {
       const again = startCoordinatorWith(1).powerCut();
       const beat = { groupId: "g", generationId: 1, memberId: "m", groupInstanceId: null };
-      const calls = Array.from({ length: groupRequestsParkedMax + 1 }, () =>
+      const calls = Array.from({ length: coordinatorRequestsParkedMax + 1 }, () =>
         again.send("Heartbeat", 4, beat),
       );
       again.runUntilIdle();
@@ -297,7 +244,7 @@ describe("group log", () => {
       const node = startCoordinator();
       node.autoSync = false;
       const request = roundTripRequest("OffsetCommit", 9, commitRequest(node, 9, 1));
-      const calls = Array.from({ length: groupAppendsMax + 1 }, () =>
+      const calls = Array.from({ length: coordinatorAppendsMax + 1 }, () =>
         node.send("OffsetCommit", 9, request),
       );
       node.runUntilIdle();
@@ -314,7 +261,7 @@ describe("group log", () => {
     () => {
       const node = startCoordinator();
       const groupId = "long".repeat(8_000);
-      const count = Math.ceil(groupBatchBytes / groupId.length) + 4;
+      const count = Math.ceil(coordinatorBatchBytes / groupId.length) + 4;
       const partitions = Array.from({ length: count }, (_, at) => ({
         partitionIndex: at % 3,
         committedOffset: at,
@@ -329,7 +276,7 @@ describe("group log", () => {
       const before = node.store.staged;
       node.autoSync = false;
       const waiting = send(node, "OffsetCommit", 9, request);
-      expect(node.store.staged - before).toBeGreaterThan(groupBatchBytes);
+      expect(node.store.staged - before).toBeGreaterThan(coordinatorBatchBytes);
       expect(node.responseTo(waiting)).toBeUndefined();
       node.sync();
       node.runUntilIdle();
@@ -377,7 +324,9 @@ describe("group log", () => {
   test(
     "a large shard loads in several reads",
     () => {
-      const again = startCoordinatorWith(Math.ceil((2.5 * groupLoadBytes) / 4_096)).powerCut();
+      const again = startCoordinatorWith(
+        Math.ceil((2.5 * coordinatorLoadBytes) / 4_096),
+      ).powerCut();
       let reads = 0;
       const read = again.store.read.bind(again.store);
       again.store.read = (...of) => {
@@ -385,7 +334,7 @@ describe("group log", () => {
         return read(...of);
       };
       findCoordinator(again);
-      expect(committedOffset(again)).toBe(Math.ceil((2.5 * groupLoadBytes) / 4_096));
+      expect(committedOffset(again)).toBe(Math.ceil((2.5 * coordinatorLoadBytes) / 4_096));
       expect(reads).toBeGreaterThan(2);
     },
     longMs,

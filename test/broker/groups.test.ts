@@ -74,8 +74,6 @@ describe("finding the coordinator", () => {
   test("unsupported and unknown key types are rejected", () => {
     const node = startNode();
     const table: [number, number, number][] = [
-      [1, 1, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED],
-      [6, 1, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED],
       [5, 2, ErrorCode.INVALID_REQUEST],
       [6, 2, ErrorCode.UNSUPPORTED_VERSION],
       [3, 9, ErrorCode.INVALID_REQUEST],

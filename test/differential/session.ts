@@ -39,7 +39,7 @@ export interface Target {
 const responseTimeoutMs = 20_000;
 
 /** Fills in defaults and drops the fields that `version` lacks. */
-function complete(field: FieldSpec, version: number, value: unknown): unknown {
+export function complete(field: FieldSpec, version: number, value: unknown): unknown {
   if (value === undefined || !isPresent(field, version)) return defaultOf(field);
   if (value === null) return isNullable(field, version) ? null : defaultOf(field);
   if (Array.isArray(value)) return value.map((each) => complete(elementOf(field), version, each));

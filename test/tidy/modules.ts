@@ -46,6 +46,7 @@ const withoutEntryFile = new Set(["base", "proto", "wire"]);
 const extraEntryFiles = new Set([
   "src/core/broker/apis.ts",
   "src/core/coordinator/groups.ts",
+  "src/core/coordinator/transactions.ts",
   "src/server/config/config_report.ts",
   "src/server/start.ts",
 ]);
@@ -116,6 +117,8 @@ function checkImport(
   const isTest = path.endsWith(".test.ts");
   if (!spec.startsWith(".")) {
     if (spec === "bun:ffi" && module !== "storage") return "bun:ffi belongs to storage/";
+    // The regex engine is itself pure.
+    if (spec === "re2js" && path === "src/base/regex.ts") return null;
     const foreign = pure.has(module) && !isTest;
     return foreign ? `a pure module imports package '${spec}'; move it to server/` : null;
   }

@@ -19,6 +19,7 @@ import {
   OffsetCommitKey,
   OffsetCommitValue,
 } from "../../proto/records/consumer_offsets.ts";
+import { TransactionLogKey, TransactionLogValue } from "../../proto/records/transaction_state.ts";
 import {
   ConsumerProtocolAssignment,
   ConsumerProtocolSubscription,
@@ -32,6 +33,8 @@ export const allMessages: readonly AnyMessage[] = [
   OffsetCommitValue,
   GroupMetadataKey,
   GroupMetadataValue,
+  TransactionLogKey,
+  TransactionLogValue,
   ConsumerProtocolSubscription,
   ConsumerProtocolAssignment,
   Everything,

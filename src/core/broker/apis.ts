@@ -20,6 +20,11 @@ import { deleteTopics } from "./api/20_delete_topics.ts";
 import { deleteRecords } from "./api/21_delete_records.ts";
 import { initProducerId } from "./api/22_init_producer_id.ts";
 import { offsetForLeaderEpoch } from "./api/23_offset_for_leader_epoch.ts";
+import { addPartitionsToTxn } from "./api/24_add_partitions_to_txn.ts";
+import { addOffsetsToTxn } from "./api/25_add_offsets_to_txn.ts";
+import { endTxn } from "./api/26_end_txn.ts";
+import { writeTxnMarkers } from "./api/27_write_txn_markers.ts";
+import { txnOffsetCommit } from "./api/28_txn_offset_commit.ts";
 import { describeConfigs } from "./api/32_describe_configs.ts";
 import { alterConfigs } from "./api/33_alter_configs.ts";
 import { describeLogDirs } from "./api/35_describe_log_dirs.ts";
@@ -34,6 +39,8 @@ import { describeQuorum } from "./api/55_describe_quorum.ts";
 import { describeCluster } from "./api/60_describe_cluster.ts";
 import { describeProducers } from "./api/61_describe_producers.ts";
 import { unregisterBroker } from "./api/64_unregister_broker.ts";
+import { describeTransactions } from "./api/65_describe_transactions.ts";
+import { listTransactions } from "./api/66_list_transactions.ts";
 import { listConfigResources } from "./api/74_list_config_resources.ts";
 import { describeTopicPartitions } from "./api/75_describe_topic_partitions.ts";
 import { describeCopysets } from "./api/1000_describe_copysets.ts";
@@ -61,6 +68,11 @@ export const handlers: readonly ApiHandler[] = [
   deleteRecords,
   initProducerId,
   offsetForLeaderEpoch,
+  addPartitionsToTxn,
+  addOffsetsToTxn,
+  endTxn,
+  writeTxnMarkers,
+  txnOffsetCommit,
   describeConfigs,
   alterConfigs,
   describeLogDirs,
@@ -75,6 +87,8 @@ export const handlers: readonly ApiHandler[] = [
   describeCluster,
   describeProducers,
   unregisterBroker,
+  describeTransactions,
+  listTransactions,
   listConfigResources,
   describeTopicPartitions,
   describeCopysets,

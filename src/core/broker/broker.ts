@@ -1,5 +1,5 @@
 // The broker connects the Kafka API handlers (`api/NN_name.ts`) to the data node's components:
-// metadata, partition logs, fetches and the group coordinator. Handlers depend on `Broker`. The
+// metadata, partition logs, fetches and the coordinators. Handlers depend on `Broker`. The
 // components do not: each declares the interface that it needs.
 
 import { assert } from "../../base/assert.ts";
@@ -12,6 +12,7 @@ import type { Settings } from "../../base/settings.ts";
 import type { ApiName } from "../../wire/apis.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
 import { Groups } from "../coordinator/groups.ts";
+import { Transactions } from "../coordinator/transactions.ts";
 import { ClusterImage, type MetadataChange } from "../metadata/metadata.ts";
 import { type Environment, type PartitionListener, Partitions } from "../partition/partition.ts";
 import { type PartitionCounts, partitionCounts } from "./api/admin.ts";
@@ -21,7 +22,6 @@ import { MetadataBarrier } from "./metadata_barrier.ts";
 import { ProducerIds } from "./producer_ids.ts";
 import { TopicCounts } from "./topic_counts.ts";
 import { TransactionalBatches } from "./transactional_batches.ts";
-import { ErrorCode } from "../../base/error_code.ts";
 
 /** The handler of one Kafka API. ApiVersions advertises those registered in `apis.ts`. */
 export interface ApiHandler {
@@ -58,11 +58,7 @@ export class Broker implements Environment, PartitionListener {
   readonly partitions: Partitions = new Partitions(this, this);
   readonly fetches: Fetches;
   readonly groups: Groups;
-  /** There is no coordinator, so no transaction can include a partition. */
-  readonly transactions = {
-    verify: (_slot: Slot, _producer: object, _mode: string, then: (code: number) => void): void =>
-      then(ErrorCode.TRANSACTION_ABORTABLE),
-  };
+  readonly transactions: Transactions;
   readonly producerIds: ProducerIds = new ProducerIds(this);
   readonly metadataBarrier: MetadataBarrier = new MetadataBarrier(this);
   readonly topicCounts: TopicCounts;
@@ -87,6 +83,7 @@ export class Broker implements Environment, PartitionListener {
     this.topicCounts = new TopicCounts(this.image, this.partitions);
     this.fetches = new Fetches(this);
     this.groups = new Groups(this);
+    this.transactions = new Transactions(this);
   }
 
   /** The controller id for clients. Every node forwards admin requests, so each reports itself. */
@@ -126,6 +123,8 @@ export class Broker implements Environment, PartitionListener {
 
   end(): void {
     this.partitions.flush();
+    // Delivering a message to this node can queue further ones.
+    while (this.transactions.flush()) this.partitions.flush();
     this.#effects = null;
   }
 
@@ -149,6 +148,11 @@ export class Broker implements Environment, PartitionListener {
 
   onLeadershipLost(slot: Slot): void {
     this.groups.resign(slot);
+    this.transactions.resign(slot);
+  }
+
+  onTransactionMessage(from: NodeId, slot: Slot, body: Uint8Array): void {
+    this.transactions.receive(from, slot, body);
   }
 
   onPong(from: NodeId, request: number): void {
@@ -164,6 +168,7 @@ export class Broker implements Environment, PartitionListener {
     for (const request of this.expiring) if (request.deadline <= now) request.expire();
     this.fetches.tick(now);
     this.groups.tick(now);
+    this.transactions.tick(now);
   }
 
   #applyMetadata(batches: Uint8Array): void {

@@ -1,10 +1,9 @@
 import { expect, test } from "bun:test";
-import { Random } from "../../base/random.ts";
 import { none, noTopicId, offset, partitionIndex } from "../../base/ids.ts";
 import { groupsPerShardMax, pendingMembersPerGroupMax } from "../../base/limits.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { type GroupRecord, Shard, shardOf } from "./coordinator.ts";
-import { textOf, ShardFixture, testSettings } from "./group/fixture.ts";
+import { type GroupRecord, shardOf } from "./coordinator.ts";
+import { textOf, ShardFixture } from "./group/fixture.ts";
 
 /** A generous test timeout for busy machines. */
 const longMs = 120_000;
@@ -115,38 +114,6 @@ test("coordinator: a group tombstone keeps the group's offsets", () => {
     { groupId: "g", protocolType: "", state: "Empty" },
   ]);
   expect(fixture.committed()).toBe(3);
-});
-
-test("coordinator: live records reproduce the shard despite concurrent changes", () => {
-  const fixture = new ShardFixture();
-  for (let i = 0; i < 10; i += 1) fixture.log.push(commitRecord(`g${i}`, i));
-  fixture.reload();
-  const rewritten: GroupRecord[] = [];
-  let yielded = 0;
-  for (const record of fixture.shard.liveRecords()) {
-    rewritten.push(record);
-    yielded += 1;
-    // Concurrent commits and deletions are appended after the records yielded so far.
-    const concurrent: GroupRecord[] = [
-      commitRecord(`g${yielded}`, 100 + yielded),
-      {
-        kind: "offset-tombstone",
-        group: `g${9 - yielded}`,
-        topic: "t",
-        partition: partitionIndex(0),
-      },
-    ];
-    for (const each of yielded <= 4 ? concurrent : []) {
-      fixture.shard.apply(each);
-      rewritten.push(each);
-    }
-  }
-  const again = new Shard(testSettings, new Random([1, 1, 1, 1], 1), () => []);
-  for (const record of rewritten) again.apply(record);
-  const sorted = (shard: Shard): string[] =>
-    [...shard.liveRecords()].map((record) => JSON.stringify(record)).sort();
-  expect(sorted(again)).toEqual(sorted(fixture.shard));
-  expect(sorted(again).length).toBe(6);
 });
 
 test(

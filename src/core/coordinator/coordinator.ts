@@ -19,6 +19,7 @@ import { assert, assertNever } from "../../base/assert.ts";
 import type { PartitionIndex, TopicId } from "../../base/ids.ts";
 import { retentionOffsetsPerTick } from "../../base/limits.ts";
 import type { Random } from "../../base/random.ts";
+import type { Marker } from "../../wire/markers.ts";
 import { Deadlines } from "../../base/deadlines.ts";
 import {
   type GroupTimer,
@@ -62,6 +63,7 @@ import {
   resetSessionTimer,
 } from "./group/rebalance.ts";
 import type { CommittedOffset, GroupMetadata, GroupRecord } from "./group/records.ts";
+import { PendingOffsets } from "./group/pending_offsets.ts";
 import { metadataBytes, offsetBytes, timerBytes } from "./group/memory.ts";
 import {
   createGroup,
@@ -95,19 +97,8 @@ export type {
   GroupRecord,
 } from "./group/records.ts";
 export type { GroupSettings, SubscribedTopics } from "./group/state.ts";
-export { type Reply, Operation, Waiter } from "./group/operation.ts";
-
-/**
- * The group's `__consumer_offsets` partition, from the absolute value of Java's String.hashCode.
- */
-export function shardOf(groupId: string, partitions: number): number {
-  assert(partitions > 0, "partition count must be positive");
-  let hash = 0;
-  for (let at = 0; at < groupId.length; at += 1)
-    hash = (Math.imul(hash, 31) + groupId.charCodeAt(at)) | 0;
-  // The smallest int32 has no absolute value, and Kafka maps it to 0.
-  return (hash === -0x80000000 ? 0 : Math.abs(hash)) % partitions;
-}
+export { Operation, Waiter } from "./group/operation.ts";
+export { shardOf } from "./runtime/runtime.ts";
 
 export class Shard {
   readonly #state: ShardState;
@@ -124,21 +115,26 @@ export class Shard {
       subscribedTopics,
       timers: new Deadlines<GroupTimer>(),
       groups: new Map(),
+      pendingOffsets: new PendingOffsets(),
       bytes: 0,
     };
   }
 
   /** Estimated memory of the shard. */
   get bytes(): number {
-    return this.#state.bytes + this.#state.timers.size * timerBytes;
+    return (
+      this.#state.bytes + this.#state.pendingOffsets.bytes + this.#state.timers.size * timerBytes
+    );
   }
 
-  /** Applies one record, in log order. This is the only method that changes durable state. */
+  /** Applies one record, in log order. Only the `apply` methods change durable state. */
   apply(record: GroupRecord): void {
     switch (record.kind) {
       case "offset-commit":
+        this.#state.pendingOffsets.supersede(record);
         return this.#putOffset(record.group, record.topic, record.partition, record.value);
       case "offset-tombstone":
+        this.#state.pendingOffsets.delete(record);
         return this.#deleteOffset(record.group, record.topic, record.partition);
       case "group-metadata": {
         const group = this.#getOrCreateGroup(record.group);
@@ -158,6 +154,21 @@ export class Shard {
       default:
         assertNever(record);
     }
+  }
+
+  applyPending(record: GroupRecord, producerId: number): void {
+    assert(record.kind === "offset-commit", "only offset commits are transactional");
+    this.#state.pendingOffsets.add(record, producerId);
+  }
+
+  applyMarker({ producerId, isCommit }: Marker): void {
+    for (const record of this.#state.pendingOffsets.complete(producerId, isCommit))
+      this.#putOffset(record.group, record.topic, record.partition, record.value);
+  }
+
+  /** Whether an open transaction has committed an offset for the partition (KIP-447). */
+  hasPendingOffset(group: string, topic: string, partition: PartitionIndex): boolean {
+    return this.#state.pendingOffsets.has({ group, topic, partition });
   }
 
   /** Restores the groups' members after the whole log has been applied. */
@@ -251,10 +262,7 @@ export class Shard {
     this.#continueSweep(operation, this.#sweep);
   }
 
-  /**
-   * Yields records that reproduce the durable state, each current when it is yielded. Other records
-   * may be applied during the iteration if they are appended after those already yielded.
-   */
+  /** Yields records that reproduce the committed state, for comparing two shards. */
   *liveRecords(): Generator<GroupRecord> {
     for (const group of this.#state.groups.values()) {
       if (group.stored !== null)

@@ -35,6 +35,7 @@ export {
   validateStaticBrokerConfig,
   type SourcedValue,
   specsOf,
+  internalTopicLayout,
 } from "./configs/configs.ts";
 export {
   ClusterImage,

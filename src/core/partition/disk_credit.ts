@@ -9,8 +9,6 @@ export class DiskCredit {
   credit = 0;
   /** The log position that was written at the last progress report. */
   written = 0;
-  /** Bytes staged since this process started, including frame overhead. */
-  appendedBytes = 0;
 
   canStage(bytes: number): boolean {
     return this.isWritable && this.credit >= bytes + frameOverheadBytes;
@@ -20,7 +18,6 @@ export class DiskCredit {
   take(bytes: number, required = bytes): boolean {
     if (!this.canStage(required)) return false;
     this.credit -= bytes + frameOverheadBytes;
-    this.appendedBytes += bytes + frameOverheadBytes;
     return true;
   }
 }

@@ -59,7 +59,7 @@ import { StreamStates } from "./stream_states.ts";
 import { TimeLookups } from "./time_lookups.ts";
 import { PartitionTransactions } from "./transactions/transactions.ts";
 
-export type { Environment } from "./environment.ts";
+export { type Environment, logPartition } from "./environment.ts";
 export type { StableRange } from "./transactions/transaction_index.ts";
 
 /** Receives the outcome of one append, exactly once. */
@@ -75,6 +75,7 @@ export interface PartitionListener {
   onAppend(slot: Slot, records: number, bytes: number): void;
   onLeadershipLost(slot: Slot): void;
   onPong(from: NodeId, request: number): void;
+  onTransactionMessage(from: NodeId, slot: Slot, body: Uint8Array): void;
 }
 
 /** Receives a Kafka error code. */
@@ -296,6 +297,11 @@ export class Partitions {
     this.#peers.send(leader, { kind: "ping", slot, request });
   }
 
+  /** `slot` is the coordinator's partition. Delivery to another node is best effort. */
+  sendTransactionMessage(to: NodeId, slot: Slot, body: Uint8Array): void {
+    this.#peers.send(to, { kind: "transaction", slot, body });
+  }
+
   handle(input: PartitionInput): void {
     switch (input.kind) {
       case "appended":
@@ -349,6 +355,8 @@ export class Partitions {
       this.cleaner.onMessage(from, message);
       return this.chunks.io.onRequest(from, message);
     }
+    if (message.kind === "transaction")
+      return this.#listener.onTransactionMessage(from, message.slot, message.body);
     // The sender's metadata may be older or newer than this node's. The member buffers early batches
     // and high watermarks; all other requests are retried.
     const canBuffer = message.kind === "store" || message.kind === "release";

@@ -65,6 +65,7 @@ const kinds = [
   "chunk-stored",
   "stable-request",
   "stable-response",
+  "transaction",
 ] as const satisfies readonly AnyMessage["kind"][];
 
 const readResults = [
@@ -192,6 +193,8 @@ export function encodeMessage(message: AnyMessage, header: DataView): Uint8Array
       putEpochs(header, message.epoch, 0);
       header.setFloat64(at.base, message.at, true);
       return message.state;
+    case "transaction":
+      return message.body;
     case "snapshot-request":
     case "ping":
     case "pong":
@@ -363,6 +366,8 @@ export function decodeMessage(bytes: Uint8Array, slot: Slot): AnyMessage | null 
     }
     case "producer-snapshot":
       return { kind, slot, epoch, at: base, state: payload };
+    case "transaction":
+      return { kind, slot, body: payload };
     case "snapshot-request":
     case "ping":
     case "pong":

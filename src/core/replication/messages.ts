@@ -259,7 +259,15 @@ type PingMessage =
   | { readonly kind: "ping"; readonly slot: Slot; readonly request: number }
   | { readonly kind: "pong"; readonly slot: Slot; readonly request: number };
 
+/** To or from the transaction coordinator of `slot`; see proto/records/transaction_messages.ts. */
+interface CoordinatorMessage {
+  readonly kind: "transaction";
+  readonly slot: Slot;
+  readonly body: Uint8Array;
+}
+
 export type AnyMessage =
+  | CoordinatorMessage
   | PeerMessage
   | ProducerMessage
   | LookupMessage

@@ -113,6 +113,7 @@ const aliases: ReadonlyMap<string, string> = new Map([
 export const inheritedDefaults: ReadonlyMap<string, string> = new Map([
   ...aliases,
   ["kafka.offsets_topic_replication_factor", "replication.replication_factor"],
+  ["kafka.transaction_state_log_replication_factor", "replication.replication_factor"],
 ]);
 
 /** Describes a default that differs between a cluster and a single node; otherwise null. */
@@ -418,6 +419,10 @@ function validate(rawPath: Sections, kafka: ReadonlyMap<string, string>): void {
     [
       "kafka.offsets_topic_replication_factor",
       numberOf(kafka.get("offsets.topic.replication.factor") ?? "1"),
+    ],
+    [
+      "kafka.transaction_state_log_replication_factor",
+      numberOf(kafka.get("transaction.state.log.replication.factor") ?? "1"),
     ],
   ];
   for (const [name, count] of replicas) {

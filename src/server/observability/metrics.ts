@@ -86,6 +86,17 @@ function requestMetrics({ broker, counters, connections }: MetricSources): Metri
       "api",
       "error",
     ),
+    counter(
+      "transactions_total",
+      "Transactions completed by this node as their coordinator.",
+      () => Object.entries(broker.transactions.completed),
+      "outcome",
+    ),
+    gauge(
+      "transactions_prepared",
+      "Transactions that are decided and wait for a partition to commit its marker.",
+      () => broker.transactions.preparedCount,
+    ),
     counter("received_bytes_total", "Bytes received from Kafka clients.", () => counters.bytesIn),
     counter("fetched_bytes_total", "Record bytes fetched by clients.", perRole, "role"),
     counter(

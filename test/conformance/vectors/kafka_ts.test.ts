@@ -72,6 +72,7 @@ const forms: Forms = {
     "OffsetFetchResponse.topics.partitions.metadata": "committedMetadata",
     "OffsetFetchResponse.groups.topics.partitions.metadata": "committedMetadata",
     "ProduceResponse.topics.partitions.logAppendTimeMs": "logAppendTime",
+    "TxnOffsetCommitRequest.generationIdOrMemberEpoch": "generationId",
   },
 };
 

@@ -87,6 +87,16 @@ const forms: Forms = {
     "ProduceRequest.timeoutMs": "timeout",
     "SyncGroupRequest.assignments": "groupAssignment",
     "SyncGroupRequest.assignments.assignment": "memberAssignment",
+    "AddPartitionsToTxnRequest.v3AndBelowTransactionalId": "transactionalId",
+    "AddPartitionsToTxnRequest.v3AndBelowProducerId": "producerId",
+    "AddPartitionsToTxnRequest.v3AndBelowProducerEpoch": "producerEpoch",
+    "AddPartitionsToTxnRequest.v3AndBelowTopics": "topics",
+    "AddPartitionsToTxnRequest.v3AndBelowTopics.name": "topic",
+    "EndTxnRequest.committed": "transactionResult",
+    "TxnOffsetCommitRequest.topics.name": "topic",
+    "TxnOffsetCommitRequest.topics.partitions.partitionIndex": "partition",
+    "TxnOffsetCommitRequest.topics.partitions.committedOffset": "offset",
+    "TxnOffsetCommitRequest.topics.partitions.committedMetadata": "metadata",
   },
 };
 

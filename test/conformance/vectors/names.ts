@@ -20,6 +20,8 @@ export function kafkaClass(message: string): string {
   if (/^(OffsetCommit|GroupMetadata)(Key|Value)$/.test(message)) {
     return `org.apache.kafka.coordinator.group.generated.${message}`;
   }
+  if (message.startsWith("TransactionLog"))
+    return `org.apache.kafka.coordinator.transaction.generated.${message}`;
   const suffix = message.endsWith("Request") || message.endsWith("Response") ? "Data" : "";
   return `org.apache.kafka.common.message.${message}${suffix}`;
 }

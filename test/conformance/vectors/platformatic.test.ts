@@ -51,6 +51,8 @@ const forms: Forms = {
 
 /** The request fields in the order of the `createRequest` arguments. */
 const args: Readonly<Record<string, readonly string[]>> = {
+  AddOffsetsToTxn: ["transactionalId", "producerId", "producerEpoch", "groupId"],
+  AddPartitionsToTxn: ["transactions"],
   AlterConfigs: ["resources", "validateOnly"],
   AlterPartitionReassignments: ["timeoutMs", "allowReplicationFactorChange", "topics"],
   ApiVersions: ["clientSoftwareName", "clientSoftwareVersion"],
@@ -66,6 +68,8 @@ const args: Readonly<Record<string, readonly string[]>> = {
   DescribeProducers: ["topics"],
   DescribeQuorum: ["topics"],
   DescribeTopicPartitions: ["topics", "responsePartitionLimit", "cursor"],
+  DescribeTransactions: ["transactionalIds"],
+  EndTxn: ["transactionalId", "producerId", "producerEpoch", "committed"],
   Fetch: [
     "maxWaitMs",
     "minBytes",
@@ -96,6 +100,7 @@ const args: Readonly<Record<string, readonly string[]>> = {
   ListGroups: ["statesFilter", "typesFilter"],
   ListPartitionReassignments: ["timeoutMs", "topics"],
   ListOffsets: ["replicaId", "isolationLevel", "topics"],
+  ListTransactions: ["stateFilters", "producerIdFilters", "durationFilter"],
   Metadata: [
     "topics",
     "allowAutoTopicCreation",
@@ -115,6 +120,16 @@ const args: Readonly<Record<string, readonly string[]>> = {
     "protocolType",
     "protocolName",
     "assignments",
+  ],
+  TxnOffsetCommit: [
+    "transactionalId",
+    "groupId",
+    "producerId",
+    "producerEpoch",
+    "generationIdOrMemberEpoch",
+    "memberId",
+    "groupInstanceId",
+    "topics",
   ],
   UnregisterBroker: ["brokerId"],
 };

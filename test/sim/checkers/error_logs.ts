@@ -4,7 +4,7 @@ import type { Scenario } from "../scenario.ts";
 import type { Checker } from "../simulation.ts";
 
 /** Operations that fail during a fault and are retried. */
-const transientErrors = ["snapshot-failed", "group-log-unreadable"];
+const transientErrors = ["snapshot-failed", "coordinator-log-unreadable"];
 const possibleLossErrors = ["records-may-be-lost", "producers-incomplete"];
 
 export function checkErrorLogs(scenario: Scenario): Checker {

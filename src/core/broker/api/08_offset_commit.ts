@@ -25,10 +25,41 @@ const groupIdNotFoundSince = 9;
 type RequestTopic = OffsetCommitRequest["topics"][number];
 type CommitCall = Call<OffsetCommitRequest, OffsetCommitResponse>;
 type ErrorCodeLookup = (topic: number, partition: number) => number;
+/** `done` receives codes by topic and partition, or null and one code for all. */
+type Commit = (
+  topics: readonly CommitTopic[],
+  done: (code: number, codes: readonly (readonly number[])[] | null) => void,
+) => void;
 
 function handle(broker: Broker, call: CommitCall): void {
   const { request } = call;
-  const byId = call.version >= topicIdsSince;
+  const commit: Commit = (topics, done) => {
+    const fields = {
+      groupId: request.groupId,
+      generation: request.generationIdOrMemberEpoch,
+      memberId: request.memberId,
+      instanceId: request.groupInstanceId,
+      retentionMs: request.retentionTimeMs,
+      supportsGroupIdNotFound: call.version >= groupIdNotFoundSince,
+      topics,
+    };
+    broker.groups.execute(
+      request.groupId,
+      (shard, operation) => shard.commit(operation, fields),
+      done,
+    );
+  };
+  commitExisting(broker, call, call.version >= topicIdsSince, commit);
+}
+
+/** Rejects unknown partitions, passes the others to `commit`, and responds. */
+export function commitExisting(
+  broker: Broker,
+  call: Call<Pick<OffsetCommitRequest, "topics">, OffsetCommitResponse>,
+  byId: boolean,
+  commit: Commit,
+): void {
+  const { request } = call;
   // Only existing partitions go to the coordinator. `indexes` maps request topics to `existing`.
   const existing: CommitTopic[] = [];
   const errors: Map<PartitionIndex, number>[] = [];
@@ -42,19 +73,8 @@ function handle(broker: Broker, call: CommitCall): void {
   const reply = (codeOf: ErrorCodeLookup): void =>
     broker.reply(call, response(request.topics, errors, indexes, byId, codeOf));
   if (existing.length === 0) return reply(() => ErrorCode.NONE);
-  const commit = {
-    groupId: request.groupId,
-    generation: request.generationIdOrMemberEpoch,
-    memberId: request.memberId,
-    instanceId: request.groupInstanceId,
-    retentionMs: request.retentionTimeMs,
-    supportsGroupIdNotFound: call.version >= groupIdNotFoundSince,
-    topics: existing,
-  };
-  broker.groups.execute(
-    request.groupId,
-    (shard, operation) => shard.commit(operation, commit),
-    (code, codes) => reply((topic, partition) => codes?.[topic]?.[partition] ?? code),
+  commit(existing, (code, codes) =>
+    reply((topic, partition) => codes?.[topic]?.[partition] ?? code),
   );
 }
 

@@ -1,10 +1,10 @@
 // OffsetFetch (9), v1-10: returns committed offsets. Null topics means all topics (v2+). v8 batches
 // groups, v9 adds a member id and epoch that classic groups ignore, and v10 uses topic ids.
 // Repeated groups and partitions are returned once, because their metadata may be large. The
-// response waits until the commits that it shows are durable, so require_stable (v7+) has no effect
-// without transactions.
+// response waits until the commits that it shows are durable.
 //
-// Errors: coordinator errors per group, UNKNOWN_TOPIC_ID per partition. A partition without a
+// Errors: coordinator errors per group. Per partition: UNKNOWN_TOPIC_ID, and with require_stable
+// (v7+) UNSTABLE_OFFSET_COMMIT while a transaction has a pending offset. A partition without a
 // committed offset returns -1 and no error.
 
 import type {
@@ -43,18 +43,23 @@ interface GroupQuery {
   readonly groupId: string;
   /** Null: all topics. */
   readonly topics: readonly TopicQuery[] | null;
+  readonly requireStable: boolean;
 }
 
 function handle(broker: Broker, call: FetchCall): void {
   const { request, version } = call;
+  const { requireStable } = request;
   if (version < groupsSince) {
     const seen = new PartitionSet();
     const topics =
       request.topics?.map((topic) =>
         queryByName(broker, topic.name, distinct(seen, topic.name, topic.partitionIndexes)),
       ) ?? null;
-    return fetchGroup(broker, { groupId: request.groupId, topics }, false, (response) =>
-      broker.reply(call, singleGroupResponse(response, version)),
+    return fetchGroup(
+      broker,
+      { groupId: request.groupId, topics, requireStable },
+      false,
+      (response) => broker.reply(call, singleGroupResponse(response, version)),
     );
   }
   const byId = version >= topicIdsSince;
@@ -68,7 +73,7 @@ function handle(broker: Broker, call: FetchCall): void {
         ? queryById(broker, topic.topicId, distinct(seen, topic.topicId, topic.partitionIndexes))
         : queryByName(broker, topic.name, distinct(seen, topic.name, topic.partitionIndexes)),
     );
-    fetchGroup(broker, { groupId, topics: query ?? null }, byId, (response) => {
+    fetchGroup(broker, { groupId, topics: query ?? null, requireStable }, byId, (response) => {
       groups[at] = response;
       finishOne();
     });
@@ -116,28 +121,53 @@ function fetchGroup(
     groupId,
     (shard) =>
       topics === null
-        ? allOffsets(broker, shard, groupId, byId)
-        : topics.map((topic) => offsetsOf(shard, groupId, topic, byId)),
+        ? allOffsets(broker, shard, query, byId)
+        : topics.map((topic) => offsetsOf(shard, query, topic, byId)),
     (code, responses) =>
       done({ groupId, topics: responses ?? errorTopics(topics, byId, code), errorCode: code }),
   );
 }
 
-function offsetsOf(shard: Shard, groupId: string, query: TopicQuery, byId: boolean): TopicResponse {
+function offsetOf(
+  shard: Shard,
+  { groupId, requireStable }: GroupQuery,
+  topic: string,
+  partition: PartitionIndex,
+  found: CommittedOffset | null,
+): PartitionResponse {
+  return requireStable && shard.hasPendingOffset(groupId, topic, partition)
+    ? partitionResponse(partition, null, ErrorCode.UNSTABLE_OFFSET_COMMIT)
+    : partitionResponse(partition, found, ErrorCode.NONE);
+}
+
+function offsetsOf(
+  shard: Shard,
+  group: GroupQuery,
+  query: TopicQuery,
+  byId: boolean,
+): TopicResponse {
   const partitions = query.partitions.map((partition) =>
     query.isUnknown
       ? partitionResponse(partition, null, ErrorCode.UNKNOWN_TOPIC_ID)
-      : partitionResponse(
+      : offsetOf(
+          shard,
+          group,
+          query.name,
           partition,
-          shard.committed(groupId, query.name, query.topicId, partition),
-          ErrorCode.NONE,
+          shard.committed(group.groupId, query.name, query.topicId, partition),
         ),
   );
   return topicResponse(query.name, query.topicId, byId, partitions);
 }
 
 /** Deleted topics have no id, so versions that use topic ids omit them. */
-function allOffsets(broker: Broker, shard: Shard, groupId: string, byId: boolean): TopicResponse[] {
+function allOffsets(
+  broker: Broker,
+  shard: Shard,
+  group: GroupQuery,
+  byId: boolean,
+): TopicResponse[] {
+  const { groupId } = group;
   const responses: TopicResponse[] = [];
   for (const [name, committed] of shard.allCommitted(groupId)) {
     const topicId = broker.image.topicByName(name)?.id ?? noTopicId;
@@ -146,7 +176,7 @@ function allOffsets(broker: Broker, shard: Shard, groupId: string, byId: boolean
     for (const partition of committed.keys()) {
       // Skip offsets of a deleted topic that had the same name.
       const found = shard.committed(groupId, name, topicId, partition);
-      if (found !== null) partitions.push(partitionResponse(partition, found, ErrorCode.NONE));
+      if (found !== null) partitions.push(offsetOf(shard, group, name, partition, found));
     }
     if (partitions.length > 0) responses.push(topicResponse(name, topicId, byId, partitions));
   }

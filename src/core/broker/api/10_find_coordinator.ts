@@ -1,16 +1,15 @@
-// FindCoordinator (10), v0-6: returns a group's coordinator. v4+ batches keys. The first request
-// creates `__consumer_offsets` and waits for it. Transaction and share coordinators (key types 1
-// and 2) are not supported.
+// FindCoordinator (10), v0-6: returns the coordinator of a group or transactional id. v4+ batches
+// keys. The first request creates the coordinator's topic and waits for it.
 //
-// Errors per key: COORDINATOR_NOT_AVAILABLE, TRANSACTIONAL_ID_AUTHORIZATION_FAILED (type 1),
-// UNSUPPORTED_VERSION (type 2), INVALID_REQUEST (unknown type).
+// Errors per key: COORDINATOR_NOT_AVAILABLE, UNSUPPORTED_VERSION (share groups), INVALID_REQUEST
+// (unknown key type).
 
 import type {
   FindCoordinatorRequest,
   FindCoordinatorResponse,
 } from "../../../../proto/kafka/10_find_coordinator.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { none, nodeId, type NodeId, type None } from "../../../base/ids.ts";
+import { none, nodeId, type NodeId, type None, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
@@ -33,16 +32,13 @@ function handle(broker: Broker, call: FindCall): void {
     broker.reply(call, response(call.version, entries));
   const error = keyTypeError(call);
   if (error !== null) return reply(keys.map((key) => errorEntry(key, error.code, error.message)));
-  broker.groups.whenTopicExists((code) => {
+  const runtime = call.request.keyType === KeyType.group ? broker.groups : broker.transactions;
+  runtime.whenTopicExists((code) => {
     reply(
       keys.map((key) =>
         code === ErrorCode.NONE
-          ? find(broker, call, key)
-          : errorEntry(
-              key,
-              code,
-              "__consumer_offsets could not be created yet; see the broker log",
-            ),
+          ? find(broker, call, key, runtime.slotOf(key))
+          : errorEntry(key, code, `${runtime.topic} could not be created yet; see the broker log`),
       ),
     );
   });
@@ -51,13 +47,8 @@ function handle(broker: Broker, call: FindCall): void {
 function keyTypeError(call: FindCall): { readonly code: number; readonly message: string } | null {
   switch (call.request.keyType) {
     case KeyType.group:
-      return null;
     case KeyType.transaction:
-      // Clients treat UNSUPPORTED_VERSION here as transient and would retry forever.
-      return {
-        code: ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-        message: "this version has no transactions: remove transactional.id from the producer",
-      };
+      return null;
     case KeyType.share:
       if (call.version >= shareGroupsSince)
         return { code: ErrorCode.UNSUPPORTED_VERSION, message: "share groups are not enabled" };
@@ -68,15 +59,14 @@ function keyTypeError(call: FindCall): { readonly code: number; readonly message
   return { code: ErrorCode.INVALID_REQUEST, message: "unknown key type" };
 }
 
-/** The coordinator is the leader of the group's `__consumer_offsets` partition. */
-function find(broker: Broker, call: FindCall, key: string): Coordinator {
-  const slot = broker.groups.slotOf(key);
+/** The coordinator is the leader of the partition that stores the key. */
+function find(broker: Broker, call: FindCall, key: string, slot: Slot | undefined): Coordinator {
   const leader = slot === undefined ? undefined : broker.image.leaderOf(slot);
   if (leader === undefined)
     return errorEntry(
       key,
       ErrorCode.COORDINATOR_NOT_AVAILABLE,
-      "the group's __consumer_offsets partition has no leader",
+      "the coordinator's partition has no leader",
     );
   if (leader === broker.settings.nodeId)
     return coordinatorEntry(key, leader, call.host, call.port, ErrorCode.NONE, null);
@@ -85,7 +75,7 @@ function find(broker: Broker, call: FindCall, key: string): Coordinator {
     return errorEntry(
       key,
       ErrorCode.COORDINATOR_NOT_AVAILABLE,
-      "the group's __consumer_offsets partition has no leader",
+      "the coordinator's partition has no leader",
     );
   return coordinatorEntry(key, leader, node.host, node.port, ErrorCode.NONE, null);
 }

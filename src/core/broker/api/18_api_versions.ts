@@ -16,6 +16,11 @@ import { type Broker, defineHandler } from "../broker.ts";
 /** Valid client software names and versions (KIP-511). */
 const softwareName = /^[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?$/;
 const latestVersion = 5;
+/** Older Java clients throw on a feature whose minimum version is 0 (KAFKA-17011). */
+const featureLevelZeroSince = 4;
+
+/** Clients choose protocols by these levels (KIP-584). They cannot be changed. */
+const features = [{ name: "transaction.version", level: 2 }];
 
 function handle(broker: Broker, call: Call<ApiVersionsRequest, ApiVersionsResponse>): void {
   const { ranges } = broker;
@@ -28,7 +33,23 @@ function handle(broker: Broker, call: Call<ApiVersionsRequest, ApiVersionsRespon
       ),
     );
   }
-  broker.reply(call, response(validate(broker, call), ranges));
+  const code = validate(broker, call);
+  if (code !== ErrorCode.NONE) return broker.reply(call, response(code, ranges));
+  const supported = call.version >= featureLevelZeroSince ? features : [];
+  broker.reply(call, {
+    ...response(code, ranges),
+    supportedFeatures: supported.map(({ name, level }) => ({
+      name,
+      minVersion: 0,
+      maxVersion: level,
+    })),
+    finalizedFeaturesEpoch: Math.max(0, broker.image.index),
+    finalizedFeatures: features.map(({ name, level }) => ({
+      name,
+      minVersionLevel: level,
+      maxVersionLevel: level,
+    })),
+  });
 }
 
 function validate(broker: Broker, call: Call<ApiVersionsRequest, ApiVersionsResponse>): number {

@@ -1,8 +1,9 @@
-// InitProducerId (22), v0-5: allocates an id for an idempotent producer. As in Kafka, a request
-// without a transactional id always gets a new id with epoch 0. Transactions are not supported.
+// InitProducerId (22), v0-5: gives a producer its id and epoch. Without a transactional id, any node
+// returns a new id with epoch 0. With one, the coordinator fences the previous producer and aborts
+// its transaction.
 //
-// Errors: COORDINATOR_LOAD_IN_PROGRESS (allocating a block of ids timed out), UNSUPPORTED_VERSION
-// (transactional id), INVALID_REQUEST (only one of producer id and epoch).
+// Errors: coordinator errors, PRODUCER_FENCED, CONCURRENT_TRANSACTIONS, INVALID_TRANSACTION_TIMEOUT,
+// INVALID_REQUEST (empty transactional id, or only one of producer id and epoch).
 
 import type {
   InitProducerIdRequest,
@@ -12,17 +13,35 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { none, type None, type ProducerId } from "../../../base/ids.ts";
 import type { Call } from "../../../base/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
+import { downgradeFenced } from "./producer_fenced.ts";
 
 const noEpoch = -1;
+const producerFencedSince = 4;
 
 function handle(broker: Broker, call: Call<InitProducerIdRequest, InitProducerIdResponse>): void {
   const reply = (errorCode: number, producerId: ProducerId | None, producerEpoch: number): void => {
     broker.reply(call, { throttleTimeMs: 0, errorCode, producerId, producerEpoch });
   };
-  const { transactionalId, producerId, producerEpoch } = call.request;
+  const { transactionalId, producerId, producerEpoch, transactionTimeoutMs } = call.request;
   if (transactionalId === "") return reply(ErrorCode.INVALID_REQUEST, none, noEpoch);
-  if (transactionalId !== null) return reply(ErrorCode.UNSUPPORTED_VERSION, none, noEpoch);
   if (producerId < 0 !== producerEpoch < 0) return reply(ErrorCode.INVALID_REQUEST, none, noEpoch);
+  if (transactionalId !== null) {
+    const timeoutMsMax = broker.image.configs.brokerNumber("transaction.max.timeout.ms");
+    if (transactionTimeoutMs <= 0 || transactionTimeoutMs > timeoutMsMax)
+      return reply(ErrorCode.INVALID_TRANSACTION_TIMEOUT, none, noEpoch);
+    const producer = { transactionalId, producerId, producerEpoch };
+    return broker.transactions.submit(
+      transactionalId,
+      (shard, operation, unusedId) =>
+        shard.initProducer(operation, producer, transactionTimeoutMs, unusedId),
+      (code, transaction) =>
+        reply(
+          downgradeFenced(code, call.version, producerFencedSince),
+          transaction?.producerId ?? none,
+          transaction?.producerEpoch ?? noEpoch,
+        ),
+    );
+  }
   broker.producerIds.allocate((id) => {
     if (id === null) return reply(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, none, noEpoch);
     reply(ErrorCode.NONE, id, 0);

@@ -71,7 +71,7 @@ export function planDelete(state: ShardState, operation: Operation, groupId: str
   const group = state.groups.get(groupId);
   if (group === undefined) return ErrorCode.GROUP_ID_NOT_FOUND;
   if (group.state !== "Empty") return ErrorCode.NON_EMPTY_GROUP;
-  removeOffsets(group, operation.records);
+  removeOffsets(state, group, operation.records);
   removeGroup(state, operation, group);
   return ErrorCode.NONE;
 }

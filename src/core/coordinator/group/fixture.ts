@@ -10,12 +10,12 @@ import {
   type GroupSettings,
   type JoinResult,
   type JoinRequest,
-  type Reply,
   Shard,
   type SyncResult,
   Operation,
   Waiter,
 } from "../coordinator.ts";
+import type { Reply } from "../runtime/state_machine.ts";
 
 export const testSettings: GroupSettings = {
   sessionTimeoutMsMin: 6_000,

@@ -10,6 +10,7 @@ import {
   type TopicId,
 } from "../../../base/ids.ts";
 import { groupsPerShardMax } from "../../../base/limits.ts";
+import type { Producer } from "../runtime/state_machine.ts";
 import type { Group } from "./group.ts";
 import { memberOf, memberError } from "./join.ts";
 import { type CommittedOffset, type GroupRecord, recordBytes } from "./records.ts";
@@ -29,6 +30,8 @@ export interface CommitRequest {
   /** The request version supports GROUP_ID_NOT_FOUND. */
   readonly supportsGroupIdNotFound: boolean;
   readonly topics: readonly CommitTopic[];
+  /** Set by TxnOffsetCommit: the offsets stay pending until this producer's transaction ends. */
+  readonly producer?: Producer;
 }
 
 export interface CommitTopic {
@@ -86,7 +89,8 @@ export function planCommit(
   const bytes = records.reduce((sum, record) => sum + recordBytes(record), 0);
   if (bytes > state.settings.recordBytesMax)
     return codes.map((partitions) => partitions.fill(ErrorCode.INVALID_COMMIT_OFFSET_SIZE));
-  const offsets = state.groups.get(request.groupId)?.offsets;
+  // A pending offset does not replace the committed one yet.
+  const offsets = request.producer ? undefined : state.groups.get(request.groupId)?.offsets;
   let growth = 0;
   for (const { topic, partition, value } of records) {
     const previous = offsets?.get(topic)?.get(partition);
@@ -95,6 +99,7 @@ export function planCommit(
   if (!canGrow(state, operation, request.groupId, growth))
     return codes.map((partitions) => partitions.fill(ErrorCode.COORDINATOR_NOT_AVAILABLE));
   for (const record of records) operation.records.push(record);
+  operation.producer = request.producer ?? null;
   return codes;
 }
 
@@ -112,10 +117,14 @@ function validateCommit(state: ShardState, operation: Operation, request: Commit
       : ErrorCode.ILLEGAL_GENERATION;
   }
   if (generation < 0 && group.state === "Empty") return ErrorCode.NONE;
-  if (generation < 0 && memberId === "" && instanceId === null) return ErrorCode.UNKNOWN_MEMBER_ID;
+  // Producers older than KIP-447 do not know the consumer's membership.
+  const isTransactional = request.producer !== undefined;
+  if (generation < 0 && memberId === "" && instanceId === null)
+    return isTransactional ? ErrorCode.NONE : ErrorCode.UNKNOWN_MEMBER_ID;
   const code = memberError(group, memberId, instanceId);
   if (code !== ErrorCode.NONE) return code;
   if (generation !== group.generation) return ErrorCode.ILLEGAL_GENERATION;
+  if (isTransactional) return ErrorCode.NONE;
   if (group.state === "CompletingRebalance") return ErrorCode.REBALANCE_IN_PROGRESS;
   resetSessionTimer(state, operation, memberOf(group, memberId));
   return ErrorCode.NONE;
@@ -165,8 +174,9 @@ export function planOffsetDelete(
     if (group.isSubscribedTo(topic.name)) return ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC;
     const committed = group.offsets.get(topic.name);
     for (const partition of topic.partitions) {
-      if (committed?.has(partition))
-        operation.records.push(tombstone(group, topic.name, partition));
+      const record = tombstone(group, topic.name, partition);
+      if (committed?.has(partition) || state.pendingOffsets.has(record))
+        operation.records.push(record);
     }
     return ErrorCode.NONE;
   });
@@ -174,7 +184,9 @@ export function planOffsetDelete(
 }
 
 /** Adds a tombstone for each of the group's offsets. */
-export function removeOffsets(group: Group, records: GroupRecord[]): void {
+export function removeOffsets(state: ShardState, group: Group, records: GroupRecord[]): void {
+  for (const { topic, partition } of state.pendingOffsets.ofGroup(group.id))
+    records.push(tombstone(group, topic, partition));
   for (const [topic, partitions] of group.offsets) {
     for (const partition of partitions.keys()) records.push(tombstone(group, topic, partition));
   }
@@ -187,6 +199,9 @@ export function removeTopicOffsets(
   topic: string,
   topicId: TopicId,
 ): void {
+  for (const { group, partition, value } of state.pendingOffsets.all())
+    if (value.topicId === topicId)
+      operation.records.push({ kind: "offset-tombstone", group, topic, partition });
   for (const group of state.groups.values()) {
     const partitions = group.offsets.get(topic);
     if (partitions === undefined) continue;
@@ -205,6 +220,8 @@ export function removeTopicOffsets(
  * consumer group no longer subscribes to.
  */
 export function expireOffsets(state: ShardState, operation: Operation, group: Group): boolean {
+  // A tombstone would also delete the pending offset of its partition.
+  if (state.pendingOffsets.hasGroup(group.id)) return false;
   if (group.offsets.size === 0) return true;
   const since = retentionStart(group);
   if (since === "never") return false;
@@ -233,6 +250,10 @@ function retentionStart(group: Group): "commit" | "empty" | "never" {
   return hasKnownSubscriptions ? "commit" : "never";
 }
 
-function tombstone(group: Group, topic: string, partition: PartitionIndex): GroupRecord {
+function tombstone(
+  group: Group,
+  topic: string,
+  partition: PartitionIndex,
+): Extract<GroupRecord, { kind: "offset-tombstone" }> {
   return { kind: "offset-tombstone", group: group.id, topic, partition };
 }

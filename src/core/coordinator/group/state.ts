@@ -6,6 +6,7 @@ import { groupMemoryReserveBytes } from "../../../base/limits.ts";
 import { type GroupTimer, Group } from "./group.ts";
 import { groupBytes } from "./memory.ts";
 import { type GroupMetadata, recordBytes } from "./records.ts";
+import type { PendingOffsets } from "./pending_offsets.ts";
 import type { Operation } from "./operation.ts";
 
 export interface GroupSettings {
@@ -40,6 +41,7 @@ export interface ShardState {
   readonly subscribedTopics: SubscribedTopics;
   readonly timers: Deadlines<GroupTimer>;
   readonly groups: Map<string, Group>;
+  readonly pendingOffsets: PendingOffsets;
   /** Estimated memory of `groups`, without their timers. */
   bytes: number;
 }

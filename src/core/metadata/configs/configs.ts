@@ -375,6 +375,7 @@ function staticValues(settings: Settings): Map<string, string> {
     ["broker.id", String(settings.nodeId)],
     ["default.replication.factor", String(settings.replicationFactor)],
     ["offsets.topic.replication.factor", String(settings.replicationFactor)],
+    ["transaction.state.log.replication.factor", String(settings.replicationFactor)],
     ["min.insync.replicas", String(settings.writeQuorum)],
     ["pyralog.copyset.strategy", settings.copysetStrategy],
     ["pyralog.durability", settings.durability],
@@ -467,4 +468,16 @@ export function specsOf(resource: number): readonly ConfigSpec[] {
     default:
       return clientMetricsConfigs;
   }
+}
+
+/** The configured partition count and replication factor of an internal topic. */
+export function internalTopicLayout(
+  configs: Configs,
+  topic: string,
+): { readonly partitions: number; readonly replicationFactor: number } {
+  const prefix = topic === "__transaction_state" ? "transaction.state.log" : "offsets.topic";
+  return {
+    partitions: configs.brokerNumber(`${prefix}.num.partitions`),
+    replicationFactor: configs.brokerNumber(`${prefix}.replication.factor`),
+  };
 }

@@ -21,6 +21,7 @@ import {
 } from "../../../base/ids.ts";
 import { sealsPerCommandMax } from "../../../base/limits.ts";
 import type { Random } from "../../../base/random.ts";
+import { internalTopicLayout } from "../configs/configs.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { ConfigResource, type Configs, type TopicConfigs } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
@@ -353,13 +354,13 @@ export function expandInternalTopics(
   image: ClusterImage,
   nodes: readonly PlacementNode[],
 ): readonly MetadataRecord[] {
-  const replicas = image.configs.brokerNumber("offsets.topic.replication.factor");
   const active = nodes.filter(({ state }) => state === "active").map(({ node }) => node);
-  if (active.length < replicas) return [];
   const placed: PartitionName[] = [];
   const changes = new PartitionChanges();
   for (const topic of image.topics()) {
-    if (!topic.internal || topic.replicationFactor >= replicas) continue;
+    if (!topic.internal) continue;
+    const replicas = internalTopicLayout(image.configs, topic.name).replicationFactor;
+    if (topic.replicationFactor >= replicas || active.length < replicas) continue;
     for (const [i, each] of topic.slots.entries()) {
       const copyset = nodesetOf(image.placementOf(each as Slot).table); // proof: the image stores only valid slots
       const otherNodes = active.filter((node) => !copyset.includes(node));

@@ -1,37 +1,35 @@
-// The coordinator runtime for one partition of `__consumer_offsets`: loads its shard on first use,
-// runs operations on it, and keeps the log short.
+// One partition of a coordinator's topic: loads its shard on first use and runs operations on it.
+// Log compaction keeps the partition short.
 //
 // An operation's records are applied immediately and appended in the same order, so the shard
 // equals the log plus pending appends. Its responses wait until those are committed. Read-only
 // operations wait too, because they may have seen uncommitted state. If an append fails, the shard
 // is unloaded, waiting clients get a retriable error, and the next request loads it again.
 
-import { buildBatch, type NewRecord, readBatch } from "../../wire/records.ts";
-import { batchBytes } from "../../wire/batch.ts";
-import { isRejected } from "../../wire/rejection.ts";
-import { assert } from "../../base/assert.ts";
-import { ErrorCode } from "../../base/error_code.ts";
-import { type Offset, offset, type PartitionIndex, type Slot } from "../../base/ids.ts";
+import { buildBatch, type NewRecord, readBatch } from "../../../wire/records.ts";
+import { batchAttributes, batchBytes, batchProducerId } from "../../../wire/batch.ts";
+import { type Marker, readMarker } from "../../../wire/markers.ts";
+import { Attribute } from "../../../base/batch_summary.ts";
+import { isRejected } from "../../../wire/rejection.ts";
+import { assert } from "../../../base/assert.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { offset, type Slot } from "../../../base/ids.ts";
 import {
-  groupAppendsMax,
-  groupBatchBytes,
-  groupLoadBytes,
-  groupLogGrowthMax,
-  groupLogSegmentsMax,
-  groupRequestsParkedMax,
-} from "../../base/limits.ts";
-import type { ReadOutcome } from "../../base/node_contract.ts";
-import type { Random } from "../../base/random.ts";
+  coordinatorAppendsMax,
+  coordinatorBatchBytes,
+  coordinatorLoadBytes,
+  coordinatorRequestsParkedMax,
+} from "../../../base/limits.ts";
+import type { ReadOutcome } from "../../../base/node_contract.ts";
+import { type Environment, logPartition, type Partitions } from "../../partition/partition.ts";
 import {
-  type GroupRecord,
-  type GroupSettings,
+  type CoordinatorSpec,
+  type Plan,
   type Reply,
-  Shard,
-  Operation,
-} from "./coordinator.ts";
-import type { Environment, Partitions } from "../partition/partition.ts";
-import { recordBytes } from "./group/records.ts";
-import { decodeGroupRecord, encodeGroupRecord, subscribedTopics } from "./group_records.ts";
+  type ShardEvent,
+  ShardOperation,
+  type StateMachine,
+} from "./state_machine.ts";
 
 /** What a coordinator needs from its node: metadata, time and a partition log. */
 export interface CoordinatorHost extends Environment {
@@ -44,7 +42,10 @@ export interface CoordinatorHost extends Environment {
     | "endOf"
     | "checkAppend"
     | "append"
-    | "trim"
+    | "isOpen"
+    | "epochOf"
+    | "transactions"
+    | "sendTransactionMessage"
     | "reads"
     | "disk"
   >;
@@ -54,21 +55,13 @@ export interface CoordinatorHost extends Environment {
 interface Append {
   readonly batch: Uint8Array;
   readonly count: number;
+  readonly isTransactional: boolean;
   readonly replies: Reply[];
 }
 
-/** A rewrite of the live records. Once it is committed, the log below `from` can be trimmed. */
-interface Rewrite {
-  readonly from: Offset;
-  readonly records: Iterator<GroupRecord>;
-  bytes: number;
-  /** Every live record has been appended. */
-  complete: boolean;
-}
-
-interface Parked {
+interface Parked<S, R, E extends ShardEvent> {
   readonly waiter: Reply;
-  readonly plan: (shard: Shard, operation: Operation) => void;
+  readonly plan: Plan<S, R, E>;
 }
 
 /** How long a batch may wait to be appended (Kafka: offsets.commit.timeout.ms). */
@@ -76,8 +69,8 @@ const appendTimeoutMs = 5_000;
 /** Backoff before a failed load is retried in the background. */
 const loadRetryMs = 5_000;
 
-/** Maps a partition error to the code that group clients expect. */
-function coordinatorCode(code: number): number {
+/** Maps a partition error to the code that the clients of a coordinator expect. */
+export function coordinatorCode(code: number): number {
   switch (code) {
     case ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
     case ErrorCode.NOT_ENOUGH_REPLICAS:
@@ -91,19 +84,17 @@ function coordinatorCode(code: number): number {
   }
 }
 
-export class GroupLog {
+export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   readonly #host: CoordinatorHost;
   readonly slot: Slot;
-  readonly #partition: PartitionIndex;
-  readonly #settings: () => GroupSettings;
-  readonly #random: Random;
+  readonly #spec: CoordinatorSpec<S, R>;
 
   #state: "closed" | "loading" | "loaded" = "closed";
   /** Incremented by each load and unload. Callbacks from an older value are ignored. */
   #loadId = 0;
-  #shard: Shard | null = null;
+  #shard: S | null = null;
   /** Requests that arrived during the load. */
-  #parked: Parked[] = [];
+  #parked: Parked<S, R, E>[] = [];
   /** Every request that has no response yet. */
   readonly #waiting = new Set<Reply>();
   /** In log order. The first `#staged` have been appended to the partition. */
@@ -114,30 +105,19 @@ export class GroupLog {
   /** The next offset to load, and the log end offset when the load began. */
   #position = offset(0);
   #end = offset(0);
+  /** The end of the compacted prefix when the load began. */
+  #tailStart = offset(0);
   /** The load is waiting for the high watermark to reach the log end offset. */
   #awaitsCommit = false;
   #retryAt = 0;
-  /** Bytes appended since the last rewrite began, and the size of that rewrite. */
-  #bytesSinceRewrite = 0;
-  #liveBytes = 0;
-  /** The node's total appended bytes when the last rewrite or load began. */
-  #rewrittenAt = 0;
-  #rewrite: Rewrite | null = null;
 
-  constructor(
-    host: CoordinatorHost,
-    at: { readonly slot: Slot; readonly partition: PartitionIndex },
-    settings: () => GroupSettings,
-    random: Random,
-  ) {
+  constructor(host: CoordinatorHost, slot: Slot, spec: CoordinatorSpec<S, R>) {
     this.#host = host;
-    this.slot = at.slot;
-    this.#partition = at.partition;
-    this.#settings = settings;
-    this.#random = random;
+    this.slot = slot;
+    this.#spec = spec;
   }
 
-  /** Whether this node coordinates the shard's groups, or will once the partition is open. */
+  /** Whether this node coordinates the shard, or will once the partition is open. */
   get isLeader(): boolean {
     return this.#host.partitions.isLeader(this.slot);
   }
@@ -155,21 +135,36 @@ export class GroupLog {
     return this.#state === "loading";
   }
 
+  /** Whether the shard is loaded and everything applied to it has been appended to the partition. */
+  get isCaughtUp(): boolean {
+    return this.#state === "loaded" && this.#staged === this.#appends.length;
+  }
+
+  /** Whether a marker appended now reaches the shard in log order. An unloaded shard replays it. */
+  get canAppendMarker(): boolean {
+    return this.#state === "closed" || this.isCaughtUp;
+  }
+
+  onMarkerAppended(marker: Marker): void {
+    assert(this.canAppendMarker, "a marker follows all applied records");
+    this.#shard?.applyMarker?.(marker);
+  }
+
   /** Runs `plan` once the shard is loaded. The waiter always completes exactly once. */
-  run(waiter: Reply, plan: (shard: Shard, operation: Operation) => void): void {
+  run(waiter: Reply, plan: Plan<S, R, E>): void {
     if (this.#shard !== null && this.#state === "loaded") {
       this.#waiting.add(waiter);
       return this.#admit(this.#shard, waiter, plan);
     }
-    if (this.#parked.length >= groupRequestsParkedMax)
+    if (this.#parked.length >= coordinatorRequestsParkedMax)
       return waiter.deliver(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
     this.#waiting.add(waiter);
     this.#parked.push({ waiter, plan });
     if (this.#state === "closed") this.#load();
   }
 
-  #admit(shard: Shard, waiter: Reply, plan: (shard: Shard, operation: Operation) => void): void {
-    if (this.#appends.length < groupAppendsMax) return this.#execute(shard, plan);
+  #admit(shard: S, waiter: Reply, plan: Plan<S, R, E>): void {
+    if (this.#appends.length < coordinatorAppendsMax) return this.#execute(shard, plan);
     this.#complete(waiter, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS);
   }
 
@@ -187,40 +182,48 @@ export class GroupLog {
     if (this.#state === "loading" && this.#awaitsCommit) this.#readWhenCommitted(this.#loadId);
     if (this.#shard === null || this.#state !== "loaded") return;
     this.#execute(this.#shard, (shard, operation) => shard.tick(operation));
-    // Any operation may unload the shard. Offset expiry runs separately, so that a full disk
+    // Any operation may unload the shard. Expiry runs separately, so that a full disk
     // postpones only that.
     if (this.#shard?.sweepDue(this.#host.now))
       this.runInternal((shard, operation) => shard.sweep(operation));
-    if (this.#shard !== null) this.#continueRewrite(this.#shard);
     this.#stage();
   }
 
   /** Runs an operation that has no response. Does nothing unless the shard is loaded. */
-  runInternal(plan: (shard: Shard, operation: Operation) => void): void {
+  runInternal(plan: Plan<S, R, E>): void {
     if (this.#shard !== null && this.#state === "loaded") this.#execute(this.#shard, plan);
   }
 
-  #execute(shard: Shard, plan: (shard: Shard, operation: Operation) => void): void {
-    const operation = new Operation(this.#host.now, this.#host.wall);
+  #execute(shard: S, plan: Plan<S, R, E>): void {
+    const operation = new ShardOperation<R, E>(this.#host.now, this.#host.wall);
     plan(shard, operation);
-    for (const note of operation.events) {
-      const { event, group, generation, members, reason } = note;
-      this.#host.effects.log("info", event, { group, generation, members, reason });
-    }
+    for (const { event, ...fields } of operation.events)
+      this.#host.effects.log("info", event, { ...Object(fields) });
     if (
       !this.#host.partitions.disk.isWritable &&
       operation.records.length > 0 &&
-      operation.records.every(isOffset)
+      operation.records.every((record) => this.#spec.canDiscard(record))
     ) {
-      // Only these offsets are rejected, so the shard can stay loaded while the disk is full.
+      // Only these records are rejected, so the shard can stay loaded while the disk is full.
       for (const reply of operation.replies)
         this.#complete(reply, coordinatorCode(ErrorCode.KAFKA_STORAGE_ERROR));
       return;
     }
-    for (const record of operation.records) shard.apply(record);
-    this.#append(operation.records, operation.wall);
-    for (const reply of operation.replies) this.#completeWhenCommitted(reply);
+    const { records, producer, afterCommit, replies } = operation;
+    for (const record of records) this.#apply(shard, record, producer?.producerId ?? null);
+    if (records.length > 0) this.#append(operation);
+    for (const action of afterCommit) {
+      const reply: Reply = { deliver: (code) => (code === ErrorCode.NONE ? action() : undefined) };
+      this.#waiting.add(reply);
+      this.#completeWhenCommitted(reply);
+    }
+    for (const reply of replies) this.#completeWhenCommitted(reply);
     this.#stage();
+  }
+
+  #apply(shard: S, record: R, producerId: number | null): void {
+    if (producerId === null) shard.apply(record);
+    else shard.applyPending?.(record, producerId);
   }
 
   /** Completes the waiter once everything appended so far is committed. */
@@ -236,27 +239,28 @@ export class GroupLog {
     waiter.deliver(code);
   }
 
-  /** Splits the records into batches and queues them. Returns their size in bytes. */
-  #append(records: readonly GroupRecord[], wall: number): number {
+  /** Splits the records into batches and queues them. */
+  #append({ records, wall, producer }: ShardOperation<R, E>): void {
+    const isTransactional = producer !== null;
+    const options = isTransactional
+      ? { ...producer, baseSequence: 0, attributes: Attribute.transactional }
+      : {};
     let batch: NewRecord[] = [];
     let bytes = 0;
-    let total = 0;
     const close = (): void => {
-      const built = buildBatch(batch);
-      this.#appends.push({ batch: built, count: batch.length, replies: [] });
-      total += built.byteLength;
+      const built = buildBatch(batch, options);
+      this.#appends.push({ batch: built, count: batch.length, isTransactional, replies: [] });
       batch = [];
       bytes = 0;
     };
     for (const record of records) {
-      const encoded = encodeGroupRecord(record, wall);
+      const encoded = this.#spec.encode(record, wall);
       const size = (encoded.key?.byteLength ?? 0) + (encoded.value?.byteLength ?? 0);
-      if (batch.length > 0 && bytes + size > groupBatchBytes) close();
+      if (batch.length > 0 && bytes + size > coordinatorBatchBytes) close();
       batch.push(encoded);
       bytes += size;
     }
     if (batch.length > 0) close();
-    return total;
   }
 
   /** Appends as many queued batches as the partition accepts. */
@@ -268,12 +272,14 @@ export class GroupLog {
       const { partitions } = this.#host;
       if (partitions.checkAppend(this.slot, next.batch.byteLength) !== ErrorCode.NONE)
         return this.#onBlocked();
-      partitions.append(this.slot, next.batch, next.count, -1, {
+      const waiter = {
         committed: () => this.#onCommitted(loadId, ErrorCode.NONE),
         failed: () => this.#onCommitted(loadId, ErrorCode.NOT_LEADER_OR_FOLLOWER),
-      });
+      };
+      if (next.isTransactional)
+        partitions.transactions.append(this.slot, next.batch, next.count, waiter);
+      else partitions.append(this.slot, next.batch, next.count, -1, waiter);
       this.#staged += 1;
-      this.#bytesSinceRewrite += next.batch.byteLength;
       this.#blockedSince = this.#host.now;
     }
     this.#blockedSince = this.#host.now;
@@ -299,18 +305,18 @@ export class GroupLog {
   #unload(code: number): void {
     // Losing leadership is routine.
     if (code !== ErrorCode.NOT_LEADER_OR_FOLLOWER)
-      this.#host.effects.log("warn", "group-shard-unloaded", { partition: this.#partition, code });
+      logPartition(this.#host, this.slot, "warn", "coordinator-unloaded", { code });
     this.#loadId += 1;
     this.#state = "closed";
     this.#shard = null;
     this.#appends = [];
     this.#staged = 0;
-    this.#rewrite = null;
     this.#awaitsCommit = false;
     this.#parked = [];
     this.#retryAt = this.#host.now + loadRetryMs;
     const waiting = [...this.#waiting];
     this.#waiting.clear();
+    this.#spec.onUnload?.(this.slot);
     for (const waiter of waiting) waiter.deliver(coordinatorCode(code));
   }
 
@@ -332,41 +338,36 @@ export class GroupLog {
     this.#awaitsCommit = partitions.highWatermarkOf(this.slot) < this.#end;
     if (this.#awaitsCommit) return;
     this.#position = partitions.logStartOf(this.slot);
-    this.#bytesSinceRewrite = 0;
-    this.#liveBytes = 0;
-    this.#rewrittenAt = this.#host.partitions.disk.appendedBytes;
-    this.#readNext(loadId, new Shard(this.#settings(), this.#random, subscribedTopics));
+    this.#tailStart = this.#host.image.tailStartOf(this.slot);
+    this.#readNext(loadId, this.#spec.createShard(this.slot));
   }
 
-  #readNext(loadId: number, shard: Shard): void {
+  #readNext(loadId: number, shard: S): void {
     if (this.#position >= this.#end) return this.#finishLoad(shard);
     const part = {
       slot: this.slot,
       offset: this.#position,
       limit: this.#end,
-      bytesMax: groupLoadBytes,
+      bytesMax: coordinatorLoadBytes,
     };
-    this.#host.partitions.reads.read([part], groupLoadBytes, ([outcome]) => {
+    this.#host.partitions.reads.read([part], coordinatorLoadBytes, ([outcome]) => {
       if (loadId !== this.#loadId) return;
       assert(outcome !== undefined, "a read returns an outcome for each part");
       this.#onRead(loadId, shard, outcome);
     });
   }
 
-  #onRead(loadId: number, shard: Shard, outcome: ReadOutcome): void {
+  #onRead(loadId: number, shard: S, outcome: ReadOutcome): void {
+    // Compaction may have removed the tombstone or marker for a record that is already applied.
+    if (this.#host.image.tailStartOf(this.slot) !== this.#tailStart)
+      return this.#readWhenCommitted(loadId);
     switch (outcome.status) {
       case "ok":
         if (!this.#replay(shard, outcome.records)) return this.#failLoad();
         // An empty read means that nothing more is stored below the limit.
         this.#position = outcome.nextOffset > this.#position ? outcome.nextOffset : this.#end;
         return this.#readNext(loadId, shard);
-      case "out-of-range": {
-        // Trimmed during the read. Only superseded records are ever trimmed.
-        const start = this.#host.partitions.logStartOf(this.slot);
-        if (start <= this.#position) return this.#unload(ErrorCode.KAFKA_STORAGE_ERROR);
-        this.#position = start;
-        return this.#readNext(loadId, shard);
-      }
+      case "out-of-range":
       case "absent":
       case "corrupt":
       case "failed":
@@ -374,34 +375,39 @@ export class GroupLog {
     }
   }
 
-  /** Skipping the range could rewind a group's offsets, so the whole shard stays unavailable. */
+  /** Skipping the range would lose committed state, so the whole shard stays unavailable. */
   #failLoad(): void {
-    this.#host.effects.log("error", "group-log-unreadable", {
-      partition: this.#partition,
+    logPartition(this.#host, this.slot, "error", "coordinator-log-unreadable", {
       offset: this.#position,
     });
     this.#unload(ErrorCode.KAFKA_STORAGE_ERROR);
   }
 
   /** Returns false if the bytes cannot be decoded. */
-  #replay(shard: Shard, bytes: Uint8Array): boolean {
+  #replay(shard: S, bytes: Uint8Array): boolean {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-    for (let at = 0; at < bytes.byteLength; ) {
+    for (let at = 0; at < bytes.byteLength; at += batchBytes(view, at)) {
       const records = readBatch(bytes, at);
       if (isRejected(records)) return false;
-      for (const stored of records) {
-        const record = decodeGroupRecord(stored);
-        if (isRejected(record)) return false;
-        if (record !== null) shard.apply(record);
+      const marker = readMarker(bytes, at);
+      if (marker !== null) {
+        shard.applyMarker?.(marker);
+        continue;
       }
-      const size = batchBytes(view, at);
-      this.#bytesSinceRewrite += size;
-      at += size;
+      const isTransactional = (batchAttributes(view, at) & Attribute.transactional) !== 0;
+      for (const stored of records) {
+        const record = this.#spec.decode(stored);
+        if (isRejected(record)) return false;
+        // Compaction keeps only committed records, and eventually removes their markers.
+        const isPending = isTransactional && stored.offset >= this.#tailStart;
+        if (record !== null)
+          this.#apply(shard, record, isPending ? batchProducerId(view, at) : null);
+      }
     }
     return true;
   }
 
-  #finishLoad(shard: Shard): void {
+  #finishLoad(shard: S): void {
     this.#shard = shard;
     this.#state = "loaded";
     this.#blockedSince = this.#host.now;
@@ -414,58 +420,4 @@ export class GroupLog {
         this.#admit(shard, each.waiter, each.plan);
     }
   }
-
-  /**
-   * Whether the shard's log has grown by more than both the limit and its live size, or the node's
-   * log has advanced so far that a few live records pin otherwise unused segments.
-   */
-  get #isRewriteDue(): boolean {
-    if (this.#bytesSinceRewrite > Math.max(groupLogGrowthMax, this.#liveBytes)) return true;
-    const { partitions, settings } = this.#host;
-    const moved = partitions.disk.appendedBytes - this.#rewrittenAt;
-    if (moved <= groupLogSegmentsMax * settings.segmentBytes) return false;
-    return partitions.endOf(this.slot) > partitions.logStartOf(this.slot);
-  }
-
-  /** Appends one batch of live records per tick. The log below them is trimmed afterward. */
-  #continueRewrite(shard: Shard): void {
-    if (this.#staged < this.#appends.length || this.#appends.length > groupAppendsMax / 2) return;
-    if (this.#rewrite === null) {
-      if (!this.#isRewriteDue) return;
-      const from = this.#host.partitions.endOf(this.slot);
-      this.#rewrite = { from, records: shard.liveRecords(), bytes: 0, complete: false };
-      this.#bytesSinceRewrite = 0;
-      this.#rewrittenAt = this.#host.partitions.disk.appendedBytes;
-    }
-    const rewrite = this.#rewrite;
-    if (rewrite.complete) return;
-    const records: GroupRecord[] = [];
-    for (let bytes = 0; bytes < groupBatchBytes; ) {
-      const next = rewrite.records.next();
-      if (next.done === true) break;
-      records.push(next.value);
-      bytes += recordBytes(next.value);
-    }
-    if (records.length > 0) {
-      rewrite.bytes += this.#append(records, this.#host.wall);
-      return;
-    }
-    rewrite.complete = true;
-    const committed: Reply = {
-      deliver: (code) => (code === ErrorCode.NONE ? this.#finishRewrite(rewrite) : undefined),
-    };
-    this.#waiting.add(committed);
-    this.#completeWhenCommitted(committed);
-  }
-
-  #finishRewrite(rewrite: Rewrite): void {
-    this.#rewrite = null;
-    this.#liveBytes = rewrite.bytes;
-    this.#bytesSinceRewrite = Math.max(this.#bytesSinceRewrite - rewrite.bytes, 0);
-    this.#host.partitions.trim(this.slot, rewrite.from);
-  }
-}
-
-function isOffset(record: GroupRecord): boolean {
-  return record.kind === "offset-commit" || record.kind === "offset-tombstone";
 }

@@ -1,0 +1,88 @@
+// AddPartitionsToTxn (24), v0-5: adds partitions to a transaction, and starts it if necessary.
+// Producers send v0-3. Kafka brokers send v4+, which batches transactions and can also verify.
+//
+// Errors per partition: coordinator errors, UNKNOWN_TOPIC_OR_PARTITION (the other partitions get
+// OPERATION_NOT_ATTEMPTED), INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED, CONCURRENT_TRANSACTIONS,
+// TRANSACTION_ABORTABLE (verification failed), POLICY_VIOLATION (too many partitions).
+
+import type {
+  AddPartitionsToTxnRequest,
+  AddPartitionsToTxnResponse,
+} from "../../../../proto/kafka/24_add_partitions_to_txn.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { Call } from "../../../base/node_contract.ts";
+import { elementAt } from "../../../base/arrays.ts";
+import { countdown } from "../../coordinator/groups.ts";
+import { type Broker, defineHandler } from "../broker.ts";
+import { PartitionSet } from "./partition_set.ts";
+import { downgradeFenced } from "./producer_fenced.ts";
+
+const producerFencedSince = 2;
+const batchedSince = 4;
+
+type Entry = AddPartitionsToTxnRequest["transactions"][number];
+type Result = AddPartitionsToTxnResponse["resultsByTransaction"][number];
+
+function handle(
+  broker: Broker,
+  call: Call<AddPartitionsToTxnRequest, AddPartitionsToTxnResponse>,
+): void {
+  const { request, version } = call;
+  const empty = {
+    throttleTimeMs: 0,
+    errorCode: ErrorCode.NONE,
+    resultsByTransaction: [],
+    resultsByTopicV3AndBelow: [],
+  };
+  if (version < batchedSince) {
+    const entry = {
+      transactionalId: request.v3AndBelowTransactionalId,
+      producerId: request.v3AndBelowProducerId,
+      producerEpoch: request.v3AndBelowProducerEpoch,
+      verifyOnly: false,
+      topics: request.v3AndBelowTopics,
+    };
+    return add(broker, entry, version, ({ topicResults }) =>
+      broker.reply(call, { ...empty, resultsByTopicV3AndBelow: topicResults }),
+    );
+  }
+  const results: Result[] = [];
+  const finishOne = countdown(request.transactions.length, () =>
+    broker.reply(call, { ...empty, resultsByTransaction: results }),
+  );
+  for (const entry of request.transactions) {
+    add(broker, entry, version, (result) => {
+      results.push(result);
+      finishOne();
+    });
+  }
+}
+
+function add(broker: Broker, entry: Entry, version: number, done: (result: Result) => void): void {
+  const seen = new PartitionSet();
+  const partitions = entry.topics.flatMap(({ name, partitions: indexes }) =>
+    indexes
+      .filter((index) => seen.add(name, index))
+      .map((partition) => ({ topic: name, partition })),
+  );
+  const respond = (codes: readonly number[]): void => {
+    const byTopic = Map.groupBy(partitions.entries(), ([, { topic }]) => topic);
+    const topicResults = [...byTopic].map(([name, entries]) => ({
+      name,
+      resultsByPartition: entries.map(([i, { partition }]) => ({
+        partitionIndex: partition,
+        partitionErrorCode: downgradeFenced(elementAt(codes, i), version, producerFencedSince),
+      })),
+    }));
+    done({ transactionalId: entry.transactionalId, topicResults });
+  };
+  const errors = partitions.map(({ topic, partition }) =>
+    broker.image.topicByName(topic)?.slotOf(partition) === undefined
+      ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+      : ErrorCode.OPERATION_NOT_ATTEMPTED,
+  );
+  if (errors.includes(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)) respond(errors);
+  else broker.transactions.addPartitions(entry, partitions, entry.verifyOnly, respond);
+}
+
+export const addPartitionsToTxn = defineHandler("AddPartitionsToTxn", handle);

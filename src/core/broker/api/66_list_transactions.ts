@@ -1,0 +1,69 @@
+// ListTransactions (66), v0-2: the transactional ids that this node coordinates (KIP-664), filtered
+// by state, producer id, duration (v1) and a regular expression (v2).
+//
+// Errors: COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, INVALID_REGULAR_EXPRESSION
+// (malformed or too expensive).
+
+import type {
+  ListTransactionsRequest,
+  ListTransactionsResponse,
+} from "../../../../proto/kafka/66_list_transactions.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { Call } from "../../../base/node_contract.ts";
+import { compileRegex } from "../../../base/regex.ts";
+import { transactionStates } from "../../coordinator/transactions.ts";
+import { type Broker, defineHandler } from "../broker.ts";
+
+/** Kafka has two more states, which exist only during a transition. */
+const knownStates = new Set([...transactionStates, "Dead", "PrepareEpochFence"]);
+/** Bounds how long a pattern can occupy the data thread: its size times the length of all ids. */
+const matchStepsMax = 100_000_000;
+
+type Listing = ListTransactionsResponse["transactionStates"][number];
+
+function handle(
+  broker: Broker,
+  call: Call<ListTransactionsRequest, ListTransactionsResponse>,
+): void {
+  const { stateFilters, producerIdFilters, durationFilter, transactionalIdPattern } = call.request;
+  const states = new Set(stateFilters);
+  const producerIds = new Set(producerIdFilters);
+  const reply = (errorCode: number, listings: readonly Listing[]): void => {
+    const unknownStateFilters =
+      errorCode === ErrorCode.NONE ? [...states.difference(knownStates)] : [];
+    broker.reply(call, {
+      throttleTimeMs: 0,
+      errorCode,
+      unknownStateFilters,
+      transactionStates: listings,
+    });
+  };
+  const regex = transactionalIdPattern ? compileRegex(transactionalIdPattern) : null;
+  if (typeof regex === "string") return reply(ErrorCode.INVALID_REGULAR_EXPRESSION, []);
+  broker.transactions.executeOnAll(
+    (shard) => {
+      const listings: Listing[] = [];
+      for (const [transactionalId, { state, producerId, startedAt }] of shard.transactions) {
+        if (states.size > 0 && !states.has(state)) continue;
+        if (producerIds.size > 0 && !producerIds.has(producerId)) continue;
+        if (durationFilter >= 0 && broker.wall - startedAt <= durationFilter) continue;
+        listings.push({ transactionalId, producerId, transactionState: state });
+      }
+      return listings;
+    },
+    (code, results) => {
+      if (code !== ErrorCode.NONE) return reply(code, []);
+      const listings = results.flat();
+      if (regex === null) return reply(code, listings);
+      const characters = listings.reduce((sum, each) => sum + each.transactionalId.length, 0);
+      if (characters * regex.instructions > matchStepsMax)
+        return reply(ErrorCode.INVALID_REGULAR_EXPRESSION, []);
+      reply(
+        code,
+        listings.filter((each) => regex.matches(each.transactionalId)),
+      );
+    },
+  );
+}
+
+export const listTransactions = defineHandler("ListTransactions", handle);

@@ -1,0 +1,134 @@
+// The coordinator's side of the second phase: sends a prepared transaction's markers until each is
+// committed or its topic is deleted. One request carries all markers for one leader.
+
+import type { TransactionMessage } from "../../../../proto/records/transaction_messages.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { none, type PartitionIndex, type Slot, type TopicId } from "../../../base/ids.ts";
+import { logPartition } from "../../partition/partition.ts";
+import type { CoordinatorHost } from "../runtime/shard_log.ts";
+import { responseTimeoutMs, retryBackoffMs, send } from "./messages.ts";
+import type { Transaction } from "./records.ts";
+
+interface Target {
+  readonly slot: Slot;
+  readonly topicId: TopicId;
+  readonly partition: PartitionIndex;
+  /** The epoch named in the latest request. */
+  leaderEpoch: number;
+  /** Monotonic ms. */
+  retryAt: number;
+}
+
+interface Delivery {
+  readonly shard: Slot;
+  readonly message: Omit<TransactionMessage<"marker-request">, "partitions">;
+  readonly remaining: Map<Slot, Target>;
+  readonly done: () => void;
+}
+
+export class MarkerSender {
+  readonly #host: CoordinatorHost;
+  /** By request id. */
+  readonly #deliveries = new Map<number, Delivery>();
+  #lastId = 0;
+
+  constructor(host: CoordinatorHost) {
+    this.#host = host;
+  }
+
+  /** Transactions that wait for markers. */
+  get count(): number {
+    return this.#deliveries.size;
+  }
+
+  /** The Prepare record must be committed. Calls `done` unless the shard is canceled first. */
+  start(shard: Slot, transaction: Transaction, done: () => void): void {
+    const { image, partitions, settings } = this.#host;
+    const remaining = new Map<Slot, Target>();
+    for (const [name, indexes] of transaction.partitions) {
+      // A coordinator adds only partitions that it knows, so an unknown one has been deleted.
+      const topic = image.topicByName(name);
+      if (topic === undefined) continue;
+      for (const partition of indexes) {
+        const slot = topic.slotOf(partition);
+        if (slot !== undefined)
+          remaining.set(slot, {
+            slot,
+            topicId: topic.id,
+            partition,
+            leaderEpoch: none,
+            retryAt: 0,
+          });
+      }
+    }
+    this.#lastId += 1;
+    const message: Delivery["message"] = {
+      kind: "marker-request",
+      bootId: settings.bootId,
+      request: this.#lastId,
+      stateOffset: partitions.highWatermarkOf(shard),
+      coordinatorEpoch: partitions.epochOf(shard),
+      producerId: transaction.producerId,
+      producerEpoch: transaction.producerEpoch,
+      isCommit: transaction.state === "PrepareCommit",
+      transactionVersion: transaction.version,
+    };
+    const delivery = { shard, message, remaining, done };
+    this.#deliveries.set(message.request, delivery);
+    this.#advance(delivery);
+  }
+
+  /** The shard was unloaded. Its next load starts the deliveries again. */
+  cancel(shard: Slot): void {
+    for (const [id, delivery] of this.#deliveries)
+      if (delivery.shard === shard) this.#deliveries.delete(id);
+  }
+
+  tick(): void {
+    for (const delivery of this.#deliveries.values()) this.#advance(delivery);
+  }
+
+  onResponse(response: TransactionMessage<"marker-response">): void {
+    const delivery = this.#deliveries.get(response.request);
+    if (delivery?.message.bootId !== response.bootId) return;
+    for (const { topicId, partition, leaderEpoch, code } of response.partitions) {
+      const slot = this.#host.image.topicById(topicId)?.slotOf(partition);
+      const target = slot === undefined ? undefined : delivery.remaining.get(slot);
+      // A request to a newer epoch may still be in flight. If the old leader could accept the next
+      // transaction, its successor would not recognize that request as stale.
+      if (target?.leaderEpoch !== leaderEpoch) continue;
+      const isFenced =
+        code === ErrorCode.INVALID_PRODUCER_EPOCH ||
+        code === ErrorCode.TRANSACTION_COORDINATOR_FENCED;
+      // No retry can succeed. If this coordinator was deposed, it cannot commit its Complete record.
+      if (isFenced)
+        logPartition(this.#host, target.slot, "warn", "transaction-marker-fenced", {
+          producerId: delivery.message.producerId,
+          code,
+        });
+      if (code === ErrorCode.NONE || isFenced) delivery.remaining.delete(target.slot);
+      else target.retryAt = this.#host.now + retryBackoffMs;
+    }
+    this.#finishIfDone(delivery);
+  }
+
+  #advance(delivery: Delivery): void {
+    const { image, now } = this.#host;
+    const due: Target[] = [];
+    for (const [slot, target] of delivery.remaining) {
+      if (image.slotTopic(slot)?.id !== target.topicId) delivery.remaining.delete(slot);
+      else if (now >= target.retryAt || image.epochOf(slot) !== target.leaderEpoch) {
+        target.leaderEpoch = image.epochOf(slot);
+        target.retryAt = now + responseTimeoutMs;
+        due.push(target);
+      }
+    }
+    for (const [leader, partitions] of Map.groupBy(due, ({ slot }) => image.leaderOf(slot)))
+      send(this.#host, leader, delivery.shard, { ...delivery.message, partitions });
+    this.#finishIfDone(delivery);
+  }
+
+  #finishIfDone({ remaining, message, done }: Delivery): void {
+    if (remaining.size === 0 && this.#deliveries.delete(message.request)) done();
+  }
+}

@@ -1,0 +1,149 @@
+// Before a leader appends the first batch of a transaction, it has the coordinator verify or add the
+// partition (KIP-890). Otherwise no marker would follow, and the last stable offset would be stuck.
+// The partitions of one Produce request share one message.
+
+import type { TransactionMessage } from "../../../../proto/records/transaction_messages.ts";
+import { elementAt } from "../../../base/arrays.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { noTopicId, type Slot } from "../../../base/ids.ts";
+import type { CoordinatorHost } from "../runtime/shard_log.ts";
+import type { MessageOrder } from "./message_order.ts";
+import { responseTimeoutMs, retryBackoffMs, send } from "./messages.ts";
+import type { TransactionalProducer } from "./shard.ts";
+
+/** Long enough to hide a coordinator failover from the producer. */
+const verificationTimeoutMs = 5000;
+
+const retriableCodes = new Set<number>([
+  ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+  ErrorCode.COORDINATOR_NOT_AVAILABLE,
+  ErrorCode.NOT_COORDINATOR,
+]);
+
+interface Verification {
+  readonly id: number;
+  readonly shard: Slot;
+  readonly producer: TransactionalProducer;
+  readonly verifyOnly: boolean;
+  readonly waiters: {
+    readonly slot: Slot;
+    readonly leaderEpoch: number;
+    readonly then: (code: number) => void;
+  }[];
+  /** Monotonic ms. */
+  readonly deadline: number;
+  retryAt: number;
+  /** The coordinator's epoch when the request was last sent. */
+  coordinatorEpoch: number;
+}
+
+export class Verifier {
+  readonly #host: CoordinatorHost;
+  readonly #order: MessageOrder;
+  readonly #unsent: Verification[] = [];
+  /** By request id. */
+  readonly #inFlight = new Map<number, Verification>();
+  #lastId = 0;
+
+  constructor(host: CoordinatorHost, order: MessageOrder) {
+    this.#host = host;
+    this.#order = order;
+  }
+
+  start(
+    shard: Slot,
+    slot: Slot,
+    producer: TransactionalProducer,
+    verifyOnly: boolean,
+    then: (code: number) => void,
+  ): void {
+    const waiter = { slot, leaderEpoch: this.#host.partitions.epochOf(slot), then };
+    const last = this.#unsent.at(-1);
+    if (last?.verifyOnly === verifyOnly && isSameProducer(last.producer, producer))
+      return void last.waiters.push(waiter);
+    this.#lastId += 1;
+    const deadline = this.#host.now + verificationTimeoutMs;
+    this.#unsent.push({
+      id: this.#lastId,
+      shard,
+      producer,
+      verifyOnly,
+      waiters: [waiter],
+      deadline,
+      retryAt: 0,
+      coordinatorEpoch: 0,
+    });
+  }
+
+  /** Sends this step's requests. Returns false if there were none. */
+  flush(): boolean {
+    if (this.#unsent.length === 0) return false;
+    for (const verification of this.#unsent.splice(0)) this.#send(verification);
+    return true;
+  }
+
+  tick(): void {
+    const { image, now } = this.#host;
+    for (const verification of this.#inFlight.values()) {
+      const { deadline, retryAt, shard, coordinatorEpoch } = verification;
+      if (now >= deadline) this.#finish(verification, () => ErrorCode.COORDINATOR_NOT_AVAILABLE);
+      else if (now >= retryAt || image.epochOf(shard) !== coordinatorEpoch)
+        this.#send(verification);
+    }
+  }
+
+  onResponse({ bootId, request, stateOffset, codes }: TransactionMessage<"verify-response">): void {
+    const verification = this.#inFlight.get(request);
+    if (bootId !== this.#host.settings.bootId || verification?.waiters.length !== codes.length)
+      return;
+    const isStale =
+      codes.includes(ErrorCode.NONE) &&
+      !this.#order.admit("verification", verification.producer.producerId, stateOffset);
+    if (isStale || retriableCodes.has(elementAt(codes, 0)))
+      verification.retryAt = this.#host.now + retryBackoffMs;
+    else this.#finish(verification, (index) => elementAt(codes, index));
+  }
+
+  #send(verification: Verification): void {
+    const { image, now, settings } = this.#host;
+    const { id, shard, producer, verifyOnly, waiters } = verification;
+    verification.retryAt = now + responseTimeoutMs;
+    verification.coordinatorEpoch = image.epochOf(shard);
+    this.#inFlight.set(id, verification);
+    const partitions = waiters.map(({ slot }) => ({
+      topicId: image.slotTopic(slot)?.id ?? noTopicId,
+      partition: image.slotPartition(slot),
+    }));
+    // The coordinator cannot tell a deleted topic from one that it has not heard of yet.
+    if (partitions.some(({ topicId }) => topicId === noTopicId))
+      return this.#finish(verification, () => ErrorCode.COORDINATOR_NOT_AVAILABLE);
+    send(this.#host, image.leaderOf(shard), shard, {
+      ...producer,
+      kind: "verify-request",
+      bootId: settings.bootId,
+      request: id,
+      verifyOnly,
+      partitions,
+    });
+  }
+
+  #finish({ id, waiters }: Verification, codeOf: (index: number) => number): void {
+    const { partitions } = this.#host;
+    this.#inFlight.delete(id);
+    for (const [index, { slot, leaderEpoch, then }] of waiters.entries()) {
+      // Another leader may have written the transaction's marker in the meantime.
+      const isSameEpoch =
+        partitions.transactions.isReady(slot) && partitions.epochOf(slot) === leaderEpoch;
+      const code = isSameEpoch ? codeOf(index) : ErrorCode.NOT_LEADER_OR_FOLLOWER;
+      then(code === ErrorCode.PRODUCER_FENCED ? ErrorCode.INVALID_PRODUCER_EPOCH : code);
+    }
+  }
+}
+
+function isSameProducer(a: TransactionalProducer, b: TransactionalProducer): boolean {
+  return (
+    a.producerId === b.producerId &&
+    a.producerEpoch === b.producerEpoch &&
+    a.transactionalId === b.transactionalId
+  );
+}
