@@ -1,5 +1,6 @@
 // The benchmark cases, with the systems and workload shapes that each supports.
 
+import { benchCompaction } from "./cases/compaction.ts";
 import { benchCompression } from "./cases/compression.ts";
 import { benchCopyset } from "./cases/copyset.ts";
 import { benchDensity } from "./cases/density.ts";
@@ -45,6 +46,13 @@ export const cases: Readonly<Record<string, Case>> = {
     sides: ["kafka", "baseline"],
     shapes: ["C1", "C2", "C3", "C4", "C5", "C6"],
     ...{ vs: "kafka", defaultShapes: ["C1", "C2", "C3"], pairs: 5, nodes: 1 },
+  },
+  compaction: {
+    description: "cleaner MB per CPU-second, and produce p99 meanwhile: none, lz4, zstd (C4-C6)",
+    run: benchCompaction,
+    sides: ["kafka"],
+    shapes: ["C4", "C5", "C6"],
+    ...{ vs: "kafka", defaultShapes: ["C4"], pairs: 5 },
   },
   fetch: {
     description: "records/s and CPU of one consumer, and the tail cache hit rate",
