@@ -3,17 +3,19 @@
 
 /** Topic and broker config names with the reason that they are ignored. The first match wins. */
 const ignoredConfigs: readonly (readonly [names: RegExp, reason: string])[] = [
-  [/^log\.cleaner\.|compaction\.lag|cleanable|^delete\.retention/, "compaction is not supported"],
   [/^(log\.)?(remote|local)\.|\.tiered\./, "tiered storage is not supported"],
   [/^(group\.)?(consumer|share|streams)\.|deadletterqueue/, "only classic groups are supported"],
-  [/\.threads|\.fetchers$|cached\.buffer/, "Pyralog sizes its own threads and buffers"],
+  [
+    /\.threads|\.fetchers$|cached\.buffer|buffer\.load\.factor/,
+    "Pyralog sizes its own threads and buffers",
+  ],
   [/\.throttled\.|creation\.rate$/, "this kind of throttling is not supported"],
   [/^(cordoned|replica\.alter)\.log\.dirs/, "a node has one data directory"],
   [/^(metric\.reporters|config\.providers)$/, "Java plugins cannot be loaded"],
   [/^(log\.)?flush\./, "pyralog.durability controls fsync"],
   [/index\.interval/, "storage.index_interval controls the segment index"],
   [
-    /^log\.(roll|index)\.|^segment\.(ms|jitter|index)|preallocate$|delete\.delay/,
+    /^log\.(roll\.jitter|index)\.|^segment\.(jitter|index)|preallocate$|delete\.delay/,
     "segment files are shared by all partitions",
   ],
   [/^unclean\./, "a new leader always recovers the log from the replicas"],
@@ -26,8 +28,6 @@ export function ignoredReason(name: string): string | null {
 
 /** Returns a warning for the user who sets this config, or null if it works as in Kafka. */
 export function configWarning(name: string, value: string): string | null {
-  if (name.endsWith("cleanup.policy") && value.includes("compact"))
-    return `${name}: compaction is not supported, so only the delete policy frees space`;
   if (
     name === "max.connections.per.ip.overrides" &&
     /(^|,)[^:,]*[a-z][^:,]*:\d+\s*(,|$)/i.test(value)

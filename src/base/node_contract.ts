@@ -141,6 +141,12 @@ export interface DigestOutcome {
   readonly isConclusive: boolean;
 }
 
+/** Space in the node's segments: retained data, and what a merge can free. */
+export interface SegmentUsage {
+  readonly liveBytes: number;
+  readonly reclaimableBytes: number;
+}
+
 export type Input =
   /**
    * About every 10 ms. `now` is monotonic ms; `wall` is Unix ms, used only for timestamps and expiry.
@@ -281,6 +287,7 @@ export interface Effects {
    * finishes deletions that a full disk or a crash interrupted.
    */
   sweep(owns: (topic: TopicId, partition: PartitionIndex) => boolean): void;
+  segmentUsage(): SegmentUsage;
   /** Disk usage of an open stream, in bytes. Reflects a trim after a delay. */
   bytesOf(slot: Slot): number;
   /** Completed by `chunk-task-done`. */

@@ -243,6 +243,6 @@ export async function explain(
     ["write quorum", durable],
     ["epoch", `${placement.epoch}, led by node ${placement.epochLeader}`],
     ["batch", `offsets ${firstOffset} to ${lastOffset}`],
-    ["copyset", `${copyset + 1} of ${copysetCount}, chosen by offset ${firstOffset}`],
+    ["copyset", `${copyset + 1} of ${copysetCount}, chosen by offset ${placement.placementOffset}`],
   ]);
 }

@@ -2,12 +2,14 @@
 
 import {
   type Client,
+  type CompactionStatus,
   KafkaError,
   type PartitionId,
   type Reassignment,
   type PartitionSize,
   Time,
   type TopicMetadata,
+  type TopicStorage,
 } from "../client/client.ts";
 import { topicConfigWarning } from "../base/ineffective_configs.ts";
 import { nearest } from "../base/suggestion.ts";
@@ -195,11 +197,12 @@ async function describeExisting(client: Client, name: string, requested?: number
 export async function describe(target: Target, format: Format, name: string): Promise<void> {
   await withClient(target, async (client) => {
     const topic = await client.admin.topic(name);
-    const [offsets, sizes, configs, moves] = await Promise.all([
+    const [offsets, sizes, configs, moves, storage] = await Promise.all([
       fetchOffsetRanges(client, [topic]),
       client.admin.sizes(name),
       client.admin.topicConfigs(name),
       client.admin.reassignments(topic),
+      client.admin.storage(name),
     ]);
     const sizeOf = Map.groupBy(sizes, key);
     const unknown = { start: null, end: null };
@@ -216,25 +219,63 @@ export async function describe(target: Target, format: Format, name: string): Pr
       partitions,
       moves: moves.map(({ partition, from, to }) => ({ partition, from, to })),
       configs: Object.fromEntries(set.map((each) => [each.name, each.value])),
+      ...storage,
     };
     if (format === "table" || format === "wide") {
       printMessage(`${name} · id ${topic.topicId} · ${partitions.length} partitions`);
       for (const each of set) printMessage(`  ${each.name} = ${each.value ?? ""}`);
       for (const each of moves) printMessage(`  ${key(each)} is moving${formatMove(each)}`);
+      printStorage(name, storage);
     }
+    const isCompacted = storage.compaction.length > 0;
     const isUnreplicated = partitions.every(({ replicas }) => replicas.length < 2);
     await show(format, data, partitions, [
       { header: "PARTITION", value: ({ partition }) => partition },
       { header: "LEADER", value: ({ leader }) => (leader < 0 ? "none" : leader) },
       { header: "START", value: ({ start }) => start ?? "-" },
       { header: "END", value: ({ end }) => end ?? "-" },
-      { header: "RECORDS", value: ({ start, end }) => (end === null ? "-" : end - start) },
+      {
+        header: isCompacted ? "OFFSETS" : "RECORDS",
+        value: ({ start, end }) => (end === null ? "-" : end - start),
+      },
       { header: "SIZE", value: (row) => bytes(row.bytes) },
+      ...(isCompacted ? compactionColumns(storage) : []),
       { header: "EPOCH", value: ({ leaderEpoch }) => leaderEpoch, wide: true },
       { header: "REPLICAS", value: ({ replicas }) => replicas.join(","), wide: isUnreplicated },
       { header: "IN SYNC", value: ({ inSync }) => inSync.join(","), wide: isUnreplicated },
     ]);
   });
+}
+
+function printStorage(topic: string, { nodes, compaction }: TopicStorage): void {
+  for (const { node, topicBytes, liveBytes, reclaimableBytes } of nodes) {
+    const segments = `${bytes(liveBytes)} live, ${bytes(reclaimableBytes)} reclaimable`;
+    if (topicBytes > 0)
+      printMessage(
+        `  node ${node} stores ${bytes(topicBytes)} · segments of all topics: ${segments}`,
+      );
+  }
+  for (const { partition, error } of compaction)
+    if (error !== null) printMessage(`  compaction of ${topic}/${partition} failed: ${error}`);
+}
+
+function compactionColumns({ compaction }: TopicStorage) {
+  const byPartition = new Map(compaction.map((status) => [status.partition, status]));
+  const column = (header: string, format: (status: CompactionStatus) => string) => ({
+    header,
+    value({ partition }: { readonly partition: number }): string {
+      const status = byPartition.get(partition);
+      return status === undefined ? "-" : format(status);
+    },
+  });
+  return [
+    column("CLEAN", ({ cleanBytes }) => bytes(cleanBytes)),
+    column("DIRTY", ({ dirtyBytes }) => bytes(dirtyBytes)),
+    column("CLEANER", ({ progressPercent, error }) => {
+      if (progressPercent !== null) return `${progressPercent}%`;
+      return error === null ? "idle" : "failed";
+    }),
+  ];
 }
 
 function formatMove({ from, to }: Reassignment): string {

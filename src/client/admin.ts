@@ -4,6 +4,7 @@
 import { ErrorCode } from "../base/error_code.ts";
 import { none, offset as offsetId, partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
+import { combineStorage, type TopicStorage } from "../wire/topic_storage.ts";
 import { check, checkTopic, firstEntry } from "./responses.ts";
 import { tablesOf } from "./copysets.ts";
 import { KafkaError } from "./errors.ts";
@@ -345,6 +346,20 @@ export class Admin {
       );
     });
     return perNode.flat();
+  }
+
+  /**
+   * Returns a topic's disk usage and compaction state, from the nodes that are reachable. Both lists
+   * are empty for Apache Kafka.
+   */
+  async storage(topic: string): Promise<TopicStorage> {
+    await this.topic(topic);
+    const perNode = await this.#network.eachNode(async (connection, node) => {
+      if (!connection.supports(apis.DescribeStorage)) return [];
+      const version = connection.versionOf(apis.DescribeStorage);
+      return [{ node, ...(await connection.request(apis.DescribeStorage, version, { topic })) }];
+    });
+    return combineStorage(perNode.flat());
   }
 
   /** Returns the nodes that report a full disk. Unreachable nodes are omitted. */

@@ -13,6 +13,7 @@ import type { KafkaError } from "./errors.ts";
 import { Network } from "./network.ts";
 import { Producer, type ProducerOptions } from "./producer.ts";
 
+export type { CompactionStatus, TopicStorage } from "../wire/topic_storage.ts";
 export type {
   Admin,
   CreatedTopic,

@@ -23,7 +23,7 @@ import {
   readBytesMin,
   creditRequiredMax,
 } from "../base/limits.ts";
-import type { Call, Effects, Input, ReadPart } from "../base/node_contract.ts";
+import type { Call, Effects, Input, ReadPart, SegmentUsage } from "../base/node_contract.ts";
 import { DataNode } from "../core/node/node.ts";
 import type { Settings } from "../base/settings.ts";
 import type { ReplicaStore } from "./disk/replica_store.ts";
@@ -82,6 +82,7 @@ export type HostDisk = Pick<
   | "readHeaders"
   | "readProducerSnapshot"
   | "remove"
+  | "segmentUsage"
   | "setRetention"
   | "appendProducerSnapshot"
   | "sweep"
@@ -389,6 +390,10 @@ export class Host implements Effects {
 
   sweep(owns: (topic: TopicId, partition: PartitionIndex) => boolean): void {
     this.#disk.sweep(owns);
+  }
+
+  segmentUsage(): SegmentUsage {
+    return this.#disk.segmentUsage();
   }
 
   bytesOf(slot: Slot): number {

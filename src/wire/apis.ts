@@ -45,6 +45,7 @@ import { ListTransactions } from "../../proto/kafka/66_list_transactions.ts";
 import { ListConfigResources } from "../../proto/kafka/74_list_config_resources.ts";
 import { DescribeTopicPartitions } from "../../proto/kafka/75_describe_topic_partitions.ts";
 import { DescribeCopysets } from "../../proto/kafka/1000_describe_copysets.ts";
+import { DescribeStorage } from "../../proto/kafka/1001_describe_storage.ts";
 
 export type AnyApi = Api<Fields, Fields>;
 
@@ -92,6 +93,7 @@ export const apis = {
   ListConfigResources,
   DescribeTopicPartitions,
   DescribeCopysets,
+  DescribeStorage,
 } as const;
 export type ApiName = keyof typeof apis;
 

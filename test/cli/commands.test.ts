@@ -164,8 +164,8 @@ test("cli: a config without effect is accepted with a warning", async () => {
   const message = "pyralog.copyset.strategy has no effect until there are more nodes (1)";
   expect((await runOk(["topic", "create", "idle", "-c", strategy])).err).toContain(message);
   expect((await runOk(["topic", "config", "idle", "--set", strategy])).err).toContain(message);
-  const compacted = await runOk(["topic", "config", "idle", "--set", "cleanup.policy=compact"]);
-  expect(compacted.err).toContain("compaction is not supported");
+  const ignored = await runOk(["topic", "config", "idle", "--set", "flush.ms=1"]);
+  expect(ignored.err).toContain("flush.ms has no effect");
   const other = await runOk(["topic", "config", "idle", "--set", "retention.ms=5"]);
   expect(other.err).toBe("idle: retention.ms = 5\n");
 });

@@ -44,6 +44,7 @@ import { listTransactions } from "./api/66_list_transactions.ts";
 import { listConfigResources } from "./api/74_list_config_resources.ts";
 import { describeTopicPartitions } from "./api/75_describe_topic_partitions.ts";
 import { describeCopysets } from "./api/1000_describe_copysets.ts";
+import { describeStorage } from "./api/1001_describe_storage.ts";
 import type { ApiHandler, ApiRange } from "./broker.ts";
 
 export { type GatewayApis, gatewayApiKeys, handleGatewayApi } from "./api/gateway_apis.ts";
@@ -92,6 +93,7 @@ export const handlers: readonly ApiHandler[] = [
   listConfigResources,
   describeTopicPartitions,
   describeCopysets,
+  describeStorage,
 ];
 
 /**

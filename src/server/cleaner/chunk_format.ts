@@ -16,9 +16,8 @@ import type { LookupBy } from "../../base/node_contract.ts";
 import { nativeCrc32c } from "../../storage/storage.ts";
 import {
   batchBaseOffset,
-  batchBytes,
-  batchHeaderBytes,
-  batchLastOffsetDelta,
+  batchEndOffset,
+  batchesOf,
   batchMaxTimestamp,
   RecordCursor,
 } from "../../wire/batch.ts";
@@ -56,24 +55,6 @@ export function parseChunkFileName(name: string): ChunkName | null {
   };
 }
 
-/** Splits whole, consecutive batches. */
-export function splitBatches(bytes: Uint8Array): Uint8Array[] {
-  const view = viewOf(bytes);
-  const batches: Uint8Array[] = [];
-  for (let at = 0; at < bytes.length; ) {
-    const size = bytes.length - at < batchHeaderBytes ? 0 : batchBytes(view, at);
-    if (size < batchHeaderBytes || at + size > bytes.length)
-      throw new ChunkFailure("corrupt", "a record batch has an invalid length");
-    batches.push(bytes.subarray(at, at + size));
-    at += size;
-  }
-  return batches;
-}
-
-function endOffsetOf(header: DataView): number {
-  return batchBaseOffset(header, 0) + batchLastOffsetDelta(header, 0) + 1;
-}
-
 function indexChecksum(chunk: ChunkName, index: Uint8Array): number {
   const bytes = Buffer.concat([Buffer.from(chunkFileName(chunk)), index]);
   return nativeCrc32c(bytes, 0, bytes.length);
@@ -107,7 +88,7 @@ export class ChunkWriter {
   append(batch: Uint8Array): void {
     const header = viewOf(batch);
     assert(batchBaseOffset(header, 0) >= this.#endOffset, "a chunk's batches are in offset order");
-    this.#endOffset = endOffsetOf(header);
+    this.#endOffset = batchEndOffset(header, 0);
     this.#pendingMaxTimestamp = Math.max(this.#pendingMaxTimestamp, batchMaxTimestamp(header, 0));
     // A view would keep the whole input of its task in memory.
     this.#pending.push(new Uint8Array(batch));
@@ -203,8 +184,8 @@ export class ChunkReader {
       ...later.filter(({ start }) => start < first.end + bytesMax),
     ]);
     let [start, end] = [0, 0];
-    for (const batch of splitBatches(bytes)) {
-      if (end === start && endOffsetOf(viewOf(batch)) <= from) start += batch.length;
+    for (const batch of batchesOf(bytes)) {
+      if (end === start && batchEndOffset(viewOf(batch), 0) <= from) start += batch.length;
       else if (end > start && end - start + batch.length > bytesMax) break;
       end += batch.length;
     }
@@ -220,9 +201,9 @@ export class ChunkReader {
     let found: Uint8Array = noBytes;
     for (const block of blocks) {
       if (block.maxTimestamp < minimum) continue;
-      for (const batch of splitBatches(this.#readBlocks([block]))) {
+      for (const batch of batchesOf(this.#readBlocks([block]))) {
         const header = viewOf(batch);
-        if (endOffsetOf(header) <= from || batchMaxTimestamp(header, 0) < minimum) continue;
+        if (batchEndOffset(header, 0) <= from || batchMaxTimestamp(header, 0) < minimum) continue;
         const result = executeTask(
           { kind: "lookup", batch, by, value, from },
           decompressedBatchBytesMax,

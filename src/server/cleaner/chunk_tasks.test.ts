@@ -11,6 +11,7 @@ import { library, resolveLibrary } from "../../storage/storage.ts";
 import {
   batchBaseOffset,
   batchCodec,
+  batchesOf,
   batchHeaderBytes,
   batchLastOffsetDelta,
   batchMaxTimestamp,
@@ -27,7 +28,7 @@ import {
 } from "../../wire/records.ts";
 import { compressRecords, decompressRecords } from "../validation/compression.ts";
 import { ChunkDirectory } from "./chunk_files.ts";
-import { chunkFileName, splitBatches } from "./chunk_format.ts";
+import { chunkFileName } from "./chunk_format.ts";
 import { ChunkTasks } from "./chunk_tasks.ts";
 import { ChunkWorkers } from "./chunk_workers.ts";
 
@@ -61,7 +62,7 @@ function run<T extends ChunkTask>(task: T): ChunkResult & Pick<T, "kind"> {
 const read = (query: ChunkQuery): Uint8Array => run({ kind: "read", chunk, query }).bytes;
 const concat = (parts: Uint8Array[]): Uint8Array => new Uint8Array(Buffer.concat(parts));
 const baseOffsets = (bytes: Uint8Array): number[] =>
-  splitBatches(bytes).map((batch) => batchBaseOffset(viewOf(batch), 0));
+  [...batchesOf(bytes)].map((batch) => batchBaseOffset(viewOf(batch), 0));
 
 function clean(log: Uint8Array[], options: Partial<typeof beginPass> = {}) {
   const batches = concat(log);
@@ -75,7 +76,7 @@ function clean(log: Uint8Array[], options: Partial<typeof beginPass> = {}) {
 }
 
 function decode(bytes: Uint8Array): StoredRecord[] {
-  return splitBatches(bytes).flatMap(
+  return [...batchesOf(bytes)].flatMap(
     (batch) =>
       readRecords(
         batch,
@@ -141,7 +142,7 @@ test("cleaner: keeps exactly the latest record of each key, in every codec and w
         expected.findLast(({ key, value }) => key !== null && value === null)?.offset ?? -1,
       maxTimestamp: Math.max(-1, ...expected.map(({ timestamp }) => timestamp)),
     });
-    for (const batch of splitBatches(result.output)) {
+    for (const batch of batchesOf(result.output)) {
       const [header, records] = [viewOf(batch), decode(batch)];
       const base = batchBaseOffset(header, 0);
       const original = elementAt(log, (base - first) / 20);

@@ -3,7 +3,7 @@
 
 import { viewOf } from "../../base/arrays.ts";
 import type { ChunkName, ChunkQuery, ChunkResult, ChunkTask } from "../../base/chunk_tasks.ts";
-import { batchBaseOffset } from "../../wire/batch.ts";
+import { batchBaseOffset, batchesOf } from "../../wire/batch.ts";
 import type { ChunkFiles } from "./chunk_files.ts";
 import {
   ChunkFailure,
@@ -11,7 +11,6 @@ import {
   ChunkReader,
   ChunkWriter,
   parseChunkFileName,
-  splitBatches,
 } from "./chunk_format.ts";
 import { RecordFilter } from "./record_filter.ts";
 
@@ -128,7 +127,7 @@ export class ChunkTasks {
 
 function mapBatches({ records }: Pass, batches: Uint8Array): ChunkResult {
   let mappedBytes = 0;
-  for (const batch of splitBatches(batches)) {
+  for (const batch of batchesOf(batches)) {
     if (!records.map(batch)) break;
     mappedBytes += batch.length;
   }
@@ -139,7 +138,7 @@ function filterBatches({ records, writer }: Pass, batches: Uint8Array): ChunkRes
   let retainedBytes = 0;
   let lastTombstone = -1;
   const unreadable: number[] = [];
-  for (const batch of splitBatches(batches)) {
+  for (const batch of batchesOf(batches)) {
     const retained = records.filter(batch);
     if (retained === null) continue;
     writer.append(retained.batch);

@@ -11,7 +11,13 @@ import {
   type TopicId,
 } from "../../base/ids.ts";
 import { diskRequestsQueuedMax, concurrentLookupsMax } from "../../base/limits.ts";
-import type { Input, ReadOutcome, ReadPart, ReadStatus } from "../../base/node_contract.ts";
+import type {
+  Input,
+  ReadOutcome,
+  ReadPart,
+  ReadStatus,
+  SegmentUsage,
+} from "../../base/node_contract.ts";
 import {
   type Completion,
   CompletionKind,
@@ -255,6 +261,14 @@ export class Disk {
       if (!isOwned(topic, partition) && !this.#store.deleteStream(stream)) return;
     }
     this.#sweepFrom = page.next;
+  }
+
+  segmentUsage(): SegmentUsage {
+    const stats = this.#store.stats();
+    return {
+      liveBytes: stats["live_bytes"] ?? 0,
+      reclaimableBytes: stats["reclaimable_bytes"] ?? 0,
+    };
   }
 
   bytesOf(slot: Slot): number {

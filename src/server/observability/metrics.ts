@@ -59,7 +59,13 @@ function gauge(name: string, help: string, read: Read, ...labelNames: string[]):
 export function createRegistry(sources: MetricSources): Registry {
   const registry = new Registry();
   registry.registerMetric(sources.counters.requestDuration);
-  for (const group of [requestMetrics, clusterMetrics, storageMetrics, processMetrics])
+  for (const group of [
+    requestMetrics,
+    clusterMetrics,
+    storageMetrics,
+    cleanerMetrics,
+    processMetrics,
+  ])
     for (const metric of group(sources)) registry.registerMetric(metric);
   return registry;
 }
@@ -151,7 +157,10 @@ function clusterMetrics({ broker }: MetricSources): Metric[] {
 function storageMetrics({ broker, storeStats, partitionBytes }: MetricSources): Metric[] {
   const stat = (name: string) => () => storeStats()[name] ?? 0;
   const seconds = (name: string) => () => stat(name)() / 1e9;
-  const topicBytes = () => broker.topicCounts.diskBytes(partitionBytes);
+  const topicBytes = () =>
+    broker.topicCounts.diskBytes(
+      (slot) => partitionBytes(slot) + broker.partitions.chunks.bytesOf(slot),
+    );
   return [
     gauge("topic_disk_bytes", "Size of the retained records on this node.", topicBytes, "topic"),
     gauge("disk_writable", "1, or 0 while the disk is full.", () =>
@@ -198,6 +207,38 @@ function storageMetrics({ broker, storeStats, partitionBytes }: MetricSources): 
       stat("scrub_corruptions"),
     ),
     counter("scrub_errors_total", "Read errors during scrubbing.", stat("scrub_errors")),
+  ];
+}
+
+function cleanerMetrics({ broker }: MetricSources): Metric[] {
+  const { cleaner, chunks } = broker.partitions;
+  const { stats } = cleaner;
+  return [
+    gauge(
+      "cleaner_dirty_bytes",
+      "Estimated uncompacted bytes in the compacted partitions that this node leads.",
+      () => cleaner.backlog().dirtyBytes,
+    ),
+    gauge(
+      "cleaner_uncleanable_partitions",
+      "Partitions whose last compaction pass failed.",
+      () => cleaner.backlog().uncleanablePartitions,
+    ),
+    gauge("cleaner_progress_ratio", "Progress of the running pass, or 0.", () => cleaner.progress),
+    counter("cleaner_passes_total", "Committed compaction passes.", () => stats.passes),
+    counter("cleaner_failed_passes_total", "Failed compaction passes.", () => stats.failedPasses),
+    counter("cleaner_read_bytes_total", "Bytes read by the cleaner.", () => stats.readBytes),
+    counter(
+      "cleaner_written_bytes_total",
+      "Bytes that the cleaner kept.",
+      () => stats.writtenBytes,
+    ),
+    counter(
+      "cleaner_unreadable_batches_total",
+      "Batches that a pass could not decode and kept unchanged.",
+      () => stats.unreadableBatches,
+    ),
+    gauge("chunks_missing", "Chunks to copy from other replicas.", () => chunks.missingCount),
   ];
 }
 

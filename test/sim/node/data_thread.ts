@@ -19,6 +19,7 @@ import {
   type Effects,
   type Input,
   type ReadPart,
+  type SegmentUsage,
 } from "../../../src/base/node_contract.ts";
 import type { Settings } from "../../../src/base/settings.ts";
 import type { ClusterImage } from "../../../src/core/metadata/metadata.ts";
@@ -184,6 +185,10 @@ export class DataThread implements Effects {
       const [topic = "", partition] = key.split("/");
       return isAssigned(topicId(topic), partitionIndex(Number(partition)));
     });
+  }
+
+  segmentUsage(): SegmentUsage {
+    return { liveBytes: 0, reclaimableBytes: 0 }; // The simulated store has no segments.
   }
 
   bytesOf(slot: Slot): number {

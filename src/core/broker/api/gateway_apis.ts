@@ -28,10 +28,13 @@ export interface GatewayApis {
   /** Responds within the step. Null: unknown topic. */
   DescribeTopic: { request: { name: string }; response: Topic | null };
   ListTopics: { request: Record<string, never>; response: readonly Topic[] };
-  /** The leader epoch that wrote an offset. Null: unknown partition or offset. */
+  /**
+   * The leader epoch whose placement applies to the batch at an offset, and the offset that selects
+   * the copyset. A compacted batch is placed with its chunk. Null: unknown partition or offset.
+   */
   DescribeEpoch: {
     request: { topicId: TopicId; partition: number; offset: number };
-    response: EpochRecord | null;
+    response: (EpochRecord & { placementOffset: number }) | null;
   };
   DescribeNodes: {
     request: Record<string, never>;
@@ -63,8 +66,11 @@ const handlers: {
   DescribeEpoch(broker, call) {
     const { topicId, partition, offset } = call.request;
     const slot = broker.image.topicById(topicId)?.slotOf(partition);
-    const epoch = slot === undefined ? null : ownerOf(broker.image.epochsOf(slot), offset);
-    broker.reply(call, epoch ?? null);
+    if (slot === undefined) return broker.reply(call, null);
+    const chunk = broker.image.prefixOf(slot).chunks.find(({ end }) => end > offset);
+    const placementOffset = chunk === undefined ? offset : chunk.end - 1;
+    const epoch = ownerOf(broker.image.epochsOf(slot), placementOffset);
+    broker.reply(call, epoch ? { ...epoch, placementOffset } : null);
   },
   DescribeNodes(broker, call) {
     const { topicCount, partitionCount, index: metadataIndex } = broker.image;

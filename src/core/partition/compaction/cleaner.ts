@@ -117,6 +117,11 @@ export class Cleaner implements PassHost {
     return { dirtyBytes, progress, error: led.error };
   }
 
+  /** From 0 to 1; 0 if no pass is running. */
+  get progress(): number {
+    return this.#pass?.progress ?? 0;
+  }
+
   /** Sums `describe` over all partitions. */
   backlog(): { dirtyBytes: number; uncleanablePartitions: number } {
     const all = [...this.#led.keys()].flatMap((slot) => this.describe(slot) ?? []);

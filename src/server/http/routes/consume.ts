@@ -115,6 +115,20 @@ export function recordNotFound({ topic, partition, offset }: Static<typeof recor
   );
 }
 
+/** Throws `not-found` unless a record has exactly this offset. */
+export async function fetchRecord(
+  session: Session,
+  request: Request,
+  params: Static<typeof recordParams>,
+): Promise<StoredRecord> {
+  const topic = session.topic(params.topic);
+  const partition = partitionOf(topic, params.partition);
+  const poll = new Poll(session, topic, new Map([[partition, params.offset]]), 1, true);
+  const record = (await fetchPage(poll, request, 1, 0))[0]?.[1];
+  if (record?.offset !== params.offset) throw recordNotFound(params);
+  return record;
+}
+
 async function getRecord(
   session: Session,
   request: Request,
@@ -124,9 +138,7 @@ async function getRecord(
   const topic = session.topic(params.topic);
   const partition = partitionOf(topic, params.partition);
   const mediaType = negotiate(request, recordMediaTypes);
-  const poll = new Poll(session, topic, new Map([[partition, params.offset]]), 1, true);
-  const record = (await fetchPage(poll, request, 1, 0))[0]?.[1];
-  if (record?.offset !== params.offset) throw recordNotFound(params);
+  const record = await fetchRecord(session, request, params);
   const { keyFormat = "auto", valueFormat = "auto" } = formats;
   const etag = `"${topic.id}-${partition}-${record.offset}-${mediaType === binary ? "bytes" : keyFormat + valueFormat}"`;
   // Caches must revalidate, because the topic can be deleted and re-created under the same name.

@@ -3,7 +3,12 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { memberAt, copysetIndex, copysetCount } from "../../../base/copyset.ts";
-import { batchBaseOffset, batchHeaderBytes, batchLastOffsetDelta } from "../../../wire/batch.ts";
+import {
+  batchBaseOffset,
+  batchHeaderBytes,
+  batchLastOffsetDelta,
+  batchRecordsCount,
+} from "../../../wire/batch.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Poll } from "../../gateway/poll.ts";
 import { partitionOf, type Session } from "../../gateway/session.ts";
@@ -16,7 +21,7 @@ import {
   recordParams,
   responseSchema,
 } from "../schemas.ts";
-import { recordNotFound } from "./consume.ts";
+import { fetchRecord, recordNotFound } from "./consume.ts";
 
 const placementSchema = Type.Object({
   ...recordParams.properties,
@@ -25,10 +30,12 @@ const placementSchema = Type.Object({
   writeQuorum: Type.Integer({ description: "Durable replicas required to commit it." }),
   epoch: Type.Integer({ description: "The leader epoch in which it was written." }),
   epochLeader: nodeSchema,
-  firstOffset: Type.Integer({
-    description: "Base offset of its batch, which selects the copyset.",
-  }),
+  firstOffset: Type.Integer({ description: "Base offset of its batch." }),
   lastOffset: Type.Integer({ description: "Last offset of its batch." }),
+  placementOffset: Type.Integer({
+    description:
+      "Selects the epoch and copyset: `firstOffset`, or the last offset of its chunk after compaction.",
+  }),
   copyset: Type.Integer({ description: "Zero-based index into the copyset table." }),
   copysetCount: Type.Integer({ description: "Number of copysets in the table." }),
 });
@@ -36,6 +43,7 @@ export type RecordPlacement = Static<typeof placementSchema>;
 
 async function locateRecord(
   session: Session,
+  request: Request,
   params: Static<typeof recordParams>,
 ): Promise<RecordPlacement> {
   const topic = session.topic(params.topic);
@@ -45,6 +53,9 @@ async function locateRecord(
   if (batch.byteLength < batchHeaderBytes) throw recordNotFound(params);
   const view = new DataView(batch.buffer, batch.byteOffset, batch.byteLength);
   const firstOffset = batchBaseOffset(view, 0);
+  // Compaction may have removed the record from its batch.
+  if (batchRecordsCount(view, 0) <= batchLastOffsetDelta(view, 0))
+    await fetchRecord(session, request, params);
   const epoch = await session.request("DescribeEpoch", {
     topicId: topic.id,
     partition,
@@ -52,7 +63,7 @@ async function locateRecord(
   });
   if (epoch === null || firstOffset > params.offset) throw recordNotFound(params);
   const { table, writeQuorum } = epoch.placement;
-  const copyset = copysetIndex(epoch.placement, firstOffset);
+  const copyset = copysetIndex(epoch.placement, epoch.placementOffset);
   return {
     ...params,
     nodes: Array.from({ length: table.width }, (_, position) => memberAt(table, copyset, position)),
@@ -62,6 +73,7 @@ async function locateRecord(
     epochLeader: epoch.leader,
     firstOffset,
     lastOffset: firstOffset + batchLastOffsetDelta(view, 0),
+    placementOffset: epoch.placementOffset,
     copyset,
     copysetCount: copysetCount(table),
   };
@@ -70,7 +82,7 @@ async function locateRecord(
 export function placementRoutes(gateway: Gateway) {
   return routeGroup(gateway, { tags: ["Records"] }).get(
     "/v1/topics/:topic/partitions/:partition/records/:offset/copies",
-    async ({ session, params }) => locateRecord(session, params),
+    async ({ session, request, params }) => locateRecord(session, request, params),
     {
       detail: { summary: "Show which nodes store a record" },
       transform: parseIntegers("partition", "offset"),

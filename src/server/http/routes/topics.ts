@@ -1,10 +1,12 @@
 // Routes for managing topics, their configs and their partitions.
 
 import { type Static, Type } from "@sinclair/typebox";
+import { isOffline } from "../../../base/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, noTopicId, offset } from "../../../base/ids.ts";
 import { stringBytesMax, partitionsPerCommandMax } from "../../../base/limits.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
+import { combineStorage } from "../../../wire/topic_storage.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { offsetRanges } from "../../gateway/positions.ts";
 import { Problem, problemOf } from "../../gateway/problems.ts";
@@ -75,6 +77,32 @@ const partitionDescription = Type.Object({
   inSync: Type.Array(nodeSchema),
   startOffset: offsetSchema,
   endOffset: offsetSchema,
+});
+const topicStorage = Type.Object({
+  nodes: Type.Array(
+    Type.Object({
+      node: nodeSchema,
+      topicBytes: Type.Integer({ description: "The topic's retained data on the node." }),
+      liveBytes: Type.Integer({
+        description: "Retained data of all topics in the node's segments.",
+      }),
+      reclaimableBytes: Type.Integer({
+        description: "Space in those segments that a merge can free.",
+      }),
+    }),
+  ),
+  compaction: Type.Array(
+    Type.Object({
+      partition: partitionSchema,
+      firstDirtyOffset: offsetSchema,
+      cleanBytes: Type.Integer({ description: "Size of the compacted records." }),
+      dirtyBytes: Type.Integer({ description: "Estimated size of the remaining records." }),
+      cleanedAt: nullable(Type.Integer({ description: "End of the last pass, in Unix ms." })),
+      progressPercent: nullable(Type.Integer({ description: "Progress of the running pass." })),
+      error: nullable(Type.String({ description: "Why the last pass failed." })),
+    }),
+    { description: "Empty unless the topic is compacted." },
+  ),
 });
 const configEntry = Type.Object({
   name: Type.String(),
@@ -211,6 +239,22 @@ async function describePartitions(session: Session, name: string) {
   return { items };
 }
 
+async function describeStorage(session: Session, name: string) {
+  const topic = session.topic(name).name;
+  const { nodes } = await session.request("DescribeNodes", {});
+  const responses = await Promise.allSettled(
+    [...nodes]
+      .filter(([, { state }]) => !isOffline(state))
+      .map(async ([node]) => ({
+        node,
+        ...(await session.requestAt(node, "DescribeStorage", { topic })),
+      })),
+  );
+  return combineStorage(
+    responses.flatMap((each) => (each.status === "fulfilled" ? [each.value] : [])),
+  );
+}
+
 async function deleteRecords(session: Session, name: string, partition: number, before: number) {
   const partitionIndex = partitionOf(session.topic(name), partition);
   const { topics } = await session.request("DeleteRecords", {
@@ -337,6 +381,21 @@ export function topicRoutes(gateway: Gateway) {
         parse,
         body: strictObject({ value: configValue }),
         response: { 200: configResponse, ...updateProblems },
+      },
+    )
+    .get(
+      "/v1/topics/:topic/storage",
+      async ({ session, params }) => describeStorage(session, params.topic),
+      {
+        detail: {
+          summary: "Show a topic's disk usage and compaction state",
+          description: "Unreachable nodes and the partitions that they lead are omitted.",
+        },
+        query: noQuery,
+        response: {
+          200: responseSchema(topicStorage, "The state of each node and partition."),
+          ...problems(404),
+        },
       },
     )
     .get(

@@ -1,0 +1,50 @@
+// DescribeStorage (1001): one node's disk usage, and the compaction state of the partitions of a topic
+// that it leads. A Pyralog extension, like DescribeCopysets. Flexible from v0.
+
+import {
+  type RequestOf,
+  type ResponseOf,
+  api,
+  array,
+  int16,
+  int64,
+  int8,
+  partitionIndex,
+  string,
+} from "../schema.ts";
+
+export const DescribeStorage = api("DescribeStorage", {
+  key: 1001,
+  versions: [0, 0],
+  flexible: 0,
+  request: {
+    topic: string,
+  },
+  response: {
+    /** NONE or UNKNOWN_TOPIC_OR_PARTITION. */
+    errorCode: int16,
+    /** The topic's retained data on this node, in segments and chunks. */
+    topicBytes: int64,
+    /** Retained data in the node's segments, which all topics share. */
+    liveBytes: int64,
+    /** Space in those segments that a merge can free. */
+    reclaimableBytes: int64,
+    /** Empty unless the topic is compacted. */
+    partitions: array({
+      partition: partitionIndex,
+      /** Offsets below this one have been compacted. */
+      firstDirtyOffset: int64,
+      cleanBytes: int64,
+      /** An estimate, which includes records that are too recent to compact. */
+      dirtyBytes: int64,
+      /** When the last pass finished, in Unix ms; -1 before the first. */
+      cleanedAt: int64,
+      /** -1 unless a pass is running. */
+      progressPercent: int8,
+      /** Why the last pass failed, or null. */
+      error: string.nullable(),
+    }),
+  },
+});
+export type DescribeStorageRequest = RequestOf<typeof DescribeStorage>;
+export type DescribeStorageResponse = ResponseOf<typeof DescribeStorage>;

@@ -1,0 +1,46 @@
+// DescribeStorage (1001), v0, a Pyralog extension: disk usage and compaction state. Only a partition's
+// leader knows its backlog, so a client sends the request to every node.
+//
+// Errors: UNKNOWN_TOPIC_OR_PARTITION. Too many partitions close the connection.
+
+import type {
+  DescribeStorageRequest,
+  DescribeStorageResponse,
+} from "../../../../proto/kafka/1001_describe_storage.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { Slot } from "../../../base/ids.ts";
+import { responseEntriesMax } from "../../../base/limits.ts";
+import type { Call } from "../../../base/node_contract.ts";
+import { totalBytes } from "../../../base/prefix.ts";
+import { type Broker, defineHandler } from "../broker.ts";
+
+function handle(broker: Broker, call: Call<DescribeStorageRequest, DescribeStorageResponse>): void {
+  const { image, effects } = broker;
+  const { chunks, cleaner } = broker.partitions;
+  const topic = image.topicByName(call.request.topic);
+  const partitions: DescribeStorageResponse["partitions"][number][] = [];
+  let topicBytes = 0;
+  for (const each of topic?.slots ?? []) {
+    const slot = each as Slot; // proof: a topic has slots of the image
+    if (broker.partitions.isStored(slot))
+      topicBytes += effects.bytesOf(slot) + chunks.bytesOf(slot);
+    const status = cleaner.describe(slot);
+    if (status === null) continue;
+    if (partitions.length === responseEntriesMax)
+      return effects.close(call.connection, "response larger than the limit");
+    const prefix = image.prefixOf(slot);
+    partitions.push({
+      partition: image.slotPartition(slot),
+      firstDirtyOffset: image.tailStartOf(slot),
+      cleanBytes: totalBytes(prefix.chunks),
+      dirtyBytes: status.dirtyBytes,
+      cleanedAt: prefix.cleanedAt === 0 ? -1 : prefix.cleanedAt,
+      progressPercent: status.progress === null ? -1 : Math.floor(100 * status.progress),
+      error: status.error,
+    });
+  }
+  const errorCode = topic === undefined ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION : ErrorCode.NONE;
+  broker.reply(call, { errorCode, topicBytes, ...effects.segmentUsage(), partitions });
+}
+
+export const describeStorage = defineHandler("DescribeStorage", handle);

@@ -1,0 +1,58 @@
+// Combines the DescribeStorage responses of all nodes, for the admin client and the HTTP API.
+
+import type { DescribeStorageResponse } from "../../proto/kafka/1001_describe_storage.ts";
+
+interface NodeStorage {
+  readonly node: number;
+  /** The topic's retained data on the node. */
+  readonly topicBytes: number;
+  /** Retained data and reclaimable space in the node's segments, which all topics share. */
+  readonly liveBytes: number;
+  readonly reclaimableBytes: number;
+}
+
+export interface CompactionStatus {
+  readonly partition: number;
+  /** Offsets below this one have been compacted. */
+  readonly firstDirtyOffset: number;
+  readonly cleanBytes: number;
+  /** An estimate, which includes records that are too recent to compact. */
+  readonly dirtyBytes: number;
+  /** When the last pass finished, in Unix ms; null before the first. */
+  readonly cleanedAt: number | null;
+  /** Null unless a pass is running. */
+  readonly progressPercent: number | null;
+  /** Why the last pass failed, or null. */
+  readonly error: string | null;
+}
+
+export interface TopicStorage {
+  /** The nodes that responded, ordered by id. */
+  readonly nodes: NodeStorage[];
+  /** The partitions that those nodes lead, in order. Empty unless the topic is compacted. */
+  readonly compaction: CompactionStatus[];
+}
+
+export function combineStorage(
+  responses: readonly (DescribeStorageResponse & { readonly node: number })[],
+): TopicStorage {
+  // During a failover, two nodes can report the same partition.
+  const partitions = new Map(
+    responses.flatMap((response) => response.partitions).map((each) => [each.partition, each]),
+  );
+  return {
+    nodes: responses
+      .map(({ node, topicBytes, liveBytes, reclaimableBytes }) => ({
+        node,
+        topicBytes,
+        liveBytes,
+        reclaimableBytes,
+      }))
+      .sort((a, b) => a.node - b.node),
+    compaction: Array.from(partitions.values(), (each) => ({
+      ...each,
+      cleanedAt: each.cleanedAt < 0 ? null : each.cleanedAt,
+      progressPercent: each.progressPercent < 0 ? null : each.progressPercent,
+    })).sort((a, b) => a.partition - b.partition),
+  };
+}
