@@ -146,6 +146,12 @@ export const suites: readonly Suite[] = [
   long.command("long-kill", "50 kills", "bun test/chaos/kill9.ts", machine),
   long.command("long-full-disk", "20 full disks", "bun test/chaos/full_disk.ts", machine),
   long.command("long-cluster", "cluster faults", "bun test/chaos/cluster.ts", machine),
+  long.command(
+    "long-compaction",
+    "compaction under kill -9",
+    "bun test/chaos/compaction.ts",
+    machine,
+  ),
   long.command("long-soak", "15 minutes of steady load", "bun bench/endurance/soak.ts", machine),
   long.command(
     "long-disk-use",

@@ -118,7 +118,7 @@ public final class ClientDriver {
                 consumer.subscribe(List.of(topic));
             }
             long deadline = System.nanoTime() + Duration.ofSeconds(90).toNanos();
-            for (int found = 0; found < count; ) {
+            for (int found = 0; count < 0 ? !isAtEnd(consumer) : found < count; ) {
                 for (ConsumerRecord<byte[], byte[]> record : consumer.poll(Duration.ofMillis(500))) {
                     out.print(toLine(record) + "\n");
                     found++;
@@ -131,6 +131,12 @@ public final class ClientDriver {
                 consumer.commitSync();
             }
         }
+    }
+
+    private static boolean isAtEnd(KafkaConsumer<byte[], byte[]> consumer) {
+        Map<TopicPartition, Long> ends = consumer.endOffsets(consumer.assignment());
+        return !ends.isEmpty()
+                && ends.keySet().stream().allMatch(each -> consumer.position(each) == ends.get(each));
     }
 
     private static String toLine(ConsumerRecord<byte[], byte[]> record) {

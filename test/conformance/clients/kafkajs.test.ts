@@ -1,16 +1,9 @@
-// kafkajs uses only old, non-flexible API versions and consumes only in a classic group. It has
-// gzip built in; the other codecs are registered here.
+// kafkajs uses only old, non-flexible API versions and consumes only in a classic group.
 
 import { Buffer } from "node:buffer";
-import { zstdCompressSync, zstdDecompressSync } from "node:zlib";
-import {
-  lz4Compress,
-  lz4Decompress,
-  snappyCompress,
-  snappyDecompress,
-} from "@platformatic/wasm-utils";
-import { CompressionCodecs, CompressionTypes, Kafka, logLevel, type IHeaders } from "kafkajs";
-import type { Codec, Header } from "../../harness/kafka/batch.ts";
+import { Kafka, logLevel, type IHeaders } from "kafkajs";
+import type { Header } from "../../harness/kafka/batch.ts";
+import { compressionTypes, registerCodecs } from "./kafkajs_codecs.ts";
 import {
   roundTrips,
   type ConsumedRecord,
@@ -19,30 +12,7 @@ import {
   type PartitionRecord,
 } from "./scenario.ts";
 
-const types: Readonly<Record<Codec, CompressionTypes>> = {
-  none: CompressionTypes.None,
-  gzip: CompressionTypes.GZIP,
-  snappy: CompressionTypes.Snappy,
-  lz4: CompressionTypes.LZ4,
-  zstd: CompressionTypes.ZSTD,
-};
-
-function addCodec(
-  codec: Codec,
-  compress: (bytes: Buffer) => Buffer,
-  decompress: (bytes: Buffer) => Buffer,
-): void {
-  Object.assign(CompressionCodecs, {
-    [types[codec]]: () => ({
-      compress: async (encoder: { buffer: Buffer }) => compress(encoder.buffer),
-      decompress: async (bytes: Buffer) => decompress(bytes),
-    }),
-  });
-}
-
-addCodec("snappy", snappyCompress, snappyDecompress);
-addCodec("lz4", lz4Compress, lz4Decompress);
-addCodec("zstd", zstdCompressSync, zstdDecompressSync);
+registerCodecs();
 
 /** kafkajs stores headers in an object, so values with the same name are grouped, in order. */
 function headersOut(headers: readonly Header[]): IHeaders {
@@ -121,7 +91,7 @@ const family: Family = {
         await producer.send({
           topic,
           acks,
-          compression: types[codec],
+          compression: compressionTypes[codec],
           messages: records.map((record) => ({
             partition: record.partition,
             key: record.key === null ? null : Buffer.from(record.key),

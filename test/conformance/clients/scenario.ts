@@ -35,7 +35,7 @@ export interface ProduceOptions {
 export interface ConsumeOptions {
   /** Null consumes from the beginning without a group. A group resumes from its offsets. */
   readonly group: string | null;
-  /** The number of records to wait for. */
+  /** The number of records to wait for. In Java, -1 waits until the positions reach the log end. */
   readonly count: number;
 }
 

@@ -292,6 +292,8 @@ export interface FetchOptions {
   readonly maxWaitMs?: number;
   readonly minBytes?: number;
   readonly partitionMaxBytes?: number;
+  /** Uses v11, which followers serve too (KIP-392). */
+  readonly allowFollower?: boolean;
 }
 
 /** Fetches from one partition. */
@@ -318,19 +320,26 @@ export async function fetchPartitions(
     .int32(options.minBytes ?? 0)
     .int32(50 * 1024 * 1024)
     .int8(0);
+  const { allowFollower = false } = options;
+  if (allowFollower) body.int32(0).int32(-1); // no session
   body.int32(1).string(topic).int32(offsets.size);
   const { partitionMaxBytes = 4 * 1024 * 1024 } = options;
   for (const [partition, offset] of offsets) {
-    body.int32(partition).int64(offset).int64(-1).int32(partitionMaxBytes);
+    body.int32(partition);
+    if (allowFollower) body.int32(-1); // leader epoch
+    body.int64(offset).int64(-1).int32(partitionMaxBytes);
   }
-  const response = await connection.request(1, 5, body);
+  if (allowFollower) body.int32(0).string(""); // forgotten topics, rack
+  const response = await connection.request(1, allowFollower ? 11 : 5, body);
   response.int32(); // throttle time
+  if (allowFollower) response.take(6); // session error and ID
   return readPartitions(response, () => {
     const error = response.int16();
     const highWatermark = response.int64();
     response.int64(); // last stable offset
     const logStart = response.int64();
     response.array(() => [response.int64(), response.int64()]); // aborted transactions
+    if (allowFollower) response.int32(); // preferred read replica
     return { error, highWatermark, logStart, bytes: response.nullableBytes() ?? Buffer.alloc(0) };
   });
 }
