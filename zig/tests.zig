@@ -24,6 +24,7 @@ test {
     _ = @import("codec/lz4_fuzz.zig");
     _ = @import("codec/matches.zig");
     _ = @import("os/memory.zig");
+    _ = @import("store/tests/merge_test.zig");
     _ = @import("store/tests/model_test.zig");
     _ = @import("store/tests/bit_rot_test.zig");
     _ = @import("store/tests/scrub_test.zig");

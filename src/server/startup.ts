@@ -101,6 +101,7 @@ function openDirectory(config: Config, libraryPath: string): Directory {
     direct: storage.io === "direct",
     flushIntervalMs: storage.cache.flush_interval_ms,
     retentionCheckMs: Number(config.kafka.log_retention_check_interval_ms),
+    mergeBytesPerSecond: storage.merge_rate,
     scrubBytesPerSecond: storage.scrub_rate,
     scrubIntervalMs: storage.scrub_interval_ms,
   });

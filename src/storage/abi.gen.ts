@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0xf303a7d1;
+export const abiHash = 0x65770b1a;
 
 export const Status = {
   ok: 0,
@@ -50,7 +50,9 @@ export const layouts = {
     scrub_interval_ms: 72,
     initial_file_bytes: 80,
     spare_segments_max: 84,
-    size: 88,
+    merge_bytes_per_s: 88,
+    pad: 92,
+    size: 96,
   },
   OpenResult: {
     dir: 0,
@@ -168,7 +170,14 @@ export const layouts = {
     scrub_passes: 192,
     scrub_corruptions: 200,
     scrub_errors: 208,
-    size: 216,
+    live_bytes: 216,
+    reclaimable_bytes: 224,
+    merges: 232,
+    merge_errors: 240,
+    merge_written_bytes: 248,
+    merge_freed_bytes: 256,
+    merge_remaining_bytes: 264,
+    size: 272,
   },
   Snapshot: {
     index: 0,

@@ -60,6 +60,8 @@ export interface DirectoryOptions {
   /** 0 disables scrubbing. */
   readonly scrubBytesPerSecond: number;
   readonly scrubIntervalMs: number;
+  /** 0 disables segment merges. */
+  readonly mergeBytesPerSecond: number;
 }
 
 export type BootKind = "first" | "clean" | "process-crash" | "power-cut" | "failed-sync";
@@ -239,6 +241,7 @@ function optionsStruct(options: DirectoryOptions): Uint8Array {
   view.setUint32(at.prezero_mib_per_s, prezeroMibPerSecond, true);
   view.setUint32(at.retention_check_ms, u32(options.retentionCheckMs), true);
   view.setUint32(at.scrub_bytes_per_s, u32(options.scrubBytesPerSecond), true);
+  view.setUint32(at.merge_bytes_per_s, u32(options.mergeBytesPerSecond), true);
   view.setFloat64(at.scrub_interval_ms, safeInteger(options.scrubIntervalMs), true);
   return bytes;
 }

@@ -19,6 +19,9 @@ interface PlantedBug {
   readonly firstSeed?: number;
 }
 
+/** The first seed with which the model test enables segment merges. */
+const mergeSeed = 1000;
+
 const bugs: readonly PlantedBug[] = [
   {
     name: "marks a commit group durable before it is synced",
@@ -68,6 +71,48 @@ const bugs: readonly PlantedBug[] = [
       "if (BUG) store.ring.written.store(writer.ring_cursor + writer.offset + group.bytes, .release);\n" +
       "            try write(store, bytes, durability);",
   },
+  {
+    name: "deletes the inputs of a merge before its checkpoint",
+    file: "zig/store/background/merge.zig",
+    original: "if (segment.freed_at <",
+    replacement: "if (BUG or segment.freed_at <",
+    firstSeed: mergeSeed,
+  },
+  {
+    name: "commits a merge that relies on an unsynced trim",
+    file: "zig/store/format/checkpoint.zig",
+    original: "if (store.durable.load(.seq_cst) < checkpoint.required_position)",
+    replacement: "if (!BUG and store.durable.load(.seq_cst) < checkpoint.required_position)",
+    firstSeed: mergeSeed,
+  },
+  {
+    name: "merges truncated batches",
+    file: "zig/store/background/merge_copy.zig",
+    original: ".live_end = store",
+    replacement: ".live_end = if (BUG) end else store",
+    firstSeed: mergeSeed,
+  },
+  {
+    name: "skips a corrupt batch in a merge",
+    file: "zig/store/background/merge_copy.zig",
+    original: "cursor.next() orelse return copy",
+    replacement: "cursor.next() orelse return if (!BUG) copy",
+    firstSeed: mergeSeed,
+  },
+  {
+    name: "applies old truncations to merged batches",
+    file: "zig/store/segments.zig",
+    original: "if (segment.is_merged()) segment.merged_span else offset",
+    replacement: "if (segment.is_merged() and !BUG) segment.merged_span else offset",
+    firstSeed: mergeSeed,
+  },
+  {
+    name: "continues a search across a merge",
+    file: "zig/store/index/search.zig",
+    original: "if (scan.merges !=",
+    replacement: "if (!BUG and scan.merges !=",
+    firstSeed: mergeSeed,
+  },
 ];
 
 const seeds = 100;
@@ -90,7 +135,12 @@ beforeAll(async () => {
   }
   const flags = ["-fllvm", "-lc", "-mcpu", "baseline", "--test-no-exec"];
   const paths = ["--cache-dir", join(copy, "cache"), `-femit-bin=${binary}`];
-  const filter = ["--test-filter", "model: the store"];
+  const filter = [
+    "model: the store",
+    "merge: a corrupt",
+    "merge: a read",
+    "merge: an unsynced",
+  ].flatMap((name) => ["--test-filter", name]);
   await output([await findZig(), "test", "zig/tests.zig", ...flags, ...filter, ...paths], {
     cwd: copy,
   });

@@ -142,6 +142,12 @@ export const suites: readonly Suite[] = [
     needs: ["build", "kafka-jars"],
   }),
   long.command("long-flips", "2,000 bit flips", "bun test/chaos/flips.ts", library),
+  long.command(
+    "long-powercut-reclaim",
+    "30 power losses during merges and compaction",
+    "bun run powercut --workload reclaim --rounds 30",
+    machine,
+  ),
   long.command("long-powercut", "40 power losses", "bun run powercut", machine),
   long.command("long-kill", "50 kills", "bun test/chaos/kill9.ts", machine),
   long.command("long-full-disk", "20 full disks", "bun test/chaos/full_disk.ts", machine),

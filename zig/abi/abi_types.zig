@@ -24,6 +24,9 @@ pub const OpenOptions = extern struct {
     initial_file_bytes: u32 = 1 << 31,
     /// Free segment files that a store may keep for reuse.
     spare_segments_max: u32 = 8,
+    /// 0 disables segment merges.
+    merge_bytes_per_s: u32 = 0,
+    pad: u32 = 0,
 };
 
 pub const OpenResult = extern struct {
@@ -173,6 +176,14 @@ pub const Stats = extern struct {
     scrub_passes: f64 = 0,
     scrub_corruptions: f64 = 0,
     scrub_errors: f64 = 0,
+    /// As of the last usage scan. A segment that was not scanned counts as entirely live.
+    live_bytes: f64 = 0,
+    reclaimable_bytes: f64 = 0,
+    merges: f64 = 0,
+    merge_errors: f64 = 0,
+    merge_written_bytes: f64 = 0,
+    merge_freed_bytes: f64 = 0,
+    merge_remaining_bytes: f64 = 0,
 };
 
 /// An entry returned by `stream_list`.

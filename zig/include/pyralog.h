@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0xf303a7d1u
+#define PYRALOG_ABI_HASH 0x65770b1au
 
 typedef int32_t pyralog_status;
 
@@ -57,6 +57,8 @@ struct pyralog_open_options {
   double scrub_interval_ms;
   uint32_t initial_file_bytes;
   uint32_t spare_segments_max;
+  uint32_t merge_bytes_per_s;
+  uint32_t pad;
 };
 
 static_assert(offsetof(struct pyralog_open_options, log_segment_bytes) == 0, "offset");
@@ -76,7 +78,9 @@ static_assert(offsetof(struct pyralog_open_options, scrub_bytes_per_s) == 68, "o
 static_assert(offsetof(struct pyralog_open_options, scrub_interval_ms) == 72, "offset");
 static_assert(offsetof(struct pyralog_open_options, initial_file_bytes) == 80, "offset");
 static_assert(offsetof(struct pyralog_open_options, spare_segments_max) == 84, "offset");
-static_assert(sizeof(struct pyralog_open_options) == 88, "size");
+static_assert(offsetof(struct pyralog_open_options, merge_bytes_per_s) == 88, "offset");
+static_assert(offsetof(struct pyralog_open_options, pad) == 92, "offset");
+static_assert(sizeof(struct pyralog_open_options) == 96, "size");
 
 struct pyralog_open_result {
   uint32_t dir;
@@ -270,6 +274,13 @@ struct pyralog_stats {
   double scrub_passes;
   double scrub_corruptions;
   double scrub_errors;
+  double live_bytes;
+  double reclaimable_bytes;
+  double merges;
+  double merge_errors;
+  double merge_written_bytes;
+  double merge_freed_bytes;
+  double merge_remaining_bytes;
 };
 
 static_assert(offsetof(struct pyralog_stats, appends) == 0, "offset");
@@ -302,7 +313,14 @@ static_assert(offsetof(struct pyralog_stats, scrubbed_bytes) == 184, "offset");
 static_assert(offsetof(struct pyralog_stats, scrub_passes) == 192, "offset");
 static_assert(offsetof(struct pyralog_stats, scrub_corruptions) == 200, "offset");
 static_assert(offsetof(struct pyralog_stats, scrub_errors) == 208, "offset");
-static_assert(sizeof(struct pyralog_stats) == 216, "size");
+static_assert(offsetof(struct pyralog_stats, live_bytes) == 216, "offset");
+static_assert(offsetof(struct pyralog_stats, reclaimable_bytes) == 224, "offset");
+static_assert(offsetof(struct pyralog_stats, merges) == 232, "offset");
+static_assert(offsetof(struct pyralog_stats, merge_errors) == 240, "offset");
+static_assert(offsetof(struct pyralog_stats, merge_written_bytes) == 248, "offset");
+static_assert(offsetof(struct pyralog_stats, merge_freed_bytes) == 256, "offset");
+static_assert(offsetof(struct pyralog_stats, merge_remaining_bytes) == 264, "offset");
+static_assert(sizeof(struct pyralog_stats) == 272, "size");
 
 struct pyralog_snapshot {
   double index;

@@ -445,6 +445,8 @@ pub fn DataDirType(comptime IO: type) type {
                 .retention_check_ns = @as(u64, options.retention_check_ms) * std.time.ns_per_ms,
                 .scrub_bytes_per_s = options.scrub_bytes_per_s,
                 .scrub_interval_ns = @as(u64, @trunc(options.scrub_interval_ms)) * std.time.ns_per_ms,
+                // The metadata log is one stream, so its segments die in order.
+                .merge_bytes_per_s = if (is_log) options.merge_bytes_per_s else 0,
                 .threads = dir.threads,
                 .wall_ms = dir.wall_ms,
                 .failed = .{ .context = dir, .call = record_failure },

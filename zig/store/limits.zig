@@ -68,6 +68,10 @@ pub const scrub_chunk_bytes: u32 = 1 << 20;
 pub const scrub_yield_ns_max: u64 = std.time.ns_per_s;
 /// The longest delay between opening a store and its first scrub pass.
 pub const scrub_initial_delay_ns: u64 = 10 * std.time.ns_per_min;
+/// Minimum interval between passes of the usage scan.
+pub const usage_scan_interval_ns: u64 = std.time.ns_per_s;
+/// How long merges skip a segment that one of them could not copy.
+pub const merge_blocked_ns: u64 = 5 * std.time.ns_per_min;
 /// Size of the reserve file, which is deleted when the disk is full.
 pub const reserve_bytes: u64 = 16 << 20;
 /// Longest path of a data directory.

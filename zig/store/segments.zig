@@ -29,10 +29,27 @@ pub const State = enum(u8) {
     lost,
     /// Contains no live data and is about to become `free`.
     recycling,
+    /// No longer live. It is deleted once no checkpoint lists it and no reader has it pinned.
+    retired,
     /// Its segment header is unreadable. Occurs only during recovery.
     headerless,
     /// Not recognized as part of this store. Never read, written or deleted.
     foreign,
+};
+
+/// What the usage scan found in a sealed segment. Sizes are in bytes and include frame headers.
+pub const Usage = struct {
+    /// Runs that are not trimmed, truncated or deleted, and their size.
+    runs: u32 = 0,
+    live: u32 = 0,
+    /// What a merge would free.
+    reclaimable: u32 = 0,
+    /// The part of `live` that retention is about to delete, and the part that stays but is
+    /// interleaved with other streams in small pieces.
+    expiring: u32 = 0,
+    scattered: u32 = 0,
+    /// It may contain truncated batches or batches of a deleted stream.
+    has_obsolete: bool = false,
 };
 
 pub const Segment = struct {
@@ -61,7 +78,7 @@ pub const Segment = struct {
     /// Whether its bytes were deducted from its streams' sizes, and the checkpoint count then.
     deducted: bool,
     deducted_at: u32,
-    /// The checkpoint count when it became free.
+    /// The checkpoint count when it became free or retired.
     freed_at: u32,
     /// Number of the first stream header in its index that may be live. Earlier ones are dead.
     witness: u32,
@@ -70,6 +87,14 @@ pub const Segment = struct {
     witness_end: i64,
     /// The index file failed a checksum and must be rebuilt.
     index_corrupt: bool,
+    /// For the output of a merge, the `span` of its last input. Otherwise 0.
+    merged_span: u32 = 0,
+    /// Null until the segment is sealed and scanned.
+    usage: ?Usage = null,
+    /// No truncation or deletion up to this log position applies to any of its batches.
+    clean_through: u64 = 0,
+    /// Merges skip the segment until this time.
+    merge_retry_ns: u64 = 0,
 
     const none: Segment = .{
         .state = .absent,
@@ -112,6 +137,21 @@ pub const Segment = struct {
     pub fn set_file_size(segment: *Segment, size: u64) void {
         const whole = std.mem.alignBackward(u64, size, io.direct_bytes);
         segment.unallocated = if (size >= segment.bytes) 0 else @intCast(segment.bytes - whole);
+    }
+
+    pub fn is_merged(segment: *const Segment) bool {
+        return segment.merged_span != 0;
+    }
+
+    /// The number of log positions that belong to the segment. A merged file may be smaller.
+    pub fn span(segment: *const Segment) u32 {
+        return if (segment.is_merged()) segment.merged_span else segment.bytes;
+    }
+
+    /// The log position that decides which truncations hide the frame at file offset `offset`.
+    /// A merge has applied those within its inputs, so its frames count as appended after them.
+    pub fn append_position(segment: *const Segment, offset: u32) u64 {
+        return segment.first_position + if (segment.is_merged()) segment.merged_span else offset;
     }
 
     pub fn end_position(segment: *const Segment) u64 {

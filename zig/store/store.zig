@@ -2,7 +2,7 @@
 //! and the lifecycle. The work is done in these folders:
 //! - write/ stages frames in a ring buffer, then writes and syncs them in commit groups.
 //! - read/ serves reads from the ring or from files, using index/.
-//! - background/ prepares, seals, recycles and scrubs segments, and applies retention.
+//! - background/ prepares, seals, recycles, merges and scrubs segments, and applies retention.
 //! - recovery/ restores the state at startup.
 //!
 //! Synchronization:
@@ -55,6 +55,8 @@ pub const Options = struct {
     /// 0 disables scrubbing.
     scrub_bytes_per_s: u64 = 0,
     scrub_interval_ns: u64 = 0,
+    /// 0 disables merging and the usage scan.
+    merge_bytes_per_s: u64 = 0,
     segments_max: u32 = limits.segments_max,
     index_entries_max: u32 = limits.index_entries_max,
     /// Called once, on the maintenance thread, when the store fails.
@@ -112,6 +114,8 @@ pub fn StoreType(comptime IO: type) type {
         pub const Checkpoint = @import("format/checkpoint.zig").CheckpointType(Store);
         pub const Recycle = @import("background/recycle.zig").RecycleType(Store);
         pub const Retention = @import("background/retention.zig").RetentionType(Store);
+        pub const Merge = @import("background/merge.zig").MergeType(Store);
+        pub const UsageScan = @import("background/usage.zig").UsageScanType(Store);
         pub const Scrub = @import("background/scrub.zig").ScrubType(Store);
         pub const Prezero = @import("write/prezero.zig").PrezeroType(Store);
         pub const Reserve = @import("background/reserve.zig").ReserveType(IO);
@@ -162,6 +166,8 @@ pub fn StoreType(comptime IO: type) type {
         recycle: Recycle,
         retention: Retention,
         scrub: Scrub,
+        merge: Merge,
+        usage_scan: UsageScan,
         prezero: Prezero,
         reserve_file: *Reserve,
         /// Counts trims, truncations and deletions. The recycler rescans when it changes.
@@ -205,6 +211,12 @@ pub fn StoreType(comptime IO: type) type {
             /// Checksum failures and I/O errors that the scrubber encountered.
             scrub_corruptions: std.atomic.Value(u64) = .init(0),
             scrub_errors: std.atomic.Value(u64) = .init(0),
+            /// Changes only under the lock, so that a search can detect a concurrent merge.
+            merges: std.atomic.Value(u64) = .init(0),
+            merge_errors: std.atomic.Value(u64) = .init(0),
+            merge_written_bytes: std.atomic.Value(u64) = .init(0),
+            merge_freed_bytes: std.atomic.Value(u64) = .init(0),
+            merge_remaining_bytes: std.atomic.Value(u64) = .init(0),
         };
 
         pub const OpenError = io_layer.Error || error{
@@ -283,6 +295,8 @@ pub fn StoreType(comptime IO: type) type {
             store.recycle = .{};
             store.retention = .{};
             store.scrub = .{};
+            store.merge = .{};
+            store.usage_scan = .{};
             store.prezero = .{};
             store.changes = .init(0);
             store.change_position = 0;
@@ -338,6 +352,7 @@ pub fn StoreType(comptime IO: type) type {
             const memory = @import("../os/memory.zig");
             store.fd_cache.close_all(store);
             store.snapshots.deinit();
+            store.merge.deinit();
             for (store.segments.segments[0..store.segments.file_count]) |*segment| {
                 if (segment.file) |file| store.io.close(file);
                 segment.file = null;
@@ -549,6 +564,12 @@ pub fn StoreType(comptime IO: type) type {
             var bytes: u64 = 0;
             for (store.segments.segments[0..store.segments.file_count]) |*segment| bytes += segment.allocated();
             out.disk_bytes = @floatFromInt(bytes);
+            for (store.segments.live[0..store.segments.live_count]) |file_id| {
+                const segment = &store.segments.segments[file_id];
+                const usage = segment.usage orelse segments.Usage{ .live = segment.used -| frame.segment_header_bytes };
+                out.live_bytes += usage.live;
+                out.reclaimable_bytes += usage.reclaimable;
+            }
             return .ok;
         }
 
@@ -660,6 +681,27 @@ pub fn StoreType(comptime IO: type) type {
                 .file = @backingInt(report.file),
                 .file_offset = report.file_offset,
             });
+        }
+
+        /// Returns a live stream's current state. Acquires the lock.
+        pub fn copy_stream(store: *Store, id: u32) ?streams.Stream {
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            return (store.streams.get(id) orelse return null).*;
+        }
+
+        /// Evicts a sealed segment and all older ones from the active index, whose chains cannot
+        /// skip a table. Requires the lock.
+        pub fn evict_through(store: *Store, generation: u32) void {
+            const table = &store.segments;
+            for (table.live[0..table.live_from(generation + 1)]) |file_id| {
+                const segment = &table.segments[file_id];
+                if (segment.table == segments.table_none) continue;
+                assert(segment.state == .sealed);
+                store.active_index.release(segment.table);
+                segment.table = segments.table_none;
+            }
         }
 
         pub fn log_start(store: *Store, id: u32) i64 {

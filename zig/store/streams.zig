@@ -194,6 +194,11 @@ pub const Table = struct {
         return table.free_first == 0 and table.count + 1 >= table.streams.len;
     }
 
+    /// Whether deleted streams hold at least half of the ids that live streams do not use.
+    pub fn is_half_deleted(table: *const Table) bool {
+        return 2 * table.deleted_count >= table.streams.len - table.live_count;
+    }
+
     /// Null when the table is full.
     pub fn create(table: *Table, topic_id: *const [16]u8, partition: u32) ?u32 {
         assert(table.find(topic_id, partition) == null);
@@ -275,7 +280,7 @@ pub const Table = struct {
         table.deleted_count += 1;
     }
 
-    /// Frees the ids deleted at or before `position`, the start of the oldest live segment.
+    /// Frees the ids deleted at or before `position`. No segment may contain their batches.
     pub fn free_deleted(table: *Table, position: u64) void {
         if (table.deleted_count == 0) return;
         for (table.streams[1 .. table.count + 1], 1..) |*stream, id| {

@@ -106,6 +106,8 @@ pub const Model = struct {
     appends_only: bool = false,
     /// Enables the scrubber, which runs on the maintenance thread.
     scrub_enabled: bool = false,
+    /// 0 disables segment merges.
+    merge_bytes_per_s: u32 = 0,
     ring_bytes: f64 = options.log_ring_bytes,
     /// Reads sealed segments through mmap.
     mapped: bool = false,
@@ -166,6 +168,7 @@ pub const Model = struct {
         open_options.log_ring_bytes = model.ring_bytes;
         if (model.scrub_enabled) open_options.scrub_bytes_per_s = 1 << 20;
         if (model.disk.options.seed % 4 >= 2) open_options.initial_file_bytes = segment_bytes / 2;
+        open_options.merge_bytes_per_s = model.merge_bytes_per_s;
         if (model.mapped) open_options.flags |= 1;
         // Alternate between direct and buffered writes across restarts.
         if ((model.disk.options.seed + model.boot_count) % 2 == 0) open_options.flags |= 2;
@@ -346,10 +349,10 @@ pub const Model = struct {
         const is_replica_op = model.workload != null and choice >= 45 and choice < 53;
         switch (if (is_replica_op or (model.appends_only and other)) 0 else choice) {
             0...41 => try model.append_one(),
-            42...44 => try model.write_producer_snapshot(),
+            42...44 => if (try model.pick_stream()) |stream| try model.write_producer_snapshot(stream),
             45...49 => try model.trim_one(),
             50...52 => try model.truncate_one(),
-            53...53 => try model.delete_one(),
+            53...53 => if (try model.pick_stream()) |stream| try model.delete(stream),
             54...55 => try model.fence_one(),
             56...72 => model.run_one(.writer),
             73...74 => model.run_one(.flusher),
@@ -359,13 +362,19 @@ pub const Model = struct {
             98 => model.disk.clock_ns += if (model.scrub_enabled) 11 * std.time.ns_per_min else 61 * std.time.ns_per_s,
             else => model.run_threads(20),
         }
+        // A merge takes many steps and has a low priority.
+        if (model.merge_bytes_per_s > 0) model.run_one(.maintenance);
         if (model.interleaved_error) |failure| return failure;
         model.durable = @max(model.durable, model.log().durable.load(.seq_cst));
     }
 
     pub fn pick_stream(model: *Model) !?*Stream {
+        return model.open_stream(model.prng.random().uintLessThan(usize, streams_max));
+    }
+
+    /// Returns one of the model's streams, creating it if needed, or null if the store rejects that.
+    pub fn open_stream(model: *Model, index: usize) !?*Stream {
         const random = model.prng.random();
-        const index = random.uintLessThan(usize, streams_max);
         const stream = &model.streams[index];
         if (stream.live) return stream;
         var entry: abi.StreamEntry = undefined;
@@ -430,6 +439,12 @@ pub const Model = struct {
             .control = random.uintLessThan(u8, 8) == 0,
             .seed = random.int(u64),
         };
+        return model.append(stream, op);
+    }
+
+    /// Like the other operations, records `op` only if the store accepts it.
+    pub fn append(model: *Model, stream: *Stream, op: Op) !void {
+        const random = model.prng.random();
         var buffer: [16 << 10]u8 = undefined;
         var appended: abi.AppendResult = undefined;
         var poll: abi.Poll = undefined;
@@ -461,9 +476,8 @@ pub const Model = struct {
         try model.record(applied);
     }
 
-    fn write_producer_snapshot(model: *Model) !void {
+    pub fn write_producer_snapshot(model: *Model, stream: *Stream) !void {
         const random = model.prng.random();
-        const stream = try model.pick_stream() orelse return;
         const op: Op = .{
             .log_position = 0,
             .stream = stream.id,
@@ -502,7 +516,10 @@ pub const Model = struct {
         var buffer: [4096]u8 = undefined;
         const expected = state_of(newest, &buffer);
         const position = newest.log_position - 64 - std.mem.alignForward(u64, 16 + expected.len, 8);
-        const is_live = model.log().segment_at(position) != null;
+        const store = model.log();
+        // A merge moves the snapshot, so only the store knows whether its new segment still exists.
+        const is_live = (if (store.segment_at(position)) |segment| !segment.is_merged() else false) or
+            (model.merge_bytes_per_s > 0 and Store.ProducerSnapshot.newest(store, store.streams.get(stream.id).?) != null);
         // The segment may have been recycled just after the read.
         const raced = !is_live and model.interleaved and status == .ok;
         if (!is_live and !raced) return testing.expectEqual(.absent, status);
@@ -554,7 +571,10 @@ pub const Model = struct {
     fn trim_one(model: *Model) !void {
         const random = model.prng.random();
         const stream = try model.pick_stream() orelse return;
-        const offset = random.intRangeAtMost(i64, stream.log_start, stream.end);
+        return model.trim(stream, random.intRangeAtMost(i64, stream.log_start, stream.end));
+    }
+
+    pub fn trim(model: *Model, stream: *Stream, offset: i64) !void {
         var appended: abi.AppendResult = undefined;
         const status = Store.Append.trim(model.log(), stream.id, offset, &appended);
         if (!try model.expect_append(status)) return;
@@ -569,16 +589,7 @@ pub const Model = struct {
     /// Trims every stream to its end offset, so that sealed segments can be recycled.
     pub fn trim_all(model: *Model) !void {
         for (&model.streams) |*stream| {
-            if (!stream.live) continue;
-            var appended: abi.AppendResult = undefined;
-            const status = Store.Append.trim(model.log(), stream.id, stream.end, &appended);
-            if (!try model.expect_append(status)) continue;
-            try model.record(.{
-                .log_position = @trunc(appended.log_position),
-                .stream = stream.id,
-                .kind = .trim,
-                .base = stream.end,
-            });
+            if (stream.live) try model.trim(stream, stream.end);
         }
     }
 
@@ -595,21 +606,24 @@ pub const Model = struct {
             if (!other.truncated and other.op.base < frame.op.base and
                 other.op.base + other.op.count > frame.op.base) return;
         }
+        return model.truncate(stream, frame.op.base);
+    }
+
+    pub fn truncate(model: *Model, stream: *Stream, offset: i64) !void {
         var appended: abi.AppendResult = undefined;
-        const status = Store.Append.truncate(model.log(), stream.id, stream.epoch, frame.op.base, &appended);
+        const status = Store.Append.truncate(model.log(), stream.id, stream.epoch, offset, &appended);
         if (!try model.expect_append(status)) return;
         try model.record(.{
             .log_position = @trunc(appended.log_position),
             .stream = stream.id,
             .kind = .truncate,
             .epoch = stream.epoch,
-            .base = frame.op.base,
+            .base = offset,
             .count = 1,
         });
     }
 
-    fn delete_one(model: *Model) !void {
-        const stream = try model.pick_stream() orelse return;
+    pub fn delete(model: *Model, stream: *Stream) !void {
         const status = Store.Append.delete_stream(model.log(), stream.id);
         if (!try model.expect_append(status)) return;
         try model.record(.{
@@ -647,6 +661,8 @@ pub const Model = struct {
                 const bytes = Store.Append.cost(61 + frame.op.body);
                 bytes_max += bytes;
                 if (frame.truncated or frame.op.base + frame.op.count <= stream.log_start) continue;
+                // A merge may keep only one of two duplicates.
+                if (model.merge_bytes_per_s > 0 and model.expected_frame(stream, frame.op.base) != frame) continue;
                 bytes_min += bytes;
             }
             // Size-based retention keeps too much if this is low, and deletes too much if it is
@@ -791,7 +807,7 @@ pub const Model = struct {
         return frame.op.base;
     }
 
-    fn check_from(model: *Model, stream: *Stream, from: i64, reads_max: usize) !void {
+    pub fn check_from(model: *Model, stream: *Stream, from: i64, reads_max: usize) !void {
         var offset = from;
         for (0..reads_max) |_| {
             if (offset >= stream.end) return;

@@ -325,6 +325,11 @@ export const configKeys = {
       ["buffered", "direct"],
       "Write segments through the page cache or with O_DIRECT, which is less tested.",
     ),
+    merge_rate: integer(
+      67_108_864,
+      { min: 0, max: 4_294_967_295 },
+      "Bytes per second that segment merges write, unless the disk is full. 0 disables merging.",
+    ),
     scrub_rate: integer(
       8_388_608,
       { min: 0, max: 4_294_967_295 },

@@ -40,6 +40,7 @@ beforeAll(() => {
     retentionCheckMs: 300_000,
     scrubBytesPerSecond: 0,
     scrubIntervalMs: 0,
+    mergeBytesPerSecond: 0,
   });
   if (!(opened instanceof Directory)) throw new Error(opened.reason);
   directory = opened;

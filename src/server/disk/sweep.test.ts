@@ -56,6 +56,7 @@ function open(name: string): TestNode {
     retentionCheckMs: 10,
     scrubBytesPerSecond: 0,
     scrubIntervalMs: 0,
+    mergeBytesPerSecond: 0,
   });
   if (!(directory instanceof Directory)) throw new Error(directory.reason);
   const disk = new Disk(directory.log);

@@ -3,6 +3,7 @@
 import { expect, test } from "bun:test";
 import { testsKafka } from "../../harness/servers/server.ts";
 import { fullDisk, kills, powercut, powercutUnsynced } from "./scenarios.ts";
+import { powercutReclaim } from "./reclaim.ts";
 import { noViolations } from "../history.ts";
 
 const rounds = 3;
@@ -40,8 +41,17 @@ test(
   testMsMax,
 );
 
-// Apache Kafka exits when its disk is full.
+// Apache Kafka has no segment merge, and exits when its disk is full.
 if (!testsKafka) {
+  test(
+    "chaos: power cuts during merges and compaction lose nothing",
+    async () => {
+      const summary = await powercutReclaim("ext4", "buffered", 4, seed);
+      expect(summary.compactedAway).toBeGreaterThan(0);
+    },
+    testMsMax,
+  );
+
   test(
     "chaos: the node survives a full disk without loss and accepts writes once space is freed",
     async () => {

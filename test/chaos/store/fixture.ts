@@ -28,6 +28,7 @@ const options: DirectoryOptions = {
   retentionCheckMs: 60_000,
   scrubBytesPerSecond: 0,
   scrubIntervalMs: 0,
+  mergeBytesPerSecond: 0,
 };
 const streams = 6;
 /** Batches per boot, and batches per sync. */

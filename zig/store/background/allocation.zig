@@ -63,7 +63,7 @@ pub fn AllocationType(comptime Store: type) type {
             if (store.options.which == .log) {
                 var buffer: Store.PathBuffer = undefined;
                 const space = try store.io.free_space(store.path_z(&buffer));
-                if (space.free < limits.free_space_min(space.total) + size - segment.allocated()) return false;
+                if (space.free < Store.Merge.headroom_bytes(store, space.total) + size - segment.allocated()) return false;
             }
             // The new size becomes durable with the first sync of data that depends on it.
             store.io.allocate(segment.file.?, size) catch |failure| {

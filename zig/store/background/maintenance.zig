@@ -1,6 +1,6 @@
 //! A store's maintenance thread. Each step does one bounded unit of work, in priority order:
 //! metadata snapshots, sealing, preparing the next segment, checkpoints, recycling, retention,
-//! prezeroing and scrubbing. An error here is retried later and does not fail the store.
+//! merging, prezeroing and scrubbing. An error here is retried later and does not fail the store.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -72,8 +72,10 @@ pub fn MaintenanceType(comptime Store: type) type {
         }
 
         fn sleep_ns(store: *Store) u64 {
-            const times = .{ Store.Prezero.next_time(store), Store.Scrub.next_time(store) };
-            const next = @min(times[0] orelse limits.never_ns, times[1] orelse limits.never_ns);
+            var next = limits.never_ns;
+            inline for (.{ Store.Merge, Store.Prezero, Store.Scrub }) |Task| {
+                next = @min(next, Task.next_time(store) orelse limits.never_ns);
+            }
             return std.math.clamp(next -| store.io.now_ns(), 1, sleep_ns_max);
         }
 
@@ -134,9 +136,10 @@ pub fn MaintenanceType(comptime Store: type) type {
             if (try Store.Recycle.step(store)) return true;
             if (Store.Retention.step(store)) return true;
             // Report this only now, because the steps above can free space.
-            if (is_out_of_space) return error.NoSpace;
+            if (is_out_of_space) return if (Store.Merge.step(store)) true else error.NoSpace;
             if (try rebuild_index(store)) return true;
             if (try Store.Recycle.shrink(store, try Store.Allocation.spares_max(store))) return true;
+            if (Store.Merge.step(store)) return true;
             if (try store.reserve_file.restore()) return true;
             if (try Store.Prezero.step(store)) return true;
             return Store.Scrub.step(store);
@@ -163,6 +166,7 @@ pub fn MaintenanceType(comptime Store: type) type {
             segment.file = null;
             segment.state = .sealed;
             store.checkpoint.sealed_since += 1;
+            store.usage_scan.tail_seen = 0;
             store.lock.unlock();
             store.io.close(file);
             return true;
@@ -182,7 +186,7 @@ pub fn MaintenanceType(comptime Store: type) type {
             store.lock.lock();
             const file_id = for (store.segments.live[0..store.segments.live_count]) |file_id| {
                 const segment = &store.segments.segments[file_id];
-                if (segment.state == .sealed and segment.index_corrupt) break file_id;
+                if (segment.state == .sealed and segment.index_corrupt and !Store.Merge.is_input(store, segment)) break file_id;
             } else {
                 store.lock.unlock();
                 return false;
@@ -316,7 +320,7 @@ pub fn MaintenanceType(comptime Store: type) type {
             if (store.options.which == .meta) return true;
             var buffer: Store.PathBuffer = undefined;
             const space = try store.io.free_space(store.path_z(&buffer));
-            const minimum = limits.free_space_min(space.total);
+            const minimum = Store.Merge.headroom_bytes(store, space.total);
             const needed = minimum + store.options.segment_bytes;
             store.lock.lock();
             defer store.lock.unlock();

@@ -8,6 +8,8 @@
 //!    without which retention would delete live batches after a restart.
 //! 3. Once no reader has the segment pinned, mark its header free and sync it.
 //! 4. Delete the index file. The segment file can now be reused.
+//!
+//! A merged segment has the wrong size for reuse, so after step 2 it is retired (see merge.zig).
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -50,7 +52,7 @@ pub fn RecycleType(comptime Store: type) type {
             }
             const file_id = next_sealed(store) orelse {
                 recycle.is_scanning = false;
-                finish_pass(store);
+                release_obsolete(store);
                 return true;
             };
             recycle.generation = store.segments.segments[file_id].generation + 1;
@@ -70,8 +72,12 @@ pub fn RecycleType(comptime Store: type) type {
                 return true;
             }
             assert(segment.end_position() <= store.checkpoint.position);
-            if (claim(store, file_id)) try free(store, file_id);
+            if (claim(store, file_id) and !segment.is_merged()) try free(store, file_id);
             return true;
+        }
+
+        pub fn request_pass(store: *Store) void {
+            store.recycle.changes_seen = std.math.maxInt(u64);
         }
 
         /// Whether all trims and deletions are durable. A power loss could otherwise undo one.
@@ -80,7 +86,7 @@ pub fn RecycleType(comptime Store: type) type {
             defer store.lock.unlock();
 
             if (store.durable.load(.seq_cst) >= store.change_position) return true;
-            store.recycle.changes_seen = std.math.maxInt(u64);
+            request_pass(store);
             return false;
         }
 
@@ -116,20 +122,27 @@ pub fn RecycleType(comptime Store: type) type {
             const table = &store.segments;
             for (table.live[table.live_from(store.recycle.generation)..table.live_count]) |file_id| {
                 const segment = &table.segments[file_id];
-                if (segment.state != .sealed) continue;
+                if (segment.state != .sealed or Store.Merge.is_input(store, segment)) continue;
                 segment.pins += 1;
                 return file_id;
             }
             return null;
         }
 
-        /// Frees the deleted stream ids and truncations that predate the oldest live segment.
-        fn finish_pass(store: *Store) void {
+        /// Frees the deleted stream ids and truncations that no longer apply to any batch on disk.
+        pub fn release_obsolete(store: *Store) void {
             store.lock.lock();
             defer store.lock.unlock();
 
             const table = &store.segments;
-            const oldest = table.segments[table.live[0]].first_position;
+            var oldest = store.checkpoint.position -| 1;
+            for (table.segments[0..table.file_count]) |*segment| switch (segment.state) {
+                // A crash can make a retired segment live again.
+                .open, .closed, .sealed, .lost, .retired => {
+                    oldest = @min(oldest, @max(segment.first_position, segment.clean_through));
+                },
+                else => {},
+            };
             store.streams.free_deleted(oldest);
             for (0..store.truncations.count) |index| {
                 const truncation = &store.truncations.truncations[index];
@@ -167,6 +180,16 @@ pub fn RecycleType(comptime Store: type) type {
             return end > stream.log_start;
         }
 
+        /// Forgets the segment's corrupt ranges and returns true if all of them are dead.
+        pub fn forget_dead_corruption(store: *Store, segment: *const segments.Segment) bool {
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            if (!is_corruption_dead(store, segment)) return false;
+            store.corruption.forget_within(segment.first_position, segment.first_position + segment.bytes);
+            return true;
+        }
+
         /// Whether every corrupt range in the segment is trimmed or deleted.
         fn is_corruption_dead(store: *Store, segment: *const segments.Segment) bool {
             const start = segment.first_position;
@@ -193,7 +216,7 @@ pub fn RecycleType(comptime Store: type) type {
                 defer store.lock.unlock();
 
                 const stream = store.streams.get(header.stream) orelse continue;
-                const position = segment.end_position();
+                const position = segment.append_position(segment.used);
                 const end = store.truncations.visible_end(stream.truncations, header.end, position);
                 if (end <= header.first or end <= stream.log_start) continue;
                 segment.witness = iterator.nth - 1;
@@ -213,19 +236,17 @@ pub fn RecycleType(comptime Store: type) type {
 
             const segment = &store.segments.segments[file_id];
             if (segment.pins > 1) {
-                store.recycle.changes_seen = std.math.maxInt(u64);
+                request_pass(store);
                 return false;
             }
-            if (segment.table != segments.table_none) {
-                store.active_index.release(segment.table);
-                segment.table = segments.table_none;
-            }
+            store.evict_through(segment.generation);
             store.corruption.forget_within(
                 segment.first_position,
                 segment.first_position + segment.bytes,
             );
             segment.state = .recycling;
             store.segments.live_remove(file_id);
+            if (segment.is_merged()) Store.Merge.retire(store, segment);
             return true;
         }
 

@@ -40,6 +40,17 @@ pub fn ReserveType(comptime IO: type) type {
             return true;
         }
 
+        /// The bytes that `release` is known to free.
+        pub fn size(reserve: *Reserve) u64 {
+            reserve.lock.lock();
+            defer reserve.lock.unlock();
+
+            const file = reserve.io.open(reserve.path(), .read) catch return 0;
+            defer reserve.io.close(file);
+
+            return reserve.io.size(file) catch 0;
+        }
+
         /// Recreates the file if space allows, checking at most once a second. Returns true if it
         /// did.
         pub fn restore(reserve: *Reserve) io_layer.Error!bool {

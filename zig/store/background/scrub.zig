@@ -113,6 +113,11 @@ pub fn ScrubType(comptime Store: type) type {
             return false;
         }
 
+        /// Called when a merge replaces the file of this generation.
+        pub fn restart_segment(store: *Store, generation: u32) void {
+            if (store.scrub.generation == generation) store.scrub.enter(generation);
+        }
+
         fn enter(scrub: *Scrub, generation: u32) void {
             scrub.generation = generation;
             scrub.part = .headers;
@@ -191,7 +196,7 @@ pub fn ScrubType(comptime Store: type) type {
             @memset(block[done..], 0);
             for ([_]u32{ 0, frame.segment_header_copy }) |offset| {
                 const header: *const frame.SegmentHeader = @ptrCast(@alignCast(block[offset..]));
-                const good = header.validate() == .good and header.state == .log and
+                const good = header.validate() == .good and header.state != .free and
                     header.file_id == target.file_id and header.generation == target.generation;
                 if (!good) report(store, target, .{ .offset = offset });
             }

@@ -79,7 +79,8 @@ const SegmentRecord = extern struct {
     bytes: u32,
     /// 1 if the segment is dead and its bytes were deducted from its streams.
     deducted: u32,
-    unused: u32 = 0,
+    /// See `Segment.merged_span`.
+    merged_span: u32 = 0,
 };
 
 const Section = struct {
@@ -286,6 +287,7 @@ pub fn CheckpointType(comptime Store: type) type {
                 .used = segment.used,
                 .bytes = segment.bytes,
                 .deducted = @intFromBool(segment.deducted),
+                .merged_span = segment.merged_span,
             };
         }
 

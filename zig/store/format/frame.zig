@@ -230,7 +230,8 @@ pub const ProducerSnapshotHeader = extern struct {
     }
 };
 
-pub const SegmentState = enum(u32) { log = 1, free = 2, _ };
+/// A `merged` segment is part of the log only if the checkpoint lists its file id.
+pub const SegmentState = enum(u32) { log = 1, free = 2, merged = 3, _ };
 
 pub const SegmentHeader = extern struct {
     magic: [8]u8 = magic_expected,

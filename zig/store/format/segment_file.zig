@@ -5,11 +5,14 @@ const frame = @import("frame.zig");
 const io_layer = @import("../../os/io.zig");
 const segments = @import("../segments.zig");
 
+/// The output of a merge has this name until it is complete.
+pub const merge_output_name = "merge.new";
+
 pub fn SegmentFileType(comptime Store: type) type {
     return struct {
         pub fn header_of(store: *const Store, file_id: u32, segment: *const segments.Segment) frame.SegmentHeader {
             var header: frame.SegmentHeader = .{
-                .state = .log,
+                .state = if (segment.is_merged()) .merged else .log,
                 .cluster_id = store.identity.cluster_id,
                 .disk_id = store.identity.disk_id,
                 .file_id = file_id,
@@ -43,6 +46,28 @@ pub fn SegmentFileType(comptime Store: type) type {
             header.state = .free;
             header.seal();
             try write_header(store, file, header);
+        }
+
+        /// Durably deletes the files of a retired segment and frees its file id.
+        pub fn delete(store: *Store, file_id: u32) io_layer.Error!void {
+            var buffer: Store.PathBuffer = undefined;
+            // The segment file goes last, because recovery finds the others through it.
+            inline for (.{ "index.new", "index", "seg" }) |suffix| {
+                store.io.unlink(store.path_of(&buffer, "{d:0>10}." ++ suffix, .{file_id})) catch |failure| {
+                    if (failure != error.NotFound) return failure;
+                };
+            }
+            try store.io.sync_dir(store.path_z(&buffer));
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            store.segments.segments[file_id] = .blank(file_id);
+        }
+
+        pub fn delete_merge_output(store: *Store) io_layer.Error!void {
+            var buffer: Store.PathBuffer = undefined;
+            try store.io.unlink(store.path_of(&buffer, merge_output_name, .{}));
+            try store.io.sync_dir(store.path_z(&buffer));
         }
 
         pub const HeaderResult = union(enum) { good: frame.SegmentHeader, empty, unsupported, bad };

@@ -301,7 +301,6 @@ pub fn SealedIndexType(comptime Store: type) type {
             store: *Store,
             file_id: u32,
             generation: u32,
-            first_position: u64,
             query: Query,
         ) Reader.Error!Result {
             const entry = try Store.FdCache.acquire(store, .index, file_id, generation);
@@ -324,7 +323,7 @@ pub fn SealedIndexType(comptime Store: type) type {
                 result.has_later_offsets = true;
                 if (header.max_timestamp < query.minimum_timestamp) continue;
                 if (query.epoch != 0 and header.epoch != query.epoch) continue;
-                const found = try find_entry(store, &reader, &file, &header, first_position, query) orelse
+                const found = try find_entry(store, &reader, &file, &header, query) orelse
                     continue;
                 const best = result.found orelse {
                     result.found = found;
@@ -378,7 +377,6 @@ pub fn SealedIndexType(comptime Store: type) type {
             reader: *Reader,
             file: *const FileHeader,
             header: *const Header,
-            first_position: u64,
             query: Query,
         ) Reader.Error!?Found {
             var nth: u32 = 0;
@@ -389,7 +387,7 @@ pub fn SealedIndexType(comptime Store: type) type {
                 const base = header.first + entry.base_delta;
                 const end = base + entry.extent;
                 if (end <= query.offset or entry.max_timestamp < query.minimum_timestamp) continue;
-                const position = first_position + entry.position;
+                const position = store.segments.segments[file.file_id].append_position(entry.position);
                 const visible = store.visible_end(query.stream, end, position);
                 if (visible <= @max(base, query.offset)) continue;
                 const found: Found = .{
@@ -468,7 +466,8 @@ pub fn SealedIndexType(comptime Store: type) type {
                 if (entry.position != found.position + found.length or base != found.end) break;
                 if (found.length + entry.length > query.bytes_max) break;
                 const end = base + entry.extent;
-                if (store.visible_end(query.stream, end, 0) < end) break;
+                const position = store.segments.segments[file.file_id].append_position(entry.position);
+                if (store.visible_end(query.stream, end, position) < end) break;
                 found.length += entry.length;
                 found.end = end;
                 found.visible_end = end;

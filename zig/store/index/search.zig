@@ -153,6 +153,8 @@ pub fn SearchType(comptime Store: type) type {
         const Scan = struct {
             cursor: *Cursor,
             is_ordered: bool,
+            /// The number of completed merges when the search began.
+            merges: u64,
             best: ?Chunk = null,
             best_key: i64 = std.math.maxInt(i64),
             best_pinned: bool = false,
@@ -171,7 +173,11 @@ pub fn SearchType(comptime Store: type) type {
                     cursor.finish(.stale);
                     return false;
                 };
-                var scan: Scan = .{ .cursor = cursor, .is_ordered = stream.is_ordered(cursor.next_offset) };
+                var scan: Scan = .{
+                    .cursor = cursor,
+                    .is_ordered = stream.is_ordered(cursor.next_offset),
+                    .merges = store.counters.merges.load(.monotonic),
+                };
                 if (memory_best(cursor, stream)) |ref| {
                     cursor.select_run(stream, ref);
                     scan.best = cursor.chunk;
@@ -273,7 +279,7 @@ pub fn SearchType(comptime Store: type) type {
             const cursor = scan.cursor;
             const store = cursor.store;
             const segment = &store.segments.segments[file_id];
-            const result = Store.SealedIndex.find(store, file_id, segment.generation, segment.first_position, .{
+            const result = Store.SealedIndex.find(store, file_id, segment.generation, .{
                 .stream = cursor.query.stream,
                 .offset = cursor.next_offset,
                 .minimum_timestamp = cursor.minimum_timestamp,
@@ -339,6 +345,12 @@ pub fn SearchType(comptime Store: type) type {
             store.lock.lock();
             defer store.lock.unlock();
 
+            // A merge may have moved the batch to a generation that the search had already passed.
+            // Without a chunk, the cursor starts over.
+            if (scan.merges != store.counters.merges.load(.monotonic)) {
+                if (scan.best_pinned) store.segments.segments[scan.best.?.file_id].pins -= 1;
+                return .done;
+            }
             const chunk = scan.best orelse {
                 if (store.streams.get(cursor.query.stream)) |stream| {
                     _ = finish_not_found(cursor, stream);

@@ -23,6 +23,7 @@ comptime {
 pub const Table = struct {
     truncations: []Truncation,
     count: u32 = 0,
+    live_count: u32 = 0,
     free_first: u32 = link_none,
 
     pub fn init(truncations_max: u32) error{OutOfMemory}!Table {
@@ -36,6 +37,10 @@ pub const Table = struct {
 
     pub fn is_full(table: *const Table) bool {
         return table.free_first == link_none and table.count == table.truncations.len;
+    }
+
+    pub fn is_half_full(table: *const Table) bool {
+        return 2 * table.live_count >= table.truncations.len;
     }
 
     pub fn is_hidden(table: *const Table, chain: u32, base: i64, position: u64) bool {
@@ -85,6 +90,7 @@ pub const Table = struct {
         table.truncations[index] = truncation;
         table.truncations[index].next = chain.*;
         chain.* = index;
+        table.live_count += 1;
         return true;
     }
 
@@ -102,6 +108,7 @@ pub const Table = struct {
             truncation.stream = 0;
             truncation.next = table.free_first;
             table.free_first = index;
+            table.live_count -= 1;
         }
     }
 };

@@ -1,7 +1,7 @@
 //! Reads a stream's latest producer snapshot, so that only later batches have to be replayed.
 //!
 //! A snapshot does not keep its segment from being recycled. Log positions are never reused, so a
-//! position in a recycled segment simply finds nothing.
+//! position in a recycled segment simply finds nothing. A merge moves the snapshot.
 
 const std = @import("std");
 const crc32c = @import("../../codec/crc32c.zig").crc32c;

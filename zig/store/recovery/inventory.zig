@@ -1,6 +1,6 @@
 //! Determines which files belong to the log, from their names, their headers and the checkpoint.
 //! Afterward, live segments are `closed` and listed in log order, and prepared but unused segments
-//! are `ready`.
+//! are `ready`. The files that an interrupted merge left behind are deleted.
 
 const std = @import("std");
 const checkpoint_file = @import("../format/checkpoint.zig");
@@ -16,26 +16,39 @@ pub fn InventoryType(comptime Store: type) type {
 
         /// Returns the checkpoint's log position, or 0 if there is no checkpoint.
         pub fn load(store: *Store) OpenError!u64 {
-            try find_files(store);
+            const has_merge_output = try find_files(store);
             const position = try Store.Checkpoint.read(store, store, restore_listed);
             try adopt_headerless(store);
             if (position) |checkpoint| {
                 drop_unlisted(store, checkpoint);
-                return checkpoint;
+            } else {
+                // Without a checkpoint nothing was recycled, so every generation must be present.
+                for (store.segments.live[0..store.segments.live_count], 1..) |file_id, generation| {
+                    if (store.segments.segments[file_id].generation != generation) return error.Corrupt;
+                }
             }
-            // Without a checkpoint nothing was recycled, so every generation must be present.
-            for (store.segments.live[0..store.segments.live_count], 1..) |file_id, generation| {
-                if (store.segments.segments[file_id].generation != generation) return error.Corrupt;
-            }
-            return 0;
+            if (has_merge_output) try SegmentFile.delete_merge_output(store);
+            try delete_retired(store);
+            return position orelse 0;
         }
 
-        fn find_files(store: *Store) OpenError!void {
+        fn delete_retired(store: *Store) io_layer.Error!void {
+            if (store.segments.first_in(.retired) == null) return;
+            // The previous process may have crashed before the checkpoint's name was durable.
+            var buffer: Store.PathBuffer = undefined;
+            try store.io.sync_dir(store.path_z(&buffer));
+            while (store.segments.first_in(.retired)) |file_id| try SegmentFile.delete(store, file_id);
+        }
+
+        /// Returns whether there is an incomplete merge output.
+        fn find_files(store: *Store) OpenError!bool {
             const Names = struct {
                 store: *Store,
                 overflow: bool = false,
+                has_merge_output: bool = false,
 
                 fn add(names: *@This(), name: [:0]const u8) void {
+                    if (std.mem.eql(u8, name, segment_file.merge_output_name)) names.has_merge_output = true;
                     const file_id = segment_file.parse_file_id(name, ".seg") orelse return;
                     if (file_id >= names.store.segments.segments.len) {
                         names.overflow = true;
@@ -49,6 +62,7 @@ pub fn InventoryType(comptime Store: type) type {
             try store.io.list(store.path_z(&buffer), &names, Names.add);
             if (names.overflow) return error.Format;
             for (0..store.segments.file_count) |file_id| try find_file(store, @intCast(file_id));
+            return names.has_merge_output;
         }
 
         fn find_file(store: *Store, file_id: u32) OpenError!void {
@@ -72,6 +86,12 @@ pub fn InventoryType(comptime Store: type) type {
                         segment.state = .free;
                         return;
                     }
+                    if (header.state == .merged) {
+                        // It stays retired unless the checkpoint lists it.
+                        segment.state = .retired;
+                        segment.generation = header.generation;
+                        return;
+                    }
                     try add_live(store, file_id, .{
                         .file_id = file_id,
                         .generation = header.generation,
@@ -93,6 +113,7 @@ pub fn InventoryType(comptime Store: type) type {
             const size = segment.allocated();
             segment.bytes = listed.bytes;
             segment.set_file_size(size);
+            segment.merged_span = listed.merged_span;
             segment.used = frame.segment_header_bytes;
             segment.state = .ready;
             // If two files have the same generation, one was abandoned during preparation.
@@ -120,7 +141,7 @@ pub fn InventoryType(comptime Store: type) type {
         }
 
         /// The checkpoint lists every live segment below its position. An unlisted file in that
-        /// range was prepared but never used.
+        /// range is the input of a committed merge, or was prepared but never used.
         fn drop_unlisted(store: *Store, checkpoint: u64) void {
             const table = &store.segments;
             var nth: u32 = 0;
@@ -129,7 +150,7 @@ pub fn InventoryType(comptime Store: type) type {
                 if (segment.listed or segment.first_position >= checkpoint) {
                     nth += 1;
                 } else {
-                    segment.state = .ready;
+                    segment.state = .retired;
                     table.live_remove(table.live[nth]);
                 }
             }
@@ -142,9 +163,14 @@ pub fn InventoryType(comptime Store: type) type {
             listed: checkpoint_file.ListedSegment,
         ) Store.Checkpoint.ReadError!void {
             if (store.segments.by_generation(listed.generation)) |file_id| {
-                store.segments.segments[file_id].listed = true;
-                store.segments.segments[file_id].deducted = listed.deducted != 0;
-                return;
+                if (listed.merged_span == 0) {
+                    store.segments.segments[file_id].listed = true;
+                    store.segments.segments[file_id].deducted = listed.deducted != 0;
+                    return;
+                }
+                // The last input of the merge has the same generation as the output.
+                store.segments.live_remove(file_id);
+                store.segments.segments[file_id].state = .retired;
             }
             if (listed.file_id >= store.segments.segments.len) return error.Corrupt;
             const segment = store.segments.at(listed.file_id);
@@ -153,8 +179,9 @@ pub fn InventoryType(comptime Store: type) type {
                 .headerless => {},
                 // The file was replaced externally, so its data is lost.
                 .foreign => return add_lost(store, listed),
-                // Recycled, and possibly reused, since the checkpoint.
-                else => return,
+                .retired => if (listed.merged_span == 0 or segment.generation != listed.generation) return error.Corrupt,
+                // A dead segment may have been recycled and reused since the checkpoint.
+                else => return if (listed.deducted == 0) add_lost(store, listed),
             }
             add_live(store, listed.file_id, listed) catch |failure| return switch (failure) {
                 error.OutOfMemory => error.OutOfMemory,
@@ -192,7 +219,7 @@ pub fn InventoryType(comptime Store: type) type {
                     const before = table.by_generation(generation -| 1) orelse continue;
                     if (table.by_generation(generation) != null) continue;
                     const last = &table.segments[before];
-                    const first_position = last.first_position + last.bytes;
+                    const first_position = last.first_position + last.span();
                     // The file may be shorter than the range of positions that the segment spans.
                     const span = if (table.by_generation(generation + 1)) |after|
                         std.math.lossyCast(u32, table.segments[after].first_position -| first_position)

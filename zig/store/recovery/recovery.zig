@@ -385,18 +385,20 @@ pub fn RecoveryType(comptime Store: type) type {
         }
 
         /// Seals a segment now if a later one is sealed or too many are unsealed. Searches rely on
-        /// the active index covering only the newest segments.
+        /// the active index covering only the newest segments, and no merged ones.
         fn seal_early(recovery: *Recovery, file_id: u32) OpenError!void {
             const store = recovery.store;
             const segment_table = &store.segments;
-            const newer = segment_table.live_from(segment_table.segments[file_id].generation + 1);
-            for (segment_table.live[newer..segment_table.live_count]) |live| {
-                if (segment_table.segments[live].state == .sealed) break;
+            const first = segment_table.live_from(segment_table.segments[file_id].generation);
+            for (segment_table.live[first..segment_table.live_count]) |live| {
+                const other = &segment_table.segments[live];
+                if (other.state == .sealed or other.is_merged()) break;
             } else if (segment_table.count_in(.closed) < limits.segments_unsealed_max) return;
             const segment = &store.segments.segments[file_id];
             const maintenance = &store.maintenance;
             const table = &store.active_index.tables[segment.table];
             try Store.SealedIndex.write(store, file_id, table, maintenance.order, maintenance.buffer);
+            Store.FdCache.expire(store, file_id);
             store.active_index.release(segment.table);
             segment.table = segments.table_none;
             segment.state = .sealed;
@@ -435,7 +437,7 @@ pub fn RecoveryType(comptime Store: type) type {
         /// Opens a new segment, because the last one is full, sealed or lost.
         fn open_after(recovery: *Recovery, last: segments.Segment) OpenError!void {
             var generation = last.generation + 1;
-            var first_position = last.first_position + last.bytes;
+            var first_position = last.first_position + last.span();
             const bytes = recovery.store.options.segment_bytes;
             while (first_position + bytes <= recovery.end) {
                 generation += 1;

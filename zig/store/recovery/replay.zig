@@ -88,6 +88,11 @@ pub fn ReplayType(comptime Store: type) type {
             }
             const stream = store.streams.get(header.stream) orelse {
                 if (store.streams.get_any(header.stream) == null) try replay.handle_unknown_stream(header);
+                // The index must list the batch, or the stream id could be reused while it exists.
+                if (segment.table == segments.table_none) return;
+                const table = &store.active_index.tables[segment.table];
+                if (table.is_full()) return error.Corrupt;
+                _ = store.active_index.add_unlinked(table, header.stream, indexed);
                 return;
             };
             if (segment.table != segments.table_none) {

@@ -7,7 +7,10 @@ const model_zig = @import("../../testing/model.zig");
 const Model = model_zig.Model;
 const seeds = model_zig.seeds;
 
-const History = struct { scrubbed_bytes: u64 = 0, switches: u64 = 0, hash: u64 = 0 };
+/// Seeds from this one on enable segment merges.
+const merge_seed_first = 1000;
+
+const History = struct { merges: u64 = 0, scrubbed_bytes: u64 = 0, switches: u64 = 0, hash: u64 = 0 };
 
 fn run(seed: u64, boots: u32, steps: u32) !History {
     var model: Model = undefined;
@@ -19,6 +22,7 @@ fn run(seed: u64, boots: u32, steps: u32) !History {
     // Batches have up to 12 KiB, so some are larger than this ring.
     if (seed % 3 == 2) model.ring_bytes = 8 << 10;
     model.interleaved = true;
+    if (seed >= merge_seed_first) model.merge_bytes_per_s = 1 << 30;
     var history: History = .{};
     for (0..boots) |_| {
         try model.start_and_check();
@@ -45,6 +49,7 @@ fn run_boot(model: *Model, steps: u32, history: *History) !void {
         try model.step();
         if (!model.disk.has_power) break;
     }
+    history.merges += model.log().counters.merges.load(.monotonic);
     model.disk.clear_faults();
     model.allow_read_errors = false;
     if (!model.disk.has_power) {
@@ -55,6 +60,7 @@ fn run_boot(model: *Model, steps: u32, history: *History) !void {
     history.scrubbed_bytes += counters.scrubbed_bytes.load(.monotonic);
     try testing.expectEqual(0, counters.scrub_corruptions.load(.monotonic));
     try testing.expectEqual(0, counters.scrub_errors.load(.monotonic));
+    try testing.expectEqual(0, counters.merge_errors.load(.monotonic));
     try testing.expect(!model.log().has_failed());
     try model.crash();
 }
@@ -72,6 +78,13 @@ test "model: the store matches the model across shutdowns, kills and power failu
     // Check coverage: the runs must have scrubbed data and interleaved threads.
     try testing.expect(scrubbed_bytes > 0);
     try testing.expect(switches > 100 * (range[1] - range[0]));
+}
+
+test "model: merges change no read across shutdowns, kills and power failures (seeds 1000 to 1009)" {
+    const range = seeds(merge_seed_first, 10);
+    var merges: u64 = 0;
+    for (range[0]..range[1]) |seed| merges += (try run(seed, 6, 200)).merges;
+    if (range[0] == merge_seed_first) try testing.expect(merges > 3 * (range[1] - range[0]));
 }
 
 test "model: the same seed produces the same history" {

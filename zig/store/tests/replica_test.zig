@@ -15,6 +15,7 @@ fn run(seed: u64, boots: u32, steps: u32, workload: *ReplicaWorkload) !void {
     errdefer std.debug.print("seed {d}\n", .{seed});
     model.workload = workload;
     model.interleaved = true;
+    if (seed % 3 == 0) model.merge_bytes_per_s = 1 << 30;
     const random = model.schedule_prng.random();
     for (0..boots) |_| {
         try model.start_and_check();
@@ -30,7 +31,7 @@ fn run(seed: u64, boots: u32, steps: u32, workload: *ReplicaWorkload) !void {
     try model.start_and_check();
 }
 
-test "replica: epochs, gaps, late batches and truncations survive crashes (seeds 0 to 29)" {
+test "replica: epochs, gaps, late batches and truncations survive merges and crashes (seeds 0 to 29)" {
     const range = model_zig.seeds(0, 30);
     var sum: ReplicaWorkload = .{};
     for (range[0]..range[1]) |seed| {

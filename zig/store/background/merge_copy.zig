@@ -1,0 +1,345 @@
+//! Writes the output of a segment merge: the inputs' live batches ordered by stream, epoch and
+//! offset, then their streams' latest producer snapshots, then a padding frame. The checkpoint that
+//! commits the merge replaces all other state frames.
+//!
+//! Every frame is verified. A live batch that cannot be read fails the merge, because leaving it
+//! out would turn corruption into a gap.
+
+const std = @import("std");
+const active = @import("../index/active.zig");
+const frame = @import("../format/frame.zig");
+const io_layer = @import("../../os/io.zig");
+const limits = @import("../limits.zig");
+const memory = @import("../../os/memory.zig");
+const merge_policy = @import("merge_policy.zig");
+const segment_file = @import("../format/segment_file.zig");
+const Segment = @import("../segments.zig").Segment;
+
+/// `Blocked` means that an input is unreadable or does not fit. The policy skips it for a while.
+pub const Error = io_layer.Error || error{ OutOfMemory, Blocked };
+
+/// A step ends after this many bytes, or this many runs and streams.
+const step_bytes_max: u32 = 1 << 20;
+const step_items_max = 1024;
+/// Frequent syncs keep the writer's own syncs from waiting behind a large writeback.
+const sync_interval_bytes: u32 = 4 << 20;
+
+/// An index entry of an input.
+const Run = struct {
+    input: *Segment,
+    stream: u32,
+    epoch: u32,
+    base: i64,
+    end: i64,
+    /// The offsets that are neither trimmed nor truncated. The range may be empty.
+    live_start: i64,
+    live_end: i64,
+    position: u32,
+    length: u32,
+
+    fn is_before(_: void, a: Run, b: Run) bool {
+        if (a.stream != b.stream) return a.stream < b.stream;
+        return if (a.epoch != b.epoch) a.epoch < b.epoch else a.base < b.base;
+    }
+
+    fn live_bytes(run: *const Run) u32 {
+        return if (run.live_start < run.live_end) run.length else 0;
+    }
+};
+
+/// The old and new log position of a producer snapshot. `to` is 0 if the snapshot is corrupt.
+const Relocation = struct { stream: u32, from: u64, to: u64 };
+
+pub fn CopyType(comptime Store: type) type {
+    return struct {
+        const Copy = @This();
+
+        store: *Store,
+        input_buffer: [merge_policy.inputs_max]*Segment = undefined,
+        input_count: usize,
+        runs: std.ArrayList(Run) = .empty,
+        relocations: std.ArrayList(Relocation) = .empty,
+        /// The next run to copy, and then the next stream whose producer snapshot is copied.
+        next_run: usize = 0,
+        next_stream: u32 = 1,
+        stream_count: u32 = 0,
+        remaining_bytes: u64 = 0,
+
+        file: ?io_layer.File = null,
+        index: active.Table = .{},
+        /// Holds `buffered` bytes of frames that belong at file offset `written`.
+        buffer: []u8 = &.{},
+        buffered: u32 = 0,
+        written: u32 = frame.segment_header_bytes,
+        synced: u32 = 0,
+        /// The last frame added to the output.
+        previous: frame.Header = std.mem.zeroes(frame.Header),
+
+        pub fn init(store: *Store, segments: []const *Segment) Copy {
+            var copy: Copy = .{ .store = store, .input_count = segments.len };
+            @memcpy(copy.input_buffer[0..segments.len], segments);
+            return copy;
+        }
+
+        pub fn deinit(copy: *Copy) void {
+            if (copy.file) |file| copy.store.io.close(file);
+            memory.release(Run, copy.runs.allocatedSlice());
+            memory.release(Relocation, copy.relocations.allocatedSlice());
+            memory.release(active.Run, copy.index.runs);
+            memory.release(u32, copy.index.states);
+            memory.release(u8, copy.buffer);
+        }
+
+        pub fn inputs(copy: *const Copy) []const *Segment {
+            return copy.input_buffer[0..copy.input_count];
+        }
+
+        pub fn last_input(copy: *const Copy) *Segment {
+            return copy.input_buffer[copy.input_count - 1];
+        }
+
+        pub fn is_complete(copy: *const Copy) bool {
+            return copy.previous.kind == .padding;
+        }
+
+        /// Lists the runs to copy and creates the file. Memory is reserved per merge, so that it
+        /// does not stay resident.
+        pub fn begin(copy: *Copy) Error!void {
+            const store = copy.store;
+            store.lock.lock();
+            copy.stream_count = store.streams.count;
+            store.lock.unlock();
+            const spare = &store.maintenance.spare;
+            copy.runs = .initBuffer(try memory.reserve(Run, spare.runs.len * copy.input_count));
+            copy.relocations = .initBuffer(try memory.reserve(Relocation, copy.stream_count + 1));
+            copy.index.generation = copy.last_input().generation;
+            copy.index.runs = try memory.reserve(active.Run, spare.runs.len);
+            copy.index.states = try memory.reserve(u32, spare.states.len);
+            copy.buffer = try memory.reserve(u8, step_bytes_max + store.maintenance.scan_buffer.len);
+            for (copy.inputs()) |input| copy.list_runs(input) catch return copy.block(input);
+            std.mem.sortUnstable(Run, copy.runs.items, {}, Run.is_before);
+            var path: Store.PathBuffer = undefined;
+            copy.file = try store.io.open(store.path_of(&path, segment_file.merge_output_name, .{}), .create_or_open);
+            try store.io.truncate(copy.file.?, 0);
+        }
+
+        fn block(copy: *Copy, input: *Segment) error{Blocked} {
+            const retry_ns = copy.store.io.now_ns() + limits.merge_blocked_ns;
+            copy.store.lock.lock();
+            defer copy.store.lock.unlock();
+
+            input.merge_retry_ns = retry_ns;
+            return error.Blocked;
+        }
+
+        /// Includes the dead runs that still count toward their stream's size.
+        fn list_runs(copy: *Copy, input: *Segment) !void {
+            const store = copy.store;
+            const file = try Store.FdCache.acquire(store, .index, input.file_id, input.generation);
+            defer Store.FdCache.release(store, file);
+
+            if (!Store.Recycle.forget_dead_corruption(store, input)) return error.Corrupt;
+            var headers = try Store.SealedIndex.HeaderIterator.init(store, input.file_id, input.generation, file.file.?);
+            var entries = headers;
+            while (try headers.next()) |header| {
+                const stream = store.copy_stream(header.stream) orelse continue;
+                if (header.end <= store.retention.accounts[header.stream].deducted_to) continue;
+                for (0..header.entry_count) |nth| {
+                    const entry = try entries.entry(&header, @intCast(nth));
+                    const base = header.first + entry.base_delta;
+                    const end = base + entry.extent;
+                    const run: Run = .{
+                        .input = input,
+                        .stream = header.stream,
+                        .epoch = header.epoch,
+                        .base = base,
+                        .end = end,
+                        .live_start = @max(base, stream.log_start),
+                        .live_end = store.visible_end(header.stream, end, input.append_position(entry.position)),
+                        .position = entry.position,
+                        .length = entry.length,
+                    };
+                    try copy.runs.appendBounded(run);
+                    copy.remaining_bytes += run.live_bytes();
+                }
+            }
+        }
+
+        /// Copies the next frames and returns the number of bytes written.
+        pub fn step(copy: *Copy) Error!u32 {
+            const bytes_max = @min(step_bytes_max, copy.store.options.segment_bytes / 16);
+            for (0..step_items_max) |_| {
+                if (copy.buffered >= bytes_max or copy.is_complete()) break;
+                if (copy.next_run < copy.runs.items.len) {
+                    try copy.copy_run(&copy.runs.items[copy.next_run]);
+                    copy.next_run += 1;
+                } else if (copy.next_stream <= copy.stream_count) {
+                    try copy.copy_snapshot(copy.next_stream);
+                    copy.next_stream += 1;
+                } else {
+                    var padding = std.mem.zeroes(frame.Header);
+                    padding.kind = .padding;
+                    try copy.add_frame(&padding, "");
+                }
+            }
+            const bytes = copy.buffered;
+            try copy.store.io.pwrite(copy.file.?, copy.buffer[0..bytes], copy.written);
+            copy.written += bytes;
+            copy.buffered = 0;
+            if (copy.written - copy.synced >= sync_interval_bytes) {
+                try copy.store.io.sync_data(copy.file.?);
+                copy.synced = copy.written;
+            }
+            return bytes;
+        }
+
+        /// The run's first offset that the output lacks. Runs overlap if a batch was stored twice.
+        fn next_offset(copy: *const Copy, run: *const Run) i64 {
+            const continues = copy.previous.stream == run.stream and copy.previous.epoch == run.epoch;
+            return if (continues) @max(run.live_start, copy.previous.end()) else run.live_start;
+        }
+
+        fn copy_run(copy: *Copy, run: *const Run) Error!void {
+            copy.remaining_bytes -= run.live_bytes();
+            if (copy.next_offset(run) >= run.live_end) return;
+            const bytes = copy.read(run.input, run.position, run.length) catch return copy.salvage_run(run);
+            var at: u32 = 0;
+            while (copy.next_offset(run) < run.live_end) {
+                const header = copy.valid_header(run.input, run.position + at, bytes[at..]) orelse break;
+                if (header.kind != .batch or header.stream != run.stream or header.epoch != run.epoch) break;
+                if (header.frame_bytes() > bytes.len - at) break;
+                const payload = bytes[at + frame.header_bytes ..][0..header.length];
+                at += header.frame_bytes();
+                if (header.end() <= copy.next_offset(run)) continue;
+                if (!frame.is_payload_valid(&header, payload)) break;
+                try copy.add_batch(run, &header, payload);
+            } else return;
+            return copy.salvage_run(run);
+        }
+
+        /// Reads the rest of a corrupt run as a consumer would. That finds the batches that
+        /// replication has repaired, and reports the others.
+        fn salvage_run(copy: *Copy, run: *const Run) Error!void {
+            var cursor: Store.Reader.Cursor = .init(copy.store, .{
+                .stream = run.stream,
+                .epoch = run.epoch,
+                .offset = copy.next_offset(run),
+                .limit = run.live_end,
+                .bytes_max = 0,
+                .min_one_batch = true,
+            }, copy.store.maintenance.scan_buffer);
+            defer cursor.deinit();
+
+            while (copy.next_offset(run) < run.live_end) {
+                const found = cursor.next() orelse return copy.block(run.input);
+                try copy.add_batch(run, found.header, found.payload);
+            }
+        }
+
+        fn add_batch(copy: *Copy, run: *const Run, header: *const frame.Header, payload: []const u8) Error!void {
+            // The output cannot represent a batch that a truncation has split.
+            if (header.base > copy.next_offset(run) or header.end() > run.live_end) return copy.block(run.input);
+            try copy.add_frame(header, payload);
+            _ = copy.store.active_index.add_unlinked(&copy.index, run.stream, .{
+                .epoch = header.epoch,
+                .base = header.base,
+                .count = header.count,
+                .offset = copy.previous.offset,
+                .bytes = header.frame_bytes(),
+                .max_timestamp = frame.Batch.max_timestamp(payload),
+            });
+        }
+
+        /// Drops a corrupt snapshot, because producer state is then rebuilt from batches anyway.
+        fn copy_snapshot(copy: *Copy, id: u32) Error!void {
+            const position = (copy.store.copy_stream(id) orelse return).producer_snapshot;
+            const input = for (copy.inputs()) |input| {
+                if (position > input.first_position and position < input.end_position()) break input;
+            } else return;
+            const relocation = copy.relocations.addOneAssumeCapacity();
+            relocation.* = .{ .stream = id, .from = position, .to = 0 };
+            const offset: u32 = @intCast(position - input.first_position);
+            const head = copy.read(input, offset, frame.header_bytes) catch return copy.block(input);
+            const header = copy.valid_header(input, offset, head) orelse return;
+            if (header.kind != .producer_snapshot or header.stream != id) return;
+            const payload = copy.read(input, offset + frame.header_bytes, header.length) catch return copy.block(input);
+            if (!frame.is_payload_valid(&header, payload)) return;
+            try copy.add_frame(&header, payload);
+            copy.index.states[copy.index.states_count] = copy.previous.offset;
+            copy.index.states_count += 1;
+            relocation.to = copy.last_input().first_position + copy.previous.offset;
+        }
+
+        /// The result is valid until the next call.
+        fn read(copy: *Copy, input: *const Segment, offset: u32, length: u32) io_layer.Error![]u8 {
+            const store = copy.store;
+            const file = try Store.FdCache.acquire(store, .segment, input.file_id, input.generation);
+            defer Store.FdCache.release(store, file);
+
+            const bytes = store.maintenance.scan_buffer[0..length];
+            return if (try store.io.pread(file.file.?, bytes, offset) == length) bytes else error.Io;
+        }
+
+        fn valid_header(copy: *const Copy, input: *const Segment, offset: u32, bytes: []u8) ?frame.Header {
+            if (bytes.len < frame.header_bytes) return null;
+            const header = frame.as_header(@alignCast(bytes));
+            if (header.is_valid(copy.store.seed, input.generation, offset)) return header.*;
+            return header.repaired(copy.store.seed, input.generation, offset);
+        }
+
+        fn add_frame(copy: *Copy, source: *const frame.Header, payload: []const u8) Error!void {
+            const last = copy.last_input();
+            const offset = copy.written + copy.buffered;
+            const size = source.frame_bytes();
+            if (size > last.span() - offset or size > copy.buffer.len - copy.buffered) return copy.block(last);
+            if (source.kind != .padding and copy.index.is_full()) return copy.block(last);
+            var header = source.*;
+            // A scan rejects a frame whose boot count is lower than that of the frame before it.
+            header.boot_count = @truncate(copy.store.boot.boot_count);
+            header.generation = last.generation;
+            header.offset = offset;
+            header.mark = frame.mark_none;
+            header.link_stream = copy.previous.stream;
+            header.link_length = copy.previous.length;
+            header.seal(copy.store.seed);
+            const target = copy.buffer[copy.buffered..][0..size];
+            @memcpy(target[0..frame.header_bytes], std.mem.asBytes(&header));
+            @memcpy(target[frame.header_bytes..][0..payload.len], payload);
+            @memset(target[frame.header_bytes + payload.len ..], 0);
+            copy.buffered += size;
+            copy.previous = header;
+        }
+
+        /// A stream's size is the sum of its runs that end after `deducted_to`. Replaces the inputs'
+        /// share of that sum with the output's.
+        pub fn correct_stream_sizes(copy: *const Copy) void {
+            const store = copy.store;
+            var old = copy.runs.items;
+            var new = copy.index.runs[0..copy.index.count];
+            while (old.len > 0) {
+                const id = old[0].stream;
+                const deducted_to = store.retention.accounts[id].deducted_to;
+                var removed: u64 = 0;
+                var added: u64 = 0;
+                while (old.len > 0 and old[0].stream == id) : (old = old[1..]) {
+                    if (old[0].end > deducted_to) removed += old[0].length;
+                }
+                while (new.len > 0 and new[0].stream == id) : (new = new[1..]) {
+                    if (new[0].end() > deducted_to) added += new[0].length;
+                }
+                store.lock.lock();
+                defer store.lock.unlock();
+
+                if (store.streams.get(id)) |stream| stream.bytes = (stream.bytes + added) -| removed;
+            }
+        }
+
+        /// Points streams at their copied snapshots, unless they have newer ones. Requires the lock.
+        pub fn relocate_snapshots(copy: *const Copy) void {
+            for (copy.relocations.items) |relocation| {
+                const stream = copy.store.streams.get(relocation.stream) orelse continue;
+                if (stream.producer_snapshot == relocation.from) stream.producer_snapshot = relocation.to;
+            }
+        }
+    };
+}

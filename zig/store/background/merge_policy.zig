@@ -1,0 +1,144 @@
+//! Chooses the inputs of the next merge from the results of the usage scan. In priority order:
+//! 1. Sparse segments, emptiest first. At least half is dead, so a merge copies at most one byte
+//!    per byte freed. On a full disk, a tenth is enough.
+//! 2. A segment that keeps truncations or deleted stream ids in use, when those are running out.
+//! 3. Eight or more small merged segments, none larger than the others together. A byte is then
+//!    copied at most once each time its file doubles.
+//! 4. A fragmented segment, which is rewritten once, in partition order.
+
+const segments = @import("../segments.zig");
+const Segment = segments.Segment;
+
+pub const inputs_max = 16;
+const small_inputs_min = 8;
+/// Upper bounds on the index bytes per run, and on the fixed size of a segment and its index.
+const run_overhead_bytes = 96;
+pub const file_overhead_bytes = 24 << 10;
+
+/// The indexes [first, end) of the live segment list.
+pub const Inputs = struct { first: u32, end: u32 };
+
+pub const Policy = struct {
+    table: *const segments.Table,
+    now_ns: u64,
+    durable: u64,
+    /// Disk space that the output and its index may use.
+    free_bytes: u64,
+    runs_max: u32,
+    segment_bytes: u32,
+    is_disk_full: bool,
+    are_tables_filling: bool,
+
+    /// Returns null if no merge is worthwhile. Requires the store's lock.
+    pub fn choose(policy: *const Policy) ?Inputs {
+        if (policy.find_sparse()) |inputs| return inputs;
+        if (policy.are_tables_filling) {
+            if (policy.find_single(has_obsolete)) |inputs| return inputs;
+        }
+        if (policy.find_small()) |inputs| return inputs;
+        return if (policy.is_disk_full) null else policy.find_single(is_fragmented);
+    }
+
+    fn at(policy: *const Policy, index: usize) *const Segment {
+        return &policy.table.segments[policy.table.live[index]];
+    }
+
+    /// Returns null if the segment cannot be an input. Dead segments are left to the recycler.
+    fn usage_of(policy: *const Policy, index: usize) ?segments.Usage {
+        const segment = policy.at(index);
+        if (segment.deducted or segment.index_corrupt or policy.now_ns < segment.merge_retry_ns) return null;
+        // A digest omits frames whose position is not durable.
+        if (policy.durable < segment.first_position + segment.span()) return null;
+        return segment.usage;
+    }
+
+    fn can_merge(policy: *const Policy, inputs: Inputs) bool {
+        const count = inputs.end - inputs.first;
+        if (count > inputs_max or inputs.end > policy.table.live_count) return false;
+        var bytes: u64 = 0;
+        var runs: u64 = 0;
+        for (inputs.first..inputs.end) |index| {
+            const usage = policy.usage_of(index) orelse return false;
+            bytes += usage.live;
+            runs += usage.runs;
+        }
+        if (bytes + runs * run_overhead_bytes + file_overhead_bytes > policy.free_bytes) return false;
+        // Leave space for producer snapshots, which the usage scan does not measure.
+        return count == 1 or (runs < policy.runs_max and bytes <= policy.at(inputs.end - 1).span() / 4 * 3);
+    }
+
+    fn find_sparse(policy: *const Policy) ?Inputs {
+        const can_wait = policy.can_wait_for_retention();
+        var best: ?Inputs = null;
+        var best_share: u64 = 0;
+        for (0..policy.table.live_count) |index| {
+            const single: Inputs = .{ .first = @intCast(index), .end = @intCast(index + 1) };
+            if (!policy.is_sparse(index, can_wait) or !policy.can_merge(single)) continue;
+            const segment = policy.at(index);
+            const share = @as(u64, segment.usage.?.reclaimable) * 100 / @max(1, segment.allocated());
+            if (share <= best_share) continue;
+            best = single;
+            best_share = share;
+        }
+        var inputs = best orelse return null;
+        while (policy.can_merge(.{ .first = inputs.first, .end = inputs.end + 1 }) and
+            policy.is_sparse(inputs.end, can_wait)) inputs.end += 1;
+        while (inputs.first > 0 and policy.can_merge(.{ .first = inputs.first - 1, .end = inputs.end }) and
+            policy.is_sparse(inputs.first - 1, can_wait)) inputs.first -= 1;
+        return inputs;
+    }
+
+    /// Whether sealed segments take at most twice their live bytes, plus the one segment that
+    /// uniform retention leaves partly dead.
+    fn can_wait_for_retention(policy: *const Policy) bool {
+        var live: u64 = 0;
+        var reclaimable: u64 = 0;
+        for (0..policy.table.live_count) |index| {
+            const usage = policy.usage_of(index) orelse continue;
+            live += usage.live;
+            if (usage.live > 0) reclaimable += usage.reclaimable;
+        }
+        return reclaimable <= live + policy.segment_bytes;
+    }
+
+    fn is_sparse(policy: *const Policy, index: usize, can_wait: bool) bool {
+        const usage = policy.usage_of(index) orelse return false;
+        const bytes = policy.at(index).allocated();
+        if (policy.is_disk_full) return usage.reclaimable >= bytes / 10;
+        if (can_wait and usage.expiring > usage.live / 2) return false;
+        return usage.reclaimable >= bytes / 2;
+    }
+
+    fn find_small(policy: *const Policy) ?Inputs {
+        for (0..policy.table.live_count) |first| {
+            var total: u64 = 0;
+            var largest: u64 = 0;
+            for (first..@min(first + inputs_max, policy.table.live_count), 1..) |last, count| {
+                const segment = policy.at(last);
+                const usage = policy.usage_of(last) orelse break;
+                total += usage.live;
+                if (!segment.is_merged() or total > policy.segment_bytes) break;
+                largest = @max(largest, usage.live);
+                const inputs: Inputs = .{ .first = @intCast(first), .end = @intCast(last + 1) };
+                if (count >= small_inputs_min and largest <= total / 2 and policy.can_merge(inputs)) return inputs;
+            }
+        }
+        return null;
+    }
+
+    fn find_single(policy: *const Policy, comptime matches: fn (segments.Usage) bool) ?Inputs {
+        for (0..policy.table.live_count) |index| {
+            const single: Inputs = .{ .first = @intCast(index), .end = @intCast(index + 1) };
+            if (matches(policy.usage_of(index) orelse continue) and policy.can_merge(single)) return single;
+        }
+        return null;
+    }
+
+    fn has_obsolete(usage: segments.Usage) bool {
+        return usage.has_obsolete;
+    }
+
+    fn is_fragmented(usage: segments.Usage) bool {
+        return usage.scattered > usage.live / 8;
+    }
+};

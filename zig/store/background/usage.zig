@@ -1,0 +1,162 @@
+//! The usage scan reads the index of every sealed segment and records how much of the segment is
+//! live. The results are estimates for metrics and for merge_policy.zig. A merge decides for itself
+//! what to copy.
+
+const std = @import("std");
+const limits = @import("../limits.zig");
+const sealed = @import("../index/sealed.zig");
+const segments = @import("../segments.zig");
+
+/// The pause between passes is at least this many times the duration of a pass.
+const pause_factor = 50;
+/// How often a log that does not change is scanned. Retention settings and the time still change.
+const idle_interval_ns: u64 = std.time.ns_per_min;
+/// Data that retention deletes within this time is not worth copying.
+const expiry_horizon_ms: i64 = std.time.ms_per_hour;
+/// A stream is scattered if it has at least this many pieces, smaller than a page on average.
+const scattered_pieces_min = 8;
+const page_bytes = 4096;
+const sampled_runs_max = 64;
+
+pub fn UsageScanType(comptime Store: type) type {
+    return struct {
+        const Iterator = Store.SealedIndex.HeaderIterator;
+        const Error = Store.SealedIndex.Reader.Error;
+
+        /// The next generation to scan, or 0 between passes.
+        generation: u32 = 0,
+        spent_ns: u64 = 0,
+        finished_ns: u64 = 0,
+        /// The log tail when the last pass began. Cleared to request another pass.
+        tail_seen: u64 = 0,
+
+        /// Scans one segment. Returns false if no pass is due.
+        pub fn step(store: *Store) bool {
+            const scan = &store.usage_scan;
+            const now = store.io.now_ns();
+            if (scan.generation == 0) {
+                const tail = store.staged.load(.acquire);
+                const interval_ns = if (tail == scan.tail_seen)
+                    idle_interval_ns
+                else
+                    @min(store.options.retention_check_ns, limits.usage_scan_interval_ns);
+                if (now < scan.finished_ns + @max(interval_ns, pause_factor * scan.spent_ns)) return false;
+                scan.* = .{ .generation = 1, .tail_seen = tail };
+            }
+            const segment = next_sealed(store) orelse {
+                scan.generation = 0;
+                scan.finished_ns = now;
+                store.merge.may_have_work = true;
+                Store.Recycle.release_obsolete(store);
+                return true;
+            };
+            scan.generation = segment.generation + 1;
+            update(store, segment);
+            scan.spent_ns += store.io.now_ns() - now;
+            return true;
+        }
+
+        fn next_sealed(store: *Store) ?*segments.Segment {
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            const table = &store.segments;
+            for (table.live[table.live_from(store.usage_scan.generation)..table.live_count]) |file_id| {
+                if (table.segments[file_id].state == .sealed) return &table.segments[file_id];
+            }
+            return null;
+        }
+
+        /// Measures a sealed segment. If its index is unreadable, its usage becomes unknown.
+        pub fn update(store: *Store, segment: *segments.Segment) void {
+            const tail = store.staged.load(.acquire);
+            const result = measure(store, segment);
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            const usage = result catch |failure| {
+                if (failure == error.Corrupt) segment.index_corrupt = true;
+                segment.usage = null;
+                return;
+            };
+            segment.usage = usage;
+            // A corrupt range may contain frames that the index does not list.
+            const is_intact = store.corruption.count_within(segment.first_position, segment.end_position()) == 0;
+            if (is_intact and !usage.has_obsolete) segment.clean_through = tail - 1;
+        }
+
+        fn measure(store: *Store, segment: *const segments.Segment) Error!segments.Usage {
+            const file = try Store.FdCache.acquire(store, .index, segment.file_id, segment.generation);
+            defer Store.FdCache.release(store, file);
+
+            var headers = try Iterator.init(store, segment.file_id, segment.generation, file.file.?);
+            var entries = headers;
+            var usage: segments.Usage = .{};
+            var batch_bytes: u32 = 0;
+            while (try headers.next()) |header| {
+                batch_bytes += header.bytes;
+                try add_stream(store, segment, &entries, &header, &usage);
+            }
+            // Merging a merged segment again would keep its headers and producer snapshots.
+            usage.reclaimable = (if (segment.is_merged()) batch_bytes else segment.allocated()) -| usage.live;
+            return usage;
+        }
+
+        fn add_stream(
+            store: *Store,
+            segment: *const segments.Segment,
+            entries: *Iterator,
+            header: *const sealed.Header,
+            usage: *segments.Usage,
+        ) Error!void {
+            const stream = store.copy_stream(header.stream) orelse {
+                usage.has_obsolete = true;
+                return;
+            };
+            // A truncation shortens a run in the active index. In a segment that was indexed there,
+            // truncated frames may therefore follow a run that ends exactly at the truncation.
+            const reach = header.end + @intFromBool(!segment.is_merged());
+            const is_truncated = store.visible_end(header.stream, reach, segment.append_position(0)) < reach;
+            if (is_truncated) usage.has_obsolete = true;
+            if (header.end <= stream.log_start) return;
+
+            const is_trimmed = header.first < stream.log_start;
+            var live = header.bytes;
+            usage.runs += header.entry_count;
+            if (is_trimmed or is_truncated) for (0..header.entry_count) |nth| {
+                const entry = try entries.entry(header, @intCast(nth));
+                const base = header.first + entry.base_delta;
+                const end = store.visible_end(header.stream, base + entry.extent, segment.append_position(entry.position));
+                if (end > @max(base, stream.log_start)) continue;
+                live -= entry.length;
+                usage.runs -= 1;
+            };
+            usage.live += live;
+
+            const has_limit = stream.retention_ms >= 0 or stream.retention_bytes >= 0;
+            const expires_soon = stream.retention_ms >= 0 and header.max_timestamp >= 0 and
+                header.max_timestamp +| stream.retention_ms < store.wall_ms() + expiry_horizon_ms;
+            if (expires_soon or (has_limit and is_trimmed)) {
+                usage.expiring += live;
+            } else if (!segment.is_merged() and try is_scattered(entries, header)) {
+                usage.scattered += live;
+            }
+        }
+
+        fn is_scattered(entries: *Iterator, header: *const sealed.Header) Error!bool {
+            if (header.entry_count < scattered_pieces_min) return false;
+            if (header.bytes / header.entry_count >= page_bytes) return false;
+            var pieces: u32 = 0;
+            var bytes: u32 = 0;
+            var previous_end: u32 = 0;
+            for (0..@min(header.entry_count, sampled_runs_max)) |nth| {
+                const entry = try entries.entry(header, @intCast(nth));
+                // A small gap, such as a mark frame, costs a reader little.
+                if (entry.position -% previous_end > entry.length) pieces += 1;
+                previous_end = entry.position + entry.length;
+                bytes += entry.length;
+            }
+            return pieces >= scattered_pieces_min and bytes / pieces < page_bytes;
+        }
+    };
+}

@@ -1,0 +1,373 @@
+//! Segment merge scenarios, checked against the reference model. The model and replica tests cover
+//! merges under random workloads.
+
+const std = @import("std");
+const testing = std.testing;
+const abi = @import("../../abi/abi_types.zig");
+const faulty = @import("../../testing/io.zig");
+const limits = @import("../limits.zig");
+const model_zig = @import("../../testing/model.zig");
+const Model = model_zig.Model;
+const Store = model_zig.Store;
+const Stream = model_zig.Stream;
+
+const segment_bytes = 64 << 10;
+
+/// A store in which a slow stream shares segments with a busy one. Merges start out disabled.
+const Node = struct {
+    model: Model,
+    slow: *Stream,
+    busy: *Stream,
+
+    fn init(node: *Node, seed: u64, capacity: u64) !void {
+        const model = &node.model;
+        // These seeds give every segment file its full size at once.
+        try model.init(4 * seed + seed % 2);
+        model.disk.options.capacity = capacity;
+        model.sync_always = true;
+        try model.start_and_check();
+        node.slow = (try model.open_stream(0)).?;
+        node.busy = (try model.open_stream(1)).?;
+    }
+
+    fn enable_merges(node: *Node) void {
+        node.model.merge_bytes_per_s = 1 << 30;
+        node.model.log().options.merge_bytes_per_s = 1 << 30;
+    }
+
+    /// Runs the background threads for `ticks` tenths of a second.
+    fn run(node: *Node, ticks: u32) void {
+        const model = &node.model;
+        for (0..ticks) |_| {
+            model.disk.clock_ns += 100 * std.time.ns_per_ms;
+            while (Store.Writer.step(model.log()) == .worked or Store.Flusher.step(model.log()) or
+                Store.Maintenance.step(model.log()))
+            {}
+        }
+        model.durable = model.log().durable.load(.seq_cst);
+    }
+
+    /// Appends one record. Returns false if the store rejects it.
+    fn append(node: *Node, stream: *Stream, body: u32) !bool {
+        const base = stream.end;
+        try node.model.append(stream, .{
+            .log_position = 0,
+            .stream = stream.id,
+            .kind = .append,
+            .epoch = stream.epoch,
+            .base = base,
+            .count = 1,
+            .body = body,
+            .timestamp = 1000 + base,
+            .seed = node.model.ops.items.len,
+        });
+        node.run(1);
+        return stream.end > base;
+    }
+
+    /// Six rounds fill about one segment.
+    fn interleave(node: *Node, rounds: u32) !void {
+        for (0..rounds) |_| {
+            try testing.expect(try node.append(node.slow, 300) and try node.append(node.busy, 9000));
+        }
+    }
+
+    fn stats(node: *Node) abi.Stats {
+        var out: abi.Stats = undefined;
+        std.debug.assert(node.model.log().stats_read(&out) == .ok);
+        return out;
+    }
+
+    fn restart(node: *Node, keep: ?faulty.Keep) !void {
+        node.model.abandon();
+        if (keep) |unsynced| node.model.disk.power_failure(unsynced) else node.model.disk.process_kill();
+        try node.model.start_and_check();
+    }
+
+    fn oldest_path(node: *Node, buffer: *Store.PathBuffer, suffix: []const u8) [:0]u8 {
+        const store = node.model.log();
+        return store.path_of(buffer, "{d:0>10}.{s}", .{ store.segments.live[0], suffix });
+    }
+
+    /// Checks that the sealed segments were shrunk and that no file was leaked.
+    fn expect_merged(node: *Node) !void {
+        try node.model.check_all();
+        try testing.expectEqual(0, node.stats().reclaimable_bytes);
+        const table = &node.model.log().segments;
+        try testing.expect(table.segments[table.live[0]].is_merged());
+        var files: u32 = 0;
+        for (node.model.disk.names.current.items) |name| {
+            if (std.mem.find(u8, name.path, "checkpoint") != null) continue;
+            files += @intFromBool(std.mem.startsWith(u8, name.path, "/data/log/"));
+        }
+        const spares = table.count_in(.ready) + table.count_in(.free);
+        try testing.expectEqual(table.live_count + table.count_in(.sealed) + spares, files);
+    }
+};
+
+/// Returns whether the fault fired.
+fn interrupt(fault: faulty.ScheduledFault) !bool {
+    var node: Node = undefined;
+    try node.init(fault.nth, 8 << 20);
+    defer node.model.deinit();
+
+    errdefer std.debug.print("{any}\n", .{fault});
+    const model = &node.model;
+    try node.interleave(8);
+    try model.truncate(node.slow, 4);
+    try model.write_producer_snapshot(node.slow);
+    try node.interleave(7);
+    try model.trim(node.slow, 1);
+    try model.delete(node.busy);
+    node.run(1);
+    node.enable_merges();
+    model.disk.schedule_fault(fault);
+    for (0..30) |_| {
+        const is_deleted = model.log().segments.count_in(.retired) == 0 and node.stats().merges > 0;
+        if (!is_deleted and model.disk.has_power) node.run(1);
+    }
+    const has_fired = model.disk.scheduled_count == 0;
+    model.disk.clear_faults();
+    if (model.disk.has_power) {
+        try model.check_all();
+        if (model.log().has_failed() or fault.nth % 2 == 0) try node.restart(null);
+    } else try node.restart(.subset);
+    model.disk.clock_ns += limits.merge_blocked_ns;
+    node.run(15);
+    try node.expect_merged();
+    try node.restart(.none);
+    const stream = model.log().streams.get(node.slow.id).?;
+    try testing.expect(Store.ProducerSnapshot.newest(model.log(), stream) != null);
+    try testing.expectEqual(10 * Store.Append.cost(361), stream.bytes);
+    return has_fired;
+}
+
+test "merge: a power loss or an error at each I/O call loses nothing and leaks no file" {
+    var interruptions: u32 = 0;
+    for ([_]faulty.Fault{ .power_off, .io }) |fault| {
+        for (std.enums.values(faulty.Site)) |site| {
+            // A power loss during a read leaves the same disk as one at the next write.
+            if (fault == .power_off and site == .pread) continue;
+            var nth: u32 = 0;
+            while (try interrupt(.{ .site = site, .fault = fault, .nth = nth })) nth += 1;
+            interruptions += nth;
+        }
+    }
+    try testing.expect(interruptions > 60);
+}
+
+test "merge: a full disk recovers although every segment has live data (75% and 25% dead)" {
+    for ([_]u32{ 9000, 1000 }) |dead_bytes| {
+        var node: Node = undefined;
+        try node.init(1, 2 << 20);
+        defer node.model.deinit();
+
+        node.enable_merges();
+        const model = &node.model;
+        // Data that is about to expire is not rewritten until the disk is full.
+        for ([_]*Stream{ node.slow, node.busy }) |stream| _ = model.log().stream_configure(stream.id, 60_000, -1);
+        while (try node.append(node.slow, 3000) and try node.append(node.busy, dead_bytes)) {}
+        try testing.expect(model.log().out_of_space);
+        model.log().options.merge_bytes_per_s = 1;
+        try model.delete(node.busy);
+        node.run(20);
+        for (0..40) |_| try testing.expect(try node.append(node.slow, 3000));
+        try node.restart(.subset);
+    }
+}
+
+test "merge: the reserve file is used when another process has filled the disk" {
+    var node: Node = undefined;
+    try node.init(1, 1 << 30);
+    defer node.model.deinit();
+
+    const model = &node.model;
+    try node.interleave(30);
+    const space = try model.dir.io.free_space("/data");
+    model.disk.options.capacity -= space.free;
+    while (try node.append(node.busy, 9000) and !model.log().out_of_space) {}
+    node.enable_merges();
+    try model.delete(node.busy);
+    node.run(100);
+    try node.expect_merged();
+    try testing.expect(!model.log().out_of_space);
+}
+
+test "merge: a corrupt live batch blocks its segment until it is repaired or trimmed" {
+    for ([_]bool{ true, false }) |is_repaired| {
+        var node: Node = undefined;
+        try node.init(2, 8 << 20);
+        defer node.model.deinit();
+
+        const model = &node.model;
+        try node.interleave(14);
+        const victim = node.slow.frames.items[2];
+        var buffer: Store.PathBuffer = undefined;
+        model.disk.flip_bit(node.oldest_path(&buffer, "seg"), victim.start() + 200, 0);
+        try model.delete(node.busy);
+        node.enable_merges();
+        node.run(70);
+        try testing.expectEqual(1, node.stats().merge_errors);
+        try testing.expectEqual(1, node.stats().merges);
+        try model.check_bounded_loss(1);
+        if (is_repaired) try model.append(node.slow, victim.op) else try model.trim(node.slow, 3);
+        model.disk.clock_ns += limits.merge_blocked_ns;
+        node.run(30);
+        try node.expect_merged();
+    }
+}
+
+test "merge: an unsynced trim that a power loss undoes loses no batch" {
+    var node: Node = undefined;
+    try node.init(9, 8 << 20);
+    defer node.model.deinit();
+
+    const model = &node.model;
+    try node.interleave(8);
+    try model.trim(node.busy, node.busy.end);
+    node.enable_merges();
+    model.disk.clock_ns += limits.checkpoint_interval_min_ns;
+    for (0..100) |_| model.run_thread(.maintenance);
+    try testing.expectEqual(1, node.stats().merges);
+    try node.restart(.none);
+    try testing.expectEqual(0, node.busy.log_start);
+}
+
+test "merge: a read finds a batch that moves during its search" {
+    var node: Node = undefined;
+    try node.init(3, 8 << 20);
+    defer node.model.deinit();
+
+    try node.interleave(26);
+    try node.model.delete(node.busy);
+    node.run(1);
+    try node.restart(null);
+    const Hook = struct {
+        fn merge(context: *anyopaque) void {
+            const self: *Node = @ptrCast(@alignCast(context));
+            self.model.disk.before_io = null;
+            self.enable_merges();
+            self.run(30);
+        }
+    };
+    node.model.disk.before_io = .{ .context = &node, .call = Hook.merge };
+    // An offset in the second half is searched from the newest segment backward.
+    try node.model.check_from(node.slow, 14, 1);
+    try testing.expectEqual(1, node.stats().merges);
+}
+
+test "merge: the output is scrubbed, and its index is rebuilt when missing or corrupt" {
+    var node: Node = undefined;
+    try node.init(4, 8 << 20);
+    defer node.model.deinit();
+
+    const model = &node.model;
+    try node.interleave(8);
+    try model.truncate(node.slow, 3);
+    node.run(1);
+    model.scrub_enabled = true;
+    try node.restart(null);
+    try node.interleave(6);
+    try model.delete(node.busy);
+    node.enable_merges();
+    node.run(30);
+    model.disk.clock_ns += limits.scrub_initial_delay_ns;
+    node.run(30);
+    try testing.expectEqual(1, node.stats().scrub_passes);
+    try testing.expectEqual(0, node.stats().scrub_corruptions);
+    var buffer: Store.PathBuffer = undefined;
+    const path = node.oldest_path(&buffer, "index");
+    try model.dir.io.unlink(path);
+    try node.restart(null);
+    model.disk.flip_bit(path, 100, 0);
+    try node.restart(null);
+    model.disk.flip_bit(path, 4096 + 100, 0);
+    node.run(30);
+    try node.expect_merged();
+}
+
+test "merge: interleaved streams are rewritten once, in order and within the rate limit" {
+    var node: Node = undefined;
+    try node.init(5, 8 << 20);
+    defer node.model.deinit();
+
+    const store = node.model.log();
+    while (store.segments.count_in(.sealed) == 0) {
+        for (0..4) |index| _ = try node.append((try node.model.open_stream(index)).?, 100);
+    }
+    store.options.merge_bytes_per_s = 10_000;
+    node.run(20);
+    try testing.expect(node.stats().merge_written_bytes < 25_000 and node.stats().merge_remaining_bytes > 0);
+    node.run(100);
+    try node.expect_merged();
+    try testing.expectEqual(1, node.stats().merges);
+    const result = try Store.SealedIndex.find(store, store.segments.live[0], 1, .{
+        .stream = node.slow.id,
+        .offset = 0,
+        .bytes_max = segment_bytes,
+    });
+    try testing.expect(result.found.?.end >= node.slow.end - 2);
+}
+
+test "merge: large batches with uniform retention are never copied" {
+    var node: Node = undefined;
+    try node.init(6, 8 << 20);
+    defer node.model.deinit();
+
+    node.enable_merges();
+    for (0..60) |_| for ([_]*Stream{ node.slow, node.busy }) |stream| {
+        _ = node.model.log().stream_configure(stream.id, 7 * std.time.ms_per_day, -1);
+        try testing.expect(try node.append(stream, 5000));
+        try node.model.trim(stream, @max(0, stream.end - 20));
+    };
+    try testing.expect(node.stats().segments_recycled > 0);
+    try testing.expectEqual(0, node.stats().merge_written_bytes);
+}
+
+test "merge: small outputs are combined, and deleted once they are dead" {
+    var node: Node = undefined;
+    try node.init(7, 8 << 20);
+    defer node.model.deinit();
+
+    node.enable_merges();
+    for (0..20) |_| {
+        try node.interleave(6);
+        try node.model.trim(node.busy, node.busy.end);
+        node.run(5);
+    }
+    node.run(30);
+    try node.expect_merged();
+    try testing.expect(node.stats().segments_live < 10);
+    try node.model.trim_all();
+    node.run(40);
+    try testing.expectEqual(1, node.stats().segments_live);
+    try testing.expect(node.stats().disk_bytes <= 2 * segment_bytes);
+    try node.restart(.none);
+}
+
+test "merge: stream ids and truncations are reused although every segment is nearly all live" {
+    for ([_]bool{ true, false }) |deletes| {
+        var node: Node = undefined;
+        try node.init(8, 8 << 20);
+        defer node.model.deinit();
+
+        node.enable_merges();
+        const model = &node.model;
+        {
+            // Give the truncation table the size of the model's stream table.
+            const entries = &model.log().truncations.truncations;
+            entries.len = 40;
+            defer entries.len = limits.truncations_max;
+
+            for (0..100) |_| {
+                const stream = (try model.open_stream(0)).?;
+                for (0..2) |_| _ = try node.append(stream, 10);
+                _ = try node.append(node.busy, 9000);
+                try testing.expect(!model.log().truncations.is_full());
+                if (deletes) try model.delete(stream) else try model.truncate(stream, stream.end - 1);
+            }
+        }
+        try model.check_all();
+        try node.restart(.subset);
+    }
+}
