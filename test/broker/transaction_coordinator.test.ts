@@ -254,6 +254,26 @@ describe("transactions", () => {
     expect([idle.state, busy.state]).toEqual(["", "Ongoing"]);
   });
 
+  test("prepared transactions wait out a full disk and complete once", () => {
+    const cluster = startCluster();
+    const [empty, other] = [new TestProducer(cluster, 2, "a"), new TestProducer(cluster, 2, "b")];
+    other.produce();
+    const node = cluster.node(1);
+    node.autoSync = false;
+    for (const { identity } of [empty, other]) begin(node, "EndTxn", 5, identity);
+    node.node.step({ kind: "disk-state", isWritable: false }, node);
+    node.autoSync = true;
+    // Each load fails at the Complete record of the transaction that needs no markers.
+    cluster.tick(12_000, 500);
+    node.node.step({ kind: "disk-state", isWritable: true }, node);
+    cluster.tick(6000, 500);
+    expect([empty.state, other.state, logOf(cluster)]).toEqual([
+      "CompleteAbort",
+      "CompleteAbort",
+      "data abort",
+    ]);
+  });
+
   test("a transaction cannot outgrow its record", () => {
     const shard = new TransactionShard({ expirationMs: 1, freeBytes: () => 1, writeMarkers() {} });
     const producer = { transactionalId: "tx", producerId: producerId(0), producerEpoch: 0 };
@@ -279,6 +299,17 @@ describe("transactions", () => {
 });
 
 describe("transactional offsets", () => {
+  test.each([
+    [3, ErrorCode.INVALID_TXN_STATE],
+    [4, ErrorCode.TRANSACTION_ABORTABLE],
+    [5, ErrorCode.NONE],
+  ])("TxnOffsetCommit v%d without AddOffsetsToTxn returns %d", (version, code) => {
+    const { coordinator, identity } = new TestProducer(startCluster(), 1);
+    const request = { ...identity, groupId: "g", topics: [{ name: "t", partitions: [{}] }] };
+    const { topics } = begin(coordinator, "TxnOffsetCommit", version, request)();
+    expect(topics[0]?.partitions[0]?.errorCode).toBe(code);
+  });
+
   test.each([false, true])(
     "the last record wins, not the last marker (reloaded: %p)",
     (reloads) => {

@@ -137,7 +137,11 @@ export function describeBatches(records: Uint8Array): unknown[] {
     const producer = { producerEpoch: bytes.readInt16BE(51), baseSequence: bytes.readInt32BE(53) };
     const payload = transforms[batch.codec][1](bytes.subarray(headerBytes));
     const plain = Buffer.concat([bytes.subarray(0, headerBytes), payload]);
-    const contents = readRecords({ ...batch, codec: "none", bytes: plain });
+    const contents = readRecords({ ...batch, codec: "none", bytes: plain }).map((record) => {
+      // A marker's value holds the coordinator epoch, which has to be compared as a number.
+      if ((bytes.readInt16BE(21) & 32) === 0 || record.value === null) return record;
+      return { ...record, value: { coordinatorEpoch: Buffer.from(record.value).readInt32BE(2) } };
+    });
     return { ...header, ...producer, attributes: bytes.readInt16BE(21), contents };
   });
 }

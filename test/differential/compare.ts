@@ -29,12 +29,15 @@ const keyFields = [
   "topic",
   "resourceName",
   "groupId",
+  "transactionalId",
   "key",
   "topicId",
   "memberId",
   "partitionIndex",
   "partition",
   "index",
+  "firstOffset",
+  "producerId",
 ];
 /** Lists in which the order has a meaning. */
 const orderedLists = new Set(["synonyms", "batches", "contents", "recordErrors"]);
@@ -65,6 +68,8 @@ export function normalize(session: Session, value: unknown, field = ""): unknown
   }
   if (Array.isArray(value)) {
     const elements = value.map((element) => normalize(session, element));
+    if (field === "partitions" && elements.every((each) => typeof each === "number"))
+      elements.sort((a, b) => a - b);
     return orderedLists.has(field) ? elements : keyByName(elements);
   }
   if (!isObject(value)) return value;

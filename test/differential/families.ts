@@ -4,11 +4,13 @@ import { brokerConfigFamily, configFamily } from "./families/configs.ts";
 import { groupFamily } from "./families/groups.ts";
 import { recordFamily } from "./families/records.ts";
 import { topicFamily } from "./families/topics.ts";
+import { transactionFamily } from "./families/transactions.ts";
 import type { Family } from "./family.ts";
 
 export const families: readonly Family[] = [
   recordFamily,
   groupFamily,
+  transactionFamily,
   topicFamily,
   configFamily,
   brokerConfigFamily,

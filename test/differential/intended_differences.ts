@@ -72,11 +72,14 @@ export const intendedDifferences: readonly IntendedDifference[] = [
   },
   {
     title: "Leader epochs start at 1",
-    behavior: "A new partition has leader epoch 1. In Kafka it has 0.",
+    behavior:
+      "A new partition has leader epoch 1. In Kafka it has 0. The first transaction in a partition also raises its epoch.",
     reason:
       "The storage engine uses 0 for a partition that was never fenced. Clients only compare epochs.",
     matches: (d) =>
-      /\/(leaderEpoch|divergingEpoch\/epoch)$/.test(d.path) && d.kafka === 0 && d.pyralog === 1,
+      /\/(leaderEpoch|coordinatorEpoch|divergingEpoch\/epoch)$/.test(d.path) &&
+      d.kafka === 0 &&
+      (d.pyralog === 1 || (d.pyralog === 2 && /^(Read|Describe) /.test(d.command))),
   },
   {
     title: "Config and logger names",
@@ -115,12 +118,27 @@ export const intendedDifferences: readonly IntendedDifference[] = [
       d.pyralog === ErrorCode.GROUP_ID_NOT_FOUND,
   },
   {
+    title: "A fenced producer cannot abort a transaction",
+    behavior:
+      "InitProducerId with a wrong epoch fails with PRODUCER_FENCED and changes nothing. Kafka first aborts the ongoing transaction of the current producer.",
+    reason: "A producer that has been replaced should not be able to fence its successor.",
+    endsSequence: true,
+    matches: (d) =>
+      /^InitProducerId.*"(old|next)-epoch"/.test(d.command) &&
+      (d.api === "DescribeTransactions" ||
+        hasErrors(d, "NONE", "PRODUCER_FENCED") ||
+        hasErrors(d, "NONE", "INVALID_PRODUCER_EPOCH")),
+  },
+  {
     title: "Specific errors",
     behavior:
-      "Where Kafka fails with UNKNOWN_SERVER_ERROR on an invalid request, such as a batch that cannot be decompressed, Pyralog returns a specific error code for the invalid part. It also reports the index of a malformed record.",
+      "Where Kafka fails with UNKNOWN_SERVER_ERROR on an invalid request, such as a batch that cannot be decompressed, Pyralog returns a specific error code for the invalid part. It also reports the index of a malformed record. A write to a partition that is not in the transaction gets INVALID_TXN_STATE or TRANSACTION_ABORTABLE according to its request version; under concurrent load, Kafka returns either.",
     reason:
-      "Kafka's code comes from an unhandled exception and does not tell the user what is wrong.",
+      "UNKNOWN_SERVER_ERROR does not tell the user what is wrong, and old clients do not know TRANSACTION_ABORTABLE.",
     matches: (d) =>
+      (/^(Produce|TxnOffsetCommit)$/.test(d.api) &&
+        (hasErrors(d, "INVALID_TXN_STATE", "TRANSACTION_ABORTABLE") ||
+          hasErrors(d, "TRANSACTION_ABORTABLE", "INVALID_TXN_STATE"))) ||
       (d.path === "/nextCursor" && d.command.includes('""')) ||
       (d.path.endsWith("/recordErrors/0") &&
         d.kafka === undefined &&

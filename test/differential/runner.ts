@@ -23,6 +23,7 @@ const serverOptions: ServerOptions = {
     "log.roll.ms": 100_000 * dayMs,
     "offsets.topic.replication.factor": 1,
     "offsets.topic.num.partitions": 2,
+    "transaction.state.log.num.partitions": 2,
     // These two make a Kafka partition cheap to create and to delete.
     "log.index.size.max.bytes": 65_536,
     "log.segment.delete.delay.ms": 1000,
@@ -191,7 +192,7 @@ async function runJobs<J extends Job>(
   for (const job of jobs) if (job.family.isExclusive === true) await run(job);
 }
 
-/** Waits for what a server initializes on first use: the group coordinator and producer IDs. */
+/** Waits for what a server initializes on first use: the coordinators and producer IDs. */
 async function warmUp(target: Target): Promise<void> {
   const session = new Session(target);
   await resetBroker(session);
@@ -199,7 +200,11 @@ async function warmUp(target: Target): Promise<void> {
     await poll(`the coordinators of ${target.name}`, async () => {
       await session.query("FindCoordinator", 3, { key: groupId });
       const offsets = await session.query("OffsetFetch", 7, { groupId });
-      const producer = await session.query("InitProducerId", 4, {});
+      await session.query("FindCoordinator", 3, { key: groupId, keyType: 1 });
+      const producer = await session.query("InitProducerId", 4, {
+        transactionalId: groupId,
+        transactionTimeoutMs: 1000,
+      });
       return offsets.errorCode === 0 && producer.errorCode === 0;
     });
   }

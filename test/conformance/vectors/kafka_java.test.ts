@@ -164,7 +164,7 @@ describe("wire: Kafka's own message classes", () => {
 interface KafkaField {
   readonly name: string;
   readonly type: string;
-  readonly versions: string;
+  readonly versions?: string;
   readonly nullableVersions?: string;
   readonly taggedVersions?: string;
   readonly tag?: number;
@@ -211,7 +211,9 @@ function compareFields(
   path: string,
 ): void {
   const { definition, version, theirVersion } = of;
-  const live = theirs.filter((field) => isIn(range(field.versions), theirVersion));
+  const live = theirs.filter((field) =>
+    isIn(range(field.versions ?? field.taggedVersions), theirVersion),
+  );
   const mine = membersOf(ours).filter(([, member]) => isPresent(member, version));
   expect([path, ...mine.map(([name]) => kafkaName(`${path}.${name}`))]).toEqual([
     path,
@@ -249,7 +251,7 @@ function compareFields(
 }
 
 function isAlwaysPresent(field: KafkaField, definition: KafkaMessage): boolean {
-  const [first, last] = range(field.versions);
+  const [first, last] = range(field.versions ?? field.taggedVersions);
   const [oldest, newest] = range(definition.validVersions);
   return field.taggedVersions === undefined && first <= oldest && last >= newest;
 }

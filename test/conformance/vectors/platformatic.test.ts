@@ -100,7 +100,12 @@ const args: Readonly<Record<string, readonly string[]>> = {
   ListGroups: ["statesFilter", "typesFilter"],
   ListPartitionReassignments: ["timeoutMs", "topics"],
   ListOffsets: ["replicaId", "isolationLevel", "topics"],
-  ListTransactions: ["stateFilters", "producerIdFilters", "durationFilter"],
+  ListTransactions: [
+    "stateFilters",
+    "producerIdFilters",
+    "durationFilter",
+    "transactionalIdPattern",
+  ],
   Metadata: [
     "topics",
     "allowAutoTopicCreation",
@@ -177,6 +182,19 @@ function list(read: Members, name: string): readonly Members[] {
 
 /** Adapters for requests whose shape in this client differs from Kafka's. */
 const requestShapes: Readonly<Record<string, (data: Members, version: number) => Members>> = {
+  AddPartitionsToTxn: (data, version) =>
+    version >= 4
+      ? data
+      : {
+          transactions: [
+            {
+              transactionalId: data["v3AndBelowTransactionalId"],
+              producerId: data["v3AndBelowProducerId"],
+              producerEpoch: data["v3AndBelowProducerEpoch"],
+              topics: data["v3AndBelowTopics"],
+            },
+          ],
+        },
   DeleteTopics: (data, version) =>
     version < 6 ? { ...data, topics: list(data, "topicNames").map((name) => ({ name })) } : data,
   FindCoordinator: (data, version) =>
@@ -192,6 +210,13 @@ const requestShapes: Readonly<Record<string, (data: Members, version: number) =>
 
 /** Adapters for responses whose shape in this client differs from Kafka's. */
 const responseShapes: Readonly<Record<string, (read: Members, version: number) => Members>> = {
+  AddPartitionsToTxn: (read, version) =>
+    version >= 4
+      ? read
+      : {
+          ...read,
+          resultsByTopicV3AndBelow: list(read, "resultsByTransaction")[0]?.["topicResults"],
+        },
   FindCoordinator: (read, version) =>
     version < 4 ? { ...read, ...list(read, "coordinators")[0] } : read,
 };

@@ -14,7 +14,6 @@ import type { Call } from "../../../base/node_contract.ts";
 import { elementAt } from "../../../base/arrays.ts";
 import { countdown } from "../../coordinator/groups.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { PartitionSet } from "./partition_set.ts";
 import { downgradeFenced } from "./producer_fenced.ts";
 
 const producerFencedSince = 2;
@@ -59,19 +58,16 @@ function handle(
 }
 
 function add(broker: Broker, entry: Entry, version: number, done: (result: Result) => void): void {
-  const seen = new PartitionSet();
   const partitions = entry.topics.flatMap(({ name, partitions: indexes }) =>
-    indexes
-      .filter((index) => seen.add(name, index))
-      .map((partition) => ({ topic: name, partition })),
+    indexes.map((partition) => ({ topic: name, partition })),
   );
   const respond = (codes: readonly number[]): void => {
-    const byTopic = Map.groupBy(partitions.entries(), ([, { topic }]) => topic);
-    const topicResults = [...byTopic].map(([name, entries]) => ({
+    let next = 0;
+    const topicResults = entry.topics.map(({ name, partitions: indexes }) => ({
       name,
-      resultsByPartition: entries.map(([i, { partition }]) => ({
-        partitionIndex: partition,
-        partitionErrorCode: downgradeFenced(elementAt(codes, i), version, producerFencedSince),
+      resultsByPartition: indexes.map((partitionIndex) => ({
+        partitionIndex,
+        partitionErrorCode: downgradeFenced(elementAt(codes, next++), version, producerFencedSince),
       })),
     }));
     done({ transactionalId: entry.transactionalId, topicResults });

@@ -214,8 +214,9 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     if (records.length > 0) this.#append(operation);
     for (const action of afterCommit) {
       const reply: Reply = { deliver: (code) => (code === ErrorCode.NONE ? action() : undefined) };
+      // All are registered before any runs, because one of them may unload the shard.
       this.#waiting.add(reply);
-      this.#completeWhenCommitted(reply);
+      replies.push(reply);
     }
     for (const reply of replies) this.#completeWhenCommitted(reply);
     this.#stage();
