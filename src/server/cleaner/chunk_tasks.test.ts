@@ -166,6 +166,30 @@ test("cleaner: the key map takes 30 bytes per key, and a full map ends the pass"
   expect(decode(clean(log, { mapBytesMax: 3000 }).input)).toHaveLength(99);
 });
 
+test("cleaner: dirty records supersede clean ones, while the map grows and across a large gap", () => {
+  const update = (baseOffset: number, from: number, to: number) =>
+    buildBatch(
+      Array.from({ length: to - from }, (_, i) => record(`${from + i}`, "v")),
+      { baseOffset },
+    );
+  const far = 2 ** 32 + 3000;
+  const dirty = [
+    update(3000, 1, 10),
+    update(3009, 10, 100),
+    update(3099, 99, 2000),
+    update(far, 1, 3),
+    update(far + 2, 2, 3),
+  ];
+  const batches = concat([update(0, 0, 2001), ...dirty]);
+  run(beginPass);
+  run({ kind: "map", batches: concat(dirty) });
+  run({ kind: "filter", batches });
+  run({ kind: "finish-chunk", chunk, producers });
+  const latest = new Map(decode(batches).map(({ key, offset }) => [String(key), offset]));
+  const output = decode(read({ kind: "batches", from: 0, bytesMax: 1e9 }));
+  expect(output.map(({ offset }) => offset)).toEqual([...latest.values()].sort((a, b) => a - b));
+});
+
 test("cleaner: aborted records are removed and supersede nothing, and markers expire", () => {
   const data = { attributes: Attribute.transactional, producerId: 7 };
   const marker = { ...data, attributes: Attribute.transactional | Attribute.control };

@@ -4,7 +4,7 @@
 // A surviving record is copied byte for byte, so it keeps its offset, timestamp and headers. Only a
 // batch that loses some of its records is compressed again, with its own codec.
 
-import { elementAt, ensureCapacity, i32At, viewOf } from "../../base/arrays.ts";
+import { elementAt, ensureCapacity, i32At, u8At, viewOf } from "../../base/arrays.ts";
 import { Attribute, Codec } from "../../base/batch_summary.ts";
 import type { AbortedRange, CleanerTask } from "../../base/chunk_tasks.ts";
 import { decompressedBatchBytesMax } from "../../base/limits.ts";
@@ -13,6 +13,7 @@ import {
   batchAttributes,
   batchBaseOffset,
   batchCodec,
+  batchEndOffset,
   batchLastOffsetDelta,
   batchProducerId,
   hasValidCrc,
@@ -32,12 +33,17 @@ interface RetainedBatch {
   readonly isReadable: boolean;
 }
 
+/** Takes 4 MiB. The keys at later offsets are looked up in the map. */
+const supersededOffsetsMax = 2 ** 25;
+
 export class RecordFilter {
   readonly #options: PassOptions;
   /** By producer id, in offset order. One producer's transactions do not overlap. */
   readonly #aborted: ReadonlyMap<number, readonly AbortedRange[]>;
   #expiredBelow: number;
   #keys: KeyMap | null = null;
+  /** Offsets that `map` saw being superseded. `filter` removes them without hashing their keys again. */
+  #superseded: OffsetSet | null = null;
   /** Start, end and offset delta of each key in the batch being mapped. */
   #batchKeys = new Int32Array(0);
   #survivors = new Uint8Array(0);
@@ -59,11 +65,13 @@ export class RecordFilter {
     // The first batch always fits. Otherwise the partition could never be cleaned beyond it.
     const { recordsMax, mapBytesMax } = this.#options;
     this.#keys ??= new KeyMap(Math.max(count, Math.min(recordsMax, keyMapCapacity(mapBytesMax))));
-    if (count > this.#keys.remaining) return false;
+    if (!this.#keys.reserve(count)) return false;
     const base = batchBaseOffset(header, 0);
+    this.#superseded ??= new OffsetSet(base, Math.min(recordsMax, supersededOffsetsMax));
     const found = this.#batchKeys;
     for (let at = 0; at < 3 * count; at += 3) {
-      this.#keys.set(records, i32At(found, at), i32At(found, at + 1), base + i32At(found, at + 2));
+      const offset = base + i32At(found, at + 2);
+      this.#superseded.add(this.#keys.set(records, i32At(found, at), i32At(found, at + 1), offset));
     }
     return true;
   }
@@ -92,6 +100,7 @@ export class RecordFilter {
     if (isControl(header))
       return base < this.#expiredBelow ? null : { batch, lastTombstone: base, isReadable: true };
     if (this.#isAborted(header)) return null;
+    if (this.#superseded?.hasAll(base, batchEndOffset(header, 0))) return null;
     const records = decompressRecords(batch, decompressedBatchBytesMax);
     const retained =
       typeof records === "string" ? records : this.#filterRecords(batch, header, records);
@@ -119,6 +128,7 @@ export class RecordFilter {
       if (cursor.offsetDelta <= previous || cursor.offsetDelta > deltaMax) return "malformed";
       previous = cursor.offsetDelta;
       const offset = base + cursor.offsetDelta;
+      if (this.#superseded?.has(offset)) continue;
       if (cursor.hasKey) {
         const latest = this.#keys?.get(records, cursor.keyStart, cursor.keyEnd) ?? -1;
         if (latest > offset || (!cursor.hasValue && offset < this.#expiredBelow)) continue;
@@ -158,6 +168,35 @@ export class RecordFilter {
       else return true;
     }
     return false;
+  }
+}
+
+/** A bitmap of `count` offsets from `start`. It ignores all others. */
+class OffsetSet {
+  readonly #start: number;
+  readonly #count: number;
+  readonly #bits: Uint8Array;
+
+  constructor(start: number, count: number) {
+    this.#start = start;
+    this.#count = count;
+    this.#bits = new Uint8Array(Math.ceil(count / 8));
+  }
+
+  add(offset: number): void {
+    const bit = offset - this.#start;
+    if (bit >= 0 && bit < this.#count)
+      this.#bits[bit >> 3] = u8At(this.#bits, bit >> 3) | (1 << (bit & 7));
+  }
+
+  has(offset: number): boolean {
+    const bit = offset - this.#start;
+    return bit >= 0 && bit < this.#count && (u8At(this.#bits, bit >> 3) & (1 << (bit & 7))) !== 0;
+  }
+
+  hasAll(start: number, end: number): boolean {
+    for (let offset = start; offset < end; offset += 1) if (!this.has(offset)) return false;
+    return true;
   }
 }
 
